@@ -28,14 +28,14 @@ def libraries(profile: str) -> str:
     return listed.read_text()
 
 
-def java(main: str, profile: str = "slow") -> list[str]:
+def java(main: str, profile: str = "slow", flags: Sequence[str] = SMALL) -> list[str]:
     """The command that runs a class of the libraries or of java/."""
     path = f"{libraries(profile)}:{BUILD.name}"
     source = SOURCES / f"{main}.java"
     if source.exists() and not (Path(BUILD.name) / f"{main}.class").exists():
         command = ["javac", *(f"-J{it}" for it in SMALL), "-proc:none", "-cp", path, "-d", BUILD.name, str(source)]
         subprocess.run(command, check=True, timeout=LIMIT)
-    return ["java", *SMALL, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", path, main]
+    return ["java", *flags, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", path, main]
 
 
 def run(command: Sequence[str], disrupt: Callable[[], None] = lambda: None) -> str:
@@ -128,8 +128,8 @@ class ApacheKafka:
         self.config = properties(home / "server.properties", settings)
         run([*java("kafka.tools.StorageTool"), "format", "--cluster-id", "queen-control-broker-A", "--config", self.config])
 
-    def start(self) -> Self:
-        check = self.process.enter_context(running([*java("kafka.Kafka"), self.config], self.log_path))
+    def start(self, flags: Sequence[str] = SMALL) -> Self:
+        check = self.process.enter_context(running([*java("kafka.Kafka", flags=flags), self.config], self.log_path))
 
         def is_ready() -> bool:
             check()

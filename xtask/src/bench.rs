@@ -6,11 +6,18 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-use crate::{baseline, node, pgo, shell};
+use crate::{baseline, kafka, node, pgo, shell};
 
 /// Runs `soak` or `profile` of the driver; the arguments go to it, `--help` lists them.
 pub(crate) fn forward(command: &str, args: Vec<String>) -> anyhow::Result<()> {
     drive(&node::released("queen-bench")?, std::iter::once(command.to_owned()).chain(args))
+}
+
+/// Runs `budget` of the driver, beside the broker that the tests use.
+pub(crate) fn budget(args: Vec<String>) -> anyhow::Result<()> {
+    shell::need(&[("valgrind", "valgrind")])?;
+    node::tested("queen")?;
+    drive(&node::tested("queen-bench")?, std::iter::once("budget".to_owned()).chain(args))
 }
 
 /// The benchmarks, with the broker as it is shipped. The arguments go to the driver; `--help` lists them.
@@ -20,16 +27,21 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     if has("--help") || has("-h") || has("table") || has("plots") {
         return drive(&node::tested("queen-bench")?, words);
     }
+    match args {
+        [java] if java == "java" => return kafka::bench(&pgo::build(None)?.binary),
+        [java, flag, path] if java == "java" && flag == "--bin" => {
+            return kafka::bench(path.as_ref());
+        }
+        _ => {}
+    }
     if has("peers") && !has("--redis") {
         let programs = shell::from_conda("redis", &["redis-server=8.8"], &["redis-server"]);
         let programs = programs.context("cannot install Redis: name a server with --redis PATH")?;
         words.extend(["--redis".into(), programs.join("redis-server").into()]);
     }
     if has("peers") && !has("--baseline") {
-        words.extend([
-            "--baseline".into(),
-            baseline::binary_in(baseline::FIRST, "dist", None)?.into(),
-        ]);
+        let [.., last] = baseline::RELEASES;
+        words.extend(["--baseline".into(), baseline::binary_in(last, "dist", None)?.into()]);
     }
     if !has("--bin") {
         words.extend(["--bin".into(), pgo::build(None)?.binary.into()]);

@@ -24,10 +24,11 @@ const LIMIT: Duration = Duration::from_mins(2);
 /// A case returns what it measured.
 type Case = fn(&Rig<'_>) -> Result<String>;
 
-const CASES: [(&str, Case); 10] = [
+const CASES: [(&str, Case); 11] = [
     ("device", single::device),
     ("logs", single::logs),
     ("new-logs", single::new_logs),
+    ("overlap", single::overlap),
     ("checkpoints", single::checkpoints),
     ("backups", single::backups),
     ("votes", cluster::votes),

@@ -48,6 +48,16 @@ pub(crate) fn run(binary: &Path, is_slow: bool) -> anyhow::Result<Tally> {
     Ok(tally)
 }
 
+/// `cargo xtask bench java`: the Java producer against this broker and against Apache Kafka.
+pub(crate) fn bench(binary: &Path) -> anyhow::Result<()> {
+    shell::need(&[("javac", "default-jdk-headless"), ("mvn", "maven")])?;
+    let binary = binary.canonicalize().with_context(|| binary.display().to_string())?;
+    let mut python = Command::new("python3");
+    python.args(["-B", "throughput.py"]).current_dir(shell::root().join("tests/kafka"));
+    ensure!(python.env("QUEEN_TEST_BINARY", binary).status()?.success(), "the benchmark failed");
+    Ok(())
+}
+
 /// The machine's Go, or conda-forge's. Debian's is too old for franz-go.
 pub(crate) fn go() -> anyhow::Result<PathBuf> {
     let found = capture(Command::new("go").arg("version"), Duration::from_mins(1));

@@ -89,6 +89,8 @@ enum Command {
     Bench(Forwarded),
     /// Profile the instructions, allocations and system calls per message
     Profile(Forwarded),
+    /// Count the instructions and allocations of a push, a pop and an ack, and check their budgets
+    Budget(Forwarded),
     /// Run one node under mixed load for 30 minutes, and check that its resource usage stays flat
     Soak(Forwarded),
     Standby(standby::Args),
@@ -144,6 +146,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Fuzz(args) => fuzz::fuzz(args),
         Command::Bench(args) => bench::run(&args.arguments),
         Command::Profile(args) => bench::forward("profile", args.arguments),
+        Command::Budget(args) => bench::budget(args.arguments),
         Command::Soak(args) => bench::forward("soak", args.arguments),
         Command::Standby(args) => standby::standby(args),
         Command::Panics(args) => panics::panics(&args),

@@ -14,6 +14,7 @@
     reason = "figures for people: counts far below 2^52"
 )]
 
+mod budget;
 mod drain;
 mod files;
 mod flood;
@@ -30,6 +31,7 @@ mod proxy;
 mod redis;
 mod scenarios;
 mod site;
+mod slow_sync;
 mod soak;
 mod standby;
 mod table;
@@ -69,6 +71,8 @@ enum Task {
     Soak(soak::Plan),
     #[command(bin_name = "cargo xtask profile")]
     Profile(profile::Args),
+    #[command(bin_name = "cargo xtask budget")]
+    Budget(budget::Args),
     Standby(standby::Options),
     #[command(hide = true)]
     Floor {
@@ -91,6 +95,7 @@ async fn run(Cli { task, options }: Cli) -> anyhow::Result<bool> {
         Some(Task::Standby(options)) => {
             return Ok(report("standby", &[], standby::run(&options).await?));
         }
+        Some(Task::Budget(args)) => return budget::run(args).await,
         Some(Task::Profile(args)) => profile::run(args).await?,
         Some(Task::Table { file }) => print!("{}", table::of_file(&file)?),
         Some(Task::Plots { file, dir }) => plot::draw_again(&file, &dir)?,
@@ -101,6 +106,8 @@ async fn run(Cli { task, options }: Cli) -> anyhow::Result<bool> {
 
 async fn run_scenarios(options: &Options) -> anyhow::Result<bool> {
     let mut is_right = true;
+    let _library =
+        options.sync_delay_ms.map(|ms| slow_sync::enable(&options.dir, ms)).transpose()?;
     // All of them, and then again: what the machine does meanwhile is not in one scenario alone.
     for run in 1..=options.runs {
         for scenario in &options.scenarios {
@@ -111,6 +118,9 @@ async fn run_scenarios(options: &Options) -> anyhow::Result<bool> {
             for (at, mut line) in lines.into_iter().enumerate() {
                 line.add("run", run);
                 line.add("line", at);
+                if let Some(delay_ms) = options.sync_delay_ms {
+                    line.number("sync_delay_ms", delay_ms);
+                }
                 is_right &= report(scenario, &options.settings, line);
             }
         }

@@ -128,6 +128,7 @@ impl Node {
                 command
             }
         };
+        crate::slow_sync::preload(&mut command);
         let process = node::Node::launch_command(&options, &mut command)?;
         let is_broker = !matches!(program, Program::Floor | Program::Redis { .. });
         Ok(Self { process, port, is_broker, credentials: None })

@@ -10,6 +10,7 @@ use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser
 use crate::proxy::Link;
 use crate::scenarios::compare::RATES;
 use crate::scenarios::network::ROWS;
+use crate::scenarios::peers::works::WORKS;
 
 /// All scenarios, in the order in which they run.
 pub(crate) const SCENARIOS: &[&str] = &[
@@ -84,7 +85,9 @@ Scenarios:
   push-p99                  p99 latency at 80% of the peak throughput, relative to that at 30%
   ladder, memory, starts    curves, with a line for each point
   failover, network         with --nodes 3: lost leaders, slow links and full volumes
-  peers                     this build against the released one, the floor and Redis, interleaved";
+  peers                     this build against the released one, the floor and Redis, interleaved
+
+`cargo xtask bench java` compares the Kafka listener with Apache Kafka, and takes only --bin.";
 
 /// Benchmark a broker over HTTP; prints one JSON line for each scenario
 #[derive(Clone, clap::Parser)]
@@ -118,6 +121,12 @@ pub(crate) struct Options {
     /// The Redis server for peers
     #[arg(long, value_name = "PATH", default_value = "redis-server")]
     pub(crate) redis: PathBuf,
+    /// Loads of peers [default: all]
+    #[arg(long, value_name = "LOAD", value_delimiter = ',', value_parser = PossibleValuesParser::new(WORKS.iter().map(|work| work.name)))]
+    pub(crate) works: Vec<String>,
+    /// Delay every fsync and fdatasync of the servers, as a cloud disk does; needs a C compiler
+    #[arg(long, value_name = "MS", value_parser = number(0.0..=999.0))]
+    pub(crate) sync_delay_ms: Option<f64>,
     /// Runs of each side in a comparison
     #[arg(long, value_name = "N", default_value_t = 7, value_parser = RangedU64ValueParser::<usize>::from(1..=1000))]
     pub(crate) pairs: usize,
@@ -167,6 +176,7 @@ impl Options {
             ensure!(self.scenarios.len() == 1 && !self.has_three, "peers runs alone, on one node");
             return Ok(self);
         }
+        ensure!(self.works.is_empty(), "--works needs the scenario peers");
         self.select_rows();
         self.select_compared()?;
         let allowed = if self.has_three { CLUSTERED } else { SCENARIOS };

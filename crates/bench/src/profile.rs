@@ -59,11 +59,14 @@ enum Kind {
     Move,
 }
 
+/// The functions whose calls are allocations.
+const ALLOCATORS: [&str; 3] = ["mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
+
 /// Messages that a pop takes.
 const POPPED: u32 = 10;
 
 /// What callgrind counted, by function: instructions of its own, and calls of it.
-type Counted = BTreeMap<String, [u64; 2]>;
+pub(crate) type Counted = BTreeMap<String, [u64; 2]>;
 
 /// Runs it and prints the table.
 ///
@@ -79,8 +82,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     };
     let messages = messages.filter(|count| *count > 0).unwrap_or(usual).next_multiple_of(100);
     let task = Task { kind, messages };
-    let found = Command::new("valgrind").arg("--version").stdout(Stdio::null()).status();
-    ensure!(found.is_ok_and(|status| status.success()), "valgrind does not run: install it");
+    require_valgrind()?;
     let options = Options { binary, settings, ..clap::Parser::parse_from(["bench"]) };
     let bed = Bed::new(&options);
     let line = plain(&bed, task).await?;
@@ -88,6 +90,12 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let many = counted(&bed, Task { messages: task.messages * 2, ..task }).await?;
     println!("{name}: {} messages, each figure for one of them\n", task.messages);
     show(&line, &less(many, &few), task.messages as f64, shown);
+    Ok(())
+}
+
+pub(crate) fn require_valgrind() -> anyhow::Result<()> {
+    let found = Command::new("valgrind").arg("--version").stdout(Stdio::null()).status();
+    ensure!(found.is_ok_and(|status| status.success()), "valgrind does not run: install it");
     Ok(())
 }
 
@@ -132,7 +140,7 @@ async fn work(bed: &Bed<'_>, node: &Node, task: Task) -> anyhow::Result<u64> {
 async fn counted(bed: &Bed<'_>, task: Task) -> anyhow::Result<Counted> {
     let scratch = bed.scratch()?;
     let out = scratch.path().join("callgrind.out");
-    let script = wrapper(scratch.path(), &out, &bed.options.binary)?;
+    let script = wrapper(scratch.path(), &out, &bed.options.binary, "")?;
     let broker = Program::Broker { binary: &script, settings: &bed.options.settings };
     let node = Node::start(&broker, scratch.path()).await?;
     node.configure("fixed").await?;
@@ -142,12 +150,17 @@ async fn counted(bed: &Bed<'_>, task: Task) -> anyhow::Result<Counted> {
 }
 
 /// A program that is the broker under callgrind.
-fn wrapper(dir: &Path, out: &Path, broker: &Path) -> anyhow::Result<PathBuf> {
+pub(crate) fn wrapper(
+    dir: &Path,
+    out: &Path,
+    broker: &Path,
+    flags: &str,
+) -> anyhow::Result<PathBuf> {
     let script = dir.join("broker");
     let broker = fs::canonicalize(broker).with_context(|| broker.display().to_string())?;
     let (out, broker) = (out.display(), broker.display());
     let text = format!(
-        "#!/bin/sh\nexec valgrind --tool=callgrind '--callgrind-out-file={out}' '{broker}' \"$@\"\n"
+        "#!/bin/sh\nexec valgrind --tool=callgrind {flags} '--callgrind-out-file={out}' '{broker}' \"$@\"\n"
     );
     fs::write(&script, text)?;
     fs::set_permissions(&script, fs::Permissions::from_mode(0o700))?;
@@ -155,7 +168,7 @@ fn wrapper(dir: &Path, out: &Path, broker: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Reads callgrind's file: names are given once and then by number, and the line behind a call is what it cost the caller.
-fn read(text: &str) -> Counted {
+pub(crate) fn read(text: &str) -> Counted {
     let (mut names, mut counted) = (BTreeMap::new(), Counted::new());
     let mut named = |text: &str| -> String {
         let (number, name) = text.split_once(' ').unwrap_or((text, ""));
@@ -184,6 +197,11 @@ fn read(text: &str) -> Counted {
     counted
 }
 
+/// What the broker asks of the allocator, whatever that asks of itself.
+pub(crate) fn allocations(counted: &Counted) -> u64 {
+    ALLOCATORS.iter().filter_map(|name| counted.get(*name)).map(|[_, calls]| calls).sum()
+}
+
 fn less(mut many: Counted, few: &Counted) -> Counted {
     for (name, [cost, calls]) in few {
         let left = many.entry(name.clone()).or_default();
@@ -198,8 +216,7 @@ fn show(line: &Line, counted: &Counted, messages: f64, shown: usize) {
         found.map(|(_, counts)| counts[which]).sum::<u64>() as f64 / messages
     };
     let all = counted.values().map(|counts| counts[0]).sum::<u64>() as f64 / messages;
-    // What the broker asks of the allocator, whatever that asks of itself.
-    let allocations = of(&["__rust_alloc", "__rust_realloc"], 1);
+    let allocations = allocations(counted) as f64 / messages;
     let copies = ["memcpy", "memmove"];
     let mut rows = vec![
         ("instructions".to_owned(), all),

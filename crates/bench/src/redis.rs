@@ -2,6 +2,8 @@
 //!
 //! All messages go to one stream, which is the fastest arrangement for Redis. It keeps no order between consumers.
 
+pub(crate) mod wide;
+
 use std::io::Write;
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -14,11 +16,12 @@ use redis_protocol::resp2::decode::decode_range;
 use redis_protocol::resp2::types::RangeFrame;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use crate::measure::{Line, Window};
 use crate::node::{Node, Program};
-use crate::wire::{Data, Item, Pad};
+use crate::wire::{Data, Item, PAYLOAD_BYTES, Pad};
 
 const START_LIMIT: Duration = Duration::from_secs(30);
 const DRAIN_LIMIT: Duration = Duration::from_mins(2);
@@ -30,6 +33,8 @@ pub(crate) struct StreamLoad {
     pub(crate) connections: u32,
     pub(crate) batch: u32,
     pub(crate) is_consumed: bool,
+    /// Replaces the producers by so many tasks that push one message per call over one pipelined connection.
+    pub(crate) tasks: Option<u32>,
     pub(crate) pad: Arc<Pad>,
 }
 
@@ -67,6 +72,15 @@ impl StreamLoad {
     /// Returns the number of confirmed messages.
     async fn produce(&self, port: u16, key: &'static [u8], time: Duration) -> anyhow::Result<u64> {
         let (mut producers, until) = (JoinSet::new(), Instant::now() + time);
+        if let Some(tasks) = self.tasks {
+            let (calls, called) = mpsc::unbounded_channel();
+            for lane in 0..tasks {
+                producers.spawn(push_each(calls.clone(), lane, self.pad.clone(), until));
+            }
+            drop(calls);
+            Connection::open(port).await?.multiplex(key, called).await?;
+            return producers.join_all().await.into_iter().sum();
+        }
         for lane in 0..self.connections {
             let (mut connection, load) = (Connection::open(port).await?, self.clone());
             producers.spawn(async move {
@@ -108,6 +122,27 @@ impl StreamLoad {
         let mut ends = consumers.join_all().await.into_iter();
         ends.try_fold(None, |latest, end| Ok(end?.max(latest)))
     }
+}
+
+/// A payload, and where to report that it is stored.
+type Call = (Vec<u8>, oneshot::Sender<()>);
+
+async fn push_each(
+    calls: mpsc::UnboundedSender<Call>,
+    lane: u32,
+    pad: Arc<Pad>,
+    until: Instant,
+) -> anyhow::Result<u64> {
+    let mut seq = 0;
+    while Instant::now() < until {
+        let (mut payload, (reply, stored)) =
+            (Vec::with_capacity(PAYLOAD_BYTES), oneshot::channel());
+        pad.payload(&mut payload, Item { lane, seq });
+        calls.send((payload, reply))?;
+        stored.await?;
+        seq += 1;
+    }
+    Ok(seq)
 }
 
 async fn start(binary: &Path, scratch: &Path) -> anyhow::Result<Node> {
@@ -169,6 +204,25 @@ impl Connection {
         Ok(last)
     }
 
+    /// Sends the calls that wait as one pipeline, until all callers have ended.
+    async fn multiplex(
+        &mut self,
+        key: &[u8],
+        mut called: mpsc::UnboundedReceiver<Call>,
+    ) -> anyhow::Result<()> {
+        let mut calls = Vec::new();
+        while called.recv_many(&mut calls, usize::MAX).await > 0 {
+            for (payload, _) in &calls {
+                self.queue(&[b"XADD", key, b"*", b"d", payload]);
+            }
+            self.exchange().await?;
+            for (_, reply) in calls.drain(..) {
+                ensure!(reply.send(()).is_ok(), "a task has ended");
+            }
+        }
+        Ok(())
+    }
+
     /// Reads a batch, parses its payloads as the broker's consumers do, and acks it. Returns its size.
     async fn read_and_ack(&mut self, consumer: &str, count: &str) -> anyhow::Result<u64> {
         let (consumer, count) = (consumer.as_bytes(), count.as_bytes());
@@ -177,7 +231,7 @@ impl Connection {
             b"XREADGROUP", b"GROUP", GROUP, consumer, b"COUNT", count, b"BLOCK", b"200", b"STREAMS", b"work", b">",
         ]);
         let reply = self.exchange().await?;
-        let ids = entry_ids(&reply, &self.input)?;
+        let ids = entry_ids(&reply, 0, &self.input)?;
         let messages = ids.len();
         if messages > 0 {
             encode(&mut self.out, &[&[b"XACK".as_slice(), b"work", GROUP], &*ids].concat());
@@ -199,8 +253,12 @@ fn encode(out: &mut Vec<u8>, words: &[&[u8]]) {
     }
 }
 
-/// The IDs in a reply to `XREADGROUP`: `[[key, [[id, [field, payload]], ...]]]`, or null after a timeout.
-fn entry_ids<'a>(reply: &RangeFrame, input: &'a [u8]) -> anyhow::Result<Vec<&'a [u8]>> {
+/// The IDs of one stream in a reply to `XREADGROUP`: `[[key, [[id, [field, payload]], ...]]]`, or null after a timeout.
+fn entry_ids<'a>(
+    reply: &RangeFrame,
+    stream: usize,
+    input: &'a [u8],
+) -> anyhow::Result<Vec<&'a [u8]>> {
     fn items(frame: Option<&RangeFrame>) -> &[RangeFrame] {
         if let Some(RangeFrame::Array(items)) = frame { items } else { &[] }
     }
@@ -208,7 +266,7 @@ fn entry_ids<'a>(reply: &RangeFrame, input: &'a [u8]) -> anyhow::Result<Vec<&'a 
         Some(RangeFrame::BulkString((from, to))) => Some(&input[*from..*to]),
         _ => None,
     };
-    let entries = items(items(items(Some(reply)).first()).get(1));
+    let entries = items(items(items(Some(reply)).get(stream)).get(1));
     let id_of = |entry| {
         let entry = items(Some(entry));
         serde_json::from_slice::<Data>(text(items(entry.get(1)).get(1)).context("no payload")?)?;
@@ -227,7 +285,7 @@ mod tests {
         encode(&mut input, &[b"d", br#"{"l":1,"s":2,"t":3}"#]);
         for (input, ids) in [(&*input, vec![b"5-0".as_slice()]), (b"*-1\r\n", Vec::new())] {
             let (reply, _) = decode_range(input).unwrap().unwrap();
-            assert_eq!(entry_ids(&reply, input).unwrap(), ids);
+            assert_eq!(entry_ids(&reply, 0, input).unwrap(), ids);
         }
     }
 }

@@ -57,7 +57,9 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_api::{CallError, QuietClaimed, Unblock, Unblocked};
 use queen_lookup::{Lookup, Reader};
-use queen_model::{DeliveryEffect, EXTENSION_VERSION, Effect, Entry, ExtensionEffect, Flags, TransactionEffect};
+use queen_model::{
+    DeliveryEffect, EXTENSION_VERSION, Effect, Entry, ExtensionEffect, Flags, TransactionEffect,
+};
 use queen_planner::consume::{Engine, EngineGroup, EngineStats};
 use queen_planner::draft::{Draft, Route, Stamp};
 use queen_planner::ephemeral::EphemeralOverlay;

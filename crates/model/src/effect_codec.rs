@@ -25,7 +25,11 @@ pub(crate) fn encode(effect: &Effect, out: &mut Vec<u8>) {
 }
 
 /// Appends the head of an effect, and the body that `write` appends.
-pub(crate) fn frame((kind, version): (u16, u16), out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn frame(
+    (kind, version): (u16, u16),
+    out: &mut Vec<u8>,
+    write: impl FnOnce(&mut Vec<u8>),
+) {
     out.put_u16(kind);
     out.put_u16(version);
     let at = out.len();

@@ -376,8 +376,7 @@ impl Overlay {
 
     /// Whether the applied state has an outdated filter or outdated matches for a group. Nothing may be claimed for it meanwhile.
     pub fn is_filter_changing(&self, (tenant, queue): (Tenant, &str), group: &str) -> bool {
-        !self.filters.is_empty()
-            && self.filters.contains_key(&Names(tenant, queue, group))
+        !self.filters.is_empty() && self.filters.contains_key(&Names(tenant, queue, group))
     }
 
     pub(crate) fn put_filter(

@@ -493,7 +493,10 @@ impl PushContext<'_> {
                 Some(packed) => (packed.clone(), true),
                 None => (part.frames.clone(), false),
             };
-            return (Cow::Borrowed(&part.items), AppendPayload::Stored { bytes, compressed, raw_len });
+            return (
+                Cow::Borrowed(&part.items),
+                AppendPayload::Stored { bytes, compressed, raw_len },
+            );
         }
         let mut frames = Vec::with_capacity(part.frames.len());
         let mut items = Vec::with_capacity(survivors.len());

@@ -35,7 +35,8 @@ impl Qlog {
         wanted: &[(PartitionId, Range<Offset>)],
     ) -> Result<Vec<Vec<StoredRecord>>, ReadError> {
         let shared = &self.shared;
-        let read = shared.with_files(log, Wait::Yes, |files| shared.read_together(files, wanted))?;
+        let read =
+            shared.with_files(log, Wait::Yes, |files| shared.read_together(files, wanted))?;
         let mut read = read.unwrap_or_default();
         read.resize_with(wanted.len(), Vec::new);
         Ok(read)

@@ -44,7 +44,8 @@ impl LocalReplicator {
 }
 
 fn hand_on(committed: Vec<Committed>, steps: &mut Vec<Step>) {
-    steps.extend(committed.into_iter().map(|committed| Step::Committed { committed, is_own: true }));
+    steps
+        .extend(committed.into_iter().map(|committed| Step::Committed { committed, is_own: true }));
 }
 
 impl Replicator for LocalReplicator {

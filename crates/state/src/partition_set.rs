@@ -64,7 +64,9 @@ impl PartitionSet {
                 None => self.empty_below = (at / CHUNK_WORDS + 1) * CHUNK_WORDS,
                 Some(0) => self.empty_below += 1,
                 Some(word) => {
-                    return Some(PartitionId((at * WORD_BITS) as u64 + u64::from(word.trailing_zeros())));
+                    return Some(PartitionId(
+                        (at * WORD_BITS) as u64 + u64::from(word.trailing_zeros()),
+                    ));
                 }
             }
         }

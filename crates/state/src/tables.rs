@@ -225,7 +225,9 @@ impl State {
     ) -> Vec<Option<PartitionId>> {
         let ids: Vec<_> = names.map(|name| queue.names.guess(name)).collect();
         let rows = || ids.iter().flatten().filter_map(|id| self.partitions.get(*id));
-        std::hint::black_box(rows().fold(0, |seen, row| seen | row.last_offset | i64::from(row.name_at)));
+        std::hint::black_box(
+            rows().fold(0, |seen, row| seen | row.last_offset | i64::from(row.name_at)),
+        );
         std::hint::black_box(rows().fold(0, |seen, row| seen | queue.names.byte_at(row.name_at)));
         ids
     }

@@ -215,7 +215,9 @@ fn push_loop(shared: &Shared, number: u32, mut rng: Rng) -> History {
     let mut next = u64::from(number) << 32;
     while !shared.is_calm() {
         let mut batch = Vec::new();
-        for _ in 0..rng.within(1, 8) {
+        // Large requests are planned while a single node syncs.
+        let most = if rng.chance(10) { 2 * PARTITIONS } else { 8 };
+        for _ in 0..rng.within(1, most) {
             batch.push((next, rng.within(0, PARTITIONS - 1)));
             next += 1;
         }
@@ -288,7 +290,8 @@ fn consume_loop(shared: &Shared, number: u32, mut rng: Rng) -> History {
     let group = group.unwrap_or_default();
     while !shared.is_over() {
         let is_calm = shared.is_calm();
-        let (batch, partitions) = (rng.within(1, 50), rng.within(1, 4));
+        let batch = rng.within(1, 50);
+        let partitions = if rng.chance(10) { PARTITIONS } else { rng.within(1, 4) };
         let path = format!(
             "/api/v1/pop/queue/{QUEUE}?{group}wait=true&timeout=300\
              &leaseSeconds={}&batch={batch}&partitions={partitions}",

@@ -57,6 +57,8 @@ fn number_after(text: &str, name: &str) -> anyhow::Result<u64> {
 /// The history of the pushes. Each queue counts as a partition, and the number of a request serves as its time.
 #[derive(Default)]
 pub(super) struct Pushes {
+    /// The start of the names of its queues.
+    prefix: String,
     sent: u64,
     history: History,
     checks: u64,
@@ -71,11 +73,16 @@ fn id(number: u64, queue: u64) -> u64 {
 }
 
 impl Pushes {
+    /// The pushes of one of several clients, which has its own queues.
+    pub(super) fn of_client(number: usize) -> Self {
+        Self { prefix: format!("c{number}"), ..Self::default() }
+    }
+
     /// Pushes one message to each of the first `queues` queues, and returns their payload.
     pub(super) fn push(&mut self, node: SocketAddr, queues: usize) -> anyhow::Result<String> {
         let (number, payload) = (self.sent, self.next_payload());
         self.sent += 1;
-        let item = |queue| json!({"queue": format!("q{queue}"), "payload": payload});
+        let item = |queue| json!({"queue": format!("{}q{queue}", self.prefix), "payload": payload});
         let body = json!({"items": (0..queues).map(item).collect::<Value>()});
         let answer = Client::new(node, LIMIT).post("/api/v1/push", &body);
         let (results, mut queued) = (answer.as_ref().map(Answer::json).unwrap_or_default(), 0);
@@ -106,7 +113,9 @@ impl Pushes {
         );
         let (mut client, mut log) = (Client::new(node, LIMIT), Vec::new());
         for queue in 0..=self.history.pushes.iter().map(|push| push.partition).max().unwrap_or(0) {
-            for message in client.drain(&format!("/api/v1/pop/queue/q{queue}?{query}"))? {
+            for message in
+                client.drain(&format!("/api/v1/pop/queue/{}q{queue}?{query}", self.prefix))?
+            {
                 let read = || {
                     let text = message.get("data")?.as_str()?;
                     let (number, offset) =

@@ -115,6 +115,35 @@ pub(super) fn new_logs(rig: &Rig<'_>) -> Result<String> {
     finish(rig, &options, &mut pushes)
 }
 
+/// Confirmed pushes survive a cut while large requests of several clients keep entries in flight on the log thread.
+pub(super) fn overlap(rig: &Rig<'_>) -> Result<String> {
+    const QUEUES: usize = 12;
+    let mut device = rig.device()?;
+    let (options, mut rng) = (node_on(rig, &device)?, Rng::new(rig.seed));
+    let mut clients: Vec<Pushes> = (0..4).map(Pushes::of_client).collect();
+    for _ in 0..RANDOM_CUTS / 2 {
+        let (node, address) = (Node::start(&options)?, options.address);
+        clients.iter_mut().try_for_each(|pushes| pushes.push(address, QUEUES).map(drop))?;
+        thread::scope(|scope| {
+            for pushes in &mut clients {
+                // The cut ends the pushes.
+                scope.spawn(move || while pushes.push(address, QUEUES).is_ok() {});
+            }
+            pause(Duration::from_millis(rng.within(100, 500)));
+            let cut = device.cut_power(rng.within(0, 1) * 50, rng.next());
+            node.kill();
+            cut
+        })?;
+        device.restore_power()?;
+    }
+    let node = Node::start(&options)?;
+    let checked = clients.iter_mut().map(|pushes| pushes.check(options.address));
+    let messages = checked.sum::<Result<usize>>()?;
+    node.stop()?;
+    rig.doctor(&options.directory)?;
+    Ok(format!("{messages} messages survived"))
+}
+
 /// The checkpoint of a clean stop survives unchanged, and so do confirmed pushes when a cut tears a checkpoint.
 pub(super) fn checkpoints(rig: &Rig<'_>) -> Result<String> {
     let mut device = rig.device()?;

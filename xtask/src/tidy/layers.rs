@@ -61,7 +61,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("bin", &["front", "offline", "telemetry"]),
     ("sim", &["doctor"]),
     ("testkit", &[]),
-    ("bench", &["kafka-wire", "testkit", "tls"]),
+    ("bench", &["client", "kafka-wire", "testkit", "tls"]),
     ("rollout", &[]),
 ];
 

@@ -4,10 +4,13 @@ use crate::drain::{Ask, Goal};
 use crate::load::{End, Load, Shape};
 use crate::measure::{Line, Window};
 use crate::scenarios::{Bed, anon_bytes_at_rest, drain_limit};
+use crate::usage::block_write_bytes;
 
-const CONNECTIONS: u32 = 8;
+pub(crate) const CONNECTIONS: u32 = 8;
 /// Partitions of one request.
-const WIDE: u32 = 100;
+pub(crate) const WIDE: u32 = 100;
+/// The prefixes of the figures of the first pass, the second, and the drain.
+pub(crate) const PHASES: [&str; 3] = ["create_", "again_", "drain_"];
 /// What one pop may claim at most.
 const CLAIMS: u32 = 64;
 
@@ -20,7 +23,8 @@ pub(super) async fn lanes(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
     let mut line = Line::default();
     line.add("partitions", count);
     let mut confirmed = Vec::new();
-    for (pass, name) in [(0, "create_"), (1, "again_")] {
+    let written = block_write_bytes(node.scratch());
+    for (pass, name) in (0..2).zip(PHASES) {
         let load = Load { end: End::PerLane(pass + 1), first_seq: pass, ..load.clone() };
         let window = Window::open(&node).await?;
         let pushed = load.run(&node).await?;
@@ -32,6 +36,10 @@ pub(super) async fn lanes(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
         confirmed = pushed.confirmed;
     }
     let pushed = anon_bytes_at_rest(&node).await;
+    // After the rest, so that the checkpoints and side files of both passes count.
+    if let Some((before, after)) = written.zip(block_write_bytes(node.scratch())) {
+        line.number("pushed_block_bytes_per_msg", (after - before) as f64 / f64::from(2 * count));
+    }
     let drain = load.drain(Ask::fixed(WIDE, CLAIMS), drain_limit(count.into()));
     let goal = Goal::of(confirmed.iter().sum());
     let window = Window::open(&node).await?;
@@ -41,7 +49,7 @@ pub(super) async fn lanes(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
     part.latency("pop", drained.pop);
     part.latency("ack", drained.ack);
     window.close(&node, drained.messages, 2 * drained.pops, &mut part).await?;
-    line.adopt("drain_", part);
+    line.adopt(PHASES[2], part);
     line.verdict(drained.check.verdict(&confirmed));
     let idle = anon_bytes_at_rest(&node).await;
     let partitions = f64::from(count);

@@ -139,7 +139,8 @@ impl Cycle {
             let (encrypts, fields) =
                 last.get(group, || (self.encrypts(state, group), self.json_fields(group)));
             let sealed = has_key || encrypts || is_filtered;
-            let weight = if is_framed { Weight::Stored } else { json_weight(state, fields, &claim) };
+            let weight =
+                if is_framed { Weight::Stored } else { json_weight(state, fields, &claim) };
             let now =
                 if sealed || is_wide { None } else { reader.try_claim(&claim, weight, &mut room) };
             let read = if let Some(read) = now {

@@ -43,7 +43,8 @@ fn any_effect() -> impl Strategy<Value = Effect> {
     );
     let released =
         (id(), offset(), offset()).prop_map(|(worker, low, high)| Released { worker, low, high });
-    let optional = (prop::option::of(lease), prop::option::of(released), prop::option::of(offset()));
+    let optional =
+        (prop::option::of(lease), prop::option::of(released), prop::option::of(offset()));
     let cursor = (partition(), name(), any::<(i64, u32, u32, u64)>(), time(), optional, 0..8);
     let hashes = prop::collection::vec(any::<[u8; 16]>().prop_map(TxHash), 1..3);
     prop_oneof![
@@ -53,7 +54,14 @@ fn any_effect() -> impl Strategy<Value = Effect> {
         (partition(), id(), id(), name(), name(), time()).prop_map(
             |(id, uuid, tenant, queue, partition, created)| {
                 let tenant = Tenant(tenant);
-                Effect::PartitionCreate(PartitionCreate { id, uuid, tenant, queue, partition, created })
+                Effect::PartitionCreate(PartitionCreate {
+                    id,
+                    uuid,
+                    tenant,
+                    queue,
+                    partition,
+                    created,
+                })
             }
         ),
         (partition(), name(), name()).prop_map(|(id, group, holder)| {

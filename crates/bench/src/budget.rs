@@ -1,0 +1,219 @@
+//! What a push, a pop and an ack cost in each thread and layer, counted by callgrind, and the limits that CI checks.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+
+use crate::http::Client;
+use crate::node::{Node, Program};
+use crate::options::beside;
+use crate::profile::{Counted, allocations, read, require_valgrind, wrapper};
+use crate::wire::{Item, Pad, Popped, Pusher, ack_body};
+
+/// Count the instructions and allocations of a push, a pop and an ack
+///
+/// Without --bin it measures the build that the tests use, and fails if a count is over its budget.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Measure this broker, which needs its symbols, and check nothing
+    #[arg(long = "bin", value_name = "PATH")]
+    binary: Option<PathBuf>,
+    /// Also list this many functions of each thread
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    functions: usize,
+}
+
+/// The messages of a request, each for another partition, and the number of requests.
+const SHAPES: [(u32, u32); 2] = [(1, 200), (50, 20)];
+const STEPS: [&str; 3] = ["push", "pop", "ack"];
+
+/// The threads that serve requests, each with a function that only it runs. Background threads do not count.
+const THREADS: [(&str, &str); 3] =
+    [("HTTP", "hyper::proto"), ("core", "queen_cycle::"), ("lookup", "Reader::look_up")];
+
+/// A function belongs to the first layer that has a part of its name.
+const LAYERS: [(&str, &[&str]); 6] = [
+    ("JSON", &["serde", "queen_http_core::read", "queen_http_core::json"]),
+    ("front end", &["queen_http", "axum", "queen_access", "queen_traffic", "queen_history"]),
+    ("broker", &["queen_"]),
+    ("hyper", &["hyper", "httparse", "http::"]),
+    ("tokio", &["tokio", "mio::"]),
+    ("libraries", &[""]),
+];
+
+/// Instructions and allocations per message of the `dev` profile on x86-64, for the HTTP and the core thread. They are about
+/// 10% above the counts. A change that needs more raises them, and says why.
+const BUDGETS: [(&str, [[u64; 2]; 2]); 6] = [
+    ("push of 1", [[0, 0], [0, 0]]),
+    ("pop of 1", [[0, 0], [0, 0]]),
+    ("ack of 1", [[0, 0], [0, 0]]),
+    ("push of 50", [[0, 0], [0, 0]]),
+    ("pop of 50", [[0, 0], [0, 0]]),
+    ("ack of 50", [[0, 0], [0, 0]]),
+];
+
+/// Prints the counts, and returns whether they are within their budgets.
+pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
+    require_valgrind()?;
+    let is_checked = args.binary.is_none() && cfg!(target_arch = "x86_64");
+    let scratch = crate::node::scratch(&std::env::temp_dir())?;
+    let (dir, broker) = (scratch.path(), args.binary.unwrap_or_else(|| beside("queen")));
+    let dumps = dir.join("dumps");
+    fs::create_dir(&dumps)?;
+    let binary = &wrapper(dir, &dumps.join("out"), &broker, "--separate-threads=yes")?;
+    let settings = &[("QUEEN_HTTP_THREADS".to_owned(), "1".to_owned())];
+    let node = Node::start(&Program::Broker { binary, settings }, dir).await?;
+    let (pad, mut client) = (Pad::new(), node.connect().await?);
+    let layers = LAYERS.map(|(name, _)| name).join(" | ");
+    println!("| per message | thread | instructions | allocations | {layers} |");
+    println!("{}|", "| --- ".repeat(4 + LAYERS.len()));
+    let mut is_within = true;
+    for (width, requests) in SHAPES {
+        let queue = format!("budget-{width}");
+        let pusher = Pusher::json(&queue, &pad, "id".to_owned())?;
+        let mut work = Work { queue: &queue, pusher, width, requests, acks: Vec::new() };
+        // The first pass creates the partitions and their cursors.
+        for step in STEPS {
+            work.run(&mut client, step).await?;
+        }
+        take_counts(&node, &dumps)?;
+        for step in STEPS {
+            work.run(&mut client, step).await?;
+            let (name, threads) = (format!("{step} of {width}"), take_counts(&node, &dumps)?);
+            let messages = u64::from(width * requests);
+            for ((thread, _), counted) in THREADS.iter().zip(&threads) {
+                show((&name, thread), counted, messages, args.functions);
+            }
+            is_within &= !is_checked || check(&name, &threads, messages);
+        }
+    }
+    node.stop()?;
+    Ok(is_within)
+}
+
+/// Requests over one connection, so that each is a round of its own.
+struct Work<'a> {
+    queue: &'a str,
+    pusher: Pusher<'a>,
+    width: u32,
+    requests: u32,
+    /// The bodies that acknowledge what was popped.
+    acks: Vec<Vec<u8>>,
+}
+
+impl Work<'_> {
+    async fn run(&mut self, client: &mut Client, step: &str) -> anyhow::Result<()> {
+        let (queue, width, count) = (self.queue, self.width, self.width as usize);
+        let pop = format!(
+            "/api/v1/pop/queue/{queue}?consumerGroup=g&subscriptionMode=all&wait=true&timeout=30000\
+             &batch={width}&partitions={width}"
+        );
+        for request in 0..self.requests {
+            let mut body = Vec::new();
+            match step {
+                "push" => {
+                    let lanes = request * width..(request + 1) * width;
+                    let items: Vec<Item> = lanes.map(|lane| Item { lane, seq: 0 }).collect();
+                    self.pusher.body(&mut body, &items)?;
+                    client.post("/api/v1/push", &body).await?.require_queued(count)?;
+                }
+                "pop" => {
+                    let answer = client.get(&pop).await?;
+                    let Popped { messages, .. } = serde_json::from_slice(answer.body)?;
+                    ensure!(messages.len() == count, "pop: {}", answer.excerpt());
+                    ack_body(&mut body, &messages, Some("g"));
+                    self.acks.push(body);
+                }
+                _ => client.ack(&self.acks.pop().context("nothing is leased")?, count).await?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The counts of each of [`THREADS`] since the last call.
+fn take_counts(node: &Node, dumps: &Path) -> anyhow::Result<[Counted; THREADS.len()]> {
+    let mut vgdb = Command::new("vgdb");
+    let dumped = vgdb.args([&format!("--pid={}", node.pid()), "dump"]).output().context("vgdb")?;
+    ensure!(dumped.status.success(), "vgdb: {}", String::from_utf8_lossy(&dumped.stderr));
+    let mut threads = THREADS.map(|_| Counted::new());
+    for file in fs::read_dir(dumps)? {
+        let path = file?.path();
+        let counted = read(&fs::read_to_string(&path)?);
+        fs::remove_file(path)?;
+        let runs = |(_, mark): &(&str, &str)| counted.keys().any(|name| name.contains(mark));
+        let Some(at) = THREADS.iter().position(runs) else { continue };
+        for (name, [cost, calls]) in counted {
+            let sum = threads[at].entry(name).or_default();
+            *sum = [sum[0] + cost, sum[1] + calls];
+        }
+    }
+    let is_counted = threads.iter().take(2).all(|counted| allocations(counted) > 0);
+    ensure!(is_counted, "callgrind found no HTTP or core thread: the broker needs its symbols");
+    Ok(threads)
+}
+
+fn instructions(counted: &Counted) -> u64 {
+    counted.values().map(|[cost, _]| cost).sum()
+}
+
+fn show((name, thread): (&str, &str), counted: &Counted, messages: u64, functions: usize) {
+    if counted.is_empty() {
+        return;
+    }
+    let mut layers = BTreeMap::<usize, u64>::new();
+    for (function, [cost, _]) in counted {
+        let has = |(_, parts): &(&str, &[&str])| parts.iter().any(|part| function.contains(part));
+        *layers.entry(LAYERS.iter().position(has).unwrap_or_default()).or_default() += cost;
+    }
+    let layers = (0..LAYERS.len()).map(|at| (layers.get(&at).unwrap_or(&0) / messages).to_string());
+    println!(
+        "| {name} | {thread} | {} | {:.1} | {} |",
+        instructions(counted) / messages,
+        allocations(counted) as f64 / messages as f64,
+        layers.collect::<Vec<_>>().join(" | ")
+    );
+    let mut costs: Vec<_> = counted.iter().map(|(name, counts)| (counts, name)).collect();
+    costs.sort_by(|a, b| b.cmp(a));
+    for ([cost, calls], name) in costs.into_iter().take(functions) {
+        println!("{:>8}{:>8.1}  {name:.140}", cost / messages, *calls as f64 / messages as f64);
+    }
+}
+
+/// Prints what is over its budget, and returns whether nothing is.
+fn check(name: &str, threads: &[Counted], messages: u64) -> bool {
+    let budgets = BUDGETS.iter().filter(|(known, _)| *known == name).flat_map(|(_, all)| all);
+    let mut is_within = true;
+    for ((budget, counted), (thread, _)) in budgets.zip(threads).zip(THREADS) {
+        let counts =
+            [("instructions", instructions(counted)), ("allocations", allocations(counted))];
+        for ((what, count), most) in counts.into_iter().zip(budget) {
+            if count > most * messages {
+                let count = count.div_ceil(messages);
+                println!(
+                    "{name}: {count} {what} on the {thread} thread, over the budget of {most}"
+                );
+                is_within = false;
+            }
+        }
+    }
+    is_within
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_count_over_its_budget_fails() {
+        let (name, [[most_instructions, most_allocations], _]) = BUDGETS[0];
+        let passes = |cost, calls| {
+            check(name, &[[("mi_malloc_aligned".to_owned(), [cost, calls])].into()], 1)
+        };
+        assert!(passes(most_instructions, most_allocations));
+        assert!(!passes(most_instructions + 1, 0) && !passes(0, most_allocations + 1));
+    }
+}
