@@ -4,13 +4,15 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use parking_lot::{Condvar, Mutex};
 use queen_broker::api::{Api, CallError, PopRequest, Pushes};
 use queen_broker::{ExtendedOptions, Node, NodeParts};
-use queen_io::{Choice, DirEntry, Disk, DiskFile, OpenMode, SimDisk};
+use queen_io::sim::Choice;
+use queen_io::{DirEntry, Disk, DiskFile, OpenMode, SimDisk};
 use queen_record::layout::Shards;
 use queen_store::DiskStore;
 use tokio::task::JoinHandle;
@@ -183,7 +185,7 @@ impl Overlapping {
             let items: Vec<_> = names.iter().map(|name| item("q", name, Some(id))).collect();
             Ok(statuses(&api.produce(T, Pushes::Items(&items), REQUEST, DEADLINE).await?))
         });
-        let first = std::future::poll_fn(|context| pushing.as_mut().poll(context).into()).await;
+        let first = std::future::poll_fn(|context| Poll::Ready(pushing.as_mut().poll(context))).await;
         assert!(first.is_pending(), "{id} was confirmed without a sync");
         tokio::spawn(pushing)
     }
