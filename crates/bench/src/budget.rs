@@ -27,7 +27,9 @@ pub(crate) struct Args {
 }
 
 /// The messages of a request, each for another partition, and the number of requests.
-const SHAPES: [(u32, u32); 2] = [(1, 200), (50, 20)];
+const SHAPES: [(u32, u32); 2] = [(1, 30), (50, 4)];
+/// The lowest count of so many passes is used, because periodic tasks add to some of them.
+const PASSES: usize = 4;
 const STEPS: [&str; 3] = ["push", "pop", "ack"];
 
 /// The threads that serve requests, each with a function that only it runs. Background threads do not count.
@@ -80,9 +82,19 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
             work.run(&mut client, step).await?;
         }
         take_counts(&node, &dumps)?;
-        for step in STEPS {
-            work.run(&mut client, step).await?;
-            let (name, threads) = (format!("{step} of {width}"), take_counts(&node, &dumps)?);
+        let mut passes = STEPS.map(|_| Vec::new());
+        for _ in 0..PASSES {
+            for (step, counts) in STEPS.iter().zip(&mut passes) {
+                work.run(&mut client, step).await?;
+                counts.push(take_counts(&node, &dumps)?);
+            }
+        }
+        for (step, counts) in STEPS.iter().zip(&passes) {
+            let threads: [Counted; THREADS.len()] = std::array::from_fn(|thread| {
+                let of_thread = counts.iter().map(|threads| &threads[thread]);
+                of_thread.min_by_key(|counted| instructions(counted)).cloned().unwrap_or_default()
+            });
+            let name = format!("{step} of {width}");
             let messages = u64::from(width * requests);
             for ((thread, _), counted) in THREADS.iter().zip(&threads) {
                 show((&name, thread), counted, messages, args.functions);

@@ -34,6 +34,10 @@ pub fn new_id() -> Uuid {
 
 /// Whether the call comes from another member.
 pub fn is_forwarded(headers: &HeaderMap) -> bool {
+    // Comparing a few names costs less than hashing this one.
+    if headers.keys_len() <= 8 {
+        return headers.keys().any(|name| *name == FORWARDED);
+    }
     headers.contains_key(FORWARDED)
 }
 

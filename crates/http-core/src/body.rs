@@ -179,7 +179,7 @@ where
 
 /// Starts a wait that runs beside the read of a body only at the second poll.
 ///
-/// hyper delivers even a buffered body after the handler's first poll. Most requests then need no timer and no stop listener.
+/// hyper ends even a buffered chunked body only after the handler's first poll. It then needs no timer and no stop listener.
 pub async fn if_late(wait: impl Future<Output = ()>) {
     let mut is_first_poll = true;
     std::future::poll_fn(|context| {
@@ -200,7 +200,9 @@ where
 {
     let mut body = pin!(body);
     let mut left = bytes_max;
-    while let Some(frame) = body.frame().await {
+    while !body.is_end_stream()
+        && let Some(frame) = body.frame().await
+    {
         let Ok(frame) = frame else { return false };
         let Some(rest) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else {
             return false;
@@ -242,6 +244,10 @@ impl<'a> Collected<'a> {
             }
             self.make_room(len, budget).await?;
             self.push(data);
+            // hyper would report the end only after another poll of the connection.
+            if body.is_end_stream() {
+                break;
+            }
         }
         let bytes = if self.rest.is_empty() { self.first } else { self.rest.freeze() };
         Ok(Received { bytes, room: self.room })

@@ -17,13 +17,18 @@ pub struct Query<'a>(Vec<(Cow<'a, str>, &'a str)>);
 
 impl<'a> Query<'a> {
     pub fn new(raw: Option<&'a str>) -> Self {
-        let pairs = raw.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
-        let pairs = pairs.map(|pair| {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            // A name that is not UTF-8 is none of ours.
-            (decode(name).unwrap_or_default(), value)
-        });
-        Self(pairs.collect())
+        let mut rest = raw.unwrap_or_default();
+        let mut pairs = Vec::with_capacity(if rest.is_empty() { 0 } else { 8 });
+        while !rest.is_empty() {
+            let pair;
+            (pair, rest) = split_at_byte(rest, b'&');
+            if !pair.is_empty() {
+                let (name, value) = split_at_byte(pair, b'=');
+                // A name that is not UTF-8 is none of ours.
+                pairs.push((decode(name).unwrap_or_default(), value));
+            }
+        }
+        Self(pairs)
     }
 
     /// Whether there is any parameter.
@@ -84,8 +89,15 @@ impl<'a> Query<'a> {
     }
 }
 
+/// The text before an ASCII separator, and the rest. `split_once` costs more to set up than such short texts take to scan.
+fn split_at_byte(text: &str, separator: u8) -> (&str, &str) {
+    let (before, rest) =
+        text.split_at(text.bytes().position(|byte| byte == separator).unwrap_or(text.len()));
+    (before, rest.get(1..).unwrap_or_default())
+}
+
 fn decode(raw: &str) -> Option<Cow<'_, str>> {
-    if !raw.contains(['%', '+']) {
+    if !raw.bytes().any(|byte| matches!(byte, b'%' | b'+')) {
         return Some(Cow::Borrowed(raw));
     }
     let spaced = raw.replace('+', " ");

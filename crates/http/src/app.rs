@@ -27,7 +27,7 @@ use queen_http_core::peers::Peers;
 use queen_http_core::query::Query;
 use queen_http_core::route::rules::{ErrorFormat, Groups, Load, Locality, Retry};
 use queen_http_core::route::{Matched, Route};
-use queen_http_core::warning;
+use queen_http_core::{holder, warning};
 use queen_record::headers::HeaderLimits;
 
 use crate::authorize::{self, AccessOptions, Caller};
@@ -184,6 +184,12 @@ impl<A: Api> App<A> {
         (matched, caller): (&Matched, &Caller),
         link: Link,
     ) -> Handled {
+        if matched.route.rules.leases
+            && !attempt::is_forwarded(&parts.headers)
+            && let Some(client) = link.activity.client.get()
+        {
+            parts.headers.insert(holder::CLIENT, client.clone());
+        }
         let is_poll = matched.route.rules.long_poll.is_some();
         let is_overflow = parts.extensions.get::<Overflowed>().is_some();
         let _parked = is_poll.then(|| self.guard.park(parts, is_overflow));

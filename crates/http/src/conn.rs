@@ -20,11 +20,12 @@
 use std::io;
 use std::mem::MaybeUninit;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
+use hyper::header::HeaderValue;
 use queen_http_core::budget::Taker;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
@@ -65,6 +66,8 @@ pub(crate) struct Activity {
     pub(crate) is_draining: AtomicBool,
     /// Another node opened the connection.
     pub(crate) is_peer: AtomicBool,
+    /// The client's address.
+    pub(crate) client: OnceLock<HeaderValue>,
 }
 
 impl Activity {
@@ -137,6 +140,8 @@ pub(crate) struct TimedStream {
     ended_seen: u32,
     /// Fires at or before `at`.
     timer: Pin<Box<Sleep>>,
+    /// The task that the timer wakes.
+    timer_waker: Option<Waker>,
     /// Set while a closed connection is still read.
     linger: Option<Linger>,
 }
@@ -151,7 +156,16 @@ impl TimedStream {
     pub(crate) fn new(stream: TcpStream, activity: Arc<Activity>, deadlines: Deadlines) -> Self {
         let at = Instant::now() + deadlines.head;
         let timer = Box::pin(tokio::time::sleep_until(at));
-        Self { stream, activity, deadlines, at, ended_seen: 0, timer, linger: None }
+        Self {
+            stream,
+            activity,
+            deadlines,
+            at,
+            ended_seen: 0,
+            timer,
+            timer_waker: None,
+            linger: None,
+        }
     }
 
     /// Restarts the head deadline after a TLS handshake, whose bytes were not part of a request.
@@ -178,7 +192,10 @@ impl TimedStream {
 
     /// An answer that a slow client takes piece by piece is not idleness.
     fn has_written(&mut self) {
-        if !self.look() && !self.activity.in_head.load(Ordering::Relaxed) {
+        let ended_before = self.ended_seen;
+        let is_idle = !self.look() && !self.activity.in_head.load(Ordering::Relaxed);
+        // Otherwise `look` has just set it.
+        if is_idle && self.ended_seen == ended_before {
             self.at = Instant::now() + self.deadlines.idle;
         }
     }
@@ -187,6 +204,9 @@ impl TimedStream {
     fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<()> {
         loop {
             let is_exempt = self.look();
+            if self.is_timer_armed(is_exempt, context) {
+                return Poll::Pending;
+            }
             let now = Instant::now();
             if !is_exempt && now >= self.at {
                 return Poll::Ready(());
@@ -198,9 +218,22 @@ impl TimedStream {
                 self.timer.as_mut().reset(wanted);
             }
             if self.timer.as_mut().poll(context).is_pending() {
+                self.timer_waker = Some(context.waker().clone());
                 return Poll::Pending;
             }
         }
+    }
+
+    /// Whether the timer will wake this task in time as it is. That is true for most requests, and needs no clock.
+    fn is_timer_armed(&self, is_exempt: bool, context: &Context<'_>) -> bool {
+        let is_in_time = if is_exempt {
+            self.deadlines.head <= self.deadlines.idle
+        } else {
+            self.timer.deadline() <= self.at
+        };
+        is_in_time
+            && !self.timer.is_elapsed()
+            && self.timer_waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker()))
     }
 
     /// Fails if a lease is about to be written to a client that has left. It asks the kernel, because the runtime learns of
@@ -246,6 +279,7 @@ impl TimedStream {
             Poll::Pending => {}
         }
         // The timer may fire early for `poll_deadline`.
+        self.timer_waker = None;
         self.timer.as_mut().reset(Instant::now() + LOOK_EVERY);
         if self.timer.as_mut().poll(context).is_ready() {
             context.waker().wake_by_ref();
@@ -275,6 +309,7 @@ impl TimedStream {
             }
         }
         let Some(linger) = self.linger else { return Poll::Ready(()) };
+        self.timer_waker = None;
         self.timer.as_mut().reset(linger.until);
         self.timer.as_mut().poll(context)
     }

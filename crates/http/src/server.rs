@@ -226,6 +226,9 @@ impl<A: Api> Connection<A> {
             HeaderValue::try_from(address.to_string()).ok()
         });
         let activity = Arc::new(Activity::default());
+        if let Some(client) = client {
+            activity.client.get_or_init(|| client);
+        }
         let deadlines = Deadlines {
             linger_bytes: app.options.body_bytes_max,
             head: options.head_timeout,
@@ -247,11 +250,7 @@ impl<A: Api> Connection<A> {
             if !may_forward {
                 attempt::unmark(request.headers_mut());
             }
-            if !attempt::is_forwarded(request.headers()) {
-                if let Some(client) = &client {
-                    request.headers_mut().insert(queen_http_core::holder::CLIENT, client.clone());
-                }
-            } else if of_service.is_new() {
+            if of_service.is_new() && attempt::is_forwarded(request.headers()) {
                 of_service.is_peer.store(true, Ordering::Relaxed);
             }
             let is_http2 = request.version() == Version::HTTP_2;

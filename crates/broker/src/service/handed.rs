@@ -4,14 +4,18 @@ use queen_api::{PushAnswer, PushStatus};
 use queen_cycle::PartAnswer;
 use queen_planner::push::{PushPart, PushVerdict};
 use queen_record::ids::Uuid;
+use smallvec::SmallVec;
 
 use crate::prepare::Prepared;
+
+/// The IDs of a part's items.
+type Minted = SmallVec<[Uuid; 1]>;
 
 /// A prepared push that is handed over, and what its answers are made of.
 pub(super) struct Handed {
     pub(super) parts: Vec<PushPart>,
     /// The id that each item had.
-    pub(super) minted: Vec<Vec<Uuid>>,
+    pub(super) minted: Vec<Minted>,
     pub(super) places: Vec<(u32, u32)>,
 }
 
@@ -24,7 +28,7 @@ pub(super) fn hand_over(prepared: Prepared) -> Handed {
 
 pub(super) fn push_answer(
     place: (u32, u32),
-    minted: &[Vec<Uuid>],
+    minted: &[Minted],
     answers: &[PartAnswer],
 ) -> PushAnswer {
     let (part, item) = (place.0 as usize, place.1 as usize);

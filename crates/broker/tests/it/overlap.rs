@@ -185,7 +185,8 @@ impl Overlapping {
             let items: Vec<_> = names.iter().map(|name| item("q", name, Some(id))).collect();
             Ok(statuses(&api.produce(T, Pushes::Items(&items), REQUEST, DEADLINE).await?))
         });
-        let first = std::future::poll_fn(|context| Poll::Ready(pushing.as_mut().poll(context))).await;
+        let first =
+            std::future::poll_fn(|context| Poll::Ready(pushing.as_mut().poll(context))).await;
         assert!(first.is_pending(), "{id} was confirmed without a sync");
         tokio::spawn(pushing)
     }

@@ -187,12 +187,12 @@ fn render(ids: &[String], answers: &[AckAnswer]) -> Json {
             Ok(done) => (*done, None),
             Err(text) => (AckDone::default(), Some(&**text)),
         };
-        json.next().raw("{").field("index").u64(wide(index));
-        json.field("transactionId").string(id).field("success").bool(failure.is_none());
-        json.field("error").option(failure, Json::string);
-        json.field("leaseReleased").bool(done.lease_released);
-        json.field("dlq").bool(done.dead_lettered);
-        json.field("noop").bool(done.noop).raw("}");
+        json.next().raw(r#"{"index":"#).u64(wide(index));
+        json.raw(r#","transactionId":"#).string(id).raw(r#","success":"#).bool(failure.is_none());
+        json.raw(r#","error":"#).option(failure, Json::string);
+        json.raw(r#","leaseReleased":"#).bool(done.lease_released);
+        json.raw(r#","dlq":"#).bool(done.dead_lettered);
+        json.raw(r#","noop":"#).bool(done.noop).raw("}");
     }
     json.raw("]");
     json

@@ -394,8 +394,9 @@ fn render(queue: &str, group: &str, answer: &Consumed, policy: Policy) -> Json {
     }
     lease(json.field("leaseId"), answer.lease.as_ref());
     json.field("consumerGroup").string(group).field("messages").raw("[");
+    let mut fields = SharedFields::default();
     for claim in &answer.claims {
-        render_claim(&mut json, claim, answer.lease.as_ref(), group);
+        render_claim(&mut json, claim, (answer.lease.as_ref(), group), &mut fields);
     }
     json.raw("]").field("partitionsClaimed").u64(wide(answer.claims.len()));
     own_keys(&mut json, answer, policy);
@@ -403,30 +404,53 @@ fn render(queue: &str, group: &str, answer: &Consumed, policy: Policy) -> Json {
     json
 }
 
-fn render_claim(json: &mut Json, claim: &ClaimedMessages, leased: Option<&Uuid>, group: &str) {
-    // The fields that the messages of one push share are written once and then copied.
-    let mut common: Option<(Micros, Range<usize>)> = None;
+/// Where the response already has fields that the messages of several partitions share. They are copied from there.
+#[derive(Default)]
+struct SharedFields {
+    created: Option<(Micros, Range<usize>)>,
+    lease_and_group: Option<((), Range<usize>)>,
+}
+
+/// Copies what `write` appended for the same key last time, or else calls it.
+fn write_or_repeat<K: PartialEq>(
+    json: &mut Json,
+    (last, key): (&mut Option<(K, Range<usize>)>, K),
+    write: impl FnOnce(&mut Json) -> &mut Json,
+) {
+    if let Some((_, fields)) = last.as_ref().filter(|(known, _)| *known == key) {
+        json.repeat(fields.clone());
+    } else {
+        let start = json.as_slice().len();
+        *last = Some((key, start..write(json).as_slice().len()));
+    }
+}
+
+fn render_claim(
+    json: &mut Json,
+    claim: &ClaimedMessages,
+    (leased, group): (Option<&Uuid>, &str),
+    shared: &mut SharedFields,
+) {
+    let mut of_push = None;
     for message in &claim.messages {
-        json.next().raw("{").field("id").uuid(&message.id);
-        json.field("transactionId").text(&message.transaction_id);
-        json.field("traceId").option(message.trace_id.as_ref(), Json::uuid);
-        json.field("data").verbatim(&message.data);
+        json.next().raw(r#"{"id":"#).uuid(&message.id);
+        json.raw(r#","transactionId":"#).text(&message.transaction_id);
+        json.raw(r#","traceId":"#).option(message.trace_id.as_ref(), Json::uuid);
+        json.raw(r#","data":"#).verbatim(&message.data);
         queen_http_core::headers::write(json, &message.headers);
-        json.field("producerSub").option(message.producer_sub.as_deref(), Json::text);
-        if let Some((_, fields)) = common.as_ref().filter(|(at, _)| *at == message.created) {
-            json.repeat(fields.clone());
-        } else {
-            let start = json.as_slice().len();
-            json.field("createdAt").iso3(message.created);
-            partition_id(json.field("partitionId"), claim)
-                .field("partition")
-                .string(&claim.partition);
-            lease(json.field("leaseId"), leased);
-            json.field("consumerGroup").string(group);
-            json.field("deliveryAttempt").u64(claim.attempt.into());
-            common = Some((message.created, start..json.as_slice().len()));
-        }
-        json.field("offset").u64(message.offset.0).raw("}");
+        json.raw(r#","producerSub":"#).option(message.producer_sub.as_deref(), Json::text);
+        write_or_repeat(json, (&mut of_push, message.created), |json| {
+            write_or_repeat(json, (&mut shared.created, message.created), |json| {
+                json.raw(r#","createdAt":"#).iso3(message.created)
+            });
+            partition_id(json.raw(r#","partitionId":"#), claim);
+            json.raw(r#","partition":"#).string(&claim.partition);
+            write_or_repeat(json, (&mut shared.lease_and_group, ()), |json| {
+                lease(json.raw(r#","leaseId":"#), leased).raw(r#","consumerGroup":"#).string(group)
+            });
+            json.raw(r#","deliveryAttempt":"#).u64(claim.attempt.into())
+        });
+        json.raw(r#","offset":"#).u64(message.offset.0).raw("}");
     }
 }
 

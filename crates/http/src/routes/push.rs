@@ -182,16 +182,16 @@ fn render<'a>(
     let mut json = Json::with_capacity(answers.len() * ELEMENT_BYTES + 2);
     json.raw("[");
     for (index, ((queue, id), answer)) in named.zip(answers).enumerate() {
-        json.next().raw("{").field("index").u64(wide(index));
-        json.field("message_id").uuid(&answer.message_id).field("transaction_id");
+        json.next().raw(r#"{"index":"#).u64(wide(index));
+        json.raw(r#","message_id":"#).uuid(&answer.message_id).raw(r#","transaction_id":"#);
         match id {
             Some(id) => json.string(id),
             None => json.uuid(&answer.message_id),
         };
-        json.field("queueName").string(queue).field("status");
+        json.raw(r#","queueName":"#).string(queue).raw(r#","status":"#);
         match &answer.status {
-            PushStatus::Queued(offset) => json.string("queued").field("offset").u64(offset.0),
-            PushStatus::Duplicate(offset) => json.string("duplicate").field("offset").u64(offset.0),
+            PushStatus::Queued(offset) => json.raw(r#""queued","offset":"#).u64(offset.0),
+            PushStatus::Duplicate(offset) => json.raw(r#""duplicate","offset":"#).u64(offset.0),
             PushStatus::Refused(refusal) => {
                 json.string("error").field("error").string(&refusal.to_string());
                 json.field("code").string(refusal.code())
