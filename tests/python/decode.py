@@ -15,6 +15,7 @@ import re
 import struct
 import sys
 import tempfile
+import uuid
 from collections import defaultdict
 
 import xxhash
@@ -28,6 +29,7 @@ UNUSED = 0xFFFF_FFFF_FFFF_FFFF
 BODY_MAX = 256 << 20
 MESSAGE, ENTRY, STUB = 0, 2, 3
 COMPRESSED = 0x80
+RUN = 0x8200
 DEFAULT_TENANT = "00000000-0000-0000-0000-000000000001"
 
 
@@ -205,6 +207,46 @@ def check_hashes(path, records, log_length, file_id):
     need(found == wanted, f"{path}: {len(found)} records, {len(wanted)} in the file, or other values")
 
 
+def read_run(data, now):
+    """Yields the effects of a run. New partitions and appends get their plain bodies, and the others none."""
+    reader, pid, queue = Reader(data), 0, b""
+
+    def signed():
+        value = reader.varint()
+        return (value >> 1) ^ -(value & 1)
+
+    def blob(content):
+        return struct.pack("<I", len(content)) + content
+
+    def name():
+        return blob(reader.take(reader.varint()))
+
+    while reader.at < len(data):
+        item = reader.u8()
+        need(item <= 8, f"run item {item}")
+        if item >= 5:
+            pid += signed()
+        if item == 0:
+            queue = blob(str(uuid.UUID(bytes=reader.take(16))).encode()) + name()
+        elif item in (1, 4):
+            name()
+        elif item in (2, 3):
+            reader.take(16)
+        elif item == 5:
+            yield 5, 1, struct.pack("<Q", pid) + reader.take(16) + queue + name() + struct.pack("<q", now + signed())
+        elif item == 6:
+            base, created, retained, count = reader.varint(), now + signed(), reader.varint(), reader.varint()
+            head = struct.pack("<QHQIq", pid, 0, base, count, created)
+            yield 7, 1, head + blob(reader.take(16 * count)) + blob(struct.pack("<I", retained))
+        elif item == 7:
+            flags = reader.u8()
+            for _ in range(5 + bool(flags & 1) + 3 * bool(flags & 2) + 2 * bool(flags & 8)):
+                reader.varint()
+            yield 8, 1, b""
+        else:
+            yield 0x8101, 0x8000, b""
+
+
 def read_entry(data):
     """The effects of an entry, as (kind, version, body), and its fields that matter here."""
     head = Reader(data)
@@ -231,7 +273,8 @@ def read_entry(data):
     effects = []
     for _ in range(reader.u32()):
         kind, version = reader.u16(), reader.u16()
-        effects.append((kind, version, reader.blob()))
+        body = reader.blob()
+        effects.extend(read_run(body, now) if kind == RUN else [(kind, version, body)])
     reader.end("entry body")
     need(covered in (0, len(effects)), "effects of no command")
     return effects, now, pid_base
