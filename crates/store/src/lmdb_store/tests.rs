@@ -37,8 +37,19 @@ impl Place {
         self.root.path().join("store")
     }
 
+    /// A child process of another test shares the lock of a store that was just closed, until it executes its program.
     fn open(&self) -> LmdbStore {
-        LmdbStore::open(&self.directory(), OPTIONS).unwrap()
+        let until = std::time::Instant::now() + std::time::Duration::from_secs(20);
+        loop {
+            match LmdbStore::open(&self.directory(), OPTIONS) {
+                Err(StoreError::Fault { operation: "lock", .. })
+                    if std::time::Instant::now() < until =>
+                {
+                    std::thread::yield_now();
+                }
+                opened => return opened.unwrap(),
+            }
+        }
     }
 
     fn open_eager(&self) -> Eager {
