@@ -32,6 +32,9 @@ const SHAPES: [(u32, u32); 2] = [(1, 30), (50, 4)];
 const PASSES: usize = 4;
 const STEPS: [&str; 3] = ["push", "pop", "ack"];
 
+/// The histograms of the metrics are drained on the HTTP thread, at times that do not depend on the requests.
+const FLAGS: &str = "--separate-threads=yes '--toggle-collect=*::drain_histograms_to_distributions' --collect-atstart=yes";
+
 /// The threads that serve requests, each with a function that only it runs. Background threads do not count.
 const THREADS: [(&str, &str); 3] =
     [("HTTP", "hyper::proto"), ("core", "queen_cycle::"), ("lookup", "Reader::look_up")];
@@ -65,7 +68,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
     let (dir, broker) = (scratch.path(), args.binary.unwrap_or_else(|| beside("queen")));
     let dumps = dir.join("dumps");
     fs::create_dir(&dumps)?;
-    let binary = &wrapper(dir, &dumps.join("out"), &broker, "--separate-threads=yes")?;
+    let binary = &wrapper(dir, &dumps.join("out"), &broker, FLAGS)?;
     let settings = &[("QUEEN_HTTP_THREADS".to_owned(), "1".to_owned())];
     let node = Node::start(&Program::Broker { binary, settings }, dir).await?;
     let (pad, mut client) = (Pad::new(), node.connect().await?);

@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 use crate::support::{DEADLINE, REQUEST, Rig, T, dir, ids, item, options, pop, statuses};
 
 const CORE: &str = "queen-core";
-const LOG: &str = "queen-log";
+const LOG: &str = "queen-writer";
 /// Partitions of a large push.
 const WIDE: usize = 40;
 
@@ -158,6 +158,7 @@ impl Overlapping {
     async fn start() -> (Self, Vec<Pushing>) {
         let mut rig = Rig::new();
         rig.stop();
+        rig.disk.settle();
         let (gate, in_flight) = (Arc::<Gate>::default(), InFlight(Arc::default()));
         let disk: Arc<dyn Disk> = Arc::new(Gated(rig.disk.clone(), gate.clone()));
         let store = Box::new(DiskStore::open(disk.clone(), &dir().join("store")).unwrap());

@@ -43,7 +43,7 @@ impl LogThread {
                 }
             }
         };
-        let thread = std::thread::Builder::new().name("queen-log".to_owned()).spawn(run)?;
+        let thread = std::thread::Builder::new().name("queen-writer".to_owned()).spawn(run)?;
         Ok(Self { running: Some((proposals, thread)), results, sizes: VecDeque::new() })
     }
 
