@@ -2,7 +2,7 @@
 //!
 //! A partition is in at most one request at a time. That keeps its order through repetitions.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
@@ -79,7 +79,7 @@ struct ItemResult {
 #[derive(Default)]
 struct Buffer {
     /// The unsent items of each partition that is ready or in a request.
-    partitions: BTreeMap<Key, VecDeque<Item>>,
+    partitions: HashMap<Key, VecDeque<Item>>,
     /// The partitions that have items and are in no request, oldest first.
     ready: VecDeque<Key>,
     senders: usize,
@@ -204,8 +204,7 @@ impl Producer {
         let mut parts = vec![batch];
         while let Some(mut part) = parts.pop() {
             let Some(deadline) = part.iter().map(|item| item.deadline).min() else { continue };
-            let items = part.iter().map(|item| &*item.json).collect::<Vec<_>>().join(",");
-            let request = Request::post(&["push"]).text(format!(r#"{{"items":[{items}]}}"#));
+            let request = Request::post(&["push"]).text(body(&part));
             let count = part.len();
             let is_complete = |results: &Vec<ItemResult>| results.len() == count;
             let mut refused =
@@ -254,6 +253,18 @@ impl Producer {
             item.fail(&blocked);
         }
     }
+}
+
+fn body(items: &[Item]) -> String {
+    const START: &str = r#"{"items":["#;
+    let bytes: usize = items.iter().map(|item| item.json.len() + 1).sum();
+    let mut body = String::with_capacity(START.len() + bytes + 2);
+    body.push_str(START);
+    for (index, item) in items.iter().enumerate() {
+        body.push_str(if index == 0 { "" } else { "," });
+        body.push_str(&item.json);
+    }
+    body + "]}"
 }
 
 /// Passes on the results. Returns the items that were refused together with others.

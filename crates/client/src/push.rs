@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
-use serde_json::{Value, json};
 
 use crate::error::Error;
 
 const DEFAULT_PARTITION: &str = "Default";
+/// Room for the field names and a generated ID.
+const OTHER_BYTES: usize = 112;
 
 /// A message and its destination.
 #[derive(Clone, Debug)]
@@ -55,20 +56,25 @@ impl Push {
 
     /// The item of a push or a transaction.
     pub(crate) fn to_item(&self, id: &str) -> Result<String, Error> {
-        self.encode(&json!({"transactionId": id}))
+        #[derive(Serialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Id<'a> {
+            transaction_id: &'a str,
+        }
+        self.encode(&Id { transaction_id: id })
     }
 
     /// A JSON object with the message and these other fields. The payload keeps its exact text.
-    pub(crate) fn encode(&self, other: &Value) -> Result<String, Error> {
+    pub(crate) fn encode(&self, other: &impl Serialize) -> Result<String, Error> {
         #[derive(Serialize)]
-        struct Fields<'a> {
+        struct Fields<'a, T> {
             queue: &'a str,
             partition: &'a str,
             payload: &'a RawValue,
             #[serde(skip_serializing_if = "Option::is_none")]
             headers: Option<&'a BTreeMap<String, String>>,
             #[serde(flatten)]
-            other: &'a Value,
+            other: &'a T,
         }
         let Self { queue, partition, transaction_id, headers, payload } = self;
         // The broker would replace an empty ID, and a repetition would be stored again.
@@ -79,8 +85,11 @@ impl Push {
         }
         let payload = payload.as_deref().map_err(Clone::clone)?;
         let headers = Some(headers).filter(|headers| !headers.is_empty());
-        serde_json::to_string(&Fields { queue, partition, payload, headers, other })
-            .map_err(|error| not_json(&error))
+        let size = queue.len() + partition.len() + payload.get().len() + OTHER_BYTES;
+        let mut json = Vec::with_capacity(size);
+        serde_json::to_writer(&mut json, &Fields { queue, partition, payload, headers, other })
+            .map_err(|error| not_json(&error))?;
+        String::from_utf8(json).map_err(|error| Error::invalid(error.to_string()))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Runs the messages of a pop: its partitions side by side, each in order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
@@ -178,7 +178,7 @@ async fn process<'a>(
 /// A seek ends a lease early, and its holder finds out only at the next renewal. Meanwhile the same worker can receive
 /// the partition again.
 #[derive(Default)]
-pub(super) struct Partitions(watch::Sender<BTreeMap<String, Arc<Lease>>>);
+pub(super) struct Partitions(watch::Sender<HashMap<String, Arc<Lease>>>);
 
 impl Partitions {
     /// Cancels the partition's previous job, if there is one, and waits for its lane. Returns `None` if this job is

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::{Value, json};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -20,7 +20,8 @@ use crate::clock::{self, Moment};
 use crate::connection::Backoff;
 use crate::error::{Error, ErrorKind};
 use crate::lock;
-use crate::transaction::{self, Transaction, set};
+use crate::push::not_json;
+use crate::transaction::{self, Transaction};
 use crate::transport::Request;
 
 /// How long an ack is repeated, even if its lease seems to have expired. The job's work is lost without it.
@@ -64,7 +65,8 @@ pub(super) async fn settle(
         job.lease().leave(job.partition());
     }
     if result.is_ok() && !writes.is_empty() {
-        match commit(worker, job, writes).await? {
+        // Boxed, because the future of every lane would otherwise have room for it.
+        match Box::pin(commit(worker, job, writes)).await? {
             Ok(settled) => return Ok(settled),
             Err(error) => result = Err(JobError::Failed(error.message)),
         }
@@ -72,7 +74,7 @@ pub(super) async fn settle(
     if result.is_err() {
         job.lease().leave(job.partition());
     }
-    let (ack, mut retries) = (ack(job, &result), Retries::new(worker, job, ACK_PATIENCE));
+    let (ack, mut retries) = (Ack::new(job, &result), Retries::new(worker, job, ACK_PATIENCE));
     // Only the first attempt pops, because each repetition could lease more.
     let mut may_pop = is_last || result.is_err();
     let acked = loop {
@@ -117,7 +119,8 @@ async fn commit(
     job: &Job,
     writes: Transaction,
 ) -> Result<Result<Settled, Error>, Error> {
-    let request = match writes.with_ack(ack(job, &Ok(())), &worker.options.group) {
+    let ack = serde_json::to_value(Ack::new(job, &Ok(()))).map_err(|error| not_json(&error));
+    let request = match ack.and_then(|ack| writes.with_ack(ack, &worker.options.group)) {
         Ok(request) => request,
         Err(error) => return Ok(Err(error)),
     };
@@ -178,7 +181,7 @@ async fn release_once(worker: &Running, lease: &str, jobs: &[&Job]) -> Result<u6
         Err(error) => return Err(error),
     }
     // A `retry` ack counts no failure, but it counts the delivery.
-    let acks: Vec<Value> = jobs.iter().map(|job| ack(job, &Err(JobError::Released))).collect();
+    let acks: Vec<Ack> = jobs.iter().map(|job| Ack::new(job, &Err(JobError::Released))).collect();
     let mut released = 0;
     for (job, result) in jobs.iter().zip(ack_alone(worker, &acks).await?) {
         if result.dlq {
@@ -245,30 +248,60 @@ fn attempt_timeout(worker: &Running) -> Duration {
         .min(worker.connection.options.timeout)
 }
 
-fn ack(job: &Job, result: &Result<(), JobError>) -> Value {
-    let message = job.message();
-    let mut ack = json!({
-        "transactionId": message.transaction_id,
-        "partitionId": message.partition_id,
-        "leaseId": message.lease_id,
-    });
-    let status = match result {
-        Ok(()) => "completed",
-        Err(JobError::Failed(_)) => "failed",
-        Err(JobError::DeadLetter(_)) => "dlq",
-        Err(_) => "retry",
-    };
-    set(&mut ack, "status", status);
-    if let Err(JobError::Failed(error) | JobError::DeadLetter(error)) = result {
-        set(&mut ack, "error", error.split_at(error.floor_char_boundary(ERROR_BYTES_MAX)).0);
-    }
-    if let Err(JobError::Retry { delay, whole_key }) = result {
-        set(&mut ack, "delayMs", clock::millis(*delay));
-        if *whole_key {
-            set(&mut ack, "delayKey", true);
+/// One acknowledgment of a request.
+#[derive(Clone)]
+struct Ack {
+    job: Job,
+    status: &'static str,
+    error: Option<String>,
+    delay_ms: Option<u64>,
+    delays_key: bool,
+}
+
+impl Ack {
+    fn new(job: &Job, result: &Result<(), JobError>) -> Self {
+        let plain = |status| Self {
+            job: job.clone(),
+            status,
+            error: None,
+            delay_ms: None,
+            delays_key: false,
+        };
+        let cut = |error: &str| {
+            Some(error.split_at(error.floor_char_boundary(ERROR_BYTES_MAX)).0.to_owned())
+        };
+        match result {
+            Ok(()) => plain("completed"),
+            Err(JobError::Failed(error)) => Self { error: cut(error), ..plain("failed") },
+            Err(JobError::DeadLetter(error)) => Self { error: cut(error), ..plain("dlq") },
+            Err(JobError::Retry { delay, whole_key }) => Self {
+                delay_ms: Some(clock::millis(*delay)),
+                delays_key: *whole_key,
+                ..plain("retry")
+            },
+            Err(_) => plain("retry"),
         }
     }
-    ack
+}
+
+impl Serialize for Ack {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (message, mut fields) = (self.job.message(), serializer.serialize_map(None)?);
+        fields.serialize_entry("transactionId", &message.transaction_id)?;
+        fields.serialize_entry("partitionId", &message.partition_id)?;
+        fields.serialize_entry("leaseId", &message.lease_id)?;
+        fields.serialize_entry("status", self.status)?;
+        if let Some(error) = &self.error {
+            fields.serialize_entry("error", error)?;
+        }
+        if let Some(delay) = &self.delay_ms {
+            fields.serialize_entry("delayMs", delay)?;
+        }
+        if self.delays_key {
+            fields.serialize_entry("delayKey", &true)?;
+        }
+        fields.end()
+    }
 }
 
 /// The acks that wait for a request.
@@ -282,13 +315,13 @@ pub(super) struct Acks {
 type Reply = (Result<AckResult, Error>, Option<Slot>);
 
 struct Waiting {
-    ack: Value,
+    ack: Ack,
     slot: Option<Slot>,
     reply: oneshot::Sender<Reply>,
 }
 
 /// Sends an ack once, in the next request.
-async fn submit(worker: &Arc<Running>, ack: Value, slot: Option<Slot>) -> Reply {
+async fn submit(worker: &Arc<Running>, ack: Ack, slot: Option<Slot>) -> Reply {
     let (reply, response) = oneshot::channel();
     add(worker, Waiting { ack, slot, reply });
     let ended = || Error::new(ErrorKind::Other, "the task that sends acks has ended");
@@ -317,7 +350,7 @@ fn next_batch(worker: &Running) -> Option<Vec<Waiting>> {
 }
 
 async fn send(worker: &Arc<Running>, mut batch: Vec<Waiting>) {
-    let acks: Vec<Value> = batch.iter_mut().map(|waiting| waiting.ack.take()).collect();
+    let acks: Vec<Ack> = batch.iter().map(|waiting| waiting.ack.clone()).collect();
     let has_route = lock(&worker.plain_acks_until).has_passed();
     let pops =
         has_route && !worker.control.is_stopping() && batch.iter().any(|it| it.slot.is_some());
@@ -347,20 +380,27 @@ async fn send(worker: &Arc<Running>, mut batch: Vec<Waiting>) {
     }
 }
 
-fn body(worker: &Running, acks: &[Value]) -> Value {
-    json!({"acknowledgments": acks, "consumerGroup": worker.options.group})
+fn body(worker: &Running, acks: &[Ack]) -> Result<String, Error> {
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Body<'a> {
+        acknowledgments: &'a [Ack],
+        consumer_group: &'a str,
+    }
+    serde_json::to_string(&Body { acknowledgments: acks, consumer_group: &worker.options.group })
+        .map_err(|error| not_json(&error))
 }
 
 /// Returns one result for each ack.
-async fn ack_alone(worker: &Running, acks: &[Value]) -> Result<Vec<AckResult>, Error> {
-    let request = Request::post(&["ack", "batch"]).json(&body(worker, acks));
+async fn ack_alone(worker: &Running, acks: &[Ack]) -> Result<Vec<AckResult>, Error> {
+    let request = Request::post(&["ack", "batch"]).text(body(worker, acks)?);
     let is_complete = |results: &Vec<AckResult>| results.len() == acks.len();
     worker.attempt_expecting(&request, attempt_timeout(worker), is_complete).await
 }
 
 async fn ack_and_pop(
     worker: &Arc<Running>,
-    acks: &[Value],
+    acks: &[Ack],
     batch: &mut [Waiting],
 ) -> Result<Vec<AckResult>, Error> {
     /// `nextError` is not read: without a next message the worker sends a plain pop, which reports an error that persists.
@@ -370,7 +410,7 @@ async fn ack_and_pop(
         next: Option<Popped>,
     }
     let options = &worker.options;
-    let request = Request::post(&["ack", "pop", &options.queue]).json(&body(worker, acks));
+    let request = Request::post(&["ack", "pop", &options.queue]).text(body(worker, acks)?);
     let request = request.with_some("partition", options.partition.as_ref());
     let request =
         poll::popping(worker, request, batch.iter().filter(|it| it.slot.is_some()).count());
