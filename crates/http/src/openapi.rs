@@ -33,6 +33,7 @@ const FAILURES: &[(u16, &str)] = &[
         "The token lacks the required role or grant, or a browser sent the request from another site",
     ),
     (405, "The path does not support this method"),
+    (408, "The body did not arrive within 60 seconds. The connection is closed"),
     (413, "The body, a name or the number of items exceeds its limit"),
     (
         429,
