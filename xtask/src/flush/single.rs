@@ -117,7 +117,8 @@ pub(super) fn new_logs(rig: &Rig<'_>) -> Result<String> {
 
 /// Confirmed pushes survive a cut while large requests of several clients keep entries in flight on the log thread.
 pub(super) fn overlap(rig: &Rig<'_>) -> Result<String> {
-    const QUEUES: usize = 12;
+    /// Enough for a large request.
+    const QUEUES: usize = 44;
     let mut device = rig.device()?;
     let (options, mut rng) = (node_on(rig, &device)?, Rng::new(rig.seed));
     let mut clients: Vec<Pushes> = (0..4).map(Pushes::of_client).collect();

@@ -11,12 +11,13 @@ use queen_record::ids::Tenant;
 
 /// Costs in nanoseconds. Only their order of magnitude matters.
 const REQUEST_NS: u64 = 3000;
-/// A partition, acknowledgment, key or timer.
+/// A partition, key or timer, or an acknowledgment in a transaction.
 const ROW_NS: u64 = 2000;
 const MESSAGE_NS: u64 = 300;
 const BYTE_NS: u64 = 1;
-/// From this cost, about 16 KiB or 8 partitions, a request is worth a round of its own.
-const LARGE_NS: u64 = 20_000;
+/// From this cost, about 96 KiB or 40 partitions, a request is worth a round of its own. That round needs its own sync, which
+/// takes about as much CPU time.
+const LARGE_NS: u64 = 100_000;
 
 /// What the scheduler knows of a request.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +57,13 @@ impl Load {
                 let partitions = pop.partitions.unwrap_or(1).min(messages);
                 Self::new(Some(pop.tenant), queue, partitions as usize, messages as usize)
             }
-            Command::Acknowledge(acks, _) => rows(acks.tenant, acks.items.len()),
+            Command::Acknowledge(acks, _) => {
+                let runs = acks.items.chunk_by(|one, next| {
+                    (one.partition_id, one.partition_uuid)
+                        == (next.partition_id, next.partition_uuid)
+                });
+                Self::new(Some(acks.tenant), None, runs.count(), acks.items.len())
+            }
             Command::ExtendLease(request, _) => rows(request.tenant, 1),
             Command::Kv(command) => rows(command.tenant, command.ops.len()),
             Command::Timers(request, _) => rows(request.tenant, request.changes.len()),
@@ -90,5 +97,32 @@ impl Load {
         let queue = queue.map(|name| FixedState::default().hash_one(name));
         let cost_ns = REQUEST_NS + rows as u64 * ROW_NS + messages as u64 * MESSAGE_NS;
         Self { tenant, queue, cost_ns, bytes: 0 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use queen_api::{Ack, AckStatus, Acks};
+    use queen_record::ids::PartitionId;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    fn acks(partitions: impl Iterator<Item = u64>) -> Load {
+        let ack = |id| Ack::new(String::new(), Some(PartitionId(id)), None, AckStatus::Completed);
+        let acks = Acks::new(Tenant::DEFAULT, "g".to_owned(), partitions.map(ack).collect());
+        Load::of(&Command::Acknowledge(acks, oneshot::channel().0))
+    }
+
+    #[test]
+    fn acks_are_large_by_their_partitions() {
+        assert!(acks(0..100).is_large());
+        assert!(!acks(std::iter::repeat_n(7, 100)).is_large());
+    }
+
+    /// Such as a transaction that acks ten messages, pushes ten to each of two queues and writes a key.
+    #[test]
+    fn a_dozen_rows_are_not_worth_a_sync_of_their_own() {
+        assert!(!Load::new(None, None, 13, 20).is_large());
     }
 }

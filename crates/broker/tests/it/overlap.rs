@@ -22,7 +22,7 @@ use crate::support::{DEADLINE, REQUEST, Rig, T, dir, ids, item, options, pop, st
 const CORE: &str = "queen-core";
 const LOG: &str = "queen-writer";
 /// Partitions of a large push.
-const WIDE: usize = 40;
+const WIDE: usize = 60;
 
 /// Holds the syncs of one thread.
 #[derive(Default)]
