@@ -93,7 +93,8 @@ fn a_running_source_is_fenced_in_every_group() {
 
 #[test]
 fn a_source_that_reaches_nobody_serves_until_it_is_fenced_by_hand() {
-    let (mut source, _) = configured(3, &[]);
+    // The standby never starts, but keeps its ports: a promoted standby of another test would fence this source from there.
+    let (mut source, _standby) = configured(3, &[]);
     source.start_healthy();
     source.push(0..1);
     source.kill_all();
