@@ -1,9 +1,9 @@
 //! The way into the core thread: many senders, one receiver that sleeps when there is nothing to do.
 //!
-//! Nothing here waits for a timer while the node is idle. A lone request reaches the core as soon as its sender's
-//! thread has nothing else ready; under load requests gather while the disk is busy. After a round of answers the core
-//! gives the threads that were just woken the time to hand in what their clients send next, but no longer than its last
-//! round took: one larger group costs one sync, two smaller ones cost two.
+//! A request wakes an idle core at once. For [`LINGER`] after a round, it wakes the core only when its sender's thread has
+//! nothing else ready, so that requests share a sync; under load they also gather while the disk is busy. After a round of
+//! answers the core gives the threads that were just woken the time to hand in what their clients send next, but no longer
+//! than its last round took: one larger group costs one sync, two smaller ones cost two.
 //!
 //! While the log thread of a single node syncs, the core wakes only for what is *urgent*: events, and work that is large enough
 //! for a round of its own. No request is urgent beside a quiet neighbor, which would wait behind every entry in flight.
@@ -29,8 +29,10 @@ use load::Load;
 const GATHER_COUNT: usize = 512;
 /// So many small requests are as urgent as a large one.
 const MANY: usize = 256;
-/// The longest that a request waits for its sender's thread to run out of ready work.
+/// Once the oldest request has waited this long for its sender's thread to run out of ready work, the next one wakes the core.
 const GATHER_MAX: Duration = Duration::from_micros(300);
+/// The longest first sleep after a round. It bounds the wait of a request that no other follows, whose thread stays busy.
+const LINGER: Duration = Duration::from_millis(1);
 
 /// The inbox.
 pub(crate) struct Inbox {
@@ -38,6 +40,10 @@ pub(crate) struct Inbox {
     len: AtomicUsize,
     core: OnceLock<Thread>,
     sleeping: AtomicBool,
+    /// Whether the core has taken inputs since its last sleep.
+    has_taken: AtomicBool,
+    /// Whether the core's sleep may last longer than [`LINGER`].
+    sleeps_long: AtomicBool,
     is_urgent: AtomicBool,
     /// Whether the core sleeps until something is urgent.
     awaits_urgent: AtomicBool,
@@ -96,6 +102,8 @@ impl Inbox {
             len: AtomicUsize::new(0),
             core: OnceLock::new(),
             sleeping: AtomicBool::new(false),
+            has_taken: AtomicBool::new(false),
+            sleeps_long: AtomicBool::new(false),
             is_urgent: AtomicBool::new(false),
             awaits_urgent: AtomicBool::new(false),
             is_notified: AtomicBool::new(false),
@@ -111,7 +119,8 @@ impl Inbox {
     /// Hands in a request. From a serving thread it may wait for what else that thread hands in.
     pub(crate) fn send(&self, input: Command) -> Result<(), NotTaken> {
         let (len, waited) = self.put(input, true)?;
-        if !offload::is_serving() || len >= GATHER_COUNT || waited > GATHER_MAX {
+        let may_wait = offload::is_serving() && !self.sleeps_long.load(Ordering::SeqCst);
+        if !may_wait || len >= GATHER_COUNT || waited > GATHER_MAX {
             self.wake();
         }
         Ok(())
@@ -192,6 +201,7 @@ impl Inbox {
         if self.len.load(Ordering::Acquire) == 0 {
             return Taken::default();
         }
+        self.has_taken.store(true, Ordering::Relaxed);
         let (mut queue, now) = (self.queue.lock(), Instant::now());
         let is_limited = queue.requests.take(into, now, is_behind);
         // Last, so that a pop is not abandoned before it is planned.
@@ -210,8 +220,11 @@ impl Inbox {
         self.queue.lock().requests.committed(took);
     }
 
-    /// Sleeps until something arrives or `limit` is over.
+    /// Sleeps until something arrives or `limit` is over. The first sleep after a round ends after [`LINGER`] at the latest.
     pub(crate) fn sleep(&self, limit: Option<Duration>) {
+        let lingers = self.has_taken.swap(false, Ordering::Relaxed);
+        let limit = if lingers { Some(limit.map_or(LINGER, |it| it.min(LINGER))) } else { limit };
+        self.sleeps_long.store(!lingers, Ordering::SeqCst);
         self.sleeping.store(true, Ordering::SeqCst);
         // What arrived before the flag was up may have woken nobody.
         if self.len.load(Ordering::SeqCst) == 0 {
@@ -221,6 +234,7 @@ impl Inbox {
             }
         }
         self.sleeping.store(false, Ordering::SeqCst);
+        self.sleeps_long.store(false, Ordering::SeqCst);
     }
 
     /// Sleeps until something is urgent, the log thread has news, or `limit` is over.
@@ -321,6 +335,33 @@ mod tests {
         })
         .await
         .unwrap();
+    }
+
+    /// Another group, or another kind of work, can keep a serving thread busy for any length of time.
+    #[test]
+    fn a_request_reaches_the_core_although_its_thread_never_idles() {
+        let inbox = Arc::new(Inbox::new(10, SIZE));
+        let (taken, takes) = std::sync::mpsc::channel();
+        let core = inbox.clone();
+        std::thread::spawn(move || {
+            core.receive_here();
+            while !core.is_refusing() {
+                core.sleep(None);
+                let mut inputs = Vec::new();
+                core.take(&mut inputs, false);
+                inputs.iter().for_each(|_| taken.send(()).unwrap());
+            }
+        });
+        offload::serves();
+        // The first finds the core asleep from the start, and the others right after a round.
+        for request in 0..3 {
+            while !inbox.sleeping.load(Ordering::SeqCst) {
+                std::thread::yield_now();
+            }
+            inbox.send(Command::Abandon(request)).unwrap();
+            takes.recv_timeout(Duration::from_secs(20)).expect("the request is still waiting");
+        }
+        inbox.refuse("the test ends");
     }
 
     /// The core looks whether requests are refused, and then goes to sleep: what happens between the two must wake it.
