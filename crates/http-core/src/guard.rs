@@ -11,6 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use crate::error::ApiError;
 use crate::query::Query;
 use crate::route::rules::Load;
+use crate::turns::Turns;
 
 /// How long a heavy read waits for its turn.
 const HEAVY_READ_WAIT: Duration = Duration::from_secs(2);
@@ -37,6 +38,7 @@ pub struct Guard {
     pub overflowed: Counter,
     pub connections: Gauge,
     pub connections_max: Gauge,
+    pub turns: Turns,
 }
 
 impl Default for Guard {
@@ -61,6 +63,7 @@ impl Guard {
                 overflowed: metrics::counter!(limited, "limit" => "connections"),
                 connections: metrics::gauge!(open, "kind" => "open"),
                 connections_max: metrics::gauge!(open, "kind" => "limit"),
+                turns: Turns::default(),
             }
         })
     }

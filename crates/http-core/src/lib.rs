@@ -39,5 +39,6 @@ pub mod shared;
 pub mod tenancy;
 pub mod time;
 pub mod truncation;
+pub mod turns;
 pub mod warning;
 pub mod wire;

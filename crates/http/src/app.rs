@@ -390,6 +390,7 @@ impl<A: Api> App<A> {
             }
             let is_heavy = rules.load == Load::HeavyRead;
             let _slot = if is_heavy { Box::pin(self.guard.heavy_read()).await? } else { None };
+            self.guard.turns.wait(body.len()).await;
             let call = Call {
                 guard: &self.guard,
                 may_wait: parts.extensions.get::<Overflowed>().is_none(),

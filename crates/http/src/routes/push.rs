@@ -81,6 +81,7 @@ async fn binary<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
             let answers = call.api()?.produce(call.tenant, batch, request, deadline).await?;
             encryption::check_pushes(call, batch);
             warn_of_hidden_partition(call, batch);
+            wait_to_render(call, answers.len(), push.wants_counts()).await;
             Ok(answer(
                 call,
                 named(),
@@ -112,6 +113,7 @@ async fn store<A: Api>(
     let answers = call.api()?.produce(call.tenant, batch, request, deadline).await?;
     encryption::check_pushes(call, batch);
     warn_of_hidden_partition(call, batch);
+    wait_to_render(call, answers.len(), counts).await;
     Ok(answer(call, named, &answers, room, counts))
 }
 
@@ -135,6 +137,15 @@ fn warn_of_hidden_partition<A: Api>(call: &Call<'_, A>, batch: Pushes<'_>) {
             ));
         }
     }
+}
+
+/// A round completes many pushes at once, and small responses should not wait for all of theirs.
+fn wait_to_render<A>(
+    call: &Call<'_, A>,
+    messages: usize,
+    counts: bool,
+) -> impl Future<Output = ()> {
+    call.guard.turns.wait(if counts { 0 } else { messages * ELEMENT_BYTES })
 }
 
 /// The answer to messages named by queue and transactionId.
