@@ -349,7 +349,9 @@ mod tests {
                 core.sleep(None);
                 let mut inputs = Vec::new();
                 core.take(&mut inputs, false);
-                inputs.iter().for_each(|_| taken.send(()).unwrap());
+                for _ in inputs {
+                    taken.send(()).unwrap();
+                }
             }
         });
         offload::serves();
