@@ -1,7 +1,7 @@
 //! The way into the core thread: many senders, one receiver that sleeps when there is nothing to do.
 //!
-//! A request wakes an idle core at once. For [`LINGER`] after a round, it wakes the core only when its sender's thread has
-//! nothing else ready, so that requests share a sync; under load they also gather while the disk is busy. After a round of
+//! A request wakes an idle core at once. For [`LINGER`] after a round, the wakeup is deferred until the HTTP thread is
+//! idle, so that requests share a sync; under load they also accumulate while the disk is busy. After a round of
 //! answers the core gives the threads that were just woken the time to hand in what their clients send next, but no longer
 //! than its last round took: one larger group costs one sync, two smaller ones cost two.
 //!
@@ -29,9 +29,9 @@ use load::Load;
 const GATHER_COUNT: usize = 512;
 /// So many small requests are as urgent as a large one.
 const MANY: usize = 256;
-/// Once the oldest request has waited this long for its sender's thread to run out of ready work, the next one wakes the core.
+/// When the oldest queued request is this old, a new request wakes the core even if the HTTP thread is still busy.
 const GATHER_MAX: Duration = Duration::from_micros(300);
-/// The longest first sleep after a round. It bounds the wait of a request that no other follows, whose thread stays busy.
+/// Timeout of the core's first sleep after a round. It bounds the latency of a lone request from a busy HTTP thread.
 const LINGER: Duration = Duration::from_millis(1);
 
 /// The inbox.

@@ -1,13 +1,13 @@
 //! Large requests take turns on the HTTP threads, so that a small one does not wait behind all of them.
 //!
-//! The runtime polls tasks in the order in which they became ready, whatever each costs, and looks for new requests only now and then.
+//! Tokio's run queue is FIFO regardless of a task's cost, and a busy worker polls its sockets only at intervals.
 
 use std::sync::OnceLock;
 
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-/// Parsing or rendering this much takes far longer than a turn.
+/// From this size, parsing or rendering costs far more than yielding to the runtime.
 const LARGE_BYTES: usize = 16 << 10;
 
 #[derive(Debug, Default)]
@@ -17,7 +17,7 @@ pub struct Turns {
 }
 
 impl Turns {
-    /// Call this before parsing or rendering `bytes`. If that is much, the thread first serves the small requests that have arrived.
+    /// Call this before parsing or rendering `bytes`. From `LARGE_BYTES`, the task first yields to pending small requests.
     pub async fn wait(&self, bytes: usize) {
         if bytes >= LARGE_BYTES {
             Box::pin(self.wait_in_line()).await;

@@ -139,7 +139,7 @@ fn warn_of_hidden_partition<A: Api>(call: &Call<'_, A>, batch: Pushes<'_>) {
     }
 }
 
-/// A round completes many pushes at once, and small responses should not wait for all of theirs.
+/// Yields before a large response is rendered. A round completes many pushes at once, which would delay small responses.
 fn wait_to_render<A>(
     call: &Call<'_, A>,
     messages: usize,
