@@ -61,8 +61,8 @@ impl<A: Api> App<A> {
         let retry = |text: String| ApiError::unavailable("retry", text);
         let unknown = || {
             retry(format!(
-                "Raft group {group} has not confirmed its tenants yet: it needs a leader, and so does group 0 when \
-                 the group is new"
+                "Raft group {group} has not confirmed its tenants yet: it needs a leader, and so does every other \
+                 group when it is new"
             ))
         };
         let state = self.gate.state(group).ok_or_else(unknown)?;

@@ -15,6 +15,11 @@ const MEMBERSHIP: &str = "/api/v1/system/raft/membership";
 fn start(settings: &[(&str, &str)]) -> Trio {
     let mut trio = Trio::new(&[&THREE[..], settings].concat());
     trio.start_healthy();
+    // Recording the first placement needs every group, so no test may disturb one before that.
+    for node in 0..3 {
+        let groups = || trio.health(node).1["raft"]["groups"].take();
+        wait(|| (0..3).all(|group| groups()[group]["placed"] == true), || groups().to_string());
+    }
     trio
 }
 
