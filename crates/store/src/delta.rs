@@ -194,6 +194,10 @@ impl KeySet {
     }
 
     fn hash(keyspace: Keyspace, key: &[u8]) -> u32 {
+        // Partitions come in the order of their numbers, which the bitmap stores densely and without moving any.
+        if let (Keyspace::Partitions, [.., high, middle, low]) = (keyspace, key) {
+            return u32::from_le_bytes([*low, *middle, *high, 0]);
+        }
         let hash = xxh3_64_with_seed(key, keyspace_seed(keyspace.name()));
         u32::try_from(hash >> 40).unwrap_or(0)
     }

@@ -115,7 +115,7 @@ impl Env {
         check(unsafe { ffi::mdb_txn_begin(self.raw.as_ptr(), ptr::null_mut(), 0, &raw mut raw) })?;
         let raw = NonNull::new(raw)
             .ok_or_else(|| LmdbError::System(io::ErrorKind::OutOfMemory.into()))?;
-        Ok(Txn { raw, env: PhantomData })
+        Ok(Txn { raw, cursor: None, env: PhantomData })
     }
 }
 
@@ -136,6 +136,8 @@ pub(crate) struct Table {
 /// The write transaction of an environment. Dropped without a commit it changes nothing.
 pub(crate) struct Txn<'e> {
     raw: NonNull<ffi::MDB_txn>,
+    /// The cursor of the last [`Txn::row`], and its table. LMDB frees it with the transaction.
+    cursor: Option<(ffi::MDB_dbi, NonNull<ffi::MDB_cursor>)>,
     env: PhantomData<&'e mut Env>,
 }
 
@@ -167,27 +169,54 @@ impl Txn<'_> {
             return Ok(None);
         }
         check(code)?;
-        if value.mv_size == 0 {
-            return Ok(Some(&[]));
-        }
         // SAFETY: LMDB has set pointer and length to bytes in the map or in a page of the transaction. They stay
         // until its next change or end, and both need the transaction mutably or by value.
-        Ok(Some(unsafe { slice::from_raw_parts(value.mv_data.cast(), value.mv_size) }))
+        Ok(Some(unsafe { bytes_of(&value) }))
+    }
+
+    /// Finds the position of a key. If it is on the page of the previous one, LMDB does not search the tree.
+    pub(crate) fn row<'t>(&'t mut self, table: Table, key: &'t [u8]) -> Result<Row<'t>, LmdbError> {
+        let cursor = self.cursor(table)?;
+        let (mut wanted, mut value) = (value_of(key), value_of(&[]));
+        // SAFETY: the cursor is open, and with MDB_SET LMDB only reads the key.
+        let code = unsafe {
+            ffi::mdb_cursor_get(cursor.as_ptr(), &raw mut wanted, &raw mut value, ffi::MDB_SET)
+        };
+        let stored =
+            if code == ffi::MDB_NOTFOUND { None } else { check(code).map(|()| Some(value))? };
+        Ok(Row { cursor, key, stored })
+    }
+
+    fn cursor(&mut self, table: Table) -> Result<NonNull<ffi::MDB_cursor>, LmdbError> {
+        if let Some((_, cursor)) = self.cursor.filter(|(handle, _)| *handle == table.handle) {
+            return Ok(cursor);
+        }
+        self.close_cursor();
+        let mut raw = ptr::null_mut();
+        // SAFETY: the transaction is open, LMDB checks the table, and `raw` receives the pointer.
+        check(unsafe { ffi::mdb_cursor_open(self.raw.as_ptr(), table.handle, &raw mut raw) })?;
+        let cursor = NonNull::new(raw)
+            .ok_or_else(|| LmdbError::System(io::ErrorKind::OutOfMemory.into()))?;
+        self.cursor = Some((table.handle, cursor));
+        Ok(cursor)
+    }
+
+    fn close_cursor(&mut self) {
+        if let Some((_, cursor)) = self.cursor.take() {
+            // SAFETY: the cursor and its transaction are open. No `Row` has it, as that would borrow `self`.
+            unsafe { ffi::mdb_cursor_close(cursor.as_ptr()) }
+        }
     }
 
     /// Puts a row, replacing one with the same key.
     pub(crate) fn put(&mut self, table: Table, key: &[u8], stored: &[u8]) -> Result<(), LmdbError> {
-        let mut key = value_of(key);
-        let mut value = value_of(stored);
-        // SAFETY: the transaction is open, the table is of its environment, and without MDB_RESERVE LMDB only
-        // reads key and value, which outlive the call.
-        check(unsafe {
-            ffi::mdb_put(self.raw.as_ptr(), table.handle, &raw mut key, &raw mut value, 0)
-        })
+        self.row(table, key)?.put(stored)
     }
 
     /// Deletes a row that may be missing.
     pub(crate) fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), LmdbError> {
+        // A delete may merge pages. The next search starts at the root.
+        self.close_cursor();
         let mut key = value_of(key);
         // SAFETY: the transaction is open, the table is of its environment, LMDB only reads the key, and no
         // value is given since the table has none twice.
@@ -210,6 +239,44 @@ impl Drop for Txn<'_> {
         // SAFETY: the transaction is open: `commit` does not drop it.
         unsafe { ffi::mdb_txn_abort(self.raw.as_ptr()) }
     }
+}
+
+/// The position of a key in its table. It borrows the transaction exclusively, so nothing else moves the cursor.
+pub(crate) struct Row<'t> {
+    cursor: NonNull<ffi::MDB_cursor>,
+    key: &'t [u8],
+    stored: Option<ffi::MDB_val>,
+}
+
+impl Row<'_> {
+    /// The stored bytes, if the key exists.
+    pub(crate) fn stored(&self) -> Option<&[u8]> {
+        // SAFETY: the bytes stay until the transaction changes or ends, which needs the end of this borrow.
+        self.stored.as_ref().map(|value| unsafe { bytes_of(value) })
+    }
+
+    /// Inserts or replaces the row.
+    pub(crate) fn put(self, stored: &[u8]) -> Result<(), LmdbError> {
+        let (mut key, mut value) = (value_of(self.key), value_of(stored));
+        let flags = if self.stored.is_some() { ffi::MDB_CURRENT } else { 0 };
+        // SAFETY: the cursor is open, and is at this key if MDB_CURRENT is set. Without MDB_RESERVE LMDB only reads key and
+        // value, which outlive the call.
+        check(unsafe {
+            ffi::mdb_cursor_put(self.cursor.as_ptr(), &raw mut key, &raw mut value, flags)
+        })
+    }
+}
+
+/// The bytes of a value that LMDB has returned.
+///
+/// # Safety
+/// Its transaction must neither change nor end during `'t`.
+unsafe fn bytes_of<'t>(value: &ffi::MDB_val) -> &'t [u8] {
+    if value.mv_size == 0 {
+        return &[];
+    }
+    // SAFETY: as the caller promised.
+    unsafe { slice::from_raw_parts(value.mv_data.cast(), value.mv_size) }
 }
 
 /// LMDB's view of a slice that it will not write to.

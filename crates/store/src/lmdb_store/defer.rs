@@ -13,6 +13,8 @@
 //! A row that changes costs its own bytes in the delta, and a share of a page in a merge in which many rows share each
 //! page. Written into the tables at once, it costs a page.
 
+use std::path::Path;
+
 use queen_io::Clock;
 use queen_state::Keyspace;
 
@@ -376,20 +378,15 @@ impl LmdbStore {
         let next = self.deferred.pending.next;
         let room = merge.room(&tuning);
         let ((at, is_last), _) = self.transact(room, |writer| {
-            let (mut touched, mut bytes, mut at) = (PagesTouched::default(), 0, merge.at);
-            let rows_end = at + tuning.slice_rows();
-            while at < rows_end && touched.pages < tuning.slice_pages && bytes < tuning.slice_bytes
-            {
-                let Some(place) = merge.order.get(at) else { break };
-                let batch = writer.batch(merge.first + u64::from(place.batch), false)?;
-                let change = change_at(batch, *place)
-                    .ok_or_else(|| unsealed(&path, TableName::Delta, &[]))?;
-                let stored_len = change.stored.as_ref().map_or(0, Vec::len);
-                touched.add(change.keyspace, &change.key, stored_len);
-                bytes += change.len();
-                writer.change(&change)?;
-                at += 1;
+            let (places, rows) = merge.next_rows(writer, &tuning, &path)?;
+            let mut start = 0;
+            for place in places {
+                let row;
+                (row, start) =
+                    row_at(&rows, start).ok_or_else(|| unsealed(&path, TableName::Delta, &[]))?;
+                writer.change_row(place.keyspace.into(), row.key, row.stored)?;
             }
+            let at = merge.at + places.len();
             let is_last = at == merge.order.len();
             if is_last {
                 (merge.first..merge.end).try_for_each(|number| writer.delete_batch(number))?;
@@ -419,6 +416,35 @@ impl Tuning {
 }
 
 impl Merge {
+    /// The places of the rows of the next transaction, and a copy of those rows: a write invalidates what LMDB has returned.
+    fn next_rows(
+        &self,
+        writer: &Writer<'_>,
+        tuning: &Tuning,
+        path: &Path,
+    ) -> Result<(&[Place], Vec<u8>), StoreError> {
+        let left = self.order.get(self.at..).unwrap_or_default();
+        let (mut touched, mut rows, mut count) = (PagesTouched::default(), Vec::new(), 0);
+        let mut open: Option<(u32, &[u8])> = None;
+        for place in left.iter().take(tuning.slice_rows()) {
+            if touched.pages >= tuning.slice_pages || rows.len() >= tuning.slice_bytes {
+                break;
+            }
+            let batch = match open {
+                Some((number, batch)) if number == place.batch => batch,
+                _ => writer.batch(self.first + u64::from(place.batch), false)?,
+            };
+            open = Some((place.batch, batch));
+            let start = place.at as usize;
+            let (row, end) =
+                row_at(batch, start).ok_or_else(|| unsealed(path, TableName::Delta, &[]))?;
+            touched.add(place.keyspace, row.key, row.stored.map_or(0, <[u8]>::len));
+            rows.extend_from_slice(batch.get(start..end).unwrap_or_default());
+            count += 1;
+        }
+        Ok((left.split_at(count).0, rows))
+    }
+
     /// What one transaction can add: copies of the pages of its rows, one value that may be as long as all batches, and
     /// with the last rows the numbers of the pages that the batches had.
     fn room(&self, tuning: &Tuning) -> Room {
@@ -435,10 +461,4 @@ fn put_batches(
     batches: Vec<Vec<u8>>,
 ) -> Result<(), StoreError> {
     (number..).zip(batches).try_for_each(|(number, batch)| writer.put_batch(number, batch))
-}
-
-fn change_at(batch: &[u8], place: Place) -> Option<SealedChange> {
-    let (row, _) = row_at(batch, place.at as usize)?;
-    let (key, stored) = (row.key.to_vec(), row.stored.map(<[u8]>::to_vec));
-    Some(SealedChange { keyspace: place.keyspace, key, stored })
 }

@@ -112,19 +112,21 @@ impl<'w> Writer<'w> {
         Ok(self.txn)
     }
 
-    fn change_row(
+    /// Puts a sealed row of any table, or deletes it.
+    pub(super) fn change_row(
         &mut self,
         name: TableName,
         key: &[u8],
         stored: Option<&[u8]>,
     ) -> Result<(), StoreError> {
-        if let Some(old) = self.get(name, key)? {
-            let opened = self.seals.open(name, key, old);
-            let (_, checksum) = opened.ok_or_else(|| unsealed(self.path, name, key))?;
-            self.sums.subtract(name, checksum);
-        }
         let (table, path) = (self.table(name)?, self.path);
         let failed = |operation| move |error| lmdb_error(path, operation, Some((name, key)), error);
+        let row = self.txn.row(table, key).map_err(failed("get"))?;
+        if let Some(old) = row.stored() {
+            let opened = self.seals.open(name, key, old);
+            let (_, checksum) = opened.ok_or_else(|| unsealed(path, name, key))?;
+            self.sums.subtract(name, checksum);
+        }
         let Some(stored) = stored else {
             return self.txn.delete(table, key).map_err(failed("delete"));
         };
@@ -133,7 +135,7 @@ impl<'w> Writer<'w> {
         let (_, checksum) = opened.ok_or_else(|| unsealed(path, name, key))?;
         self.sums.add(name, checksum);
         self.touched.add(name, key, stored.len());
-        self.txn.put(table, key, stored).map_err(failed("put"))
+        row.put(stored).map_err(failed("put"))
     }
 
     /// Puts a row of the store itself, which is not counted.
