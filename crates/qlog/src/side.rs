@@ -5,6 +5,7 @@
 
 mod build;
 mod load;
+mod seen;
 #[cfg(test)]
 mod tests;
 mod window;

@@ -45,17 +45,10 @@ impl QhshHead {
     #[must_use]
     pub fn encode(&self) -> [u8; QHSH_HEAD_LEN] {
         let mut out = [0; QHSH_HEAD_LEN];
-        let fields = self
-            .partition
-            .0
-            .to_le_bytes()
-            .into_iter()
-            .chain(self.base.0.to_le_bytes())
-            .chain(self.created.0.to_le_bytes())
-            .chain(self.count.to_le_bytes());
-        for (slot, byte) in out.iter_mut().zip(fields) {
-            *slot = byte;
-        }
+        out[..8].copy_from_slice(&self.partition.0.to_le_bytes());
+        out[8..16].copy_from_slice(&self.base.0.to_le_bytes());
+        out[16..24].copy_from_slice(&self.created.0.to_le_bytes());
+        out[24..28].copy_from_slice(&self.count.to_le_bytes());
         out
     }
 

@@ -1,7 +1,7 @@
 //! Making side files: one scan verifies the sealed file, then each side file is written in key order.
 //!
-//! Nothing is kept of the scan but a fingerprint. The order comes from the index in RAM, else from a list made by a
-//! second scan; the hashes are read again. What is written must have the fingerprint of what was verified.
+//! The scan keeps a fingerprint, and the hashes of single messages. The order comes from the index in RAM, else from a list made
+//! by a second scan; other hashes are read again. What is written must have the fingerprint of what was verified.
 
 use std::io;
 use std::ops::Range;
@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use queen_io::{Disk, DiskFile, OpenMode};
-use queen_record::hash::Checksum;
 use queen_record::header::HEADER_LEN;
 use queen_record::ids::{EntryIndex, Micros, Offset};
 use queen_record::qhsh::{self, QhshHead};
@@ -18,6 +17,7 @@ use queen_record::qidx::{self, QIDX_RECORD_LEN, QidxRecord};
 use queen_record::record::{HASH_LEN, HEAD_LEN, Head, Kind, Record, decode};
 use queen_record::side::{SIDE_HEADER_LEN, SideHeader};
 
+use super::seen::{Fingerprint, Seen, Singles, fingerprint};
 use super::window::{PIECE, WINDOW, Window};
 use super::{Blocks, Key, Ranges, SideIndex, index_record};
 use crate::error::Fault;
@@ -33,7 +33,7 @@ const GAP_MAX: u64 = 4096;
 const TRANSACTION_HEAD: u64 = 18;
 const PARTICIPANTS_AT: usize = 16;
 
-/// Stands for the hash of a message that was damaged.
+/// Stands for the hash of a message that was damaged. No message has it, so that one may be pushed again.
 const LOST_HASH: [u8; HASH_LEN] = [0; HASH_LEN];
 
 /// What a scan of a sealed file found to be wrong.
@@ -93,36 +93,6 @@ pub(crate) enum SidePlace {
     Own,
     /// To the names under which a rewritten file waits.
     Waiting,
-}
-
-/// What stays of the message records that a scan verified: sums that do not depend on the order.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Seen {
-    records: usize,
-    hash_bytes: u64,
-    places: u64,
-    hashes: u64,
-}
-
-impl Seen {
-    fn place(&mut self, print: &Checksum) {
-        self.records += 1;
-        self.places = self.places.wrapping_add(print.value());
-    }
-
-    fn hashes(&mut self, print: &Checksum, record: &QidxRecord) {
-        self.hash_bytes += HASH_LEN as u64 * u64::from(record.count);
-        self.hashes = self.hashes.wrapping_add(print.value());
-    }
-}
-
-/// The checksum of a record's place, to which its hashes are added.
-fn fingerprint(record: &QidxRecord, scratch: &mut Vec<u8>) -> Checksum {
-    scratch.clear();
-    record.encode(scratch);
-    let mut print = Checksum::new();
-    print.update(scratch);
-    print
 }
 
 /// A [`QidxRecord`] without its end: 40 bytes.
@@ -224,9 +194,9 @@ impl SealedFile<'_> {
     ///
     /// Every record's seq must lie in `seqs`, both ends included, and none may be lower than the one before it.
     pub(crate) fn build(&self) -> Result<SideIndex, BuildError> {
-        let seen = self.verify(None)?;
+        let (seen, singles) = self.verify(None)?;
         let list = self.list(&seen)?;
-        self.write(&Order::List(&list), &seen, &[])?
+        self.write(&Order::List(&list), &seen, &singles, &[])?
             .ok_or_else(|| flaw_at(HEADER_LEN as u64, "the file changed while it was read"))
     }
 
@@ -239,11 +209,11 @@ impl SealedFile<'_> {
         ram: &RwLock<RamIndex>,
     ) -> Result<(SideIndex, Vec<Hole>), BuildError> {
         let mut holes = Holes { index: ram, starts: None, found: Vec::new() };
-        let (seen, holes) = match self.verify(Some(&mut holes)) {
-            Ok(seen) => (seen, holes.found),
-            Err(error) => self.known_places(ram, Some(error)),
+        let ((seen, holes), singles) = match self.verify(Some(&mut holes)) {
+            Ok((seen, singles)) => ((seen, holes.found), singles),
+            Err(error) => (self.known_places(ram, Some(error)), Singles::default()),
         };
-        if let Some(side) = self.write_known(ram, seen, &holes)? {
+        if let Some(side) = self.write_known(ram, seen, &singles, &holes)? {
             return Ok((side, holes));
         }
         let flaw = match holes.is_empty().then(|| self.build()) {
@@ -253,7 +223,7 @@ impl SealedFile<'_> {
             None => None,
         };
         let (seen, holes) = self.known_places(ram, flaw);
-        let side = self.write_known(ram, seen, &holes)?;
+        let side = self.write_known(ram, seen, &Singles::default(), &holes)?;
         let changed = || flaw_at(HEADER_LEN as u64, "the file changed while it was read");
         Ok((side.ok_or_else(changed)?, holes))
     }
@@ -309,6 +279,7 @@ impl SealedFile<'_> {
         &self,
         ram: &RwLock<RamIndex>,
         mut seen: Seen,
+        singles: &Singles,
         holes: &[Hole],
     ) -> Result<Option<SideIndex>, Fault> {
         let order = Order::Ram(ram);
@@ -324,19 +295,20 @@ impl SealedFile<'_> {
                 Ok(())
             })?;
         }
-        self.write(&order, &seen, holes)
+        self.write(&order, &seen, singles, holes)
     }
 
-    fn verify(&self, holes: Option<&mut Holes<'_>>) -> Result<Seen, BuildError> {
-        let mut seen = Seen::default();
+    fn verify(&self, holes: Option<&mut Holes<'_>>) -> Result<(Seen, Singles), BuildError> {
+        let (mut seen, mut singles) = (Seen::default(), Singles::default());
         let mut scratch = Vec::with_capacity(QIDX_RECORD_LEN);
         self.scan(holes, &mut |entry, record| {
             let mut print = fingerprint(&entry, &mut scratch);
             seen.place(&print);
             print.update(record.hashes);
             seen.hashes(&print, &entry);
+            singles.offer(entry.at, record.hashes);
         })?;
-        Ok(seen)
+        Ok((seen, singles))
     }
 
     /// The places of the `seen` records, sorted; no two may be of the same offset.
@@ -392,6 +364,7 @@ impl SealedFile<'_> {
         &self,
         order: &Order<'_>,
         seen: &Seen,
+        singles: &Singles,
         holes: &[Hole],
     ) -> Result<Option<SideIndex>, Fault> {
         let mut found = Seen::default();
@@ -423,7 +396,9 @@ impl SealedFile<'_> {
                 for record in run {
                     let mut print = fingerprint(record, &mut scratch);
                     if is_lost(holes, record.at) {
-                        lost_hashes(record, &mut hashes, &mut print)?;
+                        repeat_hash(record, &LOST_HASH, &mut hashes, &mut print)?;
+                    } else if let Some(hash) = singles.get(record.at) {
+                        repeat_hash(record, hash, &mut hashes, &mut print)?;
                     } else {
                         self.copy_hashes(&mut window, record, until, &mut hashes, &mut print)?;
                     }
@@ -446,7 +421,7 @@ impl SealedFile<'_> {
         record: &QidxRecord,
         until: u64,
         out: &mut Output,
-        print: &mut Checksum,
+        print: &mut Fingerprint,
     ) -> Result<(), Fault> {
         let wrong = |error| Fault::io(self.path, "read")(error);
         out.blocks.begin(record.key());
@@ -471,13 +446,18 @@ fn hashes_head(record: &QidxRecord) -> [u8; qhsh::QHSH_HEAD_LEN] {
     QhshHead { partition, base, created, count }.encode()
 }
 
-/// In the place of the hashes of a lost record: nothing has such a one, so its messages may be pushed once more.
-fn lost_hashes(record: &QidxRecord, out: &mut Output, print: &mut Checksum) -> Result<(), Fault> {
+/// Writes a record whose messages all have this hash.
+fn repeat_hash(
+    record: &QidxRecord,
+    hash: &[u8; HASH_LEN],
+    out: &mut Output,
+    print: &mut Fingerprint,
+) -> Result<(), Fault> {
     out.blocks.begin(record.key());
     out.put(&hashes_head(record))?;
     for _ in 0..record.count {
-        print.update(&LOST_HASH);
-        out.put(&LOST_HASH)?;
+        print.update(hash);
+        out.put(hash)?;
     }
     out.blocks.end();
     Ok(())

@@ -167,6 +167,16 @@ fn both_orders_make_the_bytes_of_the_whole_file_encoders() {
 }
 
 #[test]
+fn single_messages_of_many_partitions_are_not_read_one_by_one() {
+    let mut messages: Vec<_> = (0..3000).map(|n| message(n % 1000, n / 1000, 1, 30)).collect();
+    messages.extend([transaction(&message(7, 3, 1, 30)), message(7, 4, 2, 30)]);
+    let fixture = fixture(&messages);
+    let built = fixture.build(Some(&fixture.ram(usize::MAX))).ok().unwrap();
+    assert!(fixture.sim.reads() < 30, "{} reads", fixture.sim.reads());
+    fixture.check(&built);
+}
+
+#[test]
 fn an_index_that_is_not_the_file_s_is_not_used() {
     let fixture = mixed();
     let built = fixture.build(Some(&fixture.ram(100))).ok().unwrap();

@@ -1,0 +1,71 @@
+//! What the scan of a sealed file keeps for writing its side files.
+
+use queen_record::hash::checksum;
+use queen_record::qidx::QidxRecord;
+use queen_record::record::HASH_LEN;
+
+/// 12 MiB, and enough for a file of the default size with the smallest messages.
+const SINGLES_MAX: usize = 1 << 19;
+
+/// What stays of the message records that a scan verified: sums that do not depend on the order.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Seen {
+    pub(super) records: usize,
+    pub(super) hash_bytes: u64,
+    pub(super) places: u64,
+    hashes: u64,
+}
+
+impl Seen {
+    pub(super) fn place(&mut self, print: &Fingerprint) {
+        self.records += 1;
+        self.places = self.places.wrapping_add(print.0);
+    }
+
+    pub(super) fn hashes(&mut self, print: &Fingerprint, record: &QidxRecord) {
+        self.hash_bytes += HASH_LEN as u64 * u64::from(record.count);
+        self.hashes = self.hashes.wrapping_add(print.0);
+    }
+}
+
+/// A checksum of a record's place, chained with each of its hashes. It is never stored.
+pub(super) struct Fingerprint(u64);
+
+impl Fingerprint {
+    /// Adds whole hashes.
+    pub(super) fn update(&mut self, hashes: &[u8]) {
+        for hash in hashes.as_chunks::<HASH_LEN>().0 {
+            self.0 = checksum(&(u128::from_le_bytes(*hash) ^ u128::from(self.0)).to_le_bytes());
+        }
+    }
+}
+
+/// The fingerprint of a record's place. Leaves the encoded record in `scratch`.
+pub(super) fn fingerprint(record: &QidxRecord, scratch: &mut Vec<u8>) -> Fingerprint {
+    scratch.clear();
+    record.encode(scratch);
+    Fingerprint(checksum(scratch))
+}
+
+/// The hashes of records with a single message, by position. Reading them again in key order would take a call for each.
+#[derive(Default)]
+pub(super) struct Singles {
+    positions: Vec<u64>,
+    hashes: Vec<[u8; HASH_LEN]>,
+}
+
+impl Singles {
+    /// Records must be offered in file order.
+    pub(super) fn offer(&mut self, at: u64, hashes: &[u8]) {
+        if let Ok(hash) = hashes.try_into()
+            && self.positions.len() < SINGLES_MAX
+        {
+            self.positions.push(at);
+            self.hashes.push(hash);
+        }
+    }
+
+    pub(super) fn get(&self, at: u64) -> Option<&[u8; HASH_LEN]> {
+        self.hashes.get(self.positions.binary_search(&at).ok()?)
+    }
+}
