@@ -581,7 +581,9 @@ impl Cycle {
     fn retire_hashes(&mut self) {
         let oldest_question = self.asked.first_key_value().map_or(u64::MAX, |(plan, _)| *plan);
         let (filter, overlay) = (&mut self.filter, &mut self.overlay);
-        overlay.retire_hashes(self.applied.min(oldest_question), |plan, id, hash, created| {
+        let last = self.applied.min(oldest_question);
+        filter.warm_for_insert(overlay.hashes_up_to(last));
+        overlay.retire_hashes(last, |plan, id, hash, created| {
             let at = EntryIndex(plan);
             filter.insert(id, hash, Band { from: at, to: at }, created);
         });

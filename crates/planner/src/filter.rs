@@ -27,6 +27,8 @@ const BAND_MASK: u32 = (1 << BAND_BITS) - 1;
 /// 128 KiB: a quiet node's whole filter, and few small tables to look into on a busy one.
 const SLOTS_MIN: usize = 1 << 15;
 const SLOTS_MAX: usize = 1 << 24;
+/// So many buckets fit the second-level cache.
+const WARMED_MAX: usize = 2048;
 
 struct Generation {
     slots: Vec<u32>,
@@ -173,6 +175,13 @@ impl DuplicateFilter {
             seen |= self.generations.iter().fold(0, |seen, table| seen | table.first_slot(key));
         }
         std::hint::black_box(seen);
+    }
+
+    /// As [`DuplicateFilter::warm`], for the buckets that inserting these hashes will change.
+    pub fn warm_for_insert(&self, hashes: impl Iterator<Item = (PartitionId, TxHash)>) {
+        let Some(table) = self.generations.last() else { return };
+        let slots = hashes.take(WARMED_MAX).map(|(id, hash)| table.first_slot(key(id, hash)));
+        std::hint::black_box(slots.fold(0, |seen, slot| seen | slot));
     }
 
     /// Appends every band in which the hash may stand to `found`; none means it was never stored.

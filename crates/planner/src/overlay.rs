@@ -439,6 +439,12 @@ impl Overlay {
         }
     }
 
+    /// The hashes that [`Overlay::retire_hashes`] would hand over.
+    pub fn hashes_up_to(&self, plan: u64) -> impl Iterator<Item = (PartitionId, TxHash)> {
+        let due = self.appended.iter().take_while(move |(planned, ..)| *planned <= plan);
+        due.map(|(_, id, hash, _)| (*id, *hash))
+    }
+
     /// Forgets what plans up to `plan` noted: they are applied.
     pub fn retire(&mut self, plan: u64) {
         self.queues.retain(|_, tagged| tagged.plan > plan);

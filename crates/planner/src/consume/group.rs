@@ -3,8 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use foldhash::fast::FixedState;
-use hashbrown::HashSet;
+use hashbrown::hash_map::Entry;
 use queen_record::ids::{Offset, PartitionId, Tenant};
 
 pub(super) struct GroupState {
@@ -31,7 +30,28 @@ pub(super) struct GroupState {
     pub(super) aged: super::Table<PartitionId, Offset>,
     pub(super) throttle: super::throttle::GroupThrottle,
     ready: VecDeque<PartitionId>,
-    queued: HashSet<PartitionId, FixedState>,
+    queued: SparseBitmap,
+}
+
+/// A set of partitions with a word for every 64 consecutive numbers, so that a large ready list still fits the CPU's caches.
+#[derive(Default)]
+struct SparseBitmap(super::Table<u64, u64>);
+
+impl SparseBitmap {
+    /// Returns whether it is new.
+    fn insert(&mut self, id: PartitionId) -> bool {
+        let (word, bit) = (self.0.entry(id.0 / 64).or_default(), 1 << (id.0 % 64));
+        std::mem::replace(word, *word | bit) & bit == 0
+    }
+
+    fn remove(&mut self, id: PartitionId) {
+        if let Entry::Occupied(mut word) = self.0.entry(id.0 / 64) {
+            *word.get_mut() &= !(1 << (id.0 % 64));
+            if *word.get() == 0 {
+                word.remove();
+            }
+        }
+    }
 }
 
 impl GroupState {
@@ -51,7 +71,7 @@ impl GroupState {
             aged: super::Table::default(),
             throttle: super::throttle::GroupThrottle::default(),
             ready: VecDeque::new(),
-            queued: HashSet::with_hasher(FixedState::default()),
+            queued: SparseBitmap::default(),
         }
     }
 
@@ -77,11 +97,11 @@ impl GroupState {
     /// Takes the partition that waited longest.
     pub(super) fn take(&mut self) -> Option<PartitionId> {
         let partition = self.ready.pop_front()?;
-        self.queued.remove(&partition);
+        self.queued.remove(partition);
         // A burst of a million ready partitions must not be paid for ever after.
         if self.ready.capacity() > 4096 && self.ready.len() < self.ready.capacity() / 8 {
             self.ready.shrink_to(self.ready.len() * 2);
-            self.queued.shrink_to(self.queued.len() * 2);
+            self.queued.0.shrink_to(self.queued.0.len() * 2);
         }
         Some(partition)
     }
@@ -118,6 +138,33 @@ impl GroupState {
         self.buffered = super::Table::default();
         self.aged = super::Table::default();
         self.ready = VecDeque::new();
-        self.queued = HashSet::with_hasher(FixedState::default());
+        self.queued = SparseBitmap::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn the_ready_list_has_each_partition_once(
+            steps in prop::collection::vec(prop::option::weighted(0.7, 0..140_u64), 0..300),
+        ) {
+            let mut group = GroupState::new(Tenant::DEFAULT, "q".into(), "g".into());
+            let mut model = VecDeque::new();
+            for step in steps {
+                if let Some(id) = step.map(PartitionId) {
+                    group.offer(id);
+                    model.extend((!model.contains(&id)).then_some(id));
+                } else {
+                    prop_assert_eq!(group.take(), model.pop_front());
+                }
+            }
+            prop_assert!(std::iter::from_fn(|| group.take()).eq(model));
+            prop_assert!(group.queued.0.is_empty());
+        }
     }
 }
