@@ -253,7 +253,7 @@ impl Iterator for Rows<'_> {
             if self.done {
                 return None;
             }
-            let batch = self.handles.state.write().next_of_cut(ROWS_PER_HOLD);
+            let batch = self.handles.state.read().take_cut_rows(ROWS_PER_HOLD);
             self.done = batch.is_empty();
             self.batch = batch.into_iter();
         }

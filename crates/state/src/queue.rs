@@ -131,9 +131,15 @@ impl Names {
         found.or_else(|| self.loaded.iter().find(same)).copied().map(PartitionId)
     }
 
-    /// The first partition whose hash resembles that of the name.
-    pub(crate) fn guess(&self, name: &str) -> Option<PartitionId> {
-        self.table.find(hash(name.as_bytes()), |_| true).copied().map(PartitionId)
+    /// For each name, the first partition whose hash resembles that of the name. Each pass overlaps its cache misses.
+    pub(crate) fn guess<'a>(
+        &self,
+        names: impl Iterator<Item = &'a str>,
+    ) -> Vec<Option<PartitionId>> {
+        let hashes: Vec<u64> = names.map(|name| hash(name.as_bytes())).collect();
+        let slots: Vec<_> =
+            hashes.into_iter().map(|hash| self.table.find(hash, |_| true)).collect();
+        slots.into_iter().map(|slot| slot.copied().map(PartitionId)).collect()
     }
 
     pub(crate) fn byte_at(&self, at: u32) -> u8 {
@@ -141,6 +147,12 @@ impl Names {
     }
 
     pub(crate) fn index(&mut self, id: PartitionId, name: &str, partitions: &PartitionTable) {
+        if self.table.len() == self.table.capacity() {
+            // Growing reads every name again. In the order of the numbers, rows and names are sequential in memory.
+            let larger = HashTable::with_capacity(2 * self.table.len());
+            self.loaded.extend(std::mem::replace(&mut self.table, larger));
+            self.loaded.sort_unstable();
+        }
         self.index_loaded(partitions);
         let Self { arena, table, .. } = self;
         let hash_of = |id: &u64| hash(bytes_of(arena, *id, partitions));

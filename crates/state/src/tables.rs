@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use parking_lot::Mutex;
 use queen_model::{Flags, KINDS_VERSION, PassedRange, SharedCopy};
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant};
 
@@ -75,7 +76,8 @@ pub struct State {
     /// Bytes of the dead letters that were added since the last complete cut began.
     pub(crate) loaded_letter_bytes: u64,
     dirty: RowSet,
-    cut: Option<Cut>,
+    /// Behind a lock of its own, so that the checkpoint needs only shared access to the state.
+    cut: Option<Mutex<Cut>>,
     pub(crate) tally: Option<Box<Tally>>,
 }
 
@@ -223,7 +225,7 @@ impl State {
         queue: &Queue,
         names: impl Iterator<Item = &'a str>,
     ) -> Vec<Option<PartitionId>> {
-        let ids: Vec<_> = names.map(|name| queue.names.guess(name)).collect();
+        let ids = queue.names.guess(names);
         let rows = || ids.iter().flatten().filter_map(|id| self.partitions.get(*id));
         std::hint::black_box(
             rows().fold(0, |seen, row| seen | row.last_offset | i64::from(row.name_at)),
@@ -318,10 +320,10 @@ impl State {
             return;
         }
         self.count_before(key);
-        if self.cut.as_mut().is_some_and(|cut| cut.pending.remove(key)) {
+        if self.cut.as_mut().is_some_and(|cut| cut.get_mut().pending.remove(key)) {
             let value = self.encode(key);
             if let Some(cut) = &mut self.cut {
-                cut.saved.insert(key.clone(), value);
+                cut.get_mut().saved.insert(key.clone(), value);
             }
         }
         self.dirty.insert(key);
@@ -344,12 +346,12 @@ impl State {
         assert!(self.cut.is_none(), "a checkpoint is already under way");
         self.logs = logs.to_vec();
         let pending = std::mem::take(&mut self.dirty);
-        self.cut = Some(Cut {
+        self.cut = Some(Mutex::new(Cut {
             pending,
             saved: BTreeMap::new(),
             letters: Vec::new(),
             letter_bytes: self.loaded_letter_bytes,
-        });
+        }));
         let meta = |key: &[u8], value: Vec<u8>| StoredRow {
             keyspace: Keyspace::Meta,
             key: key.to_vec(),
@@ -360,7 +362,12 @@ impl State {
 
     /// Takes up to `max` more rows of the cut, mostly in stored order; none when it is complete.
     pub fn next_of_cut(&mut self, max: usize) -> Vec<StoredRow> {
-        let Some(mut cut) = self.cut.take() else { return Vec::new() };
+        self.take_cut_rows(max)
+    }
+
+    /// [`State::next_of_cut`] with shared access, so that planning and reads continue meanwhile.
+    pub fn take_cut_rows(&self, max: usize) -> Vec<StoredRow> {
+        let Some(mut cut) = self.cut.as_ref().map(Mutex::lock) else { return Vec::new() };
         let (mut found, mut bytes) = (Vec::new(), 0usize);
         while found.len() < max && bytes / ROW_BYTES_TYPICAL < max {
             let (key, value) = match cut.pending.pop() {
@@ -382,13 +389,12 @@ impl State {
             let (keyspace, key) = key.stored();
             found.push(StoredRow { keyspace, key, value });
         }
-        self.cut = Some(cut);
         found
     }
 
     /// Ends the checkpoint: its rows are in the store.
     pub fn finish_cut(&mut self) {
-        let Some(cut) = self.cut.take() else { return };
+        let Some(cut) = self.cut.take().map(Mutex::into_inner) else { return };
         let left = cut.pending.len() + cut.saved.len() as u64;
         assert!(left == 0, "a checkpoint ended with {left} rows unwritten");
         self.loaded_letter_bytes -= cut.letter_bytes;
