@@ -144,6 +144,9 @@ pub(crate) fn run(
         if is_last {
             return;
         }
+        if queen_memory::release_if_requested() {
+            store.release_memory();
+        }
     }
 }
 

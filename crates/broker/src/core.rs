@@ -112,6 +112,7 @@ impl Core {
                 if is_syncing {
                     self.shared.inbox.sleep_until_urgent(wait.min(SLEEP_MAX));
                 } else {
+                    queen_memory::release_if_requested();
                     self.shared.inbox.sleep(Some(wait.min(SLEEP_MAX)));
                 }
                 continue;

@@ -88,7 +88,7 @@ impl Jobs<'_> {
             let (reader, inbox) = (self.shared.reader.clone(), self.shared.inbox.clone());
             let questions = questions.clone();
             self.start(name, move |_| {
-                while let Ok(question) = questions.recv()
+                while let Some(question) = receive(&questions)
                     && inbox.send_now(answer(&reader, question)).is_ok()
                 {}
             })
@@ -187,6 +187,18 @@ impl Jobs<'_> {
     }
 }
 
+/// Waits for a message, and releases this thread's free memory meanwhile. `None` once the senders are gone.
+fn receive<T>(channel: &Receiver<T>) -> Option<T> {
+    loop {
+        match channel.recv_timeout(queen_memory::RELEASE_POLL) {
+            Err(crossbeam_channel::RecvTimeoutError::Timeout) => {
+                queen_memory::release_if_requested();
+            }
+            received => return received.ok(),
+        }
+    }
+}
+
 pub(crate) fn checkpoint_handles(shared: &Shared) -> checkpoint::Handles {
     checkpoint::Handles {
         state: shared.state.clone(),
@@ -233,6 +245,7 @@ fn background(
                 return;
             }
         }
+        queen_memory::release_if_requested();
         match stopped.recv_timeout(pause) {
             Err(crossbeam_channel::RecvTimeoutError::Timeout) => {}
             _ => return,

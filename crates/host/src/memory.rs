@@ -1,6 +1,7 @@
 //! The memory guard: finds the limit, fits defaults to it, and tells the broker how close the process is to it.
 
 mod cgroup;
+mod idle;
 
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use queen_config::{Environment, NodeSettings};
 #[expect(deprecated, reason = "the paths of an earlier release")]
 pub use crate::compat::{fitted_settings, limit_bytes, start_guard};
 use crate::usage::{anonymous_bytes, approximate};
+use idle::IdleRelease;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// A level ends this many percentage points below its threshold.
@@ -76,7 +78,7 @@ impl Thresholds {
     }
 }
 
-/// Starts the guard if there is a limit. It runs until the returned sender is dropped.
+/// Starts the guard, which also returns freed memory to the system. It runs until the returned sender is dropped.
 ///
 /// # Errors
 /// Its thread cannot be started.
@@ -92,7 +94,7 @@ pub fn spawn_guard(
         metrics::gauge!(limit).set(approximate(settings.memory_limit_bytes));
         metrics::gauge!(pressure)
     });
-    let Some(limit_bytes) = settings.memory_limit() else { return Ok(None) };
+    let Some(limit_bytes) = settings.memory_limit() else { return spawn_sampler(|| {}).map(Some) };
     let (soft_pct, hard_pct) = (settings.memory_soft_pct, settings.memory_hard_pct);
     if limit_bytes < 32 << 20 {
         tracing::warn!(
@@ -118,13 +120,19 @@ pub fn spawn_guard(
     // Recovery has freed its buffers, and they must not count as pressure.
     queen_memory::release();
     sample();
+    spawn_sampler(sample).map(Some)
+}
+
+fn spawn_sampler(mut sample: impl FnMut() + Send + 'static) -> std::io::Result<Sender<()>> {
     let (running, stopped) = channel();
     std::thread::Builder::new().name("queen-memory".to_owned()).spawn(move || {
+        let mut idle = IdleRelease::default();
         while stopped.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            idle.sample(SAMPLE_INTERVAL);
             sample();
         }
     })?;
-    Ok(Some(running))
+    Ok(running)
 }
 
 #[cfg(test)]

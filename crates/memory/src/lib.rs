@@ -6,12 +6,14 @@
 
 mod c;
 mod counts;
+mod requests;
 
 use std::alloc::{GlobalAlloc, Layout};
 
 use mimalloc::MiMalloc;
 
 pub use c::{bound, trim};
+pub use requests::{RELEASE_POLL, release_if_requested, request_release};
 
 /// The allocator of a program: `#[global_allocator] static ALLOCATOR: Allocator = Allocator;`.
 #[derive(Clone, Copy, Debug, Default)]

@@ -102,6 +102,9 @@ pub trait Checkpoint: Send {
         Ok(Merged::default())
     }
 
+    /// Frees the buffers that it keeps for later writes.
+    fn release_memory(&mut self) {}
+
     /// Whether [`Checkpoint::read_rows`] is implemented.
     fn can_read_rows(&self) -> bool {
         false

@@ -47,6 +47,8 @@ const GIB: u64 = 1 << 30;
 const TABLES_MAX: u32 = 64;
 /// 16 MiB of memory with pages of 4 KiB.
 const DIRTY_PAGES_KEPT: u64 = 4096;
+/// The same for an idle node.
+const DIRTY_PAGES_KEPT_IDLE: u64 = 256;
 
 /// How an LMDB store uses the machine.
 #[derive(Clone, Copy, Debug)]
@@ -89,6 +91,8 @@ pub struct LmdbStore {
     deferred: Deferred,
     /// Length of the file as of the last transaction, free pages included.
     used_bytes: u64,
+    /// Pages of the largest transaction since memory was last released.
+    dirty_pages_max: u64,
     /// The page size of the file, once it is open.
     page_len: usize,
     tuning: Tuning,
@@ -117,6 +121,7 @@ impl LmdbStore {
             format: FORMAT,
             deferred: Deferred::default(),
             used_bytes: 0,
+            dirty_pages_max: 0,
             page_len: PAGE_LEN_MIN,
             tuning: Tuning::default(),
             seals: Seals::new(),
@@ -224,6 +229,7 @@ impl LmdbStore {
         txn.commit().map_err(|error| lmdb_error(path, "commit", None, error))?;
         self.format = FORMAT;
         let took_us = self.clock.monotonic_us() - began_us;
+        self.dirty_pages_max = self.dirty_pages_max.max(dirty_pages);
         if dirty_pages > DIRTY_PAGES_KEPT {
             self.give_back_memory();
         }
@@ -232,6 +238,7 @@ impl LmdbStore {
 
     fn give_back_memory(&mut self) {
         self.env = None;
+        self.dirty_pages_max = 0;
         queen_memory::trim();
     }
 
@@ -278,6 +285,12 @@ impl Checkpoint for LmdbStore {
         let mut copy = copy.map_err(StoreError::fault(to, "create"))?;
         std::io::copy(&mut from, &mut copy).map_err(StoreError::fault(to, "write"))?;
         Ok("data.mdb")
+    }
+
+    fn release_memory(&mut self) {
+        if self.dirty_pages_max > DIRTY_PAGES_KEPT_IDLE {
+            self.give_back_memory();
+        }
     }
 
     fn can_read_rows(&self) -> bool {

@@ -33,7 +33,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("history", &[]),
     ("reclaim", &["planner", "qlog"]),
     ("raft-net", &["cluster-types", "tls"]),
-    ("raft", &["archive", "qlog", "raft-net"]),
+    ("raft", &["archive", "memory", "qlog", "raft-net"]),
     ("standby", &["raft", "state"]),
     ("lookup", &["api", "cipher", "qlog"]),
     ("cycle", &["lookup", "time"]),

@@ -238,3 +238,29 @@ fn a_restore_fills_a_new_volume_and_resumes_after_an_interruption() {
     succeeds(&restore);
     assert_eq!(Program::start(&volume, &[]).unwrap().call("GET", "/api/v1/pop/queue/q", "").0, 200);
 }
+
+#[test]
+fn an_idle_node_returns_the_memory_that_a_burst_has_freed() {
+    let node = Program::fresh(&[("QUEEN_HTTP_THREADS", "1")]);
+    let payload = "x".repeat(256);
+    let item = |n| format!(r#"{{"queue":"q","partition":"{n}","payload":"{payload}"}}"#);
+    let items: Vec<_> = (0..1200).map(item).collect();
+    // Each request size leaves pages of another size class in the heaps of the core and the log thread.
+    let push_all_sizes = || {
+        for count in (80..=items.len()).step_by(80) {
+            let body = format!(r#"{{"items":[{}]}}"#, items[..count].join(","));
+            node.ask("POST", "/api/v1/push", &body);
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(push_all_sizes);
+        }
+    });
+    let unused_mib = || {
+        // Continuous scrapes would keep the node busy.
+        queen_testkit::wait::pause(Duration::from_millis(300));
+        node.metric(r#"queen_malloc_bytes{kind="free"}"#).unwrap() / 1_048_576.0
+    };
+    wait(|| unused_mib() < 26.0, || format!("{} MiB stay unused", unused_mib()));
+}
