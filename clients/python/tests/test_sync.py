@@ -41,6 +41,32 @@ def test_close_waits_for_submitted_pushes(client, queue):
         client.push(queue, 50)
 
 
+def test_submit_does_not_wait_for_a_busy_event_loop(client, queue):
+    submitted = threading.Event()
+
+    async def block():
+        return submitted.wait(PATIENCE)
+
+    blocked = client._loop.submit(block())
+    futures = [client.submit(queue, n) for n in range(50)]
+    submitted.set()
+    assert blocked.result()
+    assert client.push(queue, 50).offset == 50
+    assert [future.result(PATIENCE).offset for future in futures] == list(range(50))
+
+
+def test_submit_keeps_order_and_waits_while_the_buffer_is_full(url, queue):
+    futures = []
+    with Client(url, buffer_size=5) as client:
+        for n in range(100):
+            futures.append(client.submit(queue, n))
+            # Results reach their futures just after they have left the buffer.
+            assert sum(not future.done() for future in futures) <= 15
+    assert [future.result(timeout=0).offset for future in futures] == list(range(100))
+    with pytest.raises(Closed):
+        client.submit(queue, 100)
+
+
 def test_handlers_run_in_parallel_threads(client, queue):
     barrier = threading.Barrier(3, timeout=PATIENCE)
 

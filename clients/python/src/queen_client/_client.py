@@ -2,15 +2,14 @@
 
 import asyncio
 import ssl
-import uuid
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Self, TypedDict, Unpack
 
 from . import _state, _transaction
-from ._encoding import DEFAULT_PARTITION, Query, count, encode, message, name, route, seconds, with_query
+from ._encoding import DEFAULT_PARTITION, Query, count, encode, name, route, seconds, with_query
 from ._errors import Invalid
 from ._job import Job
-from ._pushes import Pushed, Pushes
+from ._pushes import Pushed, Pushes, new_push
 from ._transaction import Transaction
 from ._transport import Request, Token, Transport
 from ._worker import AsyncWorker, WorkerOptions
@@ -88,10 +87,7 @@ class AsyncClient:
         headers: Mapping[str, str] | None = None,
     ) -> asyncio.Future[Pushed]:
         """Like `push`, but waits only for room in the buffer. The future has the result."""
-        item = message(queue, data, partition, headers)
-        chosen = uuid.uuid4().hex if transaction_id is None else name("transaction_id", transaction_id)
-        item["transactionId"] = chosen
-        return await self._pushes.add((queue, partition), encode(item), chosen, transaction_id is None)
+        return await self._pushes.add(new_push(queue, data, partition, transaction_id, headers))
 
     def worker(
         self, queue: str, group: str, handler: Callable[[Job], Awaitable[object]], **options: Unpack[WorkerOptions]

@@ -2,13 +2,16 @@
 
 import asyncio
 import math
+import uuid
 from collections import deque
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
 from time import monotonic
-from typing import Any
+from typing import Any, NamedTuple
 
-from ._encoding import array, route
+from ._encoding import array, encode, name, route
+from ._encoding import message as message_item
 from ._errors import Closed, Forbidden, Invalid, QueenError, Unavailable
 from ._tasks import Tasks
 from ._transport import Backoff, Request, Transport, log
@@ -28,6 +31,23 @@ class Pushed:
     transaction_id: str
     offset: int
     duplicate: bool
+
+
+class NewPush(NamedTuple):
+    key: _Key
+    body: bytes
+    transaction_id: str
+    is_id_generated: bool
+
+
+def new_push(
+    queue: str, data: object, partition: str, transaction_id: str | None, headers: Mapping[str, str] | None
+) -> NewPush:
+    """Validates and encodes a message."""
+    item = message_item(queue, data, partition, headers)
+    chosen = uuid.uuid4().hex if transaction_id is None else name("transaction_id", transaction_id)
+    item["transactionId"] = chosen
+    return NewPush((queue, partition), encode(item), chosen, transaction_id is None)
 
 
 @dataclass(slots=True, eq=False)
@@ -68,27 +88,37 @@ class Pushes:
         self._empty = asyncio.Event()
         self._empty.set()
 
-    async def add(self, key: _Key, body: bytes, transaction_id: str, is_id_generated: bool) -> asyncio.Future[Pushed]:
+    async def add(self, push: NewPush) -> asyncio.Future[Pushed]:
         """Waits for room in the buffer, and returns the future result."""
+        result, admitted = self.enqueue(push)
+        if admitted is not None:
+            try:
+                await admitted
+            except asyncio.CancelledError:
+                result.cancel()
+                self._wake()
+                raise
+        return result
+
+    def enqueue(self, push: NewPush) -> tuple[asyncio.Future[Pushed], asyncio.Future[None] | None]:
+        """Returns the future result and, if the buffer is full, a future that completes when the push has room."""
         if self._is_closed:
             raise Closed("the client is closed")
         loop = asyncio.get_running_loop()
-        deadline = monotonic() + self._transport.deadline
-        message = _Message(key, body, transaction_id, is_id_generated, deadline, loop.create_future())
+        message = _Message(*push, monotonic() + self._transport.deadline, loop.create_future())
         self._empty.clear()
         self._watch_deadlines()
         if not self._waiting and self._has_room(message):
             self._admit(message)
-        else:
-            admitted = loop.create_future()
-            self._waiting.append((message, admitted))
-            try:
-                await admitted
-            except asyncio.CancelledError:
-                message.result.cancel()
-                self._wake()
-                raise
-        return message.result
+            return message.result, None
+        admitted = loop.create_future()
+        self._waiting.append((message, admitted))
+        return message.result, admitted
+
+    def would_admit(self, count: int, size: int) -> bool:
+        """Whether so many pushes and bytes have room now. Any thread may ask."""
+        fits = self._count + count <= self._buffer_size and self._bytes + size <= self._buffer_bytes
+        return fits and not self._waiting and not self._is_closed
 
     async def close(self) -> None:
         self._is_closed = True

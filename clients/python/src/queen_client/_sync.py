@@ -4,18 +4,18 @@ import asyncio
 import contextvars
 import functools
 import inspect
-import os
-import threading
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from concurrent.futures import Future, wait
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack
 
 from ._client import CLOSE_IN_HANDLER, AsyncClient, ClientOptions
 from ._encoding import DEFAULT_PARTITION
-from ._errors import Closed, Invalid
+from ._errors import Invalid
 from ._job import Job
-from ._pushes import Pushed
+from ._loop import Loop
+from ._pushes import Pushed, new_push
 from ._state import AsyncDeadLetters, AsyncKv, AsyncLock, AsyncLocks, AsyncTimers
+from ._submits import Submits
 from ._threads import Threads
 from ._worker import AsyncWorker, WorkerOptions
 
@@ -24,63 +24,8 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class _Loop:
-    """Starts with the first call, so that a server can create its client before it forks."""
-
-    def __init__(self) -> None:
-        # Reentrant, because a signal handler can stop a worker at any point.
-        self._lock = threading.RLock()
-        self._started: tuple[asyncio.AbstractEventLoop, threading.Thread] | None = None
-        self._pid: int | None = None
-        self.is_closed = False
-
-    def submit(self, work: Coroutine[Any, Any, T]) -> Future[T]:
-        try:
-            if self._pid not in (None, os.getpid()):
-                raise RuntimeError("this client was used before a fork: create one in each process")
-            with self._lock:
-                if self.is_closed:
-                    raise Closed("the client is closed")
-                if self._started is None:
-                    loop = asyncio.new_event_loop()
-                    thread = threading.Thread(target=loop.run_forever, name="queen-client", daemon=True)
-                    self._started, self._pid = (loop, thread), os.getpid()
-                    thread.start()
-                return asyncio.run_coroutine_threadsafe(work, self._started[0])
-        except Exception:
-            work.close()
-            raise
-
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
-        if self._started and threading.current_thread() is self._started[1]:
-            work.close()
-            raise RuntimeError("a future's callback cannot wait for the client, because it runs in the client's thread")
-        future = self.submit(work)
-        try:
-            return future.result()
-        finally:
-            future.cancel()
-
-    def close(self) -> None:
-        with self._lock:
-            if self.is_closed or self._started is None:
-                return
-            self.is_closed = True
-        loop, thread = self._started
-        asyncio.run_coroutine_threadsafe(_finish_other_tasks(), loop).result()
-        loop.call_soon_threadsafe(loop.stop)
-        thread.join()
-        loop.close()
-
-
-async def _finish_other_tasks() -> None:
-    """Calls of other threads fail with `Closed` at their next attempt. Without a loop they would wait forever."""
-    while others := asyncio.all_tasks() - {asyncio.current_task()}:
-        await asyncio.wait(others)
-
-
 class _Blocking(Generic[A]):
-    def __init__(self, loop: _Loop, inner: A) -> None:
+    def __init__(self, loop: Loop, inner: A) -> None:
         self._loop = loop
         self._inner = inner
 
@@ -149,7 +94,7 @@ class Locks(_Blocking[AsyncLocks]):
 class Worker(_Blocking[AsyncWorker]):
     """Processes a queue for a consumer group, with a thread for each running handler. `Client.worker` creates it."""
 
-    def __init__(self, loop: _Loop, inner: AsyncWorker, threads: Threads) -> None:
+    def __init__(self, loop: Loop, inner: AsyncWorker, threads: Threads) -> None:
         super().__init__(loop, inner)
         self._threads = threads
 
@@ -198,7 +143,8 @@ class Client(_Blocking[AsyncClient]):
         self, urls: str | Sequence[str], token: str | Callable[[], str] | None = None, **options: Unpack[ClientOptions]
     ) -> None:
         source = functools.partial(asyncio.to_thread, token) if callable(token) else token
-        super().__init__(_Loop(), AsyncClient(urls, source, **options))
+        super().__init__(Loop(), AsyncClient(urls, source, **options))
+        self._submits = Submits(self._loop, self._inner._pushes)
         self.kv = Kv(self._loop, self._inner.kv)
         self.locks = Locks(self._loop, self._inner.locks)
         self.timers = Timers(self._loop, self._inner.timers)
@@ -219,24 +165,7 @@ class Client(_Blocking[AsyncClient]):
         headers: Mapping[str, str] | None = None,
     ) -> Future[Pushed]:
         """Like `push`, but waits only for room in the buffer. The future has the result, and cannot be cancelled."""
-        result: Future[Pushed] = Future()
-        result.set_running_or_notify_cancel()
-
-        def finish(pushed: asyncio.Future[Pushed]) -> None:
-            if error := pushed.exception():
-                result.set_exception(error)
-            else:
-                result.set_result(pushed.result())
-
-        async def submit() -> None:
-            inner = self._inner
-            pushed = await inner.submit(
-                queue, data, partition=partition, transaction_id=transaction_id, headers=headers
-            )
-            pushed.add_done_callback(finish)
-
-        self._loop.run(submit())
-        return result
+        return self._submits.add(new_push(queue, data, partition, transaction_id, headers))
 
     def worker(
         self, queue: str, group: str, handler: Callable[[Job], object], **options: Unpack[WorkerOptions]
