@@ -93,14 +93,13 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
             }
         }
         for (step, counts) in STEPS.iter().zip(&passes) {
-            let threads: [Counted; THREADS.len()] = std::array::from_fn(|thread| {
-                let of_thread = counts.iter().map(|threads| &threads[thread]);
-                of_thread.min_by_key(|counted| instructions(counted)).cloned().unwrap_or_default()
+            let threads: [Lowest; THREADS.len()] = std::array::from_fn(|thread| {
+                Lowest::of(counts.iter().map(|threads| &threads[thread]))
             });
             let name = format!("{step} of {width}");
             let messages = u64::from(width * requests);
-            for ((thread, _), counted) in THREADS.iter().zip(&threads) {
-                show((&name, thread), counted, messages, args.functions);
+            for ((thread, _), lowest) in THREADS.iter().zip(&threads) {
+                show((&name, thread), lowest, messages, args.functions);
             }
             is_within &= !is_checked || check(&name, &threads, messages);
         }
@@ -175,7 +174,27 @@ fn instructions(counted: &Counted) -> u64 {
     counted.values().map(|[cost, _]| cost).sum()
 }
 
-fn show((name, thread): (&str, &str), counted: &Counted, messages: u64, functions: usize) {
+/// A thread's lowest counts. They may be of different passes: callgrind counts the calls of excluded code, but not its instructions.
+struct Lowest {
+    /// The pass with the fewest instructions.
+    counted: Counted,
+    allocations: u64,
+}
+
+impl Lowest {
+    fn of<'a>(passes: impl Iterator<Item = &'a Counted> + Clone) -> Self {
+        Self {
+            allocations: passes.clone().map(allocations).min().unwrap_or(0),
+            counted: passes
+                .min_by_key(|counted| instructions(counted))
+                .cloned()
+                .unwrap_or_default(),
+        }
+    }
+}
+
+fn show((name, thread): (&str, &str), lowest: &Lowest, messages: u64, functions: usize) {
+    let counted = &lowest.counted;
     if counted.is_empty() {
         return;
     }
@@ -188,7 +207,7 @@ fn show((name, thread): (&str, &str), counted: &Counted, messages: u64, function
     println!(
         "| {name} | {thread} | {} | {:.1} | {} |",
         instructions(counted) / messages,
-        allocations(counted) as f64 / messages as f64,
+        lowest.allocations as f64 / messages as f64,
         layers.collect::<Vec<_>>().join(" | ")
     );
     let mut costs: Vec<_> = counted.iter().map(|(name, counts)| (counts, name)).collect();
@@ -199,12 +218,12 @@ fn show((name, thread): (&str, &str), counted: &Counted, messages: u64, function
 }
 
 /// Prints what is over its budget, and returns whether nothing is.
-fn check(name: &str, threads: &[Counted], messages: u64) -> bool {
+fn check(name: &str, threads: &[Lowest], messages: u64) -> bool {
     let budgets = BUDGETS.iter().filter(|(known, _)| *known == name).flat_map(|(_, all)| all);
     let mut is_within = true;
-    for ((budget, counted), (thread, _)) in budgets.zip(threads).zip(THREADS) {
+    for ((budget, lowest), (thread, _)) in budgets.zip(threads).zip(THREADS) {
         let counts =
-            [("instructions", instructions(counted)), ("allocations", allocations(counted))];
+            [("instructions", instructions(&lowest.counted)), ("allocations", lowest.allocations)];
         for ((what, count), most) in counts.into_iter().zip(budget) {
             if count > most * messages {
                 let count = count.div_ceil(messages);
@@ -222,12 +241,21 @@ fn check(name: &str, threads: &[Counted], messages: u64) -> bool {
 mod tests {
     use super::*;
 
+    fn lowest(passes: &[[u64; 2]]) -> Lowest {
+        let counted = |counts: &[u64; 2]| [("mi_malloc_aligned".to_owned(), *counts)].into();
+        Lowest::of(passes.iter().map(counted).collect::<Vec<Counted>>().iter())
+    }
+
+    #[test]
+    fn each_count_is_the_lowest_of_any_pass() {
+        let found = lowest(&[[100, 32], [101, 24]]);
+        assert_eq!((instructions(&found.counted), found.allocations), (100, 24));
+    }
+
     #[test]
     fn a_count_over_its_budget_fails() {
         let (name, [[most_instructions, most_allocations], _]) = BUDGETS[0];
-        let passes = |cost, calls| {
-            check(name, &[[("mi_malloc_aligned".to_owned(), [cost, calls])].into()], 1)
-        };
+        let passes = |cost, calls| check(name, &[lowest(&[[cost, calls]])], 1);
         assert!(passes(most_instructions, most_allocations));
         assert!(!passes(most_instructions + 1, 0) && !passes(0, most_allocations + 1));
     }
