@@ -27,7 +27,7 @@ const BAND_MASK: u32 = (1 << BAND_BITS) - 1;
 /// 128 KiB: a quiet node's whole filter, and few small tables to look into on a busy one.
 const SLOTS_MIN: usize = 1 << 15;
 const SLOTS_MAX: usize = 1 << 24;
-/// So many buckets fit the second-level cache.
+/// The most buckets to prefetch at once, so that they fit the L2 cache.
 const WARMED_MAX: usize = 2048;
 
 struct Generation {

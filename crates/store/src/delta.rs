@@ -194,7 +194,7 @@ impl KeySet {
     }
 
     fn hash(keyspace: Keyspace, key: &[u8]) -> u32 {
-        // Partitions come in the order of their numbers, which the bitmap stores densely and without moving any.
+        // Partition IDs arrive in ascending order, so using them directly makes each insert an append.
         if let (Keyspace::Partitions, [.., high, middle, low]) = (keyspace, key) {
             return u32::from_le_bytes([*low, *middle, *high, 0]);
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::usage::{anonymous_bytes, processor_us};
 
-/// The process is idle while it uses less than one part in this many of a core. A busy one would fault the pages in again.
+/// The process is idle below 1/N of a core. A busy one would fault the pages in again.
 const IDLE_SHARE: u32 = 10;
 /// The growth of unused memory that is worth a release.
 const RELEASE_BYTES_MIN: i64 = 2 << 20;

@@ -7,7 +7,7 @@ use queen_record::record::HASH_LEN;
 /// 12 MiB, and enough for a file of the default size with the smallest messages.
 const SINGLES_MAX: usize = 1 << 19;
 
-/// What stays of the message records that a scan verified: sums that do not depend on the order.
+/// Order-independent counts and checksums of the message records that a scan verified.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Seen {
     pub(super) records: usize,
