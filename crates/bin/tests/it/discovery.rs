@@ -32,7 +32,9 @@ fn proxy() -> String {
                 Some("/keys") => json!({"keys": keys}),
                 _ => json!({}),
             };
-            write!(stream, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}").unwrap();
+            // One write: a second one would fail if the node has stopped meanwhile.
+            let response = format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}");
+            stream.write_all(response.as_bytes()).unwrap();
         }
     });
     url

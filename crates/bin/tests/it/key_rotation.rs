@@ -42,7 +42,9 @@ fn start() -> (Program, Arc<Mutex<Provider>>) {
             served.requests += 1;
             let (status, body) =
                 (if served.key.is_some() { 200 } else { 502 }, json!({"keys": [served.key]}));
-            write!(stream, "HTTP/1.1 {status} X\r\nConnection: close\r\n\r\n{body}").unwrap();
+            // One write: the node closes the connection as soon as it has read an error status.
+            let response = format!("HTTP/1.1 {status} X\r\nConnection: close\r\n\r\n{body}");
+            stream.write_all(response.as_bytes()).unwrap();
         }
     });
     let mut node = Program::fresh(&[

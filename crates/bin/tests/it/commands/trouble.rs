@@ -194,7 +194,8 @@ fn tls_before(node: String) -> (String, String) {
             node.read_to_end(&mut answer).unwrap();
             stream.write_all(&answer).unwrap();
             stream.conn.send_close_notify();
-            stream.flush().unwrap();
+            // A client that has the whole response may have closed already.
+            stream.flush().unwrap_or_default();
         }
     });
     (format!("https://localhost:{port}"), keys.to_str().unwrap().to_owned())

@@ -39,8 +39,8 @@ fn endpoint(responses: &'static [&str]) -> (String, Receiver<Received>) {
             stream.read_exact(&mut body).unwrap();
             sender.send((headers, String::from_utf8(body).unwrap())).unwrap();
             if !response.is_empty() {
-                write!(stream.get_mut(), "HTTP/1.1 {response}\r\nConnection: close\r\n\r\n")
-                    .unwrap();
+                let head = format!("HTTP/1.1 {response}\r\nConnection: close\r\n\r\n");
+                stream.get_mut().write_all(head.as_bytes()).unwrap();
             }
         }
     });
