@@ -42,7 +42,7 @@ pub(crate) struct OpenNode {
     exits_on_storage_failure: bool,
     /// Held until the process ends, so that no second one uses the directory.
     _lock: File,
-    _memory_guard: Option<std::sync::mpsc::Sender<()>>,
+    _memory_guard: std::sync::mpsc::Sender<()>,
     _token_reload: std::sync::mpsc::Sender<()>,
 }
 

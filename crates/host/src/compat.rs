@@ -20,11 +20,12 @@ pub fn limit_bytes(settings: &Settings) -> Option<u64> {
     NodeSettings::from(settings).memory_limit()
 }
 
-/// Replaced by [`memory::spawn_guard`].
+/// Replaced by [`memory::spawn_guard`]. Returns `None` without a memory limit.
 pub fn start_guard(
     settings: &Settings,
     recorder: &dyn Recorder,
     publish: impl Fn(MemoryPressure) + Send + 'static,
 ) -> std::io::Result<Option<Sender<()>>> {
-    memory::spawn_guard(&settings.into(), recorder, publish)
+    let guard = memory::spawn_guard(&settings.into(), recorder, publish)?;
+    Ok(limit_bytes(settings).map(|_| guard))
 }

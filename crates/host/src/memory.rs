@@ -86,7 +86,7 @@ pub fn spawn_guard(
     settings: &NodeSettings,
     recorder: &dyn Recorder,
     publish: impl Fn(MemoryPressure) + Send + 'static,
-) -> std::io::Result<Option<Sender<()>>> {
+) -> std::io::Result<Sender<()>> {
     let gauge = metrics::with_local_recorder(recorder, || {
         let (limit, pressure) = ("queen_memory_limit_bytes", "queen_memory_pressure");
         metrics::describe_gauge!(limit, "The memory limit; 0 if there is none");
@@ -94,7 +94,7 @@ pub fn spawn_guard(
         metrics::gauge!(limit).set(approximate(settings.memory_limit_bytes));
         metrics::gauge!(pressure)
     });
-    let Some(limit_bytes) = settings.memory_limit() else { return spawn_sampler(|| {}).map(Some) };
+    let Some(limit_bytes) = settings.memory_limit() else { return spawn_sampler(|| {}) };
     let (soft_pct, hard_pct) = (settings.memory_soft_pct, settings.memory_hard_pct);
     if limit_bytes < 32 << 20 {
         tracing::warn!(
@@ -120,7 +120,7 @@ pub fn spawn_guard(
     // Recovery has freed its buffers, and they must not count as pressure.
     queen_memory::release();
     sample();
-    spawn_sampler(sample).map(Some)
+    spawn_sampler(sample)
 }
 
 fn spawn_sampler(mut sample: impl FnMut() + Send + 'static) -> std::io::Result<Sender<()>> {
@@ -148,6 +148,17 @@ mod tests {
             current as u8
         });
         assert_eq!(levels, [0, 1, 1, 2, 2, 1, 1, 0, 2, 0]);
+    }
+
+    #[test]
+    #[expect(deprecated, reason = "it tests a released function")]
+    fn start_guard_returns_none_without_a_limit() {
+        let mut settings = fitted_settings(&Environment::new([]).unwrap()).unwrap();
+        for limit in [0, 1 << 40] {
+            settings.memory_limit_bytes = limit;
+            let guard = start_guard(&settings, &metrics::NoopRecorder, |_| {}).unwrap();
+            assert_eq!(guard.is_some(), limit > 0);
+        }
     }
 
     #[test]
