@@ -21,7 +21,7 @@ use queen_state::Keyspace;
 use roaring::RoaringBitmap;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::seal::keyspace_seed;
+use crate::seal::{SEAL_LEN, keyspace_seed};
 use crate::table::TableName;
 
 /// Key of the row that says which batches count.
@@ -83,34 +83,42 @@ pub(crate) fn batch_number(key: &[u8]) -> Option<u64> {
     key.try_into().ok().map(u64::from_be_bytes)
 }
 
-/// Packs changes into batches, without seals, in their order.
-pub(crate) fn batches(changes: &[SealedChange]) -> Vec<Vec<u8>> {
-    let mut batches: Vec<Vec<u8>> = Vec::new();
-    let mut of = None;
-    for change in changes {
-        let len = ROW_HEAD + change.len();
-        let is_full = |batch: &Vec<u8>| batch.len() + len > BATCH_BYTES;
-        if of != Some(change.keyspace) || batches.last().is_none_or(is_full) {
-            of = Some(change.keyspace);
-            let mut batch = Vec::with_capacity((HEAD + len).max(256));
-            batch.push(VERSION);
-            batch.extend_from_slice(&keyspace_seed(change.keyspace.name()).to_le_bytes());
-            batches.push(batch);
-        }
-        let Some(batch) = batches.last_mut() else { continue };
-        let key_len = u16::try_from(change.key.len())
-            .unwrap_or_else(|_| panic!("a key of {} bytes passed its check", change.key.len()));
-        let stored = change.stored.as_ref();
-        let stored_len = stored.map_or(DELETED, |stored| {
-            let len = u32::try_from(stored.len()).ok().filter(|len| *len != DELETED);
-            len.unwrap_or_else(|| panic!("a row of {} bytes passed the planner", stored.len()))
-        });
-        batch.extend_from_slice(&key_len.to_le_bytes());
-        batch.extend_from_slice(&stored_len.to_le_bytes());
-        batch.extend_from_slice(&change.key);
-        batch.extend_from_slice(stored.map_or(&[], Vec::as_slice));
+/// Changes of one table, without the seal of the batch.
+pub(crate) struct Batch {
+    pub(crate) keyspace: Keyspace,
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl Batch {
+    pub(crate) fn rows(&self) -> impl Iterator<Item = DeltaRow<'_>> {
+        rows_of(&self.bytes, self.keyspace)
     }
-    batches
+}
+
+/// Appends a change to the last batch, or to a new one.
+pub(crate) fn pack(batches: &mut Vec<Batch>, change: &SealedChange) {
+    let (keyspace, len) = (change.keyspace, ROW_HEAD + change.len());
+    let last = batches.last().filter(|batch| batch.keyspace == keyspace);
+    if last.is_none_or(|batch| batch.bytes.len() + len > BATCH_BYTES) {
+        // A table that has filled one batch is likely to fill another.
+        let expected = if last.is_some() { BATCH_BYTES } else { 256 };
+        let mut bytes = Vec::with_capacity((HEAD + len).max(expected) + SEAL_LEN);
+        bytes.push(VERSION);
+        bytes.extend_from_slice(&keyspace_seed(keyspace.name()).to_le_bytes());
+        batches.push(Batch { keyspace, bytes });
+    }
+    let Some(Batch { bytes, .. }) = batches.last_mut() else { return };
+    let key_len = u16::try_from(change.key.len())
+        .unwrap_or_else(|_| panic!("a key of {} bytes passed its check", change.key.len()));
+    let stored = change.stored.as_ref();
+    let stored_len = stored.map_or(DELETED, |stored| {
+        let len = u32::try_from(stored.len()).ok().filter(|len| *len != DELETED);
+        len.unwrap_or_else(|| panic!("a row of {} bytes passed the planner", stored.len()))
+    });
+    bytes.extend_from_slice(&key_len.to_le_bytes());
+    bytes.extend_from_slice(&stored_len.to_le_bytes());
+    bytes.extend_from_slice(&change.key);
+    bytes.extend_from_slice(stored.map_or(&[], Vec::as_slice));
 }
 
 /// A row of a batch.
@@ -152,7 +160,8 @@ pub(crate) struct Place {
 
 /// The last change of each row, in the order of tables and keys; `None` for a batch that is none. Rule D2.
 pub(crate) fn order(batches: &[&[u8]]) -> Option<Vec<Place>> {
-    let mut rows: Vec<(Keyspace, &[u8], Place)> = Vec::new();
+    let mut places: Vec<Place> = Vec::new();
+    let (mut previous, mut is_ascending) = (None, true);
     for (number, batch) in (0..).zip(batches) {
         let (version, rest) = batch.split_first()?;
         let seed = u64::from_le_bytes(*rest.first_chunk()?);
@@ -161,22 +170,35 @@ pub(crate) fn order(batches: &[&[u8]]) -> Option<Vec<Place>> {
         let mut at = HEAD;
         while at < batch.len() {
             let (row, next) = row_at(batch, at)?;
-            let place = Place { keyspace, batch: number, at: u32::try_from(at).ok()? };
-            rows.push((keyspace, row.key, place));
+            places.push(Place { keyspace, batch: number, at: u32::try_from(at).ok()? });
+            let key = Some(sort_key(keyspace, row.key));
+            is_ascending &= std::mem::replace(&mut previous, key) < key;
             at = next;
         }
     }
-    // Stable: changes of one row stay in the order in which they were made.
-    rows.sort_by_key(|(keyspace, key, _)| (*keyspace, *key));
-    let mut places: Vec<Place> = Vec::with_capacity(rows.len());
-    let mut before = None;
-    for (keyspace, key, place) in rows {
-        if before.replace((keyspace, key)) == Some((keyspace, key)) {
-            places.pop();
-        }
-        places.push(place);
+    if !is_ascending {
+        let key = |place: &Place| {
+            let (row, _) = row_at(batches.get(place.batch as usize)?, place.at as usize)?;
+            Some(sort_key(place.keyspace, row.key))
+        };
+        // The sort is stable, and merges the runs that checkpoints wrote in order.
+        places.sort_by_key(key);
+        places.dedup_by(|later, earlier| {
+            let is_same = key(later) == key(earlier);
+            if is_same {
+                *earlier = *later;
+            }
+            is_same
+        });
     }
     Some(places)
+}
+
+/// Sorts as the table and the key do. Comparing the first bytes as a number decides most comparisons.
+fn sort_key(keyspace: Keyspace, key: &[u8]) -> (Keyspace, u64, &[u8]) {
+    let padded = || std::array::from_fn(|at| key.get(at).copied().unwrap_or(0));
+    let head = key.first_chunk().copied().unwrap_or_else(padded);
+    (keyspace, u64::from_le_bytes(head).swap_bytes(), key)
 }
 
 /// Rows by a hash of 24 bits each: two bytes a row, and two megabytes at most. Says "in" of a few that are not: of one in
@@ -222,8 +244,11 @@ impl PagesTouched {
     pub(crate) fn add(&mut self, table: impl Into<TableName>, key: &[u8], stored_len: usize) {
         let table = table.into();
         let number = key.first_chunk().map_or(0, |head| u64::from_be_bytes(*head));
-        let near = (Self::FILL / (key.len() + stored_len + Self::ROW_BYTES)).max(1) as u64;
-        let is_near = |last: (TableName, u64)| last.0 == table && number.abs_diff(last.1) < near;
+        let row_bytes = (key.len() + stored_len + Self::ROW_BYTES).min(Self::FILL) as u64;
+        let is_near = |last: (TableName, u64)| {
+            let rows = number.abs_diff(last.1).saturating_add(1);
+            last.0 == table && rows.saturating_mul(row_bytes) <= Self::FILL as u64
+        };
         if !self.last.is_some_and(is_near) || key.len() < 8 {
             self.pages += 1;
             self.last = Some((table, number));
@@ -239,6 +264,14 @@ mod tests {
 
     fn change(keyspace: Keyspace, key: &[u8], stored: Option<&[u8]>) -> SealedChange {
         SealedChange { keyspace, key: key.to_vec(), stored: stored.map(<[u8]>::to_vec) }
+    }
+
+    fn batches(changes: &[SealedChange]) -> Vec<Vec<u8>> {
+        let mut batches = Vec::new();
+        for change in changes {
+            pack(&mut batches, change);
+        }
+        batches.into_iter().map(|batch| batch.bytes).collect()
     }
 
     #[test]
@@ -266,6 +299,16 @@ mod tests {
             .collect();
         let want = [2, 3, 5, 6, 7].map(|at: usize| changes[at].clone());
         assert_eq!(rows, want);
+    }
+
+    #[test]
+    fn keys_sort_bytewise_whatever_their_length() {
+        let keys: Vec<Vec<u8>> = (0..11)
+            .flat_map(|len| [0, 1, 255].map(|last| [vec![0; len], vec![last]].concat()))
+            .collect();
+        for (a, b) in keys.iter().flat_map(|a| keys.iter().map(move |b| (a, b))) {
+            assert_eq!(sort_key(Keyspace::Kv, a).cmp(&sort_key(Keyspace::Kv, b)), a.cmp(b));
+        }
     }
 
     #[test]

@@ -38,6 +38,7 @@ pub(crate) struct Sums {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct TableSum {
+    name: TableName,
     seed: u64,
     rows: u64,
     sum: u64,
@@ -45,8 +46,12 @@ struct TableSum {
 
 impl Sums {
     pub(crate) fn new() -> Self {
-        let table =
-            |table: TableName| TableSum { seed: keyspace_seed(table.name()), rows: 0, sum: 0 };
+        let table = |table: TableName| TableSum {
+            name: table,
+            seed: keyspace_seed(table.name()),
+            rows: 0,
+            sum: 0,
+        };
         Self { commit: 0, tables: TableName::all().map(table).collect() }
     }
 
@@ -110,8 +115,7 @@ impl Sums {
     }
 
     fn table_mut(&mut self, table: TableName) -> Option<&mut TableSum> {
-        let seed = keyspace_seed(table.name());
-        self.tables.iter_mut().find(|table| table.seed == seed)
+        self.tables.iter_mut().find(|sum| sum.name == table)
     }
 }
 

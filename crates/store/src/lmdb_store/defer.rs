@@ -21,15 +21,14 @@ use queen_state::Keyspace;
 use super::LmdbStore;
 use super::writer::{Writer, unsealed};
 use crate::checkpoint::{Change, Merged, Written};
-use crate::delta::{KeySet, PagesTouched, Pending, Place, SealedChange, batches, order, row_at};
+use crate::delta::{
+    Batch, KeySet, PagesTouched, Pending, Place, SealedChange, order, pack, row_at,
+};
 use crate::error::StoreError;
 use crate::image::{PAGE_LEN_MIN, Verified};
 use crate::seal::{SEAL_LEN, Seals};
 use crate::sums::check_key;
 use crate::table::TableName;
-
-/// Memory that so many transactions of a write leave behind is kept.
-const SLICES_KEPT: u64 = 4;
 
 /// When what is written how.
 #[derive(Clone, Copy, Debug)]
@@ -172,10 +171,15 @@ struct Source<'c> {
     meta: Vec<SealedChange>,
     is_done: bool,
     written: Written,
+    /// The pages and bytes of the other rows so far.
+    touched: PagesTouched,
+    row_bytes: u64,
+    /// What writing all rows so far to their tables may need.
+    room: Room,
 }
 
 impl Source<'_> {
-    fn slice(&mut self, bytes_max: usize) -> Result<Vec<SealedChange>, StoreError> {
+    fn slice(&mut self, bytes_max: usize) -> Result<Vec<Batch>, StoreError> {
         let (mut slice, mut bytes) = (Vec::new(), 0);
         while bytes < bytes_max {
             let Some(change) = self.changes.next() else {
@@ -193,8 +197,14 @@ impl Source<'_> {
             bytes += change.len();
             self.written.rows += 1;
             self.written.bytes += change.len() as u64;
-            let place = if keyspace == Keyspace::Meta { &mut self.meta } else { &mut slice };
-            place.push(change);
+            self.room.add(change.len());
+            if keyspace == Keyspace::Meta {
+                self.meta.push(change);
+            } else {
+                self.touched.add(keyspace, &change.key, change.len() - change.key.len());
+                self.row_bytes += change.len() as u64;
+                pack(&mut slice, &change);
+            }
         }
         Ok(slice)
     }
@@ -212,29 +222,37 @@ impl LmdbStore {
         self.catch_up()?;
         let began_us = self.clock.monotonic_us();
         let seals = Seals::new();
-        let (meta, written) = (Vec::new(), Written::default());
-        let mut source = Source { changes, seals: &seals, meta, is_done: false, written };
+        let mut source = Source {
+            changes,
+            seals: &seals,
+            meta: Vec::new(),
+            is_done: false,
+            written: Written::default(),
+            touched: PagesTouched::default(),
+            row_bytes: 0,
+            room: Room::default(),
+        };
         let mut next = self.deferred.pending.next;
         let mut added = 0;
-        let (mut commit_us, mut slices) = (0, 0);
+        let mut commit_us = 0;
         loop {
-            slices += 1;
             let mut slice = source.slice(self.tuning.slice_bytes)?;
             if next == self.deferred.pending.next && self.deferred.is_empty() {
-                let mut fits = self.fits(&slice);
-                while fits && !source.is_done && source.written.bytes < self.tuning.dense_bytes {
+                while self.fits(&source)
+                    && !source.is_done
+                    && source.written.bytes < self.tuning.dense_bytes
+                {
                     slice.extend(source.slice(self.tuning.slice_bytes)?);
-                    fits = self.fits(&slice);
                 }
-                if fits && source.is_done {
-                    commit_us += self.write_at_once(&slice, &source.meta)?;
+                if self.fits(&source) && source.is_done {
+                    commit_us += self.write_at_once(&slice, &source)?;
                     break;
                 }
             }
-            for change in &slice {
-                self.deferred.keys.insert(change.keyspace, &change.key);
+            for batch in &slice {
+                batch.rows().for_each(|row| self.deferred.keys.insert(batch.keyspace, row.key));
             }
-            let mut batches = batches(&slice);
+            let mut batches: Vec<Vec<u8>> = slice.into_iter().map(|batch| batch.bytes).collect();
             let mut number = next;
             next += batches.len() as u64;
             added += batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
@@ -255,9 +273,6 @@ impl LmdbStore {
             self.deferred.batches_end = self.deferred.batches_end.max(next);
         }
         self.deferred.writes += 1;
-        if slices > SLICES_KEPT {
-            self.give_back_memory();
-        }
         let mut written = source.written;
         written.commit_us = commit_us;
         written.put_us = self.clock.monotonic_us() - began_us - commit_us;
@@ -265,25 +280,19 @@ impl LmdbStore {
     }
 
     /// Whether changes are better put into their tables at once: few pages, or many rows in each.
-    fn fits(&self, slice: &[SealedChange]) -> bool {
-        let (mut touched, mut bytes) = (PagesTouched::default(), 0);
-        for change in slice {
-            touched.add(change.keyspace, &change.key, change.stored.as_ref().map_or(0, Vec::len));
-            bytes += change.len() as u64;
-        }
-        let pages_worth = bytes.saturating_mul(2) / self.page_len as u64;
-        touched.pages <= self.tuning.pages_at_once.max(pages_worth)
+    fn fits(&self, source: &Source<'_>) -> bool {
+        let pages_worth = source.row_bytes.saturating_mul(2) / self.page_len as u64;
+        source.touched.pages <= self.tuning.pages_at_once.max(pages_worth)
     }
 
-    fn write_at_once(
-        &mut self,
-        slice: &[SealedChange],
-        meta: &[SealedChange],
-    ) -> Result<i64, StoreError> {
+    fn write_at_once(&mut self, slice: &[Batch], source: &Source<'_>) -> Result<i64, StoreError> {
         let debris = self.deferred.pending.next..self.deferred.batches_end;
-        let room = Room::of_rows(slice.iter().chain(meta).map(SealedChange::len));
-        let ((), commit_us) = self.transact(room, |writer| {
-            slice.iter().chain(meta).try_for_each(|change| writer.change(change))?;
+        let ((), commit_us) = self.transact(source.room, |writer| {
+            for batch in slice {
+                let table = batch.keyspace.into();
+                batch.rows().try_for_each(|row| writer.change_row(table, row.key, row.stored))?;
+            }
+            source.meta.iter().try_for_each(|change| writer.change(change))?;
             debris.clone().try_for_each(|number| writer.delete_batch(number))
         })?;
         self.deferred.batches_end = self.deferred.pending.next;
@@ -424,7 +433,8 @@ impl Merge {
         path: &Path,
     ) -> Result<(&[Place], Vec<u8>), StoreError> {
         let left = self.order.get(self.at..).unwrap_or_default();
-        let (mut touched, mut rows, mut count) = (PagesTouched::default(), Vec::new(), 0);
+        let (mut touched, mut count) = (PagesTouched::default(), 0);
+        let mut rows = Vec::with_capacity(tuning.slice_bytes);
         let mut open: Option<(u32, &[u8])> = None;
         for place in left.iter().take(tuning.slice_rows()) {
             if touched.pages >= tuning.slice_pages || rows.len() >= tuning.slice_bytes {
