@@ -14,11 +14,11 @@ use hashbrown::HashMap;
 use queen_api::{CallError, NewMessage, Pushes};
 use queen_cipher::{QueueSealing, Sealing};
 use queen_clock::LeaderClock;
-use queen_cycle::note_leaders;
+use queen_cycle::{note_leaders, take_spare_parts};
 use queen_model::Refusal;
 use queen_planner::limits::{check_names, check_transaction_id};
 use queen_planner::push::{IdsOf, PushPart, PushPartItem, tick_max};
-use queen_record::compress::PayloadCompressor;
+use queen_record::compress::{COMPRESS_MIN, PayloadCompressor};
 use queen_record::frame::Frame;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Tenant, UUID_TEXT_LEN, Uuid};
@@ -91,8 +91,17 @@ struct Building<'a> {
     queue: &'a str,
     partition: &'a str,
     sealing: QueueSealing<'a>,
-    items: Vec<PushPartItem>,
+    /// The number of its items or framed groups, and about the bytes of its items' frames.
+    count: usize,
+    bytes: usize,
     frames: Vec<u8>,
+}
+
+impl Building<'_> {
+    /// The small parts of a push share one buffer for their frames.
+    fn is_small(&self) -> bool {
+        self.count == 1 && self.bytes < COMPRESS_MIN && !self.sealing.is_due()
+    }
 }
 
 /// Prepares what a push brings.
@@ -120,32 +129,55 @@ fn prepare_items<'a>(
     ids: &dyn MintIds,
     zstd_level: i32,
 ) -> Result<Prepared, CallError> {
-    let minted = ids.mint(items.len());
     let mut places = Vec::with_capacity(items.len());
-    let bytes_of = |item: &NewMessage<'_>| item.bytes() + FRAME_HEAD;
-    // Most pushes are of one partition.
-    let (count, bytes) = match items {
-        [first, .., last] if (first.queue, first.partition) == (last.queue, last.partition) => {
-            (items.len(), items.iter().map(bytes_of).sum())
-        }
-        _ => (1, 0),
-    };
-    for (item, id) in items.iter().zip(minted) {
-        let size = if split.building.is_empty() { (count, bytes) } else { (1, 0) };
-        let size = (size.0, size.1.max(bytes_of(item)));
-        let part = split.part(item.queue, item.partition, size)?;
+    for item in items {
+        let part = split.part(item.queue, item.partition, items.len() - places.len() - 1)?;
         if let Some(building) = split.building.get_mut(part as usize) {
-            places.push((part, index(building.items.len())));
-            add(building, item, id)?;
+            places.push((part, index(building.count)));
+            building.count += 1;
+            building.bytes += frame_len_max(item);
         }
     }
-    let tenant = split.tenant;
-    let parts = split.building.into_iter().map(|part| finish(tenant, part, zstd_level)).collect();
+    let mut parts = split.empty_parts();
+    for (building, part) in split.building.iter_mut().zip(&mut parts) {
+        part.items.reserve_exact(building.count);
+        if !building.is_small() {
+            building.frames.reserve_exact(building.bytes);
+        }
+    }
+    let small = split.building.iter().filter(|building| building.is_small());
+    let mut shared = Vec::with_capacity(small.map(|building| building.bytes).sum());
+    for ((item, id), (at, _)) in items.iter().zip(ids.mint(items.len())).zip(&places) {
+        let found = split.building.get_mut(*at as usize).zip(parts.get_mut(*at as usize));
+        let Some((building, part)) = found else { continue };
+        let frames = if building.is_small() { &mut shared } else { &mut building.frames };
+        add(part, frames, building.sealing, item, id)?;
+    }
+    // A small part has one item, so the frames are in the order of the parts.
+    let mut shared = Bytes::from(shared);
+    for (building, part) in split.building.into_iter().zip(&mut parts) {
+        if building.is_small() {
+            part.frames = shared.split_to(frames_len(part));
+        } else {
+            finish(part, building.frames, zstd_level);
+        }
+    }
     Ok(Prepared { parts, places })
 }
 
-/// About what a frame has beside its payload.
-const FRAME_HEAD: usize = 96;
+/// An upper bound for the frame of an item that is not encrypted.
+fn frame_len_max(item: &NewMessage<'_>) -> usize {
+    /// Lengths, flags, the message ID and a trace ID.
+    const FIXED: usize = 43;
+    FIXED
+        + item.transaction_id.map_or(UUID_TEXT_LEN, str::len)
+        + item.producer_sub.map_or(0, str::len)
+        + item.headers.as_bytes().len()
+        + item.payload.len()
+}
+
+/// The most parts that memory is reserved for in advance.
+const RESERVED_MAX: usize = 256;
 /// As many parts are looked through; more have a map.
 const SCANNED_MAX: usize = 8;
 
@@ -170,13 +202,8 @@ impl<'a> Split<'a> {
         self.building.iter().position(|part| (part.queue, part.partition) == place).map(index)
     }
 
-    /// The part of a (queue, partition); neighbours mostly share theirs. A new one has room for so many items and bytes.
-    fn part(
-        &mut self,
-        queue: &'a str,
-        partition: &'a str,
-        (count, bytes): (usize, usize),
-    ) -> Result<u32, Refusal> {
+    /// The part of a (queue, partition); neighbours mostly share theirs. `left` counts the items that follow.
+    fn part(&mut self, queue: &'a str, partition: &'a str, left: usize) -> Result<u32, Refusal> {
         if let Some((.., part)) = self.last.filter(|(q, p, _)| (*q, *p) == (queue, partition)) {
             return Ok(part);
         }
@@ -186,25 +213,73 @@ impl<'a> Split<'a> {
             check_names(queue, partition)?;
             let part = index(self.building.len());
             if self.building.len() == SCANNED_MAX {
+                let expected = 1 + left.min(RESERVED_MAX);
+                self.building.reserve(expected);
+                self.by_name.reserve(SCANNED_MAX + expected);
                 let all = (0..).zip(&self.building);
                 self.by_name.extend(all.map(|(at, part)| ((part.queue, part.partition), at)));
             }
             if self.building.len() >= SCANNED_MAX {
                 self.by_name.insert((queue, partition), part);
             }
-            let (items, frames) = (Vec::with_capacity(count), Vec::with_capacity(bytes));
             let same = self.building.last().filter(|part| part.queue == queue);
             let sealing =
                 same.map_or_else(|| self.sealing.of(self.tenant, queue), |part| part.sealing);
-            self.building.push(Building { queue, partition, sealing, items, frames });
+            self.building.push(Building {
+                queue,
+                partition,
+                sealing,
+                count: 0,
+                bytes: 0,
+                frames: Vec::new(),
+            });
             part
         };
         self.last = Some((queue, partition, part));
         Ok(part)
     }
+
+    /// The parts with their names, and without messages.
+    fn empty_parts(&self) -> Vec<PushPart> {
+        self.empty_parts_from(take_spare_parts(self.building.len()))
+    }
+
+    fn empty_parts_from(&self, mut parts: Vec<PushPart>) -> Vec<PushPart> {
+        let (tenant, ids, count) = (self.tenant, IdsOf::Node, self.building.len());
+        parts.reserve_exact(count - parts.len());
+        parts.resize_with(count, || PushPart {
+            tenant,
+            queue: String::new(),
+            partition: String::new(),
+            items: Vec::new(),
+            frames: Bytes::new(),
+            packed: None,
+            ids,
+        });
+        for (building, part) in self.building.iter().zip(&mut parts) {
+            (part.tenant, part.ids) = (tenant, ids);
+            // Memory that is not written stays in the core thread's cache.
+            if part.queue != building.queue {
+                building.queue.clone_into(&mut part.queue);
+            }
+            building.partition.clone_into(&mut part.partition);
+        }
+        parts
+    }
 }
 
-fn add(building: &mut Building<'_>, item: &NewMessage<'_>, id: Uuid) -> Result<(), CallError> {
+fn frames_len(part: &PushPart) -> usize {
+    part.items.last().map_or(0, |item| item.end as usize)
+}
+
+/// Adds an item to `part`, and its frame to `frames`.
+fn add(
+    part: &mut PushPart,
+    frames: &mut Vec<u8>,
+    sealing: QueueSealing<'_>,
+    item: &NewMessage<'_>,
+    id: Uuid,
+) -> Result<(), CallError> {
     let own: [u8; UUID_TEXT_LEN];
     let transaction_id = if let Some(text) = item.transaction_id {
         text
@@ -213,44 +288,37 @@ fn add(building: &mut Building<'_>, item: &NewMessage<'_>, id: Uuid) -> Result<(
         std::str::from_utf8(&own).unwrap_or_default()
     };
     check_transaction_id(transaction_id)?;
-    let stored = building.sealing.stored(item.payload).map_err(|error| {
-        tracing::error!(queue = building.queue, "cannot store a payload: {error}");
+    let stored = sealing.stored(item.payload).map_err(|error| {
+        tracing::error!(queue = part.queue, "cannot store a payload: {error}");
         CallError::Internal(format!("nothing was stored: {error}"))
     })?;
     let mut frame = Frame::new(id, transaction_id, &stored.data);
     (frame.trace, frame.producer_sub) = (item.trace_id, item.producer_sub);
     (frame.headers, frame.encrypted) = (item.headers, stored.encrypted);
+    let start = frames.len();
     frame
-        .encode(&mut building.frames)
+        .encode(frames)
         .map_err(|_| Refusal::BadRequest("a message is too large for a frame".to_owned()))?;
-    building.items.push(PushPartItem {
+    part.items.push(PushPartItem {
         hash: tx_hash(transaction_id),
         id,
-        end: index(building.frames.len()),
+        end: index(frames_len(part) + frames.len() - start),
         own_text: item.transaction_id.is_none(),
         leader: None,
     });
     Ok(())
 }
 
-fn finish(tenant: Tenant, mut building: Building<'_>, zstd_level: i32) -> PushPart {
-    if building.items.len() > 1 {
-        note_leaders(&mut building.items);
+fn finish(part: &mut PushPart, frames: Vec<u8>, zstd_level: i32) {
+    if part.items.len() > 1 {
+        note_leaders(&mut part.items);
     }
-    let packed = compress(&building.frames, zstd_level);
-    PushPart {
-        tenant,
-        queue: building.queue.to_owned(),
-        partition: building.partition.to_owned(),
-        items: building.items,
-        frames: building.frames.into(),
-        packed,
-        ids: IdsOf::Node,
-    }
+    part.packed = compress(&frames, zstd_level);
+    part.frames = frames.into();
 }
 
 fn compress(frames: &[u8], level: i32) -> Option<Bytes> {
-    if level == 0 || frames.len() < queen_record::compress::COMPRESS_MIN {
+    if level == 0 || frames.len() < COMPRESS_MIN {
         return None;
     }
     COMPRESSOR.with_borrow_mut(|held| {
@@ -271,6 +339,7 @@ fn index(at: usize) -> u32 {
 mod tests {
     use queen_io::ManualClock;
     use queen_planner::push::tick_of;
+    use queen_record::frame::FrameReader;
 
     use super::*;
 
@@ -309,6 +378,43 @@ mod tests {
         let leaders: Vec<_> = prepared.parts[0].items.iter().map(|item| item.leader).collect();
         assert_eq!(leaders, [None, None, Some(0)]);
         assert!(prepared.parts[2].items[0].own_text);
+    }
+
+    #[test]
+    fn each_part_of_a_wide_push_has_exactly_its_own_frames() {
+        let names: Vec<String> = (0..30).map(|n| (n % 23).to_string()).collect();
+        let payloads: Vec<_> = (0..30).map(|n| vec![n; usize::from(n % 4) * 200]).collect();
+        let mut items: Vec<_> = names.iter().map(|name| item("q", name, None)).collect();
+        for (item, payload) in items.iter_mut().zip(&payloads) {
+            (item.payload, item.producer_sub) = (payload, Some("sub"));
+            item.trace_id = Some(Uuid([1; 16]));
+        }
+        let Prepared { parts, places } = prepare_items(split(), &items, &ids_at(1), 1).unwrap();
+        assert_eq!(parts.len(), 23);
+        for (item, (part, at)) in items.iter().zip(places) {
+            let (part, at) = (&parts[part as usize], at as usize);
+            let start = at.checked_sub(1).map_or(0, |before| part.items[before].end);
+            let bytes = &part.frames[start as usize..part.items[at].end as usize];
+            let frame = FrameReader::new(bytes).next().unwrap().unwrap();
+            assert_eq!((frame.id, frame.data), (part.items[at].id, item.payload));
+            assert_eq!((&*part.partition, part.frames.len()), (item.partition, frames_len(part)));
+            assert_eq!(part.packed.is_some(), part.frames.len() >= COMPRESS_MIN);
+            assert!(bytes.len() <= frame_len_max(item));
+        }
+    }
+
+    #[test]
+    fn a_reused_part_keeps_nothing_of_its_last_push() {
+        let mut other = Split::new(Tenant(Uuid([9; 16])), Sealing::PLAIN);
+        other.part("other queue", "other partition", 0).unwrap();
+        let mut used = other.empty_parts();
+        used[0].ids = IdsOf::Caller;
+        let mut split = split();
+        for partition in ["a", "b"] {
+            split.part("q", partition, 0).unwrap();
+        }
+        let [reused, new] = [used, Vec::new()].map(|spare| split.empty_parts_from(spare));
+        assert_eq!(format!("{reused:?}"), format!("{new:?}"));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Pushes in the cycle: each part is planned as soon as the log has answered what it must know.
 
+use std::collections::BTreeMap;
+
 use queen_api::CallError;
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::Refusal;
@@ -9,7 +11,7 @@ use queen_state::State;
 
 use super::timers::Fired;
 use super::transaction_facts::TransactionFacts;
-use super::{Cycle, Ready, Reply};
+use super::{Cycle, Ready, Reply, spare_parts};
 
 /// Parts whose rows are loaded together. With their buckets of the duplicate filter they fit the first-level cache.
 const WARMED_PARTS: usize = 32;
@@ -31,19 +33,21 @@ pub struct PushCommand {
 /// A part that asked the log keeps what it asked at until it is decided: the overlay holds every hash that came later, so
 /// each hash is asked for at most once.
 pub(super) struct PendingPush {
-    parts: Vec<Option<Part>>,
+    parts: Vec<PushPart>,
+    /// For each part, the timers whose messages these are, in the order of the items. Empty for the push of a client.
+    timers: Vec<Vec<Fired>>,
+    /// The parts that are not decided, by position.
+    waiting: BTreeMap<usize, Asked>,
     answers: Vec<Option<PartAnswer>>,
-    open: usize,
     failed: Option<CallError>,
     reply: Reply<Vec<PartAnswer>>,
 }
 
-pub(super) struct Part {
-    wanted: PushPart,
+/// What a part has learned from the log, and the last applied entry when it first asked.
+#[derive(Default)]
+struct Asked {
     facts: PushFacts,
-    asked_at: Option<u64>,
-    /// The timers whose messages these are, in the order of the items.
-    timers: Vec<Fired>,
+    at: Option<u64>,
 }
 
 impl PendingPush {
@@ -57,39 +61,27 @@ impl PendingPush {
     }
 }
 
-impl Part {
-    fn new(wanted: PushPart) -> Self {
-        Self::of_timers(wanted, Vec::new())
-    }
-
-    pub(super) fn of_timers(wanted: PushPart, timers: Vec<Fired>) -> Self {
-        Self { wanted, facts: PushFacts::default(), asked_at: None, timers }
-    }
-}
-
 impl Cycle {
     pub(super) fn push(&mut self, state: &State, draft: &mut Draft<'_>, command: PushCommand) {
-        let parts = command.parts.into_iter().map(|part| Some(Part::new(part))).collect();
-        self.push_parts(state, draft, parts, command.reply);
+        self.push_parts(state, draft, command, Vec::new());
     }
 
     pub(super) fn push_parts(
         &mut self,
         state: &State,
         draft: &mut Draft<'_>,
-        parts: Vec<Option<Part>>,
-        reply: Reply<Vec<PartAnswer>>,
+        PushCommand { parts, reply }: PushCommand,
+        timers: Vec<Vec<Fired>>,
     ) {
-        let open = parts.len();
-        let ticket = self.ticket();
-        let mut push = PendingPush { answers: vec![None; open], parts, open, failed: None, reply };
-        draft.reserve(open);
-        for at in 0..open {
-            if at % WARMED_PARTS == 0 && open - at > 2 {
-                let ahead = push.parts.iter().skip(at).take(WARMED_PARTS).flatten();
-                self.push_context(state).warm(ahead.map(|part| &part.wanted));
+        let (count, ticket) = (parts.len(), self.ticket());
+        let (answers, waiting) = (vec![None; count], BTreeMap::new());
+        let mut push = PendingPush { parts, timers, waiting, answers, failed: None, reply };
+        draft.reserve(count);
+        for at in 0..count {
+            if at % WARMED_PARTS == 0 && count - at > 2 {
+                self.push_context(state).warm(push.parts.iter().skip(at).take(WARMED_PARTS));
             }
-            self.plan_part(state, draft, (ticket, at), &mut push);
+            self.plan_part(state, draft, (ticket, at), &mut push, Asked::default());
         }
         self.keep_or_answer(draft, ticket, push);
     }
@@ -100,23 +92,22 @@ impl Cycle {
         draft: &mut Draft<'_>,
         (ticket, at): (u64, usize),
         push: &mut PendingPush,
+        mut asked: Asked,
     ) {
-        let Some(mut held) = push.parts.get_mut(at).and_then(Option::take) else { return };
-        let is_fired = !held.timers.is_empty();
-        if is_fired && !self.drop_unset(state, &mut held.wanted, &mut held.timers) {
-            self.decided(held.asked_at);
-            push.open -= 1;
-            return;
+        let Some(part) = push.parts.get_mut(at) else { return };
+        if push.timers.get_mut(at).is_some_and(|timers| !self.drop_unset(state, part, timers)) {
+            return self.decided(asked.at);
         }
-        let mut context = self.push_context(state);
-        let part = &held.wanted;
-        let answer = match context.plan(draft, part, &held.facts) {
+        let timers = push.timers.get(at);
+        let answer = match self.push_context(state).plan(draft, part, &asked.facts) {
             PushPlan::Done(verdicts) => {
-                self.timers_fired(state, draft, &held.wanted, &held.timers);
+                if let Some(timers) = timers {
+                    self.timers_fired(state, draft, part, timers);
+                }
                 Ok(verdicts)
             }
             PushPlan::Refused(refusal) => {
-                if is_fired {
+                if timers.is_some() {
                     // Until the next start or leader: it would be refused again each time.
                     tracing::error!(queue = part.queue, "cannot push due timers: {refusal}");
                 }
@@ -124,24 +115,20 @@ impl Cycle {
             }
             PushPlan::NeedLog(partition, questions) => {
                 let route = queen_record::hash::queue_id(part.tenant, &part.queue);
-                let asked_at = held.asked_at.unwrap_or(self.applied);
-                if held.asked_at.replace(asked_at).is_none() {
-                    *self.asked.entry(asked_at).or_default() += 1;
+                if asked.at.is_none() {
+                    asked.at = Some(self.applied);
+                    *self.asked.entry(self.applied).or_default() += 1;
                 }
-                let push_at = (ticket, at);
                 let of = Known::of(state, partition);
-                self.lookups.push(Lookup::Originals { push: push_at, of, route, questions });
-                if let Some(slot) = push.parts.get_mut(at) {
-                    *slot = Some(held);
-                }
+                self.lookups.push(Lookup::Originals { push: (ticket, at), of, route, questions });
+                push.waiting.insert(at, asked);
                 return;
             }
         };
-        self.decided(held.asked_at);
+        self.decided(asked.at);
         if let Some(slot) = push.answers.get_mut(at) {
             *slot = Some(answer);
         }
-        push.open -= 1;
     }
 
     pub(super) fn push_context<'a>(&'a mut self, state: &'a State) -> PushContext<'a> {
@@ -173,21 +160,19 @@ impl Cycle {
             return self.transaction_fact(state, draft, ticket, put);
         }
         let Some(mut push) = self.pushes.remove(&ticket) else { return };
-        match facts {
-            Ok(facts) => {
-                if let Some(part) = push.parts.get_mut(at).and_then(Option::as_mut) {
-                    part.facts.extend(facts);
+        if let Some(mut asked) = push.waiting.remove(&at) {
+            match facts {
+                Ok(facts) => {
+                    asked.facts.extend(facts);
+                    self.plan_part(state, draft, (ticket, at), &mut push, asked);
                 }
-                self.plan_part(state, draft, (ticket, at), &mut push);
-            }
-            Err(error) => {
-                push.failed = Some(self.lookup_failed(&error));
-                push.open -= 1;
-                let part = push.parts.get_mut(at).and_then(Option::take);
-                if let Some(part) = &part {
-                    self.timers_failed(draft.now(), &part.timers);
+                Err(error) => {
+                    push.failed = Some(self.lookup_failed(&error));
+                    if let Some(timers) = push.timers.get(at) {
+                        self.timers_failed(draft.now(), timers);
+                    }
+                    self.decided(asked.at);
                 }
-                self.decided(part.and_then(|part| part.asked_at));
             }
         }
         self.keep_or_answer(draft, ticket, push);
@@ -205,8 +190,9 @@ impl Cycle {
         }
     }
 
-    fn keep_or_answer(&mut self, draft: &Draft<'_>, ticket: u64, push: PendingPush) {
-        if push.open == 0 {
+    fn keep_or_answer(&mut self, draft: &Draft<'_>, ticket: u64, mut push: PendingPush) {
+        if push.waiting.is_empty() {
+            spare_parts::recycle(std::mem::take(&mut push.parts));
             self.after_plan(draft, Ready::Push(push));
         } else {
             self.pushes.insert(ticket, push);

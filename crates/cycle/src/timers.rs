@@ -19,9 +19,8 @@ use queen_state::{State, StoredTimer};
 use queen_time::Schedule;
 use tokio::sync::oneshot;
 
-use super::pushes::Part;
 use super::requests::Arrival;
-use super::{Cycle, Ready, Reply, Table, outcome, recurring};
+use super::{Cycle, PushCommand, Ready, Reply, Table, outcome, recurring};
 use crate::duplicates::note_leaders;
 
 /// Messages that one plan pushes at most, and their bytes: what is left comes with the next.
@@ -181,7 +180,7 @@ impl Cycle {
             self.fires_timers = Micros(if held > 0 { next_milli } else { now.0 + PAUSE_US });
             return;
         }
-        let mut parts = Vec::with_capacity(places.len());
+        let (mut parts, mut timers_of_parts) = (Vec::with_capacity(places.len()), Vec::new());
         for (tenant, queue, partition) in places {
             let timers = due.remove(&(tenant, queue, partition)).unwrap_or_default();
             let sealing = vault.sealing_of(state.queue(tenant, queue));
@@ -206,12 +205,13 @@ impl Cycle {
             if !fired.is_empty() {
                 // Two of one transactionId are one message.
                 note_leaders(&mut part.items);
-                parts.push(Some(Part::of_timers(part, fired)));
+                parts.push(part);
+                timers_of_parts.push(fired);
             }
         }
         // Nobody waits for the answer: what is pushed is what the queue has.
         let (reply, _) = oneshot::channel();
-        self.push_parts(state, draft, parts, reply);
+        self.push_parts(state, draft, PushCommand { parts, reply }, timers_of_parts);
     }
 
     /// Whether a partition has a message of this millisecond, or a later one.

@@ -1,6 +1,7 @@
 //! The entry being planned: its effects, where each is routed, and the numbers it hands out.
 
-use queen_model::{Append, CommandSpan, Effect, Entry, Outcome};
+use queen_model::{Append, AppendPayload, CommandSpan, Effect, Entry, Outcome};
+use queen_record::compress::COMPRESS_MIN;
 use queen_record::ids::{Micros, PartitionId, QueueId, Uuid};
 
 /// Time and randomness of one entry, chosen by the leader.
@@ -36,6 +37,7 @@ pub struct Draft<'a> {
     bytes: usize,
     minted: u16,
     outcomes: Vec<(Uuid, Outcome)>,
+    has_partial_push: bool,
 }
 
 impl<'a> Draft<'a> {
@@ -52,6 +54,7 @@ impl<'a> Draft<'a> {
             bytes: 0,
             minted: 0,
             outcomes: Vec::new(),
+            has_partial_push: false,
         }
     }
 
@@ -134,8 +137,29 @@ impl<'a> Draft<'a> {
         self.bytes
     }
 
+    /// Notes that this entry has only some of the parts of a push.
+    pub(crate) fn note_partial_push(&mut self) {
+        self.has_partial_push = true;
+    }
+
+    /// Copies the payloads that may share a buffer. The log cache counts an entry's own bytes, so one message must not keep
+    /// those of a whole push in memory.
+    fn detach_payloads(&mut self) {
+        for effect in &mut self.effects {
+            if let Effect::Append(append) = effect
+                && let AppendPayload::Stored { bytes, .. } = &mut append.payload
+                && bytes.len() < COMPRESS_MIN
+            {
+                *bytes = bytes.to_vec().into();
+            }
+        }
+    }
+
     /// The entry and the route of each effect.
     pub fn finish(mut self) -> (Entry, Vec<Route>) {
+        if self.has_partial_push {
+            self.detach_payloads();
+        }
         let effect_count = u32::try_from(self.effects.len()).unwrap_or_else(|_| {
             panic!("a cycle of {} effects passed its limits", self.effects.len())
         });

@@ -3,13 +3,14 @@
 //! One filter serves all partitions. It is a chain of generations, each a table of 32-bit slots in buckets of
 //! sixteen: a 20-bit fingerprint and the number of a *band*, a run of entries in whose records the hash stands. A hit
 //! names the band, so the log is asked about a few thousand records at most. A hash costs 4 bytes in a table filled
-//! to at most three quarters and sized by what came before: 5 to 11 bytes, nothing per partition and nothing per
-//! push. Generations leave whole once their newest hash has left every window.
+//! to at most three quarters and sized by what came before: 5 to 11 bytes, plus up to 6 MiB in all, and nothing
+//! per partition or push. Generations leave whole once their newest hash has left every window.
 //!
 //! A false hit needs an equal fingerprint in one of sixteen slots: 1 in 65,536 a generation, and costs one look at the
 //! log. There is no false miss: a full bucket spills into the next one, and a search ends only at a free slot.
 
 use queen_record::ids::{EntryIndex, Micros, PartitionId, TxHash};
+use smallvec::SmallVec;
 
 /// Entries between two indexes, both included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +28,8 @@ const BAND_MASK: u32 = (1 << BAND_BITS) - 1;
 /// 128 KiB: a quiet node's whole filter, and few small tables to look into on a busy one.
 const SLOTS_MIN: usize = 1 << 15;
 const SLOTS_MAX: usize = 1 << 24;
+/// 8 MiB. Tables grow fourfold up to this size and twofold beyond it, because each one costs a search a cache miss.
+const SLOTS_SMALL: usize = 1 << 21;
 /// The most buckets to prefetch at once, so that they fit the L2 cache.
 const WARMED_MAX: usize = 2048;
 
@@ -103,12 +106,10 @@ impl Generation {
         let (buckets, _) = self.slots.as_chunks::<BUCKET>();
         let mut at = self.home(key);
         while let Some(slots) = buckets.get(at) {
-            // Two passes without a branch or a sum, whose overflow would be looked for: each is a few vector instructions.
-            let any = |is: fn(u32, u32) -> bool| {
-                slots.iter().fold(0, |any, slot| any | u32::from(is(*slot, wanted))) > 0
-            };
-            let has_free = any(|slot, _| slot == 0);
-            let has_hit = any(|slot, wanted| slot >> BAND_BITS == wanted);
+            // Slots fill from the front. The pass has no branch, so it compiles to a few vector instructions.
+            let has_free = slots.last() == Some(&0);
+            let has_hit =
+                slots.iter().fold(0, |any, slot| any | u32::from(slot >> BAND_BITS == wanted)) > 0;
             if has_hit {
                 let hits = slots.iter().filter(|slot| **slot >> BAND_BITS == wanted);
                 found.extend(hits.filter_map(|slot| self.bands.get((slot & BAND_MASK) as usize)));
@@ -116,13 +117,15 @@ impl Generation {
             if has_free {
                 return;
             }
-            at = (at + 1) % buckets.len();
+            at = (at + 1) & (buckets.len() - 1);
         }
     }
 
-    /// Any slot of the bucket where a search begins.
-    fn first_slot(&self, key: u64) -> u32 {
-        self.slots.get(self.home(key) * BUCKET).copied().unwrap_or(0)
+    /// Reads the home bucket of each key. The loop is short, so that the CPU overlaps many cache misses.
+    fn warm(&self, keys: &[u64]) {
+        let (buckets, _) = self.slots.as_chunks::<BUCKET>();
+        let homes = keys.iter().filter_map(|key| buckets.get(self.home(*key)));
+        std::hint::black_box(homes.fold(0, |seen, [first, .., last]| seen | first | last));
     }
 
     fn home(&self, key: u64) -> usize {
@@ -158,7 +161,7 @@ impl DuplicateFilter {
     pub fn insert(&mut self, partition: PartitionId, hash: TxHash, band: Band, created: Micros) {
         if self.generations.last().is_none_or(Generation::is_full) {
             let last = self.generations.last().map_or(0, |last| last.slots.len());
-            let slots = (last * 2).clamp(SLOTS_MIN, self.slots_max);
+            let slots = (last * 4).min(SLOTS_SMALL).max(last * 2).clamp(SLOTS_MIN, self.slots_max);
             self.generations.push(Generation::new(slots, created));
         }
         if let Some(generation) = self.generations.last_mut() {
@@ -169,19 +172,17 @@ impl DuplicateFilter {
     /// Fetches the buckets that [`DuplicateFilter::probe`] will look into. A large filter's are in memory, not in the
     /// processor's caches: asked for together they come together, one after the other each would be waited for.
     pub fn warm(&self, partition: PartitionId, hashes: impl Iterator<Item = TxHash>) {
-        let mut seen = 0;
-        for hash in hashes {
-            let key = key(partition, hash);
-            seen |= self.generations.iter().fold(0, |seen, table| seen | table.first_slot(key));
-        }
-        std::hint::black_box(seen);
+        self.warm_for_probe(hashes.map(|hash| (partition, hash)));
+    }
+
+    /// As [`DuplicateFilter::warm`], for the hashes of several partitions.
+    pub(crate) fn warm_for_probe(&self, hashes: impl Iterator<Item = (PartitionId, TxHash)>) {
+        warm(&self.generations, hashes);
     }
 
     /// As [`DuplicateFilter::warm`], for the buckets that inserting these hashes will change.
     pub fn warm_for_insert(&self, hashes: impl Iterator<Item = (PartitionId, TxHash)>) {
-        let Some(table) = self.generations.last() else { return };
-        let slots = hashes.take(WARMED_MAX).map(|(id, hash)| table.first_slot(key(id, hash)));
-        std::hint::black_box(slots.fold(0, |seen, slot| seen | slot));
+        warm(self.generations.last(), hashes);
     }
 
     /// Appends every band in which the hash may stand to `found`; none means it was never stored.
@@ -208,6 +209,19 @@ impl DuplicateFilter {
     /// Bytes of the tables.
     pub fn bytes(&self) -> usize {
         self.generations.iter().map(|g| g.slots.len() * 4 + g.bands.len() * size_of::<Band>()).sum()
+    }
+}
+
+fn warm<'a>(
+    tables: impl IntoIterator<Item = &'a Generation>,
+    hashes: impl Iterator<Item = (PartitionId, TxHash)>,
+) {
+    let mut keys: SmallVec<[u64; 64]> = SmallVec::new();
+    keys.extend(hashes.take(WARMED_MAX).map(|(partition, hash)| key(partition, hash)));
+    if keys.len() > 1 {
+        for table in tables {
+            table.warm(&keys);
+        }
     }
 }
 

@@ -45,7 +45,7 @@ pub struct PushPart {
     pub partition: String,
     /// One per item, in input order.
     pub items: Vec<PushPartItem>,
-    /// The items' frames, one after the other.
+    /// The items' frames, one after the other. Parts that are too small to compress may share a buffer with others of their push.
     pub frames: Bytes,
     /// The same as one zstd frame, when that saves enough.
     pub packed: Option<Bytes>,
@@ -241,7 +241,11 @@ impl PushContext<'_> {
     /// Plans one part.
     pub fn plan(&mut self, draft: &mut Draft<'_>, part: &PushPart, facts: &PushFacts) -> PushPlan {
         let place = self.known_place(part);
-        match self.judge_in(place, draft.now(), part, facts) {
+        let judged = self.judge_in(place, draft.now(), part, facts);
+        if !matches!(judged, PushJudged::Decided(_)) || !facts.found.is_empty() {
+            draft.note_partial_push();
+        }
+        match judged {
             PushJudged::Refused(refusal) => PushPlan::Refused(refusal),
             PushJudged::NeedLog(id, questions) => PushPlan::NeedLog(id, questions),
             PushJudged::Decided(stored) => {
@@ -255,11 +259,10 @@ impl PushContext<'_> {
         let Some(first) = parts.clone().next() else { return };
         let Some(queue) = self.state.queue(first.tenant, &first.queue) else { return };
         let ids = self.state.warm_partitions(queue, parts.clone().map(|part| &*part.partition));
-        for (id, part) in ids.into_iter().zip(parts) {
-            if let Some(id) = id {
-                self.filter.warm(id, part.items.first().map(|item| item.hash).into_iter());
-            }
-        }
+        let firsts = parts.map(|part| part.items.first().map(|item| item.hash));
+        // The items of new partitions are loaded too: another thread wrote them.
+        let known = ids.into_iter().zip(firsts.map(std::hint::black_box));
+        self.filter.warm_for_probe(known.filter_map(|(id, hash)| id.zip(hash)));
     }
 
     /// Decides which items of a part are stored already; changes nothing.
@@ -316,6 +319,7 @@ impl PushContext<'_> {
             .map(|(at, _)| at)
             .collect();
         let written = if survivors.is_empty() {
+            draft.note_partial_push();
             PerMessage::new()
         } else {
             let (queue, id) = self.place(draft, part, queue, partition);

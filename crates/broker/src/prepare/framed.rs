@@ -1,14 +1,11 @@
 //! Messages that the caller framed: taken over as they are where nothing has to be added or encrypted.
 
-use foldhash::fast::FixedState;
-use hashbrown::HashMap;
 use queen_api::{CallError, FramedGroup, NewMessage};
 use queen_model::Refusal;
 use queen_planner::push::{IdsOf, PushPart, PushPartItem};
 use queen_record::compress::mark_headers;
 use queen_record::frame::{FLAG_HEADERS, Frame, FrameReader, any_has_headers};
 use queen_record::hash::tx_hash;
-use queen_record::ids::Tenant;
 
 use super::{Building, Prepared, Split, add, finish, index, note_leaders};
 
@@ -19,20 +16,20 @@ pub(super) fn prepare<'a>(
     sub: Option<&str>,
     zstd_level: i32,
 ) -> Result<Prepared, CallError> {
-    let mut groups_of: HashMap<(&str, &str), u32, FixedState> = HashMap::default();
+    let mut part_of = Vec::with_capacity(groups.len());
     for group in groups {
-        *groups_of.entry((&group.queue, &group.partition)).or_default() += 1;
-    }
-    let mut places = Vec::new();
-    let mut whole: Vec<Option<&FramedGroup>> = Vec::new();
-    for group in groups {
-        let part = split.part(&group.queue, &group.partition, (0, 0))?;
-        let alone = groups_of.get(&(&*group.queue, &*group.partition)) == Some(&1);
-        let Some(building) = split.building.get_mut(part as usize) else { continue };
-        let as_it_came = (alone && sub.is_none() && !building.sealing.is_due()).then_some(group);
-        if whole.len() <= part as usize {
-            whole.push(as_it_came);
+        let at = split.part(&group.queue, &group.partition, groups.len() - part_of.len() - 1)?;
+        if let Some(building) = split.building.get_mut(at as usize) {
+            building.count += 1;
         }
+        part_of.push(at);
+    }
+    let (mut parts, mut places) = (split.empty_parts(), Vec::new());
+    for (group, at) in groups.iter().zip(part_of) {
+        let found = split.building.get_mut(at as usize).zip(parts.get_mut(at as usize));
+        let Some((building, part)) = found else { continue };
+        part.ids = IdsOf::Caller;
+        let as_it_came = building.count == 1 && sub.is_none() && !building.sealing.is_due();
         let mut frames = FrameReader::new(&group.frames);
         while let Some(frame) = frames.next() {
             let frame = frame.map_err(|error| Refusal::BadRequest(error.to_string()))?;
@@ -41,26 +38,30 @@ pub(super) fn prepare<'a>(
                 let text = "a frame of a request must have no flag but that of headers".to_owned();
                 return Err(Refusal::BadRequest(text).into());
             }
-            places.push((part, index(building.items.len())));
-            if as_it_came.is_some() {
+            places.push((at, index(part.items.len())));
+            if as_it_came {
                 let (hash, id, end) = (tx_hash(frame.transaction_id), frame.id, index(frames.at()));
-                building.items.push(PushPartItem { hash, id, end, own_text: false, leader: None });
+                part.items.push(PushPartItem { hash, id, end, own_text: false, leader: None });
             } else {
-                restamp(building, group, &frame, sub)?;
+                restamp(building, part, group, &frame, sub)?;
             }
         }
+        if as_it_came {
+            take_over(part, group);
+        }
     }
-    let tenant = split.tenant;
-    let parts = split.building.into_iter().zip(whole).map(|(building, whole)| match whole {
-        Some(group) => taken_over(tenant, building.items, group),
-        None => PushPart { ids: IdsOf::Caller, ..finish(tenant, building, zstd_level) },
-    });
-    Ok(Prepared { parts: parts.collect(), places })
+    for (building, part) in split.building.into_iter().zip(&mut parts) {
+        if !building.frames.is_empty() {
+            finish(part, building.frames, zstd_level);
+        }
+    }
+    Ok(Prepared { parts, places })
 }
 
 /// Frames a message anew, with its own id and texts.
 fn restamp(
     building: &mut Building<'_>,
+    part: &mut PushPart,
     group: &FramedGroup,
     frame: &Frame<'_>,
     sub: Option<&str>,
@@ -73,25 +74,17 @@ fn restamp(
         producer_sub: sub,
         headers: frame.headers,
     });
-    add(building, &item, frame.id)
+    add(part, &mut building.frames, building.sealing, &item, frame.id)
 }
 
 /// The caller's own bytes.
-fn taken_over(tenant: Tenant, mut items: Vec<PushPartItem>, group: &FramedGroup) -> PushPart {
-    if items.len() > 1 {
-        note_leaders(&mut items);
+fn take_over(part: &mut PushPart, group: &FramedGroup) {
+    if part.items.len() > 1 {
+        note_leaders(&mut part.items);
     }
-    let saves = group.packed.len() < group.frames.len();
-    PushPart {
-        tenant,
-        queue: group.queue.clone(),
-        partition: group.partition.clone(),
-        items,
-        frames: group.frames.clone(),
-        packed: match saves {
-            true if any_has_headers(&group.frames) => mark_headers(&group.packed).map(Into::into),
-            saves => saves.then(|| group.packed.clone()),
-        },
-        ids: IdsOf::Caller,
-    }
+    part.frames = group.frames.clone();
+    part.packed = match group.packed.len() < group.frames.len() {
+        true if any_has_headers(&group.frames) => mark_headers(&group.packed).map(Into::into),
+        saves => saves.then(|| group.packed.clone()),
+    };
 }

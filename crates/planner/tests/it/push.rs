@@ -116,6 +116,20 @@ fn ids_ascend_although_pushes_are_planned_in_another_order() {
     assert!(verdicts.iter().all(|verdict| matches!(verdict, PushVerdict::Queued { .. })));
 }
 
+#[test]
+fn an_entry_with_part_of_a_push_does_not_keep_its_buffer() {
+    let new = part(&[(2, Some("new"))]);
+    let refused = PushPart { partition: "n".repeat(500), ..part(&[(3, None)]) };
+    for (other, is_shared) in
+        [(part(&[(3, None)]), true), (part(&[(3, Some("new"))]), false), (refused, false)]
+    {
+        let mut bench = Bench { order: IdOrder::new(Micros(0)), ..Bench::new() };
+        let (_, entry) = bench.plan(&[new.clone(), other]);
+        let AppendPayload::Stored { bytes, .. } = &appends(&entry)[0].payload else { panic!() };
+        assert_eq!((bytes, bytes.as_ptr() == new.frames.as_ptr()), (&new.frames, is_shared));
+    }
+}
+
 /// Ids and times of what an entry appends.
 fn stored(entry: &Entry) -> Vec<(Uuid, Micros)> {
     let mut stored = Vec::new();
