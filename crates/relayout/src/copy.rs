@@ -62,7 +62,7 @@ pub(crate) fn rows(
     point.encode(&mut bytes);
     let meta = state.begin_cut(&bytes);
     // What changed since the last checkpoint is among all rows, which follow.
-    while !state.next_of_cut(ROWS).is_empty() {}
+    while !state.take_cut_rows(ROWS).is_empty() {}
     state.finish_cut();
     let rows = AllRows { state, place: RowPlace::default(), batch: meta.into(), done: false };
     let mut counted = rows.inspect(|_| progress.add_done(1));

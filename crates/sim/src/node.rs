@@ -247,7 +247,7 @@ impl Cutting {
 
     /// Encodes up to `max` more rows; what is left is encoded while it is written.
     pub fn pull(&mut self, state: &mut State, max: usize) {
-        self.rows.extend(state.next_of_cut(max));
+        self.rows.extend(state.take_cut_rows(max));
     }
 
     /// Writes the cut; returns the point that the store has now.
@@ -264,7 +264,7 @@ impl Cutting {
             |row: StoredRow| Change { keyspace: row.keyspace, key: row.key, value: row.value };
         let mut early = self.rows.into_iter().map(change);
         let later = &mut *state;
-        let mut late = std::iter::from_fn(move || later.next_of_cut(1).pop().map(change));
+        let mut late = std::iter::from_fn(move || later.take_cut_rows(1).pop().map(change));
         let mut rows = early.by_ref().chain(&mut late);
         store.write(&mut rows).map_err(|error| error.to_string())?;
         state.finish_cut();

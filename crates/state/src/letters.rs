@@ -276,7 +276,7 @@ mod tests {
         loaded.keep_letters_in_store();
         written.apply(EntryIndex(1), 1, &fixtures::first_entry(created, effects)).unwrap();
         let digest = written.digest();
-        let rows = [written.begin_cut(&[]), written.next_of_cut(1000)].concat();
+        let rows = [written.begin_cut(&[]), written.take_cut_rows(1000)].concat();
         assert_eq!(written.letter_entry(partition, id).unwrap().header(), &letter);
         assert_eq!(written.letter_bytes_to_unload(), 101_004);
         written.finish_cut();

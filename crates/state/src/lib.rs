@@ -10,6 +10,7 @@
 mod addressed;
 mod apply;
 mod compaction;
+mod compat;
 mod copies;
 mod counts;
 mod cursor;
@@ -30,6 +31,7 @@ mod kv;
 mod letters;
 mod link;
 mod matches;
+mod names;
 mod partition;
 mod partition_set;
 mod passed;

@@ -5,17 +5,15 @@ use std::num::NonZeroU32;
 use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
 
-use foldhash::fast::FixedState;
-use hashbrown::HashTable;
 use queen_model::{DlqInsert, GroupUpsert, MessageMetadata, QueueOptions};
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, PartitionId, QueueId, Tenant, Uuid};
 use roaring::RoaringTreemap;
-use std::hash::BuildHasher;
 
 use crate::cursor::GroupNumber;
 use crate::letters::LetterEntry;
-use crate::partition::{PartitionTable, QueueNumber};
+use crate::names::Names;
+use crate::partition::QueueNumber;
 
 /// One dead letter and the group it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,106 +94,9 @@ pub struct Queue {
     dead_at: BTreeSet<(PartitionId, i64, Micros, Uuid)>,
 }
 
-/// Names of a queue's partitions: the text in one arena, found through a table of partition numbers.
-#[derive(Default)]
-pub(crate) struct Names {
-    arena: Vec<u8>,
-    table: HashTable<u64>,
-    /// Partitions that were loaded and are not in the table yet: a table that grows looks at each name again.
-    loaded: Vec<u64>,
-}
-
-/// Seed of the name tables: a constant, since no table is iterated and the state must not depend on it.
-const NAME_HASH: FixedState = FixedState::with_seed(0x7175_6575_656e);
-
-impl Names {
-    /// Stores a name and returns where it lies.
-    pub(crate) fn store(&mut self, name: &str) -> (u32, u16) {
-        let at = u32::try_from(self.arena.len())
-            .unwrap_or_else(|_| panic!("the partition names of one queue passed 4 GiB"));
-        let len = u16::try_from(name.len())
-            .unwrap_or_else(|_| panic!("a name of {} bytes passed the planner", name.len()));
-        self.arena.extend_from_slice(name.as_bytes());
-        (at, len)
-    }
-
-    pub(crate) fn text(&self, at: u32, len: u16) -> &str {
-        let at = at as usize;
-        let bytes = self.arena.get(at..at + usize::from(len)).unwrap_or_default();
-        std::str::from_utf8(bytes).unwrap_or_default()
-    }
-
-    pub(crate) fn find(&self, name: &str, partitions: &PartitionTable) -> Option<PartitionId> {
-        let same = |id: &&u64| bytes_of(&self.arena, **id, partitions) == name.as_bytes();
-        let found = self.table.find(hash(name.as_bytes()), |id| same(&id));
-        found.or_else(|| self.loaded.iter().find(same)).copied().map(PartitionId)
-    }
-
-    /// For each name, the first partition whose hash resembles that of the name. Each pass overlaps its cache misses.
-    pub(crate) fn guess<'a>(
-        &self,
-        names: impl Iterator<Item = &'a str>,
-    ) -> Vec<Option<PartitionId>> {
-        let hashes: Vec<u64> = names.map(|name| hash(name.as_bytes())).collect();
-        let slots: Vec<_> =
-            hashes.into_iter().map(|hash| self.table.find(hash, |_| true)).collect();
-        slots.into_iter().map(|slot| slot.copied().map(PartitionId)).collect()
-    }
-
-    pub(crate) fn byte_at(&self, at: u32) -> u8 {
-        self.arena.get(at as usize).copied().unwrap_or(0)
-    }
-
-    pub(crate) fn index(&mut self, id: PartitionId, name: &str, partitions: &PartitionTable) {
-        if self.table.len() == self.table.capacity() {
-            // Growing reads every name again. In the order of the numbers, rows and names are sequential in memory.
-            let larger = HashTable::with_capacity(2 * self.table.len());
-            self.loaded.extend(std::mem::replace(&mut self.table, larger));
-            self.loaded.sort_unstable();
-        }
-        self.index_loaded(partitions);
-        let Self { arena, table, .. } = self;
-        let hash_of = |id: &u64| hash(bytes_of(arena, *id, partitions));
-        table.insert_unique(hash(name.as_bytes()), id.0, hash_of);
-    }
-
-    /// Leaves a partition to [`Self::index_loaded`].
-    pub(crate) fn index_later(&mut self, id: PartitionId) {
-        self.loaded.push(id.0);
-    }
-
-    pub(crate) fn index_loaded(&mut self, partitions: &PartitionTable) {
-        let Self { arena, table, loaded } = self;
-        let hash_of = |id: &u64| hash(bytes_of(arena, *id, partitions));
-        table.reserve(loaded.len(), hash_of);
-        for id in std::mem::take(loaded) {
-            table.insert_unique(hash_of(&id), id, hash_of);
-        }
-    }
-
-    pub(crate) fn forget(&mut self, id: PartitionId, name: &str) {
-        if let Ok(entry) = self.table.find_entry(hash(name.as_bytes()), |held| *held == id.0) {
-            entry.remove();
-        } else {
-            self.loaded.retain(|held| *held != id.0);
-        }
-    }
-}
-
 /// The time that a version 7 UUID begins with.
 fn millis_of(id: Uuid) -> i64 {
     id.0.iter().take(6).fold(0, |sum, byte| sum << 8 | i64::from(*byte))
-}
-
-fn hash(name: &[u8]) -> u64 {
-    NAME_HASH.hash_one(name)
-}
-
-/// A partition's name in the arena of its queue.
-fn bytes_of<'a>(arena: &'a [u8], id: u64, partitions: &PartitionTable) -> &'a [u8] {
-    let row = partitions.get(PartitionId(id));
-    let (at, len) = row.map_or((0, 0), |row| (row.name_at as usize, row.name_len as usize));
-    arena.get(at..at + len).unwrap_or_default()
 }
 
 impl Queue {

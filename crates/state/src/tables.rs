@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use parking_lot::Mutex;
 use queen_model::{Flags, KINDS_VERSION, PassedRange, SharedCopy};
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant};
 
@@ -320,13 +319,17 @@ impl State {
             return;
         }
         self.count_before(key);
-        if self.cut.as_mut().is_some_and(|cut| cut.get_mut().pending.remove(key)) {
+        if self.cut_mut().is_some_and(|cut| cut.pending.remove(key)) {
             let value = self.encode(key);
-            if let Some(cut) = &mut self.cut {
-                cut.get_mut().saved.insert(key.clone(), value);
+            if let Some(cut) = self.cut_mut() {
+                cut.saved.insert(key.clone(), value);
             }
         }
         self.dirty.insert(key);
+    }
+
+    fn cut_mut(&mut self) -> Option<&mut Cut> {
+        self.cut.as_mut().map(|cut| cut.get_mut().unwrap_or_else(PoisonError::into_inner))
     }
 
     pub(crate) fn is_dirty(&self, key: &RowKey) -> bool {
@@ -361,14 +364,12 @@ impl State {
     }
 
     /// Takes up to `max` more rows of the cut, mostly in stored order; none when it is complete.
-    pub fn next_of_cut(&mut self, max: usize) -> Vec<StoredRow> {
-        self.take_cut_rows(max)
-    }
-
-    /// [`State::next_of_cut`] with shared access, so that planning and reads continue meanwhile.
+    ///
+    /// It needs only shared access, so planning and reads continue meanwhile.
     pub fn take_cut_rows(&self, max: usize) -> Vec<StoredRow> {
-        let Some(mut cut) = self.cut.as_ref().map(Mutex::lock) else { return Vec::new() };
-        let (mut found, mut bytes) = (Vec::new(), 0usize);
+        let Some(cut) = &self.cut else { return Vec::new() };
+        let mut cut = cut.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut found, mut bytes) = (Vec::with_capacity(max.min(256)), 0usize);
         while found.len() < max && bytes / ROW_BYTES_TYPICAL < max {
             let (key, value) = match cut.pending.pop() {
                 Some(key) => {
@@ -394,7 +395,8 @@ impl State {
 
     /// Ends the checkpoint: its rows are in the store.
     pub fn finish_cut(&mut self) {
-        let Some(cut) = self.cut.take().map(Mutex::into_inner) else { return };
+        let Some(cut) = self.cut.take() else { return };
+        let cut = cut.into_inner().unwrap_or_else(PoisonError::into_inner);
         let left = cut.pending.len() + cut.saved.len() as u64;
         assert!(left == 0, "a checkpoint ended with {left} rows unwritten");
         self.loaded_letter_bytes -= cut.letter_bytes;
@@ -595,7 +597,7 @@ impl State {
             self.index_cursor((row.queue, id), row.log_start(), cursor);
         }
         if let Some(queue) = self.add_partition(id, row, name) {
-            queue.names.index_later(id);
+            queue.names.index_later(id, name);
         }
         Ok(())
     }
@@ -603,17 +605,14 @@ impl State {
     /// The last row was loaded: whatever is asked of the state from now on is as fast as it will be.
     pub fn end_load(&mut self) {
         for queue in self.queues.iter_mut().flatten() {
-            queue.names.index_loaded(&self.partitions);
+            queue.names.index_waiting();
         }
     }
 
     /// Adds a partition to the tables; its name is stored in its queue.
     pub(crate) fn put_partition(&mut self, id: PartitionId, row: Partition, name: &str) {
-        let number = row.queue;
-        self.add_partition(id, row, name);
-        let queue = self.queues.get_mut(number.0.get() as usize).and_then(Option::as_deref_mut);
-        if let Some(queue) = queue {
-            queue.names.index(id, name, &self.partitions);
+        if let Some(queue) = self.add_partition(id, row, name) {
+            queue.names.index(id, name);
         }
     }
 

@@ -68,7 +68,7 @@ fn a_selection_agrees_with_plain_lists_and_is_read_back() {
     assert_eq!(selection.unevaluated(offsets(&(0..NEXT))), offsets(&(70_000..70_010)));
 
     let mut rows = state.begin_cut(&[]);
-    rows.extend(state.next_of_cut(100));
+    rows.extend(state.take_cut_rows(100));
     state.finish_cut();
     rows.sort_by_key(|row| crate::Keyspace::ALL.iter().position(|it| *it == row.keyspace));
     let mut loaded = State::new();

@@ -399,7 +399,7 @@ proptest! {
         let (mut state, mut stored, mut now) = (State::new(), Stored::new(), Micros(1000));
         let mut cut: Option<(Vec<StoredRow>, [u64; Keyspace::ALL.len()])> = None;
         let finish = |state: &mut State, stored: &mut Stored, mut rows: Vec<StoredRow>, want| {
-            rows.extend(state.next_of_cut(usize::MAX >> 8));
+            rows.extend(state.take_cut_rows(usize::MAX >> 8));
             state.finish_cut();
             store(stored, rows);
             prop_assert_eq!(load(stored).digest(), want);
@@ -414,7 +414,7 @@ proptest! {
                     }
                     *held = Some((state.begin_cut(b"logs"), state.digest()));
                 }
-                (Op::Pull(max), Some((rows, _))) => rows.extend(state.next_of_cut(*max)),
+                (Op::Pull(max), Some((rows, _))) => rows.extend(state.take_cut_rows(*max)),
                 (op, _) => {
                     if let Some(effect) = effect(&state, op, now) {
                         try_apply(&mut state, effect, now).unwrap();
@@ -507,7 +507,7 @@ fn dirty_bytes_are_about_what_a_cut_hands_out() {
     }
     let told = state.dirty_bytes();
     state.begin_cut(&[]);
-    let rows = state.next_of_cut(usize::MAX);
+    let rows = state.take_cut_rows(usize::MAX);
     state.finish_cut();
     let bytes: u64 = rows.iter().flat_map(|row| &row.value).map(|value| value.len() as u64).sum();
     assert!((bytes * 9 / 10..bytes * 11 / 10 + 1_000_000).contains(&told), "{told} for {bytes}");

@@ -41,7 +41,7 @@ fn reloaded(state: &mut State) -> State {
     let mut rows: Vec<(Keyspace, Vec<u8>, Vec<u8>)> = Vec::new();
     let mut place = queen_state::RowPlace::default();
     let mut meta = state.begin_cut(&[]);
-    while !state.next_of_cut(100).is_empty() {}
+    while !state.take_cut_rows(100).is_empty() {}
     state.finish_cut();
     while let Some(found) = state.unchanged_rows(&mut place, 100) {
         meta.extend(found);
