@@ -88,7 +88,7 @@ impl Jobs<'_> {
             let (reader, inbox) = (self.shared.reader.clone(), self.shared.inbox.clone());
             let questions = questions.clone();
             self.start(name, move |_| {
-                while let Some(question) = receive(&questions)
+                while let Some(question) = queen_memory::receive(&questions)
                     && inbox.send_now(answer(&reader, question)).is_ok()
                 {}
             })
@@ -184,18 +184,6 @@ impl Jobs<'_> {
             damage: shared.damage.clone(),
         };
         self.start("reclaim", move |stopped| reclaim::run(&handles, reclaimer, stopped))
-    }
-}
-
-/// Waits for a message, and releases this thread's free memory meanwhile. `None` once the senders are gone.
-fn receive<T>(channel: &Receiver<T>) -> Option<T> {
-    loop {
-        match channel.recv_timeout(queen_memory::RELEASE_POLL) {
-            Err(crossbeam_channel::RecvTimeoutError::Timeout) => {
-                queen_memory::release_if_requested();
-            }
-            received => return received.ok(),
-        }
     }
 }
 

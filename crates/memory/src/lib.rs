@@ -13,7 +13,7 @@ use std::alloc::{GlobalAlloc, Layout};
 use mimalloc::MiMalloc;
 
 pub use c::{bound, trim};
-pub use requests::{RELEASE_POLL, release_if_requested, request_release};
+pub use requests::{RELEASE_POLL, receive, release_if_requested, request_release};
 
 /// The allocator of a program: `#[global_allocator] static ALLOCATOR: Allocator = Allocator;`.
 #[derive(Clone, Copy, Debug, Default)]

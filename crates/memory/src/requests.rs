@@ -7,6 +7,8 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crossbeam_channel::{Receiver, RecvTimeoutError};
+
 /// How often a waiting thread should call [`release_if_requested`].
 pub const RELEASE_POLL: Duration = Duration::from_millis(500);
 
@@ -29,6 +31,16 @@ pub fn release_if_requested() -> bool {
         crate::release();
     }
     is_requested
+}
+
+/// Waits for a message, and serves release requests meanwhile. `None` once the senders are gone.
+pub fn receive<T>(channel: &Receiver<T>) -> Option<T> {
+    loop {
+        match channel.recv_timeout(RELEASE_POLL) {
+            Err(RecvTimeoutError::Timeout) => release_if_requested(),
+            received => return received.ok(),
+        };
+    }
 }
 
 #[cfg(test)]

@@ -30,15 +30,7 @@ impl LogThread {
     pub(super) fn start(mut writer: Writer, wake: impl Fn() + Send + 'static) -> io::Result<Self> {
         let ((proposals, waiting), (report, results)) = (unbounded(), unbounded());
         let run = move || {
-            loop {
-                let first = match waiting.recv_timeout(queen_memory::RELEASE_POLL) {
-                    Ok(first) => first,
-                    Err(RecvTimeoutError::Timeout) => {
-                        queen_memory::release_if_requested();
-                        continue;
-                    }
-                    Err(RecvTimeoutError::Disconnected) => return,
-                };
+            while let Some(first) = queen_memory::receive(&waiting) {
                 let written = std::iter::once(first)
                     .chain(waiting.try_iter())
                     .try_for_each(|(index, proposal)| writer.write(index, proposal));
