@@ -66,6 +66,15 @@ impl RamIndex {
         (found, floor.is_some())
     }
 
+    /// Visits the records from the key `last` downwards, until `visit` returns false.
+    pub(crate) fn walk_back(
+        &self,
+        last: (PartitionId, Offset),
+        visit: impl FnMut(QidxRecord) -> bool,
+    ) {
+        self.slots.range(..=last).rev().map(|(key, slot)| to_record(*key, slot)).all(visit);
+    }
+
     /// Puts the first `max` records behind `key`, or of all, into `out`, ascending.
     pub(crate) fn after(
         &self,

@@ -353,7 +353,7 @@ impl Shared {
     }
 
     /// The bytes of an index block that others may ask for next.
-    fn recent_index_block(
+    pub(crate) fn recent_index_block(
         &self,
         file: &LogFile,
         side: &SideIndex,

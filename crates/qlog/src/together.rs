@@ -5,13 +5,15 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use queen_record::ids::{LogId, Offset, PartitionId};
-use queen_record::qidx::QidxRecord;
+use queen_record::qidx::{QIDX_RECORD_LEN, QidxRecord};
 
 use crate::error::ReadError;
-use crate::file::LogFile;
+use crate::file::{FileIndex, LogFile};
 use crate::read::{Maybe, StoredRecord, Wait};
 use crate::shared::{Qlog, Shared};
+use crate::side::SideIndex;
 
 /// The most that is read of one partition here.
 const MESSAGES_MAX: u64 = 16;
@@ -19,8 +21,71 @@ const BYTES_MAX: u64 = 8 * 1024;
 /// The bytes between two records of one call. They stay in memory as long as the records do.
 const GAP_MAX: u64 = 4 * 1024;
 
-/// A record, and the position of its file in the log's list.
-type Located = (usize, QidxRecord);
+/// The search for the records of one partition, from the newest to the oldest.
+struct Search {
+    partition: PartitionId,
+    /// The offsets that no record has been found for yet.
+    missing: Range<Offset>,
+    records: usize,
+    bytes: u64,
+    is_abandoned: bool,
+}
+
+impl Search {
+    fn new((partition, offsets): &(PartitionId, Range<Offset>)) -> Self {
+        let is_abandoned = offsets.end.0.saturating_sub(offsets.start.0) > MESSAGES_MAX;
+        Self { partition: *partition, missing: offsets.clone(), records: 0, bytes: 0, is_abandoned }
+    }
+
+    fn is_open(&self) -> bool {
+        !self.is_abandoned && !self.missing.is_empty()
+    }
+
+    fn is_complete(&self) -> bool {
+        !self.is_abandoned && self.missing.is_empty()
+    }
+
+    /// Takes the next older record, unless it is of another partition.
+    fn take(&mut self, record: &QidxRecord) -> bool {
+        if record.partition != self.partition {
+            return false;
+        }
+        // Only the newest record may extend beyond the range.
+        let end = self.missing.end;
+        let is_adjacent = record.end == end || self.records == 0 && record.end > end;
+        self.missing.end = record.base;
+        self.records += 1;
+        self.bytes += u64::from(record.len);
+        self.is_abandoned = !is_adjacent || self.bytes > BYTES_MAX;
+        true
+    }
+}
+
+/// A verified block of a sealed file's index.
+struct OpenBlock {
+    number: usize,
+    bytes: Bytes,
+    /// The length of the last result. The next one is often one record longer.
+    end: usize,
+}
+
+impl OpenBlock {
+    /// The records up to and including the key `last`.
+    fn up_to(&mut self, last: (PartitionId, Offset)) -> &[[u8; QIDX_RECORD_LEN]] {
+        let (records, _) = self.bytes.as_chunks();
+        self.end = match records.get(self.end..) {
+            Some([next, after, ..]) if key_of(next) <= last && key_of(after) > last => self.end + 1,
+            _ => records.partition_point(|raw| key_of(raw) <= last),
+        };
+        records.split_at(self.end).0
+    }
+}
+
+/// The key of an index record, which is its first two fields.
+fn key_of(raw: &[u8; QIDX_RECORD_LEN]) -> (PartitionId, Offset) {
+    let field = |at: usize| raw.as_chunks().0.get(at).copied().map_or(0, u64::from_le_bytes);
+    (PartitionId(field(0)), Offset(field(1)))
+}
 
 impl Qlog {
     /// For each partition, the consecutive records that hold the offsets of its range.
@@ -49,13 +114,32 @@ impl Shared {
         files: &[Arc<LogFile>],
         wanted: &[(PartitionId, Range<Offset>)],
     ) -> Maybe<Vec<Vec<StoredRecord>>> {
-        let (mut places, mut own) = (Vec::with_capacity(wanted.len()), Vec::new());
-        let mut read = Vec::with_capacity(wanted.len());
-        for (owner, (partition, offsets)) in wanted.iter().enumerate() {
-            self.locate(files, *partition, offsets, &mut own)?;
-            read.push(Vec::with_capacity(own.len()));
-            places.extend(own.drain(..).map(|(file, record)| (file, record, owner)));
+        let mut searches: Vec<Search> = wanted.iter().map(Search::new).collect();
+        let mut places = Vec::with_capacity(2 * wanted.len());
+        for (position, file) in files.iter().enumerate().rev() {
+            let mut block = None;
+            let open = searches.iter_mut().enumerate().filter(|(_, search)| search.is_open());
+            for (owner, search) in open {
+                let last = (search.partition, Offset(search.missing.end.0 - 1));
+                let mut visit = |record: QidxRecord| {
+                    let is_taken = search.take(&record);
+                    places.extend(is_taken.then_some((position, record, owner)));
+                    is_taken && search.is_open()
+                };
+                match &file.index {
+                    FileIndex::Ram(index) => index.read().walk_back(last, visit),
+                    FileIndex::Side(side) => {
+                        self.walk_back(file, side, &mut block, last, &mut visit)?;
+                    }
+                }
+            }
+            if !searches.iter().any(Search::is_open) {
+                break;
+            }
         }
+        places.retain(|(.., owner)| searches.get(*owner).is_some_and(Search::is_complete));
+        let mut read: Vec<_> =
+            searches.iter().map(|search| Vec::with_capacity(search.records)).collect();
         // A partition's records keep their order, because a log is written in it.
         places.sort_unstable_by_key(|(file, record, _)| (*file, record.at));
         let (mut run, mut found) = (Vec::new(), Vec::new());
@@ -77,33 +161,31 @@ impl Shared {
         Ok(Some(read))
     }
 
-    /// Fills the empty `found` with the records that hold `offsets`, or leaves it empty.
-    fn locate(
+    /// Visits a sealed file's index records from `last` downwards, until `visit` returns false. `open` keeps the block that
+    /// was used last, because the next partition is often in it too.
+    fn walk_back(
         &self,
-        files: &[Arc<LogFile>],
-        partition: PartitionId,
-        offsets: &Range<Offset>,
-        found: &mut Vec<Located>,
+        file: &LogFile,
+        side: &SideIndex,
+        open: &mut Option<OpenBlock>,
+        last: (PartitionId, Offset),
+        visit: &mut impl FnMut(QidxRecord) -> bool,
     ) -> Result<(), ReadError> {
-        let count = offsets.end.0.saturating_sub(offsets.start.0);
-        let Some(count) = usize::try_from(count).ok().filter(|_| count <= MESSAGES_MAX) else {
+        if last.0 < side.partitions.0 || last.0 > side.partitions.1 {
             return Ok(());
-        };
-        for (position, file) in files.iter().enumerate().rev() {
-            let records = self.records(file, partition, offsets.start, count, Wait::Yes)?;
-            let (records, holds_start) = records.unwrap_or_default();
-            let records = records.into_iter().take_while(|record| record.base < offsets.end);
-            found.splice(..0, records.map(|record| (position, record)));
-            if holds_start {
+        }
+        let starts_by = |block| side.index_key(block).is_some_and(|key| key <= last);
+        let known = open.as_ref().map(|open| open.number);
+        let known = known.filter(|block| starts_by(*block) && !starts_by(block + 1));
+        for number in (0..=known.unwrap_or_else(|| side.index_block_of(last))).rev() {
+            if open.as_ref().is_none_or(|open| open.number != number) {
+                let bytes = self.recent_index_block(file, side, number, Wait::Yes)?;
+                *open = bytes.map(|bytes| OpenBlock { number, bytes, end: 0 });
+            }
+            let records = open.as_mut().map(|open| open.up_to(last)).unwrap_or_default();
+            if !records.iter().rev().filter_map(|raw| QidxRecord::decode(raw)).all(&mut *visit) {
                 break;
             }
-        }
-        let is_whole = found.first().is_some_and(|(_, first)| first.base <= offsets.start)
-            && found.last().is_some_and(|(_, last)| last.end >= offsets.end)
-            && found.is_sorted_by(|(_, a), (_, b)| a.end == b.base);
-        let bytes: u64 = found.iter().map(|(_, record)| u64::from(record.len)).sum();
-        if !is_whole || bytes > BYTES_MAX {
-            found.clear();
         }
         Ok(())
     }

@@ -19,14 +19,14 @@ use queen_record::side::{SIDE_HEADER_LEN, SideHeader};
 
 use super::seen::{Fingerprint, Seen, Singles, fingerprint};
 use super::window::{PIECE, WINDOW, Window};
-use super::{Blocks, Key, Ranges, SideIndex, index_record};
+use super::{BLOCK_RECORDS, Blocks, Key, Ranges, SideIndex, index_record};
 use crate::error::Fault;
 use crate::file::RamIndex;
 use crate::names::{Ext, file_path, rewrite_path};
 use crate::scan::{CHUNK_MERGE, FileScan, Step, read_exact_at};
 
-/// Records taken from the order at once.
-const BATCH: usize = 256;
+/// Records taken from the order at once. They must be whole blocks of the index.
+const BATCH: usize = 3 * BLOCK_RECORDS;
 /// Hashes with fewer bytes than this between them are read by one call.
 const GAP_MAX: u64 = 4096;
 /// Bytes of a transaction's id and its number of participants, and where the number is.
@@ -243,7 +243,7 @@ impl SealedFile<'_> {
         }
         places.sort_unstable_by_key(|place| place.at);
         let (mut seen, mut holes) = (Seen::default(), Vec::new());
-        let (mut bytes, mut scratch) = (Vec::new(), Vec::with_capacity(QIDX_RECORD_LEN));
+        let mut bytes = Vec::new();
         for wanted in places.iter().map(Place::record) {
             bytes.resize(wanted.len as usize, 0);
             let read = read_exact_at(&*self.file, &mut bytes, wanted.at);
@@ -251,7 +251,7 @@ impl SealedFile<'_> {
             let found = found.and_then(|()| decode(&bytes).map_err(|error| error.to_string()));
             match found {
                 Ok(record) if index_record(wanted.at, &record) == Some(wanted) => {
-                    let mut print = fingerprint(&wanted, &mut scratch);
+                    let mut print = fingerprint(&wanted);
                     seen.place(&print);
                     print.update(record.hashes);
                     seen.hashes(&print, &wanted);
@@ -284,10 +284,9 @@ impl SealedFile<'_> {
     ) -> Result<Option<SideIndex>, Fault> {
         let order = Order::Ram(ram);
         if !holes.is_empty() {
-            let mut scratch = Vec::with_capacity(QIDX_RECORD_LEN);
             order.batches(&mut |batch| {
                 for record in batch.iter().filter(|record| is_lost(holes, record.at)) {
-                    let mut print = fingerprint(record, &mut scratch);
+                    let mut print = fingerprint(record);
                     seen.place(&print);
                     (0..record.count).for_each(|_| print.update(&LOST_HASH));
                     seen.hashes(&print, record);
@@ -300,9 +299,8 @@ impl SealedFile<'_> {
 
     fn verify(&self, holes: Option<&mut Holes<'_>>) -> Result<(Seen, Singles), BuildError> {
         let (mut seen, mut singles) = (Seen::default(), Singles::default());
-        let mut scratch = Vec::with_capacity(QIDX_RECORD_LEN);
         self.scan(holes, &mut |entry, record| {
-            let mut print = fingerprint(&entry, &mut scratch);
+            let mut print = fingerprint(&entry);
             seen.place(&print);
             print.update(record.hashes);
             seen.hashes(&print, &entry);
@@ -369,18 +367,22 @@ impl SealedFile<'_> {
     ) -> Result<Option<SideIndex>, Fault> {
         let mut found = Seen::default();
         let mut ranges = Ranges::nothing();
-        let mut scratch = Vec::with_capacity(QIDX_RECORD_LEN);
+        let mut scratch = Vec::with_capacity(BLOCK_RECORDS * QIDX_RECORD_LEN);
         let body = (seen.records * QIDX_RECORD_LEN) as u64;
         let mut index = Output::new(self, Ext::Index, Blocks::of_index(body))?;
         order.batches(&mut |batch| {
-            batch.iter().try_for_each(|record| {
-                found.place(&fingerprint(record, &mut scratch));
-                ranges.add(record);
-                index.blocks.begin(record.key());
+            for block in batch.chunks(BLOCK_RECORDS) {
+                scratch.clear();
+                for record in block {
+                    found.place(&fingerprint(record));
+                    ranges.add(record);
+                    index.blocks.begin(record.key());
+                    record.encode(&mut scratch);
+                }
                 index.put(&scratch)?;
                 index.blocks.end();
-                Ok(())
-            })
+            }
+            Ok(())
         })?;
         if (found.records, found.places) != (seen.records, seen.places) {
             return Ok(None);
@@ -394,11 +396,11 @@ impl SealedFile<'_> {
             for run in batch.chunk_by(|a, b| holes.is_empty() && close(a, b)) {
                 let until = run.last().map_or(0, hashes_end);
                 for record in run {
-                    let mut print = fingerprint(record, &mut scratch);
+                    let mut print = fingerprint(record);
                     if is_lost(holes, record.at) {
                         repeat_hash(record, &LOST_HASH, &mut hashes, &mut print)?;
                     } else if let Some(hash) = singles.get(record.at) {
-                        repeat_hash(record, hash, &mut hashes, &mut print)?;
+                        single_hash(record, hash, &mut hashes, &mut print)?;
                     } else {
                         self.copy_hashes(&mut window, record, until, &mut hashes, &mut print)?;
                     }
@@ -444,6 +446,24 @@ impl SealedFile<'_> {
 fn hashes_head(record: &QidxRecord) -> [u8; qhsh::QHSH_HEAD_LEN] {
     let QidxRecord { partition, base, created, count, .. } = *record;
     QhshHead { partition, base, created, count }.encode()
+}
+
+/// Writes a record of one message, in one piece.
+fn single_hash(
+    record: &QidxRecord,
+    hash: &[u8; HASH_LEN],
+    out: &mut Output,
+    print: &mut Fingerprint,
+) -> Result<(), Fault> {
+    let mut bytes = [0; qhsh::QHSH_HEAD_LEN + HASH_LEN];
+    let (head, rest) = bytes.split_at_mut(qhsh::QHSH_HEAD_LEN);
+    head.copy_from_slice(&hashes_head(record));
+    rest.copy_from_slice(hash);
+    print.update(hash);
+    out.blocks.begin(record.key());
+    out.put(&bytes)?;
+    out.blocks.end();
+    Ok(())
 }
 
 /// Writes a record whose messages all have this hash.

@@ -1,11 +1,15 @@
 //! What the scan of a sealed file keeps for writing its side files.
 
-use queen_record::hash::checksum;
+use std::cell::Cell;
+use std::hash::BuildHasher;
+
+use foldhash::quality::FixedState;
 use queen_record::qidx::QidxRecord;
 use queen_record::record::HASH_LEN;
 
 /// 12 MiB, and enough for a file of the default size with the smallest messages.
 const SINGLES_MAX: usize = 1 << 19;
+const HASHER: FixedState = FixedState::with_seed(0);
 
 /// Order-independent counts and checksums of the message records that a scan verified.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -35,16 +39,15 @@ impl Fingerprint {
     /// Adds whole hashes.
     pub(super) fn update(&mut self, hashes: &[u8]) {
         for hash in hashes.as_chunks::<HASH_LEN>().0 {
-            self.0 = checksum(&(u128::from_le_bytes(*hash) ^ u128::from(self.0)).to_le_bytes());
+            self.0 = HASHER.hash_one((self.0, u128::from_le_bytes(*hash)));
         }
     }
 }
 
-/// The fingerprint of a record's place. Leaves the encoded record in `scratch`.
-pub(super) fn fingerprint(record: &QidxRecord, scratch: &mut Vec<u8>) -> Fingerprint {
-    scratch.clear();
-    record.encode(scratch);
-    Fingerprint(checksum(scratch))
+/// The fingerprint of a record's place.
+pub(super) fn fingerprint(record: &QidxRecord) -> Fingerprint {
+    let QidxRecord { partition, base, end, created, at, count, len } = *record;
+    Fingerprint(HASHER.hash_one((partition.0, base.0, end.0, created.0, at, count, len)))
 }
 
 /// The hashes of records with a single message, by position. Reading them again in key order would take a call for each.
@@ -52,6 +55,8 @@ pub(super) fn fingerprint(record: &QidxRecord, scratch: &mut Vec<u8>) -> Fingerp
 pub(super) struct Singles {
     positions: Vec<u64>,
     hashes: Vec<[u8; HASH_LEN]>,
+    /// Follows the last result. Key order and file order often agree.
+    next: Cell<usize>,
 }
 
 impl Singles {
@@ -66,6 +71,9 @@ impl Singles {
     }
 
     pub(super) fn get(&self, at: u64) -> Option<&[u8; HASH_LEN]> {
-        self.hashes.get(self.positions.binary_search(&at).ok()?)
+        let next = Some(self.next.get()).filter(|next| self.positions.get(*next) == Some(&at));
+        let found = next.or_else(|| self.positions.binary_search(&at).ok())?;
+        self.next.set(found + 1);
+        self.hashes.get(found)
     }
 }

@@ -14,6 +14,7 @@ use queen_qlog::{
 };
 use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, TxHash};
+use queen_record::record::HEAD_LEN;
 
 pub(crate) const DIR: &str = "/qlog";
 pub(crate) const ALL: ReadLimit = ReadLimit { messages: u32::MAX, bytes: u64::MAX };
@@ -234,10 +235,34 @@ pub(crate) fn assert_reads(qlog: &Qlog, model: &Model) {
         assert_eq!(qlog.place_of(*log, *partition, end).unwrap(), None);
         assert_places(qlog, (*log, *partition), appends, end.0);
     }
+    assert_read_together(qlog, &partitions.keys().copied().collect::<Vec<_>>());
     let mut seen = 0;
     qlog.hashes_since(Micros(0), &mut |_, _, _, hashes, _| seen += hashes.len()).unwrap();
     let wrote: usize = partitions.values().flatten().map(|(_, append)| append.texts.len()).sum();
     assert_eq!(seen, wrote);
+}
+
+/// Reading short ranges of many partitions together finds what reading each partition finds.
+fn assert_read_together(qlog: &Qlog, partitions: &[(LogId, PartitionId)]) {
+    for of_log in partitions.chunk_by(|a, b| a.0 == b.0) {
+        let (mut wanted, mut expected) = (Vec::new(), Vec::new());
+        for (log, partition) in of_log {
+            let all = qlog.read(*log, *partition, Offset(0), ALL).unwrap();
+            let end = all.last().map_or(0, |last| last.base.0 + u64::from(last.count));
+            for (from, until) in [(0, 2), (end / 2, end / 2 + 7), (end - 1, end), (0, 17), (1, 1)] {
+                let mut within = all.clone();
+                within.retain(|it| it.base.0 < until && it.base.0 + u64::from(it.count) > from);
+                let bytes: usize =
+                    within.iter().map(|it| HEAD_LEN + it.hashes.len() + it.payload.len()).sum();
+                if until > end || !(1..=16).contains(&(until - from)) || bytes > 8192 {
+                    within.clear();
+                }
+                wanted.push((*partition, Offset(from)..Offset(until)));
+                expected.push(within);
+            }
+        }
+        assert_eq!(qlog.read_together(of_log[0].0, &wanted).unwrap(), expected);
+    }
 }
 
 /// Runs of records from any end backwards are what a walk finds.

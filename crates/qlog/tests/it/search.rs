@@ -5,7 +5,7 @@ use queen_qlog::{Qlog, SeqRange};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, LogId, Offset, PartitionId};
 
-use crate::common::{DIR, Model, commit, open, options};
+use crate::common::{DIR, Model, assert_reads, commit, open, options};
 
 /// A log with so many records of one message each.
 fn filled(records: u64, bytes: usize) -> (SimDisk, Qlog) {
@@ -37,6 +37,19 @@ fn small_records_are_read_together_and_large_ones_alone() {
     let reads = reads_of_search(2000, 20);
     assert!((1..=20).contains(&reads), "{reads} reads");
     assert_eq!(reads_of_search(10, 20_000), 10);
+}
+
+#[test]
+fn wide_entries_are_read_across_index_blocks_and_files() {
+    let qlog = open(&SimDisk::new(), options(DIR, 1 << 15));
+    let mut model = Model::default();
+    let targets: Vec<_> = (1..100).map(|partition| (10_000, partition)).collect();
+    for _ in 0..15 {
+        commit(&qlog, &[model.entry(&targets, 1, 20, &[])]);
+    }
+    while qlog.background().unwrap() {}
+    assert!(qlog.counters().rolls >= 2);
+    assert_reads(&qlog, &model);
 }
 
 #[test]
