@@ -59,6 +59,7 @@ pub(crate) fn run(
     let started = Instant::now();
     let (mut pace, mut scrub) = (Pace::new(goals), StoreScrub::new(scrub));
     let place = (&*stager.disk, &*stager.dir);
+    let has_burst_room = || room_for_copy(&handles.disk_gate, place, 2 * goals.burst_bytes).is_ok();
     let mut told_of_room = None;
     loop {
         let now = started.elapsed();
@@ -92,7 +93,8 @@ pub(crate) fn run(
             let begun = started.elapsed();
             let written = write_point(handles, &mut *store);
             pace.point_written(begun, started.elapsed(), &load);
-            written.map(|(point, term)| {
+            written.map(|(point, term, bytes)| {
+                pace.schedule_merge(bytes, has_burst_room);
                 stager.serve(&handles.qlog, (&point, term), &mut *store, request);
             })
         } else if is_last || pace.is_due(started.elapsed(), &load) {
@@ -101,11 +103,11 @@ pub(crate) fn run(
                 Ok(()) => durable_point(handles, &mut *store),
                 Err(no_room) => {
                     tell_of_room(&mut told_of_room, no_room);
-                    Ok(())
+                    Ok(0)
                 }
             };
             pace.point_written(begun, started.elapsed(), &load);
-            written
+            written.map(|bytes| pace.schedule_merge(bytes, has_burst_room))
         } else if pace.may_merge(started.elapsed()) {
             let begun = started.elapsed();
             let merged = match room_for_point(&handles.state, place, MERGE_BYTES) {
@@ -171,26 +173,26 @@ fn replay_load(handles: &Handles) -> ReplayLoad {
     }
 }
 
-/// Writes one durable point, unless nothing was applied since the last and nothing is planned.
+/// Writes one durable point, unless nothing was applied since the last and nothing is planned. Returns its bytes.
 ///
 /// # Errors
 /// The store's; the node must stop.
 pub(crate) fn durable_point(
     handles: &Handles,
     store: &mut dyn Checkpoint,
-) -> Result<(), StoreError> {
+) -> Result<u64, StoreError> {
     let is_written = handles.state.read().applied().0 == handles.durable.load(Ordering::Acquire);
     if is_written && !handles.qlog.wants_point() {
-        return Ok(());
+        return Ok(0);
     }
-    write_point(handles, store).map(drop)
+    write_point(handles, store).map(|(.., bytes)| bytes)
 }
 
-/// Writes a durable point of everything applied; also the term of its entry.
+/// Writes a durable point of everything applied; also the term of its entry, and its bytes.
 fn write_point(
     handles: &Handles,
     store: &mut dyn Checkpoint,
-) -> Result<(DurablePoint, u64), StoreError> {
+) -> Result<(DurablePoint, u64, u64), StoreError> {
     let started = Instant::now();
     let qlog = &handles.qlog;
     let (index, term, point, meta) = {
@@ -235,7 +237,7 @@ fn write_point(
     metrics.checkpoint_bytes.increment(written.bytes);
     metrics.durable_point_seconds.record(started.elapsed().as_secs_f64());
     tracing::debug!(index = index.0, rows = written.rows, bytes = written.bytes, "checkpoint");
-    Ok((point, term))
+    Ok((point, term, written.bytes))
 }
 
 /// The rows of a cut, encoded a few at a time.

@@ -59,7 +59,8 @@ impl Jobs<'_> {
         stager: Stager,
     ) -> io::Result<()> {
         let handles = checkpoint_handles(self.shared);
-        let goals = checkpoint::Goals { every: self.options.durable_every };
+        let goals =
+            checkpoint::Goals::new(self.options.durable_every, self.storage.memory_limit_bytes);
         let pace = self.options.store_scrub;
         self.start("checkpoint", move |_| {
             checkpoint::run(&handles, &store, &due, goals, pace, &stager);

@@ -9,6 +9,9 @@
 //!
 //! Merges put nothing at risk and have no hurry: they take a quarter of the time at most. When writes outrun them
 //! all the same, the store catches up by itself.
+//!
+//! While large checkpoints follow each other, a new merge waits for several of them. It then writes a row or a page once
+//! for all of them, and a short burst of writes ends before it starts.
 
 use std::time::Duration;
 
@@ -24,6 +27,11 @@ const REST_TIMES: u32 = 4;
 /// Time between two transactions of a merge, in times of the last one, and at least.
 const MERGE_REST_TIMES: u32 = 3;
 const MERGE_REST_MIN: Duration = Duration::from_millis(10);
+/// A checkpoint of this size is part of a burst.
+const LARGE_BYTES: u64 = 4 << 20;
+/// A merge waits for at most this many bytes of checkpoints, or this share of the memory limit. Recovery loads them into memory.
+const BURST_BYTES: u64 = 128 << 20;
+const BURST_MEMORY_DIVISOR: u64 = 32;
 /// How often the goals are looked at while no ceiling is near.
 const LOOK: Duration = Duration::from_secs(1);
 
@@ -31,7 +39,16 @@ const LOOK: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Goals {
     /// Longest time between two points.
-    pub(crate) every: Duration,
+    every: Duration,
+    /// The bytes of large checkpoints that a merge may wait for.
+    pub(super) burst_bytes: u64,
+}
+
+impl Goals {
+    pub(crate) fn new(every: Duration, memory_limit_bytes: Option<u64>) -> Self {
+        let share = memory_limit_bytes.unwrap_or(u64::MAX) / BURST_MEMORY_DIVISOR;
+        Self { every, burst_bytes: share.min(BURST_BYTES) }
+    }
 }
 
 /// What a start would do again; every number counts from the start of the node, but for the rows.
@@ -54,8 +71,10 @@ pub(super) struct Pace {
     /// When the last point began and ended.
     last: (Duration, Duration),
     at_last: ReplayLoad,
-    /// When the store may merge; `None` while it has nothing to merge.
+    /// When the store may merge; `None` until a checkpoint allows it again.
     merge_at: Option<Duration>,
+    /// Bytes of the checkpoints that the next merge has waited for.
+    burst_bytes: u64,
 }
 
 impl Pace {
@@ -63,7 +82,14 @@ impl Pace {
         let last = (Duration::ZERO, Duration::ZERO);
         let at_last = ReplayLoad::default();
         // A merge may have been left over by the process before.
-        Self { goals, is_asked: false, last, at_last, merge_at: Some(Duration::ZERO) }
+        Self {
+            goals,
+            is_asked: false,
+            last,
+            at_last,
+            merge_at: Some(Duration::ZERO),
+            burst_bytes: 0,
+        }
     }
 
     /// The ceiling of log bytes is reached.
@@ -91,7 +117,15 @@ impl Pace {
         self.last = (begun, ended);
         self.at_last = *load;
         self.is_asked = false;
-        self.merge_at.get_or_insert(ended + MERGE_REST_MIN);
+    }
+
+    /// Lets a merge start after the last checkpoint, unless its `bytes` continue a burst that the disk has room for.
+    pub(super) fn schedule_merge(&mut self, bytes: u64, has_room: impl FnOnce() -> bool) {
+        self.burst_bytes += bytes;
+        if bytes < LARGE_BYTES || self.burst_bytes >= self.goals.burst_bytes || !has_room() {
+            self.burst_bytes = 0;
+            self.merge_at.get_or_insert(self.last.1 + MERGE_REST_MIN);
+        }
     }
 
     pub(super) fn merged(&mut self, begun: Duration, ended: Duration, more: bool) {
@@ -129,7 +163,7 @@ mod tests {
     }
 
     fn pace(every_ms: u64, point: (u64, u64)) -> Pace {
-        let mut pace = Pace::new(Goals { every: ms(every_ms) });
+        let mut pace = Pace::new(Goals::new(ms(every_ms), None));
         pace.merged(ms(0), ms(0), false);
         pace.point_written(ms(point.0), ms(point.1), &IDLE);
         pace.merged(ms(point.1), ms(point.1), false);
@@ -172,11 +206,38 @@ mod tests {
         }
     }
 
+    /// Whether a merge may follow each of these checkpoints, whose sizes are in MiB.
+    fn merges<const N: usize>(limit: Option<u64>, has_room: bool, sizes: [u64; N]) -> [bool; N] {
+        let mut pace = Pace::new(Goals::new(ms(1000), limit));
+        sizes.map(|mib| {
+            pace.merged(ms(0), ms(0), false);
+            pace.schedule_merge(mib << 20, || has_room);
+            pace.may_merge(ms(1000))
+        })
+    }
+
+    #[test]
+    fn a_merge_waits_for_a_burst_within_the_limits_of_memory_and_disk() {
+        assert_eq!(merges(None, true, [20, 20, 0, 1]), [false, false, true, true]);
+        assert_eq!(merges(None, true, [60, 60, 60, 60]), [false, false, true, false]);
+        assert_eq!(merges(Some(256 << 20), true, [5, 5, 20]), [false, true, true]);
+        assert_eq!(merges(None, false, [20]), [true]);
+    }
+
+    #[test]
+    fn a_burst_does_not_interrupt_a_merge() {
+        let mut pace = pace(1000, (5000, 5010));
+        pace.merged(ms(5020), ms(5021), true);
+        pace.schedule_merge(LARGE_BYTES, || true);
+        assert!(pace.may_merge(ms(5031)));
+    }
+
     #[test]
     fn merges_leave_most_of_the_time_to_others() {
         let mut pace = pace(1000, (5000, 5010));
         assert!(!pace.may_merge(ms(5900)));
         pace.point_written(ms(6000), ms(6020), &IDLE);
+        pace.schedule_merge(100, || true);
         assert_eq!(pace.wait(ms(6020)), ms(10));
         assert!(pace.may_merge(ms(6030)));
         pace.merged(ms(6030), ms(6050), true);
