@@ -188,7 +188,7 @@ pub(crate) fn durable_point(
     write_point(handles, store).map(|(.., bytes)| bytes)
 }
 
-/// Writes a durable point of everything applied; also the term of its entry, and its bytes.
+/// Writes a durable point of everything applied. Returns the point, the term of its entry, and the bytes written.
 fn write_point(
     handles: &Handles,
     store: &mut dyn Checkpoint,

@@ -91,7 +91,7 @@ struct Building<'a> {
     queue: &'a str,
     partition: &'a str,
     sealing: QueueSealing<'a>,
-    /// The number of its items or framed groups, and about the bytes of its items' frames.
+    /// The number of items or framed groups in the part, and the estimated size of the items' frames.
     count: usize,
     bytes: usize,
     frames: Vec<u8>,

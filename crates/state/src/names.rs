@@ -124,7 +124,7 @@ impl Names {
         }
     }
 
-    /// Reads where searches for these hashes start. Unlike a search it does not depend on what it reads, so the misses overlap.
+    /// Prefetches the control bytes for these hashes. The loads are independent, so their cache misses overlap.
     fn warm(&self, hashes: impl Iterator<Item = u64>) {
         for hash in hashes {
             std::hint::black_box(self.table.iter_hash(hash));

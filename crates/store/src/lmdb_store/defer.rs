@@ -174,7 +174,7 @@ struct Source<'c> {
     /// The pages and bytes of the other rows so far.
     touched: PagesTouched,
     row_bytes: u64,
-    /// What writing all rows so far to their tables may need.
+    /// The map space needed to write all rows so far directly to their tables.
     room: Room,
 }
 
