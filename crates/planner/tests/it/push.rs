@@ -47,12 +47,18 @@ struct Bench {
     overlay: Overlay,
     order: IdOrder,
     limits: Limits,
+    facts: PushFacts,
 }
 
 impl Bench {
     fn new() -> Self {
-        let limits = Limits::default();
-        Self { state: State::new(), overlay: Overlay::default(), order: IdOrder::new(NOW), limits }
+        Self {
+            state: State::new(),
+            overlay: Overlay::default(),
+            order: IdOrder::new(NOW),
+            limits: Limits::default(),
+            facts: PushFacts::default(),
+        }
     }
 
     /// Plans the parts into one entry.
@@ -75,7 +81,7 @@ impl Bench {
                 limits: &self.limits,
                 plan: 1,
             };
-            plans.push(context.plan(&mut draft, part, &PushFacts::default()));
+            plans.push(context.plan(&mut draft, part, &self.facts));
         }
         (plans, draft.finish().0)
     }
@@ -128,6 +134,17 @@ fn an_entry_with_part_of_a_push_does_not_keep_its_buffer() {
         let AppendPayload::Stored { bytes, .. } = &appends(&entry)[0].payload else { panic!() };
         assert_eq!((bytes, bytes.as_ptr() == new.frames.as_ptr()), (&new.frames, is_shared));
     }
+}
+
+#[test]
+fn a_part_planned_after_a_log_lookup_does_not_keep_its_buffer() {
+    let new = part(&[(2, Some("new"))]);
+    let mut bench = Bench { order: IdOrder::new(Micros(0)), ..Bench::new() };
+    bench.facts.put(tx_hash("new"), Vec::new());
+    let (_, entry) = bench.plan(std::slice::from_ref(&new));
+    let AppendPayload::Stored { bytes, .. } = &appends(&entry)[0].payload else { panic!() };
+    assert_eq!(bytes, &new.frames);
+    assert!(new.frames.is_unique());
 }
 
 /// Ids and times of what an entry appends.
