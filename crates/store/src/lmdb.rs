@@ -9,4 +9,4 @@
 mod env;
 mod ffi;
 
-pub(crate) use env::{Env, EnvOptions, LmdbError, Table, Txn};
+pub(crate) use env::{Env, EnvOptions, LmdbError, Table, Txn, prefetch};

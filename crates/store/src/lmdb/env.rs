@@ -7,6 +7,8 @@ use std::path::Path;
 use std::ptr::{self, NonNull};
 use std::{io, slice};
 
+use rustix::mm::{Advice, madvise};
+
 use super::ffi;
 
 /// What LMDB answered.
@@ -264,6 +266,17 @@ impl Row<'_> {
         check(unsafe {
             ffi::mdb_cursor_put(self.cursor.as_ptr(), &raw mut key, &raw mut value, flags)
         })
+    }
+}
+
+/// Requests all pages of a long value at once. The map has no readahead, so each evicted page would take a read of its own.
+pub(crate) fn prefetch(value: &[u8]) {
+    let in_page = value.as_ptr().addr() % rustix::param::page_size();
+    let start = value.as_ptr().wrapping_sub(in_page).cast_mut().cast();
+    // SAFETY: the range is the mapped pages that hold `value`, and this advice changes none of their bytes.
+    let advised = unsafe { madvise(start, in_page + value.len(), Advice::WillNeed) };
+    if let Err(error) = advised {
+        tracing::debug!(%error, "cannot prefetch a value of the store");
     }
 }
 

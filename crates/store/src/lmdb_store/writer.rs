@@ -6,7 +6,7 @@ use queen_state::Keyspace;
 
 use crate::delta::{PENDING_KEY, PagesTouched, Pending, SealedChange, batch_key};
 use crate::error::StoreError;
-use crate::lmdb::{Table, Txn};
+use crate::lmdb::{Table, Txn, prefetch};
 use crate::lmdb_store::{lmdb_error, name_of};
 use crate::seal::Seals;
 use crate::sums::{FORMAT, FORMAT_KEY, SUMS_KEY, Sums};
@@ -67,6 +67,7 @@ impl<'w> Writer<'w> {
         let damaged = || unsealed(self.path, TableName::Delta, &key);
         let stored = self.get(TableName::Delta, &key)?.ok_or_else(damaged)?;
         if verify {
+            prefetch(stored);
             return Ok(self.seals.open(TableName::Delta, &key, stored).ok_or_else(damaged)?.0);
         }
         stored

@@ -185,3 +185,31 @@ fn rows_in_memory_are_compared_with_those_in_the_tables() {
     now[3] = row(3, 2);
     assert_eq!(store.compare(&now, &same).unwrap(), 9);
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_merge_does_not_read_an_evicted_delta_page_by_page() {
+    const DELTA_BYTES: usize = 12 << 20;
+    let major_faults = || {
+        let stat = fs::read_to_string("/proc/thread-self/stat").unwrap();
+        stat.rsplit_once(") ").unwrap().1.split(' ').nth(9).unwrap().parse::<usize>().unwrap()
+    };
+    // The temporary directory may be a tmpfs, which evicts nothing.
+    let executable = std::env::current_exe().unwrap();
+    let place = Place { root: tempfile::tempdir_in(executable.parent().unwrap()).unwrap() };
+    let mut store = place.open();
+    let mut rows = (0..DELTA_BYTES / 1000).map(|number| Change {
+        keyspace: Keyspace::DeadLetters,
+        key: format!("{number:08}").into_bytes(),
+        value: Some(vec![1; 1000]),
+    });
+    store.write(&mut rows).unwrap();
+    store.give_back_memory();
+    let file = File::open(&store.file_path).unwrap();
+    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+
+    let before = major_faults();
+    assert!(store.merge().unwrap().rows > 0);
+    let faults = major_faults() - before;
+    assert!((1..DELTA_BYTES / 4096 / 2).contains(&faults), "{faults} major faults");
+}
