@@ -147,6 +147,8 @@ pub trait DiskFile: Send + Sync {
         Ok(self.len()? == 0)
     }
     /// A hint that the bytes in the range will not be read soon. Changes nothing that can be observed.
+    ///
+    /// Linux evicts the clean pages. It starts the writeback of dirty ones without waiting, so those usually stay cached.
     fn forget_range(&self, offset: u64, len: u64);
 }
 

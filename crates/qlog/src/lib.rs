@@ -64,6 +64,7 @@ mod together;
 mod truncate;
 mod usage;
 pub mod walk;
+mod writeback;
 
 pub use anew::{Anew, AnewLogs};
 pub use cold::ActiveFile;

@@ -24,6 +24,7 @@ use crate::scan::{CHUNK_WHOLE, FileScan, Step, read_exact_at};
 use crate::shared::{Qlog, Shared};
 use crate::side::{BuildError, Flaw, SealedFile, SideIndex, SidePlace, index_record};
 use crate::split::split;
+use crate::writeback;
 
 /// Returns the offsets of a record that are left out, ascending and within the record.
 type Removed<'a> = &'a mut dyn FnMut(&QidxRecord) -> Vec<Range<Offset>>;
@@ -250,7 +251,8 @@ impl Copy<'_> {
     /// Appends bytes that the old file does not have.
     fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         self.flush()?;
-        self.out.write_all_at(bytes, self.at).map_err(Fault::io(&self.file.path, "rewrite"))?;
+        writeback::append(self.out, bytes, self.at)
+            .map_err(Fault::io(&self.file.path, "rewrite"))?;
         self.at += bytes.len() as u64;
         Ok(())
     }
@@ -264,7 +266,7 @@ impl Copy<'_> {
             let path = &self.file.path;
             let read = read_exact_at(&*self.input, &mut buf, from);
             read.map_err(|error| unreadable(path, from, &error))?;
-            self.out.write_all_at(&buf, self.at).map_err(Fault::io(path, "rewrite"))?;
+            writeback::append(self.out, &buf, self.at).map_err(Fault::io(path, "rewrite"))?;
             self.at += size as u64;
             from += size as u64;
         }

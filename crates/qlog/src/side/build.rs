@@ -24,6 +24,7 @@ use crate::error::Fault;
 use crate::file::RamIndex;
 use crate::names::{Ext, file_path, rewrite_path};
 use crate::scan::{CHUNK_MERGE, FileScan, Step, read_exact_at};
+use crate::writeback;
 
 /// Records taken from the order at once. They must be whole blocks of the index.
 const BATCH: usize = 3 * BLOCK_RECORDS;
@@ -540,7 +541,8 @@ impl Output {
 
     fn flush(&mut self) -> Result<(), Fault> {
         if !self.buf.is_empty() {
-            self.file.write_all_at(&self.buf, self.at).map_err(Fault::io(&self.tmp, "write"))?;
+            writeback::append(&*self.file, &self.buf, self.at)
+                .map_err(Fault::io(&self.tmp, "write"))?;
             self.at += self.buf.len() as u64;
             self.buf.clear();
         }

@@ -19,6 +19,8 @@ pub(crate) struct Counts {
     pub(crate) bytes_read: AtomicU64,
     /// The longest read or write.
     pub(crate) longest: AtomicUsize,
+    /// The most bytes that a file held of which no writeback had been started.
+    pub(crate) most_dirty: AtomicU64,
     open: AtomicUsize,
     pub(crate) most_open: AtomicUsize,
     /// Syncs of the logs' parent directory.
@@ -91,7 +93,7 @@ impl Disk for Watched {
         let file = self.sim.open(path, mode)?;
         let open = self.counts.open.fetch_add(1, SeqCst) + 1;
         self.counts.most_open.fetch_max(open, SeqCst);
-        Ok(Arc::new(WatchedFile { file, disk: self.clone() }))
+        Ok(Arc::new(WatchedFile { file, disk: self.clone(), clean_end: AtomicU64::new(0) }))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -137,6 +139,8 @@ impl Disk for Watched {
 struct WatchedFile {
     file: Arc<dyn DiskFile>,
     disk: Watched,
+    /// Writeback has been started for everything before this offset.
+    clean_end: AtomicU64,
 }
 
 impl Drop for WatchedFile {
@@ -161,6 +165,8 @@ impl DiskFile for WatchedFile {
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.disk.counts.longest.fetch_max(bytes.len(), SeqCst);
+        let dirty = (offset + bytes.len() as u64).saturating_sub(self.clean_end.load(SeqCst));
+        self.disk.counts.most_dirty.fetch_max(dirty, SeqCst);
         let Some(code) = self.disk.zeros_error.filter(|_| bytes.iter().all(|byte| *byte == 0))
         else {
             return self.file.write_all_at(bytes, offset);
@@ -182,6 +188,9 @@ impl DiskFile for WatchedFile {
     }
 
     fn forget_range(&self, offset: u64, len: u64) {
+        if offset == self.clean_end.load(SeqCst) {
+            self.clean_end.store(offset + len, SeqCst);
+        }
         self.file.forget_range(offset, len);
     }
 }
