@@ -19,7 +19,7 @@ pub(crate) struct Counts {
     pub(crate) bytes_read: AtomicU64,
     /// The longest read or write.
     pub(crate) longest: AtomicUsize,
-    /// The most bytes that a file held of which no writeback had been started.
+    /// The peak number of dirty bytes in one file.
     pub(crate) most_dirty: AtomicU64,
     open: AtomicUsize,
     pub(crate) most_open: AtomicUsize,
