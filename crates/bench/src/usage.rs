@@ -74,6 +74,13 @@ pub(crate) fn block_write_bytes(path: &Path) -> Option<u64> {
     Some(stat.split_whitespace().nth(6)?.parse::<u64>().ok()? * 512)
 }
 
+/// Like [`block_write_bytes`], but syncs the file system first, so that dirty pages count.
+pub(crate) fn synced_block_write_bytes(path: &Path) -> std::io::Result<Option<u64>> {
+    #[cfg(target_os = "linux")]
+    rustix::fs::syncfs(fs::File::open(path)?)?;
+    Ok(block_write_bytes(path))
+}
+
 fn read_of_thread(pid: u32, name: &str, file: &str) -> String {
     let known = name.get(..15).unwrap_or(name);
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();

@@ -4,7 +4,7 @@ use crate::drain::{Ask, Goal};
 use crate::load::{End, Load, Shape};
 use crate::measure::{Line, Window};
 use crate::scenarios::{Bed, anon_bytes_at_rest, drain_limit};
-use crate::usage::block_write_bytes;
+use crate::usage::synced_block_write_bytes;
 
 pub(crate) const CONNECTIONS: u32 = 8;
 /// Partitions of one request.
@@ -23,7 +23,7 @@ pub(super) async fn lanes(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
     let mut line = Line::default();
     line.add("partitions", count);
     let mut confirmed = Vec::new();
-    let written = block_write_bytes(node.scratch());
+    let written = synced_block_write_bytes(node.scratch())?;
     for (pass, name) in (0..2).zip(PHASES) {
         let load = Load { end: End::PerLane(pass + 1), first_seq: pass, ..load.clone() };
         let window = Window::open(&node).await?;
@@ -37,7 +37,7 @@ pub(super) async fn lanes(bed: &Bed<'_>, count: u32) -> anyhow::Result<Line> {
     }
     let pushed = anon_bytes_at_rest(&node).await;
     // After the rest, so that the checkpoints and side files of both passes count.
-    if let Some((before, after)) = written.zip(block_write_bytes(node.scratch())) {
+    if let Some((before, after)) = written.zip(synced_block_write_bytes(node.scratch())?) {
         line.number("pushed_block_bytes_per_msg", (after - before) as f64 / f64::from(2 * count));
     }
     let drain = load.drain(Ask::fixed(WIDE, CLAIMS), drain_limit(count.into()));
