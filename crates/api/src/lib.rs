@@ -15,6 +15,7 @@ mod control;
 mod dead_letters;
 mod delivery_limits;
 mod depth;
+mod dynamic;
 pub mod encryption;
 pub mod ephemeral;
 mod error;
@@ -72,6 +73,7 @@ pub use control::{
 pub use dead_letters::{BulkReplay, BulkReplayed, DeadLetterQuery, ListedLetter, ListedLetters};
 pub use delivery_limits::{Demand, GroupDemand, LimitScope, LimitsChanged, StoredLimits};
 pub use depth::{Backlog, BusyPartition, BusyPartitions, QueueDepth};
+pub use dynamic::DynApi;
 pub use error::CallError;
 pub use fetch::{
     Bounds, CHANGED_LIMIT_MAX, Changed, ChangedError, ChangedPage, ChangedPartition, ChangedQuery,

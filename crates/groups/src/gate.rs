@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use queen_api::{Api, CallError, Health};
+use queen_api::{Api, CallError, DynApi, Health};
 use queen_record::ids::Tenant;
 
 use crate::{GroupState, Placement};
@@ -15,7 +15,7 @@ pub struct Gate<A>(OnceLock<Open<A>>);
 #[derive(Debug)]
 struct Open<A> {
     apis: Vec<Arc<A>>,
-    states: Vec<GroupState>,
+    states: Arc<[GroupState]>,
     placement: Placement,
 }
 
@@ -97,6 +97,17 @@ fn closed() -> CallError {
 }
 
 impl<A: Api> Gate<A> {
+    /// Opens `other` to the same brokers and group states, if this gate is open.
+    #[doc(hidden)]
+    pub fn share_with(&self, other: &Gate<DynApi>) {
+        let Some(Open { apis, states, placement }) = self.0.get() else { return };
+        other.0.get_or_init(|| Open {
+            apis: apis.iter().map(|api| Arc::new(DynApi::new(Arc::clone(api)))).collect(),
+            states: Arc::clone(states),
+            placement: placement.clone(),
+        });
+    }
+
     /// The node's health; a closed gate is a node that loads.
     ///
     /// With several groups it has the figures of group 0, but the worst readiness, lag and cluster version of any group.

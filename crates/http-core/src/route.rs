@@ -140,6 +140,12 @@ macro_rules! routes {
                 })
             });)+)+
         }
+
+        /// Not generic, so the handlers are compiled in this crate, at its optimization level.
+        #[inline(never)]
+        pub(crate) fn dyn_handlers(list: &mut Vec<$crate::route::Handler<queen_api::DynApi>>) {
+            handlers(list);
+        }
     };
 }
 
@@ -153,6 +159,12 @@ macro_rules! routes_of {
         }
 
         /// Adds their handlers to a list, in the same order.
+        $visibility fn dyn_handlers(list: &mut Vec<$crate::route::Handler<queen_api::DynApi>>) {
+            $($($module)::+::dyn_handlers(list);)+
+        }
+
+        /// The same handlers for one type of broker, compiled again in the calling crate.
+        #[allow(dead_code, reason = "released, and unused where it is not public")]
         $visibility fn handlers<A: queen_api::Api>(list: &mut Vec<$crate::route::Handler<A>>) {
             $($($module)::+::handlers(list);)+
         }

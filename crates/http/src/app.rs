@@ -5,15 +5,15 @@
 use std::fmt::Display;
 use std::future::Future;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::body::Body;
 use hyper::http::request::Parts;
-use queen_api::{Admission, Api, CallError, Health, Place};
+use queen_api::{Admission, Api, CallError, DynApi, Health, Place};
 use queen_groups::Gate;
 use queen_http_core::attempt::{self, Attempt};
 use queen_http_core::body::{self, BodyBudget, BodyLimit, gzip};
@@ -32,7 +32,7 @@ use queen_record::headers::HeaderLimits;
 
 use crate::authorize::{self, AccessOptions, Caller};
 use crate::delivery::forwarded::{self, Deliveries};
-use crate::dispatch::{Handlers, disabled_first};
+use crate::dispatch::{self, disabled_first};
 use crate::forward::{NotForwarded, forward};
 use crate::link::{Link, Phase};
 use crate::origin;
@@ -76,8 +76,8 @@ const HELD: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub struct App<A> {
     pub(crate) gate: Arc<Gate<A>>,
-    /// Built by the server, so that the crate that calls [`App::new`] does not compile all handlers too.
-    handlers: OnceLock<Handlers<A>>,
+    /// The same brokers for the handlers, which are compiled without knowing their type.
+    dyn_gate: Gate<DynApi>,
     pub(crate) access: AccessOptions,
     managed_by: Option<String>,
     has_kafka: bool,
@@ -122,7 +122,7 @@ impl<A: Api> App<A> {
         let (answers, peers) = (AnswerBudget::default(), Peers::default());
         Self {
             gate,
-            handlers: OnceLock::new(),
+            dyn_gate: Gate::new(),
             access: AccessOptions::default(),
             managed_by: None,
             has_kafka: false,
@@ -391,10 +391,11 @@ impl<A: Api> App<A> {
             let is_heavy = rules.load == Load::HeavyRead;
             let _slot = if is_heavy { Box::pin(self.guard.heavy_read()).await? } else { None };
             self.guard.turns.wait(body.len()).await;
+            self.gate.share_with(&self.dyn_gate);
             let call = Call {
                 guard: &self.guard,
                 may_wait: parts.extensions.get::<Overflowed>().is_none(),
-                gate: &self.gate,
+                gate: &self.dyn_gate,
                 options: &self.options,
                 managed_by: self.managed_by.as_deref(),
                 has_kafka: self.has_kafka,
@@ -413,7 +414,7 @@ impl<A: Api> App<A> {
                 answers: &self.answers,
                 taker,
             };
-            match self.handlers.get_or_init(Handlers::new).run(&call, matched, body.clone()).await {
+            match dispatch::run(&call, matched, body.clone()).await {
                 // This node lost the lead with the call under way: the next leader knows what came of it.
                 Err(lost) if lost.is_unknown() && may_go_on(parts, route, &mut attempt) => {
                     // A leader that was lost is taken for one until the others have elected.

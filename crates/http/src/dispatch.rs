@@ -1,9 +1,10 @@
 //! Runs the handler of a request on this node.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use queen_api::{Api, CallError, WriteHold};
+use queen_api::{Api, CallError, DynApi, WriteHold};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::without_bom;
@@ -16,35 +17,30 @@ use crate::{parameters, routes};
 const HOLD_POLL: Duration = Duration::from_millis(20);
 
 /// The handlers of all routes.
-#[derive(Debug)]
-pub(crate) struct Handlers<A>(Vec<Handler<A>>);
+static HANDLERS: LazyLock<Vec<Handler<DynApi>>> = LazyLock::new(|| {
+    let mut list = Vec::new();
+    routes::dyn_handlers(&mut list);
+    list
+});
 
-impl<A: Api> Handlers<A> {
-    pub(crate) fn new() -> Self {
-        let mut list = Vec::new();
-        routes::handlers(&mut list);
-        Self(list)
-    }
-
-    /// Runs a request, and holds it while the cluster refuses writes only for a moment.
-    pub(crate) async fn run(&self, call: &Call<'_, A>, matched: &Matched, body: Bytes) -> Handled {
-        let (body, route) = (without_bom(body)?, matched.route);
-        parameters::check(route, &call.query, &body)?;
-        let handler = self.0.get(route.handler).ok_or_else(ApiError::panicked)?;
-        let (arguments, began) = (Arguments { matched, body: &body }, Instant::now());
-        match handler(call, arguments).await {
-            Err(refusal) if refusal.is_standby() => {
-                Box::pin(hold(call, (*handler, arguments), began, refusal)).await
-            }
-            result => result,
+/// Runs a request, and holds it while the cluster refuses writes only for a moment.
+pub(crate) async fn run(call: &Call<'_, DynApi>, matched: &Matched, body: Bytes) -> Handled {
+    let (body, route) = (without_bom(body)?, matched.route);
+    parameters::check(route, &call.query, &body)?;
+    let handler = HANDLERS.get(route.handler).ok_or_else(ApiError::panicked)?;
+    let (arguments, began) = (Arguments { matched, body: &body }, Instant::now());
+    match handler(call, arguments).await {
+        Err(refusal) if refusal.is_standby() => {
+            Box::pin(hold(call, (*handler, arguments), began, refusal)).await
         }
+        result => result,
     }
 }
 
 /// Continues a request that got `refusal`, with the code `standby`: during a switchover, or while a restarted source asks its standby.
-async fn hold<A: Api>(
-    call: &Call<'_, A>,
-    (handler, arguments): (Handler<A>, Arguments<'_>),
+async fn hold(
+    call: &Call<'_, DynApi>,
+    (handler, arguments): (Handler<DynApi>, Arguments<'_>),
     began: Instant,
     mut refusal: ApiError,
 ) -> Handled {
@@ -71,11 +67,7 @@ async fn hold<A: Api>(
 }
 
 /// Replaces a client error with "disabled" if the route's feature is switched off.
-pub(crate) fn disabled_first<A: Api>(
-    call: &Call<'_, A>,
-    rules: &Rules,
-    error: ApiError,
-) -> ApiError {
+pub(crate) fn disabled_first(call: &Call<'_, DynApi>, rules: &Rules, error: ApiError) -> ApiError {
     match (rules.switch, call.api()) {
         (Some(flag), Ok(api)) if error.is_callers() && !api.flags().is_on(flag) => {
             CallError::Disabled(flag).into()
