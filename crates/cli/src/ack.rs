@@ -135,7 +135,7 @@ pub(crate) fn body(group: Option<&str>, acks: &[Ack<'_>]) -> serde_json::Value {
 }
 
 pub(crate) fn request(group: Option<&str>, acks: &[Ack<'_>]) -> Result<Call, Failure> {
-    Call::post(&["api", "v1", "ack", "batch"], &body(group, acks))
+    Call::post(&["api", "v1", "ack", "batch"], &body(group, acks)).map(Call::repeatable)
 }
 
 impl Args {

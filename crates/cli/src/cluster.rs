@@ -34,7 +34,7 @@ const NO_LEADER: &str = "the cluster has no leader: restart the nodes that are d
   queen cluster replace 3
   queen cluster transfer-leader
 
-Point --url at any healthy member. With authentication enabled, these commands need the admin role. An interrupted
+Point --url at any healthy member, or list several. With authentication enabled, these commands need the admin role. An interrupted
 command continues when it is run again.")]
 pub struct Args {
     #[command(subcommand)]
@@ -81,7 +81,19 @@ fn node_id() -> RangedU64ValueParser {
 }
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
-    let node = Node::new(&args.connection)?;
+    let mut node = Node::new(&args.connection)?;
+    if !matches!(args.action, Action::Status { .. } | Action::Wait(_) | Action::Locate { .. }) {
+        crate::standby::require_one_cluster(&node)?;
+    }
+    // A node that leaves cannot report the result, so another one of the list is used.
+    if let Action::Remove(membership::Remove { id, .. })
+    | Action::Replace(membership::Replace { id, .. }) = &args.action
+        && node.urls().nth(1).is_some()
+        && View::fetch(&node)?.contacted == Some(*id)
+        && let Some(others) = node.others()?
+    {
+        node = others;
+    }
     match &args.action {
         Action::Status { json } => status(&node, *json),
         Action::Wait(args) => wait::run(args, &node),
@@ -91,6 +103,11 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
         Action::Replace(args) => membership::replace(args, &node),
         Action::TransferLeader { id, timeout } => transfer_leader(&node, *id, *timeout),
     }
+}
+
+/// The URL of each member's HTTP address.
+pub(crate) fn member_urls(node: &Node) -> Result<Vec<String>, Failure> {
+    Ok(View::fetch(node)?.members.iter().map(|member| node.url_of(&member.http)).collect())
 }
 
 fn view_with_leader(node: &Node) -> Result<View, Failure> {

@@ -318,7 +318,7 @@ fn list_keys(
             "includeExpired": false,
             "limit": PAGE.min(limit - rows.len()),
         });
-        let call = Call::post(&["api", "v1", "resources", "kv", "list"], &body)?;
+        let call = Call::post(&["api", "v1", "resources", "kv", "list"], &body)?.repeatable();
         let page: Page = node.call(&call)?.read()?;
         rows.extend(page.rows);
         after = page.next_after;

@@ -67,7 +67,7 @@ fn read_subscriptions(reply: &Reply) -> Result<Vec<Subscription>, Failure> {
 /// A request that shows whether a queue exists, at a cost that does not grow with the queue.
 pub(crate) fn probe(queue: &str) -> Result<Call, Failure> {
     let body = json!({"entries": [{"queue": queue, "limit": 1}]});
-    Call::post(&["api", "v1", "partitions", "changed"], &body)
+    Call::post(&["api", "v1", "partitions", "changed"], &body).map(Call::repeatable)
 }
 
 /// Whether the response to a [`probe`] found the queue.
@@ -196,7 +196,7 @@ pub(crate) fn warn_if_no_partition(node: &Node, queue: Option<&str>, partition: 
     let body =
         json!({"entries": [{"queue": queue, "partition": partition, "timestamp": "latest"}]});
     let is_missing = || -> Result<bool, Failure> {
-        let call = Call::post(&["api", "v1", "fetch", "offsets"], &body)?;
+        let call = Call::post(&["api", "v1", "fetch", "offsets"], &body)?.repeatable();
         let Some(reply) = if_permitted(node.call(&call))? else { return Ok(false) };
         let response: serde_json::Value = reply.read()?;
         Ok(response.pointer("/entries/0/highWatermark") == Some(&json!(0)))

@@ -159,7 +159,8 @@ fn apply(
     options: &Map<String, Value>,
 ) -> Result<Map<String, Value>, Failure> {
     let call =
-        Call::post(&["api", "v1", "configure"], &json!({"queue": queue, "options": options}));
+        Call::post(&["api", "v1", "configure"], &json!({"queue": queue, "options": options}))
+            .map(Call::repeatable);
     Ok(node.call(&call?)?.read::<Config>()?.settings())
 }
 

@@ -93,6 +93,9 @@ impl Change {
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let node = Node::new(&args.connection)?;
+    if !matches!(args.action, Action::Status { .. }) {
+        require_one_cluster(&node)?;
+    }
     match &args.action {
         Action::Status { json } => status::print(&node, *json),
         Action::Promote(promotion) => promote(&node, promotion),
@@ -115,6 +118,31 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
             let call = link::change_call("forget").query("name", name);
             change.send(&node, &call, "the standby is removed from the list")
         }
+    }
+}
+
+/// A client's list of URLs often names a primary and its standby. A change of members or roles must not go to whichever of the
+/// two responds.
+pub(crate) fn require_one_cluster(node: &Node) -> Result<(), Failure> {
+    if node.urls().nth(1).is_none() {
+        return Ok(());
+    }
+    let is_linked = |group: &Group| {
+        group.role != Role::Primary
+            || !group.readers.is_empty()
+            || !group.configured_source.is_empty()
+    };
+    if !Link::fetch(node)?.groups.iter().any(is_linked) {
+        return Ok(());
+    }
+    let members = crate::cluster::member_urls(node)?;
+    match node.urls().find(|url| *url != node.url() && !members.iter().any(|it| it == url)) {
+        None => Ok(()),
+        Some(url) => Err(Failure::said(format!(
+            "{url} is not a member of the cluster at {}, which is linked to another cluster: list only members of the \
+             cluster to change, or give one URL; nothing was changed",
+            node.url()
+        ))),
     }
 }
 

@@ -30,8 +30,8 @@ impl Source<'_> {
     pub(crate) fn pop(&self) -> Call {
         let queue = self.queue;
         let call = match self.partition {
-            Some(name) => Call::get(&["api", "v1", "pop", "queue", queue, "partition", name]),
-            None => Call::get(&["api", "v1", "pop", "queue", queue]),
+            Some(name) => Call::pop(&["api", "v1", "pop", "queue", queue, "partition", name]),
+            None => Call::pop(&["api", "v1", "pop", "queue", queue]),
         };
         let call =
             call.query_some("consumerGroup", self.group).header(CONSUMER_HEADER, consumer_name());

@@ -7,6 +7,7 @@
 //!   queen work -- socket -- job-supervisor -- the program -- its descendants
 //! ```
 
+mod platform;
 mod post;
 mod program;
 mod protocol;
@@ -14,17 +15,15 @@ mod signals;
 mod streams;
 mod supervision;
 mod supervisor;
-mod tree;
 
 use std::ffi::OsString;
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
-use queen_client::{Client, ClientOptions, Control, Handler, Moment, Start, Worker};
+use queen_client::{ClientOptions, Control, Handler, Moment, Start, Worker};
 
 use crate::failure::Failure;
-use crate::node::{Connection, Node, NodeTransport};
+use crate::node::{Connection, Node};
 use crate::subscription::Source;
 use crate::time::{self, Position};
 use crate::{names, note, queue, retry};
@@ -35,7 +34,7 @@ use program::Program;
 const TIMEOUT_MIN: Duration = Duration::from_secs(10);
 const TIMEOUT_MAX: Duration = Duration::from_secs(90);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// At the highest concurrency, enough for a job, a renewal, an ack and a blocked write to standard error each.
+/// At the highest concurrency, enough for a job, a blocked write to standard error and two name lookups each.
 const THREADS_MAX: usize = 1100;
 const TICK: Duration = Duration::from_millis(10);
 
@@ -53,8 +52,8 @@ Exit code 0 completes the message. Other codes fail it, and the queue's retry po
 started or exits with 126 or 127, or if the reader of standard output or error has gone, the message is released without counting
 the attempt, and `queen work` exits with 1.
 
-A job includes all processes that the command starts. Those that remain two seconds after it exits are ended. If the
-lease cannot be renewed, all of them are ended before it expires.
+A job includes all processes that the command starts; outside Linux, only those that stay in its process group. Those
+that remain two seconds after it exits are ended. If the lease cannot be renewed, all of them are ended before it expires.
 
 SIGINT or SIGTERM lets running commands finish. A second signal ends them and releases their messages.
 
@@ -112,16 +111,15 @@ impl Args {
         }
     }
 
-    fn worker(&self, node: &Arc<Node>, handler: impl Handler) -> Result<Worker, Failure> {
+    fn worker(&self, node: &Node, handler: impl Handler) -> Result<Worker, Failure> {
         let lease = Duration::from_secs(self.lease);
         // Without batching, each message has a lease of its own, so a release or a seek affects no other job.
         let options = ClientOptions::default()
             .batch_size(1)
             .timeout(lease.clamp(TIMEOUT_MIN, TIMEOUT_MAX))
             .max_pause(RETRY_PAUSE_MAX);
-        let client = Client::with_transport([node.url()], options, NodeTransport(Arc::clone(node)))
-            .map_err(|error| Failure::said(error.to_string()))?;
-        let mut worker = client
+        let mut worker = node
+            .client(options)?
             .worker(&self.queue, &self.group, handler)
             .concurrency(self.concurrency)
             .lease(lease)
@@ -146,7 +144,7 @@ impl Args {
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     if let Some(endpoint) = Endpoint::new(args)? {
-        return work(args, &Arc::new(Node::new(&args.connection)?), endpoint);
+        return work(args, &Node::new(&args.connection)?, endpoint);
     }
     let (name, arguments) =
         args.command.split_first().ok_or_else(|| Failure::said("give a command after --"))?;
@@ -156,11 +154,11 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
         return supervisor::run(name, arguments, timeout).map_err(cannot_supervise);
     }
     program::check(name)?;
-    let node = Arc::new(Node::new(&args.connection)?);
+    let node = Node::new(&args.connection)?;
     work(args, &node, Program::new(args, name).map_err(cannot_supervise)?)
 }
 
-fn work(args: &Args, node: &Arc<Node>, handler: impl Handler) -> Result<(), Failure> {
+fn work(args: &Args, node: &Node, handler: impl Handler) -> Result<(), Failure> {
     let worker = args.worker(node, handler)?;
     let control = worker.control();
     let runtime = tokio::runtime::Builder::new_multi_thread()

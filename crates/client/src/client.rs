@@ -146,6 +146,16 @@ impl Client {
     pub async fn request(&self, request: &Request) -> Result<Value, Error> {
         self.connection.call(request).await
     }
+
+    /// Calls any route, and returns the body unparsed. It tries each URL at most once, for up to `timeout`, and does not pause:
+    /// the caller decides whether to repeat the call.
+    pub async fn try_request(
+        &self,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<Vec<u8>, Error> {
+        self.connection.try_each_url(request, timeout).await
+    }
 }
 
 impl fmt::Debug for Client {

@@ -5,13 +5,9 @@
 
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
-#[cfg(target_os = "linux")]
-const CLOCK: ClockId = ClockId::Boottime;
-#[cfg(not(target_os = "linux"))]
-const CLOCK: ClockId = ClockId::Monotonic;
+use crate::platform;
 
 /// A time on a monotonic clock that all processes of the machine share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
@@ -23,8 +19,7 @@ impl Moment {
 
     /// The current time.
     pub fn now() -> Self {
-        // The clock is never negative.
-        Self(clock_gettime(CLOCK).try_into().unwrap_or_default())
+        Self(platform::monotonic_time())
     }
 
     /// A later time. It saturates instead of overflowing.

@@ -130,17 +130,58 @@ impl Connection {
         timeout: Duration,
         is_expected: impl Fn(&T) -> bool,
     ) -> Result<T, Error> {
+        let current = || lock(&self.route).current;
+        self.exchange(current, (request, timeout), |body| parse(&body, &is_expected)).await
+    }
+
+    /// Tries the URLs in turn from the current one, each at most once.
+    pub(crate) async fn try_each_url(
+        &self,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<Vec<u8>, Error> {
+        let (first, count) = (lock(&self.route).current, self.urls.len());
+        let mut failed: Option<Error> = None;
+        for index in (first..count).chain(0..first) {
+            let error = match self.exchange(|| index, (request, timeout), Ok).await {
+                Ok(body) => {
+                    lock(&self.route).current = index;
+                    return Ok(body);
+                }
+                Err(error) => error,
+            };
+            let moves_on = error.is_transient()
+                && error.status != Some(429)
+                && (request.is_repeatable || !error.may_have_taken_effect);
+            failed = Some(match failed {
+                Some(earlier) => error.after(earlier),
+                None => error,
+            });
+            if !moves_on {
+                break;
+            }
+        }
+        Err(failed.unwrap_or_else(not_sent))
+    }
+
+    /// `choose` gives the index of the URL, once the token is there.
+    async fn exchange<T>(
+        &self,
+        choose: impl Fn() -> usize,
+        (request, timeout): (&Request, Duration),
+        read: impl Fn(Vec<u8>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let calls_before = self.tokens.calls();
         loop {
             let token = match &self.options.token {
                 Some(callback) => Some(self.tokens.get(callback, timeout).await?),
                 None => None,
             };
-            let index = lock(&self.route).current;
+            let index = choose();
             let url = self.urls.get(index).map_or("", String::as_str);
             let text = token.as_ref().map(|token| &*token.text);
             let body = self.transport.send(Attempt { url, token: text, request, timeout }).await;
-            let error = match body.and_then(|body| parse(&body, &is_expected)) {
+            let error = match body.and_then(&read) {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };

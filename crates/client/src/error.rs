@@ -41,6 +41,8 @@ pub struct Error {
     pub may_have_taken_effect: bool,
     /// The `Retry-After` header.
     pub retry_after: Option<Duration>,
+    /// The cause without the URL, if the transport reports it separately.
+    pub cause: Option<Box<str>>,
 }
 
 impl Error {
@@ -54,6 +56,7 @@ impl Error {
             is_from_broker: false,
             may_have_taken_effect: false,
             retry_after: None,
+            cause: None,
         }
     }
 
@@ -92,6 +95,17 @@ impl Error {
     /// A refusal inside a successful response.
     pub(crate) fn refusal(kind: ErrorKind, code: Option<String>, message: Option<String>) -> Self {
         Self { code, is_from_broker: true, ..Self::new(kind, message.unwrap_or_default()) }
+    }
+
+    /// Combines this failure with one at another URL. A response says more than the lack of one.
+    pub(crate) fn after(self, earlier: Self) -> Self {
+        let may_have_taken_effect = self.may_have_taken_effect || earlier.may_have_taken_effect;
+        if !self.is_transient() {
+            return Self { may_have_taken_effect, ..self };
+        }
+        let message = format!("{}; {}", earlier.message, self.message);
+        let is_silent = self.status.is_none() && !self.may_have_taken_effect;
+        Self { message, may_have_taken_effect, ..if is_silent { earlier } else { self } }
     }
 
     pub(crate) fn is_transient(&self) -> bool {

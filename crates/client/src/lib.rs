@@ -20,6 +20,7 @@ mod error;
 mod http;
 mod kv;
 mod locks;
+mod platform;
 mod producer;
 mod push;
 mod timers;

@@ -114,8 +114,7 @@ pub fn parse_retry_after(value: &str) -> Option<Duration> {
 /// `HOSTNAME:PID` in printable ASCII, for [`CONSUMER_HEADER`].
 pub fn consumer_name() -> String {
     let printable = |&byte: &u8| if byte.is_ascii_graphic() { char::from(byte) } else { '_' };
-    let system = rustix::system::uname();
-    let host: String =
-        system.nodename().to_bytes().iter().take(HOST_BYTES_MAX).map(printable).collect();
+    let name = crate::platform::host_name();
+    let host: String = name.iter().take(HOST_BYTES_MAX).map(printable).collect();
     format!("{host}:{}", std::process::id())
 }

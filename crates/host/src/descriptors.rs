@@ -14,6 +14,8 @@ const RESERVE_BESIDE_CACHE: u64 = 128;
 const LOG_FILES_MIN: u64 = 8;
 /// Connections of a process that may have next to no descriptors; enough to look after it.
 const CONNECTIONS_MIN: u64 = 16;
+/// macOS has a soft limit of 256 and no hard one, but may refuse a soft limit above this.
+const MACOS_OPEN_MAX: u64 = 10_240;
 
 /// Raises the limit; the connections that may be open at once, `wanted` at most.
 pub fn connections_max(wanted: u32, fd_cache: u64, is_member: bool) -> u32 {
@@ -48,9 +50,13 @@ pub fn raise() -> Option<u64> {
     if now.current == now.maximum {
         return now.current;
     }
-    let raised = Rlimit { current: now.maximum, maximum: now.maximum };
-    match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => now.maximum,
+    let set = |current| setrlimit(Resource::Nofile, Rlimit { current, ..now }).map(|()| current);
+    let set_lower = |error| match (now.current, now.maximum) {
+        (Some(..MACOS_OPEN_MAX), None | Some(MACOS_OPEN_MAX..)) => set(Some(MACOS_OPEN_MAX)),
+        _ => Err(error),
+    };
+    match set(now.maximum).or_else(set_lower) {
+        Ok(limit) => limit,
         Err(error) => {
             warn!(%error, "RLIMIT_NOFILE cannot be raised to its hard limit");
             now.current

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use hyper::header::HeaderValue;
 use queen_http_core::budget::Taker;
-use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::event::{PollFd, Timespec};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
@@ -239,14 +239,10 @@ impl TimedStream {
     /// Fails if a lease is about to be written to a client that has left. It asks the kernel, because the runtime learns of
     /// the end of a connection only when it next polls for events.
     fn check_client(&self) -> io::Result<()> {
-        #[cfg(target_os = "linux")]
-        const CLOSED: PollFlags = PollFlags::RDHUP;
-        #[cfg(not(target_os = "linux"))]
-        const CLOSED: PollFlags = PollFlags::HUP;
         if self.activity.unsent.is_empty() {
             return Ok(());
         }
-        let mut socket = [PollFd::new(&self.stream, CLOSED)];
+        let mut socket = [PollFd::new(&self.stream, crate::platform::PEER_CLOSED)];
         let now = Timespec::default();
         match rustix::io::retry_on_intr(|| rustix::event::poll(&mut socket, Some(&now)))? {
             0 => Ok(()),

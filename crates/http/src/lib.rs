@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   server (accept, limits, stop) -> conn (head and idle deadlines) -> TLS, if any -> hyper
-//!        -> service -> router (axum) -> authorize -> app (admit, forward) -> dispatch -> handler -> Api
+//!        -> service -> router (axum) -> authorize -> app (admit, forward) -> dispatch -> handler -> DynApi -> Api
 //! ```
 //!
 //! Nothing here reads the environment, the disk or the log: the broker is
@@ -38,6 +38,7 @@ mod mixed_versions;
 mod openapi;
 mod origin;
 mod parameters;
+mod platform;
 mod routes;
 mod server;
 

@@ -21,6 +21,7 @@ mod status;
 mod switches;
 mod transfer;
 pub(crate) mod trio;
+mod urls;
 
 use std::collections::BTreeSet;
 use std::io::Read;

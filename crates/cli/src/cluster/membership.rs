@@ -28,7 +28,7 @@ pub(super) struct Add {
 pub(super) struct Remove {
     /// Node ID.
     #[arg(value_parser = node_id())]
-    id: u64,
+    pub(super) id: u64,
     #[command(flatten)]
     leave: Leave,
     /// Give up after this time.
@@ -40,7 +40,7 @@ pub(super) struct Remove {
 pub(super) struct Replace {
     /// Node ID.
     #[arg(value_parser = node_id())]
-    id: u64,
+    pub(super) id: u64,
     /// The replacement's Raft address; defaults to the current one.
     #[arg(long, value_name = "HOST:PORT", requires = "http", value_parser = address)]
     raft: Option<String>,

@@ -1,7 +1,8 @@
 //! The address of a node, and names in it.
 
+use hyper::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
-use ureq::http::Uri;
+use queen_client::Request;
 
 use crate::failure::Failure;
 
@@ -12,20 +13,46 @@ pub(super) const DEFAULT: &str = "http://127.0.0.1:6632";
 const NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
 /// A name as a segment of a path or as the value of a parameter.
-pub(super) fn encoded(name: &str) -> PercentEncode<'_> {
+fn encoded(name: &str) -> PercentEncode<'_> {
     utf8_percent_encode(name, NAME)
 }
 
-/// What stands before the path of every route: scheme, host and port, and the prefix of a proxy.
-///
-/// # Errors
-/// It is no address of a node.
-pub(super) fn base(url: &str) -> Result<String, Failure> {
-    of_flag("--url, QUEEN_URL", if url.is_empty() { DEFAULT } else { url })
+/// The URL of a request to the node at `base`.
+pub(super) fn of_request(base: &str, request: &Request) -> String {
+    let mut url = base.to_owned();
+    for segment in &request.path {
+        url.push('/');
+        url.extend(encoded(segment));
+    }
+    for (index, (name, value)) in request.query.iter().enumerate() {
+        url.extend([if index == 0 { "?" } else { "&" }, name, "="]);
+        url.extend(encoded(value));
+    }
+    url
 }
 
-/// As [`base`], without a default. An error names `flag`.
-pub(super) fn of_flag(flag: &str, url: &str) -> Result<String, Failure> {
+pub(super) fn is_https(base: &str) -> bool {
+    base.get(.."https:".len()).is_some_and(|scheme| scheme.eq_ignore_ascii_case("https:"))
+}
+
+/// The [`base`] of each of the URLs, which are separated by commas. A comma in the path of a single URL stays there.
+pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, Failure> {
+    let has_path_with_comma = text.split_once("://").is_some_and(|(_, rest)| {
+        let path = rest.find('/').and_then(|start| rest.split_at_checked(start));
+        path.is_some_and(|(host, path)| !host.contains(',') && !path.contains(':'))
+    });
+    let mut urls = Vec::new();
+    for url in text.split(|letter| letter == ',' && !has_path_with_comma) {
+        let url = base(flag, url.trim())?;
+        if !urls.contains(&url) {
+            urls.push(url);
+        }
+    }
+    Ok(urls)
+}
+
+/// The part before the path of every route: scheme, host and port, and the prefix of a proxy. An error names `flag`.
+pub(super) fn base(flag: &str, url: &str) -> Result<String, Failure> {
     let refused = |reason: &str| {
         Failure::said(format!("the address ({flag}) {reason}: use a URL such as {DEFAULT}"))
     };
@@ -41,6 +68,10 @@ pub(super) fn of_flag(flag: &str, url: &str) -> Result<String, Failure> {
     if authority.host().is_empty() {
         return Err(refused("has no host"));
     }
+    // hyper would connect to the scheme's default port instead.
+    if authority.port().is_none() && authority.as_str().trim_end_matches(':') != authority.host() {
+        return Err(refused("has an invalid port"));
+    }
     if uri.query().is_some() || url.contains('#') {
         return Err(refused("must contain only a host, port and path"));
     }
@@ -53,8 +84,10 @@ mod tests {
 
     #[test]
     fn an_address_is_http_and_a_host() {
-        let check = |url, expected: &str| assert_eq!(base(url).unwrap(), expected);
-        check("", DEFAULT);
+        let check =
+            |url, expected: &str| assert_eq!(list("--url", url).unwrap().join(" "), expected);
+        check("http://a:1/, http://b:2/q,http://a:1", "http://a:1 http://b:2/q");
+        check("http://proxy/a,b", "http://proxy/a,b");
         check("http://localhost:6632/", "http://localhost:6632");
         check("https://[::1]/queen/", "https://[::1]/queen");
         for url in [
@@ -64,11 +97,15 @@ mod tests {
             "http://",
             "http://:80",
             "http://a b",
+            "http://a:66320",
+            "http://a:1,b:1",
+            "http://a:1/,b:1",
+            "http://a:1,",
             "http://user:secret@host",
             "http://host/?x=1",
             "http://host/#x",
         ] {
-            let Err(Failure::Said(text)) = base(url) else { panic!("{url}") };
+            let Err(Failure::Said(text)) = list("--url", url) else { panic!("{url}") };
             assert!(text.contains("--url") && !text.contains("secret"), "{text}");
         }
     }

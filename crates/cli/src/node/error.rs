@@ -1,10 +1,12 @@
 //! A call that failed: what it says to a person, and whether asking again can help.
 
+use std::io;
 use std::time::Duration;
 
+use queen_client::{Error, ErrorKind};
 use serde::Deserialize;
 
-use super::{tls, transport};
+use super::tls;
 use crate::failure::Failure;
 
 /// Letters of a foreign body that are worth showing.
@@ -26,10 +28,6 @@ pub(crate) struct CallError {
     /// None when there was no answer.
     pub(crate) status: Option<u16>,
     pub(crate) code: Option<String>,
-    /// Whether the response lacks a node's error format, so that a proxy has probably sent it.
-    pub(crate) is_foreign: bool,
-    /// Whether the request could not be built, so that nothing was sent.
-    pub(crate) is_invalid: bool,
     /// Whether the same call may succeed a little later.
     pub(crate) is_passing: bool,
     /// When, if the node said so.
@@ -45,90 +43,124 @@ struct Refusal {
     detail: Option<String>,
 }
 
+/// A request that HTTP cannot express.
+pub(super) fn invalid(reason: &dyn std::error::Error) -> Error {
+    let text = format!("cannot send the request ({reason}): check the names in the arguments");
+    with_cause(Error::new(ErrorKind::Invalid, text), reason.to_string())
+}
+
+/// A request without a response.
+pub(super) fn no_response(
+    base: &str,
+    error: &(dyn std::error::Error + 'static),
+    has_responded: bool,
+) -> Error {
+    if let Some((reason, advice)) = causes(error).find_map(|it| tls::diagnose(it.downcast_ref()?)) {
+        let text = format!("the TLS handshake with {base} failed ({reason}): {advice}");
+        return with_cause(Error::no_response(text), reason);
+    }
+    let reason = reason(error);
+    let text = if has_responded {
+        format!("{base} stopped responding ({reason})")
+    } else {
+        format!(
+            "{base} cannot be reached ({reason}): start the node, or set another address with --url or QUEEN_URL"
+        )
+    };
+    with_cause(Error::no_response(text), reason)
+}
+
+/// The innermost cause of an error below HTTP, in plain words.
+pub(super) fn reason(error: &(dyn std::error::Error + 'static)) -> String {
+    const CLOSED: &str = "the connection was closed before the response was complete";
+    let known = causes(error).find_map(|cause| {
+        if cause.downcast_ref().is_some_and(hyper::Error::is_incomplete_message) {
+            return Some(CLOSED);
+        }
+        match cause.downcast_ref().map(io::Error::kind) {
+            Some(io::ErrorKind::ConnectionRefused) => Some("connection refused"),
+            Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => Some(CLOSED),
+            Some(io::ErrorKind::TimedOut) => Some("request timed out"),
+            _ => None,
+        }
+    });
+    known.map_or_else(|| causes(error).last().unwrap_or(error).to_string(), str::to_owned)
+}
+
+/// The error and its sources. The `source` of an `io::Error` would skip the error that it wraps.
+fn causes<'a>(
+    error: &'a (dyn std::error::Error + 'static),
+) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> {
+    std::iter::successors(Some(error), |error| match error.downcast_ref::<io::Error>() {
+        Some(wrapper) => Some(wrapper.get_ref()?),
+        None => error.source(),
+    })
+}
+
+/// An answer that is no success.
+pub(super) fn of_status(base: &str, status: u16, body: &[u8], with_token: bool) -> Error {
+    let refusal: Refusal = serde_json::from_slice(body).unwrap_or_default();
+    // A node says what it does not find; this one answers for something else.
+    let is_foreign = refusal.error.is_none();
+    let code = if is_foreign && status == 404 { Some(NO_ROUTE.to_owned()) } else { refusal.code };
+    let shown = || String::from_utf8_lossy(body).chars().take(SHOWN_MAX).collect();
+    // A limit or a disabled feature also has status 403, but with a code or details.
+    let is_role_error = code.is_none() && refusal.detail.is_none();
+    let error = match (refusal.error, refusal.detail) {
+        (Some(error), Some(detail)) => format!("{error}: {detail}"),
+        (error, _) => error.unwrap_or_else(shown),
+    };
+    let text = match (status, code.as_deref()) {
+        (300..=399, _) => {
+            format!("{base} returned a redirect ({status}): set --url to the redirect target")
+        }
+        (400, Some("tls_required")) => {
+            format!("{base} requires TLS: use https:// in --url or QUEEN_URL")
+        }
+        (401, _) if !with_token => {
+            format!("{base} requires a token ({error}): set QUEEN_TOKEN or --token")
+        }
+        (401, _) => {
+            format!("{base} rejected the token ({error}): check QUEEN_TOKEN or --token")
+        }
+        (403, _) if is_role_error => format!(
+            "{base} denied permission ({error}): set QUEEN_TOKEN or --token to a token with the required role"
+        ),
+        (404, Some(NO_ROUTE)) | (405, _) => format!(
+            "{base} does not have this route ({status}): it is not a queen node, or runs another version"
+        ),
+        (503, Some(STANDBY)) => format!(
+            "{base} is a standby cluster and rejects writes and pops: set --url to the primary, or see `queen standby status`"
+        ),
+        _ if is_passing(status) => format!("{base} is temporarily unavailable ({status}: {error})"),
+        (507, _) => {
+            format!("{base} has no disk space left ({error}): free disk space on that node")
+        }
+        (500, _) => format!(
+            "{base} failed ({error}): check its log, and see docs/recovery.md if data is damaged"
+        ),
+        _ => format!("{base} rejected the request ({status}: {error})"),
+    };
+    with_cause(Error::from_status(status, code, !is_foreign, text), error)
+}
+
+/// A proxy sends all but 429 and 503 when it cannot reach the node; 520 to 524 are Cloudflare's.
+fn is_passing(status: u16) -> bool {
+    matches!(status, 408 | 429 | 502..=504 | 520..=524)
+}
+
+fn with_cause(mut error: Error, cause: String) -> Error {
+    error.cause = Some(cause.into());
+    error
+}
+
 impl CallError {
-    /// A request that HTTP cannot express.
-    pub(super) fn invalid(reason: &dyn std::error::Error) -> Self {
-        let text = format!("cannot send the request ({reason}): check the names in the arguments");
-        Self { text, reason: reason.to_string(), is_invalid: true, ..Self::default() }
-    }
-
-    /// Nothing came back. That passes if this node has answered before.
-    pub(super) fn no_answer(base: &str, error: &ureq::Error, has_answered: bool) -> Self {
-        if let ureq::Error::Http(error) = error {
-            return Self::invalid(error);
-        }
-        if let Some((reason, advice)) = tls::diagnose(error) {
-            let text = format!("the TLS handshake with {base} failed ({reason}): {advice}");
-            // After an earlier success, certificates are being rotated.
-            return Self { text, reason, is_passing: has_answered, ..Self::default() };
-        }
-        let reason = transport(error);
-        let text = if has_answered {
-            format!("{base} stopped responding ({reason})")
-        } else {
-            format!(
-                "{base} cannot be reached ({reason}): start the node, or set another address with --url or QUEEN_URL"
-            )
-        };
-        Self { text, reason, is_passing: has_answered, ..Self::default() }
-    }
-
-    /// An answer that is no success.
-    pub(super) fn of_status(base: &str, status: u16, body: &[u8], with_token: bool) -> Self {
-        let refusal: Refusal = serde_json::from_slice(body).unwrap_or_default();
-        // A node says what it does not find; this one answers for something else.
-        let is_foreign = refusal.error.is_none();
-        // A proxy sends all but 429 and 503 when it cannot reach the node; 520 to 524 are Cloudflare's.
-        let is_passing = matches!(status, 408 | 429 | 502..=504 | 520..=524);
-        let code =
-            if is_foreign && status == 404 { Some(NO_ROUTE.to_owned()) } else { refusal.code };
-        let shown = || String::from_utf8_lossy(body).chars().take(SHOWN_MAX).collect();
-        // A limit or a disabled feature also has status 403, but with a code or details.
-        let is_role_error = code.is_none() && refusal.detail.is_none();
-        let error = match (refusal.error, refusal.detail) {
-            (Some(error), Some(detail)) => format!("{error}: {detail}"),
-            (error, _) => error.unwrap_or_else(shown),
-        };
-        let text = match (status, code.as_deref()) {
-            (300..=399, _) => {
-                format!("{base} returned a redirect ({status}): set --url to the redirect target")
-            }
-            (400, Some("tls_required")) => {
-                format!("{base} requires TLS: use https:// in --url or QUEEN_URL")
-            }
-            (401, _) if !with_token => {
-                format!("{base} requires a token ({error}): set QUEEN_TOKEN or --token")
-            }
-            (401, _) => {
-                format!("{base} rejected the token ({error}): check QUEEN_TOKEN or --token")
-            }
-            (403, _) if is_role_error => format!(
-                "{base} denied permission ({error}): set QUEEN_TOKEN or --token to a token with the required role"
-            ),
-            (404, Some(NO_ROUTE)) | (405, _) => format!(
-                "{base} does not have this route ({status}): it is not a queen node, or runs another version"
-            ),
-            (503, Some(STANDBY)) => format!(
-                "{base} is a standby cluster and rejects writes and pops: set --url to the primary, or see `queen standby status`"
-            ),
-            _ if is_passing => format!("{base} is temporarily unavailable ({status}: {error})"),
-            (507, _) => {
-                format!("{base} has no disk space left ({error}): free disk space on that node")
-            }
-            (500, _) => format!(
-                "{base} failed ({error}): check its log, and see docs/recovery.md if data is damaged"
-            ),
-            _ => format!("{base} rejected the request ({status}: {error})"),
-        };
-        Self {
-            text,
-            reason: error,
-            status: Some(status),
-            code,
-            is_foreign,
-            is_passing,
-            ..Self::default()
-        }
+    /// The lack of a response can pass if a node has responded before: it is restarting, or its certificates are being rotated.
+    pub(super) fn new(error: Error, has_responded: bool) -> Self {
+        let Error { kind, message, status, code, retry_after, cause, .. } = error;
+        let is_passing = status.map_or(has_responded && kind != ErrorKind::Invalid, is_passing);
+        let reason = cause.map_or_else(|| message.clone(), String::from);
+        Self { text: message, reason, status, code, is_passing, retry_after }
     }
 
     /// The failure of a write that is not safe to repeat without checking.
@@ -173,7 +205,8 @@ mod tests {
     use super::*;
 
     fn check(status: u16, body: &str, with_token: bool, expected: &str) -> CallError {
-        let error = CallError::of_status("http://h", status, body.as_bytes(), with_token);
+        let error =
+            CallError::new(of_status("http://h", status, body.as_bytes(), with_token), true);
         assert!(error.text.starts_with("http://h ") && error.text.contains(expected), "{error:?}");
         error
     }

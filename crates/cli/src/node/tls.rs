@@ -1,11 +1,14 @@
 //! The client's TLS: which CAs it trusts, its own certificate, and what a failed handshake means.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use queen_tls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use queen_tls::rustls::{AlertDescription, CertificateError, Error};
+use std::sync::Arc;
+
+use queen_tls::rustls::client::WantsClientCert;
+use queen_tls::rustls::crypto::ring;
+use queen_tls::rustls::pki_types::CertificateDer;
+use queen_tls::rustls::{
+    AlertDescription, CertificateError, ClientConfig, ConfigBuilder, Error, RootCertStore,
+};
 use queen_tls::{KeyPairFiles, PemFile, TlsError};
-use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
 use crate::failure::Failure;
 
@@ -46,20 +49,16 @@ impl TlsFiles {
     ///
     /// # Errors
     /// A file is invalid, or only one of certificate and key is given.
-    pub(super) fn configuration(&self) -> Result<TlsConfig, Failure> {
+    pub(super) fn configuration(&self) -> Result<ClientConfig, Failure> {
         let roots = match file("--ca-file", self.ca.as_deref()) {
             Some(file) => file.certificates().map_err(|error| invalid(&error))?,
             None => system_roots()?,
         };
-        let builder = TlsConfig::builder().root_certs(RootCerts::from(convert(&roots)));
-        Ok(builder.client_cert(self.identity()?).build())
-    }
-
-    fn identity(&self) -> Result<Option<ClientCert>, Failure> {
+        let builder = trusting(roots)?;
         let certificate = file("--cert-file", self.certificate.as_deref());
         let pair = match (certificate, file("--key-file", self.key.as_deref())) {
             (Some(certificate), Some(key)) => KeyPairFiles { certificate, key },
-            (None, None) => return Ok(None),
+            (None, None) => return Ok(builder.with_no_client_auth()),
             _ => {
                 return Err(Failure::said(
                     "a client certificate needs both --cert-file (QUEEN_CERT_FILE) and --key-file (QUEEN_KEY_FILE)",
@@ -67,18 +66,26 @@ impl TlsFiles {
             }
         };
         let (chain, key) = pair.read().map_err(|error| invalid(&error))?;
-        // ureq takes the kind of a key only from a PEM label.
-        let label = match key {
-            PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
-            PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
-            _ => "PRIVATE KEY",
-        };
-        let text = STANDARD.encode(key.secret_der());
-        let pem = format!("-----BEGIN {label}-----\n{text}\n-----END {label}-----\n");
-        let key = PrivateKey::from_pem(pem.as_bytes())
-            .map_err(|error| Failure::said(format!("{} cannot be used: {error}", pair.key)))?;
-        Ok(Some(ClientCert::new_with_certs(&convert(&chain), key)))
+        builder
+            .with_client_auth_cert(chain, key)
+            .map_err(|error| Failure::said(format!("{} cannot be used: {error}", pair.key)))
     }
+}
+
+/// The configuration of a client that makes no https request.
+pub(super) fn without_roots() -> Result<ClientConfig, Failure> {
+    Ok(trusting(Vec::new())?.with_no_client_auth())
+}
+
+fn trusting(
+    authorities: Vec<CertificateDer<'static>>,
+) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Failure> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(authorities);
+    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| Failure::said(format!("cannot set up TLS: {error}")))?;
+    Ok(builder.with_root_certificates(roots))
 }
 
 fn file(flag: &'static str, path: Option<&str>) -> Option<PemFile> {
@@ -87,10 +94,6 @@ fn file(flag: &'static str, path: Option<&str>) -> Option<PemFile> {
 
 fn invalid(error: &TlsError) -> Failure {
     Failure::said(error.to_string())
-}
-
-fn convert(certificates: &[CertificateDer<'_>]) -> Vec<Certificate<'static>> {
-    certificates.iter().map(|der| Certificate::from_der(der).to_owned()).collect()
 }
 
 fn system_roots() -> Result<Vec<CertificateDer<'static>>, Failure> {
@@ -104,13 +107,8 @@ fn system_roots() -> Result<Vec<CertificateDer<'static>>, Failure> {
 }
 
 /// The cause of a failure that needs other certificates or settings, and the advice for it; `None` for other errors.
-pub(super) fn diagnose(error: &ureq::Error) -> Option<(String, &'static str)> {
+pub(super) fn diagnose(error: &Error) -> Option<(String, &'static str)> {
     use AlertDescription as Alert;
-    let error = match error {
-        ureq::Error::Rustls(error) => error,
-        ureq::Error::Io(error) => error.get_ref()?.downcast_ref()?,
-        _ => return None,
-    };
     let advice = match error {
         Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,

@@ -1,40 +1,254 @@
-//! Sends the requests of `queen_client` through a [`Node`], which has the command line's token, TLS files and messages.
+//! HTTP on hyper, with the command line's token, TLS files and error messages.
 
-use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use queen_client::{Attempt, BoxFuture, Error, ErrorKind, Transport};
+use http_body_util::{BodyExt, Full};
+use hyper::Response;
+use hyper::body::{Bytes, Incoming};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, USER_AGENT};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use queen_client::{Attempt, BoxFuture, Error, Request, Transport, parse_retry_after};
+use queen_tls::rustls::ClientConfig;
+use tokio::task::spawn_blocking;
 
-use super::{Call, CallError, Node};
+use super::tls::{self, TlsFiles};
+use super::{address, error};
+use crate::failure::Failure;
 
-pub(crate) struct NodeTransport(pub(crate) Arc<Node>);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Below the idle timeout of a node and of common proxies.
+const IDLE_TIME: Duration = Duration::from_secs(15);
+/// Far above what a node puts into one response.
+const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024;
+
+type Pool = hyper_util::client::legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
+
+/// Why an exchange has no response.
+enum Lost {
+    Invalid(hyper::http::Error),
+    Failed { cause: Box<dyn std::error::Error + Send + Sync>, is_sent: bool },
+}
+
+impl Lost {
+    fn after_sending(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Self::Failed { cause: cause.into(), is_sent: true }
+    }
+}
+
+/// The connections to a list of URLs, which is not empty.
+pub(super) struct Http {
+    /// Each with whether it has ever responded. Before that, a failure suggests a wrong address.
+    urls: Vec<(String, AtomicBool)>,
+    /// The index of the URL that responded last.
+    responding: AtomicUsize,
+    pool: Mutex<Pool>,
+    /// The files to read again after a failure; `None` for plain HTTP.
+    tls: Option<TlsFiles>,
+    authorization: Option<HeaderValue>,
+    /// The warnings that were printed: a command that repeats a request shows each once.
+    warned: Mutex<Vec<HeaderValue>>,
+}
+
+impl Http {
+    pub(super) fn new(
+        urls: Vec<String>,
+        files: &TlsFiles,
+        authorization: Option<HeaderValue>,
+    ) -> Result<Self, Failure> {
+        let tls = urls.iter().any(|url| address::is_https(url)).then(|| files.clone());
+        let pool = pool(tls.as_ref().map_or_else(tls::without_roots, TlsFiles::configuration)?);
+        Ok(Self::of(urls, pool, tls, authorization))
+    }
+
+    fn of(
+        urls: Vec<String>,
+        pool: Pool,
+        tls: Option<TlsFiles>,
+        authorization: Option<HeaderValue>,
+    ) -> Self {
+        let urls = urls.into_iter().map(|url| (url, AtomicBool::new(false))).collect();
+        let (responding, warned) = Default::default();
+        Self { urls, responding, pool: Mutex::new(pool), tls, authorization, warned }
+    }
+
+    /// The same connections, certificates and token for other URLs.
+    pub(super) fn with_urls(&self, urls: Vec<String>) -> Self {
+        Self::of(urls, lock(&self.pool).clone(), self.tls.clone(), self.authorization.clone())
+    }
+
+    pub(super) fn without_token(self) -> Self {
+        Self { authorization: None, ..self }
+    }
+
+    /// All URLs, from the one that responded last.
+    pub(super) fn urls(&self) -> impl Iterator<Item = &str> {
+        let urls = self.urls.iter().map(|(url, _)| url.as_str());
+        urls.cycle().skip(self.responding.load(SeqCst)).take(self.urls.len())
+    }
+
+    pub(super) fn url(&self) -> &str {
+        self.urls().next().unwrap_or_default()
+    }
+
+    pub(super) fn has_responded(&self) -> bool {
+        self.urls.iter().any(|(_, has_responded)| has_responded.load(SeqCst))
+    }
+
+    /// Returns the response, whatever its status.
+    pub(super) async fn exchange(
+        &self,
+        url: &str,
+        request: &Request,
+        limit: Duration,
+    ) -> Result<Response<Vec<u8>>, Error> {
+        self.within(url, limit, async { read(self.head(url, request).await?).await }).await
+    }
+
+    /// Returns the unread body of a successful response from [`Http::url`].
+    pub(super) async fn open(&self, request: &Request, limit: Duration) -> Result<Incoming, Error> {
+        let url = self.url();
+        let response = self.within(url, limit, self.head(url, request)).await?;
+        if response.status().is_success() {
+            return Ok(response.into_body());
+        }
+        Err(self.refusal(url, &self.within(url, limit, read(response)).await?).await)
+    }
+
+    async fn head(&self, url: &str, request: &Request) -> Result<Response<Incoming>, Lost> {
+        let mut builder = hyper::Request::builder()
+            .method(request.method)
+            .uri(address::of_request(url, request))
+            .header(USER_AGENT, concat!("queen/", env!("CARGO_PKG_VERSION")));
+        for (name, value) in &request.headers {
+            builder = builder.header(*name, value);
+        }
+        if let Some(token) = &self.authorization {
+            builder = builder.header(AUTHORIZATION, token);
+        }
+        if let Some(body) = &request.body {
+            // hyper omits the length of an empty body, which some proxies require of a POST.
+            builder = builder.header(CONTENT_TYPE, "application/json");
+            builder = builder.header(hyper::header::CONTENT_LENGTH, body.len());
+        }
+        let body = Full::from(request.body.clone().unwrap_or_default());
+        let sending = lock(&self.pool).request(builder.body(body).map_err(Lost::Invalid)?);
+        sending
+            .await
+            .map_err(|error| Lost::Failed { is_sent: !error.is_connect(), cause: error.into() })
+    }
+
+    /// Runs a part of an exchange with `url`, and records its result.
+    async fn within<T>(
+        &self,
+        url: &str,
+        limit: Duration,
+        part: impl Future<Output = Result<T, Lost>>,
+    ) -> Result<T, Error> {
+        let known = self.urls.iter().enumerate().find(|(_, (known, _))| known == url);
+        let result = tokio::time::timeout(limit, part).await;
+        match result.unwrap_or_else(|_| Err(Lost::after_sending("request timed out"))) {
+            Ok(response) => {
+                if let Some((index, (_, has_responded))) = known {
+                    has_responded.store(true, SeqCst);
+                    self.responding.store(index, SeqCst);
+                }
+                Ok(response)
+            }
+            Err(Lost::Invalid(cause)) => Err(error::invalid(&cause)),
+            Err(Lost::Failed { cause, is_sent }) => {
+                let has_responded = known.is_some_and(|(_, (_, flag))| flag.load(SeqCst));
+                let mut error = error::no_response(url, &*cause, has_responded);
+                error.may_have_taken_effect = is_sent;
+                Err(self.reload_tls(error).await)
+            }
+        }
+    }
+
+    async fn refusal(&self, url: &str, response: &Response<Vec<u8>>) -> Error {
+        let (status, with_token) = (response.status().as_u16(), self.authorization.is_some());
+        let mut error = error::of_status(url, status, response.body(), with_token);
+        let retry_after = response.headers().get(RETRY_AFTER);
+        error.retry_after = retry_after.and_then(|value| parse_retry_after(value.to_str().ok()?));
+        // A proxy can report a rejected client certificate with a status.
+        if error.is_from_broker { error } else { self.reload_tls(error).await }
+    }
+
+    /// Reads the TLS files again, in case they were rotated, and adds a failure of that to `error`. It follows every
+    /// failure without a response, because a rejected client certificate can look like a reset connection.
+    async fn reload_tls(&self, mut error: Error) -> Error {
+        let Some(files) = self.tls.clone() else { return error };
+        match spawn_blocking(move || files.configuration()).await {
+            Ok(Ok(tls)) => *lock(&self.pool) = pool(tls),
+            Ok(Err(Failure::Said(reason))) => {
+                error.message =
+                    format!("{}; the TLS files cannot be reloaded ({reason})", error.message);
+            }
+            // The program is ending.
+            Ok(Err(Failure::ReaderGone)) | Err(_) => {}
+        }
+        error
+    }
+
+    async fn print_warnings(&self, response: &Response<Vec<u8>>) {
+        for warning in response.headers().get_all("queen-warning") {
+            let is_new = {
+                let mut warned = lock(&self.warned);
+                (!warned.contains(warning)).then(|| warned.push(warning.clone())).is_some()
+            };
+            if is_new {
+                let text = format!("warning: {}", String::from_utf8_lossy(warning.as_bytes()));
+                // Standard error can be a full pipe. The task fails only when the program is ending.
+                spawn_blocking(move || crate::note(&text)).await.unwrap_or_default();
+            }
+        }
+    }
+}
+
+pub(super) struct NodeTransport(pub(super) Arc<Http>);
 
 impl Transport for NodeTransport {
     fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
         Box::pin(async move {
-            let request = attempt.request;
-            let method =
-                request.method.parse().map_err(|error| convert(CallError::invalid(&error)))?;
-            let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
-            let mut call = Call::new(method, &path).within(attempt.timeout);
-            call.headers.clone_from(&request.headers);
-            call.body.clone_from(&request.body);
-            for (name, value) in &request.query {
-                call = call.query(name, value);
+            let response = self.0.exchange(attempt.url, attempt.request, attempt.timeout).await?;
+            self.0.print_warnings(&response).await;
+            if response.status().is_success() {
+                return Ok(response.into_body());
             }
-            let node = Arc::clone(&self.0);
-            let reply =
-                tokio::task::spawn_blocking(move || node.call(&call).map_err(convert)).await;
-            Ok(reply.map_err(|error| Error::no_response(error.to_string()))??.body)
+            Err(self.0.refusal(attempt.url, &response).await)
         })
     }
 }
 
-fn convert(error: CallError) -> Error {
-    let mut converted = match error.status {
-        Some(status) => Error::from_status(status, error.code, !error.is_foreign, error.text),
-        None if error.is_invalid => Error::new(ErrorKind::Invalid, error.text),
-        None => Error::no_response(error.text),
-    };
-    converted.retry_after = error.retry_after;
-    converted
+async fn read(response: Response<Incoming>) -> Result<Response<Vec<u8>>, Lost> {
+    let ((head, mut body), mut bytes) = (response.into_parts(), Vec::new());
+    while let Some(frame) = body.frame().await {
+        let piece = frame.map_err(Lost::after_sending)?.into_data().unwrap_or_default();
+        if bytes.len() + piece.len() > REPLY_BYTES_MAX {
+            let text = format!("the response is larger than {REPLY_BYTES_MAX} bytes");
+            return Err(Lost::after_sending(text));
+        }
+        bytes.extend_from_slice(&piece);
+    }
+    Ok(Response::from_parts(head, bytes))
+}
+
+fn pool(tls: ClientConfig) -> Pool {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+    hyper_util::client::legacy::Client::builder(TokioExecutor::new())
+        .pool_timer(TokioTimer::new())
+        .pool_idle_timeout(IDLE_TIME)
+        .build(connector.enable_http1().wrap_connector(tcp))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -97,7 +97,7 @@ impl Reader<'_> {
             max_wait_ms: Some(u64::try_from(wait.as_millis()).unwrap_or(0)),
             ..Request::of(entries.collect())
         };
-        let call = Call::post(&["api", "v1", "fetch"], &request)?.waiting(wait);
+        let call = Call::post(&["api", "v1", "fetch"], &request)?.repeatable().waiting(wait);
         Ok(retry::patiently(|| self.node.call(&call))?)
     }
 
@@ -122,7 +122,7 @@ impl Reader<'_> {
         route: &[&str],
         entries: Vec<E>,
     ) -> Result<Result<T, CallError>, Failure> {
-        let call = Call::post(route, &Request::of(entries))?;
+        let call = Call::post(route, &Request::of(entries))?.repeatable();
         match retry::patiently(|| self.node.call(&call)) {
             Ok(reply) => reply.read().map(Ok),
             Err(error) => Ok(Err(error)),

@@ -1,6 +1,4 @@
 //! The handler of `queen work --post`: sends each message to an HTTP endpoint as a Standard Webhook.
-//!
-//! It uses hyper instead of the command line's blocking client, so that a cancelled job closes its connection at once.
 
 mod signature;
 

@@ -113,7 +113,7 @@ impl Program {
                     return Ok((end, is_signalled));
                 }
                 Some(Report::Warning(text)) => note(&format!("warning: {}: {text}", job.message())),
-                Some(Report::Ready) | None => {}
+                Some(Report::Ready | Report::Started { .. }) | None => {}
             }
             if limits != current() {
                 limits = current();

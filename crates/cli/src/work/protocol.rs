@@ -29,6 +29,10 @@ pub(super) enum Order {
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) enum Report {
     Ready,
+    /// The program runs in this process group.
+    Started {
+        group: i32,
+    },
     Warning(String),
     /// Every process of the job has been reaped.
     Finished {

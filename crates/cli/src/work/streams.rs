@@ -12,8 +12,9 @@ use rustix::io::retry_on_intr;
 pub(super) fn check_open() -> Result<(), String> {
     check(|stream| {
         let mut polled = [PollFd::new(&stream, PollFlags::empty())];
-        // These conditions are reported without being requested.
-        if retry_on_intr(|| poll(&mut polled, Some(&Timespec::default())))? > 0 {
+        retry_on_intr(|| poll(&mut polled, Some(&Timespec::default())))?;
+        // These conditions are reported without being requested. macOS can report `NVAL` for a working device.
+        if polled.iter().any(|it| it.revents().intersects(PollFlags::ERR | PollFlags::HUP)) {
             return Err(io::Error::other("it is closed"));
         }
         Ok(())

@@ -11,10 +11,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, waitpid};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, waitpid};
 
+use super::platform::{Native, Platform};
 use super::protocol::{self, Order, Report};
-use super::{supervisor, tree};
+use super::supervisor;
 use crate::{note, retry};
 
 /// How often a running job's lease and the worker's signals are checked.
@@ -25,9 +26,9 @@ pub(super) struct Supervisors(Mutex<BTreeSet<i32>>);
 
 impl Supervisors {
     pub(super) fn new() -> io::Result<Self> {
-        tree::adopt_orphans()?;
+        Native::adopt_orphans()?;
         // A shell that executes `queen work` passes on its own children.
-        let inherited = tree::descendants(&BTreeSet::new())?;
+        let inherited = Native::descendants(&BTreeSet::new())?;
         Ok(Self(Mutex::new(inherited.iter().map(|process| process.id.as_raw_pid()).collect())))
     }
 
@@ -36,8 +37,7 @@ impl Supervisors {
         let (socket, other_end) = UnixStream::pair()?;
         socket.set_read_timeout(Some(TICK))?;
         let mut known = self.lock();
-        // This link works even after an upgrade has replaced the file.
-        let child = Command::new("/proc/self/exe")
+        let child = Command::new(Native::executable()?)
             .arg0("job-supervisor")
             .args(env::args_os().skip(1))
             .env(supervisor::VARIABLE, "1")
@@ -47,7 +47,7 @@ impl Supervisors {
         known.insert(Pid::from_child(&child).as_raw_pid());
         drop(known);
         let (all, socket) = (Arc::clone(self), BufReader::new(socket));
-        let mut supervisor = Supervisor { all, child, socket, line: Vec::new() };
+        let mut supervisor = Supervisor { all, child, socket, line: Vec::new(), group: None };
         while supervisor.receive()?.is_none() {}
         Ok(supervisor)
     }
@@ -56,7 +56,7 @@ impl Supervisors {
     fn kill_orphans(&self) -> io::Result<()> {
         loop {
             let known = self.lock();
-            let orphans = tree::descendants(&known)?;
+            let orphans = Native::descendants(&known)?;
             if orphans.is_empty() {
                 return Ok(());
             }
@@ -87,6 +87,8 @@ pub(super) struct Supervisor {
     socket: BufReader<UnixStream>,
     /// The start of a report that has not arrived completely.
     line: Vec<u8>,
+    /// The process group of the running job.
+    group: Option<Pid>,
 }
 
 impl Supervisor {
@@ -98,7 +100,15 @@ impl Supervisor {
     pub(super) fn receive(&mut self) -> io::Result<Option<Report>> {
         match self.socket.read_until(b'\n', &mut self.line) {
             Ok(0) => Err(io::Error::other("the process has ended")),
-            Ok(_) => Ok(Some(serde_json::from_slice(&std::mem::take(&mut self.line))?)),
+            Ok(_) => {
+                let report = serde_json::from_slice(&std::mem::take(&mut self.line))?;
+                match report {
+                    Report::Started { group } => self.group = Pid::from_raw(group),
+                    Report::Finished { .. } => self.group = None,
+                    Report::Ready | Report::Warning(_) => {}
+                }
+                Ok(Some(report))
+            }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
             Err(error) => Err(error),
         }
@@ -109,6 +119,12 @@ impl Drop for Supervisor {
     fn drop(&mut self) {
         let result = self.child.kill().and_then(|()| self.child.wait()).and_then(|_| {
             self.all.lock().remove(&Pid::from_child(&self.child).as_raw_pid());
+            while let Some(group) = self.group.filter(|group| Native::has_unlisted(*group)) {
+                match kill_process_group(group, Signal::KILL) {
+                    Ok(()) | Err(Errno::SRCH) => retry::pause(TICK),
+                    Err(error) => return Err(error.into()),
+                }
+            }
             self.all.kill_orphans()
         });
         if let Err(error) = result {

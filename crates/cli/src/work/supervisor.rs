@@ -1,8 +1,9 @@
 //! The supervisor: a child process of `queen work` that runs one job at a time, and outlasts all of its processes.
 //!
 //! It is a separate process so that it can end a job on time while `queen work` is stopped, and at once when `queen work`
-//! dies. As a subreaper, it has a child for as long as any process of the job exists, so the job is over exactly when
-//! wait(2) fails with `ECHILD`. It never writes to standard output or error, which could block.
+//! dies. On Linux it is a subreaper, so it has a child for as long as any process of the job exists, and the job is over
+//! exactly when wait(2) fails with `ECHILD`. Elsewhere it also waits for the program's process group to become empty.
+//! It never writes to standard output or error, which could block.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -24,8 +25,8 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, wait};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use super::platform::{Native, Platform};
 use super::protocol::{self, End, KILL_AFTER, Limits, Order, Report};
-use super::tree;
 
 /// Set in the environment of a supervisor, which has the same arguments as its `queen work`.
 pub(super) const VARIABLE: &str = "QUEEN_WORK_SUPERVISOR";
@@ -54,9 +55,8 @@ pub(super) fn run(
     arguments: &[OsString],
     timeout: Option<Duration>,
 ) -> io::Result<()> {
-    // Without "queen" in its name, it survives `pkill -9 queen` and kills the job.
-    rustix::thread::set_name(c"job-supervisor")?;
-    tree::adopt_orphans()?;
+    Native::name_supervisor()?;
+    Native::adopt_orphans()?;
     // Handled rather than ignored, because the program would inherit an ignored signal.
     let is_signalled = Arc::new(AtomicBool::new(false));
     for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
@@ -69,7 +69,9 @@ pub(super) fn run(
     loop {
         match supervisor.inputs.recv() {
             Ok(Input::Order(Order::Start { variables, input, limits })) => {
-                let Some(end) = supervisor.run_job(variables, input, limits) else { return Ok(()) };
+                let Some(end) = supervisor.run_job::<Native>(variables, input, limits) else {
+                    return Ok(());
+                };
                 supervisor
                     .report(&Report::Finished { end, is_signalled: is_signalled.load(SeqCst) });
             }
@@ -95,7 +97,7 @@ fn listen(socket: UnixStream) -> io::Result<Receiver<Input>> {
 
 impl Supervisor<'_> {
     /// Returns when no process of the job is left. `None` means that the worker is gone.
-    fn run_job(
+    fn run_job<P: Platform>(
         &self,
         variables: Vec<(String, String)>,
         input: String,
@@ -108,10 +110,11 @@ impl Supervisor<'_> {
             Ok(program) => Processes { program, is_reaped: false, end: None, has_warned: false },
             Err(error) => return Some(not_started(&error)),
         };
+        self.report(&Report::Started { group: job.program.as_raw_pid() });
         let timeout_at = self.timeout.map(|timeout| Moment::now().plus(timeout));
         let (mut linger_until, mut grace_until) = (None::<Moment>, None::<Moment>);
         let (mut is_interrupted, mut is_worker_gone) = (false, false);
-        while job.reap() {
+        while job.reap() || P::has_unlisted(job.program) {
             if job.is_reaped {
                 linger_until.get_or_insert_with(|| Moment::now().plus(LINGER));
             }
@@ -120,7 +123,7 @@ impl Supervisor<'_> {
             if grace_until.is_none() && (is_cancelled || is_late) {
                 job.end.get_or_insert(if is_cancelled { End::Cancelled } else { End::TimedOut });
                 // A stopped process handles SIGTERM only after SIGCONT.
-                let names = self.signal(&mut job, &[Signal::TERM, Signal::CONT]);
+                let names = self.signal::<P>(&mut job, &[Signal::TERM, Signal::CONT]);
                 if job.is_reaped && !names.is_empty() {
                     self.report(&Report::Warning(format!(
                         "the command exited before its child processes ({}), which are now ended: make it wait for them",
@@ -133,7 +136,7 @@ impl Supervisor<'_> {
             let mut pause = next.remaining().min(TICK);
             if grace_until.is_some() && (is_worker_gone || pause.is_zero()) {
                 // Repeated until no child is left, because a scan can miss a new process.
-                self.signal(&mut job, &[Signal::KILL]);
+                self.signal::<P>(&mut job, &[Signal::KILL]);
                 pause = TICK;
             }
             // All of them, so that a renewal that has arrived is not overlooked.
@@ -160,17 +163,18 @@ impl Supervisor<'_> {
     }
 
     /// Signals every process of the job once, and returns their names.
-    fn signal(&self, job: &mut Processes, signals: &[Signal]) -> BTreeSet<String> {
+    fn signal<P: Platform>(&self, job: &mut Processes, signals: &[Signal]) -> BTreeSet<String> {
         let group = job.program.as_raw_pid();
         // A signal to the group also reaches a process that is being forked.
         let signal_group = || signals.iter().all(|&it| kill_process_group(job.program, it).is_ok());
         // The group's ID is reserved only while the program is unreaped or the group has a member.
         let mut is_group_signalled = !job.is_reaped && signal_group();
-        let (found, mut problem) = match tree::descendants(&BTreeSet::new()) {
+        let (found, mut problem) = match P::descendants(&BTreeSet::new()) {
             Ok(found) => (found, None),
             Err(error) => (Vec::new(), Some(format!("cannot list processes: {error}"))),
         };
-        if job.is_reaped && found.iter().any(|process| process.group == group) {
+        let has_unlisted = job.is_reaped && P::has_unlisted(job.program);
+        if has_unlisted || job.is_reaped && found.iter().any(|process| process.group == group) {
             is_group_signalled = signal_group();
         }
         // SIGKILL goes to each process as well, to find those that may not be signalled.
@@ -186,7 +190,8 @@ impl Supervisor<'_> {
         {
             self.report(&Report::Warning(format!("{problem}; waiting for the job to end")));
         }
-        found.into_iter().map(|process| process.name).collect()
+        let unlisted = has_unlisted.then(|| format!("process group {group}"));
+        found.into_iter().map(|process| process.name).chain(unlisted).collect()
     }
 
     fn report(&self, report: &Report) {
@@ -237,5 +242,48 @@ fn not_started(error: &io::Error) -> End {
             "{error}; check the interpreter in its #! line, and that it has no Windows line endings"
         )),
         _ => End::NotStarted(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use super::*;
+    use crate::work::platform::Portable;
+
+    /// Runs a script as a job, and returns its end and the supervisor's reports once its process group is gone.
+    fn run_portably(script: &str, timeout: Option<Duration>) -> (Option<End>, String) {
+        let (socket, mut worker) = UnixStream::pair().unwrap();
+        let (_orders, inputs) = channel();
+        let (program, arguments) = ("/bin/sh".as_ref(), &["-c".into(), script.into()]);
+        let supervisor = Supervisor { program, arguments, timeout, socket, inputs };
+        let later = Moment::now().plus(Duration::from_mins(1));
+        let limits = Limits { terminate_at: later, kill_at: later };
+        let end = supervisor.run_job::<Portable>(Vec::new(), String::new(), limits);
+        assert!(!later.has_passed());
+        drop(supervisor);
+        let mut reports = String::new();
+        worker.read_to_string(&mut reports).unwrap();
+        let Ok(Report::Started { group }) = serde_json::from_str(reports.lines().next().unwrap())
+        else {
+            panic!("{reports}")
+        };
+        assert!(!Portable::has_unlisted(Pid::from_raw(group).unwrap()));
+        (end, reports)
+    }
+
+    /// One test, because a supervisor reaps every child of its process.
+    #[test]
+    fn the_fallback_ends_the_process_group_of_a_job() {
+        // Linux must adopt the orphan for this test: the first process of a container may reap none.
+        Native::adopt_orphans().unwrap();
+        Portable::adopt_orphans().and(Portable::name_supervisor()).unwrap();
+        assert!(Portable::executable().unwrap().is_file());
+        let (end, reports) = run_portably("sleep 600 & exit 3", None);
+        assert!(matches!(end, Some(End::Exited(3))), "{end:?}");
+        assert!(reports.contains("before its child processes (process group "), "{reports}");
+        let (end, _) = run_portably("sleep 600 & wait", Some(Duration::from_millis(1)));
+        assert!(matches!(end, Some(End::TimedOut)), "{end:?}");
     }
 }

@@ -114,3 +114,16 @@ fn a_standby_that_is_behind_the_token_is_not_promoted() {
     assert_eq!(promoted.code, Some(0), "{promoted:?}");
     assert_eq!(standby.messages(0), [0, 1]);
 }
+
+#[test]
+fn a_list_of_both_clusters_takes_writes_but_no_change_of_roles_or_members() {
+    let (source, standby) = linked(voters(), &[]);
+    standby.wait_state("following");
+    let urls = format!("{},{}", standby.url(0), source.url(0));
+    let queen = |line: &str| crate::commands::run(&urls, &line.split(' ').collect::<Vec<_>>(), b"");
+    assert_eq!(queen("queue create listed").code, Some(0));
+    for line in ["standby promote --yes", "standby fence --yes", "cluster remove 1 --yes"] {
+        assert!(queen(line).failed().contains("linked to another cluster"), "{line}");
+    }
+    assert_eq!(standby.ok("GET", LINK, "")["role"], "standby");
+}

@@ -1,0 +1,65 @@
+//! Commands with a list of URLs.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+
+use rustix::process::Signal;
+
+use super::trio::{Trio, wait};
+use crate::commands::{Done, run};
+use crate::program::Program;
+
+fn queen(urls: &str, line: &str) -> Done {
+    run(urls, &line.split(' ').collect::<Vec<_>>(), b"")
+}
+
+#[test]
+fn commands_pass_over_a_dead_or_hung_node() {
+    let mut trio = Trio::start(&[]);
+    let [leader, lost, other] = trio.leader_first();
+    let urls = [lost, other, leader].map(|node| trio.url(node)).join(",");
+    trio.signal(lost, Signal::STOP);
+    for line in ["queue create q", "push q 1", "pause q"] {
+        let done = queen(&urls, line);
+        assert_eq!(done.code, Some(0), "{line}: {done:?}");
+    }
+    trio.kill(lost);
+    let backup = format!("backup --to {}.tar", trio.dir(lost).display());
+    for line in ["resume q", "queues", &backup, "work q --group g --from start --drain -- cat"] {
+        let done = queen(&urls, line);
+        assert!(done.code == Some(0) && !done.out.is_empty(), "{line}: {done:?}");
+    }
+    trio.kill_all();
+    let failed = queen(&urls, "queues");
+    assert!(urls.split(',').all(|url| failed.failed().contains(url)), "{failed:?}");
+}
+
+#[test]
+fn a_member_is_removed_through_another_node_of_the_list() {
+    let trio = Trio::start(&[]);
+    let [leader, leaving, _] = trio.leader_first();
+    let urls = [leaving, leader].map(|node| trio.url(node)).join(",");
+    wait(|| queen(&urls, "cluster status").code == Some(0), || "not healthy".to_owned());
+    let done = queen(&urls, &format!("cluster remove {} --yes", leaving + 1));
+    assert!(done.code == Some(0) && done.out.starts_with("removed node"), "{done:?}");
+}
+
+#[test]
+fn only_a_repeatable_request_goes_to_a_second_node() {
+    // It passes the health check, and closes the connection of every other request.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let node = Program::fresh(&[]);
+    let urls = format!("http://{},{}", listener.local_addr().unwrap(), node.url());
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().map(Result::unwrap) {
+            let mut head = [0; 4096];
+            if stream.read(&mut head).unwrap() > 0 && head.starts_with(b"GET /health") {
+                stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{}").unwrap();
+            }
+        }
+    });
+    assert_eq!(queen(&urls, "push q 1").code, Some(0));
+    let increment = queen(&urls, "kv incr n k --forever");
+    assert!(increment.failed().contains("may have taken effect"), "{increment:?}");
+    assert_eq!(node.get("/api/v1/kv/n/k")["found"], false);
+}
