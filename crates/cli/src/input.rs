@@ -18,7 +18,7 @@ use std::io::{self, BufReader, Read};
 
 use serde_json::value::RawValue;
 
-pub(crate) use self::csv::CsvArgs;
+pub(crate) use self::csv::{CsvArgs, column_named};
 use crate::failure::Failure;
 use crate::payload;
 use lines::Lines;

@@ -215,12 +215,14 @@ impl<'a> Push<'a> {
 
     fn item(&mut self, payload: Box<RawValue>, line: Option<u64>) -> Result<Item<'a>, String> {
         let Args { queue, partition, partition_field, id, id_field, .. } = self.args;
+        let is_csv = self.args.format == Some(InputFormat::Csv);
+        let field = if is_csv { field::column } else { field::text };
         let partition = match partition_field {
-            Some(path) => Some(field::text(&payload, path, "--partition-field")?),
+            Some(path) => Some(field(&payload, path, "--partition-field")?),
             None => partition.clone(),
         };
         let transaction_id = match id_field {
-            Some(path) => field::text(&payload, path, "--id-field")?,
+            Some(path) => field(&payload, path, "--id-field")?,
             None => id.clone().unwrap_or_else(|| Uuid::now_v7().to_string()),
         };
         if let (Some(_), Some(name)) = (partition_field, &partition)
@@ -232,7 +234,7 @@ impl<'a> Push<'a> {
     }
 
     fn send(&self, items: &[Item<'_>]) -> Result<(), Failure> {
-        let call = Call::post(&["api", "v1", "push"], &Body { items })?;
+        let call = Call::post(&["api", "v1", "push"], &Body { items })?.repeatable();
         self.ledger.begin(items.first().and_then(|item| item.line));
         let reply = retry::patiently(|| self.node.call(&call)).map_err(|error| {
             Failure::said(match items.first().and_then(|item| item.line) {

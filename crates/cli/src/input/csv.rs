@@ -3,7 +3,7 @@
 //! The `csv` crate accepts any input: an unclosed quote silently takes the rest of the file. Each record is therefore
 //! checked and delimited here, and then given to the crate to split and unescape.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use csv::{Reader, ReaderBuilder, StringRecord, Terminator};
 use serde_json::value::RawValue;
@@ -46,6 +46,24 @@ fn delimiter(text: &str) -> Result<u8, &'static str> {
     }
 }
 
+/// The column that a flag means: the one with that name, or else the only one that differs in case or surrounding white space.
+/// The error is advice, if there is any.
+pub(crate) fn column_named<'a>(
+    wanted: &str,
+    names: impl Iterator<Item = &'a str> + Clone,
+) -> Result<&'a str, Option<String>> {
+    if let Some(exact) = names.clone().find(|name| *name == wanted) {
+        return Ok(exact);
+    }
+    let folded = |name: &str| name.trim().to_lowercase();
+    let similar: Vec<&str> = names.clone().filter(|name| folded(name) == folded(wanted)).collect();
+    match *similar {
+        [only] => Ok(only),
+        [] => Err(did_you_mean(wanted, names)),
+        _ => Err(Some(format!("choose one of {similar:?}"))),
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Quoting {
     #[default]
@@ -66,12 +84,19 @@ struct Record {
     quoting: Quoting,
     /// The candidates that occur outside quotes.
     delimiters: BTreeSet<u8>,
+    /// Whether spaces at the start of a field are dropped. A quote may then follow them.
+    drops_spaces: bool,
+    /// The index of the current field.
+    column: usize,
+    /// The fields that lost spaces.
+    spaced: BTreeSet<usize>,
 }
 
 impl Record {
     fn append(&mut self, line: &Line, candidates: &[u8]) -> Result<(), InputError> {
         let invalid = |problem| Err(InputError::at(self.line, problem));
-        for byte in line.text.bytes() {
+        let mut copied = 0;
+        for (at, byte) in line.text.bytes().enumerate() {
             self.quoting = match (self.quoting, byte) {
                 (Quoting::Quoted, b'"') => Quoting::AfterQuote,
                 (Quoting::Quoted, _) | (Quoting::FieldStart | Quoting::AfterQuote, b'"') => {
@@ -79,6 +104,13 @@ impl Record {
                 }
                 _ if candidates.contains(&byte) => {
                     self.delimiters.insert(byte);
+                    self.column += 1;
+                    Quoting::FieldStart
+                }
+                (Quoting::FieldStart, b' ') if self.drops_spaces => {
+                    self.text.push_str(line.text.get(copied..at).unwrap_or_default());
+                    copied = at + 1;
+                    self.spaced.insert(self.column);
                     Quoting::FieldStart
                 }
                 (Quoting::AfterQuote, _) => {
@@ -93,7 +125,7 @@ impl Record {
                 _ => Quoting::Unquoted,
             };
         }
-        self.text.push_str(&line.text);
+        self.text.push_str(line.text.get(copied..).unwrap_or_default());
         if self.quoting == Quoting::Quoted {
             self.text.push_str(line.ending);
         }
@@ -109,6 +141,12 @@ struct Header {
     origin: String,
     /// Spreadsheets add columns without a name. These must be empty in every row.
     names: Vec<String>,
+    /// Whether a space follows every delimiter, as in `id, customer`. It then belongs to the delimiter in the rows too.
+    is_spaced: bool,
+    /// The columns with other white space around their name. White space around their fields may be padding or data.
+    padded: BTreeSet<usize>,
+    /// The columns of `--number-columns`.
+    numbers: BTreeSet<usize>,
 }
 
 pub(super) struct Rows<'a> {
@@ -200,14 +238,14 @@ impl<'a> Rows<'a> {
             Some(header) => header,
             header @ None => {
                 let header =
-                    header.insert(Header::new(&fields, record.line, self.args).map_err(invalid)?);
+                    header.insert(Header::new(&fields, record, self.args).map_err(invalid)?);
                 if self.args.columns.is_empty() {
                     return Ok(Step::Pending);
                 }
                 header
             }
         };
-        let payload = header.object(&fields, self.args).map_err(invalid)?;
+        let payload = header.object(&fields).map_err(invalid)?;
         if let Some(warning) = self.totals.check(&fields, record.line) {
             crate::note(&warning);
         }
@@ -216,34 +254,42 @@ impl<'a> Rows<'a> {
 }
 
 impl Header {
-    fn new(fields: &StringRecord, line: u64, args: &CsvArgs) -> Result<Self, String> {
-        let header = if args.columns.is_empty() {
-            Self::check_names(fields)?;
-            let names = fields.iter().map(str::to_owned).collect();
-            Self { origin: format!("the header on line {line}"), names }
+    fn new(fields: &StringRecord, record: &Record, args: &CsvArgs) -> Result<Self, String> {
+        let (mut is_spaced, mut padded) = (false, BTreeSet::new());
+        let (origin, names) = if args.columns.is_empty() {
+            let names: Vec<String> = fields.iter().map(|name| name.trim().to_owned()).collect();
+            Self::check_names(&names)?;
+            let mut later = names.iter().enumerate().skip(1).filter(|(_, name)| !name.is_empty());
+            is_spaced = later.clone().next().is_some()
+                && later.all(|(index, _)| record.spaced.contains(&index));
+            padded.extend(fields.iter().enumerate().filter_map(|(index, name)| {
+                (name.trim() != name || !is_spaced && record.spaced.contains(&index))
+                    .then_some(index)
+            }));
+            (format!("the header on line {}", record.line), names)
         } else {
-            Self { origin: "--columns".to_owned(), names: args.columns.clone() }
+            ("--columns".to_owned(), args.columns.clone())
         };
-        let mut names = BTreeSet::new();
-        for name in header.names.iter().filter(|name| !name.is_empty()) {
-            if !names.insert(&**name) {
+        let mut named = BTreeMap::new();
+        for (index, name) in names.iter().enumerate().filter(|(_, name)| !name.is_empty()) {
+            if named.insert(name.as_str(), index).is_some() {
                 return Err(format!("has two columns named {name:?}: rename one"));
             }
         }
-        if let Some(name) = args.number_columns.iter().find(|name| !names.contains(name.as_str())) {
-            let advice = did_you_mean(name, names).unwrap_or_else(|| HEADER_ADVICE.to_owned());
-            return Err(format!("has no column {name:?} for --number-columns: {advice}"));
-        }
-        Ok(header)
+        let number = |name: &String| {
+            let found = column_named(name, named.keys().copied()).map_err(|advice| {
+                let advice = advice.unwrap_or_else(|| HEADER_ADVICE.to_owned());
+                format!("has no column {name:?} for --number-columns: {advice}")
+            })?;
+            Ok(named.get(found).copied())
+        };
+        let numbers = args.number_columns.iter().map(number).filter_map(Result::transpose);
+        let numbers = numbers.collect::<Result<_, String>>()?;
+        Ok(Self { origin, names, is_spaced, padded, numbers })
     }
 
-    fn check_names(fields: &StringRecord) -> Result<(), String> {
-        for name in fields {
-            if name.trim() != name {
-                return Err(format!(
-                    "has white space around the column name {name:?}: use --trim to remove it from all fields"
-                ));
-            }
+    fn check_names(names: &[String]) -> Result<(), String> {
+        for name in names {
             if name.starts_with(['{', '[']) && name.contains('"') {
                 return Err("looks like JSON, not a CSV header: omit --format csv".to_owned());
             }
@@ -258,8 +304,8 @@ impl Header {
     }
 
     /// The JSON object of a row, with its members in column order.
-    fn object(&self, fields: &StringRecord, args: &CsvArgs) -> Result<Box<RawValue>, String> {
-        let Self { origin, names } = self;
+    fn object(&self, fields: &StringRecord) -> Result<Box<RawValue>, String> {
+        let Self { origin, names, padded, numbers, .. } = self;
         let required = names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
         if fields.len() < required {
             let count = crate::counted(fields.len() as u64, "field");
@@ -267,7 +313,7 @@ impl Header {
                 "has {count}, but {origin} has {required}: complete or remove the row"
             ));
         }
-        if fields.iter().map(|field| field.trim_start_matches('\u{feff}')).eq(names) {
+        if fields.iter().map(|field| field.trim_start_matches('\u{feff}').trim()).eq(names) {
             return Err(format!("repeats {origin}: remove the line"));
         }
         let mut members = Vec::with_capacity(required);
@@ -282,10 +328,16 @@ impl Header {
                     index + 1
                 ));
             };
-            let value = match field {
-                _ if !args.number_columns.contains(name) => Value::from(field).to_string(),
-                "" => "null".to_owned(),
-                _ if field.parse::<Number>().is_ok() => field.to_owned(),
+            let value = match (numbers.contains(&index), field.trim()) {
+                (false, trimmed) if trimmed != field && padded.contains(&index) => {
+                    return Err(format!(
+                        "has white space around {field:?}, as {origin} has around {name:?}: use --trim to remove it \
+                         from all fields, or remove it from the header to keep it"
+                    ));
+                }
+                (false, _) => Value::from(field).to_string(),
+                (true, "") => "null".to_owned(),
+                (true, number) if number.parse::<Number>().is_ok() => number.to_owned(),
                 _ => {
                     return Err(format!(
                         "has {field:?} in column {name:?}, which is not a JSON number such as 1234.5: correct it, \
@@ -315,7 +367,13 @@ impl Parser for Rows<'_> {
             Some(record) => record,
             None if self.header.is_none() && self.is_preamble(&line)? => return Ok(Step::Pending),
             None if line.text.trim().is_empty() => return Ok(Step::Pending),
-            None => Record { line: line.number, ..Record::default() },
+            None => {
+                let is_spaced = |header: &Header| header.is_spaced;
+                let is_header = self.args.columns.is_empty();
+                let drops_spaces =
+                    self.args.trim || self.header.as_ref().map_or(is_header, is_spaced);
+                Record { line: line.number, drops_spaces, ..Record::default() }
+            }
         };
         record.append(&line, self.delimiter.as_ref().map_or(&DELIMITERS, std::slice::from_ref))?;
         if record.quoting == Quoting::Quoted {
@@ -343,6 +401,10 @@ mod tests {
             ("\u{feff}zip;name\r\n00123;Zoë\r\n;\r\n", 2),
             ("zip\tname\r00123\tZoë", 2),
             ("sep=;\nzip;name\n\n00123;Zoë\n", 4),
+            ("zip, name\n00123, Zoë\n", 2),
+            ("zip, name\n00123,Zoë\n", 2),
+            (" zip ,name\u{a0}\n00123,Zoë\n", 2),
+            ("\"zip\"; \"name\"\n\"00123\";  \"Zoë\"\n", 2),
             (",,\n\"zip\",\"name\",\n\"00123\",\"Zoë\",\n", 3),
         ] {
             let expected = format!(r#"{line}:{{"zip":"00123","name":"Zoë"}}"#);
@@ -363,7 +425,10 @@ mod tests {
             ("Report\na;b\n", "line 2 contains ';', but the header on line 1 has one column"),
             ("Report,\na,b\n", "line 2 has a value in column 2"),
             ("a,a\n", "line 1 has two columns named"),
-            ("a, b\n", "line 1 has white space around"),
+            ("a, a\n", "line 1 has two columns named"),
+            ("a,b \n1,x \n", "line 2 has white space around \"x \", as the header"),
+            ("a, b,c\n1, x,y\n", "line 2 has white space around"),
+            ("a,b\n1, \"x\"\n", "line 2 has a space before an opening quote"),
             ("17,x\n", "line 1 has the number 17"),
             ("a,b\n1\n", "line 2 has 1 field, but"),
             ("a,b\n1,2\na,b\n", "line 3 repeats the header"),
@@ -372,6 +437,21 @@ mod tests {
         ] {
             assert_fails(input, Csv(&CsvArgs::default()), expected);
         }
+    }
+
+    #[test]
+    fn only_the_spaces_after_a_delimiter_are_dropped() {
+        let rows = read("a, b\n1, \" x, y\"\n2, é z \n", Csv(&CsvArgs::default()));
+        assert_eq!(rows, [r#"2:{"a":"1","b":" x, y"}"#, r#"3:{"a":"2","b":"é z "}"#]);
+    }
+
+    #[test]
+    fn a_number_column_may_differ_in_case_if_only_one_does() {
+        let args = CsvArgs { number_columns: vec!["total".into()], ..CsvArgs::default() };
+        assert_eq!(read("id, TOTAL\n1, 2.50\n", Csv(&args)), [r#"2:{"id":"1","TOTAL":2.50}"#]);
+        assert_eq!(read("Total,total\n1,2\n", Csv(&args)), [r#"2:{"Total":"1","total":2}"#]);
+        let ambiguous = r#"line 1 has no column "total" for --number-columns: choose one of"#;
+        assert_fails("Total,TOTAL\n1,2\n", Csv(&args), ambiguous);
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
+use crate::input::column_named;
 use crate::names::did_you_mean;
 
 /// Field names that an error lists.
@@ -28,6 +29,20 @@ pub(super) fn text(payload: &RawValue, path: &str, flag: &str) -> Result<String,
         _ => value,
     };
     Err(format!("has {kind} in field {path:?}: {flag} needs a non-empty string or a number"))
+}
+
+/// As [`text`] for a row of CSV. All rows have the same columns, so a name that differs only in case has one meaning.
+pub(super) fn column(row: &RawValue, name: &str, flag: &str) -> Result<String, String> {
+    text(row, name, flag).or_else(|error| {
+        let Ok(fields) = serde_json::from_str::<BTreeMap<String, &RawValue>>(row.get()) else {
+            return Err(error);
+        };
+        match column_named(name, fields.keys().map(String::as_str)) {
+            Ok(found) => text(row, found, flag),
+            Err(Some(advice)) => Err(format!("has no field {name:?} for {flag}: {advice}")),
+            Err(None) => Err(error),
+        }
+    })
 }
 
 fn find<'a>(value: &'a RawValue, path: &str) -> Result<&'a RawValue, String> {
@@ -62,5 +77,12 @@ mod tests {
         assert!(field("n").unwrap_err().starts_with("has null in field"));
         assert!(field("a").unwrap_err().starts_with("has an object in field"));
         assert!(field("ZIP").unwrap_err().ends_with("did you mean zip?"));
+    }
+
+    #[test]
+    fn a_column_may_differ_in_case_if_only_one_does() {
+        let row = serde_json::from_str(r#"{"Customer":"acme","Id":"1","ID":"2"}"#).unwrap();
+        assert_eq!(column(row, "customer", "--flag").unwrap(), "acme");
+        assert!(column(row, "id", "--flag").unwrap_err().ends_with(r#"one of ["ID", "Id"]"#));
     }
 }
