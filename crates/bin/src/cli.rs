@@ -16,7 +16,7 @@ use crate::{node, start, token};
 
 const TEACH: &str = r#"Start a broker:
 
-  queen --data-dir ./queen-data
+  QUEEN_BIND_ADDR=127.0.0.1 queen --data-dir ./queen-data
 
 Push a message, list the queues, and pop the message:
 

@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod announce;
 mod auth;
 mod cli;
 mod kafka;

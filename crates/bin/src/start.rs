@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use metrics::Recorder;
 use queen_broker::{Broker as RealBroker, End};
-use queen_config::{Environment, NodeSettings, Replicator, show};
+use queen_config::{Environment, NodeSettings, Replicator};
 use queen_front::serve;
 use queen_history::History;
 use queen_history::queues::QueueHistory;
@@ -40,6 +40,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{oneshot, watch};
 use tracing::{info, warn};
 
+use crate::announce;
 use crate::auth::Auth;
 use crate::kafka::{self, Kafka};
 use crate::runtime::{self, Hooks};
@@ -113,25 +114,13 @@ pub(crate) fn run<B: Broker>(
         .block_on(async { Signals::listen() })
         .context("cannot install the signal handlers")?;
     let settings = &crate::listen::with_default_host(settings, environment);
-    announce(settings, environment);
+    announce::settings(settings, environment);
     // Before the directory is opened: a wrong key costs no recovery.
     let auth = Auth::open(settings)?;
     let is_open = Arc::new(AtomicBool::new(false));
     let stopped = signals.watch(&runtime, Arc::clone(&is_open));
     let node = Node { settings, environment, auth, hooks, runtime, is_open };
     node.run(open, stopped)
-}
-
-/// Logs what this node runs with.
-fn announce(settings: &NodeSettings, environment: &Environment) {
-    info!(version = env!("CARGO_PKG_VERSION"), server = %settings.server_id, "starting queen");
-    for (area, line) in show::log_lines(settings) {
-        info!("{area}: {line}");
-    }
-    let ineffective = crate::warnings::ineffective(settings, environment);
-    for warning in environment.warnings().into_iter().chain(ineffective) {
-        warn!("{warning}");
-    }
 }
 
 /// The pieces that live as long as the node.
@@ -155,7 +144,7 @@ impl Node<'_> {
         let stats = Arc::new(HttpStats::new());
         let metrics = Arc::new(NodeMetrics::new(Arc::clone(&stats), &self.settings.server_id.0));
         let tls = crate::tls::start(self.settings, &*metrics.recorder(), &self.runtime)?;
-        let peer_tls = tls.peers.clone();
+        let (peer_tls, is_https) = (tls.peers.clone(), tls.clients.is_some());
         let access = crate::auth::access(self.settings)?;
         let listener = self.runtime.block_on(bind(self.settings))?;
         let address = listener.local_addr().context("cannot get the listen address")?;
@@ -247,6 +236,7 @@ impl Node<'_> {
                 info!(%address, took_ms, "node opened: /health reports when it is serving");
             }
         }
+        announce::dashboard(self.settings, address, is_https);
 
         let must_end = broker.must_end();
         let ended = self.runtime.block_on(async {

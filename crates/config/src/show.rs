@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 #[expect(deprecated, reason = "the paths of an earlier release")]
 pub use crate::compat::{areas, table};
+use crate::source::DEFAULT;
 use crate::table::Tier;
 use crate::{ANY, Environment, NodeSettings, Setting, TABLE};
 
@@ -86,6 +87,17 @@ pub fn log_lines(settings: &NodeSettings) -> Vec<(&'static str, String)> {
         }
     }
     lines
+}
+
+/// `NAME=value` for each setting that was given another value than its default.
+pub fn changed(settings: &NodeSettings, environment: &Environment) -> Vec<String> {
+    let is_changed = |row: &Setting| {
+        // Containers always set `HOSTNAME`.
+        !matches!(environment.source(row.name()), DEFAULT | "HOSTNAME")
+            && environment.text(row.name()) != row.default
+    };
+    let rows = TABLE.iter().zip(settings.shown()).filter(|(row, _)| is_changed(row));
+    rows.map(|(row, value)| format!("{}={}", row.name(), printable(&value))).collect()
 }
 
 fn printable(value: &str) -> String {

@@ -14,7 +14,7 @@ use crate::secret_file::SecretFile;
 use crate::values::Parse;
 use crate::{Setting, TABLE, file, normalize, units};
 
-const DEFAULT: &str = "default";
+pub(crate) const DEFAULT: &str = "default";
 
 /// The settings that the command line can give.
 #[derive(Clone, Debug, Default)]

@@ -34,6 +34,7 @@ mod store_scrub;
 mod streams;
 mod switches;
 mod tenants;
+mod terminal;
 mod timers;
 mod tls;
 mod traces;
