@@ -596,7 +596,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.namespace
-        image: queen-operator:0.2.0
+        image: queen-operator:0.3.0
         livenessProbe:
           httpGet:
             path: /health
