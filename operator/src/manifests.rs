@@ -375,8 +375,14 @@ mod tests {
 
     /// A change of this hash restarts every cluster when the operator is upgraded.
     #[test]
-    fn the_hash_of_the_example_is_stable() {
-        assert_eq!(of(&example()).config_hash(), "bca713b9279e753a");
+    fn the_hash_of_a_fixed_spec_is_stable() {
+        let cluster = serde_json::from_value(json!({
+            "apiVersion": "queenmq.com/v1alpha1",
+            "kind": "QueenCluster",
+            "metadata": {"name": "queen", "namespace": "queen"},
+            "spec": {"version": "0.1.0", "secretName": "queen", "replicas": 3, "storage": {"size": "50Gi"}},
+        }));
+        assert_eq!(of(&cluster.unwrap()).config_hash(), "bca713b9279e753a");
     }
 
     #[test]
