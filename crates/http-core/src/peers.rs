@@ -36,6 +36,8 @@ impl Peers {
         Self(client.pool_idle_timeout(IDLE_MAX).build(Connector::new(tls)))
     }
 
+    /// Not inlined, so that no other crate compiles the client again.
+    #[inline(never)]
     pub fn request(&self, request: Request<Upload>) -> ResponseFuture {
         self.0.request(request)
     }
