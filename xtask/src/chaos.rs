@@ -106,6 +106,9 @@ struct Count {
     kills: u64,
     power_cuts: u64,
     crashes: u64,
+    /// Kills and power cuts of a node that was using its log thread.
+    overlapped_kills: u64,
+    overlapped_cuts: u64,
 }
 
 /// Runs it; counts one for the violations and one for the crashes.
@@ -184,6 +187,12 @@ pub(crate) fn run(binary: &Path, options: &ChaosOptions) -> anyhow::Result<Tally
         "not judged: only {} pushes were acknowledged",
         verdict.acknowledged
     );
+    let Count { overlapped_kills: kills, overlapped_cuts: cuts, .. } = count;
+    println!("the node had used its log thread before {kills} kills and {cuts} power cuts");
+    ensure!(
+        (kills > 0 || !options.has_kills) && (cuts > 0 || !options.has_power_cuts),
+        "not judged: a kind of fault never met the log thread; run for longer"
+    );
     let mut tally = Tally::one(verdict.violations.is_empty());
     tally.add(Tally::one(count.crashes == 0));
     Ok(tally)
@@ -222,14 +231,17 @@ fn disturb(
         shell::pause(Duration::from_millis(wait));
         // One that ended by itself is a crash, and so is one that cannot start again.
         node.check_running().context("crash")?;
+        let is_overlapped = !is_recovering && node::has_used_log_thread(&node)?;
         if let Some(device) = device.as_mut().filter(|_| !options.has_kills || rng.chance(40)) {
             cut_power(&node, device, rng).context("power cut")?;
             node.kill();
             device.restore_power().context("power cut")?;
             count.power_cuts += 1;
+            count.overlapped_cuts += u64::from(is_overlapped);
         } else {
             node.kill();
             count.kills += 1;
+            count.overlapped_kills += u64::from(is_overlapped);
         }
         let is_late = Instant::now() >= until;
         tune(node_options, rng);

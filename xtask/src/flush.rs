@@ -5,6 +5,7 @@
 mod cluster;
 mod errors;
 mod load;
+mod merges;
 mod single;
 
 use std::path::{Path, PathBuf};
@@ -24,12 +25,13 @@ const LIMIT: Duration = Duration::from_mins(2);
 /// A case returns what it measured.
 type Case = fn(&Rig<'_>) -> Result<String>;
 
-const CASES: [(&str, Case); 11] = [
+const CASES: [(&str, Case); 12] = [
     ("device", single::device),
     ("logs", single::logs),
     ("new-logs", single::new_logs),
     ("overlap", single::overlap),
     ("checkpoints", single::checkpoints),
+    ("merges", merges::run),
     ("backups", single::backups),
     ("votes", cluster::votes),
     ("snapshots", cluster::snapshots),

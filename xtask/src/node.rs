@@ -1,7 +1,6 @@
 //! Builds the programs that the commands test.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
 pub(crate) use queen_testkit::node::{Node, NodeOptions};
@@ -12,8 +11,8 @@ use crate::shell;
 pub(crate) fn tested(program: &str) -> anyhow::Result<PathBuf> {
     let mut command = shell::cargo();
     // With the whole workspace and an example, Cargo picks the same features as for the tests, so no library is compiled twice.
-    command.args(["build", "--workspace", "--quiet", "--example", "panics", "--bin", program]);
-    shell::must(&mut command, Duration::from_hours(1))?;
+    command.args(["build", "--workspace", "--example", "panics", "--bin", program]);
+    ensure!(command.status().context("cannot run cargo")?.success(), "the build failed");
     let binary = shell::target()?.join("debug").join(program);
     ensure!(binary.is_file(), "{} was not built", binary.display());
     Ok(binary)
@@ -33,4 +32,9 @@ pub(crate) fn released(program: &str) -> anyhow::Result<PathBuf> {
     let binary = shell::target()?.join("release").join(program);
     ensure!(binary.is_file(), "{} was not built", binary.display());
     Ok(binary)
+}
+
+/// Whether a single node has planned an entry while its log thread had others in flight.
+pub(crate) fn has_used_log_thread(node: &Node) -> anyhow::Result<bool> {
+    Ok(node.options().metric("queen_raft_pipelined_entries_total")? > 0.0)
 }

@@ -51,6 +51,7 @@ pub(crate) struct Core {
     pub(crate) checkpoint_due: Sender<()>,
     pub(crate) checkpoint_bytes: u64,
     pub(crate) seen: Seen,
+    pub(crate) metrics: crate::metrics::CoreMetrics,
     pub(crate) clock_monitor: ClockMonitor,
     /// Set until key versions have jumped after a restore.
     pub(crate) restored: Option<crate::restored::Mark>,
@@ -341,6 +342,7 @@ impl Core {
         committed.set(at);
         applied.set(at);
         durable.set(self.shared.durable.load(Ordering::Relaxed) as f64);
+        self.metrics.pipelined.absolute(self.machine.pipelined_entries());
         metrics.in_flight.set(self.machine.in_flight() as f64);
         metrics.queue_depth.set(self.shared.inbox.depth() as f64);
         let engine = self.machine.cycle().engine_stats();

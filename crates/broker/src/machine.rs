@@ -41,6 +41,8 @@ pub struct Machine {
     steps: Vec<Step>,
     /// When each entry in flight was proposed, oldest first.
     proposed_at: VecDeque<Instant>,
+    /// Entries that were proposed while others were in flight.
+    pipelined: u64,
     /// The entry that could not be applied.
     refused: Option<Refused>,
 }
@@ -135,6 +137,7 @@ impl Machine {
             is_full: false,
             steps,
             proposed_at: VecDeque::new(),
+            pipelined: 0,
             refused: None,
         }
     }
@@ -296,6 +299,10 @@ impl Machine {
         self.proposed_at.len()
     }
 
+    pub(crate) fn pipelined_entries(&self) -> u64 {
+        self.pipelined
+    }
+
     fn try_begin_of(
         &mut self,
         now: Micros,
@@ -391,6 +398,7 @@ impl Machine {
         self.replicator.propose(proposal)?;
         let written = Instant::now();
         begun.round.took.write = written - started;
+        self.pipelined += u64::from(!self.proposed_at.is_empty());
         self.proposed_at.push_back(written);
         (begun.has_proposed, self.has_mirrored) = (true, is_mirrored);
         Ok(())

@@ -1,11 +1,13 @@
 //! The series this crate feeds, as handles: no recorder is global, so a process can hold several nodes.
 
 mod compaction;
+mod core;
 mod ephemeral;
 
 use metrics::{Counter, Gauge, Histogram, Key, Label, Level, Metadata, Recorder};
 use queen_cycle::RetentionDone;
 
+pub(crate) use self::core::CoreMetrics;
 pub(crate) use compaction::CompactionMetrics;
 pub(crate) use ephemeral::EphemeralMetrics;
 

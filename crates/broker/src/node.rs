@@ -240,6 +240,7 @@ impl Node {
             checkpoint_due,
             checkpoint_bytes: options.durable_every_bytes,
             seen: Seen::default(),
+            metrics: crate::metrics::CoreMetrics::new(recorder),
             clock_monitor: ClockMonitor::new(recorder),
             restored,
         };

@@ -218,13 +218,7 @@ impl Exploration<'_> {
         history.durable = vec![(0, durable)];
         let mut rng = Rng::new(self.seed ^ applied);
         for call in 0..disk.calls() {
-            let odd = match rng.below(4) {
-                0 => Choice::AllKept,
-                1 => Choice::ItemsRandom(rng.draw()),
-                2 => Choice::Torn(usize::try_from(1 + rng.below(200)).unwrap_or(1)),
-                _ => Choice::Scattered(rng.draw()),
-            };
-            for choice in [Choice::AllLost, odd] {
+            for choice in [Choice::AllLost, some_kept(&mut rng)] {
                 let image = disk.crash(call, &choice);
                 let fingerprint = image.fingerprint();
                 if !figures.distinct.insert(fingerprint) && !self.repeating {
@@ -348,6 +342,16 @@ impl Exploration<'_> {
         let image = Image { call, choice: choice.clone(), disk, fingerprint };
         self.image(image, &run, &mut figures)?;
         Ok(figures)
+    }
+}
+
+/// A random power cut that keeps some or all of the unsynced changes.
+pub(crate) fn some_kept(rng: &mut Rng) -> Choice {
+    match rng.below(4) {
+        0 => Choice::AllKept,
+        1 => Choice::ItemsRandom(rng.draw()),
+        2 => Choice::Torn(usize::try_from(1 + rng.below(200)).unwrap_or(1)),
+        _ => Choice::Scattered(rng.draw()),
     }
 }
 

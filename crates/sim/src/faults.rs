@@ -13,7 +13,7 @@ use crate::node::{SimNode, Start, new_disk};
 use crate::oracle::{Bounds, open_and_check};
 use crate::rng::Rng;
 use crate::variant::Variant;
-use crate::workload::{self, Run, after_recovery};
+use crate::workload::{Run, after_recovery};
 
 /// Every fault.
 pub const FAULTS: [SimFault; 4] =
@@ -51,7 +51,7 @@ impl FaultRun<'_> {
         drop_sites(&disk, self.dropped);
         disk.fail_call(self.call, self.fault);
         figures.fault_runs += 1;
-        let ended = workload::run(&disk, &self.variant.setup, self.seed);
+        let ended = self.variant.script(&disk, self.seed);
         let stopped = ended.as_ref().ok().and_then(|run| run.stopped.as_ref());
         if let Some(reason) = stopped.filter(|reason| reason.starts_with(WRONG)) {
             return Err(reason.clone());

@@ -3,7 +3,8 @@
 //! `node` is the product's own code on one thread; `workload` works it, `client` notes in `history` what the answers
 //! promise; `oracle` judges a disk that a power cut left; `crash` walks over all of them; `grouped` writes several
 //! entries before one sync; `faults` makes each call fail once; `damage` changes bytes of a directory at rest; `age`
-//! lets a node on real files see months of traffic; `cluster` runs several nodes over a simulated network.
+//! lets a node on real files see months of traffic; `cluster` runs several nodes over a simulated network, and
+//! `single` one busy node through a series of power cuts, with its real `log_thread` and `lmdb` store.
 #![forbid(unsafe_code)]
 
 pub mod age;
@@ -16,9 +17,12 @@ pub mod damage;
 pub mod faults;
 pub mod grouped;
 pub mod history;
+mod lmdb;
+mod log_thread;
 pub mod node;
 pub mod oracle;
 pub mod rng;
+pub mod single;
 pub mod sites;
 pub mod variant;
 pub mod workload;

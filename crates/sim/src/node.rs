@@ -3,6 +3,8 @@
 //! The parts are the product's own: the checkpoint on a plain file, the logs, the recovery, the cycle, the local
 //! replicator. Time stands still between rounds, entropy and ids come from the seed, so one seed is one trace.
 
+mod notes;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,18 +22,21 @@ use queen_broker::recover::{self, Kind, Opened};
 use queen_broker::retention::{Scanner, ScannerOptions};
 use queen_io::{Disk, ManualClock, SimDisk};
 use queen_model::Entry;
-use queen_qlog::{DurablePoint, Fault, Qlog};
-use queen_raft::{LocalReplicator, Proposal, Replicator, Step};
+use queen_qlog::{DurablePoint, Qlog};
+use queen_raft::{LocalReplicator, Replicator};
 use queen_reclaim::{Pass, Reclaimer, StateView};
-use queen_record::ids::{EntryIndex, LogId, Micros, Uuid};
+use queen_record::ids::{LogId, Micros, Uuid};
 use queen_record::layout::Shards;
 use queen_state::{State, StoredRow};
-use queen_store::{Change, Checkpoint, DiskStore};
+use queen_store::{Change, Checkpoint, DiskStore, ImageStore};
 use tokio::sync::oneshot::channel;
 
 use crate::calls::ready;
 use crate::history::History;
+use crate::lmdb::{self, SimLmdb, Taken};
+use crate::log_thread::{Lockstep, LogThread};
 use crate::rng::Rng;
+use notes::{Digests, Noting};
 
 /// The data directory.
 pub const DATA: &str = "/data";
@@ -84,7 +89,7 @@ pub fn new_disk() -> SimDisk {
 
 /// A directory that was opened, before anything serves from it.
 pub struct Bare {
-    /// The checkpoint.
+    /// The checkpoint, unless the directory has an LMDB file.
     pub store: DiskStore,
     /// What recovery made of the logs.
     pub opened: Opened,
@@ -99,7 +104,10 @@ pub fn open(disk: &SimDisk, setup: &Setup) -> Result<Bare, String> {
     let dir = Path::new(DATA);
     let mut store =
         DiskStore::open(shared.clone(), &dir.join("store")).map_err(|error| error.to_string())?;
-    let opened = recover::open(&shared, dir, &setup.qlog(), &mut store, Kind::Local)
+    // A node loads an LMDB file with the same plain reads.
+    let mut image = ImageStore::of_file(shared.clone(), &lmdb::path());
+    let loaded: &mut dyn Checkpoint = if lmdb::is_on(disk) { &mut image } else { &mut store };
+    let opened = recover::open(&shared, dir, &setup.qlog(), loaded, Kind::Local)
         .map_err(|error| error.to_string())?;
     Ok(Bare { store, opened })
 }
@@ -128,43 +136,6 @@ pub struct Sent {
     pub calls: Vec<u64>,
     /// The entry and the log of each of its effects.
     pub entries: Vec<(Entry, Vec<LogId>)>,
-}
-
-/// The local replicator, with a note of everything that passes.
-struct Noting {
-    inner: LocalReplicator,
-    disk: SimDisk,
-    sent: Arc<Mutex<Sent>>,
-}
-
-impl Replicator for Noting {
-    fn leads_at_start(&self) -> bool {
-        self.inner.leads_at_start()
-    }
-
-    fn propose(&mut self, proposal: Proposal) -> Result<(), Fault> {
-        let mut sent = self.sent.lock();
-        sent.calls.push(self.disk.calls());
-        sent.entries.push((proposal.entry.clone(), proposal.logs.clone()));
-        drop(sent);
-        self.inner.propose(proposal)
-    }
-
-    fn commit(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
-        self.inner.commit(steps)
-    }
-
-    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
-        self.inner.begin_round(steps)
-    }
-
-    fn end_round(&mut self) {
-        self.inner.end_round();
-    }
-
-    fn applied(&mut self, index: EntryIndex) {
-        self.inner.applied(index);
-    }
 }
 
 /// A reclaimer that looks at everything in each pass, and rewrites early.
@@ -280,7 +251,10 @@ pub struct SimNode {
     /// What happened so far.
     pub history: History,
     machine: Machine,
-    store: DiskStore,
+    store: Box<dyn Checkpoint>,
+    pub(crate) taken: Arc<Taken>,
+    pub(crate) log_thread: Option<Arc<Mutex<LogThread>>>,
+    digests: Arc<Digests>,
     cutting: Option<Cutting>,
     reclaimer: Reclaimer,
     sent: Arc<Mutex<Sent>>,
@@ -302,17 +276,43 @@ impl SimNode {
         start: Start,
         history: History,
     ) -> Result<Self, String> {
+        Self::start_with(disk, (bare, false), start, history)
+    }
+
+    /// Starts a node, with or without a log thread.
+    pub(crate) fn start_with(
+        disk: &SimDisk,
+        (bare, has_log_thread): (Bare, bool),
+        start: Start,
+        history: History,
+    ) -> Result<Self, String> {
         let Bare { store, opened } = bare;
-        let sent = Arc::new(Mutex::new(Sent::default()));
-        let inner = LocalReplicator::new(opened.qlog.clone(), opened.state.applied());
+        let (sent, digests) = (Arc::new(Mutex::new(Sent::default())), Arc::new(Digests::default()));
+        let taken = Arc::new(Taken::default());
+        let store: Box<dyn Checkpoint> = if lmdb::is_on(disk) {
+            Box::new(SimLmdb::open(disk, taken.clone()).map_err(|error| error.to_string())?)
+        } else {
+            Box::new(store)
+        };
+        let local = LocalReplicator::new(opened.qlog.clone(), opened.state.applied());
+        let (log_thread, inner): (_, Box<dyn Replicator>) = if has_log_thread {
+            let lockstep = Lockstep::start(local).map_err(|error| error.to_string())?;
+            (Some(lockstep.thread.clone()), Box::new(lockstep))
+        } else {
+            (None, Box::new(local))
+        };
         let replicator = Noting { inner, disk: disk.clone(), sent: sent.clone() };
         let machine = machine(opened, limits(), start.now, Box::new(replicator))?;
+        let machine = machine.with_observer(digests.clone());
         let reclaimer = reclaimer(machine.reader().qlog(), machine.state());
         Ok(Self {
             disk: disk.clone(),
             history,
             machine,
             store,
+            taken,
+            log_thread,
+            digests,
             cutting: None,
             reclaimer,
             sent,
@@ -376,20 +376,18 @@ impl SimNode {
     /// Why the node stopped, or what it found damaged.
     pub fn round(&mut self) -> Result<(), String> {
         self.now += ROUND_US;
-        let rng = &mut self.rng;
         let before = self.sent.lock().calls.len();
-        let applied = self.machine.state().read().applied().0;
+        let proposed = self.applied() + self.machine.in_flight() as u64;
+        let rng = &mut self.rng;
         let round = self.machine.round_of(Micros(self.now), &mut || rng.draw(), &mut self.inputs);
         for (at, calls) in (1..).zip(self.sent.lock().calls.iter().skip(before)) {
-            self.history.sent.push((*calls, applied + at));
+            self.history.sent.push((*calls, proposed + at));
         }
         let round = round?;
         if let Some(damage) = round.damage {
             return Err(format!("damage met while serving: {damage}"));
         }
-        if round.applied > 0 {
-            self.history.note_applied(&self.machine.state().read());
-        }
+        self.history.digests.extend(self.digests.0.lock().drain(..));
         self.history.answered.push((self.disk.calls(), self.applied()));
         for lookup in round.lookups {
             let found = self.machine.reader().look_up(lookup);
@@ -403,10 +401,18 @@ impl SimNode {
     /// # Errors
     /// As [`SimNode::round`].
     pub fn settle(&mut self) -> Result<(), String> {
-        while !self.inputs.is_empty() || self.machine.has_work() {
+        while !self.inputs.is_empty() || self.machine.has_work() || self.machine.in_flight() > 0 {
+            self.flush_log_thread();
             self.round()?;
         }
         Ok(())
+    }
+
+    /// Makes the entries in flight durable, without applying them.
+    pub(crate) fn flush_log_thread(&self) {
+        if let Some(thread) = &self.log_thread {
+            thread.lock().flush();
+        }
     }
 
     /// Sends a command, settles, and returns its answer.
@@ -496,9 +502,10 @@ impl SimNode {
     pub fn write_checkpoint(&mut self) -> Result<(), String> {
         let Some(cutting) = self.cutting.take() else { return Ok(()) };
         let qlog = self.machine.reader().qlog();
-        let point = cutting.write(&mut self.machine.state().write(), &mut self.store, qlog)?;
+        let point = cutting.write(&mut self.machine.state().write(), &mut *self.store, qlog)?;
         self.history.durable.push((self.disk.calls(), point.index.0));
-        Ok(())
+        // One transaction of a merge, so that the next checkpoint falls within it.
+        self.store.merge().map(drop).map_err(|error| error.to_string())
     }
 
     /// A checkpoint with nothing between its cut and its write.
@@ -514,10 +521,10 @@ impl SimNode {
     pub fn stage_backup(&mut self) -> Result<Pack, String> {
         let qlog = self.machine.reader().qlog();
         let cutting = Cutting::begin(&mut self.machine.state().write(), qlog);
-        let point = cutting.write(&mut self.machine.state().write(), &mut self.store, qlog)?;
+        let point = cutting.write(&mut self.machine.state().write(), &mut *self.store, qlog)?;
         self.history.durable.push((self.disk.calls(), point.index.0));
         let staged =
-            backup::stage(&self.disk, Path::new(DATA), (qlog, &point), &mut self.store, self.now);
+            backup::stage(&self.disk, Path::new(DATA), (qlog, &point), &mut *self.store, self.now);
         staged.map_err(|error| error.to_string())
     }
 

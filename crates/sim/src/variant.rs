@@ -3,9 +3,9 @@
 use queen_io::SimDisk;
 use queen_record::layout::Shards;
 
-use crate::grouped;
 use crate::node::{Setup, new_disk};
-use crate::workload::{self, Run};
+use crate::workload::{self, Run, overlap};
+use crate::{grouped, lmdb};
 
 /// One way to lay a node out.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +21,7 @@ pub struct Variant {
 const PLAIN: Setup =
     Setup { segment_bytes: 2048, lanes: 1, shards: Shards::None, prealloc_kb: 0, precreate: true };
 
-/// All of them.
+/// The layouts of the main script.
 pub const VARIANTS: [Variant; 7] = [
     Variant { name: "plain", setup: PLAIN, grouped: false },
     Variant {
@@ -44,10 +44,34 @@ pub const VARIANTS: [Variant; 7] = [
     },
 ];
 
+/// A busy node, which writes on its log thread.
+const OVERLAP: Variant = Variant { name: "overlap", setup: PLAIN, grouped: false };
+/// The same with the LMDB store, its delta and its merges.
+pub(crate) const LMDB: Variant = Variant { name: "lmdb", ..OVERLAP };
+
 impl Variant {
+    /// Every variant.
+    pub fn all() -> impl DoubleEndedIterator<Item = Self> {
+        VARIANTS.into_iter().chain([OVERLAP, LMDB])
+    }
+
+    /// Whether its calls can be made to fail. LMDB's own handling of a failed call is not simulated.
+    pub fn takes_faults(&self) -> bool {
+        !self.grouped && self.name != LMDB.name
+    }
+
+    /// Runs the script of a variant that is not grouped on a new disk.
+    pub(crate) fn script(&self, disk: &SimDisk, seed: u64) -> Result<Run, String> {
+        if self.name == LMDB.name {
+            lmdb::install(disk)?;
+        }
+        let is_busy = [OVERLAP.name, LMDB.name].contains(&self.name);
+        (if is_busy { overlap::run } else { workload::run })(disk, &self.setup, seed)
+    }
+
     /// The variant of this name.
     pub fn named(name: &str) -> Option<Self> {
-        VARIANTS.into_iter().find(|variant| variant.name == name)
+        Self::all().find(|variant| variant.name == name)
     }
 
     /// Runs the workload on an empty disk; `prepare` arms it first.
@@ -58,7 +82,7 @@ impl Variant {
         let disk = new_disk();
         if !self.grouped {
             prepare(&disk);
-            let run = workload::run(&disk, &self.setup, seed)?;
+            let run = self.script(&disk, seed)?;
             return Ok((disk, run));
         }
         let plain = workload::run(&disk, &self.setup, seed)?;

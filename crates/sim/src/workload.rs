@@ -5,6 +5,7 @@
 mod compaction;
 mod later;
 mod open_transactions;
+pub(crate) mod overlap;
 
 use std::path::Path;
 

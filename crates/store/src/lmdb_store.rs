@@ -98,7 +98,10 @@ pub struct LmdbStore {
     tuning: Tuning,
     seals: Seals,
     clock: SystemClock,
+    on_commit: Option<OnCommit>,
 }
+
+type OnCommit = Box<dyn FnMut(&Path) -> std::io::Result<()> + Send>;
 
 impl LmdbStore {
     /// Takes the directory, which is made when it is missing (its parent must exist). Reads no row.
@@ -126,7 +129,18 @@ impl LmdbStore {
             tuning: Tuning::default(),
             seals: Seals::new(),
             clock: SystemClock::new(),
+            on_commit: None,
         })
+    }
+
+    /// For crash tests: defers and merges a few rows at a time, and calls `on_commit` with the file after each transaction.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_small_steps(
+        self,
+        on_commit: impl FnMut(&Path) -> std::io::Result<()> + Send + 'static,
+    ) -> Self {
+        Self { tuning: Tuning::SMALL_STEPS, on_commit: Some(Box::new(on_commit)), ..self }
     }
 
     /// The file, opened once; made when it is missing. The second value says whether it was made.
@@ -227,6 +241,9 @@ impl LmdbStore {
         let txn = writer.finish()?;
         let began_us = self.clock.monotonic_us();
         txn.commit().map_err(|error| lmdb_error(path, "commit", None, error))?;
+        if let Some(on_commit) = &mut self.on_commit {
+            on_commit(path).map_err(StoreError::fault(path, "commit"))?;
+        }
         self.format = FORMAT;
         let took_us = self.clock.monotonic_us() - began_us;
         self.dirty_pages_max = self.dirty_pages_max.max(dirty_pages);

@@ -90,6 +90,12 @@ impl NodeOptions {
         command
     }
 
+    /// The value of a series of the node's metrics.
+    pub fn metric(&self, series: &str) -> Result<f64> {
+        let page = self.ask("GET", "/metrics/prometheus", &Value::Null, Duration::from_mins(1))?;
+        crate::http::metric(&page.text(), series).with_context(|| format!("no series {series}"))
+    }
+
     /// Sends one request on a new connection. A null body is sent as an empty one.
     pub fn ask(&self, method: &str, path: &str, body: &Value, limit: Duration) -> Result<Answer> {
         let body = if body.is_null() { String::new() } else { body.to_string() };

@@ -20,7 +20,8 @@ use crate::rng::Rng;
 use crate::wait::pause;
 
 pub const QUEUE: &str = "chaos";
-const PARTITIONS: u64 = 20;
+/// A request for 40 or more of them is large enough for the log thread of a single node.
+const PARTITIONS: u64 = 64;
 const PUSHERS: u32 = 4;
 const CONSUMERS: u32 = 4;
 /// The threads are numbered from 0. A caller's own consumers take the next numbers.

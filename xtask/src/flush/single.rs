@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use super::load::{Pushes, WIDE, limit_dirty_data, node_on, syncs};
 use super::{LIMIT, Rig};
 use crate::device::Device;
-use crate::node::{Node, NodeOptions};
+use crate::node::{Node, NodeOptions, has_used_log_thread};
 use crate::rng::Rng;
 use crate::shell::{must, pause};
 
@@ -123,17 +123,20 @@ pub(super) fn overlap(rig: &Rig<'_>) -> Result<String> {
     let (options, mut rng) = (node_on(rig, &device)?, Rng::new(rig.seed));
     let mut clients: Vec<Pushes> = (0..4).map(Pushes::of_client).collect();
     for _ in 0..RANDOM_CUTS / 2 {
-        let (node, address) = (Node::start(&options)?, options.address);
+        let (mut node, address) = (Node::start(&options)?, options.address);
         clients.iter_mut().try_for_each(|pushes| pushes.push(address, QUEUES).map(drop))?;
         thread::scope(|scope| {
             for pushes in &mut clients {
                 // The cut ends the pushes.
                 scope.spawn(move || while pushes.push(address, QUEUES).is_ok() {});
             }
+            let used = node.wait("an entry on the log thread", |node| {
+                has_used_log_thread(node).is_ok_and(|used| used).then_some(())
+            });
             pause(Duration::from_millis(rng.within(100, 500)));
             let cut = device.cut_power(rng.within(0, 1) * 50, rng.next());
             node.kill();
-            cut
+            used.and(cut)
         })?;
         device.restore_power()?;
     }

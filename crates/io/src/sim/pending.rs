@@ -368,6 +368,8 @@ fn apply_data(tree: &mut Tree, node: Node, data: &Data) {
 
 fn apply_torn(tree: &mut Tree, pending: &PendingData, bytes: usize) {
     if let Data::Write { offset, bytes: all } = &pending.data
+        // P1: a write of exactly one sector is not torn. LMDB relies on that for its meta pages.
+        && (all.len() as u64 != SECTOR || offset % SECTOR != 0)
         && let Some(part) = all.get(..bytes)
     {
         tree.file_mut(pending.node).write(*offset, part);

@@ -11,7 +11,7 @@ use clap::Parser;
 use queen_sim::crash::{Depth, Exploration, Figures, parse_choice};
 use queen_sim::faults::{self, FAULTS, FaultRun};
 use queen_sim::sites;
-use queen_sim::variant::{VARIANTS, Variant};
+use queen_sim::variant::Variant;
 
 /// An image is thousands of small allocations: with the system's allocator they are half of its time.
 #[global_allocator]
@@ -144,14 +144,14 @@ impl Job {
 /// One part of every layout, or of the one that is asked for.
 fn jobs(only: Option<Variant>, seed: u64, slice: (u64, u64), long: bool) -> Vec<Job> {
     let mut jobs = Vec::new();
-    // The last layout has the most calls: its part begins first.
-    for variant in VARIANTS.into_iter().rev() {
+    // The last layouts take longest: their parts begin first.
+    for variant in Variant::all().rev() {
         if only.is_some_and(|only| only.name != variant.name) {
             continue;
         }
         let depth = if variant.grouped && !long { Depth::SPARSE } else { Depth::GATE };
         jobs.push(Job::Cuts(variant, seed, Depth { slice, ..depth }));
-        if !variant.grouped {
+        if variant.takes_faults() {
             jobs.push(Job::Faults(variant, seed, slice));
         }
     }

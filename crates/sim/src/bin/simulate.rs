@@ -45,6 +45,10 @@ struct Options {
     #[arg(long = "linked", value_name = "yes", num_args = 0..=1, default_missing_value = "yes")]
     #[arg(action = ArgAction::Set, default_value = "no", value_parser = BoolishValueParser::new())]
     is_linked: bool,
+    /// Run a single node with its log thread and LMDB store instead, through this many power cuts
+    #[arg(long, value_name = "CUTS")]
+    #[arg(conflicts_with_all = ["seconds", "nodes", "trace", "is_gate", "is_linked", "only", "dropped"])]
+    single: Option<u64>,
     /// Inject only the fault classes whose name contains WORD
     #[arg(long, value_name = "WORD")]
     only: Option<String>,
@@ -58,7 +62,22 @@ fn main() -> ExitCode {
     if options.trace.is_some() {
         options.seeds = 1;
     }
-    queen_sim::exit_code("simulate", simulate(&options))
+    let passed = options.single.map_or_else(|| simulate(&options), |cuts| single(&options, cuts));
+    queen_sim::exit_code("simulate", passed)
+}
+
+fn single(options: &Options, cuts: u64) -> Result<bool, String> {
+    let mut entries = 0;
+    for seed in (options.seed..).take(usize::try_from(options.seeds).unwrap_or(usize::MAX)) {
+        entries += queen_sim::single::run(seed, cuts).map_err(|reason| {
+            format!("{reason} | cargo xtask simulate --single {cuts} --seed {seed} --seeds 1")
+        })?;
+    }
+    println!(
+        "{} runs of {cuts} power cuts: {entries} entries recovered, violations 0",
+        options.seeds
+    );
+    Ok(true)
 }
 
 fn simulate(options: &Options) -> Result<bool, String> {

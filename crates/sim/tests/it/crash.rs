@@ -22,8 +22,10 @@ const TOTAL_MIN: usize = 4000;
 #[test]
 fn a_sample_of_the_power_cuts_in_every_layout_leaves_nothing_wrong() {
     let mut total = Figures::default();
-    for (number, variant) in (0..).zip(VARIANTS) {
-        let depth = Depth { look: 10, slice: (number, 50), reopen: 4, recovery: 120, second: 120 };
+    for (number, variant) in (0..).zip(Variant::all()) {
+        // The script of the busy node is shorter.
+        let look = if VARIANTS.iter().any(|it| it.name == variant.name) { 10 } else { 4 };
+        let depth = Depth { look, slice: (number, 50), reopen: 4, recovery: 120, second: 120 };
         let figures = exploration(variant, depth).explore();
         let (name, opened) = (variant.name, figures.distinct.len());
         println!("{name}: {opened} distinct images opened");
@@ -37,8 +39,8 @@ fn a_sample_of_the_power_cuts_in_every_layout_leaves_nothing_wrong() {
 
 #[test]
 fn a_sample_of_the_failing_calls_loses_nothing() {
-    let variants = VARIANTS.into_iter().filter(|variant| !variant.grouped);
-    for (first, variant) in (7..).step_by(80).zip(variants) {
+    let variants = Variant::all().filter(Variant::takes_faults);
+    for (first, variant) in (7..400).step_by(80).cycle().zip(variants) {
         let figures = faults::explore(variant, 1, &[], (first, 400), 1);
         assert_eq!(figures.violations, Vec::<String>::new());
         assert!(figures.fault_runs >= 4, "{}", variant.name);
@@ -47,7 +49,7 @@ fn a_sample_of_the_failing_calls_loses_nothing() {
 
 #[test]
 fn one_seed_is_one_trace() {
-    for name in ["plain", "grouped"] {
+    for name in ["plain", "grouped", "lmdb"] {
         let variant = Variant::named(name).unwrap();
         let trace = |seed| {
             let (disk, run) = variant.run(seed, &|_| {}).unwrap();
@@ -167,5 +169,26 @@ fn the_script_reclaims() {
         assert!(during.files + during.rewrites + during.logs > 0, "{}: {during:?}", variant.name);
         // Shared logs are never removed.
         assert_eq!(done.logs > 0, variant.name != "shards", "{}: {done:?}", variant.name);
+    }
+}
+
+#[test]
+fn a_busy_single_node_survives_a_series_of_power_cuts() {
+    for seed in 1..=3 {
+        assert!(queen_sim::single::run(seed, 3).unwrap() > 0);
+    }
+}
+
+#[test]
+fn a_sync_that_the_log_thread_or_lmdb_leaves_out_is_caught() {
+    for (name, site) in [
+        ("overlap", "sync_data data/qlog/qN/rN.qlog #group"),
+        ("lmdb", "sync_data data/store/data.mdb"),
+    ] {
+        let depth = Depth { look: 10, slice: (0, 20), ..Depth::SPARSE };
+        let dropped = &[site.to_owned()];
+        let explored = Exploration { dropped, ..exploration(Variant::named(name).unwrap(), depth) };
+        let violations = explored.explore().violations;
+        assert!(violations.iter().any(|line| line.contains("--call")), "{name}: {violations:?}");
     }
 }

@@ -418,6 +418,18 @@ impl LmdbStore {
 }
 
 impl Tuning {
+    /// A checkpoint of a few rows then takes several transactions, and so does a merge.
+    pub(super) const SMALL_STEPS: Self = Self {
+        slice_bytes: 400,
+        slice_batches: 1,
+        dense_bytes: 0,
+        slice_pages: 2,
+        pages_at_once: 0,
+        merge_bytes: (30_000, 30_000),
+        merge_writes: 2,
+        is_map_fixed: false,
+    };
+
     /// Rows of one transaction of a merge at most: bounds the room that it may need.
     fn slice_rows(&self) -> usize {
         self.slice_bytes / 64 + 1
