@@ -22,8 +22,10 @@ pub(crate) struct Release {
 }
 
 pub(crate) const FIRST: Release = Release { commit: "a530ce5", version: 6 };
+pub(crate) const SECOND: Release = Release { commit: "931a046", version: 7 };
+pub(crate) const LAST: Release = Release { commit: "1a8b42e", version: 8 };
 /// Oldest first.
-pub(crate) const RELEASES: [Release; 2] = [FIRST, Release { commit: "931a046", version: 7 }];
+pub(crate) const RELEASES: [Release; 3] = [FIRST, SECOND, LAST];
 
 impl std::str::FromStr for Release {
     type Err = anyhow::Error;
@@ -59,15 +61,9 @@ pub(crate) fn binary_in(
         return Ok(binary);
     }
     println!("building {commit} into {}", binary.display());
-    let source = Scratch::new("baseline")?;
-    let archive = source.path().join("source.tar");
-    let mut git = Command::new("git");
-    git.current_dir(shell::root()).args(["archive", "--output"]).arg(&archive).arg(commit);
-    shell::must(&mut git, LIMIT).with_context(|| {
-        format!("cannot read commit {commit}: run `git fetch --unshallow`, or set {variable}")
-    })?;
-    shell::must(Command::new("tar").arg("-xf").arg(&archive).current_dir(source.path()), LIMIT)?;
-    let (mut cargo, build) = (shell::nice(&shell::cargo()), cache.join("build"));
+    let source =
+        source(release).with_context(|| format!("no source; {variable} can name a binary"))?;
+    let (mut cargo, build) = (shell::nice(&shell::cargo()), build_directory()?);
     cargo
         .args(["build", "--profile", profile, "--locked", "-p", "queen", "--target-dir"])
         .arg(&build);
@@ -79,6 +75,22 @@ pub(crate) fn binary_in(
         build.join(if profile == "dev" { "debug" } else { profile }).join("queen"),
         &binary,
     )?;
-    fs::remove_dir_all(&build)?;
     Ok(binary)
+}
+
+/// The releases share it, so that their common dependencies are compiled once.
+pub(crate) fn build_directory() -> anyhow::Result<PathBuf> {
+    Ok(shell::target()?.join("baseline/build"))
+}
+
+/// A temporary copy of a release's files. They are dated now, so Cargo does not take another release's crates for current.
+pub(crate) fn source(Release { commit, .. }: Release) -> anyhow::Result<Scratch> {
+    let source = Scratch::new("baseline")?;
+    let archive = source.path().join("source.tar");
+    let mut git = Command::new("git");
+    git.current_dir(shell::root()).args(["archive", "--output"]).arg(&archive).arg(commit);
+    shell::must(&mut git, LIMIT)
+        .with_context(|| format!("cannot read commit {commit}: run `git fetch --unshallow`"))?;
+    shell::must(Command::new("tar").arg("-xmf").arg(&archive).current_dir(source.path()), LIMIT)?;
+    Ok(source)
 }

@@ -40,8 +40,8 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
         words.extend(["--redis".into(), programs.join("redis-server").into()]);
     }
     if has("peers") && !has("--baseline") {
-        let [.., last] = baseline::RELEASES;
-        words.extend(["--baseline".into(), baseline::binary_in(last, "dist", None)?.into()]);
+        let last = baseline::binary_in(baseline::LAST, "dist", None)?;
+        words.extend(["--baseline".into(), last.into()]);
     }
     if !has("--bin") {
         words.extend(["--bin".into(), pgo::build(None)?.binary.into()]);

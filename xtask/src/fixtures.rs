@@ -78,7 +78,7 @@ pub(crate) struct Args {
     /// Regenerate the fixtures of --release
     #[arg(long, requires = "release", conflicts_with = "binary")]
     generate: bool,
-    /// Released commit: a530ce5 or 931a046
+    /// Released commit: a530ce5, 931a046 or 1a8b42e
     #[arg(long, value_name = "COMMIT", requires = "generate")]
     release: Option<Release>,
     /// Use this binary of the release instead of building it

@@ -34,7 +34,7 @@ const SETTINGS: [(&str, &str); 4] = [
 /// Test a rolling upgrade under load from each released commit
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Released commit: a530ce5 or 931a046
+    /// Released commit: a530ce5, 931a046 or 1a8b42e
     #[arg(long, value_name = "COMMIT")]
     release: Option<baseline::Release>,
     /// Use this binary of the release instead of building it
@@ -107,9 +107,9 @@ fn roll(cluster: &mut Cluster, old: &Path, new: &Path) -> anyhow::Result<()> {
 
     restart(cluster, first, new)?;
     stage(cluster, "old leader, one new follower", last, version)?;
-    check_refusals(cluster, first).context("on a new follower")?;
+    check_refusals(cluster, first, version).context("on a new follower")?;
     stage(cluster, "new leader, two old followers", first, version)?;
-    check_refusals(cluster, first).context("on a new leader")?;
+    check_refusals(cluster, first, version).context("on a new leader")?;
     fall_behind(cluster, second)?;
     stage(cluster, "snapshot from a new leader to an old follower", first, version)?;
 
@@ -145,8 +145,11 @@ fn stage(cluster: &mut Cluster, name: &str, leader: usize, version: u64) -> anyh
     Ok(())
 }
 
-/// Checks that an upgraded member refuses what an old one would drop or could not read.
-fn check_refusals(cluster: &mut Cluster, at: usize) -> anyhow::Result<()> {
+/// Checks that an upgraded member refuses what one below version 8 would drop or could not read.
+fn check_refusals(cluster: &mut Cluster, at: usize, version: u64) -> anyhow::Result<()> {
+    if version >= 8 {
+        return Ok(());
+    }
     let (queue, headers) = ("refused", json!({"type": "refund"}));
     let items = json!([{"queue": queue, "payload": 1, "headers": headers}]);
     let delayed = json!([{"op": "schedule", "queue": queue, "timerKey": "k", "txn": "t",
