@@ -18,6 +18,7 @@ RUN apt-get update \
  && useradd --system --uid 10001 --home-dir /var/lib/queen --create-home queen \
  && install -d -o queen -g queen -m 0700 /var/lib/queen/raft
 COPY --from=build /queen /usr/local/bin/queen
+COPY deploy/healthcheck.sh /usr/local/bin/queen-healthcheck
 USER queen
 ENV QUEEN_RAFT_DIR=/var/lib/queen/raft
 # Exit with code 74 after a failed write or sync. Run the container with a restart policy.
@@ -25,5 +26,5 @@ ENV QUEEN_EXIT_ON_STORAGE_FAILURE=true
 VOLUME /var/lib/queen/raft
 EXPOSE 6632 7400
 # Use this check to route traffic, not to restart the node: /health responds 503 during an election.
-HEALTHCHECK --interval=5s --timeout=3s --start-period=60s CMD curl -fsS http://localhost:6632/health || exit 1
+HEALTHCHECK --interval=5s --timeout=3s --start-period=60s CMD ["queen-healthcheck"]
 ENTRYPOINT ["queen"]
