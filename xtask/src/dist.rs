@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 
+use crate::cross::{GLIBC, Linux};
 use crate::json::{items, text};
 use crate::tidy::{files, versions};
 use crate::{pgo, readme, shell};
@@ -40,6 +41,9 @@ pub(crate) struct Args {
     /// Build once, without profile-guided optimization; the binary is slower
     #[arg(long, conflicts_with = "profile_data")]
     no_pgo: bool,
+    /// Build for this system and glibc 2.28, without profile-guided optimization, and check the archive under emulation
+    #[arg(long, value_name = "TRIPLE", conflicts_with = "profile_data")]
+    target: Option<Linux>,
 }
 
 /// The command.
@@ -52,8 +56,11 @@ pub(crate) fn dist(args: Args) -> anyhow::Result<()> {
 
 /// Makes all files; where they are.
 fn make(args: Args) -> anyhow::Result<Vec<PathBuf>> {
-    let (version, triple) = (version()?, pgo::rustc_field("host")?);
-    let (program, profile) = if args.no_pgo {
+    let (version, target) = (version()?, args.target);
+    let triple = target.map_or_else(|| pgo::rustc_field("host"), |target| Ok(target.triple()))?;
+    let (program, profile) = if let Some(target) = target {
+        (target.build()?, None)
+    } else if args.no_pgo {
         (pgo::build_package("queen", "dist")?, None)
     } else {
         let built = pgo::build(args.profile_data)?;
@@ -70,16 +77,19 @@ fn make(args: Args) -> anyhow::Result<Vec<PathBuf>> {
     let mut copy = Command::new("cp");
     copy.current_dir(shell::root()).arg("--parents").args(tracked.split_terminator('\0'));
     shell::must(copy.arg(&stage), LIMIT)?;
+    let scratch = shell::Scratch::new("dist")?;
+    let program = runnable(program, target, scratch.path())?;
     for (shell, file) in SHELLS {
         let text = shell::must(Command::new(&program).args(["completions", shell]), LIMIT)?;
         fs::write(stage.join("completions").join(file), text)?;
     }
     shell::must(Command::new(&program).arg("man").arg(stage.join("man")), LIMIT)?;
     let bill = out.join(format!("{name}.cdx.json"));
-    fs::write(&bill, format!("{:#}\n", bill_of_materials(&version)?))?;
+    fs::write(&bill, format!("{:#}\n", bill_of_materials(&version, &triple)?))?;
     let archive = out.join(format!("{name}.tar.gz"));
     pack(&out, &name, &archive)?;
-    check(&archive, &name, &version).with_context(|| format!("{} is broken", archive.display()))?;
+    check(&archive, (&name, &version), target)
+        .with_context(|| format!("{} is broken", archive.display()))?;
     let mut sum = Command::new("sha256sum");
     sum.current_dir(&out).arg(format!("{name}.tar.gz")).arg(format!("{name}.cdx.json"));
     let sums = out.join(format!("{name}.sha256"));
@@ -96,17 +106,31 @@ fn make(args: Args) -> anyhow::Result<Vec<PathBuf>> {
     Ok(made)
 }
 
+fn runnable(program: PathBuf, target: Option<Linux>, dir: &Path) -> anyhow::Result<PathBuf> {
+    match target {
+        Some(target) => target.emulate(&program, dir),
+        None => Ok(program),
+    }
+}
+
 /// Unpacks the archive, and runs the examples of its README with its binary.
-fn check(archive: &Path, name: &str, version: &str) -> anyhow::Result<()> {
+fn check(
+    archive: &Path,
+    (name, version): (&str, &str),
+    target: Option<Linux>,
+) -> anyhow::Result<()> {
     let scratch = shell::Scratch::new("dist")?;
     shell::must(Command::new("tar").current_dir(scratch.path()).arg("-xzf").arg(archive), LIMIT)?;
     let unpacked = scratch.path().join(name);
-    let program = unpacked.join("queen");
+    let program = runnable(unpacked.join("queen"), target, scratch.path())?;
     let told = shell::must(Command::new(&program).arg("--version"), LIMIT)?;
     ensure!(told.trim() == format!("queen {version}"), "the program is {told}, not {version}");
-    let tally = readme::run_page(&program, &unpacked.join("README.md"))?;
+    let can_work = target.is_none_or(Linux::is_native);
+    let tally = readme::run_page(&program, &unpacked.join("README.md"), can_work)?;
     ensure!(tally.failed == 0, "the examples of its README failed");
-    println!("the README's examples work from the unpacked archive");
+    let emulated = target.map(|_| format!(", under QEMU with glibc {GLIBC}")).unwrap_or_default();
+    let except = if can_work { "" } else { ", with `queen pop` in place of `queen work`" };
+    println!("the README's examples work from the unpacked archive{emulated}{except}");
     Ok(())
 }
 
@@ -124,12 +148,11 @@ fn version() -> anyhow::Result<String> {
 }
 
 /// Every crate that the program is made of, in the words of `CycloneDX`.
-fn bill_of_materials(version: &str) -> anyhow::Result<Value> {
+fn bill_of_materials(version: &str, platform: &str) -> anyhow::Result<Value> {
     let mut asked = shell::cargo();
-    let platform = pgo::rustc_field("host")?;
     // The output includes standard error, where cargo would report its downloads.
     asked.args(["metadata", "--quiet", "--format-version", "1", "--locked"]);
-    asked.args(["--filter-platform", &platform]);
+    asked.args(["--filter-platform", platform]);
     let told: Value = serde_json::from_str(&shell::must(&mut asked, LIMIT)?)?;
     let by_id = |list: &str| -> BTreeMap<&str, &Value> {
         items(&told, list).iter().map(|item| (text(item, "/id"), item)).collect()

@@ -19,22 +19,22 @@ const PRINTED: [&str; 3] = [r#""status":"queued""#, r#""data":{"orderId":1}"#, r
 
 /// Runs them; counts what they printed.
 pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {
-    run_page(binary, &shell::root().join("README.md"))
+    run_page(binary, &shell::root().join("README.md"), true)
 }
 
-/// The same for a copy of the README.
-pub(crate) fn run_page(binary: &Path, page: &Path) -> anyhow::Result<Tally> {
+/// The same for a copy of the README. `queen work` starts its own executable, which an emulated program may be unable to do.
+pub(crate) fn run_page(binary: &Path, page: &Path, can_work: bool) -> anyhow::Result<Tally> {
+    shell::need(&[("curl", "curl")])?;
     let text = fs::read_to_string(page)?;
     let lines = script(&text).context("README.md has no shell block with curl lines")?;
     let scratch = Scratch::new("readme")?;
     let options = NodeOptions::below(scratch.path(), binary)?;
     let node = Node::start(&options)?;
     let mut lines = lines.replace(ADDRESS, &options.address.to_string());
-    // The line with flags starts the broker, which is running already.
     for command in text.lines().filter_map(|line| line.strip_prefix("queen ")) {
-        if !command.starts_with("--") {
-            lines.extend(["\"$0\" ", command, "\n"]);
-        }
+        let command =
+            if can_work || !command.starts_with("work ") { command } else { "pop invoices" };
+        lines.extend(["\"$0\" ", command, "\n"]);
     }
     let mut sh = Command::new("sh");
     sh.args(["-euc", &lines]).arg(binary).env("QUEEN_URL", options.url());
@@ -61,6 +61,17 @@ fn script(text: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_broker_that_the_readme_starts_listens_only_on_loopback() {
+        let text = fs::read_to_string(shell::root().join("README.md")).unwrap();
+        let starts: Vec<&str> = text.lines().filter(|line| line.contains("--data-dir")).collect();
+        assert!(!starts.is_empty());
+        assert!(
+            starts.iter().all(|line| line.starts_with("QUEEN_BIND_ADDR=127.0.0.1 ")),
+            "{starts:?}"
+        );
+    }
 
     #[test]
     fn the_block_with_curl() {

@@ -24,7 +24,12 @@ pub(crate) fn existing_path(text: &str) -> std::io::Result<PathBuf> {
 
 /// A `cargo` to add arguments to, started in the workspace.
 pub(crate) fn cargo() -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    as_cargo(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+}
+
+/// The same for a program that calls Cargo.
+pub(crate) fn as_cargo(program: impl AsRef<std::ffi::OsStr>) -> Command {
+    let mut command = Command::new(program);
     command.current_dir(root());
     // What `cargo run` sets for us describes this crate, not the one to be built.
     for (name, _) in std::env::vars_os() {
@@ -89,6 +94,12 @@ pub(crate) fn need(programs: &[(&str, &str)]) -> Result<()> {
     if missing.is_empty() {
         return Ok(());
     }
+    let names = missing.join(" ");
+    ensure!(
+        rustix::process::geteuid().is_root() && is_there("apt-get"),
+        "a program is missing; on Debian or Ubuntu, run: sudo apt-get install {names}"
+    );
+    println!("installing {names}");
     must(Command::new("apt-get").args(["update", "-qq"]), limit)?;
     let mut install = Command::new("apt-get");
     install.env("DEBIAN_FRONTEND", "noninteractive");
