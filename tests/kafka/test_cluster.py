@@ -90,6 +90,7 @@ def test_admin_requests_through_a_follower(follower):
     assert error_code(lambda: only(client.describe_topics(TopicCollection([topic])))) == KafkaError.UNKNOWN_TOPIC_OR_PART
 
 
+@pytest.mark.extended
 def test_a_leader_kill_neither_loses_nor_repeats_nor_reorders(cluster):
     count, topic = 8000, create_topic(cluster.bootstrap)
     client = producer(cluster.bootstrap, enable_idempotence=True, batch_num_messages=10)

@@ -115,6 +115,7 @@ def test_delete_records_needs_the_right_to_delete_the_topic(tmp_path):
         until(lambda: any("audit" in line and "DeleteRecords" in line for line in node.log().splitlines()))
 
 
+@pytest.mark.extended
 def test_a_new_leader_continues_to_compact(tmp_path):
     with Cluster(tmp_path, **EAGER) as cluster:
         leader = cluster.start().leader()

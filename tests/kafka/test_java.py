@@ -5,7 +5,10 @@ from clients import create_topic
 from jvm import java, run, start
 
 
-@pytest.fixture(scope="module", params=["queen", pytest.param("apache", marks=pytest.mark.slow)])
+@pytest.fixture(
+    scope="module",
+    params=[pytest.param("queen", marks=pytest.mark.extended), pytest.param("apache", marks=pytest.mark.slow)],
+)
 def brokers(request, tmp_path_factory):
     with start(request.param, tmp_path_factory.mktemp(request.param)) as started:
         yield started

@@ -34,7 +34,7 @@ pub(crate) fn ci(args: &Args) -> anyhow::Result<()> {
         must(command.args(["doc", "--workspace", "--no-deps", "--quiet"]))
     })?;
     if !args.no_test {
-        test::test(test::Args::default())?;
+        test::test(test::Args::all())?;
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
+use crate::baseline;
 use crate::python::Python;
 use crate::shell::{self, Scratch, capture, tail};
 use crate::suite::junit_tally;
@@ -14,10 +15,22 @@ use crate::test::Tally;
 
 const LIMIT: Duration = Duration::from_hours(2);
 
-/// The gate runs confluent-kafka, the Java client and raw requests. The slow tier adds other clients, the frameworks and the limits.
-pub(crate) fn run(binary: &Path, is_slow: bool) -> anyhow::Result<Tally> {
-    shell::need(&[("javac", "default-jdk-headless"), ("mvn", "maven")])?;
-    let python = if is_slow {
+/// Which tests run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tier {
+    /// confluent-kafka and raw requests, against a single node.
+    Standard,
+    /// The Java client, a compaction and a leader change.
+    Extended,
+    /// Both of those, other clients, the frameworks and the limits.
+    Slow,
+}
+
+pub(crate) fn run(binary: &Path, tier: Tier) -> anyhow::Result<Tally> {
+    if tier != Tier::Standard {
+        shell::need(&[("javac", "default-jdk-headless"), ("mvn", "maven")])?;
+    }
+    let python = if tier == Tier::Slow {
         shell::need(&[("kcat", "kcat"), ("openssl", "openssl"), ("prlimit", "util-linux")])?;
         Python::from_list("../kafka/slow-requirements.txt", "kafka-slow-venv")?
     } else {
@@ -30,13 +43,14 @@ pub(crate) fn run(binary: &Path, is_slow: bool) -> anyhow::Result<Tally> {
         .args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--junitxml"])
         .arg(&report);
     pytest.arg("--basetemp").arg(scratch.path().join("nodes"));
-    if is_slow {
-        pytest.env("QUEEN_TEST_GO", go()?);
-        let [.., last] = crate::baseline::RELEASES;
-        pytest.env("QUEEN_TEST_RELEASED_BINARY", crate::baseline::binary(last, None)?);
-    } else {
-        pytest.args(["-m", "not slow"]);
-    }
+    match tier {
+        Tier::Standard => pytest.args(["-m", "not slow and not extended"]),
+        Tier::Extended => pytest.args(["-m", "extended"]),
+        // The tests of a mixed cluster need a member below version 8.
+        Tier::Slow => pytest
+            .env("QUEEN_TEST_GO", go()?)
+            .env("QUEEN_TEST_RELEASED_BINARY", baseline::binary(baseline::SECOND, None)?),
+    };
     let done = capture(&mut pytest, LIMIT)?;
     let counts = fs::read_to_string(&report)
         .with_context(|| format!("pytest left no report\n{}", tail(&done.text, 60)))?;

@@ -4,11 +4,13 @@
 #![forbid(unsafe_code)]
 #![expect(clippy::print_stdout, reason = "this program talks to the person who called it")]
 
+mod api;
 mod baseline;
 mod bench;
 mod chaos;
 mod ci;
 mod clients;
+mod cross;
 mod dashboard;
 mod decode;
 mod demo;
@@ -19,6 +21,7 @@ mod fixtures;
 mod flush;
 mod fuzz;
 mod generated;
+mod healthcheck;
 mod json;
 mod kafka;
 mod libraries;
@@ -66,6 +69,9 @@ enum Command {
     Fix,
     Tidy(tidy::Args),
     Test(test::Args),
+    Api(api::Args),
+    /// Compile the program for macOS and the client library for Windows, without linking
+    Platforms,
     Demo(demo::Args),
     Chaos(chaos::ChaosOptions),
     Flush(flush::Args),
@@ -129,6 +135,8 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Fix => ci::fix(),
         Command::Tidy(args) => tidy::tidy(&args),
         Command::Test(args) => test::test(args),
+        Command::Api(args) => api::api(&args),
+        Command::Platforms => cross::check_platforms().map(drop),
         Command::Demo(args) => demo::demo(&args),
         Command::Chaos(args) => chaos::chaos(&args),
         Command::Flush(args) => flush::flush(args),

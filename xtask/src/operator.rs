@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use queen_testkit::ports::Ports;
 
 use self::control_plane::{Api, ControlPlane};
@@ -21,7 +21,7 @@ use self::kubelet::Kubelet;
 use self::rig::{Rig, Shared};
 use crate::node;
 use crate::shell::{self, Scratch};
-use crate::test::Tally;
+use crate::test::{self, Tally};
 
 const BUILD_LIMIT: Duration = Duration::from_hours(1);
 
@@ -46,21 +46,26 @@ pub(crate) struct Args {
 
 /// The command.
 pub(crate) fn operator(args: Args) -> anyhow::Result<()> {
-    let tally = run(&args.binary.map_or_else(|| node::tested("queen"), Ok)?, args.groups)?;
+    let mut tally = unit_tests()?;
+    ensure!(tally.failed == 0, "the operator's unit tests failed");
+    tally.add(run(&args.binary.map_or_else(|| node::tested("queen"), Ok)?, args.groups)?);
     println!("{} passed, 0 failed", tally.passed);
     Ok(())
 }
 
-/// Runs the operator's unit tests, the tests of its alert rules, and every stage.
+/// Runs the operator's unit tests.
+pub(crate) fn unit_tests() -> anyhow::Result<Tally> {
+    test::libtest(shell::nice(&cargo()?).args(["test", "--locked", "--quiet"]))
+}
+
+/// Runs the tests of its alert rules, and every stage.
 pub(crate) fn run(binary: &Path, groups: u16) -> anyhow::Result<Tally> {
-    for command in ["build", "test"] {
-        shell::must(cargo()?.args([command, "--locked", "--quiet"]), BUILD_LIMIT)?;
-    }
+    shell::must(cargo()?.args(["build", "--locked", "--quiet"]), BUILD_LIMIT)?;
     shell::need(&[("promtool", "prometheus")])?;
     let rules = shell::root().join("deploy/operator/operator.rules.test.yml");
     shell::must(Command::new("promtool").args(["test", "rules"]).arg(rules), BUILD_LIMIT)?;
     Scratch::keep_on_error("operator", |base| on_control_plane(binary, base, groups))?;
-    Ok(Tally { passed: stages::STAGES.len() as u64 + 2, failed: 0 })
+    Ok(Tally { passed: stages::STAGES.len() as u64 + 1, failed: 0 })
 }
 
 fn on_control_plane(binary: &Path, base: &Path, groups: u16) -> anyhow::Result<()> {

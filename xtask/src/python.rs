@@ -30,6 +30,9 @@ impl Python {
 
     /// The same from another list, at a place of its own.
     pub(crate) fn from_list(list: &str, place: &str) -> anyhow::Result<Self> {
+        // Concurrent parts can share an environment.
+        static INSTALLING: std::sync::Mutex<()> = std::sync::Mutex::new(());
+        let _installing = INSTALLING.lock();
         let list = directory().join(list);
         let wanted = fs::read_to_string(&list).with_context(|| list.display().to_string())?;
         let place = shell::target()?.join(place);
@@ -37,6 +40,7 @@ impl Python {
         let bare = place.join("packages");
         let is_current = fs::read_to_string(&stamp).is_ok_and(|text| text == wanted);
         if !is_current {
+            println!("installing Python packages into {}", place.display());
             drop(fs::remove_dir_all(&place));
             install(&place, &bare, &list)?;
             fs::write(&stamp, &wanted)?;

@@ -17,6 +17,9 @@ const GATE_SECONDS: u64 = 60;
 /// The same for pairs of linked clusters.
 const LINKED_SEEDS: u64 = 6;
 const LINKED_SECONDS: u64 = 30;
+/// Seeds of a single node, and the power cuts of each.
+const SINGLE_SEEDS: u64 = 20;
+const SINGLE_CUTS: u64 = 5;
 /// Distinct disk images that `cargo xtask test --faults` opens at least.
 const SHORT_CRASH_IMAGES: &str = "50000";
 /// How long that may take.
@@ -30,8 +33,10 @@ pub(crate) fn run(program: &str, args: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs the clusters of the gate: each counts as one.
-pub(crate) fn clusters(program: &Path) -> anyhow::Result<Tally> {
+/// Runs the single nodes and the clusters of the gate: each counts as one.
+pub(crate) fn simulations(program: &Path) -> anyhow::Result<Tally> {
+    let single = ["--single", &SINGLE_CUTS.to_string(), "--seeds", &SINGLE_SEEDS.to_string()];
+    must(nice(&Command::new(program)).args(single), GATE_LIMIT)?;
     let linked: &[&str] = &["--linked", "yes"];
     for (seeds, seconds, more) in
         [(GATE_SEEDS, GATE_SECONDS, &[][..]), (LINKED_SEEDS, LINKED_SECONDS, linked)]
@@ -45,7 +50,7 @@ pub(crate) fn clusters(program: &Path) -> anyhow::Result<Tally> {
             return Ok(Tally::one(false));
         }
     }
-    Ok(Tally { passed: GATE_SEEDS + LINKED_SEEDS, failed: 0 })
+    Ok(Tally { passed: SINGLE_SEEDS + GATE_SEEDS + LINKED_SEEDS, failed: 0 })
 }
 
 /// Runs the crash enumeration: all of it in an optimized build, or a part.

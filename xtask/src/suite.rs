@@ -109,11 +109,15 @@ pub(crate) struct Suite<'a> {
 }
 
 impl<'a> Suite<'a> {
-    /// Adds a part for each file, and one for the main files through a follower. The longest come first.
-    pub(crate) fn parts(self, parts: Parts<'_, 'a>) {
+    /// Adds a part for the main files through a follower.
+    pub(crate) fn follower_part(self, parts: Parts<'_, 'a>) {
         parts.add(Lane::Waiting, "client, through a follower", move || {
             self.following(&FOLLOWED.map(Run::of))
         });
+    }
+
+    /// Adds a part for each file. The longest come first.
+    pub(crate) fn parts(self, parts: Parts<'_, 'a>) {
         for file in FILES.into_iter().rev() {
             parts.add(Lane::Waiting, format!("client {file}"), move || self.alone(&Run::of(file)));
         }

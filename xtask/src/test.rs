@@ -4,10 +4,9 @@ mod schedule;
 mod workspace;
 
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::Instant;
 
-use anyhow::{anyhow, ensure};
+use anyhow::ensure;
 use queen_testkit::rng::Rng;
 
 use crate::chaos::{self, ChaosOptions};
@@ -16,11 +15,13 @@ use crate::dashboard::Browser;
 use crate::python::Python;
 use crate::suite::Suite;
 use crate::{
-    baseline, decode, demo, device, examples, fixtures, flush, fuzz, kafka, libraries, monitoring,
-    node, operator, panics, procedures, readme, restart, schema, shell, sim, standby, tidy,
+    baseline, decode, demo, device, examples, fixtures, flush, fuzz, healthcheck, kafka, libraries,
+    monitoring, node, operator, panics, procedures, readme, restart, schema, shell, sim, standby,
+    tidy,
 };
 use schedule::Schedule;
 pub(crate) use schedule::{Lane, Parts};
+pub(crate) use workspace::run as libtest;
 
 /// Lines of the short demo.
 const SHORT_DEMO_LINES: usize = 3000;
@@ -46,14 +47,22 @@ impl Tally {
     }
 }
 
-/// Run the workspace tests, the client's tests, the browser tests, the independent decoder and a short demo
+/// Run the tests that need only Rust, a C compiler and Python
 #[derive(clap::Args, Default)]
+#[command(group = clap::ArgGroup::new("tier").args(["all", "extended", "slow", "faults"]))]
+#[expect(clippy::struct_excessive_bools, reason = "flags that exclude each other")]
 pub(crate) struct Args {
-    /// Add the fault tests at full length, fuzzing, the full demo, the operator and schema tests
+    /// Add the tests that need Java, Node.js, a browser or other programs, and the long simulations
+    #[arg(long)]
+    all: bool,
+    /// Run only what --all adds
+    #[arg(long)]
+    extended: bool,
+    /// Run --all and the fault tests at full length, with fuzzing, the operator and schema tests
     #[arg(long)]
     slow: bool,
-    /// Run only the fault tests: crash enumeration, cache flushes, short chaos and the upgrade from the last release
-    #[arg(long, conflicts_with = "slow")]
+    /// Run only the fault tests: crash enumeration, cache flushes, short chaos and rolling upgrades
+    #[arg(long)]
     faults: bool,
     /// Run only the parts whose name contains WORD
     #[arg(long, value_name = "WORD")]
@@ -63,9 +72,26 @@ pub(crate) struct Args {
     binary: Option<PathBuf>,
 }
 
+impl Args {
+    pub(crate) fn all() -> Self {
+        Self { all: true, ..Self::default() }
+    }
+}
+
+/// Which of the parts without faults run.
+#[derive(Clone, Copy)]
+pub(crate) struct Tiers {
+    /// Those that need only Rust, a C compiler and Python.
+    pub(crate) standard: bool,
+    pub(crate) extended: bool,
+    /// Whether they run at full length.
+    pub(crate) slow: bool,
+}
+
 /// Runs all parts, also after one has failed.
 pub(crate) fn test(args: Args) -> anyhow::Result<()> {
-    let Args { slow: is_slow, faults: only_faults, only, binary } = args;
+    let Args { all, extended, slow: is_slow, faults: only_faults, only, binary } = args;
+    let tiers = Tiers { standard: !extended, extended: all || extended || is_slow, slow: is_slow };
     let (schedule, started) = (Schedule::new(only), Instant::now());
     // The slow tier tests an optimized build. The others compile nothing that the workspace's tests do not need.
     let build = || if is_slow { node::build() } else { node::tested("queen") };
@@ -73,13 +99,19 @@ pub(crate) fn test(args: Args) -> anyhow::Result<()> {
     if only_faults {
         faults(&schedule, &build()?, false);
     } else {
-        let (binary, tools) = thread::scope(|scope| {
-            let tools = scope.spawn(|| Tools::install(&schedule, is_slow));
-            (build(), tools.join())
-        });
-        let (binary, tools) = (binary?, tools.map_err(|_| anyhow!("the installation panicked"))??);
+        // Before the long build, so that a missing program is reported at once.
+        let tools = Tools::install(&schedule, tiers)?;
+        let binary = build()?;
         println!("built the broker in {}", shell::seconds(started));
-        standard(&schedule, &binary, &tools, is_slow);
+        schedule.run(|parts| {
+            if tiers.extended {
+                extended_parts(parts, &binary, &tools, is_slow);
+            }
+            workspace::parts(parts, tiers);
+            if tiers.standard {
+                standard_parts(parts, &binary, &tools, is_slow);
+            }
+        });
         if is_slow {
             faults(&schedule, &binary, true);
             slow(&schedule, &binary, &tools);
@@ -104,10 +136,10 @@ struct Tools {
 }
 
 impl Tools {
-    fn install(schedule: &Schedule, is_slow: bool) -> anyhow::Result<Self> {
+    fn install(schedule: &Schedule, tiers: Tiers) -> anyhow::Result<Self> {
         let python = Python::set_up()?;
-        let browser = Browser::is_wanted(|name| schedule.wants(name));
-        let browser = browser.then(|| Browser::set_up(&python, is_slow)).transpose()?;
+        let browser = tiers.extended && Browser::is_wanted(|name| schedule.wants(name));
+        let browser = browser.then(|| Browser::set_up(&python, tiers.slow)).transpose()?;
         Ok(Self { client_tests: python.client_tests()?, python, browser })
     }
 
@@ -117,52 +149,58 @@ impl Tools {
 }
 
 /// Within a lane, the longest parts come first.
-fn standard(schedule: &Schedule, binary: &Path, tools: &Tools, is_slow: bool) {
+fn standard_parts<'a>(parts: Parts<'_, 'a>, binary: &'a Path, tools: &'a Tools, is_slow: bool) {
     let python = &tools.python;
-    schedule.run(|parts| {
-        if schedule.wants("clusters") {
-            // Built first and run behind the parts that wait, so that its last seed does not run alone at the end.
-            parts.task(Lane::Background, move || {
-                let program = node::tested("simulate");
-                parts.add(Lane::Waiting, "clusters", move || sim::clusters(&program?));
-            });
-        }
-        libraries::parts(parts, binary);
-        workspace::parts(parts, is_slow);
-        parts.add(Lane::Background, "panics", move || {
-            panics::run(if is_slow { "dist" } else { "dev" })
-        });
-        let lines = (!is_slow).then_some(SHORT_DEMO_LINES);
-        parts.add(Lane::Waiting, "demo", move || demo::run(binary, python, lines));
-        tools.suite(binary).parts(parts);
-        if let Some(browser) = &tools.browser {
-            browser.parts(parts, binary);
-        }
-        parts.add(Lane::Waiting, "rolling restart", || restart::run(binary, python, 1, 1));
-        parts.add(Lane::Waiting, "Kafka", move || kafka::run(binary, is_slow));
-        parts.add(Lane::Waiting, "procedures", || procedures::run(binary));
-        parts.add(Lane::Waiting, "fixtures of the releases", || Ok(fixtures::run(binary)));
-        parts.add(Lane::Waiting, "switchover", || standby::switchover(binary, python));
-        match device::check_available() {
-            // The fault tests have all cases.
-            _ if is_slow => {}
-            Ok(()) => parts.add(Lane::Waiting, "cache flushes", || flush::run_short(binary)),
-            Err(reason) => println!("cache flushes are checked by unit tests only: {reason:#}"),
-        }
-        parts.add(Lane::Waiting, "examples", || examples::run(binary, python));
-        decode::parts(parts, binary, python);
-        parts.add(Lane::Waiting, "README", || readme::run(binary));
-        parts.add(Lane::Waiting, "generated documents", || {
-            tidy::check_generated(binary).map(|()| Tally::one(true))
-        });
+    parts
+        .add(Lane::Background, "panics", move || panics::run(if is_slow { "dist" } else { "dev" }));
+    let lines = (!is_slow).then_some(SHORT_DEMO_LINES);
+    parts.add(Lane::Waiting, "demo", move || demo::run(binary, python, lines));
+    tools.suite(binary).parts(parts);
+    parts.add(Lane::Waiting, "rolling restart", || restart::run(binary, python, 1, 1));
+    if !is_slow {
+        parts.add(Lane::Waiting, "Kafka", || kafka::run(binary, kafka::Tier::Standard));
+    }
+    parts.add(Lane::Waiting, "fixtures of the releases", || Ok(fixtures::run(binary)));
+    parts.add(Lane::Waiting, "switchover", || standby::switchover(binary, python));
+    decode::parts(parts, binary, python);
+    parts.add(Lane::Waiting, "generated documents", || {
+        tidy::check_generated(binary).map(|()| Tally::one(true))
     });
+}
+
+/// The parts that need further programs, and the long simulations.
+fn extended_parts<'a>(parts: Parts<'_, 'a>, binary: &'a Path, tools: &'a Tools, is_slow: bool) {
+    libraries::parts(parts, binary);
+    tools.suite(binary).follower_part(parts);
+    if let Some(browser) = &tools.browser {
+        browser.parts(parts, binary);
+    }
+    let kafka = if is_slow { kafka::Tier::Slow } else { kafka::Tier::Extended };
+    parts.add(Lane::Waiting, "Kafka, Java and clusters", move || kafka::run(binary, kafka));
+    parts.add(Lane::Waiting, "procedures", || procedures::run(binary));
+    match device::check_available() {
+        // The fault tests have all cases.
+        _ if is_slow => {}
+        Ok(()) => parts.add(Lane::Waiting, "cache flushes", || flush::run_short(binary)),
+        Err(reason) => println!("cache flushes are checked by unit tests only: {reason:#}"),
+    }
+    parts.add(Lane::Waiting, "examples", || examples::run(binary, &tools.python));
+    parts.add(Lane::Waiting, "README", || readme::run(binary));
+    parts.add(Lane::Waiting, "health check of the image", || healthcheck::run(binary));
+    if parts.schedule().wants("simulations") {
+        // It runs in another lane, so that the builds in this one continue.
+        parts.task(Lane::Background, move || {
+            let program = node::tested("simulate");
+            parts.add(Lane::Waiting, "simulations", move || sim::simulations(&program?));
+        });
+    }
+    parts.add(Lane::Background, "operator, unit tests", operator::unit_tests);
 }
 
 /// Crashes, power loss, kills and upgrades. The short form has fixed seeds, and the long one new ones.
 fn faults(schedule: &Schedule, binary: &Path, is_long: bool) {
     let seed = if is_long { Rng::fresh_seed() } else { 1 };
-    let (profile, skipped) =
-        if is_long { ("release", 0) } else { ("dev", baseline::RELEASES.len() - 1) };
+    let (profile, skipped) = if is_long { ("release", 0) } else { ("dev", 1) };
     schedule.run(|parts| {
         parts.add(Lane::Serial, "cache flushes", || flush::run(binary));
         let (one, three) = if is_long { (120, 180) } else { (45, 90) };
@@ -194,6 +232,8 @@ fn slow(schedule: &Schedule, binary: &Path, tools: &Tools) {
             browser.slow_parts(parts, binary);
         }
         libraries::slow_parts(parts, binary);
+        parts.add(Lane::Serial, "public items", || crate::api::run(&[]));
+        parts.add(Lane::Serial, "other platforms", crate::cross::check_platforms);
         parts.add(Lane::Serial, "monitoring", || monitoring::run(binary));
         parts.add(Lane::Serial, "operator", || operator::run(binary, 1));
         parts.add(Lane::Serial, "outbox", || crate::outbox::run(binary));

@@ -9,18 +9,20 @@ use anyhow::{Context, ensure};
 use queen_testkit::rng::Rng;
 use serde_json::Value;
 
-use super::{Lane, Parts, Tally};
+use super::{Lane, Parts, Tally, Tiers};
 use crate::shell::{self, capture, tail};
 
 const PREFIX: &str = "workspace tests";
+/// The crates whose tests run on the simulator, and so belong to the extended suite. They have no documentation examples.
+const SIMULATED: [&str; 2] = ["sim", "relayout"];
 const LIMIT: Duration = Duration::from_hours(1);
 
 /// Adds the build of the tests, the tests and the documentation examples.
-pub(super) fn parts(parts: Parts<'_, '_>, is_slow: bool) {
+pub(super) fn parts(parts: Parts<'_, '_>, tiers: Tiers) {
     if parts.schedule().wants_below(PREFIX) {
         parts.task(Lane::Background, move || {
             let started = Instant::now();
-            match build(|executable| executable.add(parts, is_slow)) {
+            match build(tiers, |executable| executable.add(parts, tiers)) {
                 Ok(count) => {
                     println!("built {count} test executables in {}", shell::seconds(started));
                 }
@@ -28,16 +30,28 @@ pub(super) fn parts(parts: Parts<'_, '_>, is_slow: bool) {
             }
         });
     }
-    parts.add(Lane::Background, "documentation examples", || {
-        let mut command = shell::nice(&shell::cargo());
-        run(command.args(["test", "--workspace", "--doc", "--quiet", "--no-fail-fast"]))
-    });
+    if tiers.standard {
+        parts.add(Lane::Background, "documentation examples", || {
+            let mut command = shell::nice(&shell::cargo());
+            command.args(["test", "--workspace"]).args(without_simulator());
+            run(command.args(["--doc", "--quiet", "--no-fail-fast"]))
+        });
+    }
+}
+
+fn without_simulator() -> [String; 2] {
+    SIMULATED.map(|name| format!("--exclude=queen-{name}"))
 }
 
 /// Calls `built` for each test executable, and returns their number.
-fn build(built: impl Fn(Executable)) -> anyhow::Result<usize> {
+fn build(tiers: Tiers, built: impl Fn(Executable)) -> anyhow::Result<usize> {
     let mut command = shell::nice(&shell::cargo());
-    command.args(["test", "--workspace", "--no-run", "--quiet"]);
+    command.args(["test", "--workspace", "--no-run"]);
+    if !tiers.extended {
+        command.args(without_simulator());
+    }
+    // The results of other parts would break a progress bar.
+    command.env("CARGO_TERM_PROGRESS_WHEN", "never");
     command.env("RUSTC_WRAPPER", shell::root().join("xtask/rustc-for-tests.sh"));
     command.env("NEXT_RUSTC_WRAPPER", std::env::var_os("RUSTC_WRAPPER").unwrap_or_default());
     command.arg("--message-format=json-render-diagnostics");
@@ -69,7 +83,11 @@ impl Executable {
         Some(Self { name, path: text("/executable")?.into(), package: package.to_owned() })
     }
 
-    fn add(self, parts: Parts<'_, '_>, is_slow: bool) {
+    fn add(self, parts: Parts<'_, '_>, tiers: Tiers) {
+        let is_simulation = SIMULATED.iter().any(|name| self.package.ends_with(name));
+        if !(if is_simulation { tiers.extended } else { tiers.standard }) {
+            return;
+        }
         // The program's tests wait for the nodes that they start, and take longest, so they must not queue behind others.
         let has_nodes = self.package.ends_with("bin") && self.name.ends_with("(it)");
         let (lane, threads) = if has_nodes { (Lane::Serial, 2) } else { (Lane::Busy, 1) };
@@ -77,7 +95,7 @@ impl Executable {
             let threads = threads * std::thread::available_parallelism()?.get();
             let mut command = Command::new(self.path);
             command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
-            if is_slow {
+            if tiers.slow {
                 let seed = Rng::fresh_seed().to_string();
                 println!("{}: PROPTEST_RNG_SEED={seed}", command.get_program().display());
                 command.env("QUEEN_TEST_SLOW", "1").env("PROPTEST_RNG_SEED", seed);
@@ -88,7 +106,7 @@ impl Executable {
 }
 
 /// Shows the output if anything failed. A failure that no line reports counts as one.
-fn run(command: &mut Command) -> anyhow::Result<Tally> {
+pub(crate) fn run(command: &mut Command) -> anyhow::Result<Tally> {
     let done = capture(command, LIMIT)?;
     let mut tally = libtest_tally(&done.text);
     tally.failed = tally.failed.max(u64::from(!done.status.success()));
