@@ -15,10 +15,10 @@ status() {
     "$@" "$scheme://$host:${PORT:-6632}/health"
 }
 
-if [ -z "$QUEEN_TLS_CERT_FILE" ]; then
+if [ -z "$QUEEN_TLS_CERT_FILE" ] || [ -n "$QUEEN_TLS_ALLOW_PLAINTEXT" ]; then
   case $(status http) in
     200) exit 0 ;;
-    # The port requires TLS, which a configuration file has switched on.
+    # The port requires TLS.
     400) ;;
     *) exit 1 ;;
   esac
@@ -26,7 +26,7 @@ fi
 
 if [ -n "$QUEEN_CERT_FILE" ]; then
   set -- --cert "$QUEEN_CERT_FILE" --key "$QUEEN_KEY_FILE"
-elif [ -n "$QUEEN_TLS_CLIENT_CA_FILE" ] && [ "$QUEEN_TLS_CLIENT_AUTH" != optional ]; then
+elif [ -n "$QUEEN_TLS_CLIENT_CA_FILE" ] && ! echo "$QUEEN_TLS_CLIENT_AUTH" | grep -qi optional; then
   set -- --cert "$QUEEN_TLS_CERT_FILE" --key "$QUEEN_TLS_KEY_FILE"
 fi
 [ "$(status https "$@")" = 200 ]

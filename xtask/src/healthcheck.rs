@@ -26,8 +26,13 @@ pub(crate) fn run(binary: &Path) -> Result<Tally> {
     let identity = [("QUEEN_CERT_FILE", &*client.certificate), ("QUEEN_KEY_FILE", &*client.key)];
     let [same_ca, other_ca] = [&authority, &other]
         .map(|ca| [&tls[..], &[("QUEEN_TLS_CLIENT_CA_FILE", &*ca.certificate)]].concat());
+    let [optional, both] =
+        [("QUEEN_TLS_CLIENT_AUTH", "Optional"), ("QUEEN_TLS_ALLOW_PLAINTEXT", "true")]
+            .map(|(name, value)| [&other_ca[..], &[(name, Path::new(value))]].concat());
     // The node's settings, and the variables that the check sees.
-    let cases: [(&str, Variables<'_>, Variables<'_>); 5] = [
+    let cases: [(&str, Variables<'_>, Variables<'_>); 7] = [
+        ("an optional client certificate", &optional, &optional),
+        ("plain HTTP beside TLS", &both, &both),
         ("plain", &[], &[]),
         ("TLS", &tls, &tls),
         ("TLS from a file", &tls, &[]),
