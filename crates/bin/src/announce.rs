@@ -6,30 +6,33 @@ use std::net::SocketAddr;
 use queen_config::{Environment, NodeSettings, show};
 use tracing::{info, warn};
 
+/// Log filters select these lines by this name.
+const TARGET: &str = "queen::start";
+
 fn is_interactive(settings: &NodeSettings) -> bool {
     std::io::stderr().is_terminal() && !settings.log_json
 }
 
 pub(crate) fn settings(settings: &NodeSettings, environment: &Environment) {
-    info!(version = env!("CARGO_PKG_VERSION"), server = %settings.server_id, "starting queen");
+    info!(target: TARGET, version = env!("CARGO_PKG_VERSION"), server = %settings.server_id, "starting queen");
     if is_interactive(settings) {
         let changed = show::changed(settings, environment).join(" ");
         let changed = if changed.is_empty() { "none" } else { &changed };
-        info!("changed settings: {changed} (`queen config` lists all)");
+        info!(target: TARGET, "changed settings: {changed} (`queen config` lists all)");
     } else {
         for (area, line) in show::log_lines(settings) {
-            info!("{area}: {line}");
+            info!(target: TARGET, "{area}: {line}");
         }
     }
     let ineffective = crate::warnings::ineffective(settings, environment);
     for warning in environment.warnings().into_iter().chain(ineffective) {
-        warn!("{warning}");
+        warn!(target: TARGET, "{warning}");
     }
 }
 
 pub(crate) fn dashboard(settings: &NodeSettings, address: SocketAddr, is_https: bool) {
     if is_interactive(settings) {
-        info!("the dashboard is at {}", url(address, is_https));
+        info!(target: TARGET, "the dashboard is at {}", url(address, is_https));
     }
 }
 
