@@ -88,7 +88,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     // A node that leaves cannot report the result, so another one of the list is used.
     if let Action::Remove(membership::Remove { id, .. })
     | Action::Replace(membership::Replace { id, .. }) = &args.action
-        && node.urls().nth(1).is_some()
+        && node.is_list()
         && View::fetch(&node)?.contacted == Some(*id)
         && let Some(others) = node.others()?
     {

@@ -1,31 +1,30 @@
 //! Blocking calls to a running node, or to any node of a list. `queen_client` chooses the URL, and [`transport`] sends the request.
 
 mod address;
+mod body;
 mod call;
 mod error;
+mod health;
 mod tls;
 mod transport;
 
 use std::fmt;
 use std::io::{self, Read};
 use std::str::FromStr;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
 use hyper::body::{Buf, Bytes, Incoming};
 use hyper::header::HeaderValue;
 use queen_client::{Client, ClientOptions, Error};
-use serde::Deserialize;
 
 use super::failure::Failure;
 pub(super) use call::{Call, Reply};
 pub(super) use error::CallError;
+use health::{Health, Rank};
 use tls::TlsFiles;
 use transport::{Http, NodeTransport};
-
-/// How long a node of a list may take to show that it serves, before the next one is asked.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Connection options, accepted before or after a subcommand.
 #[derive(Debug, clap::Args)]
@@ -64,11 +63,10 @@ pub(super) struct Node {
     http: Arc<Http>,
     client: Client,
     runtime: Arc<Runtime>,
-    probed: Once,
 }
 
 impl Node {
-    /// Nothing is sent yet.
+    /// With several URLs, this asks each node for its health. With one, nothing is sent yet.
     ///
     /// # Errors
     /// A URL or the token is invalid, or a certificate for https is missing or invalid.
@@ -88,25 +86,37 @@ impl Node {
     ) -> Result<Self, Failure> {
         let urls = address::list(flag, urls)?;
         let token = token.or(connection.token.as_ref()).filter(|token| !token.0.is_empty());
-        let http = Http::new(urls, &connection.tls, token.map(header).transpose()?)?;
-        Self::over(http, Arc::new(Runtime::start()?))
+        let mut http = Arc::new(Http::new(urls, &connection.tls, token.map(header).transpose()?)?);
+        let runtime = Arc::new(Runtime::start()?);
+        if http.is_list() {
+            let ranked = runtime.handle.block_on(health::rank(Arc::clone(&http)));
+            if let Some((Rank::Standby, url)) = ranked.first() {
+                crate::note(&format!(
+                    "warning: using {url}, a standby whose data may be behind, because no primary of the list responds"
+                ));
+            }
+            http = Arc::new(http.with_urls(ranked.into_iter().map(|(_, url)| url).collect()));
+        }
+        Self::over(http, runtime)
     }
 
-    fn over(http: Http, runtime: Arc<Runtime>) -> Result<Self, Failure> {
-        let http = Arc::new(http);
-        let client = client(&http, ClientOptions::default())?;
-        Ok(Self { http, client, runtime, probed: Once::new() })
+    fn over(http: Arc<Http>, runtime: Arc<Runtime>) -> Result<Self, Failure> {
+        let transport = NodeTransport { http: Arc::clone(&http), watches: http.is_list() };
+        Ok(Self { client: client(transport, ClientOptions::default())?, http, runtime })
     }
 
     /// A client of the same nodes, which begins with the one that responded last.
     pub(super) fn client(&self, options: ClientOptions) -> Result<Client, Failure> {
-        self.probe();
-        client(&self.http, options)
+        client(NodeTransport { http: Arc::clone(&self.http), watches: false }, options)
     }
 
     /// The URL that responded last, or else the first. It has no trailing slash.
     pub(super) fn url(&self) -> &str {
         self.http.url()
+    }
+
+    pub(super) fn is_list(&self) -> bool {
+        self.http.is_list()
     }
 
     pub(super) fn urls(&self) -> impl Iterator<Item = &str> {
@@ -117,7 +127,7 @@ impl Node {
     pub(super) fn others(&self) -> Result<Option<Self>, Failure> {
         let urls: Vec<String> = self.urls().skip(1).map(str::to_owned).collect();
         let http = (!urls.is_empty()).then(|| self.http.with_urls(urls));
-        http.map(|http| Self::over(http, Arc::clone(&self.runtime))).transpose()
+        http.map(|http| Self::over(http.into(), Arc::clone(&self.runtime))).transpose()
     }
 
     /// The node at `host:port` with the same scheme and certificates, for its public routes. The token is sent only to
@@ -127,7 +137,7 @@ impl Node {
     /// The address is invalid.
     pub(super) fn member(&self, address: &str) -> Result<Self, Failure> {
         let url = address::base("a member's HTTP address", &self.url_of(address))?;
-        Self::over(self.http.with_urls(vec![url]).without_token(), Arc::clone(&self.runtime))
+        Self::over(self.http.with_urls(vec![url]).without_token().into(), Arc::clone(&self.runtime))
     }
 
     /// The URL of the node at `host:port`, with this node's scheme.
@@ -141,7 +151,6 @@ impl Node {
     /// # Errors
     /// There is no response, or it is not a success.
     pub(super) fn call(&self, call: &Call) -> Result<Reply, CallError> {
-        self.probe();
         let body = self.try_request(call).map_err(|error| self.failed(error))?;
         Ok(Reply { base: self.url().to_owned(), body })
     }
@@ -151,11 +160,15 @@ impl Node {
     /// # Errors
     /// As [`Node::call`].
     pub(super) fn stream(&self, call: &Call) -> Result<impl Read + Send + use<>, CallError> {
-        self.probe();
         let (http, call) = (Arc::clone(&self.http), call.clone());
         let body = self.runtime.run(async move { http.open(&call.request, call.limit()).await });
         let body = body.map_err(|error| self.failed(error))?;
-        Ok(Download { body, piece: Bytes::new(), runtime: Arc::clone(&self.runtime) })
+        Ok(Download {
+            url: self.url().to_owned(),
+            body,
+            piece: Bytes::new(),
+            runtime: Arc::clone(&self.runtime),
+        })
     }
 
     /// What the node at [`Node::url`] says of itself, whether it serves or not.
@@ -182,17 +195,6 @@ impl Node {
         })
     }
 
-    /// Before the first call, moves to a node of the list that serves. A write that has reached a hung node cannot be sent
-    /// to another one.
-    fn probe(&self) {
-        self.probed.call_once(|| {
-            if self.urls().nth(1).is_some() {
-                // If no node serves, the call that follows reports why.
-                drop(self.try_request(&Call::get(&["health"]).within(PROBE_TIMEOUT)));
-            }
-        });
-    }
-
     fn try_request(&self, call: &Call) -> Result<Vec<u8>, Error> {
         let (client, call) = (self.client.clone(), call.clone());
         self.runtime.run(async move { client.try_request(&call.request, call.limit()).await })
@@ -203,8 +205,8 @@ impl Node {
     }
 }
 
-fn client(http: &Arc<Http>, options: ClientOptions) -> Result<Client, Failure> {
-    Client::with_transport(http.urls(), options, NodeTransport(Arc::clone(http)))
+fn client(transport: NodeTransport, options: ClientOptions) -> Result<Client, Failure> {
+    Client::with_transport(Arc::clone(&transport.http).urls(), options, transport)
         .map_err(|error| Failure::said(error.to_string()))
 }
 
@@ -247,6 +249,7 @@ impl Drop for Runtime {
 
 /// The body of a response, read as it arrives.
 struct Download {
+    url: String,
     body: Incoming,
     piece: Bytes,
     runtime: Arc<Runtime>,
@@ -256,38 +259,18 @@ impl Read for Download {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
             let Some(frame) = self.runtime.handle.block_on(self.body.frame()) else { return Ok(0) };
-            let frame = frame.map_err(|error| io::Error::other(error::reason(&error)))?;
+            let frame = frame.map_err(|error| {
+                io::Error::other(format!(
+                    "{} stopped responding ({})",
+                    self.url,
+                    error::reason(&error)
+                ))
+            })?;
             self.piece = frame.into_data().unwrap_or_default();
         }
         let count = self.piece.as_ref().read(buffer)?;
         self.piece.advance(count);
         Ok(count)
-    }
-}
-
-/// What is used of `/health`.
-#[derive(Debug, Deserialize)]
-pub(super) struct Health {
-    /// Why it does not serve.
-    #[serde(default)]
-    pub(super) reason: Option<String>,
-    /// Damage that it has met.
-    #[serde(default)]
-    pub(super) damage: Option<String>,
-    status: Option<String>,
-    raft: Option<RaftHealth>,
-}
-
-#[derive(Debug, Deserialize)]
-struct RaftHealth {
-    applied: Option<u64>,
-}
-
-impl Health {
-    /// Whether the node has an empty directory and does not serve yet.
-    pub(super) fn is_waiting_to_join(&self) -> bool {
-        self.status.as_deref() != Some("healthy")
-            && self.raft.as_ref().is_some_and(|raft| raft.applied == Some(0))
     }
 }
 

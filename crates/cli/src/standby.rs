@@ -124,7 +124,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
 /// A client's list of URLs often names a primary and its standby. A change of members or roles must not go to whichever of the
 /// two responds.
 pub(crate) fn require_one_cluster(node: &Node) -> Result<(), Failure> {
-    if node.urls().nth(1).is_none() {
+    if !node.is_list() {
         return Ok(());
     }
     let is_linked = |group: &Group| {

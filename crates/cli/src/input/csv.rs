@@ -60,7 +60,7 @@ pub(crate) fn column_named<'a>(
     match *similar {
         [only] => Ok(only),
         [] => Err(did_you_mean(wanted, names)),
-        _ => Err(Some(format!("choose one of {similar:?}"))),
+        _ => Err(Some(format!("several columns match, so choose one of {similar:?}"))),
     }
 }
 
@@ -268,7 +268,10 @@ impl Header {
             }));
             (format!("the header on line {}", record.line), names)
         } else {
-            ("--columns".to_owned(), args.columns.clone())
+            (
+                "--columns".to_owned(),
+                args.columns.iter().map(|name| name.trim().to_owned()).collect(),
+            )
         };
         let mut named = BTreeMap::new();
         for (index, name) in names.iter().enumerate().filter(|(_, name)| !name.is_empty()) {
@@ -450,7 +453,7 @@ mod tests {
         let args = CsvArgs { number_columns: vec!["total".into()], ..CsvArgs::default() };
         assert_eq!(read("id, TOTAL\n1, 2.50\n", Csv(&args)), [r#"2:{"id":"1","TOTAL":2.50}"#]);
         assert_eq!(read("Total,total\n1,2\n", Csv(&args)), [r#"2:{"Total":"1","total":2}"#]);
-        let ambiguous = r#"line 1 has no column "total" for --number-columns: choose one of"#;
+        let ambiguous = r#"line 1 has no column "total" for --number-columns: several"#;
         assert_fails("Total,TOTAL\n1,2\n", Csv(&args), ambiguous);
     }
 
@@ -459,7 +462,7 @@ mod tests {
         let args = CsvArgs {
             delimiter: Some(b';'),
             skip_lines: Some(1),
-            columns: vec!["a".into(), "n".into()],
+            columns: vec!["a".into(), " n".into()],
             number_columns: vec!["n".into()],
             trim: true,
         };

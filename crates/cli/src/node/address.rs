@@ -42,8 +42,10 @@ pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, Failure> {
         path.is_some_and(|(host, path)| !host.contains(',') && !path.contains(':'))
     });
     let mut urls = Vec::new();
-    for url in text.split(|letter| letter == ',' && !has_path_with_comma) {
-        let url = base(flag, url.trim())?;
+    let entries: Vec<&str> = text.split(|letter| letter == ',' && !has_path_with_comma).collect();
+    for (number, url) in (1..).zip(&entries) {
+        let place = if entries.len() > 1 { &format!("{flag}, entry {number}") } else { flag };
+        let url = base(place, url.trim())?;
         if !urls.contains(&url) {
             urls.push(url);
         }
@@ -54,7 +56,9 @@ pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, Failure> {
 /// The part before the path of every route: scheme, host and port, and the prefix of a proxy. An error names `flag`.
 pub(super) fn base(flag: &str, url: &str) -> Result<String, Failure> {
     let refused = |reason: &str| {
-        Failure::said(format!("the address ({flag}) {reason}: use a URL such as {DEFAULT}"))
+        Failure::said(format!(
+            "the address ({flag}) {reason}: use a URL such as {DEFAULT}, or several separated by commas"
+        ))
     };
     let uri: Uri = url.parse().map_err(|_| refused("is not a valid URL"))?;
     let Some(authority) = uri.authority() else { return Err(refused("is not a valid URL")) };

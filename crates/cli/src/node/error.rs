@@ -18,6 +18,8 @@ const NO_ROUTE: &str = "no_such_route";
 /// The code with which a standby or demoted cluster refuses a write.
 const STANDBY: &str = "standby";
 
+const UNREACHABLE_ADVICE: &str = ": start the node, or set another address with --url or QUEEN_URL";
+
 /// A call without success.
 #[derive(Debug, Default)]
 pub(crate) struct CallError {
@@ -63,9 +65,7 @@ pub(super) fn no_response(
     let text = if has_responded {
         format!("{base} stopped responding ({reason})")
     } else {
-        format!(
-            "{base} cannot be reached ({reason}): start the node, or set another address with --url or QUEEN_URL"
-        )
+        format!("{base} cannot be reached ({reason}){UNREACHABLE_ADVICE}")
     };
     with_cause(Error::no_response(text), reason)
 }
@@ -141,7 +141,8 @@ pub(super) fn of_status(base: &str, status: u16, body: &[u8], with_token: bool) 
         ),
         _ => format!("{base} rejected the request ({status}: {error})"),
     };
-    with_cause(Error::from_status(status, code, !is_foreign, text), error)
+    // A node refuses an oversized body in plain text.
+    with_cause(Error::from_status(status, code, !is_foreign || status == 413, text), error)
 }
 
 /// A proxy sends all but 429 and 503 when it cannot reach the node; 520 to 524 are Cloudflare's.
@@ -160,7 +161,16 @@ impl CallError {
         let Error { kind, message, status, code, retry_after, cause, .. } = error;
         let is_passing = status.map_or(has_responded && kind != ErrorKind::Invalid, is_passing);
         let reason = cause.map_or_else(|| message.clone(), String::from);
-        Self { text: message, reason, status, code, is_passing, retry_after }
+        // The message has a part for each URL that failed.
+        let repeats = message.matches(UNREACHABLE_ADVICE).count().saturating_sub(1);
+        Self {
+            text: message.replacen(UNREACHABLE_ADVICE, "", repeats),
+            reason,
+            status,
+            code,
+            is_passing,
+            retry_after,
+        }
     }
 
     /// The failure of a write that is not safe to repeat without checking.

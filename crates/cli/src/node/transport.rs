@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Full};
+use http_body_util::BodyExt;
 use hyper::Response;
-use hyper::body::{Bytes, Incoming};
+use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, USER_AGENT};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -16,8 +16,9 @@ use queen_client::{Attempt, BoxFuture, Error, Request, Transport, parse_retry_af
 use queen_tls::rustls::ClientConfig;
 use tokio::task::spawn_blocking;
 
+use super::body::{self, Body};
 use super::tls::{self, TlsFiles};
-use super::{address, error};
+use super::{address, error, health};
 use crate::failure::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,7 +27,7 @@ const IDLE_TIME: Duration = Duration::from_secs(15);
 /// Far above what a node puts into one response.
 const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024;
 
-type Pool = hyper_util::client::legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
+type Pool = hyper_util::client::legacy::Client<HttpsConnector<HttpConnector>, Body>;
 
 /// Why an exchange has no response.
 enum Lost {
@@ -95,6 +96,10 @@ impl Http {
         self.urls().next().unwrap_or_default()
     }
 
+    pub(super) fn is_list(&self) -> bool {
+        self.urls.len() > 1
+    }
+
     pub(super) fn has_responded(&self) -> bool {
         self.urls.iter().any(|(_, has_responded)| has_responded.load(SeqCst))
     }
@@ -135,8 +140,9 @@ impl Http {
             builder = builder.header(CONTENT_TYPE, "application/json");
             builder = builder.header(hyper::header::CONTENT_LENGTH, body.len());
         }
-        let body = Full::from(request.body.clone().unwrap_or_default());
-        let sending = lock(&self.pool).request(builder.body(body).map_err(Lost::Invalid)?);
+        let head = builder.body(()).map_err(Lost::Invalid)?;
+        let bytes = request.body.clone().unwrap_or_default().into();
+        let sending = lock(&self.pool).request(body::attach(head, bytes));
         sending
             .await
             .map_err(|error| Lost::Failed { is_sent: !error.is_connect(), cause: error.into() })
@@ -209,17 +215,26 @@ impl Http {
     }
 }
 
-pub(super) struct NodeTransport(pub(super) Arc<Http>);
+pub(super) struct NodeTransport {
+    pub(super) http: Arc<Http>,
+    /// Whether a request is given up when its node has frozen.
+    pub(super) watches: bool,
+}
 
 impl Transport for NodeTransport {
     fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
         Box::pin(async move {
-            let response = self.0.exchange(attempt.url, attempt.request, attempt.timeout).await?;
-            self.0.print_warnings(&response).await;
+            let (http, Attempt { url, request, timeout, .. }) = (&*self.http, attempt);
+            let response = tokio::select! {
+                biased;
+                response = http.exchange(url, request, timeout) => response?,
+                error = health::until_silent(http, url), if self.watches => return Err(error),
+            };
+            http.print_warnings(&response).await;
             if response.status().is_success() {
                 return Ok(response.into_body());
             }
-            Err(self.0.refusal(attempt.url, &response).await)
+            Err(http.refusal(url, &response).await)
         })
     }
 }

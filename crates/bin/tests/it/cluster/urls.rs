@@ -2,7 +2,10 @@
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
+use std::process::Stdio;
+use std::time::Duration;
 
+use queen_testkit::process::Running;
 use rustix::process::Signal;
 
 use super::trio::{Trio, wait};
@@ -42,6 +45,24 @@ fn a_member_is_removed_through_another_node_of_the_list() {
     wait(|| queen(&urls, "cluster status").code == Some(0), || "not healthy".to_owned());
     let done = queen(&urls, &format!("cluster remove {} --yes", leaving + 1));
     assert!(done.code == Some(0) && done.out.starts_with("removed node"), "{done:?}");
+}
+
+#[test]
+fn a_request_leaves_a_node_that_freezes() {
+    let (frozen, other) = (Program::fresh(&[]), Program::fresh(&[]));
+    let mut command = crate::command(&["push", "q"], &[]);
+    command.env("QUEEN_URL", format!("{},{}", frozen.url(), other.url()));
+    let mut push = Running::start(command.stdin(Stdio::piped())).unwrap();
+    let mut input = push.child().stdin.take().unwrap();
+    input.write_all(b"1\n").unwrap();
+    let has_queue = |node: &Program| node.call("GET", "/api/v1/resources/queues/q", "").0 == 200;
+    wait(|| has_queue(&frozen), || "nothing was pushed".to_owned());
+    frozen.signal(Signal::STOP);
+    input.write_all(b"2\n").unwrap();
+    drop(input);
+    // The request's own timeout is longer.
+    assert!(push.wait(Duration::from_mins(1)).unwrap().success());
+    assert!(has_queue(&other));
 }
 
 #[test]

@@ -122,6 +122,8 @@ fn a_list_of_both_clusters_takes_writes_but_no_change_of_roles_or_members() {
     let urls = format!("{},{}", standby.url(0), source.url(0));
     let queen = |line: &str| crate::commands::run(&urls, &line.split(' ').collect::<Vec<_>>(), b"");
     assert_eq!(queen("queue create listed").code, Some(0));
+    // Reads go to the primary too, although the standby is listed first.
+    assert!(queen("standby status --json").out.contains(r#""role":"primary""#));
     for line in ["standby promote --yes", "standby fence --yes", "cluster remove 1 --yes"] {
         assert!(queen(line).failed().contains("linked to another cluster"), "{line}");
     }
