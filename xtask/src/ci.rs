@@ -22,8 +22,13 @@ pub(crate) fn ci(args: &Args) -> anyhow::Result<()> {
     step("lints", || cargo(&lints))?;
     step("operator", || {
         must(operator::cargo()?.args(["fmt", "--check"]))?;
-        let lints = ["clippy", "--locked", "--all-targets", "--quiet", "--", "-D", "warnings"];
-        must(operator::cargo()?.args(lints))
+        // `cargo clippy` would check the Kubernetes libraries, which the unit tests have already built.
+        let mut lints = operator::cargo()?;
+        lints.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+        let warnings =
+            shell::must(lints.args(["build", "--locked", "--all-targets", "--quiet"]), STEP_LIMIT)?;
+        anyhow::ensure!(warnings.is_empty(), "{warnings}");
+        Ok(())
     })?;
     step("scripts", scripts::check)?;
     step("tidy", tidy::check)?;

@@ -86,7 +86,9 @@ pub(crate) fn need(programs: &[(&str, &str)]) -> Result<()> {
     let _installing = INSTALLING.lock();
     let limit = Duration::from_mins(15);
     let is_there = |program: &str| {
-        let found = capture(Command::new(program).arg("--version"), Duration::from_mins(1));
+        // OpenSSL 3.0 has no `--version`.
+        let argument = if program == "openssl" { "version" } else { "--version" };
+        let found = capture(Command::new(program).arg(argument), Duration::from_mins(1));
         found.is_ok_and(|done| done.status.success())
     };
     let missing = programs.iter().filter(|(program, _)| !is_there(program));

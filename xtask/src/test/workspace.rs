@@ -15,6 +15,8 @@ use crate::shell::{self, capture, tail};
 const PREFIX: &str = "workspace tests";
 /// The crates whose tests run on the simulator, and so belong to the extended suite. They have no documentation examples.
 const SIMULATED: [&str; 2] = ["sim", "relayout"];
+/// The tests of the program that need `curl` and `openssl`, and so belong to the extended suite.
+const DOCUMENTED_SETUP: &str = "grants::setup::";
 const LIMIT: Duration = Duration::from_hours(1);
 
 /// Adds the build of the tests, the tests and the documentation examples.
@@ -83,18 +85,33 @@ impl Executable {
         Some(Self { name, path: text("/executable")?.into(), package: package.to_owned() })
     }
 
+    fn command(&self) -> Command {
+        let mut command = Command::new(&self.path);
+        command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
+        command
+    }
+
     fn add(self, parts: Parts<'_, '_>, tiers: Tiers) {
         let is_simulation = SIMULATED.iter().any(|name| self.package.ends_with(name));
+        let has_nodes = self.package.ends_with("bin") && self.name.ends_with("(it)");
+        if has_nodes && tiers.extended {
+            let mut command = self.command();
+            parts.add(Lane::Waiting, format!("{PREFIX}, setup of security.md"), move || {
+                shell::need(&[("curl", "curl"), ("openssl", "openssl")])?;
+                let tally = run(command.arg(DOCUMENTED_SETUP))?;
+                ensure!(tally != Tally::default(), "no test is named {DOCUMENTED_SETUP}");
+                Ok(tally)
+            });
+        }
         if !(if is_simulation { tiers.extended } else { tiers.standard }) {
             return;
         }
         // The program's tests wait for the nodes that they start, and take longest, so they must not queue behind others.
-        let has_nodes = self.package.ends_with("bin") && self.name.ends_with("(it)");
         let (lane, threads) = if has_nodes { (Lane::Serial, 2) } else { (Lane::Busy, 1) };
+        let mut command = self.command();
         parts.add(lane, self.name, move || {
             let threads = threads * std::thread::available_parallelism()?.get();
-            let mut command = Command::new(self.path);
-            command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
+            command.args(["--skip", DOCUMENTED_SETUP]);
             if tiers.slow {
                 let seed = Rng::fresh_seed().to_string();
                 println!("{}: PROPTEST_RNG_SEED={seed}", command.get_program().display());

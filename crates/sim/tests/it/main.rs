@@ -3,3 +3,7 @@
 mod cluster;
 mod crash;
 mod damage;
+
+/// With the system's allocator, allocations take half of the time of a crash image.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
