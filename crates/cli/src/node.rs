@@ -95,7 +95,7 @@ impl Node {
                     "warning: using {url}, a standby whose data may be behind, because no primary of the list responds"
                 ));
             }
-            http = Arc::new(http.with_urls(ranked.into_iter().map(|(_, url)| url).collect()));
+            http = Arc::new(http.with_ranked(ranked));
         }
         Self::over(http, runtime)
     }

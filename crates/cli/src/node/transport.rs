@@ -17,6 +17,7 @@ use queen_tls::rustls::ClientConfig;
 use tokio::task::spawn_blocking;
 
 use super::body::{self, Body};
+use super::health::Rank;
 use super::tls::{self, TlsFiles};
 use super::{address, error, health};
 use crate::failure::Failure;
@@ -80,6 +81,12 @@ impl Http {
     /// The same connections, certificates and token for other URLs.
     pub(super) fn with_urls(&self, urls: Vec<String>) -> Self {
         Self::of(urls, lock(&self.pool).clone(), self.tls.clone(), self.authorization.clone())
+    }
+
+    /// As [`Http::with_urls`], for nodes that were just asked for their health.
+    pub(super) fn with_ranked(&self, ranked: Vec<(Rank, String)>) -> Self {
+        let urls = ranked.into_iter().map(|(rank, url)| (url, (rank != Rank::Silent).into()));
+        Self { urls: urls.collect(), ..self.with_urls(Vec::new()) }
     }
 
     pub(super) fn without_token(self) -> Self {
