@@ -90,12 +90,24 @@ pub(crate) fn check_platforms() -> Result<Tally> {
     let platforms = [("aarch64-apple-darwin", "queen"), ("x86_64-pc-windows-gnu", "queen-client")];
     for (triple, package) in platforms {
         let mut zig = zigbuild("check", triple)?;
-        let status = zig.args(["--locked", "--target", triple, "--package", package]).status();
+        zig.env("CFLAGS_aarch64_apple_darwin", format!("-I{}", apple_headers()?.display()));
+        zig.args(["--locked", "--keep-going", "--target", triple, "--package", package]);
+        let status = zig.status();
         let status = status.context("cannot run cargo-zigbuild")?;
         ensure!(status.success(), "{package} does not compile for {triple}");
         println!("{package} compiles for {triple}");
     }
     Ok(Tally { passed: platforms.len() as u64, failed: 0 })
+}
+
+/// Declares the one function that mimalloc takes from a part of Apple's SDK that Zig lacks, and returns the include directory.
+fn apple_headers() -> Result<PathBuf> {
+    let root = shell::target()?.join("apple-headers");
+    let dir = root.join("CommonCrypto");
+    fs::create_dir_all(&dir)?;
+    fs::write(dir.join("CommonCryptoError.h"), "enum { kCCSuccess = 0 };\n")?;
+    fs::write(dir.join("CommonRandom.h"), "int CCRandomGenerateBytes(void *, size_t);\n")?;
+    Ok(root)
 }
 
 /// Installs the tools and the standard library of a target, and returns a command of cargo-zigbuild.
