@@ -50,14 +50,14 @@ const LAYERS: [(&str, &[&str]); 6] = [
 ];
 
 /// Instructions and allocations per message of the `dev` profile on x86-64, for the HTTP and the core thread. They are about
-/// 10% above the counts. A change that needs more raises them, and says why.
+/// 10% above the counts with `CARGO_INCREMENTAL=0`, as in CI; an incremental build has fewer. A change that needs more raises them, and says why.
 const BUDGETS: [(&str, [[u64; 2]; 2]); 6] = [
     ("push of 1", [[175_000, 27], [66_000, 21]]),
-    ("pop of 1", [[245_000, 30], [108_000, 35]]),
+    ("pop of 1", [[254_000, 30], [108_000, 35]]),
     ("ack of 1", [[165_000, 21], [78_000, 27]]),
-    ("push of 50", [[39_500, 2], [15_700, 4]]),
-    ("pop of 50", [[19_000, 2], [21_700, 6]]),
-    ("ack of 50", [[29_500, 4], [20_800, 7]]),
+    ("push of 50", [[43_000, 2], [15_700, 4]]),
+    ("pop of 50", [[23_800, 2], [21_700, 6]]),
+    ("ack of 50", [[33_600, 4], [20_800, 7]]),
 ];
 
 /// Prints the counts, and returns whether they are within their budgets.
