@@ -9,6 +9,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -138,6 +139,8 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
+    // Boxed, so that tokio's task is compiled once for each output type, and not for each future.
+    let future: Pin<Box<dyn Future<Output = F::Output> + Send>> = Box::pin(future);
     match TASKS.try_with(Tasks::clone) {
         Ok(tasks) => tasks.spawn(future),
         Err(_) => tokio::spawn(future),
@@ -159,6 +162,7 @@ pub async fn blocking<T: Send + 'static>(
     if runs_inline() {
         return Ok(work());
     }
+    let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
 }
 
