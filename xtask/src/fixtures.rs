@@ -6,6 +6,7 @@
 mod checks;
 mod content;
 mod generate;
+mod refused;
 mod standby;
 
 use std::net::{Ipv4Addr, TcpListener};
@@ -49,6 +50,8 @@ enum Fixture {
     Groups,
     GroupsBackup,
     Standby,
+    ShrunkFreeList,
+    FailedMetaWrite,
 }
 
 impl Fixture {
@@ -58,7 +61,7 @@ impl Fixture {
 }
 
 /// Each with its name, and the first version that can write it.
-const FIXTURES: [(Fixture, &str, u64); 8] = [
+const FIXTURES: [(Fixture, &str, u64); 10] = [
     (Fixture::Stopped, "stopped", 6),
     (Fixture::Killed, "killed", 6),
     (Fixture::SharedLogs, "shared-logs", 6),
@@ -67,6 +70,8 @@ const FIXTURES: [(Fixture, &str, u64); 8] = [
     (Fixture::Groups, "groups", 7),
     (Fixture::GroupsBackup, "groups-backup", 7),
     (Fixture::Standby, "standby", 7),
+    (Fixture::ShrunkFreeList, "shrunk-free-list", 8),
+    (Fixture::FailedMetaWrite, "failed-meta-write", 8),
 ];
 
 /// Open and check the data directories and the backups written by each released commit
@@ -76,7 +81,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
     binary: Option<PathBuf>,
     /// Regenerate the fixtures of --release
-    #[arg(long, requires = "release", conflicts_with = "binary")]
+    #[arg(long, requires = "release")]
     generate: bool,
     /// Released commit: a530ce5, 931a046 or 1a8b42e
     #[arg(long, value_name = "COMMIT", requires = "generate")]
@@ -88,19 +93,15 @@ pub(crate) struct Args {
 
 /// The command.
 pub(crate) fn fixtures(args: Args) -> anyhow::Result<()> {
-    let mut tested = RELEASES.to_vec();
-    let binary = if let Some(release) = args.release.filter(|_| args.generate) {
+    if let Some(release) = args.release.filter(|_| args.generate) {
         let released = baseline::binary(release, args.baseline)?;
         for (fixture, archive) in archives(release) {
             generate::generate(fixture, (release, &released), &archive)
                 .with_context(|| archive.display().to_string())?;
         }
-        tested.retain(|other| other.version <= release.version);
-        released
-    } else {
-        args.binary.map_or_else(|| node::tested("queen"), Ok)?
-    };
-    let Tally { passed, failed } = run_of(&tested, &binary);
+    }
+    let binary = args.binary.map_or_else(|| node::tested("queen"), Ok)?;
+    let Tally { passed, failed } = run(&binary);
     ensure!(failed == 0, "{failed} fixtures failed");
     println!("{passed} fixtures passed");
     Ok(())
@@ -108,12 +109,8 @@ pub(crate) fn fixtures(args: Args) -> anyhow::Result<()> {
 
 /// Opens and checks a copy of every fixture.
 pub(crate) fn run(binary: &Path) -> Tally {
-    run_of(&RELEASES, binary)
-}
-
-fn run_of(releases: &[Release], binary: &Path) -> Tally {
     let mut tally = Tally::default();
-    for (fixture, archive) in releases.iter().copied().flat_map(archives) {
+    for (fixture, archive) in RELEASES.into_iter().flat_map(archives) {
         let checked = check(fixture, binary, &archive);
         let checked = checked.inspect_err(|error| println!("{}: {error:#}", archive.display()));
         tally.add(Tally::one(checked.is_ok()));
@@ -147,6 +144,9 @@ fn check(fixture: Fixture, binary: &Path, archive: &Path) -> anyhow::Result<()> 
         let mut restore = tool(binary, "restore");
         restore.arg("--from").arg(base.join(BACKUP)).arg("--to").arg(&options.directory);
         shell::must(&mut restore, LIMIT)?;
+    }
+    if matches!(fixture, Fixture::ShrunkFreeList | Fixture::FailedMetaWrite) {
+        doctor(&options)?;
     }
     let node = Node::start(&options)?;
     checks.verify(&[options.address])?;

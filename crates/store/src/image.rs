@@ -12,6 +12,10 @@
 //! - I6: meta pages, tree pages and free pages are together all pages up to the last one, each once.
 //! - I7: the tree of either meta page holds a sealed row with that meta page's commit number, so neither number
 //!   can be changed to bring an older tree back.
+//! - I8: as the exception to I7, the meta page with the lower number may have the tree of the commit after the other's. That tree
+//!   is then read. `mdb_env_write_meta` leaves this state when its write fails: it restores only the commit number and the last
+//!   page, after all data was synced. A flipped bit can turn a confirmed commit into the same bytes, so the other tree would
+//!   not be safe.
 //!
 //! What is handed out are the rows of the tables under those of the delta (`crate::delta`, rules D1 and D2).
 

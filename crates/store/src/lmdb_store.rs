@@ -10,7 +10,7 @@
 //! is, is damaged. LMDB maps it only after `load` or `verify` has found no fault in it with plain reads.
 //!
 //! LMDB's commit syncs the data, then writes and syncs the meta page, which lies in one sector: a power cut
-//! leaves the old tree or the new one.
+//! leaves the old tree or the new one. If that write fails, the next load completes it (rule I8 of `image`).
 //!
 //! A write is cut into small transactions (`defer`), so neither its size in memory nor its burst on the disk grows with the
 //! number of changes. The map is grown between transactions, to what the next one can need at most.
@@ -191,6 +191,13 @@ impl LmdbStore {
     fn verify_file(&mut self, on_row: OnRow<'_>) -> Result<(u64, bool), StoreError> {
         let (file, fresh) = self.file()?;
         let found = image::verify(&self.file_path, &file, on_row)?;
+        if let Some(repair) = found.repair.filter(|_| !self.poisoned) {
+            let written = RealDisk.open(&self.file_path, OpenMode::Write);
+            let written = written.and_then(|file| repair.write(&*file));
+            written.map_err(StoreError::fault(&self.file_path, "repair"))?;
+            let path = self.file_path.display();
+            tracing::warn!(commit = repair.commit, %path, "completed an interrupted commit of the store");
+        }
         self.format = found.format;
         self.used_bytes = file.len().map_err(StoreError::fault(&self.file_path, "length"))?;
         let rows = found.rows;

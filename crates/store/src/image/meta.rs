@@ -36,6 +36,11 @@ pub(crate) fn page_len(file: &dyn DiskFile) -> std::io::Result<usize> {
     Ok(if is_possible { len } else { PAGE_LEN_MIN })
 }
 
+/// Offset of the last page's number in a meta page. The commit number follows it.
+const LAST_PAGE_AT: usize = 136;
+/// Stands for the last page of a commit whose meta page does not say it.
+pub(super) const LAST_PAGE_UNKNOWN: u64 = u64::MAX;
+
 /// Length of a tree record.
 pub(super) const TREE_LEN: usize = 48;
 
@@ -95,8 +100,8 @@ impl Meta {
             Some(Self {
                 free: Tree::decode(page, 40)?,
                 main: Tree::decode(page, 88)?,
-                last_page: u64_at(page, 136)?,
-                commit: u64_at(page, 144)?,
+                last_page: u64_at(page, LAST_PAGE_AT)?,
+                commit: u64_at(page, LAST_PAGE_AT + 8)?,
             })
         })();
         let meta = meta.ok_or("has a damaged meta page")?;
@@ -107,5 +112,22 @@ impl Meta {
             && (meta.main.flags, meta.main.pad) == (0, 0)
             && meta.commit & 1 == number;
         if right { Ok(meta) } else { Err("has a damaged meta page") }
+    }
+}
+
+/// The two numbers that complete the meta page of an interrupted commit (rule I8).
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MetaRepair {
+    pub(super) last_page: u64,
+    pub(crate) commit: u64,
+}
+
+impl MetaRepair {
+    /// Writes and syncs them. They lie in one sector, so a power loss leaves both or neither.
+    pub(crate) fn write(self, file: &dyn DiskFile) -> std::io::Result<()> {
+        let offset = (self.commit & 1) * page_len(file)? as u64 + LAST_PAGE_AT as u64;
+        let numbers = [self.last_page, self.commit].map(u64::to_le_bytes);
+        file.write_all_at(numbers.as_flattened(), offset)?;
+        file.sync_data()
     }
 }

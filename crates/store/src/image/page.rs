@@ -36,6 +36,8 @@ pub(super) struct Pages {
     count: u64,
     met: Vec<u64>,
     pub(super) met_count: u64,
+    /// The highest page that was met.
+    pub(super) highest: u64,
 }
 
 impl Pages {
@@ -44,7 +46,7 @@ impl Pages {
         let page_len = page_len(&*file).map_err(StoreError::fault(&path, "read"))?;
         let count = len / page_len as u64;
         let words = usize::try_from(count.div_ceil(64)).unwrap_or(usize::MAX);
-        Ok(Self { path, file, page_len, count, met: vec![0; words], met_count: 0 })
+        Ok(Self { path, file, page_len, count, met: vec![0; words], met_count: 0, highest: 0 })
     }
 
     pub(super) fn damage(&self, reason: impl Into<String>) -> StoreError {
@@ -59,29 +61,36 @@ impl Pages {
     }
 
     /// The value of `len` bytes that starts on overflow page `first`, and how many pages it takes.
+    ///
+    /// That can be more than `len` needs: `mdb_cursor_put` keeps the pages of a value that shrinks within one transaction, and
+    /// `mdb_freelist_save` shrinks the rows of the free list.
     pub(super) fn read_big(
         &mut self,
         first: u64,
         last: u64,
         len: usize,
     ) -> Result<(Vec<u8>, u64), StoreError> {
-        let count = (HEADER - 1 + len) / self.page_len + 1;
-        if first.checked_add(count as u64).is_none_or(|end| end - 1 > last || end > self.count) {
+        let needed = (HEADER - 1 + len) / self.page_len + 1;
+        let file_pages = self.count;
+        let fits = |count: u64| {
+            first.checked_add(count).is_some_and(|end| end - 1 <= last && end <= file_pages)
+        };
+        if !fits(needed as u64) {
             return Err(self.damage("has a value that is longer than the file"));
         }
-        let mut bytes = vec![0; count * self.page_len];
+        let mut bytes = vec![0; needed * self.page_len];
         for (number, page) in (first..).zip(bytes.chunks_exact_mut(self.page_len)) {
             self.read_into(number, last, page)?;
         }
-        let right = u64_at(&bytes, 0) == Some(first)
-            && u16_at(&bytes, 10) == Some(OVERFLOW)
-            && u32_at(&bytes, 12).map(|pages| pages as usize) == Some(count);
-        if !right {
+        let is_overflow = u64_at(&bytes, 0) == Some(first) && u16_at(&bytes, 10) == Some(OVERFLOW);
+        let count = u32_at(&bytes, 12).map_or(0, u64::from);
+        if !is_overflow || count < needed as u64 || !fits(count) {
             return Err(self.damage(format!("has a damaged overflow page {first}")));
         }
+        (first + needed as u64..first + count).try_for_each(|number| self.meet(number))?;
         bytes.drain(..HEADER);
         bytes.truncate(len);
-        Ok((bytes, count as u64))
+        Ok((bytes, count))
     }
 
     /// Notes a page that is listed as free; it may lie behind the file's end.
@@ -92,8 +101,13 @@ impl Pages {
         if number < self.count {
             return self.meet(number);
         }
-        self.met_count += 1;
+        self.count_met(number);
         Ok(())
+    }
+
+    fn count_met(&mut self, number: u64) {
+        self.met_count += 1;
+        self.highest = self.highest.max(number);
     }
 
     fn read_into(&mut self, number: u64, last: u64, page: &mut [u8]) -> Result<(), StoreError> {
@@ -120,7 +134,7 @@ impl Pages {
         match word {
             Some(word) if *word & bit == 0 => {
                 *word |= bit;
-                self.met_count += 1;
+                self.count_met(number);
                 Ok(())
             }
             _ => Err(self.damage(format!("uses page {number} twice"))),

@@ -7,7 +7,7 @@ use queen_io::DiskFile;
 use queen_state::Keyspace;
 
 use super::bytes::{u32_at, u64_at};
-use super::meta::{Meta, TREE_LEN, Tree};
+use super::meta::{LAST_PAGE_UNKNOWN, Meta, MetaRepair, TREE_LEN, Tree};
 use super::overlay::Overlay;
 use super::page::Pages;
 use super::walk::{KeyOrder, Row, walk};
@@ -31,6 +31,8 @@ pub(crate) struct Verified {
     pub(crate) batches_end: u64,
     /// The rows of the delta.
     pub(crate) deferred: KeySet,
+    /// What must be written before LMDB opens the file.
+    pub(crate) repair: Option<MetaRepair>,
 }
 
 /// Reads everything; rows go to `on_row` in order, before it is known that all of the file is good.
@@ -39,9 +41,8 @@ pub(crate) fn verify(
     file: &Arc<dyn DiskFile>,
     on_row: OnRow<'_>,
 ) -> Result<Verified, StoreError> {
-    let (newest, older) = read_metas(path, file)?;
     let seals = Seals::new();
-    check_older(path, file, &older, &seals)?;
+    let newest = newest_commit(path, file, &seals)?;
 
     let mut pages = Pages::new(path.to_owned(), Arc::clone(file))?;
     read_meta(&mut pages, 0)?;
@@ -97,14 +98,17 @@ pub(crate) fn verify(
         return Err(pages.damage(format!("has a table of unknown name {name:?}")));
     }
     let format = own.format.unwrap_or(FORMAT);
-    let recorded = own.finish(path, newest.commit)?;
+    let recorded = own.finish(path)?;
+    check_commit(path, &newest, recorded.commit)?;
     if let Some(table) = recorded.difference(&found) {
         let (is, was) = (found.rows(table), recorded.rows(table));
         let reason = format!("does not hold the rows that its last commit counted ({is} of {was})");
         return Err(row_damage(path, table, &[], reason));
     }
-    check_free(&mut pages, &newest)?;
-    Ok(Verified { rows, format, pending, delta_bytes, batches_end, deferred })
+    let last_page = check_free(&mut pages, &newest)?;
+    let repair = (newest.last_page == LAST_PAGE_UNKNOWN)
+        .then_some(MetaRepair { last_page, commit: newest.commit });
+    Ok(Verified { rows, format, pending, delta_bytes, batches_end, deferred, repair })
 }
 
 /// Where rows go, and how many went there.
@@ -212,20 +216,42 @@ fn read_meta(pages: &mut Pages, number: u64) -> Result<Meta, StoreError> {
     Meta::decode(&page, number).map_err(|reason| pages.damage(reason))
 }
 
-/// Rule I7 for the older meta page. LMDB keeps the tree of the last commit but one whole: its pages are reused
-/// only by the commit that replaces its meta page.
-fn check_older(
+/// The meta page of the latest commit. Rules I7, for the other meta page, and I8.
+fn newest_commit(path: &Path, file: &Arc<dyn DiskFile>, seals: &Seals) -> Result<Meta, StoreError> {
+    let (higher, lower) = read_metas(path, file)?;
+    let lower = Meta { last_page: LAST_PAGE_UNKNOWN, ..lower };
+    let commit = recorded_commit(path, file, &lower, seals)?;
+    if commit.checked_sub(1) == Some(higher.commit) {
+        check_commit(path, &higher, recorded_commit(path, file, &higher, seals)?)?;
+        return Ok(Meta { commit, ..lower });
+    }
+    check_commit(path, &lower, commit)?;
+    if higher.last_page == LAST_PAGE_UNKNOWN {
+        return Err(StoreError::damage(path, "has a damaged meta page"));
+    }
+    Ok(higher)
+}
+
+fn check_commit(path: &Path, meta: &Meta, recorded: u64) -> Result<(), StoreError> {
+    if meta.commit == recorded {
+        return Ok(());
+    }
+    Err(StoreError::damage(path, "has a meta page with a changed commit number"))
+}
+
+/// The commit number in the tree of a meta page. The trees of both are whole: LMDB reuses the pages of one only after its meta
+/// page was replaced.
+fn recorded_commit(
     path: &Path,
     file: &Arc<dyn DiskFile>,
-    older: &Meta,
+    meta: &Meta,
     seals: &Seals,
-) -> Result<(), StoreError> {
+) -> Result<u64, StoreError> {
     let mut pages = Pages::new(path.to_owned(), Arc::clone(file))?;
-    let tables = tables(&mut pages, older)?;
-    let meta = table_of(&tables, Keyspace::Meta.into());
+    let tables = tables(&mut pages, meta)?;
     let mut own = Own::default();
-    if let Some(meta) = meta {
-        walk(&mut pages, meta, older.last_page, KeyOrder::Bytes, &mut |row| match open(
+    if let Some(tree) = table_of(&tables, Keyspace::Meta.into()) {
+        walk(&mut pages, tree, meta.last_page, KeyOrder::Bytes, &mut |row| match open(
             seals,
             Keyspace::Meta.into(),
             &row,
@@ -234,7 +260,7 @@ fn check_older(
             _ => Ok(()),
         })?;
     }
-    own.finish(path, older.commit).map(drop)
+    Ok(own.finish(path)?.commit)
 }
 
 /// The trees of all tables, by name.
@@ -258,8 +284,8 @@ pub(super) fn table_of(tables: &[(Vec<u8>, Tree)], table: TableName) -> Option<T
     tables.iter().find(|(name, _)| name == table.name().as_bytes()).map(|(_, tree)| *tree)
 }
 
-/// Rule I6. A free row is a count and the numbers of that many pages.
-fn check_free(pages: &mut Pages, meta: &Meta) -> Result<(), StoreError> {
+/// Rule I6; returns the last page. A free row is a count and the numbers of that many pages.
+fn check_free(pages: &mut Pages, meta: &Meta) -> Result<u64, StoreError> {
     let mut free = Vec::new();
     let mut right = true;
     walk(pages, meta.free, meta.last_page, KeyOrder::Numbers, &mut |row| {
@@ -282,10 +308,11 @@ fn check_free(pages: &mut Pages, meta: &Meta) -> Result<(), StoreError> {
     }
     // A page behind the file's end has no place in the set of pages met.
     free.sort_unstable();
-    if free.is_sorted_by(|a, b| a < b) && pages.met_count == meta.last_page.saturating_add(1) {
-        return Ok(());
+    let last = if meta.last_page == LAST_PAGE_UNKNOWN { pages.highest } else { meta.last_page };
+    let (met, all) = (pages.met_count, last.saturating_add(1));
+    if free.is_sorted_by(|a, b| a < b) && met == all {
+        return Ok(last);
     }
-    let (met, all) = (pages.met_count, meta.last_page.saturating_add(1));
     Err(pages.damage(format!("has lost track of its pages ({met} of {all})")))
 }
 
@@ -317,16 +344,10 @@ impl Own {
         Ok(())
     }
 
-    fn finish(self, path: &Path, commit: u64) -> Result<Sums, StoreError> {
+    fn finish(self, path: &Path) -> Result<Sums, StoreError> {
         if self.format.is_none() {
             return Err(StoreError::damage(path, "has no format row"));
         }
-        match self.sums {
-            Some(sums) if sums.commit == commit => Ok(sums),
-            Some(_) => {
-                Err(StoreError::damage(path, "has a meta page with a changed commit number"))
-            }
-            None => Err(StoreError::damage(path, "has no row of counts")),
-        }
+        self.sums.ok_or_else(|| StoreError::damage(path, "has no row of counts"))
     }
 }

@@ -12,7 +12,9 @@ use super::*;
 use crate::suite::{Model, load, random_changes};
 
 mod deferred;
+mod failed_meta;
 mod page_size;
+mod random_commits;
 
 const OPTIONS: LmdbOptions = LmdbOptions { map_bytes: 1 << 20, headroom_bytes: 4 << 20 };
 
