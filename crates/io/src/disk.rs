@@ -79,7 +79,7 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Whether a file or directory of this name exists.
     fn exists(&self, path: &Path) -> io::Result<bool>;
-    /// Room of the volume that holds `path`; `None` for a simulated one, which has no end.
+    /// Room of the volume that holds `path`; `None` if it reports no size.
     fn space(&self, _path: &Path) -> io::Result<Option<Space>> {
         Ok(None)
     }

@@ -119,6 +119,10 @@ impl Disk for RealDisk {
 
     fn space(&self, path: &Path) -> io::Result<Option<Space>> {
         let volume = rustix::fs::statvfs(path)?;
+        // A tmpfs without a limit, and some network and FUSE file systems, report no size.
+        if volume.f_blocks == 0 || volume.f_frsize == 0 {
+            return Ok(None);
+        }
         let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
         let used = bytes(volume.f_blocks.saturating_sub(volume.f_bfree));
         // Some file systems make room for files as they need it, and say 0.
@@ -221,6 +225,12 @@ mod tests {
         symlink(&dir, &dir_link).unwrap();
         assert!(RealDisk.sync_dir(&dir_link).is_err());
         assert!(RealDisk.create_dir(&dir_link).is_err());
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_volume_without_a_size_is_not_full() {
+        assert_eq!(RealDisk.space(Path::new("/proc")).unwrap(), None);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Creates, checks and locks a data directory before it is opened.
 
+mod file_system;
+
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -18,6 +20,7 @@ pub fn acquire(path: &Path) -> anyhow::Result<(PathBuf, File)> {
     make_dir(&dir)?;
     check_finished(&dir)?;
     warn_of_others(&dir)?;
+    file_system::warn(&dir);
     let lock = lock(&dir)?;
     Ok((dir, lock))
 }

@@ -128,7 +128,9 @@ fn users_find_everything_under_any_layout() {
         assert!(!text(&doctor.stdout).contains("FINDING"), "{doctor:?}");
         let node = Program::start(&dir, &[KEY, SEGMENT]).unwrap();
         let log = node.logged();
-        assert!(!log.contains("WARN") && !log.contains("ERROR"), "{log}");
+        // The temporary directory may be on tmpfs.
+        let mut lines = log.lines().filter(|line| !line.contains("unsuitable file system"));
+        assert!(!lines.any(|line| line.contains("WARN") || line.contains("ERROR")), "{log}");
         let mut client = Client::new(node.address());
         ack(&mut client, &held);
         for queue in QUEUES {

@@ -1,6 +1,7 @@
 //! The directory and its lock, taken without writing: a node that runs keeps the examiner out, and the other way round.
 
 use std::fs::{File, OpenOptions};
+use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -21,7 +22,7 @@ pub(crate) fn open_plain(path: &Path, options: &mut OpenOptions) -> std::io::Res
     if file.metadata()?.is_file() {
         return Ok(file);
     }
-    Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, "is not a regular file"))
+    Err(std::io::Error::new(ErrorKind::InvalidInput, "is not a regular file"))
 }
 
 /// Takes the lock; `None` where there is no lock file, because no node has ever been there.
@@ -33,14 +34,22 @@ pub(crate) fn take(dir: &Path) -> Result<Option<File>, Failure> {
         return Err(Failure::said(format!("{} is not a directory", dir.display())));
     }
     let path = dir.join("queen.lock");
-    let file = match open_plain(&path, OpenOptions::new().read(true)) {
+    // NFS grants an exclusive lock only on a descriptor that may write. A shared lock also keeps a node out.
+    let mut opened = open_plain(&path, OpenOptions::new().read(true).write(true));
+    let is_read_only = opened.as_ref().is_err_and(|error| {
+        matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem)
+    });
+    if is_read_only {
+        opened = open_plain(&path, OpenOptions::new().read(true));
+    }
+    let file = match opened {
         Ok(file) => file,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => {
             return Err(Failure::said(format!("{} cannot be opened: {error}", path.display())));
         }
     };
-    match file.try_lock() {
+    match if is_read_only { file.try_lock_shared() } else { file.try_lock() } {
         Ok(()) => Ok(Some(file)),
         Err(std::fs::TryLockError::WouldBlock) => Err(Failure::said(format!(
             "{} is in use by another process: stop the node first, or use a copy that was made while it was stopped",
@@ -48,6 +57,28 @@ pub(crate) fn take(dir: &Path) -> Result<Option<File>, Failure> {
         ))),
         Err(std::fs::TryLockError::Error(error)) => {
             Err(Failure::said(format!("{} cannot be locked: {error}", path.display())))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn the_lock_is_exclusive_only_on_a_writable_descriptor() {
+        for mode in [0o600, 0o400] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("queen.lock");
+            let other = File::create(&path).unwrap();
+            other.set_permissions(Permissions::from_mode(mode)).unwrap();
+            let lock = take(dir.path()).unwrap().unwrap();
+            let is_writable = rustix::fs::fcntl_getfl(&lock).unwrap().contains(OFlags::RDWR);
+            assert!(other.try_lock().is_err(), "a node could start");
+            assert_eq!(other.try_lock_shared().is_err(), is_writable);
         }
     }
 }
