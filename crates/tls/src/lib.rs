@@ -10,6 +10,7 @@
 
 #![forbid(unsafe_code)]
 
+mod ec_key;
 mod handshake;
 mod material;
 mod metrics;

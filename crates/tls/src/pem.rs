@@ -12,6 +12,8 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{self, RootCertStore};
 
+use crate::ec_key;
+
 /// Several times the size of an operating system's CA bundle.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -160,13 +162,30 @@ impl KeyPairFiles {
     /// # Errors
     /// A file is invalid, or the key does not belong to the first certificate.
     pub fn read(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
-        let (chain, key) = (self.certificate.certificates()?, self.key.key()?);
+        let (chain, key) = self.parse()?;
         self.certify(chain.clone(), key.clone_key())?;
         Ok((chain, key))
     }
 
     pub(crate) fn load(&self) -> Result<CertifiedKey, TlsError> {
-        self.certify(self.certificate.certificates()?, self.key.key()?)
+        let (chain, key) = self.parse()?;
+        self.certify(chain, key)
+    }
+
+    fn parse(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
+        let (chain, key) = (self.certificate.certificates()?, self.key.key()?);
+        let loads = |key: &PrivateKeyDer<'_>| {
+            provider().key_provider.load_private_key(key.clone_key()).is_ok()
+        };
+        let completed = chain.first().filter(|_| !loads(&key));
+        match completed.and_then(|certificate| ec_key::with_public_key(&key, certificate)) {
+            None => Ok((chain, key)),
+            Some(completed) if loads(&completed) => Ok((chain, completed)),
+            Some(_) => Err(self.key.error(format_args!(
+                "does not match the first certificate in {}, or its curve is not P-256 or P-384",
+                self.certificate
+            ))),
+        }
     }
 
     fn certify(

@@ -4,6 +4,8 @@ use std::fs;
 use std::io;
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use metrics::NoopRecorder;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{CertificateParams, date_time_ymd};
@@ -65,6 +67,23 @@ async fn link(from: &PeerTls, address: &str, to: &PeerTls) -> Result<(), String>
     let (connected, accepted) = tokio::join!(from.connect(address, near), to.accept(far));
     assert_eq!(connected.is_ok(), accepted.is_ok());
     connected.map(drop).map_err(|error| error.to_string())
+}
+
+#[test]
+fn a_key_without_its_public_key_is_completed_from_the_certificate() {
+    // What `keytool -keyalg EC -groupname secp384r1` writes before the 48 bytes of the key.
+    const KEYTOOL_HEAD: &str = "ME4CAQAwEAYHKoZIzj0CAQYFK4EEACIENzA1AgEBBDA=";
+    let pki = Pki::new("ca");
+    let (paths, other) = (pki.issue("node"), pki.issue("other"));
+    let (_, full) = paths.pair().read().unwrap();
+    let key = [&STANDARD.decode(KEYTOOL_HEAD).unwrap(), &full.secret_der()[35..83]].concat();
+    let [begin, end] = ["BEGIN", "END"].map(|word| format!("-----{word} PRIVATE KEY-----"));
+    fs::write(&paths.key, format!("{begin}\n{}\n{end}\n", STANDARD.encode(key))).unwrap();
+    paths.peer(PeerMode::Require).unwrap();
+    let (_, key) = paths.pair().read().unwrap();
+    crate::pem::provider().key_provider.load_private_key(key).unwrap();
+    let error = Paths { key: paths.key, ..other }.pair().read().unwrap_err().to_string();
+    assert!(error.contains("does not match the first certificate in"), "{error}");
 }
 
 #[test]
