@@ -2,12 +2,15 @@
 //!
 //! What bodies take together is reserved before it is read: the declared length at once, a body without one
 //! in steps. The reservation is kept until the request is answered, because the handler works on the bytes.
+//!
+//! The first bytes of a body that waits are in a buffer already: the socket's, or that of its HTTP/2 stream. They have a second
+//! budget of the same size, for which nothing waits.
 
 pub mod gzip;
 
 use std::fmt::Display;
 use std::future::Future;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -20,6 +23,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::error::ApiError;
 
+/// Bytes that a client may send on an HTTP/2 stream before they are read.
+pub const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// Bytes of all bodies together at least; twice the limit of one body when that is more.
 const BODIES_BYTES_MIN: usize = 256 << 20;
 /// Bytes of every body that are not counted: acks are let through while pushes fill the budget.
@@ -42,6 +47,8 @@ pub struct BodyLimit {
 #[derive(Debug)]
 pub struct BodyBudget {
     units: Semaphore,
+    /// For the buffered bytes of bodies that wait.
+    unread_units: Semaphore,
     /// The most that one reservation counts.
     units_max: usize,
     wait: Duration,
@@ -66,7 +73,8 @@ impl BodyBudget {
 
     fn of(bytes: usize, wait: Duration) -> Self {
         let units = bytes.div_ceil(UNIT_BYTES).min(Semaphore::MAX_PERMITS);
-        Self { units: Semaphore::new(units), units_max: usize::MAX, wait }
+        let (units, unread_units) = (Semaphore::new(units), Semaphore::new(units));
+        Self { units, unread_units, units_max: usize::MAX, wait }
     }
 
     /// Shrinks the budget to `bytes`. One reservation counts at most half of it, so that a body of any size can still be
@@ -74,7 +82,7 @@ impl BodyBudget {
     pub fn at_most(self, bytes: u64) -> Self {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         let units = (bytes / UNIT_BYTES).min(self.units.available_permits());
-        Self { units: Semaphore::new(units), units_max: units / 2, ..self }
+        Self { units_max: units / 2, ..Self::of(units * UNIT_BYTES, self.wait) }
     }
 
     fn units_for(&self, bytes: usize) -> usize {
@@ -101,14 +109,39 @@ impl BodyBudget {
         Ok(())
     }
 
+    /// Runs `wait` while a body of so many bytes stays unread. If it does wait, the body's buffered bytes count meanwhile.
+    ///
+    /// # Errors
+    /// Those of `wait`, and 429 when too many bodies wait.
+    pub fn while_unread<'a, T>(
+        &'a self,
+        bytes: usize,
+        mut wait: Pin<&'a mut impl Future<Output = Result<T, ApiError>>>,
+    ) -> impl Future<Output = Result<T, ApiError>> {
+        let mut buffered = None;
+        std::future::poll_fn(move |context| {
+            let poll = wait.as_mut().poll(context);
+            if poll.is_pending() && bytes > FREE_BYTES && buffered.is_none() {
+                let units = self.units_for(bytes.min(STREAM_WINDOW_BYTES as usize));
+                let taken =
+                    self.unread_units.try_acquire_many(u32::try_from(units).unwrap_or(u32::MAX));
+                buffered = Some(taken.map_err(|_| ApiError::bodies_overloaded())?);
+            }
+            poll
+        })
+    }
+
     /// The first part of a body, waited for.
     async fn reserve(&self, bytes: usize) -> Result<SemaphorePermit<'_>, ApiError> {
         let units = u32::try_from(self.units_for(bytes)).unwrap_or(u32::MAX);
-        match tokio::time::timeout(self.wait, self.units.acquire_many(units)).await {
-            Ok(Ok(room)) => Ok(room),
-            // The semaphore is never closed.
-            Ok(Err(_)) | Err(_) => Err(ApiError::bodies_overloaded()),
-        }
+        let room = pin!(async {
+            match tokio::time::timeout(self.wait, self.units.acquire_many(units)).await {
+                Ok(Ok(room)) => Ok(room),
+                // The semaphore is never closed.
+                Ok(Err(_)) | Err(_) => Err(ApiError::bodies_overloaded()),
+            }
+        });
+        self.while_unread(bytes + FREE_BYTES, room).await
     }
 }
 
@@ -341,6 +374,20 @@ mod tests {
         drop(first);
         assert_eq!(status(full(2 << 20), &budget).await, Ok(2 << 20));
         assert_eq!(budget.units.available_permits(), (4 << 20) / UNIT_BYTES);
+    }
+
+    #[tokio::test]
+    async fn the_buffers_of_waiting_bodies_are_bounded() {
+        let budget = BodyBudget::of(2 * STREAM_WINDOW_BYTES as usize, Duration::MAX);
+        let body = || status(full(400 << 10), &budget);
+        let first = read(full(400 << 10), LIMIT, &budget, pending()).await.unwrap();
+        let one_too_many = async {
+            assert_eq!(body().await, Err(429));
+            drop(first);
+        };
+        let (second, third, ()) = tokio::join!(biased; body(), body(), one_too_many);
+        assert_eq!([second, third], [Ok(400 << 10); 2]);
+        assert_eq!(budget.unread_units.available_permits(), budget.units.available_permits());
     }
 
     #[tokio::test]

@@ -548,7 +548,8 @@ impl From<CallError> for ApiError {
                 let seconds = 1 + u32::from(crate::attempt::new_id().0[15]) % 5;
                 Self::unavailable("memory_pressure", text).retry_after(seconds)
             }
-            CallError::NotServing(_) => Self::unavailable("retry", text),
+            // A client behind a load balancer reaches another node only on a new connection.
+            CallError::NotServing(_) => Self::unavailable("retry", text).closing(),
             CallError::Overloaded { retry_after_s } => {
                 let status = StatusCode::TOO_MANY_REQUESTS;
                 let seconds = retry_after_s.clamp(1, 5);

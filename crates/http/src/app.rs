@@ -10,9 +10,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::StatusCode;
 use hyper::body::Body;
 use hyper::http::request::Parts;
+use hyper::{StatusCode, Version};
 use queen_api::{Admission, Api, CallError, DynApi, Health, Place};
 use queen_groups::Gate;
 use queen_http_core::attempt::{self, Attempt};
@@ -255,6 +255,7 @@ impl<A: Api> App<A> {
             _ => (None, group.unwrap_or(0)),
         };
         let wait = Self::leader_wait(parts, route);
+        let unread = buffered_bytes(parts, &body);
         let leader = match rules.locality {
             _ if fan_out.is_some() => None,
             Locality::LeaderIfAny => {
@@ -263,7 +264,10 @@ impl<A: Api> App<A> {
                 }
                 None
             }
-            _ => self.leader(parts, (route, group), wait).await?,
+            _ => {
+                let leader = pin!(self.leader(parts, (route, group), wait));
+                self.bodies.while_unread(unread, leader).await?
+            }
         };
         let most = self.options.body_bytes_max;
         let limit = BodyLimit {
@@ -278,7 +282,8 @@ impl<A: Api> App<A> {
         if is_admitted {
             let bytes = self.expected(&body)?;
             let room = self.room((group, caller.tenant), bytes.min(HELD_BYTES), stopping.as_mut());
-            let room = match room.await {
+            let room = self.bodies.while_unread(unread, pin!(room)).await;
+            let room = match room {
                 Ok(room) => room,
                 Err(refused) => return Err(Box::pin(Self::refuse(refused, body, bytes)).await),
             };
@@ -610,6 +615,15 @@ impl<A: Api> App<A> {
             admission = api.admit_for(tenant, bytes) => Ok(admission?),
             () = stopping => Err(ApiError::stopping()),
         }
+    }
+}
+
+/// About the bytes of a body that HTTP/2 buffers in this process until they are read. Over HTTP/1 the kernel holds them.
+fn buffered_bytes(parts: &Parts, body: &impl Body) -> usize {
+    match (parts.version, body.size_hint().exact()) {
+        (Version::HTTP_2, None) => CHUNKED_BYTES,
+        (Version::HTTP_2, Some(bytes)) => usize::try_from(bytes).unwrap_or(usize::MAX),
+        _ => 0,
     }
 }
 

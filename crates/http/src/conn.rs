@@ -30,6 +30,7 @@ use queen_http_core::budget::Taker;
 use rustix::event::{PollFd, Timespec};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep};
 
 use crate::delivery::Unsent;
@@ -64,6 +65,8 @@ pub(crate) struct Activity {
     pub(crate) unsent: Unsent,
     /// The server is stopping, so the next response closes the connection.
     pub(crate) is_draining: AtomicBool,
+    /// Ends an HTTP/2 connection with GOAWAY, after the requests that are running.
+    pub(crate) finish: Notify,
     /// Another node opened the connection.
     pub(crate) is_peer: AtomicBool,
     /// The client's address.

@@ -26,14 +26,15 @@ use std::time::Duration;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::service::service_fn;
-use hyper::{Request, Version};
+use hyper::{Request, StatusCode, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use queen_api::Api;
 use queen_http_core::attempt;
+use queen_http_core::body::STREAM_WINDOW_BYTES;
 use queen_http_core::options::ServeOptions;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
+use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio_util::either::Either;
 use tracing::{debug, warn};
 
@@ -50,10 +51,9 @@ use overflow::{Overflowed, SILENCE_MAX, Slot, Slots};
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// Streams of one HTTP/2 connection: the requests of a busy client, each of which may be a parked pop.
 const HTTP2_STREAMS_MAX: u32 = 1024;
-/// Window of a stream: a push body of this size comes without a pause.
-const HTTP2_STREAM_WINDOW: u32 = 1 << 20;
-/// Window of a connection.
-const HTTP2_CONNECTION_WINDOW: u32 = 4 << 20;
+/// Window of a connection. hyper returns window only for bytes that are read, so with any less, the streams that wait could
+/// use it up and stall the others. `BodyBudget` bounds the memory.
+const HTTP2_CONNECTION_WINDOW: u32 = HTTP2_STREAMS_MAX * STREAM_WINDOW_BYTES;
 /// How often a silent HTTP/2 connection is asked whether its client is still there.
 const HTTP2_PING: Duration = Duration::from_secs(20);
 /// How long to wait when the process has no file descriptor left for a connection.
@@ -166,7 +166,7 @@ fn builder(keep_alive: bool) -> auto::Builder<TokioExecutor> {
         .http2()
         .timer(TokioTimer::new())
         .max_concurrent_streams(HTTP2_STREAMS_MAX)
-        .initial_stream_window_size(HTTP2_STREAM_WINDOW)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
         .max_header_list_size(64 * 1024)
         .keep_alive_interval(HTTP2_PING)
@@ -215,8 +215,7 @@ impl<A: Api> Connection<A> {
         let app = &service.app;
         let open = app.guard.connections.clone();
         open.increment(1);
-        let first_request = Notify::new();
-        let (kind, started) = (&slot, &first_request);
+        let kind = &slot;
         if let Err(error) = stream.set_nodelay(true) {
             // The client is gone already; the first read says so too.
             debug!(%error, "failed to set TCP_NODELAY");
@@ -263,7 +262,7 @@ impl<A: Api> Connection<A> {
                 && (matches!(kind, Slot::Overflow(_))
                     || of_service.is_draining.load(Ordering::Relaxed))
             {
-                started.notify_one();
+                of_service.finish.notify_one();
             }
             let waits = request.uri().path().starts_with(POPS);
             let running = of_service.start(is_http2, waits);
@@ -278,6 +277,10 @@ impl<A: Api> Connection<A> {
                 };
                 if answer.headers().contains_key(CONNECTION) {
                     activity.leaves_unread.store(true, Ordering::Relaxed);
+                    // hyper drops the header from an HTTP/2 response. An unread body needs no more than the stream's reset.
+                    if is_http2 && answer.status() == StatusCode::SERVICE_UNAVAILABLE {
+                        activity.finish.notify_one();
+                    }
                 } else if !is_http2 && activity.is_draining.load(Ordering::Relaxed) {
                     answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 }
@@ -287,7 +290,7 @@ impl<A: Api> Connection<A> {
         });
         let mut connection = pin!(builder.serve_connection(TokioIo::new(transport), service));
         loop {
-            let mut next = pin!(signal::next(&first_request, &activity, &mut phase));
+            let mut next = pin!(signal::next(&activity, &mut phase));
             let event =
                 poll_fn(|context| match signal::poll_if_woken(next.as_mut(), &activity, context) {
                     Poll::Ready(signal) => Poll::Ready(Ok(signal)),

@@ -19,6 +19,7 @@ mod examine;
 mod grants;
 mod groups;
 mod host;
+mod http2;
 mod key_rotation;
 mod library;
 mod locks;

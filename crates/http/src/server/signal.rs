@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 
@@ -55,18 +55,14 @@ pub(super) fn poll_if_woken(
 }
 
 /// Waits for the next signal.
-pub(super) async fn next(
-    last_request: &Notify,
-    activity: &Activity,
-    phase: &mut watch::Receiver<Phase>,
-) -> Signal {
+pub(super) async fn next(activity: &Activity, phase: &mut watch::Receiver<Phase>) -> Signal {
     let mut peer_deadline = None;
     loop {
         tokio::select! {
             // Boxed, so that the timer is not part of every connection's task.
             () = async { if let Some(at) = peer_deadline { Box::pin(sleep_until(at)).await } },
                 if peer_deadline.is_some() => return Signal::Finish,
-            () = last_request.notified() => return Signal::Finish,
+            () = activity.finish.notified() => return Signal::Finish,
             () = activity.taker.ended() => {
                 debug!("connection closed: the client is not reading, and other responses need the memory");
                 return Signal::Close;

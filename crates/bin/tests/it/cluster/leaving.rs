@@ -19,6 +19,7 @@ fn a_follower_that_was_removed_says_so() {
     let (status, answer) = trio.call(removed, "GET", "/api/v1/resources/queues", "");
     // No election helps it.
     assert!(status == 503 && answer.contains("was removed"), "{answer}");
+    crate::http2::assert_sends_clients_away(&trio.http(removed));
     push(&trio, through, 1);
 }
 

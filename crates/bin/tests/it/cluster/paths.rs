@@ -81,6 +81,7 @@ fn a_follower_that_cannot_connect_to_the_leader_says_so_and_refuses_requests() {
             let (status, response) = trio.call(follower, method, path, body);
             assert!(status == 503 && response.contains(port), "{path}: {status} {response}");
         }
+        crate::http2::assert_sends_clients_away(&direct[follower].to_string());
         for through in [leader, follower] {
             let status = run(&format!("http://{}", direct[through]), &["cluster", "status"], b"");
             let said = &status.said;
