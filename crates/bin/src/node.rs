@@ -1,5 +1,6 @@
 //! Opens the data directory and makes the node of it.
 
+mod end;
 mod failure;
 mod groups;
 mod tokens;
@@ -12,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use futures_util::future::select_all;
 use metrics::{NoopRecorder, Recorder};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use queen_api::Api;
@@ -165,19 +165,13 @@ impl start::Broker for OpenNode {
     }
 
     fn must_end(&self) -> impl Future<Output = End> + Send + 'static {
-        let ends = select_all(self.nodes.iter().map(|node| Box::pin(node.must_end())));
+        let end = end::must_end(&self.nodes);
         let exit = failure::exit_after_storage_failure(&self.nodes);
         let is_exit_wanted = self.exits_on_storage_failure;
         async move {
-            let ended = tokio::select! {
-                ended = ends => ended,
+            tokio::select! {
+                end = end => end,
                 never = exit, if is_exit_wanted => match never {},
-            };
-            match ended {
-                (End::Damage(reason), group, others) if !others.is_empty() => {
-                    End::Damage(format!("Raft group {group}: {reason}"))
-                }
-                (end, ..) => end,
             }
         }
     }
@@ -312,6 +306,8 @@ fn options(settings: &NodeSettings, dir: PathBuf) -> anyhow::Result<NodeOptions>
         ..queen_qlog::Options::new(dir.join("qlog"))
     };
     let cluster = cluster(settings, &dir)?;
+    // A shorter limit would expire between two heartbeats.
+    let heard_min = cluster.as_ref().map(|it| (2 * it.heartbeat).min(it.election));
     Ok(NodeOptions {
         qlog,
         dir,
@@ -365,7 +361,7 @@ fn options(settings: &NodeSettings, dir: PathBuf) -> anyhow::Result<NodeOptions>
         readiness: Readiness {
             heard_max: match settings.ready_quorum_ms {
                 0 => Duration::MAX,
-                limit => Duration::from_millis(limit),
+                limit => Duration::from_millis(limit).max(heard_min.unwrap_or_default()),
             },
             behind_max: settings.ready_lag_entries,
             lag_max: Duration::from_millis(settings.ready_lag_ms),

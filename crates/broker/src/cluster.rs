@@ -16,8 +16,6 @@ use crate::readiness::Readiness;
 use crate::shared::Shared;
 pub(crate) use members::{change_members, compare_members, members, stats, transfer_leadership};
 
-/// A leader that a majority has not answered for this long serves nobody: another one may have been elected.
-const QUORUM_AGE_MAX: Duration = Duration::from_millis(1500);
 /// A follower that is behind applies something within this time, however little is written.
 const STUCK_MAX: Duration = Duration::from_secs(15);
 /// How often a call that waits for a leader looks again.
@@ -102,8 +100,9 @@ fn disk_problem(stall: Duration) -> String {
     format!("a write to this node's disk has not completed for {seconds} s: check the disk")
 }
 
+/// A leader that no majority has answered within the lease serves nobody: another one may have been elected.
 fn quorum_answers(cluster: &Cluster) -> bool {
-    cluster.quorum_age().is_none_or(|age| age < QUORUM_AGE_MAX)
+    cluster.quorum_age().is_none_or(|age| age < cluster.lease())
 }
 
 /// A node's standing in its cluster.
@@ -209,7 +208,7 @@ fn role(
         return ("learner", Some(reason));
     }
     if shared.lifecycle.is_leading() {
-        return ("leader", leader_problem(view.quorum_age, cluster.commit_stall()));
+        return ("leader", leader_problem(quorum_answers(cluster), cluster.commit_stall()));
     }
     let Some(own) = own else {
         let reason = if view.members.is_empty() {
@@ -231,8 +230,8 @@ fn role(
 }
 
 /// Why a leader is not healthy. Heartbeats can succeed while entries do not commit, so both are checked.
-fn leader_problem(quorum_age: Option<Duration>, commit_stall: Option<Duration>) -> Option<String> {
-    if quorum_age.is_some_and(|age| age >= QUORUM_AGE_MAX) {
+fn leader_problem(has_quorum: bool, commit_stall: Option<Duration>) -> Option<String> {
+    if !has_quorum {
         return Some("this leader cannot reach a majority of the voters".to_owned());
     }
     let seconds = commit_stall?.as_secs();
@@ -248,12 +247,10 @@ mod tests {
 
     #[test]
     fn a_leader_that_cannot_commit_is_not_healthy() {
-        let (recent, long) = (Some(Duration::from_millis(50)), Some(Duration::from_secs(7)));
-        assert_eq!(leader_problem(recent, None), None);
-        assert!(
-            leader_problem(recent, long).unwrap().contains("cannot commit: no progress for 7 s")
-        );
-        assert!(leader_problem(long, long).unwrap().contains("cannot reach a majority"));
+        let long = Some(Duration::from_secs(7));
+        assert_eq!(leader_problem(true, None), None);
+        assert!(leader_problem(true, long).unwrap().contains("cannot commit: no progress for 7 s"));
+        assert!(leader_problem(false, long).unwrap().contains("cannot reach a majority"));
     }
 
     #[test]

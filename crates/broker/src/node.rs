@@ -14,7 +14,8 @@ use queen_io::Disk;
 use queen_lookup::Reader;
 use queen_model::KINDS_VERSION;
 use queen_raft::{
-    ClusterError, ClusterOptions, ClusterParts, LocalReplicator, Replicator, SecurityOptions, Skips,
+    ClusterError, ClusterOptions, ClusterParts, LocalReplicator, Replicator, SecurityOptions,
+    Skips, SnapshotNeed,
 };
 use queen_record::ids::{EntryIndex, PartitionId, QueueId};
 use queen_record::layout::Shards;
@@ -283,6 +284,15 @@ impl Node {
     pub fn idle_hook(&self) -> Arc<dyn Fn() + Send + Sync> {
         let shared = self.shared.clone();
         Arc::new(move || shared.inbox.idle())
+    }
+
+    /// Returns a function that says whether the node needs a snapshot from its leader.
+    pub fn snapshot_need_hook(&self) -> impl Fn() -> SnapshotNeed + Send + Sync + use<> {
+        let shared = Arc::downgrade(&self.shared);
+        move || {
+            let need = || Some(shared.upgrade()?.lifecycle.cluster.get()?.snapshot_need());
+            need().unwrap_or(SnapshotNeed::None)
+        }
     }
 
     /// Why the node stopped serving, once it has.

@@ -342,7 +342,7 @@ settings! {
         Advanced ready_lag_ms: u64 = ["QUEEN_RAFT_READY_LAG_MS"], "2000", (0, 31_536_000_000), "ms",
             "Maximum age of the state of such a lagging member; above it `/health` returns 503";
         Advanced ready_quorum_ms: u64 = ["QUEEN_RAFT_READY_QUORUM_MS"], "5000", (0, 31_536_000_000), "ms",
-            "Maximum time since the last contact from the leader; above it `/health` returns 503. 0 disables the check";
+            "Maximum time since the last contact from the leader; above it `/health` returns 503. At least two heartbeat intervals; 0 disables the check";
         Advanced promote_max_lag: u64 = ["QUEEN_RAFT_PROMOTE_MAX_LAG"], "1000", (0, 1 << 40), "entries",
             "Maximum lag at which a learner can be promoted to voter";
         Advanced log_cache_mb: u64 = ["QUEEN_RAFT_LOG_CACHE_MB"], "512", (1, 1 << 20), "MiB",

@@ -177,8 +177,7 @@ async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
 
 /// Set the voters.
 ///
-/// Current voters that are not listed are removed from the cluster. This route also completes an interrupted change (`joint` is
-/// not null): send the voters that the error message lists.
+/// Current voters that are not listed are removed from the cluster.
 #[utoipa::path(
     put, path = "/api/v1/system/raft/membership/voters", tag = "cluster", operation_id = "SetVoters",
     params(ChangeTimeout, ("force" = Option<bool>, Query, description = "Same as `force` in the body")),

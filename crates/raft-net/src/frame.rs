@@ -1,7 +1,7 @@
 //! Frames between members: their kinds, encoding and decoding.
 //!
 //! ```text
-//! frame = body_len u32 | XXH3_64(body) u64 | body            body at most 512 MiB
+//! frame = body_len u32 | XXH3_64(body) u64 | body            body at most 3 GiB
 //! body  = kind u8 | message                                  or 13 and a zstd frame of that, at most 64 KiB
 //! ```
 
@@ -15,8 +15,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::codec::Decoder;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Bytes of a frame's body at most: the largest entry and its messages.
-pub const BODY_BYTES_MAX: usize = 512 << 20;
+/// Bytes of a frame's body at most. An entry has up to `QUEEN_RAFT_BATCH_MAX_BYTES` and then one command of
+/// `QUEEN_RAFT_ENTRY_MAX_BYTES`, which are at most 1 GiB each. A leader would send a refused entry again forever.
+pub const BODY_BYTES_MAX: usize = 3 << 30;
 /// Bytes of a frame before its body.
 pub const HEAD_LEN: usize = 12;
 
@@ -260,7 +261,8 @@ mod tests {
         }
         assert_eq!(FrameDecoder.decode(&mut buffer).unwrap(), Some((kind::VOTE, "message".into())));
 
-        buffer.extend_from_slice(&(500_u32 << 20).to_le_bytes());
+        // The largest entry that the settings allow.
+        buffer.extend_from_slice(&(2100_u32 << 20).to_le_bytes());
         buffer.extend_from_slice(&[0; 8]);
         assert_eq!(FrameDecoder.decode(&mut buffer).unwrap(), None);
         assert!(buffer.capacity() < 2 * RESERVE_BYTES_MAX);

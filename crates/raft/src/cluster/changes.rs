@@ -3,7 +3,9 @@
 //! - M1: while a change runs the core proposes nothing: the entries of a change have places that no plan knows of.
 //! - M2: each is conditional on the membership that was checked, and done again changes nothing.
 //! - M3: no change is begun that would leave fewer live voters than a majority.
+//! - M4: a joint configuration does not outlast the request that began it (`joint.rs`).
 
+mod joint;
 mod plan;
 mod transfer;
 
@@ -18,6 +20,7 @@ use tokio::time::Instant;
 use super::member::{Cluster, MemberView, View};
 use super::network::{Peer, kind};
 use super::types::{Member, Metrics, Raft, Types, Vote};
+pub(crate) use joint::JointFinisher;
 pub(crate) use plan::Rules;
 use plan::plan;
 

@@ -21,17 +21,18 @@ use super::monitor::STALL_AFTER;
 use super::network::{Caller, PeerStats, Traffic};
 use super::purge::LogRetention;
 use super::reach::{CutOff, Port};
+use super::snapshot::receive::SnapshotNeed;
 use super::start::ClusterOptions;
 use super::store::Shared;
+use super::timing::Timing;
 use super::types::{Member, Raft, entry_index, log_id, raft_index};
 
 /// How long the library has to end.
 const END_MAX: Duration = Duration::from_secs(5);
 
-/// How long handing over may take, how often it is asked again, and how lately the next leader must have answered.
+/// How long handing over may take, and how often it is asked again.
 const HAND_OVER_MAX: Duration = Duration::from_secs(3);
 const HAND_OVER_EVERY: Duration = Duration::from_millis(100);
-const HEARD_MAX: Duration = Duration::from_secs(1);
 
 /// A member is live that answered within this many times the least silence before an election.
 pub(crate) const LIVE_ELECTIONS: u32 = 2;
@@ -160,11 +161,11 @@ impl View {
     }
 
     /// The voter that is best to lead next: it has answered lately, holds an entry, and has the most of the log.
-    pub(crate) fn successor(&self, holds: EntryIndex) -> Option<u64> {
+    pub(crate) fn successor(&self, holds: EntryIndex, timing: Timing) -> Option<u64> {
         let is_able = |member: &&MemberView| {
             member.is_voter
                 && member.node != self.node
-                && member.answered.is_some_and(|age| age < HEARD_MAX)
+                && member.answered.is_some_and(|age| age < timing.recent())
                 && member.matched.unwrap_or(EntryIndex(0)) >= holds
         };
         // Of two that have the same, who answered last.
@@ -229,6 +230,16 @@ impl Cluster {
     /// A member that answered the leader within this time is live.
     pub fn live_within(&self) -> Duration {
         self.rules.live_within
+    }
+
+    /// The silence after which the other members replace a leader.
+    pub fn lease(&self) -> Duration {
+        self.caller.timing.lease()
+    }
+
+    /// Whether this member is receiving a snapshot, or may be about to.
+    pub fn snapshot_need(&self) -> SnapshotNeed {
+        SnapshotNeed::of(&self.shared)
     }
 
     /// What this member knows now.
@@ -369,7 +380,7 @@ impl Cluster {
                 }
                 return;
             }
-            let Some(to) = view.successor(EntryIndex(0)) else { return };
+            let Some(to) = view.successor(EntryIndex(0), self.caller.timing) else { return };
             let raft = self.raft.clone();
             runtime.spawn(self.at_rest(async move { raft.trigger().transfer_leader(to).await }));
             successor = Some(to);

@@ -166,7 +166,9 @@ impl Monitor {
         if self.lost_to_disk.count(timing.heartbeat, peers.is_some()) < timing.lease() {
             return;
         }
-        let (Some(peers), Some(to)) = (peers, view.successor(view.committed)) else { return };
+        let (Some(peers), Some(to)) = (peers, view.successor(view.committed, timing)) else {
+            return;
+        };
         tracing::error!(
             to,
             own_ms = disk.busy_for().unwrap_or_default().as_millis(),

@@ -19,6 +19,7 @@ use super::address::listen_address;
 use super::agree::Comparer;
 use super::alone::{Alone, Ends, adopt};
 use super::auth::{Fallback, SecurityOptions, Tokens};
+use super::changes::JointFinisher;
 use super::errands::{Errands, LANES, Runner};
 use super::failover::Failover;
 use super::files::{Files, FilesError};
@@ -378,7 +379,10 @@ impl<'a> Opened<'a> {
             is_listen_default,
         };
         let stopped = shared.stopped.subscribe();
-        running.begin(&core, stopped).await?;
+        running.begin(&core, stopped.clone()).await?;
+        let finisher =
+            JointFinisher { raft: raft.clone(), naming: naming.clone(), turn: turn.clone() };
+        spawn(finisher.run(stopped));
         let holds = Arc::new(Holds::load(files.clone(), now_ms));
         let purge =
             Purge::new(options, &raft, &shared, &caller.floor, (files, now_ms), holds.clone());
@@ -473,8 +477,12 @@ impl Running<'_> {
             };
             spawn(server.serve(listener, stopped.clone()));
         }
-        let giver =
-            Giver { node: self.options.node, raft: self.raft.clone(), store: self.store.clone() };
+        let giver = Giver {
+            node: self.options.node,
+            raft: self.raft.clone(),
+            store: self.store.clone(),
+            timing: self.caller.timing,
+        };
         spawn(giver.run(stopped.clone()));
         let comparer = Comparer {
             node: self.options.node,

@@ -93,6 +93,8 @@ pub(crate) struct Shared {
     pub(crate) stopped: watch::Sender<bool>,
     /// Whether a snapshot waits for the next start: this process writes no log any more.
     pub(crate) is_staged: AtomicBool,
+    /// Whether a snapshot is being received.
+    pub(crate) is_receiving: AtomicBool,
     /// The last memberships that were applied, oldest first.
     pub(crate) memberships: Mutex<Vec<StoredMembership>>,
     /// What the leader lets its followers purge: the library's index; `None` before it said so.
@@ -289,6 +291,7 @@ impl Store {
             heard: Mutex::new(None),
             stopped: watch::Sender::new(false),
             is_staged: AtomicBool::new(false),
+            is_receiving: AtomicBool::new(false),
             memberships: Mutex::new(vec![files.membership()?]),
             leader_floor: Mutex::new(None),
             retention: Mutex::new(LogRetention::UNLIMITED),

@@ -8,6 +8,8 @@ use super::start::ClusterOptions;
 
 /// The lower bound of [`Timing::idle_max`]: several progress frames fit in it.
 const IDLE_MIN: Duration = Duration::from_secs(2);
+/// The lower bound of [`Timing::recent`].
+const RECENT_MIN: Duration = Duration::from_secs(1);
 /// A vote needs two syncs and a round trip within the election timeout.
 const ELECTION_ADVISED_MIN: Duration = Duration::from_millis(100);
 
@@ -44,6 +46,11 @@ impl Timing {
     /// Silence after which followers replace their leader, and a leader without a quorum stops accepting entries.
     pub(crate) fn lease(self) -> Duration {
         self.election * 3 / 2
+    }
+
+    /// A follower that responded within this time has missed no heartbeat, or only for a moment.
+    pub(crate) fn recent(self) -> Duration {
+        RECENT_MIN.max(2 * self.heartbeat)
     }
 
     /// Time without progress after which a connection is given up.

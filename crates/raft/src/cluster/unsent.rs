@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::member::{Cluster, View};
 use super::store::Shared;
+use super::timing::Timing;
 use super::types::{Command, LogEntry, LogId, Payload, Raft};
 
 /// Where two members cannot read the same, the lead would go to and fro: each gives it away once in this time.
@@ -66,6 +67,7 @@ pub(crate) struct Giver {
     pub(crate) node: u64,
     pub(crate) raft: Raft,
     pub(crate) store: Arc<Shared>,
+    pub(crate) timing: Timing,
 }
 
 /// What was missing lately: since when, and in which term the lead was given away for it.
@@ -112,10 +114,10 @@ impl Giver {
             }
             let next = match given.answer(what, view.term) {
                 Answer::Wait => continue,
-                Answer::Give => view.successor(match what {
-                    Unsent::Entry(index) => index,
-                    Unsent::Copy => EntryIndex(0),
-                }),
+                Answer::Give => match what {
+                    Unsent::Entry(index) => view.successor(index, self.timing),
+                    Unsent::Copy => view.successor(EntryIndex(0), self.timing),
+                },
                 Answer::Keep => None,
             };
             if told.replace((what, next)) != Some((what, next)) {
@@ -142,7 +144,7 @@ impl Cluster {
         if last.is_some_and(|at| at.elapsed() < PASSED_REST) {
             return false;
         }
-        let Some(next) = view.successor(EntryIndex(0)) else { return false };
+        let Some(next) = view.successor(EntryIndex(0), self.caller.timing) else { return false };
         *last = Some(Instant::now());
         tracing::warn!(
             "data requested by a client is unreadable on this node: transferring leadership to node {next}, which \

@@ -100,11 +100,8 @@ pub(crate) async fn admit(world: &World, node: u64, until: Instant) -> bool {
             let known = view.members.iter().find(|member| member.node == node);
             match known {
                 Some(member) if member.is_voter && view.voters.len() == 1 => return true,
-                // An interrupted change is finished first, as its error message tells an operator to.
-                _ if view.voters.len() > 1 => {
-                    let voters = view.voters.last().into_iter().flatten().copied().collect();
-                    change(world, Change::SetVoters { voters, force: false }, CHANGE_MAX).await;
-                }
+                // The leader finishes an interrupted change by itself.
+                _ if view.voters.len() > 1 => {}
                 Some(_) => {
                     let ids = BTreeSet::from([node]);
                     change(world, Change::Promote { ids, force: false }, CHANGE_MAX).await;

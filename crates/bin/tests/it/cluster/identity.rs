@@ -76,6 +76,26 @@ fn an_older_copy_of_a_running_directory_serves_nobody_and_never_counts() {
     an_older_copy_is_refused(true);
 }
 
+#[test]
+fn a_member_that_loses_an_acknowledged_snapshot_is_refused() {
+    let mut trio = Trio::with_message(&super::EAGER);
+    trio.wait_until_equal();
+    let [leader, lost, _] = trio.leader_first();
+    let (held, mut numbers) = (trio.applied(lost), 1..);
+    trio.kill(lost);
+    super::trio::eventually(|| {
+        push(&trio, leader, numbers.next().unwrap());
+        trio.purged(leader) > held
+    });
+    trio.restart(lost);
+    trio.wait_for_snapshot(lost);
+    trio.wait_for_line(leader, "snapshot: sent");
+    std::fs::remove_file(trio.dir(lost).join("snapshot.pending")).unwrap();
+    trio.restart(lost);
+    wait_until_refused(&trio, lost, &["older copy"]);
+    trio.wait_for_line(leader, "older copy");
+}
+
 fn an_older_copy_is_refused(is_running: bool) {
     // The copy of a node at work must not fall into a checkpoint.
     let mut trio = Trio::start(&[("QUEEN_RAFT_DURABLE_EVERY_MS", "3600000"), SOON, PUSH_SOON]);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::trio::{Trio, Writer, wait, wait_or};
@@ -119,6 +120,27 @@ fn the_leader_can_be_removed_and_comes_back_as_a_learner_of_the_next() {
     push(&trio, first, 2);
     assert_eq!(drain(&trio, &[0, 1, 2]), [0, 1, 2]);
     trio.stop();
+}
+
+#[test]
+fn a_promotion_that_times_out_is_finished_by_the_leader() {
+    let trio = Trio::with_message(&[("QUEEN_RAFT_ELECTION_MS", "3000")]);
+    let [leader, follower, learner] = trio.leader_first();
+    changed(&trio, leader, "DELETE", &format!("/members/{}", learner + 1), &Value::Null);
+    changed(&trio, leader, "POST", "/learners", &at(&trio, learner));
+    wait_for_voters(
+        &trio,
+        leader,
+        &[1, 2, 3].into_iter().filter(|id| *id != learner as u64 + 1).collect::<Vec<_>>(),
+    );
+    trio.signal(follower, Signal::STOP);
+    wait_or("the promotion does not begin", || {
+        change(&trio, leader, "POST", "/promote?timeoutMs=200", &json!({"id": learner + 1}));
+        !membership(&trio, leader)["joint"].is_null()
+    });
+    trio.signal(follower, Signal::CONT);
+    let now = || membership(&trio, leader);
+    wait(|| now()["joint"].is_null() && now()["voters"] == json!([1, 2, 3]), || now().to_string());
 }
 
 #[test]

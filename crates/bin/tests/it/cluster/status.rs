@@ -18,6 +18,24 @@ fn wait_positive(trio: &Trio, node: usize, series: &str) {
     });
 }
 
+/// The leader is checked until a heartbeat was answered longer ago than the default lease.
+#[test]
+fn an_idle_cluster_with_slow_heartbeats_is_healthy() {
+    let mut trio = Trio::new(&[
+        ("QUEEN_RAFT_ELECTION_MS", "5000"),
+        ("QUEEN_RAFT_HEARTBEAT_MS", "2500"),
+        ("QUEEN_RAFT_READY_QUORUM_MS", "1000"),
+    ]);
+    trio.start_healthy();
+    let leader = trio.leader();
+    super::trio::eventually(|| {
+        let healths = [0, 1, 2].map(|node| trio.health(node));
+        assert!(healths.iter().all(|(status, _)| *status == 200), "{healths:?}");
+        healths[leader].1["raft"]["quorumAckMs"].as_u64().unwrap() > 1800
+    });
+    assert!(trio.terminate(leader).contains("leadership handed off"));
+}
+
 #[test]
 fn an_outage_stays_visible_after_a_restart() {
     let mut trio = Trio::start(&[]);

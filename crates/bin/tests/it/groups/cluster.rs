@@ -162,6 +162,41 @@ fn leaders_spread_and_a_replaced_node_loads_every_group() {
     assert_eq!(of_groups(&trio, 2, "voters"), json!([[3], [3], [3]]));
 }
 
+/// Each group begins its transfer only after the previous one has staged its snapshot.
+#[test]
+fn a_new_member_exits_once_for_the_snapshots_of_all_groups() {
+    const GROUPS: usize = 8;
+    let mut trio = Trio::of_size(
+        2,
+        &[
+            ("QUEEN_RAFT_GROUPS", "8"),
+            ("QUEEN_RAFT_LOG_KEEP", "1"),
+            ("QUEEN_RAFT_DURABLE_EVERY_MS", "20"),
+        ],
+    );
+    trio.start_healthy();
+    change(&trio, 0, "", ("DELETE", &format!("{MEMBERSHIP}/members/2"), ""));
+    trio.wipe(1);
+    let is_purged = |group| {
+        let state = std::fs::read_to_string(group_dir(&trio.dir(0), group).join("raft/state.json"));
+        !crate::client::parse(&state.unwrap())["purged"].is_null()
+    };
+    wait(|| (0..GROUPS).all(is_purged), || "a log is not purged".to_owned());
+    let join = [("QUEEN_RAFT_JOIN", "true")];
+    trio.restart_with(1, &join);
+    let learner = json!({"id": 2, "raft": trio.raft(1), "http": trio.http(1)}).to_string();
+    for group in 0..GROUPS {
+        let request = ("POST", &*format!("{MEMBERSHIP}/learners"), &*learner);
+        change(&trio, 0, &format!("x-queen-group: {group}\r\n"), request);
+        let staged = group_dir(&trio.dir(1), group).join("snapshot.pending");
+        wait(|| staged.exists(), || format!("group {group}: {}", trio.logged(1)));
+    }
+    trio.wait_for_snapshot(1);
+    trio.restart_with(1, &join);
+    change(&trio, 0, "", ("POST", &format!("{MEMBERSHIP}/promote"), r#"{"id":2}"#));
+    trio.wait_for_health(1, 200);
+}
+
 #[test]
 fn the_kv_switch_does_not_hide_the_placement() {
     let mut trio = start(&[("QUEEN_MANAGED_BY", "QueenCluster a/b")]);

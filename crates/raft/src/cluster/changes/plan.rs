@@ -72,7 +72,7 @@ impl<'a> Checked<'a> {
         not(
             "in_flight",
             format!(
-                "a membership change is incomplete: finish it with PUT /api/v1/system/raft/membership/voters {{\"voters\":[{}]}}",
+                "a membership change is incomplete: retry, or finish it with PUT /api/v1/system/raft/membership/voters {{\"voters\":[{}]}}",
                 list.join(",")
             ),
         )

@@ -78,7 +78,7 @@ fn check(view: &View, to: u64, rules: Rules) -> Result<(), NotChanged> {
         return not("leader_changed", "this node is no longer the leader: retry");
     }
     if !view.is_committed || view.voters.len() > 1 {
-        return not("in_flight", "a membership change is incomplete: finish it first");
+        return not("in_flight", "a membership change is incomplete: retry when it has ended");
     }
     let Some(target) = view.members.iter().find(|member| member.node == to && member.is_voter)
     else {

@@ -19,6 +19,7 @@ use openraft::type_config::alias::SnapshotOf;
 
 use super::append::AppendStream;
 use super::{CallFailed, Caller, Channel, Peer, kind};
+use crate::cluster::snapshot::send::Sent;
 use crate::cluster::types::{LogId, Member, Types, Vote};
 use crate::cluster::wire::Wire;
 
@@ -142,15 +143,24 @@ impl Peer {
         let connected = self.caller.dial(target, &self.address).await.and_then(|connection| {
             let may = self.caller.identity.may_append(target, connection.remote.disk);
             if may {
-                Ok(connection.into_link(Channel::Snapshot))
+                Ok((connection.remote.disk, connection.into_link(Channel::Snapshot)))
             } else {
                 Err(CallFailed::Unnamed { target })
             }
         });
         let failed = match connected {
             // Large frames go one way: this connection is of its own, and ends with it.
-            Ok(mut link) => match snapshots.send(&mut link, self.target, vote, least).await {
-                Ok(vote) => {
+            Ok((disk, mut link)) => match snapshots.send(&mut link, self.target, vote, least).await
+            {
+                Ok(Sent { vote, covers }) => {
+                    if let Some(covers) = covers {
+                        // openraft never sends these entries again, so a member that loses them must be refused (I4).
+                        self.caller.identity.acknowledged(
+                            disk,
+                            vote.leader_id.term,
+                            covers.index + 1,
+                        );
+                    }
                     self.caller.sent.fetch_add(1, Ordering::AcqRel);
                     return Ok(SnapshotResponse::new(vote));
                 }

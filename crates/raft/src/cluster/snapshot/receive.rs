@@ -48,6 +48,50 @@ pub(crate) enum Taken {
     Known(Vote),
 }
 
+/// Whether a member needs a snapshot that it has not staged yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum SnapshotNeed {
+    /// It follows or leads from its log, or it has staged one.
+    None,
+    /// It is empty, has not heard from a leader, or is behind what the leader keeps.
+    Likely,
+    /// A transfer is running.
+    Receiving,
+}
+
+impl SnapshotNeed {
+    pub(crate) fn of(store: &Shared) -> Self {
+        if store.is_receiving.load(Ordering::Acquire) {
+            return Self::Receiving;
+        }
+        let end = store.end();
+        let has_leader = store.heard.lock().is_some() || store.status.lock().leader_changes > 0;
+        let is_behind = end == 0 || store.leader_floor.lock().is_some_and(|floor| floor >= end);
+        if (is_behind || !has_leader) && !store.is_staged.load(Ordering::Acquire) {
+            Self::Likely
+        } else {
+            Self::None
+        }
+    }
+}
+
+/// Sets [`Shared::is_receiving`] for the time of a transfer.
+struct Receiving<'a>(&'a Shared);
+
+impl<'a> Receiving<'a> {
+    fn begin(store: &'a Shared) -> Self {
+        store.is_receiving.store(true, Ordering::Release);
+        Self(store)
+    }
+}
+
+impl Drop for Receiving<'_> {
+    fn drop(&mut self) {
+        self.0.is_receiving.store(false, Ordering::Release);
+    }
+}
+
 impl Intake {
     /// Receives a snapshot; the answer that is due.
     ///
@@ -70,6 +114,7 @@ impl Intake {
             // What waits is named in a durable file, and must stay as it is.
             return Err("a snapshot is pending until this node restarts".to_owned());
         }
+        let _receiving = Receiving::begin(&self.store);
         let mut session = Session::new(link, request.is_extended);
         let result = self.receive(&mut session, request, !turn.needs_full).await;
         turn.needs_full |= matches!(result, Err(TransferError::Invalid(_)));
@@ -115,6 +160,9 @@ impl Intake {
         }
         if decided.await.map_err(|_| gone.to_owned())? {
             Ok(Taken::Staged(vote))
+        } else if self.store.state.lock().vote_term() < vote.leader_id.term {
+            // The leader would record an acknowledgment in a term that this member forgets at a restart.
+            Err("this node has not stored the leader's vote yet".to_owned())
         } else {
             tracing::info!("snapshot: not needed, the log already has its entries");
             Ok(Taken::Known(vote))

@@ -28,6 +28,14 @@ pub(crate) struct Sending {
     needs_full: Mutex<BTreeSet<u64>>,
 }
 
+/// The member's response to a snapshot.
+pub(crate) struct Sent {
+    /// Its vote, which is higher if it follows another leader.
+    pub(crate) vote: Vote,
+    /// The last entry that it has acknowledged with the snapshot.
+    pub(crate) covers: Option<LogId>,
+}
+
 /// Why a snapshot did not arrive.
 #[derive(Debug, thiserror::Error)]
 #[error("the snapshot for node {target} failed and will be retried: {error}")]
@@ -45,14 +53,14 @@ impl Sending {
         self.source.open().await
     }
 
-    /// Sends a copy that covers at least `least`; the member's vote, which is higher when it follows another leader.
+    /// Sends a copy that covers at least `least`.
     pub(crate) async fn send(
         &self,
         link: &mut Box<dyn Link>,
         target: u64,
         vote: Vote,
         least: Option<LogId>,
-    ) -> Result<Vote, SendError> {
+    ) -> Result<Sent, SendError> {
         let request = Request { vote, is_extended: self.common_version(target) >= DELTA_VERSION };
         let mut session = Session::new(link, request.is_extended);
         let result = self.transfer(&mut session, target, request, least).await;
@@ -81,12 +89,12 @@ impl Sending {
         target: u64,
         request: Request,
         least: Option<LogId>,
-    ) -> Result<Vote, TransferError> {
+    ) -> Result<Sent, TransferError> {
         session.send(frame(kind::SNAPSHOT, |out| request.put(out))).await?;
         let accepts_delta = match session.receive().await? {
             (ACCEPT, mut body) => u8_of(&mut body)? != 0,
             (kind::ANSWER, body) => match Option::<Vote>::decode(body)? {
-                Some(higher) => return Ok(higher),
+                Some(higher) => return Ok(Sent { vote: higher, covers: None }),
                 None => false,
             },
             (found, _) => return Err(TransferError::Invalid(format!("unexpected frame {found}"))),
@@ -109,7 +117,7 @@ impl Sending {
         let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         let transferred = session.transferred;
         tracing::info!(node = target, took_ms, bytes, transferred, delta, "snapshot: sent");
-        Ok(vote)
+        Ok(Sent { vote, covers: Some(covers) })
     }
 }
 
