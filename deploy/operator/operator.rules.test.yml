@@ -4,22 +4,22 @@ tests:
   - name: a new cluster that is forming raises no alert
     interval: 1m
     input_series:
-      - { series: queen_operator_leader, values: 1x20 }
-      - { series: 'queen_operator_cluster_commits{queencluster="a/b"}', values: 0x20 }
-      - { series: 'queen_operator_cluster_phase{queencluster="a/b",phase="Forming"}', values: 1x20 }
-      - { series: 'queen_operator_cluster_phase{queencluster="a/b",phase="Ready"}', values: 0x20 }
+      - { series: 'queen_operator_leader{namespace="queen-system",pod="p",instance="i"}', values: 1x20 }
+      - { series: 'queen_operator_cluster_commits{namespace="queen-system",pod="p",instance="i",queencluster="a/b"}', values: 0x20 }
+      - { series: 'queen_operator_cluster_phase{namespace="queen-system",pod="p",instance="i",queencluster="a/b",phase="Forming"}', values: 1x20 }
+      - { series: 'queen_operator_cluster_phase{namespace="queen-system",pod="p",instance="i",queencluster="a/b",phase="Ready"}', values: 0x20 }
     promql_expr_test:
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 20m, exp_samples: [] }
 
   - name: every alert fires, and a blocked cluster is not also reported as not ready
     interval: 1m
     input_series:
-      - { series: queen_operator_leader, values: 0x40 }
-      - { series: 'queen_operator_reconciliations_total{result="error"}', values: 0+1x40 }
-      - { series: 'queen_operator_cluster_commits{queencluster="a/down"}', values: 0x40 }
-      - { series: 'queen_operator_cluster_phase{queencluster="a/down",phase="Ready"}', values: 0x40 }
-      - { series: 'queen_operator_cluster_phase{queencluster="a/blocked",phase="Ready"}', values: 0x40 }
-      - { series: 'queen_operator_cluster_phase{queencluster="a/blocked",phase="Blocked"}', values: 1x40 }
+      - { series: 'queen_operator_leader{namespace="queen-system",pod="p",instance="i"}', values: 0x40 }
+      - { series: 'queen_operator_reconciliations_total{namespace="queen-system",pod="p",instance="i",result="error"}', values: 0+1x40 }
+      - { series: 'queen_operator_cluster_commits{namespace="queen-system",pod="p",instance="i",queencluster="a/down"}', values: 0x40 }
+      - { series: 'queen_operator_cluster_phase{namespace="queen-system",pod="p",instance="i",queencluster="a/down",phase="Ready"}', values: 0x40 }
+      - { series: 'queen_operator_cluster_phase{namespace="queen-system",pod="p",instance="i",queencluster="a/blocked",phase="Ready"}', values: 0x40 }
+      - { series: 'queen_operator_cluster_phase{namespace="queen-system",pod="p",instance="i",queencluster="a/blocked",phase="Blocked"}', values: 1x40 }
     promql_expr_test:
       - expr: count by (alertname, queencluster) (ALERTS{alertstate="firing"})
         eval_time: 40m

@@ -39,6 +39,8 @@ tests:
     input_series:
       - series: queen_raft_quorum_ack_seconds{instance="a", job="queen"}
         values: "0.1 0.1 15 30 45 60"
+      - series: up{instance="a", job="queen"}
+        values: "1x12"
       - series: up{instance="b", job="queen"}
         values: "1 1 0x10"
     alert_rule_test:
@@ -65,6 +67,7 @@ tests:
         values: "0.1 15 30 stale _ 2 17 0.1"
       - series: queen_raft_has_leader{instance="a"}
         values: "1 0 0 stale _ 0 0 1"
+      - { series: 'up{instance="a"}', values: "1 1 1 0 0 1 1 1" }
     alert_rule_test:
       - eval_time: 60s
         alertname: QueenNoQuorum
@@ -96,6 +99,8 @@ tests:
         values: "0.1 stale _ _ 40 0.1"
       - series: queen_raft_has_leader{instance="a"}
         values: "1 stale _ _ 0 1"
+      - { series: 'up{instance="a"}', values: "1 0 0 0 1 1" }
+      - { series: 'up{instance="new"}', values: "1x30" }
       - series: queen_raft_quorum_ack_seconds{instance="new"}
         values: "0+15x30"
       - series: queen_raft_role{instance="new", role="learner"}
@@ -460,10 +465,11 @@ tests:
   - name: one of two Raft groups has no leader, and their disk is full
     interval: 15s
     input_series:
-      - { series: 'queen_raft_role{instance="a", group="0", role="leader"}', values: "1x20" }
-      - { series: 'queen_raft_role{instance="b", group="0", role="leader"}', values: "0x20" }
-      - { series: 'queen_raft_role{instance="a", group="1", role="leader"}', values: "0x20" }
-      - { series: 'queen_raft_role{instance="b", group="1", role="leader"}', values: "0x20" }
+      - { series: 'queen_raft_has_leader{instance="a", group="0"}', values: "1x20" }
+      - { series: 'queen_raft_has_leader{instance="b", group="0"}', values: "1x20" }
+      - { series: 'queen_raft_has_leader{instance="a", group="1"}', values: "0x20" }
+      - { series: 'queen_raft_has_leader{instance="b", group="1"}', values: "0x20" }
+      - { series: 'queen_raft_has_leader{instance="c", group="0"}', values: "0x20" }
       - { series: 'queen_raft_storage_full{instance="a", group="0"}', values: "1x20" }
       - { series: 'queen_raft_storage_full{instance="a", group="1"}', values: "1x20" }
       - { series: 'queen_raft_placement_pending{instance="a", group="1"}', values: "1x130" }
@@ -489,3 +495,87 @@ tests:
             exp_annotations:
               summary: The tenant pins of a are not in effect
               description: "Tenants with a changed pin are not served. Give all nodes the same QUEEN_TENANT_GROUPS."
+
+  - name: a pod that stopped during an election and came back with another address
+    interval: 15s
+    input_series:
+      - { series: 'queen_raft_quorum_ack_seconds{instance="old"}', values: "0.1 0.1 stale" }
+      - { series: 'queen_raft_has_leader{instance="old"}', values: "1 0 stale" }
+      - { series: 'up{instance="old"}', values: "1 1 stale" }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: QueenNoQuorum, exp_alerts: [] }
+
+  - name: two tenants with a queue of the same name
+    interval: 1m
+    input_series:
+      - { series: 'up{instance="a", job="queen"}', values: "1x30" }
+      - { series: 'queen_dlq_depth_by_queue{instance="a", queue="orders"}', values: "900x30" }
+      - { series: 'queen_dlq_depth_by_queue{instance="a", queue="orders", tenant="t"}', values: "1x19 2x10" }
+      - { series: 'queen_group_oldest_wait_seconds{instance="a", queue="orders", group="g"}', values: "7200x30" }
+      - { series: 'queen_group_oldest_wait_seconds{instance="a", queue="orders", group="g", tenant="t"}', values: "1200x30" }
+      - { series: 'queen_held_partitions{instance="a", queue="orders", group="g", tenant="t"}', values: "1x30" }
+      - { series: 'queen_stuck_partition_expired_leases{instance="a", queue="orders", partition="p", group="g", tenant="t"}', values: "3x30" }
+    alert_rule_test:
+      - eval_time: 25m
+        alertname: QueenDeadLetters
+        exp_alerts:
+          - exp_labels: { severity: warning, queue: orders, tenant: t }
+            exp_annotations:
+              summary: Queue orders of tenant t has new dead letters
+              description: "Inspect and replay them in the dashboard, or with queen dlq."
+      - eval_time: 25m
+        alertname: QueenConsumerStopped
+        exp_alerts:
+          - exp_labels: { severity: warning, queue: orders, group: g }
+            exp_annotations:
+              summary: Group g has an unconsumed message in orders that has waited for 2h 0m 0s
+          - exp_labels: { severity: warning, queue: orders, group: g, tenant: t }
+            exp_annotations:
+              summary: Group g has an unconsumed message in orders of tenant t that has waited for 20m 0s
+      - eval_time: 25m
+        alertname: QueenPartitionHeld
+        exp_alerts:
+          - exp_labels: { severity: warning, queue: orders, group: g, tenant: t }
+            exp_annotations:
+              summary: 1 partitions of orders of tenant t are held for g; queen lag shows the errors
+      - eval_time: 25m
+        alertname: QueenPartitionStuck
+        exp_alerts:
+          - exp_labels: { severity: warning, queue: orders, partition: p, group: g, tenant: t }
+            exp_annotations:
+              summary: Leases of g keep expiring on orders of tenant t, partition p
+
+  - name: a disk that fills, corrupt data, refused writes and a member that is behind
+    interval: 1m
+    input_series:
+      - { series: 'queen_disk_used_ratio{instance="a"}', values: "0.7+0.001x60" }
+      - { series: 'queen_raft_checksum_failures_total{instance="a"}', values: "1x60" }
+      - { series: 'queen_raft_admit_total{instance="a", outcome="refused"}', values: "0+10x60" }
+      - { series: 'queen_raft_index{instance="a", kind="committed"}', values: "5000x60" }
+      - { series: 'queen_raft_index{instance="a", kind="applied"}', values: "3000x60" }
+    alert_rule_test:
+      - eval_time: 40m
+        alertname: QueenDiskFilling
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: a will reject pushes within a day if its disk keeps filling
+      - eval_time: 40m
+        alertname: QueenDamage
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations:
+              summary: a has detected corrupt data
+              description: "The node's log gives the file and byte offset. Corrupt data is never served. Replace the node or restore a backup. See docs/recovery.md."
+      - eval_time: 40m
+        alertname: QueenRefusesWrites
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a, outcome: refused }
+            exp_annotations:
+              summary: a is rejecting writes with 429 because they arrive faster than it can commit them
+      - eval_time: 40m
+        alertname: QueenBehind
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: a is 2000 entries behind

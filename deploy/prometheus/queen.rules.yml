@@ -1,4 +1,6 @@
 # Alert rules for Queen. docs/metrics.md describes the metrics.
+#
+# An alert about a cluster drops the labels that identify a node, also those of a PodMonitor. An alert about a queue keeps `tenant`.
 groups:
   - name: queen
     rules:
@@ -13,11 +15,13 @@ groups:
       - alert: QueenNoQuorum
         # A restart must not resolve the alert. last_over_time covers the time while the node is down or loading. The age
         # then restarts at zero, so a missing leader also fires the alert, except on a node that is waiting to be added.
+        # `up` ends the alert of a pod that has come back with another address.
         expr: |
           (
             last_over_time(queen_raft_quorum_ack_seconds[10m]) > 5
             or (last_over_time(queen_raft_quorum_ack_seconds[10m]) and last_over_time(queen_raft_has_leader[10m]) == 0)
-          ) unless ignoring (role) last_over_time(queen_raft_role{role="learner"}[10m]) == 1
+          ) and on (instance) up
+          unless ignoring (role) last_over_time(queen_raft_role{role="learner"}[10m]) == 1
         for: 15s
         labels: { severity: critical }
         annotations:
@@ -25,7 +29,7 @@ groups:
           description: "Writes cannot commit. Restart the failed nodes and change nothing else. See docs/cluster-recovery.md."
 
       - alert: QueenGroupWithoutLeader
-        expr: max without (instance, role) (queen_raft_role{role="leader", group!=""}) == 0
+        expr: max without (instance, pod, container, endpoint) (queen_raft_has_leader{group!=""}) == 0
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -56,18 +60,18 @@ groups:
           summary: "{{ $labels.instance }} is running but not serving; /health gives the reason"
 
       - alert: QueenPartitionStuck
-        expr: max without (instance) (queen_stuck_partition_expired_leases) > 0
+        expr: max without (instance, pod, container, endpoint) (queen_stuck_partition_expired_leases) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Leases of {{ $labels.group }} keep expiring on {{ $labels.queue }}, partition {{ $labels.partition }}"
+          summary: "Leases of {{ $labels.group }} keep expiring on {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }}, partition {{ $labels.partition }}"
 
       - alert: QueenPartitionHeld
-        expr: max without (instance) (queen_held_partitions) > 0
+        expr: max without (instance, pod, container, endpoint) (queen_held_partitions) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.queue }} are held for {{ $labels.group }}; queen lag shows the errors"
+          summary: "{{ $value }} partitions of {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }} are held for {{ $labels.group }}; queen lag shows the errors"
 
       - alert: QueenClockDisagrees
         expr: max without (group) (abs(queen_clock_offset_seconds)) >= 5
@@ -124,21 +128,22 @@ groups:
           description: "The node's log gives the file and byte offset. Corrupt data is never served. Replace the node or restore a backup. See docs/recovery.md."
 
       - alert: QueenConsumerStopped
-        expr: max by (queue, group) (queen_group_oldest_wait_seconds) > 900
+        expr: max by (cluster, namespace, tenant, queue, group) (queen_group_oldest_wait_seconds) > 900
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Group {{ $labels.group }} has an unconsumed message in {{ $labels.queue }} that has waited for {{ $value | humanizeDuration }}"
+          summary: "Group {{ $labels.group }} has an unconsumed message in {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }} that has waited for {{ $value | humanizeDuration }}"
 
       - alert: QueenDeadLetters
         # A queue without dead letters has no series. A missing earlier value counts as 0 if any node was being scraped then.
         expr: |
-          max by (queue) (queen_dlq_depth_by_queue)
-            - (max by (queue) (queen_dlq_depth_by_queue offset 15m)
-              or (0 * max by (queue) (queen_dlq_depth_by_queue) and on () sum(up{job="queen"} offset 15m) > 0)) > 0
+          max by (cluster, namespace, tenant, queue) (queen_dlq_depth_by_queue)
+            - (max by (cluster, namespace, tenant, queue) (queen_dlq_depth_by_queue offset 15m)
+              or (0 * max by (cluster, namespace, tenant, queue) (queen_dlq_depth_by_queue)
+                and on (cluster, namespace) up{job="queen"} offset 15m == 1)) > 0
         labels: { severity: warning }
         annotations:
-          summary: "Queue {{ $labels.queue }} has new dead letters"
+          summary: "Queue {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }} has new dead letters"
           description: "Inspect and replay them in the dashboard, or with queen dlq."
 
       - alert: QueenRefusesWrites

@@ -1,5 +1,7 @@
 //! What lies in `deploy/` for those who watch: the rules against their own tests, and a Prometheus that scrapes a node.
 
+mod rules;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -13,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::http::Client;
 use crate::node::{Node, NodeOptions};
-use crate::shell::{self, Scratch, capture};
+use crate::shell::{self, Scratch};
 use crate::test::Tally;
 
 /// What runs them.
@@ -23,14 +25,7 @@ const LIMIT: Duration = Duration::from_mins(2);
 /// Runs the rules' tests, and looks that Prometheus reads what a node says and that everything that is asked for is there.
 pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {
     shell::need(&PROGRAMS)?;
-    let place = shell::root().join("deploy").join("prometheus");
-    let mut tested = Command::new("promtool");
-    tested.args(["test", "rules", "queen.rules.test.yml"]).current_dir(&place);
-    let tested = capture(&mut tested, LIMIT)?;
-    let mut tally = Tally::one(tested.status.success());
-    if tally.failed > 0 {
-        println!("{}", tested.text);
-    }
+    let mut tally = rules::run()?;
     let scratch = Scratch::new("prometheus")?;
     let options = NodeOptions::below(scratch.path(), binary)?;
     let node = Node::start(&options)?;
