@@ -4,6 +4,8 @@
 #   kubectl create secret generic queen --from-literal=token=$(openssl rand -hex 32)
 #   kubectl apply -f deploy/kubernetes/queen.yaml
 #
+# A change to the pods, such as another image, takes effect when you run deploy/kubernetes/update.sh.
+#
 # See docs/cluster-membership.md for replacing a member. A container that exits with code 75 loads a snapshot when it restarts.
 apiVersion: v1
 kind: Service
@@ -53,7 +55,7 @@ spec:
       ports:
         - { port: 6632 }
         - { port: 7400 }
-    # Add `from` to limit the HTTP port to your clients and Prometheus.
+    # This admits every source, even in a namespace that denies all ingress. Add `from` with your clients and Prometheus.
     - ports:
         - { port: 6632 }
 ---
@@ -64,7 +66,10 @@ metadata:
 spec:
   serviceName: queen-nodes
   replicas: 3
+  # A pod is ready only with a majority, so all must start at once.
   podManagementPolicy: Parallel
+  # With Parallel, a rolling update deletes a pod even while another one is down.
+  updateStrategy: { type: OnDelete }
   selector:
     matchLabels: { app: queen }
   template:
@@ -81,6 +86,7 @@ spec:
       terminationGracePeriodSeconds: 95
       securityContext:
         runAsNonRoot: true
+        # On OpenShift, remove these two.
         runAsUser: 10001
         fsGroup: 10001
         seccompProfile: { type: RuntimeDefault }

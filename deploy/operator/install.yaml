@@ -115,6 +115,24 @@ spec:
                 maximum: 65535.0
                 minimum: 0.0
                 type: integer
+              networkPolicy:
+                description: The network policy of the pods.
+                nullable: true
+                properties:
+                  clients:
+                    description: >-
+                      Who may reach the client ports, as `from` in a policy. Members and the operator
+                      always may. By default, every source.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    nullable: true
+                    type: array
+                  enabled:
+                    default: true
+                    description: Whether the operator maintains a policy.
+                    type: boolean
+                type: object
               nodeSelector:
                 additionalProperties:
                   type: string
@@ -140,6 +158,13 @@ spec:
                 default: {}
                 description: Additional labels of the pods.
                 type: object
+              podSecurityContext:
+                description: >-
+                  Security context of the pods. It replaces the default, which runs as user and
+                  group 10001.
+                nullable: true
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               port:
                 default: 6632
                 description: HTTP port. Immutable.
@@ -214,7 +239,7 @@ spec:
                 properties:
                   size:
                     default: 50Gi
-                    description: Size of each volume. It can only grow.
+                    description: Size of each volume. Volumes can only grow.
                     maxLength: 32
                     pattern: ^[0-9]+(\.[0-9]+)?([kMGTP]|[KMGTP]i)?$
                     type: string
@@ -492,6 +517,7 @@ rules:
   - get
   - create
   - patch
+  - delete
 - apiGroups:
   - ""
   resources:
@@ -618,10 +644,7 @@ spec:
             - ALL
           readOnlyRootFilesystem: true
       securityContext:
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
         runAsNonRoot: true
-        runAsUser: 10001
         seccompProfile:
           type: RuntimeDefault
       serviceAccountName: queen-operator

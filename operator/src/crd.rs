@@ -108,6 +108,10 @@ pub(crate) struct ClusterSpec {
     /// Secrets for pulling the image.
     #[serde(default)]
     pub(crate) image_pull_secrets: Vec<Reference>,
+    /// Security context of the pods. It replaces the default, which runs as user and group 10001.
+    pub(crate) pod_security_context: Option<Object>,
+    /// The network policy of the pods.
+    pub(crate) network_policy: Option<NetworkPolicySpec>,
     /// The proxy. The broker does not support it, so enabling it blocks the cluster.
     pub(crate) proxy: Option<Proxy>,
     /// The Kafka listener.
@@ -121,6 +125,10 @@ mod defaults {
 
     pub(super) fn number<const N: u16>() -> u16 {
         N
+    }
+
+    pub(super) fn yes() -> bool {
+        true
     }
 
     pub(super) fn image() -> String {
@@ -174,7 +182,7 @@ impl JsonSchema for Object {
     "message": "storageClassName is immutable",
 }]))]
 pub(crate) struct Storage {
-    /// Size of each volume. It can only grow.
+    /// Size of each volume. Volumes can only grow.
     #[serde(default = "defaults::size")]
     #[schemars(length(max = 32), regex(pattern = r"^[0-9]+(\.[0-9]+)?([kMGTP]|[KMGTP]i)?$"))]
     pub(crate) size: String,
@@ -214,6 +222,15 @@ pub(crate) struct Proxy {
     #[schemars(range(min = 1), extend("format" = "int32"))]
     port: u16,
     public_url: Option<String>,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+pub(crate) struct NetworkPolicySpec {
+    /// Whether the operator maintains a policy.
+    #[serde(default = "defaults::yes")]
+    pub(crate) enabled: bool,
+    /// Who may reach the client ports, as `from` in a policy. Members and the operator always may. By default, every source.
+    pub(crate) clients: Option<Vec<Object>>,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]

@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::crd::QueenCluster;
-use crate::manifests::{MANAGER, container_security, pod_security};
+use crate::manifests::{MANAGER, container_security};
 
 pub(crate) const IMAGE: &str = concat!("queen-operator:", env!("CARGO_PKG_VERSION"));
 pub(crate) const NAMESPACE: &str = "queen-system";
@@ -29,7 +29,7 @@ pub(crate) fn manifests(image: &str) -> anyhow::Result<String> {
         rule("apps", &["statefulsets"], &["get", "create", "patch", "delete"]),
         rule("", &["services"], &apply),
         rule("policy", &["poddisruptionbudgets"], &apply),
-        rule("networking.k8s.io", &["networkpolicies"], &apply),
+        rule("networking.k8s.io", &["networkpolicies"], &["get", "create", "patch", "delete"]),
         rule("", &["pods"], &["get", "list", "watch", "delete"]),
         rule("", &["persistentvolumeclaims"], &["get", "patch", "delete"]),
         rule("", &["secrets"], &["get"]),
@@ -94,7 +94,8 @@ fn deployment(metadata: &Value, image: &str) -> Value {
                 },
                 "spec": {
                     "serviceAccountName": MANAGER,
-                    "securityContext": pod_security(),
+                    // The user is the image's, or the one that OpenShift assigns.
+                    "securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
                     "containers": [container],
                 },
             },

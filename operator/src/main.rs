@@ -4,6 +4,7 @@
 
 mod broker;
 mod crd;
+mod hints;
 mod install;
 mod manifests;
 mod metrics;

@@ -130,21 +130,39 @@ impl Manifests<'_> {
         self.object("policy/v1", "PodDisruptionBudget", &self.cluster.name_any(), &spec)
     }
 
-    /// Lets only members reach the Raft ports.
-    pub(crate) fn network_policy(self) -> Value {
+    /// Lets only members reach the Raft ports, unless the spec wants no policy. The operator runs in `own_namespace`.
+    pub(crate) fn network_policy(self, own_namespace: &str) -> Option<Value> {
+        let wanted = self.cluster.spec.network_policy.as_ref();
+        if wanted.is_some_and(|wanted| !wanted.enabled) {
+            return None;
+        }
         let members = json!({"matchLabels": self.selector()});
         let tcp = |ports: Vec<(String, u16)>| -> Value {
             ports.into_iter().map(|(_, port)| json!({"protocol": "TCP", "port": port})).collect()
+        };
+        let ports = tcp(self.client_ports());
+        let clients = match wanted.and_then(|wanted| wanted.clients.as_ref()) {
+            None => json!({"ports": ports}),
+            Some(clients) => {
+                // With the operator, `from` is never empty, which would mean every source.
+                let operator = json!({
+                    "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": own_namespace}},
+                    "podSelector": {"matchLabels": {"app.kubernetes.io/name": MANAGER}},
+                });
+                let from: Value =
+                    clients.iter().map(|peer| json!(peer)).chain([operator]).collect();
+                json!({"from": from, "ports": ports})
+            }
         };
         let spec = json!({
             "podSelector": members,
             "policyTypes": ["Ingress"],
             "ingress": [
                 {"from": [{"podSelector": members}], "ports": tcp(self.ports())},
-                {"ports": tcp(self.client_ports())},
+                clients,
             ],
         });
-        self.object("networking.k8s.io/v1", "NetworkPolicy", &self.cluster.name_any(), &spec)
+        Some(self.object("networking.k8s.io/v1", "NetworkPolicy", &self.cluster.name_any(), &spec))
     }
 
     /// The listen addresses. They are not hashed, because the IP families are known only once the Service exists.
@@ -254,7 +272,7 @@ impl Manifests<'_> {
                 "automountServiceAccountToken": false,
                 // Service links would add `QUEEN_*` variables, which look like misspelled settings.
                 "enableServiceLinks": false,
-                "securityContext": pod_security(),
+                "securityContext": spec.pod_security_context.as_ref().map_or_else(pod_security, |own| json!(own)),
                 "affinity": {"podAntiAffinity": anti_affinity},
                 "topologySpreadConstraints": [{
                     "maxSkew": 1,
@@ -326,7 +344,7 @@ impl Manifests<'_> {
 }
 
 /// With [`container_security`], this meets the `restricted` Pod Security Standard.
-pub(crate) fn pod_security() -> Value {
+fn pod_security() -> Value {
     json!({
         "runAsNonRoot": true,
         "runAsUser": 10001,
@@ -417,7 +435,10 @@ mod tests {
         let advertised = "$(POD_NAME).queen-headless.queen.svc.cluster.local:9093";
         assert_eq!(env["QUEEN_KAFKA_ADVERTISED_ADDR"], advertised);
         assert_eq!(of(&cluster).service()["spec"]["ports"][1]["port"], 9093);
-        assert_eq!(of(&cluster).network_policy()["spec"]["ingress"][1]["ports"][1]["port"], 9093);
+        assert_eq!(
+            of(&cluster).network_policy("own").unwrap()["spec"]["ingress"][1]["ports"][1]["port"],
+            9093
+        );
         assert_eq!(of(&cluster).conflict(), None);
         cluster.spec.raft_port = 9093;
         assert!(of(&cluster).conflict().unwrap().contains("spec.kafka.port"));
@@ -449,11 +470,36 @@ mod tests {
     }
 
     #[test]
+    fn the_network_policy_can_be_narrowed_or_omitted() {
+        let policy = |spec| {
+            let mut cluster = example();
+            cluster.spec.network_policy = serde_json::from_value(spec).unwrap();
+            Some(of(&cluster).network_policy("own")?["spec"]["ingress"][1]["from"].clone())
+        };
+        assert_eq!(policy(json!({})), Some(Value::Null));
+        assert_eq!(policy(json!({"enabled": false})), None);
+        let operator = policy(json!({"clients": []})).unwrap()[0].clone();
+        assert_eq!(
+            operator["namespaceSelector"]["matchLabels"]["kubernetes.io/metadata.name"],
+            "own"
+        );
+        let client = json!({"podSelector": {}});
+        assert_eq!(policy(json!({"clients": [client]})), Some(json!([client, operator])));
+    }
+
+    #[test]
+    fn the_security_context_can_leave_the_user_to_the_platform() {
+        let (mut cluster, context) = (example(), json!({"runAsNonRoot": true}));
+        cluster.spec.pod_security_context = serde_json::from_value(context.clone()).unwrap();
+        assert_eq!(of(&cluster).template(Vec::new(), "")["spec"]["securityContext"], context);
+    }
+
+    #[test]
     fn every_group_has_a_port_that_only_members_reach() {
         let mut cluster = example();
         let name = "QUEEN_RAFT_GROUPS".into();
         cluster.spec.env.push(Variable { name, value: Some("3".into()), value_from: None });
-        let ingress = &of(&cluster).network_policy()["spec"]["ingress"];
+        let ingress = &of(&cluster).network_policy("own").unwrap()["spec"]["ingress"];
         assert_eq!(ingress[0]["ports"][3]["port"], 7402);
         assert_eq!(ingress[1], json!({"ports": [{"protocol": "TCP", "port": 6632}]}));
         assert_eq!(of(&cluster).headless_service()["spec"]["ports"][3]["name"], "raft-2");

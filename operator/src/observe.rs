@@ -51,6 +51,8 @@ pub(crate) struct Snapshot {
     pub(crate) contact: Option<Node>,
     /// Why there are no views.
     pub(crate) view_error: Option<String>,
+    /// Why pods do not start or stop.
+    pub(crate) hints: Vec<String>,
     /// The image tag of each pod.
     pub(crate) versions: BTreeMap<Node, String>,
     /// The UID of each existing object that the cluster owns, by kind and name.
@@ -86,7 +88,7 @@ pub(crate) async fn observe(
     reader.owned::<Service>(&name).await?;
     reader.owned::<Service>(&manifests.headless_name()).await?;
     reader.owned::<PodDisruptionBudget>(&name).await?;
-    reader.owned::<NetworkPolicy>(&name).await?;
+    reader.network_policy(&name).await?;
     reader.secret().await?;
     reader.certificates(&tls, &existing).await?;
     let hash = manifests.config_hash();
@@ -157,6 +159,16 @@ impl Reader<'_> {
         Ok(object)
     }
 
+    /// If the spec wants no policy, one of this name may be the administrator's.
+    async fn network_policy(&mut self, name: &str) -> kube::Result<()> {
+        let obstacle = self.snapshot.observed.obstacle.clone();
+        self.owned::<NetworkPolicy>(name).await?;
+        if self.cluster.spec.network_policy.as_ref().is_some_and(|wanted| !wanted.enabled) {
+            self.snapshot.observed.obstacle = obstacle;
+        }
+        Ok(())
+    }
+
     /// Pods and claims outlive their owners, so labels identify them.
     async fn labeled<K: Kind>(&mut self, name: &str) -> kube::Result<Option<K>> {
         let instance = self.cluster.name_any();
@@ -224,6 +236,7 @@ impl Reader<'_> {
 
     fn pod(&mut self, node: Node, pod: &Pod, hash: &str) {
         let seen = pod_of(pod, hash, Timestamp::now());
+        self.snapshot.hints.extend(crate::hints::of(pod, Timestamp::now()));
         let ip = pod.status.as_ref().and_then(|status| status.pod_ip.as_ref()?.parse().ok());
         if let Some(ip) = ip.filter(|_| seen.is_running) {
             self.snapshot.nodes.addresses.insert(node, SocketAddr::new(ip, self.cluster.spec.port));

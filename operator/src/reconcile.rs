@@ -33,6 +33,8 @@ pub(crate) struct Context {
     pub(crate) recorder: Recorder,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) pod_host: String,
+    /// The operator's own.
+    pub(crate) namespace: String,
     /// By the cluster's UID.
     pub(crate) timers: Mutex<BTreeMap<String, Timers>>,
 }
@@ -98,7 +100,10 @@ async fn attempt(
     let (mut snapshot, tls) = observed.context("cannot read the cluster's objects")?;
     let manifests = Manifests { cluster: &cluster, pod_host: &context.pod_host, tls: &tls };
     if let Some(layout) = layout(&snapshot.observed) {
-        match (Actor { client, manifests, snapshot: &snapshot }).apply_all(&layout).await {
+        match (Actor { client, manifests, snapshot: &snapshot })
+            .apply_all(&layout, &context.namespace)
+            .await
+        {
             Ok(set) => snapshot.observed.set = Some(set_of(&set)),
             Err(error) if is_refusal(&error) => snapshot.observed.obstacle = Some(describe(&error)),
             Err(error) => return Err(error),
@@ -107,7 +112,11 @@ async fn attempt(
     let old = cluster.status.clone().unwrap_or_default();
     let probe_time = probe(&cluster, &mut snapshot, timers).await;
     let mut decision = decide(&snapshot.observed);
-    if let Some(error) = snapshot.view_error.as_ref().filter(|_| decision.phase != Phase::Blocked) {
+    if let Some(hint) = snapshot.hints.first().filter(|_| decision.phase != Phase::Blocked) {
+        decision.message = format!("{}; {hint}", decision.message);
+    } else if let Some(error) =
+        snapshot.view_error.as_ref().filter(|_| decision.phase != Phase::Blocked)
+    {
         decision.message = format!("{} ({error})", decision.message);
     }
     let has_stepped =

@@ -34,7 +34,7 @@ pub(crate) struct Options {
     /// Address for /metrics and /health [default: port 8080 on all IPv4 and IPv6 addresses]
     #[arg(long)]
     listen: Option<SocketAddr>,
-    /// Namespace of the Lease
+    /// Namespace of the operator and its Lease
     #[arg(long, env = "POD_NAMESPACE", default_value = NAMESPACE)]
     lease_namespace: String,
     /// Name of this instance in the Lease and in events; unique among the instances
@@ -112,8 +112,15 @@ async fn control(client: Client, options: &Options, metrics: Arc<Metrics>) {
         Reporter { controller: MANAGER.into(), instance: Some(options.identity.clone()) };
     let recorder = Recorder::new(client.clone(), reporter);
     let (pod_host, timers) = (options.pod_host.clone(), Mutex::default());
-    let context =
-        Arc::new(Context { client, recorder, metrics: metrics.clone(), pod_host, timers });
+    let namespace = options.lease_namespace.clone();
+    let context = Arc::new(Context {
+        client,
+        recorder,
+        metrics: metrics.clone(),
+        pod_host,
+        namespace,
+        timers,
+    });
     let reconciler = |cluster: Arc<QueenCluster>, context: Arc<Context>| async move {
         Ok::<_, Infallible>(reconcile(&cluster, &context).await)
     };

@@ -37,20 +37,32 @@ pub(crate) struct Actor<'a> {
 
 impl Actor<'_> {
     /// Applies all objects and returns the stateful set.
-    pub(crate) async fn apply_all(&self, layout: &Layout) -> anyhow::Result<StatefulSet> {
+    pub(crate) async fn apply_all(
+        &self,
+        layout: &Layout,
+        own_namespace: &str,
+    ) -> anyhow::Result<StatefulSet> {
         let (name, headless) = (self.manifests.cluster.name_any(), self.manifests.headless_name());
         self.apply::<Service>(&name, self.manifests.service()).await?;
         let service: Service = self.apply(&headless, self.manifests.headless_service()).await?;
         let families = service.spec.and_then(|spec| spec.ip_families).unwrap_or_default();
         let has_ipv6 = families.iter().any(|family| family == "IPv6");
         self.apply::<PodDisruptionBudget>(&name, self.manifests.disruption_budget()).await?;
-        self.apply::<NetworkPolicy>(&name, self.manifests.network_policy()).await?;
+        if let Some(policy) = self.manifests.network_policy(own_namespace) {
+            self.apply::<NetworkPolicy>(&name, policy).await?;
+        } else if let Some(uid) = self.uid_of::<NetworkPolicy>(&name) {
+            self.delete::<NetworkPolicy>(&name, uid, DeleteParams::default()).await?;
+        }
         self.apply(&name, self.manifests.stateful_set(layout, has_ipv6)).await
     }
 
+    /// The UID of an object, if it exists and the cluster owns it.
+    fn uid_of<K: Kind>(&self, name: &str) -> Option<&String> {
+        self.snapshot.uids.get(&(K::kind(&()).to_string(), name.to_owned()))
+    }
+
     async fn apply<K: Kind>(&self, name: &str, mut object: Value) -> anyhow::Result<K> {
-        let kind = K::kind(&());
-        let uid = self.snapshot.uids.get(&(kind.to_string(), name.to_owned()));
+        let (kind, uid) = (K::kind(&()), self.uid_of::<K>(name));
         if let (Some(uid), Some(Value::Object(metadata))) = (uid, object.get_mut("metadata")) {
             metadata.insert("uid".into(), uid.as_str().into());
         }

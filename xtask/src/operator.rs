@@ -6,6 +6,8 @@ mod listeners;
 mod load;
 mod rig;
 mod stages;
+mod static_manifest;
+mod trouble;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

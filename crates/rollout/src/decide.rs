@@ -4,7 +4,7 @@ use crate::decision::{Decision, Layout, Phase, Plan, Step};
 use crate::observed::{Memory, Observed, Pod};
 use crate::quorum::unhealthy_voter;
 use crate::spec::{MAX_NODES, validate};
-use crate::{replace, resize, restart, scale};
+use crate::{deleted_claim, replace, resize, restart, scale};
 
 /// The volume size in bytes, or the reason why nothing may change.
 fn admit(observed: &Observed) -> Result<u64, String> {
@@ -41,8 +41,12 @@ pub fn layout(observed: &Observed) -> Option<Layout> {
     Some(Layout { replicas: replicas.max(1), joins: observed.is_formed(), size })
 }
 
+/// The highest node that may have data. A claim that was never bound has none.
 fn highest_claim(observed: &Observed) -> u64 {
-    observed.claims.iter().rfind(|(_, claim)| !claim.is_terminating).map_or(0, |(node, _)| *node)
+    let mut claims = observed.claims.iter();
+    claims
+        .rfind(|(_, claim)| claim.capacity.is_some() && !claim.is_terminating)
+        .map_or(0, |(node, _)| *node)
 }
 
 /// The status and the next step. `observed.set` must be the result of applying the [`layout`].
@@ -60,7 +64,7 @@ pub fn decide(observed: &Observed) -> Decision {
 
 fn plan(observed: &Observed, size: u64, memory: &mut Memory) -> Plan {
     if observed.groups.is_empty() {
-        return without_leader(observed, size);
+        return deleted_claim::hold(observed).unwrap_or_else(|| without_leader(observed, size));
     }
     let Some(set) = observed.set.as_ref().filter(|set| !set.is_terminating) else {
         return Phase::Resizing.wait("waiting for the StatefulSet to be recreated");
@@ -74,7 +78,9 @@ fn plan(observed: &Observed, size: u64, memory: &mut Memory) -> Plan {
         return phase.wait("waiting for a membership change to commit");
     }
     replace::plan(observed, memory)
-        .or_else(|| scale::plan(observed))
+        .or_else(|| scale::grow(observed))
+        .or_else(|| deleted_claim::hold(observed))
+        .or_else(|| scale::shrink(observed))
         .or_else(|| resize::plan(observed, set, size))
         .or_else(|| restart::next(observed, Phase::Upgrading, |_, pod| pod.is_outdated))
         .unwrap_or_else(|| at_rest(observed))
@@ -99,8 +105,21 @@ fn without_leader(observed: &Observed, size: u64) -> Plan {
             let message = format!("restarting {} to update it", observed.spec.pod_name(node));
             Phase::Forming.take(step, message)
         }
-        None => Phase::Forming.wait("waiting for the nodes to start and elect a leader"),
+        None => Phase::Forming.wait(forming(observed)),
     }
+}
+
+fn forming(observed: &Observed) -> String {
+    let (spec, replicas) = (&observed.spec, observed.set.as_ref().map_or(0, |set| set.replicas));
+    let waiting = "waiting for the nodes to start and elect a leader";
+    if replicas <= spec.replicas {
+        return waiting.to_owned();
+    }
+    format!(
+        "{waiting}; there are {replicas} pods, because claims up to {} may hold data. If they do not, delete the QueenCluster \
+         and its claims, and create it again",
+        spec.claim_name(replicas)
+    )
 }
 
 fn at_rest(observed: &Observed) -> Plan {

@@ -8,6 +8,7 @@
 
 mod decide;
 mod decision;
+mod deleted_claim;
 mod observed;
 mod progress;
 mod quantity;

@@ -62,6 +62,9 @@ fn proceed(observed: &Observed, replacement: &Replacement) -> Option<Plan> {
             let step = Step::RestartPod { node, uid: running.uid.clone(), probe_through: None };
             PHASE.take(step, format!("deleting {pod} to release its claim"))
         }
+        None if observed.pods.contains_key(&node) => {
+            PHASE.wait(format!("waiting for {pod} to stop, which releases claim {claim}"))
+        }
         None => PHASE.wait(format!("waiting for claim {claim} to be deleted")),
     })
 }

@@ -6,21 +6,28 @@ use crate::quantity::bytes_of;
 use crate::restart;
 
 const PHASE: Phase = Phase::Resizing;
+const WITHDRAW: &str = "to withdraw the resize, lower spec.storage.size";
 
 /// The next step towards claims that request `size` bytes. It needs no leader.
 pub(crate) fn grow(observed: &Observed, size: u64) -> Option<Plan> {
     let spec = &observed.spec;
     for (&node, claim) in observed.claims.iter().filter(|(_, claim)| !claim.is_terminating) {
         let name = spec.claim_name(node);
-        if let Resize::Failed(reason) = &claim.resize {
-            return Some(Phase::Blocked.wait(format!("cannot resize claim {name}: {reason}")));
+        // Kubernetes cannot lower a request to the capacity, so a withdrawn one is left as it is.
+        if claim.requested >= size && claim.capacity.is_none_or(|bytes| bytes >= size) {
+            continue;
         }
-        if claim.requested < size {
+        if claim.requested != size {
             if claim.capacity.is_none() {
                 return Some(PHASE.wait(format!("waiting for claim {name} to be bound")));
             }
             let step = Step::GrowClaim { node, uid: claim.uid.clone() };
             return Some(PHASE.take(step, format!("growing claim {name} to {}", spec.size)));
+        }
+        if let Resize::Failed(reason) = &claim.resize {
+            return Some(
+                Phase::Blocked.wait(format!("cannot resize claim {name}: {reason}; {WITHDRAW}")),
+            );
         }
     }
     None
@@ -46,7 +53,8 @@ pub(crate) fn plan(observed: &Observed, set: &Set, size: u64) -> Option<Plan> {
         let restart = restart::next(observed, PHASE, |node, pod| {
             needs_restart(node) || pod.is_outdated && pod.ready_seconds.is_none()
         });
-        let wait = |node| PHASE.wait(format!("waiting for {} to grow", spec.claim_name(node)));
+        let wait =
+            |node| PHASE.wait(format!("waiting for {} to grow; {WITHDRAW}", spec.claim_name(node)));
         return restart.or_else(|| small.map(|(node, _)| wait(*node)));
     }
     (bytes_of(&set.size) != Some(size)).then(|| {

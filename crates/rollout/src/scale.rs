@@ -1,13 +1,14 @@
 //! Adds and removes members.
 
 use crate::decision::{Phase, Plan, Step};
+use crate::deleted_claim;
 use crate::observed::{Group, Node, Observed};
 use crate::quorum::{holds_removal, is_healthy};
 
-/// The next step towards the spec's number of voters, or `None` if the cluster has them and nothing is left over.
-pub(crate) fn plan(observed: &Observed) -> Option<Plan> {
+/// The next step that makes all of the spec's nodes voters, or `None` if they are.
+pub(crate) fn grow(observed: &Observed) -> Option<Plan> {
     let wanted: Vec<Node> = (1..=observed.spec.replicas).collect();
-    enroll(observed, Phase::Scaling, &wanted).or_else(|| shrink(observed))
+    enroll(observed, Phase::Scaling, &wanted)
 }
 
 /// The next step that makes `nodes` voters of every group, or `None` if they are.
@@ -23,6 +24,9 @@ pub(crate) fn enroll(observed: &Observed, phase: Phase, nodes: &[Node]) -> Optio
         let Some(pod) = observed.pod(node) else {
             return Some(phase.wait(format!("waiting for {} to be created", name(node))));
         };
+        if deleted_claim::is_at_risk(observed, node) {
+            return Some(deleted_claim::of(observed, node));
+        }
         // This lets a corrected image reach a pod that cannot start.
         if pod.is_outdated && !voters.contains(&node) {
             let step = Step::RestartPod { node, uid: pod.uid.clone(), probe_through: None };
@@ -64,7 +68,8 @@ pub(crate) fn remove(observed: &Observed, phase: Phase, node: Node) -> Plan {
     phase.take(Step::RemoveMember { node, successor }, format!("removing {pod} from the members"))
 }
 
-fn shrink(observed: &Observed) -> Option<Plan> {
+/// The next step that removes a node beyond the spec's, or `None` if nothing is left over.
+pub(crate) fn shrink(observed: &Observed) -> Option<Plan> {
     let (spec, phase) = (&observed.spec, Phase::Scaling);
     let surplus = observed.members().into_iter().filter(|node| *node > spec.replicas);
     // The highest goes first, unless another is unhealthy and would hold its removal.

@@ -132,10 +132,12 @@ pub(crate) fn validate(observed: &Observed) -> Result<u64, String> {
         format!("invalid spec.storage.size {:?}: use a quantity such as 50Gi", spec.size)
     })?;
     let template = observed.set.as_ref().and_then(|set| bytes_of(&set.size));
-    let largest = observed.claims.values().map(|claim| claim.requested).chain(template).max();
-    if let Some(largest) = largest.filter(|largest| *largest > size) {
+    // A resize can be withdrawn until every volume has grown.
+    let sizes =
+        observed.claims.values().filter_map(|claim| Some(claim.requested.min(claim.capacity?)));
+    if let Some(least) = sizes.min().max(template).filter(|least| *least > size) {
         return Err(format!(
-            "volumes cannot shrink: spec.storage.size is {}, but {largest} bytes are already requested",
+            "volumes cannot shrink: spec.storage.size is {}, but they already have {least} bytes",
             spec.size
         ));
     }

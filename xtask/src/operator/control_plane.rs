@@ -100,14 +100,18 @@ impl ControlPlane {
         Ok(path)
     }
 
-    /// Runs `kubectl` as the administrator, in the repository. Spaces separate the arguments.
+    /// A command that finds `kubectl`, and runs in the repository as the administrator.
+    pub(super) fn command(&self, program: &Path) -> Command {
+        let mut command = Command::new(program);
+        command.current_dir(shell::root()).env_clear();
+        command.env("PATH", format!("{}:/usr/bin:/bin", self.programs.display()));
+        command.env("HOME", &self.base).env("KUBECONFIG", self.base.join("admin"));
+        command
+    }
+
+    /// Runs `kubectl`. Spaces separate the arguments.
     pub(super) fn try_kubectl(&self, line: &str) -> anyhow::Result<Done> {
-        let mut command = Command::new(self.programs.join("kubectl"));
-        command.args(line.split(' ')).current_dir(shell::root()).env_clear();
-        shell::capture(
-            command.env("HOME", &self.base).env("KUBECONFIG", self.base.join("admin")),
-            LIMIT,
-        )
+        shell::capture(self.command(&self.programs.join("kubectl")).args(line.split(' ')), LIMIT)
     }
 
     /// Like [`Self::try_kubectl`], for a command that must succeed.

@@ -26,6 +26,12 @@ pub(super) const NETWORK: &str = "127.0.33.";
 pub(super) const RAFT_TOKEN: &str = "test-token";
 /// An image with this tag cannot be pulled.
 pub(super) const BAD_TAG: &str = "missing";
+/// With this label, only the first pod can be scheduled.
+pub(super) const ONE_HOST: &str = "one-host";
+/// The host of a pod with this label is dead: its process is gone, and its deletion never completes.
+pub(super) const DEAD_HOST: &str = "dead-host";
+/// No volume can grow to this size.
+pub(super) const TOO_LARGE: &str = "20Ti";
 
 /// A pod stays ready for this long after its last successful readiness probe.
 const READY_FOR: Duration = Duration::from_secs(2);
@@ -58,14 +64,22 @@ impl Kubelet {
     pub(super) fn sync(&mut self) -> Result<()> {
         let (pods, claims) = (self.api.list(PODS)?, self.api.list(CLAIMS)?);
         self.containers.retain(|uid, _| pods.iter().any(|pod| text(pod, "/metadata/uid") == uid));
-        for claim in &claims {
-            self.provision(claim)?;
-        }
         for pod in &pods {
             let name = format!("data-{}", text(pod, "/metadata/name"));
             let claim = claims.iter().find(|claim| text(claim, "/metadata/name") == name);
-            if is_terminating(pod) {
+            let has_label = |label| pod.pointer(&format!("/metadata/labels/{label}")).is_some();
+            let has_no_host = has_label(ONE_HOST) && name != "data-queen-0";
+            // As with `WaitForFirstConsumer`, a claim is bound only for a pod that has a host.
+            if let Some(claim) = claim.filter(|_| !has_no_host) {
+                self.provision(claim)?;
+            }
+            if has_label(DEAD_HOST) {
+                self.containers.remove(text(pod, "/metadata/uid"));
+            } else if is_terminating(pod) {
                 self.stop(pod)?;
+            } else if has_no_host {
+                let refused = json!({"type": "PodScheduled", "status": "False", "message": "0/1 nodes are available"});
+                self.set_status(PODS, pod, json!({"phase": "Pending", "conditions": [refused]}))?;
             } else if self.containers.contains_key(text(pod, "/metadata/uid")) {
                 self.supervise(pod)?;
             } else if let Some(claim) = claim.filter(|claim| !is_terminating(claim)) {
@@ -87,6 +101,13 @@ impl Kubelet {
         let capacity = text(claim, "/status/capacity/storage");
         if capacity.is_empty() {
             self.set_status(CLAIMS, claim, bound(requested(claim), &[]))?;
+        } else if requested(claim) == TOO_LARGE {
+            let status = json!({
+                "phase": "Bound",
+                "capacity": {"storage": capacity},
+                "allocatedResourceStatuses": {"storage": "ControllerResizeInfeasible"},
+            });
+            self.set_status(CLAIMS, claim, status)?;
         } else if capacity != requested(claim) && items(claim, "/status/conditions").is_empty() {
             let pending = condition("FileSystemResizePending", true)?;
             self.set_status(CLAIMS, claim, bound(capacity, &[pending]))?;
@@ -103,7 +124,7 @@ impl Kubelet {
         if text(pod, "/spec/containers/0/image").ends_with(BAD_TAG) {
             return Ok(());
         }
-        if !items(claim, "/status/conditions").is_empty() {
+        if !items(claim, "/status/conditions").is_empty() && requested(claim) != TOO_LARGE {
             return self.set_status(CLAIMS, claim, bound(requested(claim), &[])).map(drop);
         }
         let id = name.rsplit('-').next().unwrap_or_default().parse::<u64>()? + 1;
@@ -215,7 +236,7 @@ fn bound(capacity: &str, conditions: &[Value]) -> Value {
     json!({"phase": "Bound", "capacity": {"storage": capacity}, "conditions": conditions})
 }
 
-fn condition(kind: &str, holds: bool) -> Result<Value> {
+pub(super) fn condition(kind: &str, holds: bool) -> Result<Value> {
     let now = shell::must(Command::new("date").args(["-u", "+%FT%TZ"]), Duration::from_mins(1))?;
     let status = if holds { "True" } else { "False" };
     Ok(json!({"type": kind, "status": status, "lastTransitionTime": now.trim()}))

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::kubelet::{BAD_TAG, CLAIMS, PODS, RAFT_TOKEN, address};
 use super::rig::{Rig, patch_line};
-use super::{listeners, load};
+use super::{listeners, load, static_manifest, trouble};
 use crate::http::Client;
 use crate::json::{items, text};
 use crate::shell;
@@ -24,7 +24,9 @@ const REPLACED_LEADER: u64 = 1;
 
 type Stage = fn(&mut Rig<'_>) -> anyhow::Result<()>;
 
-pub(super) const STAGES: [(&str, Stage); 17] = [
+pub(super) const STAGES: [(&str, Stage); 23] = [
+    ("the static manifest", static_manifest::update),
+    ("three pods on one host", trouble::one_host),
     ("create one node", create),
     ("scale to 3", |rig| scale(rig, 3)),
     ("scale to 5", |rig| scale(rig, 5)),
@@ -33,7 +35,11 @@ pub(super) const STAGES: [(&str, Stage); 17] = [
     ("upgrade", upgrade),
     ("bad image and rollback", rollback),
     ("grow the volumes", grow),
+    ("withdraw a resize", trouble::withdrawn_resize),
     ("replace pods", replace),
+    ("a deleted claim", trouble::deleted_claim),
+    ("a dead host", trouble::dead_host),
+    ("network policy, user ID", trouble::policy_and_user),
     ("memory pressure", memory_pressure),
     ("IPv6", listeners::ipv6),
     ("add TLS and Kafka", listeners::add),
@@ -59,7 +65,7 @@ pub(super) fn ready(rig: &mut Rig<'_>, voters: u64) -> anyhow::Result<Value> {
     Ok(cluster)
 }
 
-fn post(rig: &mut Rig<'_>, spec: &Value) -> anyhow::Result<()> {
+pub(super) fn post(rig: &mut Rig<'_>, spec: &Value) -> anyhow::Result<()> {
     let path = "/apis/queenmq.com/v1alpha1/namespaces/queen/queenclusters";
     let cluster = json!({
         "apiVersion": "queenmq.com/v1alpha1", "kind": "QueenCluster", "metadata": {"name": "queen"}, "spec": spec,
@@ -68,6 +74,23 @@ fn post(rig: &mut Rig<'_>, spec: &Value) -> anyhow::Result<()> {
     Ok(())
 }
 
+pub(super) fn first_spec(rig: &Rig<'_>, replicas: u64) -> Value {
+    json!({
+        "version": "1", "secretName": "queen", "replicas": replicas, "minReadySeconds": 1,
+        "port": rig.port, "raftPort": rig.raft_port,
+        "storage": {"size": "1Gi", "storageClassName": "test"},
+        "env": [{"name": "QUEEN_RAFT_GROUPS", "value": rig.groups.to_string()}],
+    })
+}
+
+pub(super) fn create_secret(rig: &Rig<'_>) -> anyhow::Result<()> {
+    let line = format!(
+        "-n queen create secret generic queen --from-literal=QUEEN_RAFT_TOKEN={RAFT_TOKEN}"
+    );
+    rig.plane.kubectl(&line).map(drop)
+}
+
+/// The unbound claims of the previous stage must not bring back their pods.
 fn create(rig: &mut Rig<'_>) -> anyhow::Result<()> {
     let plane = rig.plane;
     plane.kubectl("apply --dry-run=server -f deploy/operator/example.yaml")?;
@@ -75,22 +98,15 @@ fn create(rig: &mut Rig<'_>) -> anyhow::Result<()> {
     let class =
         json!({"metadata": {"name": "test"}, "provisioner": "test", "allowVolumeExpansion": false});
     rig.api.send("POST", "/apis/storage.k8s.io/v1/storageclasses", &class)?;
-    let spec = json!({
-        "version": "1", "secretName": "queen", "replicas": 1, "minReadySeconds": 1,
-        "port": rig.port, "raftPort": rig.raft_port,
-        "storage": {"size": "1Gi", "storageClassName": "test"},
-        "env": [{"name": "QUEEN_RAFT_GROUPS", "value": rig.groups.to_string()}],
-    });
-    post(rig, &spec)?;
+    post(rig, &first_spec(rig, 1))?;
     rig.wait_phase("Blocked", "Service queen exists")?;
     let service = rig.api.get("/api/v1/namespaces/queen/services/queen")?;
     ensure!(service.pointer("/spec/ports/0/port") == Some(&json!(80)), "changed {service}");
     plane.kubectl("-n queen delete service queen")?;
     rig.wait_phase("Blocked", "Secret queen does not exist")?;
-    plane.kubectl(&format!(
-        "-n queen create secret generic queen --from-literal=QUEEN_RAFT_TOKEN={RAFT_TOKEN}"
-    ))?;
+    create_secret(rig)?;
     ready(rig, 1)?;
+    until("one claim", || Ok(rig.uids(CLAIMS)?.len() == 1))?;
     ensure!(rig.api.get(SET)?.to_string().contains("QUEEN_RAFT_JOIN"), "new pods would not join");
     rig.annotate("queenmq.com/replace-pod=queen-0")?;
     rig.wait_phase("Blocked", "only voter")?;
@@ -178,6 +194,14 @@ fn grow(rig: &mut Rig<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Waits for the end of a replacement.
+pub(super) fn replaced(rig: &mut Rig<'_>) -> anyhow::Result<()> {
+    rig.wait("the annotation to be removed", |cluster| {
+        cluster.pointer("/metadata/annotations/queenmq.com~1replace-pod").is_none()
+    })?;
+    ready(rig, 3).map(drop)
+}
+
 fn replace(rig: &mut Rig<'_>) -> anyhow::Result<()> {
     let mut client = Client::new(address(1, rig.port)?, LIMIT);
     until("the leadership transfer", || {
@@ -187,10 +211,7 @@ fn replace(rig: &mut Rig<'_>) -> anyhow::Result<()> {
     for pod in [&*format!("queen-{}", REPLACED_LEADER - 1), "queen-2"] {
         let before = rig.uids(CLAIMS)?;
         rig.annotate(&format!("queenmq.com/replace-pod={pod}"))?;
-        rig.wait("the annotation to be removed", |cluster| {
-            cluster.pointer("/metadata/annotations/queenmq.com~1replace-pod").is_none()
-        })?;
-        ready(rig, 3)?;
+        replaced(rig)?;
         let claim = rig.api.get(&format!("{CLAIMS}/data-{pod}"))?;
         ensure!(
             !before.iter().any(|uid| uid == text(&claim, "/metadata/uid")),

@@ -184,8 +184,47 @@ fn volumes_grow_before_the_set_is_recreated() {
         "GrowClaim 1, GrowClaim 2, GrowClaim 3, RestartPod 3, RestartPod 2, RestartPod 1, \
          RecreateStatefulSet"
     );
-    world.seen.claims.get_mut(&2).unwrap().resize = Resize::Failed("quota".into());
-    assert_eq!(steps(&mut world, Phase::Blocked), "");
+}
+
+#[test]
+fn a_resize_that_fails_can_be_lowered_or_withdrawn() {
+    let mut world = World::ready(3, 1);
+    // One volume has grown, one has failed, and one is waiting.
+    let claims = &mut world.seen.claims;
+    for claim in claims.values_mut() {
+        claim.requested = 1 << 40;
+    }
+    claims.get_mut(&1).unwrap().capacity = Some(1 << 40);
+    claims.get_mut(&2).unwrap().resize = Resize::Failed("quota".into());
+    for size in ["1Ti", "1Mi"] {
+        world.seen.spec.size = size.into();
+        assert_eq!(steps(&mut world, Phase::Blocked), "");
+    }
+    let mut withdrawn = world.clone();
+    withdrawn.seen.spec.size = "1Gi".into();
+    assert_eq!(steps(&mut withdrawn, Phase::Ready), "");
+    withdrawn.template = 2;
+    assert!(decide(&withdrawn.observe()).message.starts_with("restarting"));
+    world.seen.spec.size = "2Gi".into();
+    assert!(steps(&mut world, Phase::Ready).starts_with("GrowClaim 2, GrowClaim 3, RestartPod"));
+}
+
+#[test]
+fn a_pod_whose_claim_was_deleted_is_not_restarted_until_it_is_replaced() {
+    for (replicas, down) in [(1, None), (1, Some(1)), (3, None)] {
+        let mut world = World::ready(replicas, 1);
+        world.seen.claims.get_mut(&1).unwrap().is_terminating = true;
+        world.down.extend(down);
+        assert_eq!(steps(&mut world, Phase::Degraded), "");
+        (world.template, world.seen.spec.replicas) = (2, 1);
+        assert_eq!(steps(&mut world, Phase::Degraded), "");
+        assert!(world.settle().message.starts_with("claim data-queen-0 is being deleted"));
+        world.down.clear();
+        world.seen.spec.replicas = 3;
+        assert!(!steps(&mut world, Phase::Degraded).contains("RestartPod 1"));
+        world.seen.replace_request = Some("queen-0".into());
+        assert!(steps(&mut world, Phase::Ready).starts_with("BeginReplacement, RemoveMember 1"));
+    }
 }
 
 #[test]
@@ -201,6 +240,8 @@ fn a_recreated_object_starts_a_pod_for_every_claim() {
     let mut observed = Observed { spec: ready.spec, claims: ready.claims, ..Observed::default() };
     observed.spec.replicas = 1;
     assert_eq!(layout(&observed).unwrap().replicas, 5);
+    observed.claims.values_mut().skip(1).for_each(|claim| claim.capacity = None);
+    assert_eq!(layout(&observed).unwrap().replicas, 1, "an unbound claim holds no data");
 }
 
 #[test]

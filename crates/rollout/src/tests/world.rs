@@ -160,6 +160,8 @@ impl World {
             }
             Step::RestartPod { node, uid, probe_through } => {
                 assert_ne!(*probe_through, Some(*node));
+                let erases = self.seen.claims.get(node).is_some_and(|claim| claim.is_terminating);
+                assert!(!erases || !self.is_member(*node), "erased the volume of a member");
                 let pod = self.seen.pods.get_mut(node).unwrap();
                 assert_eq!(&pod.uid, uid);
                 pod.is_terminating = true;
