@@ -47,7 +47,7 @@ pub(crate) struct Monitor {
     status: Status,
     /// The last leader and its term, and when this node first saw it.
     leader: Option<((u64, u64), Instant)>,
-    /// The last unbroken period in which this node led or heard a leader.
+    /// The last unbroken period in which this node led a majority or heard a leader.
     had_leader: Option<Range<Instant>>,
     has_lost_quorum: bool,
     lost_to_disk: LostTime,
@@ -83,8 +83,9 @@ impl Monitor {
                 // openraft has stopped, which the role watcher reports.
                 return;
             }
-            let has_leader =
-                view.is_leader || view.heard.is_some_and(|age| age < self.caller.timing.lease());
+            // openraft's leader never steps down by itself, however long no majority responds.
+            let has_leader = view.is_leader && !self.has_lost_quorum
+                || view.heard.is_some_and(|age| age < self.caller.timing.lease());
             leader_since = has_leader.then(|| leader_since.unwrap_or_else(Instant::now));
             if let Some(since) = leader_since {
                 self.had_leader = Some(since..Instant::now());

@@ -42,6 +42,8 @@ const STRANGERS_MAX: usize = 256;
 /// Pause after the system could not hand out a connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
+const RESTARTING: &str = "this node is restarting to load a snapshot";
+
 /// What calls are answered from.
 #[derive(Clone)]
 pub(crate) struct Server {
@@ -147,6 +149,9 @@ impl Server {
             matches!(kind, kind::APPEND | kind::HEARTBEAT | kind::VOTE | kind::PRE_VOTE);
         let answer = if is_queued && self.store.disk_watch.blocking_for() > Some(self.lease) {
             Err(CutOff::DiskBlocked.to_string())
+        } else if is_queued && self.store.is_staged.load(Ordering::Acquire) {
+            // openraft has stopped, and would log an error for each request.
+            Err(RESTARTING.to_owned())
         } else {
             self.answer(kind, body).await
         };
@@ -257,7 +262,7 @@ impl Server {
                 };
                 // What a snapshot covers was acknowledged with it, and is not in the log before the next start.
                 if self.store.is_staged.load(Ordering::Acquire) {
-                    return Err("this node is restarting to load a snapshot".to_owned());
+                    return Err(RESTARTING.to_owned());
                 }
                 if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
                     self.hear(&seen);
@@ -284,7 +289,7 @@ impl Server {
             }
             kind::FOUNDED => {
                 if self.store.is_staged.load(Ordering::Acquire) {
-                    return Err("this node is restarting to load a snapshot".to_owned());
+                    return Err(RESTARTING.to_owned());
                 }
                 let vote = Vote::new(0, self.node);
                 // The entry that founds is the same on every listed node: with it alone, nothing has happened.

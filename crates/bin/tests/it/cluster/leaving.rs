@@ -23,6 +23,18 @@ fn a_follower_that_was_removed_says_so() {
     push(&trio, through, 1);
 }
 
+#[test]
+fn a_leader_without_a_majority_sends_its_clients_away() {
+    let mut trio = Trio::with_message(&[]);
+    let [leader, first, second] = trio.leader_first();
+    trio.kill(first);
+    trio.kill(second);
+    trio.wait_for_line(leader, "this node refuses requests");
+    crate::http2::assert_sends_clients_away(&trio.http(leader));
+    trio.restart(first);
+    push(&trio, leader, 1);
+}
+
 /// It had caught up, and then ended: with its vote the others would depend on it.
 #[test]
 fn a_learner_that_does_not_answer_gets_no_vote() {
