@@ -2,12 +2,12 @@
 # Restarts the pods of queen.yaml that have an outdated template, unready ones first. Usage: update.sh [NAMESPACE]
 #
 # Pods are evicted, so the disruption budget refuses to take down a second member. After ten minutes without progress, this
-# exits with 1. Run it again when the member is back, or after restoring the previous template.
+# exits with 1. Run it again when the member is back, or after restoring the previous template. If the cluster has no majority,
+# delete the outdated pods yourself.
 set -eu
 
 namespace=${1:-$(kubectl get statefulset queen -o 'jsonpath={.metadata.namespace}')}
 get() { kubectl --namespace "$namespace" get "$@"; }
-of_set() { get statefulset queen -o "jsonpath={$1}"; }
 
 deadline=$(($(date +%s) + 600))
 shown=
@@ -21,26 +21,38 @@ waiting() {
   sleep 1
 }
 
-generation=$(of_set .metadata.generation)
-until [ "$(of_set .status.observedGeneration)" -ge "$generation" ]; do
-  waiting "the StatefulSet controller has not seen the change"
-done
-revision=$(of_set .status.updateRevision)
-replicas=$(of_set .spec.replicas)
-
+# Seconds for which every pod has been ready. Clients avoid a node for a few seconds after it has failed.
+calm=0
 while :; do
+  state=$(get statefulset queen -o 'jsonpath={.spec.replicas} {.metadata.generation} {.status.observedGeneration} {.status.updateRevision}')
+  read -r replicas generation observed revision <<END
+$state
+END
+  if [ "$observed" != "$generation" ]; then
+    waiting "the StatefulSet controller has not seen the change"
+    continue
+  fi
   pods=$(get pods --selector app=queen --no-headers -o 'custom-columns=READY:.status.conditions[?(@.type=="Ready")].status,NAME:.metadata.name,UID:.metadata.uid,REVISION:.metadata.labels.controller-revision-hash,DELETED:.metadata.deletionTimestamp')
+  ready=$(echo "$pods" | awk '$1 == "True" && $5 == "<none>"' | wc -l)
   next=$(echo "$pods" | awk -v new="$revision" '$4 != new && $5 == "<none>" { print ($1 == "True"), $2, $3 }' | sort | head -n 1)
-  if [ -z "$next" ]; then
-    updated=$(echo "$pods" | awk -v new="$revision" '$1 == "True" && $4 == new && $5 == "<none>"' | wc -l)
-    [ "$updated" -lt "$replicas" ] || break
+  read -r is_ready pod uid <<END
+$next
+END
+  if [ "$is_ready" != 0 ] && [ "$ready" -lt "$replicas" ]; then
+    calm=0
     waiting "not every pod is ready"
     continue
   fi
-  pod=$(echo "$next" | cut -d ' ' -f 2)
-  eviction='{"apiVersion":"policy/v1","kind":"Eviction","metadata":{"name":"'$pod'"},"deleteOptions":{"preconditions":{"uid":"'${next##* }'"}}}'
+  [ -n "$next" ] || break
+  if [ "$is_ready" = 1 ] && [ "$calm" -lt 6 ]; then
+    calm=$((calm + 1))
+    waiting "every pod must stay ready for 6 s"
+    continue
+  fi
+  eviction='{"apiVersion":"policy/v1","kind":"Eviction","metadata":{"name":"'$pod'"},"deleteOptions":{"preconditions":{"uid":"'$uid'"}}}'
   if response=$(echo "$eviction" | kubectl create --raw "/api/v1/namespaces/$namespace/pods/$pod/eviction" -f - 2>&1); then
     echo "restarting $pod"
+    calm=0
     deadline=$(($(date +%s) + 600))
   else
     waiting "$pod: $response"

@@ -46,7 +46,7 @@ pub(super) fn update(rig: &mut Rig<'_>) -> anyhow::Result<()> {
     let mut script = Running::logged(script.arg("static"), &log)?;
     until("the script to wait for queen-0", || {
         ensure!(run_pods(rig, "queen-0")? == 2, "a second member is down");
-        Ok(fs::read_to_string(&log)?.contains("waiting: queen-1"))
+        Ok(fs::read_to_string(&log)?.contains("restarting queen-0\nwaiting: not every pod"))
     })?;
     until("the end of the script", || {
         ensure!(run_pods(rig, "")? >= 2, "a second member is down");
