@@ -6,9 +6,6 @@ use queen_record::ids::Tenant;
 
 use crate::{ALL_TENANTS, GrantSpec, Grants, RoleGrants, tenant_of};
 
-/// The first cluster version in which every node enforces grants and tenant claims.
-const GRANTS_VERSION: u32 = 7;
-
 /// How tokens map to grants and tenants.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -80,7 +77,7 @@ impl AccessOptions {
 /// # Errors
 /// The text for the caller, who should retry.
 pub fn check_cluster_version(health: &Health) -> Result<(), &'static str> {
-    if health.is_clustered && health.catalogue < GRANTS_VERSION {
+    if health.is_clustered && !health.features().has(queen_model::Feature::Grants) {
         return Err(
             "grants and tenant claims need every node of the cluster to be upgraded and running",
         );

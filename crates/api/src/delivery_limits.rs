@@ -63,6 +63,10 @@ pub struct Demand {
     pub ready: u64,
     /// Partitions with a deliverable message that limits keep back.
     pub limited: u64,
+    /// Whether the group has not popped yet. The counts then apply only if it will start at the oldest message.
+    pub is_new_group: bool,
+    /// Whether the queue has the recommended preset, with which a group does so by default.
+    pub is_recommended: bool,
 }
 
 impl Demand {

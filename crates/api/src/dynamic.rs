@@ -90,6 +90,8 @@ forward! {
         fn give_back(lease: Uuid);
         fn retry_policy(tenant: Tenant, queue: &str) -> Option<RetryPolicy>;
         fn stuck_partitions(tenant: Option<Tenant>, limit: usize) -> StuckPartitions;
+        fn excluded_partitions(tenant: Tenant, queue: &str, partitions: &[&str]) -> Vec<bool>;
+        fn kv_expiry(tenant: Tenant, namespace: &str, key: &str, version: u64) -> Option<Micros>;
         fn cursor_status(cursor: &CursorName) -> Option<CursorStatus>;
         fn held_partitions(query: &StopQuery) -> Vec<HeldGroup>;
         fn pauses(query: &StopQuery) -> Vec<Pause>;
@@ -122,6 +124,7 @@ forward! {
             -> Result<LimitsChanged, CallError>;
         fn set_filter(change: FilterChange, deadline: Duration) -> Result<bool, CallError>;
         fn unread(tenant: Tenant, queue: String) -> Result<Option<u64>, CallError>;
+        fn unread_by_queue(tenant: Tenant) -> Result<BTreeMap<String, u64>, CallError>;
         fn demand(tenant: Tenant, queue: String, group: String)
             -> Result<Option<Demand>, CallError>;
         fn demands() -> Result<Vec<GroupDemand>, CallError>;
@@ -161,6 +164,10 @@ forward! {
             -> Result<Registered, CallError>;
         fn commit_cycle<'a>(
             tenant: Tenant, cycle: QueryCycle, pushes: Pushes<'a>, request: RequestId,
+            deadline: Duration
+        ) -> Result<CycleAnswer, CallError>;
+        fn commit_flush<'a>(
+            tenant: Tenant, flush: (QueryCycle, String), pushes: Pushes<'a>, request: RequestId,
             deadline: Duration
         ) -> Result<CycleAnswer, CallError>;
         fn trace(trace: Trace, request: RequestId, deadline: Duration) -> Result<(), CallError>;

@@ -41,6 +41,13 @@ pub struct Health {
     pub skipped: Vec<Skipped>,
 }
 
+impl Health {
+    /// What the cluster version allows.
+    pub fn features(&self) -> queen_model::Features {
+        queen_model::Features::of(self.catalogue)
+    }
+}
+
 /// Where calls are served.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {

@@ -102,7 +102,7 @@ pub use messages::{
 pub use monitoring::{LAGGING_DEFAULT, LagReport, Limited, QueueLag, QueueTotals};
 pub use open_transactions::{OpenTransactionQuery, OpenTransactionView, Readable, TransactionStep};
 pub use overview::{Label, LabelSummary, Overview, Spread};
-pub use push::{FramedGroup, NewMessage, PushAnswer, PushStatus, Pushes};
+pub use push::{FramedGroup, Link, NewMessage, PushAnswer, PushStatus, Pushes};
 pub use queen_cluster_types::{
     ClusterRole, Compared, DemotionToken, Digested, FenceStatus, FollowerState, FollowerStatus,
     LinkChange, LinkDetail, LinkError, LinkStatus, OtherCluster, PeerStats, ReaderStatus, Refused,

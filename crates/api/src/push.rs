@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use queen_model::Refusal;
 use queen_record::frame::any_has_headers;
-use queen_record::headers::HeaderBlock;
+use queen_record::headers::{HeaderBlock, HeaderLimits};
 use queen_record::ids::{Offset, Uuid};
 
 /// One message of a push, borrowed from the request.
@@ -24,6 +24,39 @@ pub struct NewMessage<'a> {
     pub trace_id: Option<Uuid>,
     /// The front end has checked them against its limits. They need cluster version 8.
     pub headers: HeaderBlock<'a>,
+    /// Replaces the ID that the broker would make.
+    pub message_id: Option<Uuid>,
+    /// In a transaction or a cycle: the stored message that gives it its IDs, its payload and further headers.
+    pub link: Option<&'a Link>,
+}
+
+/// Names a stored message that is to be copied.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Link {
+    /// Its queue and partition; `None` if they no longer exist.
+    pub source: Option<(String, String)>,
+    /// Its offset.
+    pub offset: Offset,
+    /// Its `transactionId`, which must match.
+    pub transaction_id: String,
+    /// The group with which the caller must be allowed to consume it.
+    pub group: String,
+    /// The limits for its headers together with those of the link.
+    pub header_limits: HeaderLimits,
+}
+
+impl Link {
+    /// A link in queue mode, with the default limits.
+    pub fn new(source: Option<(String, String)>, offset: Offset, transaction_id: String) -> Self {
+        Self {
+            source,
+            offset,
+            transaction_id,
+            group: crate::QUEUE_MODE.to_owned(),
+            header_limits: HeaderLimits::default(),
+        }
+    }
 }
 
 impl NewMessage<'_> {

@@ -155,6 +155,40 @@ pub struct Rollback {
     pub error: String,
 }
 
+impl Rollback {
+    const SOURCE_GONE: &str = "source_gone";
+    const SOURCE_MISMATCH: &str = "source_mismatch";
+
+    /// The message that a link names is gone, or with `is_mismatch` another one is at its offset.
+    pub fn of_link(link: &crate::Link, is_mismatch: bool) -> Self {
+        let (code, what) = if is_mismatch {
+            (Self::SOURCE_MISMATCH, "has another transactionId")
+        } else {
+            (Self::SOURCE_GONE, "is not stored")
+        };
+        let error = format!(
+            "{code}: the source of the link to {:?}, at offset {}, {what}",
+            link.transaction_id, link.offset
+        );
+        Self { reason: RollbackReason::BadRequest, error }
+    }
+
+    /// The stable code string. [`RollbackReason`] cannot grow, so the text has the newer codes.
+    pub fn code(&self) -> &'static str {
+        let mut codes = [Self::SOURCE_GONE, Self::SOURCE_MISMATCH].into_iter();
+        codes.find(|code| self.error.starts_with(code)).unwrap_or(self.reason.code())
+    }
+
+    /// The text for a response, with the prefix by which applications of Queen MQ tell rollbacks apart.
+    pub fn prefixed(&self) -> String {
+        match self.reason {
+            RollbackReason::Duplicate => format!("QDUP {}", self.error),
+            RollbackReason::RejectedAck => format!("QTXN {}", self.error),
+            _ => self.error.clone(),
+        }
+    }
+}
+
 /// The kind of guard that failed first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RollbackReason {

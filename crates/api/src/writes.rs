@@ -193,6 +193,36 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         async { Ok(None) }
     }
 
+    /// [`Api::unread`] of each queue that has a filtered group.
+    fn unread_by_queue(
+        &self,
+        _tenant: Tenant,
+    ) -> impl Future<Output = Result<std::collections::BTreeMap<String, u64>, CallError>> + Send
+    {
+        async { Ok(std::collections::BTreeMap::new()) }
+    }
+
+    /// Whether the filters of all groups exclude each of these partitions by name. Empty if none is excluded.
+    fn excluded_partitions(
+        &self,
+        _tenant: Tenant,
+        _queue: &str,
+        _partitions: &[&str],
+    ) -> Vec<bool> {
+        Vec::new()
+    }
+
+    /// When a key expires, if it still has this version.
+    fn kv_expiry(
+        &self,
+        _tenant: Tenant,
+        _namespace: &str,
+        _key: &str,
+        _version: u64,
+    ) -> Option<Micros> {
+        None
+    }
+
     /// The demand of one group; `None` if the queue does not exist.
     fn demand(
         &self,
@@ -387,6 +417,18 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         deadline: Duration,
     ) -> impl Future<Output = Result<CycleAnswer, CallError>> + Send {
         fallback::commit_cycle(self, (tenant, cycle), pushes, request, deadline)
+    }
+
+    /// Like [`Api::commit_cycle`] for a cycle without a lease. It is rolled back while the named group has leased the partition.
+    fn commit_flush(
+        &self,
+        tenant: Tenant,
+        flush: (QueryCycle, String),
+        pushes: Pushes<'_>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<CycleAnswer, CallError>> + Send {
+        self.commit_cycle(tenant, flush.0, pushes, request, deadline)
     }
 
     /// Stores a trace.

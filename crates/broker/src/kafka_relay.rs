@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use queen_api::CallError;
-use queen_model::EXTENSION_VERSION;
+use queen_model::{Feature, Features};
 use queen_raft::NotRun;
 use tokio::sync::{mpsc, oneshot};
 
@@ -25,7 +25,7 @@ pub(crate) async fn forward(
     request: &[u8],
     limit: Duration,
 ) -> Result<Vec<u8>, CallError> {
-    let is_understood = shared.state.read().catalogue() >= EXTENSION_VERSION;
+    let is_understood = Features::of(shared.state.read().catalogue()).has(Feature::KafkaState);
     let cluster = shared.lifecycle.cluster.get().filter(|_| is_understood);
     let sent = cluster.ok_or(CallError::NoLeader)?.errand([PREFIX, request].concat().into());
     match tokio::time::timeout(limit, sent).await {

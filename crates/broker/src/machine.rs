@@ -336,7 +336,9 @@ impl Machine {
         inputs: &mut Vec<impl Into<Command>>,
         begun: &mut Begun,
     ) -> Result<(), MachineError> {
-        if !self.is_planning {
+        if !self.is_leading {
+            inputs.drain(..).map(Into::into).for_each(Command::discard);
+        } else if !self.is_planning {
             inputs.clear();
         }
         if let Some(entry) = self.plan_link(now, entropy) {

@@ -151,7 +151,10 @@ fn prepare_items<'a>(
         let found = split.building.get_mut(*at as usize).zip(parts.get_mut(*at as usize));
         let Some((building, part)) = found else { continue };
         let frames = if building.is_small() { &mut shared } else { &mut building.frames };
-        add(part, frames, building.sealing, item, id)?;
+        if item.message_id.is_some() {
+            part.ids = IdsOf::Caller;
+        }
+        add(part, frames, building.sealing, item, item.message_id.unwrap_or(id))?;
     }
     // A small part has one item, so the frames are in the order of the parts.
     let mut shared = Bytes::from(shared);

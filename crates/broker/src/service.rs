@@ -7,6 +7,7 @@ mod handed;
 mod letters;
 mod limits;
 mod link;
+mod links;
 mod moves;
 mod pops;
 mod pushes;
@@ -17,6 +18,7 @@ mod streams;
 mod tenants;
 mod timers;
 mod traces;
+mod transactions;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -36,8 +38,7 @@ use queen_api::{
     TimerChange, TimerResult, Trace, TransactionAnswer, Unblock, Unblocked, WriteHold,
 };
 use queen_cycle::{
-    Command, DeleteGroupCommand, DeleteQueueCommand, KvCommand, PartAnswer, PreparedTransaction,
-    ResubscribeCommand, TimerChanges, TransactionOutcome,
+    Command, DeleteGroupCommand, DeleteQueueCommand, KvCommand, ResubscribeCommand, TimerChanges,
 };
 use queen_model::{Refusal, RetryPolicy};
 use queen_record::ids::{Micros, Tenant, Uuid};
@@ -123,8 +124,8 @@ impl Broker {
             let state = self.shared.state.read();
             // A single node raises its version with its next entry.
             let is_alone = self.shared.lifecycle.cluster.get().is_none();
-            (if is_alone { state.reads() } else { state.catalogue() })
-                >= queen_model::EXTENSION_VERSION
+            queen_model::Features::of(if is_alone { state.reads() } else { state.catalogue() })
+                .has(queen_model::Feature::Headers)
         };
         if !is_upgraded() {
             fatal_future(pin!(cluster::ready_to_read(&self.shared, deadline))).await?;
@@ -208,47 +209,7 @@ impl Api for Broker {
         request: CommitRequest<'_>,
         deadline: Duration,
     ) -> Result<TransactionAnswer, CallError> {
-        let idempotency =
-            request.idempotency_key.map(|key| (key, self.shared.memory.share(KEYS_SHARE)));
-        let positions_may_pass_end = request.positions_may_pass_end;
-        let CommitRequest {
-            tenant, acks, pushes, positions, kv, mut timers, request, step, ..
-        } = request;
-        if pushes.has_headers() {
-            Box::pin(self.require_headers(deadline)).await?;
-        }
-        self.throttle_failures(&acks, |ack| ack.item.status).await;
-        let request = self.shared_request(request);
-        self.check_growth(sum_of(kv.iter().map(growth)))?;
-        self.check_growth(sum_of(
-            positions
-                .iter()
-                .map(|set| Some(ROW_COPIES * set.note.as_ref()?.len()).filter(|n| *n > 0)),
-        ))?;
-        self.prepare_timers(tenant, &mut timers)?;
-        let prepared = self.prepare(tenant, pushes)?;
-        let Handed { parts, minted, places } = hand_over(prepared);
-        let mut transaction = PreparedTransaction::new(tenant, parts);
-        (transaction.acks, transaction.positions) = (acks, positions);
-        (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
-        (transaction.idempotency, transaction.step) = (idempotency, step);
-        transaction.positions_may_pass_end = positions_may_pass_end;
-        let command = |reply| Command::Commit(Box::new(transaction), reply);
-        let outcome = self.shared.call(deadline, command).await?;
-        Ok(match outcome {
-            TransactionOutcome::Committed { acks, parts, kv, timers, .. } => {
-                let parts: Vec<PartAnswer> = parts.into_iter().map(Ok).collect();
-                let answer = |place: &(u32, u32)| push_answer(*place, &minted, &parts);
-                let pushes = places.iter().map(answer).collect();
-                TransactionAnswer::Committed { acks, pushes, kv, timers }
-            }
-            TransactionOutcome::KeyRefused(refused) => TransactionAnswer::KeyRefused(refused),
-            TransactionOutcome::RolledBack(rollback)
-            | TransactionOutcome::Duplicate(rollback, _) => TransactionAnswer::RolledBack(rollback),
-            TransactionOutcome::LetterGone | TransactionOutcome::NotThere(_) => {
-                unreachable!("no dead letter and no cycle goes with it")
-            }
-        })
+        self.commit_transaction(request, deadline).await
     }
 
     fn consume(
@@ -329,10 +290,18 @@ impl Api for Broker {
         request: RequestId,
         deadline: Duration,
     ) -> Result<CycleAnswer, CallError> {
-        if pushes.has_headers() {
-            Box::pin(self.require_headers(deadline)).await?;
-        }
-        self.carry_out(tenant, cycle, pushes, request, deadline).await
+        self.carry_out(tenant, (cycle, None), pushes, request, deadline).await
+    }
+
+    async fn commit_flush(
+        &self,
+        tenant: Tenant,
+        (cycle, group): (QueryCycle, String),
+        pushes: Pushes<'_>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> Result<CycleAnswer, CallError> {
+        self.carry_out(tenant, (cycle, Some(group)), pushes, request, deadline).await
     }
 
     async fn trace(
@@ -397,6 +366,9 @@ impl Api for Broker {
     }
 
     async fn unread(&self, tenant: Tenant, queue: String) -> Result<Option<u64>, CallError> {
+        if !self.shared.state.read().has_filters() {
+            return Ok(None);
+        }
         self.read(move |shared| Ok(queen_views::unread(&shared.views, tenant, &queue))).await
     }
 
@@ -410,6 +382,35 @@ impl Api for Broker {
         queue: Option<&str>,
     ) -> queen_api::Limited<Vec<queen_api::StoredLimits>> {
         queen_views::stored_limits(&self.shared.state.read(), tenant, queue)
+    }
+
+    async fn unread_by_queue(
+        &self,
+        tenant: Tenant,
+    ) -> Result<std::collections::BTreeMap<String, u64>, CallError> {
+        if !self.shared.state.read().has_filters() {
+            return Ok(std::collections::BTreeMap::new());
+        }
+        self.read(move |shared| Ok(queen_views::unread_by_queue(&shared.views, tenant))).await
+    }
+
+    fn excluded_partitions(&self, tenant: Tenant, queue: &str, partitions: &[&str]) -> Vec<bool> {
+        queen_views::excluded_partitions(&self.shared.state.read(), tenant, queue, partitions)
+    }
+
+    fn kv_expiry(
+        &self,
+        tenant: Tenant,
+        namespace: &str,
+        key: &str,
+        version: u64,
+    ) -> Option<Micros> {
+        self.shared
+            .state
+            .read()
+            .kv(tenant, namespace, key)
+            .filter(|row| row.version() == version)?
+            .expires()
     }
 
     async fn demand(

@@ -94,6 +94,7 @@ impl Shared {
         command: Command,
         answer: impl Future<Output = Result<Result<T, CallError>, oneshot::error::RecvError>>,
     ) -> Result<T, CallError> {
+        let commits = command.is_committing_pop();
         let (kind, began) = (command.kind(), Instant::now());
         self.inbox.send(command).map_err(|refused| match refused {
             NotTaken::Closed(reason) => CallError::NotServing(reason),
@@ -108,7 +109,8 @@ impl Shared {
             // Other members may have sound what is damaged here: the caller asks whoever leads then.
             // Boxed: this future is a part of every call's, which are moved, and this is rare.
             Ok(Ok(Err(CallError::Internal(_)))) if Box::pin(self.passes_on()).await => {
-                Err(CallError::LeadLost)
+                // The pop has failed, so it has completed nothing.
+                Err(if commits { CallError::NoLeader } else { CallError::LeadLost })
             }
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(self.lifecycle.gone()),

@@ -60,6 +60,7 @@ struct Row {
     reason: String,
     explanation: String,
     offset: Option<u64>,
+    transaction_id: Option<String>,
     last_error: Option<LastError>,
     lease_holder: Option<String>,
 }
@@ -84,7 +85,8 @@ impl Row {
                 format!("Offset {offset} failed on attempt {attempt} at {at}{error}")
             },
         );
-        [Some(self.explanation.clone()), holder, failure]
+        let message = self.transaction_id.as_ref().map(|id| format!("The message is {id:?}."));
+        [Some(self.explanation.clone()), holder, message, failure]
             .into_iter()
             .flatten()
             .collect::<Vec<_>>()

@@ -23,7 +23,7 @@ pub enum LimitsCommand {
     #[command(subcommand)]
     Limits(Action),
     /// Print how many workers of a group would have work: the partitions that can be delivered now.
-    Demand(Scope),
+    Demand(DemandArgs),
 }
 
 /// The subcommands of `queen limits`.
@@ -51,6 +51,16 @@ pub struct Scope {
     group: Option<String>,
     #[command(flatten)]
     connection: Connection,
+}
+
+/// The arguments of `queen demand`.
+#[derive(Debug, clap::Args)]
+pub struct DemandArgs {
+    #[command(flatten)]
+    scope: Scope,
+    /// Where the group will start, if it has not popped yet.
+    #[arg(long, value_parser = ["start", "end"], requires = "group")]
+    from: Option<String>,
 }
 
 /// A scope, or one of its keys.
@@ -127,7 +137,7 @@ impl LimitsCommand {
             Self::Limits(Action::Get(scope)) => get(scope),
             Self::Limits(Action::List(args)) => list(args),
             Self::Limits(Action::Delete(args)) => delete(args),
-            Self::Demand(scope) => demand(scope),
+            Self::Demand(args) => demand(args),
         };
         ended(done.map(|()| ExitCode::SUCCESS))
     }
@@ -267,7 +277,7 @@ fn list(args: &Listing) -> Result<(), Failure> {
     Ok(())
 }
 
-fn demand(scope: &Scope) -> Result<(), Failure> {
+fn demand(DemandArgs { scope, from }: &DemandArgs) -> Result<(), Failure> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Demand {
@@ -275,6 +285,10 @@ fn demand(scope: &Scope) -> Result<(), Failure> {
     }
     let call = Call::get(&["api", "v1", "resources", "queues", &scope.queue, "demand"]);
     let call = call.query_some("consumerGroup", scope.group.as_ref());
+    let call = call.query_some(
+        "subscriptionMode",
+        from.as_ref().map(|it| if it == "start" { "all" } else { "new" }),
+    );
     let demand: Demand = Node::new(&scope.connection)?.call(&call)?.read()?;
     print_line(&demand.deliverable_partitions.to_string())
 }

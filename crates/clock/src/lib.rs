@@ -89,6 +89,17 @@ impl LeaderClock {
         Micros(self.clock.monotonic_us() + self.ahead_us.load(Ordering::Acquire))
     }
 
+    /// The entry time at which the wall clock will show `wall`. The two differ while entry time is ahead (T3).
+    pub fn entry_time_at(&self, wall: Micros) -> Micros {
+        /// The clocks of a cluster may differ by this much without a fault.
+        const AHEAD_MIN_US: i64 = 1_000_000;
+        let (monotonic_us, own) = (self.monotonic_us(), self.own());
+        if wall <= own || self.at(monotonic_us).0 - own.0 < AHEAD_MIN_US {
+            return wall;
+        }
+        self.at(monotonic_us + (wall.0 - own.0)).max(wall)
+    }
+
     /// A node starts whose last entry or message has this time. What it writes is of a later millisecond, so that there are
     /// ids above all that may have been given, however often it starts while the clock stands.
     pub fn begin_after(&self, last: Micros) {
@@ -109,6 +120,20 @@ mod tests {
     use queen_io::ManualClock;
 
     use super::*;
+
+    #[test]
+    fn a_wall_time_is_reached_in_real_time_while_entry_time_is_ahead() {
+        let manual = Arc::new(ManualClock::new(1_000_000));
+        let (clock, in_an_hour) =
+            (LeaderClock::new(manual.clone()), Micros(1_000_000).plus_seconds(3600));
+        assert_eq!(clock.entry_time_at(in_an_hour), in_an_hour);
+        clock.keep_up(Micros(0).plus_seconds(86_400));
+        let due = clock.entry_time_at(in_an_hour);
+        manual.advance_us(3_599_000_000);
+        assert!(clock.now() < due);
+        manual.advance_us(1_000_000);
+        assert_eq!(clock.now(), due);
+    }
 
     #[test]
     fn time_goes_on_from_what_it_kept_up_with_until_the_clock_has_caught_up() {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use queen_api::{Ack, AckDone, AckStatus, Acks, CallError};
 use queen_lookup::{Known, Lookup, LookupError};
+use queen_model::Feature;
 use queen_planner::ack::Verdict;
 use queen_planner::consume::{
     AckFacts, AckOutcome, AckQuestion, AckResult, DeadMessage, EngineGroup, FILED_FROM_AT_ONCE,
@@ -11,14 +12,12 @@ use queen_planner::consume::{
 };
 use queen_planner::draft::Draft;
 use queen_planner::limits::check_names;
-use queen_planner::overlay::QueueView;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_state::State;
 
 use super::last::LastOf;
-use super::transaction_facts::TransactionFacts;
-use super::{Cycle, Ready, Reply, Table, outcome};
+use super::{Context, Ready, Reply, Table, outcome};
 
 /// The result of one item: done, or the text of its failure.
 pub type AckDoneItem = Result<AckDone, String>;
@@ -40,8 +39,40 @@ struct Part {
     facts: AckFacts,
 }
 
+/// What the log says about the messages of a call.
+pub(super) enum AckFact {
+    Offsets(Result<Vec<(TxHash, Vec<Offset>)>, LookupError>),
+    Messages(Result<Vec<(Offset, DeadMessage)>, LookupError>),
+}
+
+impl AckFact {
+    pub(super) fn add_to(self, facts: &mut AckFacts) -> Result<(), LookupError> {
+        match self {
+            Self::Offsets(found) => facts.offsets.extend(found?),
+            // The messages were reclaimed after their offsets were found.
+            Self::Messages(Ok(found)) if found.is_empty() => facts.offsets.clear(),
+            Self::Messages(found) => facts.messages.extend(found?),
+        }
+        Ok(())
+    }
+}
+
+/// The calls that wait for the log, by ticket.
+#[derive(Default)]
+pub(super) struct PendingAcks(Table<u64, PendingAck>);
+
+impl PendingAcks {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn contains(&self, ticket: u64) -> bool {
+        self.0.contains_key(&ticket)
+    }
+}
+
 /// A call that is not answered yet.
-pub(super) struct PendingAck {
+struct PendingAck {
     group: String,
     parts: Vec<Part>,
     results: Vec<Option<AckDoneItem>>,
@@ -55,32 +86,30 @@ pub(super) struct PendingAck {
     reply: Reply<Vec<AckDoneItem>>,
 }
 
-/// The cluster version whose entries hold the results of acks.
-const OUTCOME_VERSION: u32 = 8;
-
 pub(super) const NO_PARTITION_ID: &str = "partitionId is not a partition id";
 pub(super) const LEASE_LOST: &str = "invalid or expired lease";
 /// Bytes of a group's name that an error repeats for each item.
 const NAME_SHOWN_MAX: usize = 100;
 const UNRESOLVED: &str = "unresolvable transactionId, or its offset is already committed";
 
-impl Cycle {
+impl PendingAcks {
     pub(super) fn ack(
         &mut self,
+        cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
         command: Acks,
         reply: Reply<Vec<AckDoneItem>>,
     ) {
         let request = command.request.map(|request| request.id);
-        if let Some(results) = request.and_then(|id| outcome::acks(self.requests.ack(id)?)) {
+        if let Some(results) = request.and_then(|id| outcome::acks(cx.requests.ack(id)?)) {
             let answer = move || drop(reply.send(Ok(results)));
-            return self.after_plan(draft, Ready::Done(Box::new(answer)));
+            return cx.plans.after_plan(draft, Ready::Done(Box::new(answer)));
         }
-        let ticket = self.ticket();
+        let ticket = cx.lookups.ticket();
         let mut results = vec![None; command.items.len()];
         let items = command.items.into_iter().map(|item| (None, item));
-        let (groups, strays) = group_items(command.tenant, self.is_full, items);
+        let (groups, strays) = group_items(command.tenant, cx.is_full, items);
         for at in strays {
             if let Some(slot) = results.get_mut(at) {
                 *slot = Some(Err(NO_PARTITION_ID.to_owned()));
@@ -96,177 +125,29 @@ impl Cycle {
             reading: 0,
             reads_next: VecDeque::new(),
             failed: None,
-            request: request.filter(|_| self.cluster_version(state) >= OUTCOME_VERSION),
+            request: request.filter(|_| cx.features.has(Feature::AckOutcomes)),
             reply,
         };
         for at in 0..ack.parts.len() {
-            self.decide_part(state, draft, (ticket, at), &mut ack);
+            decide_part(cx, state, draft, (ticket, at), &mut ack);
         }
-        self.keep_or_answer_ack(draft, ticket, ack);
+        self.keep_or_answer_ack(cx, draft, ticket, ack);
     }
 
-    fn decide_part(
+    pub(super) fn ack_fact(
         &mut self,
+        cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
         (ticket, at): (u64, usize),
-        ack: &mut PendingAck,
+        fact: AckFact,
     ) {
-        let Some(part) = ack.parts.get(at) else { return };
-        let PartitionAcks { partition, tenant, .. } = part.group.call;
-        let Some((queue, view)) = self.queue_of_partition(state, tenant, partition) else {
-            fail_part(ack, at, &format!("no partition {partition}"));
-            return;
-        };
-        if let Err(refusal) = check_names(queue, &ack.group) {
-            ack.failed = Some(refusal.into());
-            ack.open -= 1;
-            return;
-        }
-        let group = self.engine.group(tenant, queue, &ack.group);
-        if let Some(error) = self.wrong_group(state, (group, &ack.group), &part.group.call) {
-            if let Some(row) = state.partition(partition) {
-                self.tallies.acknowledged(row.queue, part.group.items.len());
-            }
-            return fail_part(ack, at, &error);
-        }
-        match self.engine.acknowledge(state, draft, group, &view, &part.group.call, &part.facts) {
-            AckOutcome::Done(result) => {
-                put_results(&mut ack.results, &part.group.items, &result);
-                ack.open -= 1;
-                if let Some(row) = state.partition(partition) {
-                    let is_refused =
-                        |item: &&usize| matches!(ack.results.get(**item), Some(Some(Err(_))));
-                    let failed = part.group.items.iter().filter(is_refused).count();
-                    self.tallies.acknowledged(row.queue, failed);
-                }
-            }
-            AckOutcome::NeedLog(question) => {
-                if matches!(question, AckQuestion::Messages { .. }) {
-                    if ack.reading >= FILED_FROM_AT_ONCE {
-                        ack.reads_next.push_back(at);
-                        return;
-                    }
-                    ack.reading += 1;
-                }
-                let of = Known::of(state, partition);
-                self.lookups.push(Lookup::Ack { ack: (ticket, at), of, question });
-            }
-            AckOutcome::Refused(refusal) => fail_part(ack, at, &refusal.to_string()),
-        }
-    }
-
-    /// The error for an ack that omits or mistakes the group that holds its lease.
-    pub(super) fn wrong_group(
-        &self,
-        state: &State,
-        (group, name): (EngineGroup, &str),
-        call: &PartitionAcks,
-    ) -> Option<String> {
-        let lease = if let Some(lease) = call.lease {
-            Some(lease?)
-        } else {
-            // Without a lease id, the only evidence is that nobody consumes the queue without a group.
-            let queue = state.queue_by_number(state.partition(call.partition)?.queue)?;
-            if name != QUEUE_MODE || queue.group(QUEUE_MODE).is_some() {
-                return None;
-            }
-            None
-        };
-        Some(match self.engine.other_holder((call.partition, group), lease)? {
-            QUEUE_MODE => {
-                format!("{LEASE_LOST}: the pop had no consumerGroup, so the ack must have none")
-            }
-            holder => format!(
-                "{LEASE_LOST}: the ack needs the consumerGroup of its pop, {:?}",
-                &holder[..holder.floor_char_boundary(NAME_SHOWN_MAX)]
-            ),
-        })
-    }
-
-    /// The queue of a tenant's partition, unless it is gone or going.
-    pub(super) fn queue_of_partition<'s>(
-        &self,
-        state: &'s State,
-        tenant: Tenant,
-        partition: PartitionId,
-    ) -> Option<(&'s str, QueueView)> {
-        let row = state.partition(partition)?;
-        if self.overlay.is_partition_gone(partition) {
-            return None;
-        }
-        let queue = state.queue_by_number(row.queue).filter(|queue| queue.tenant == tenant)?;
-        let view = self.overlay.queue(state, tenant, &queue.name)?;
-        // One of the same name that was made since does not have this partition.
-        (!view.in_flight).then_some((&*queue.name, view))
-    }
-
-    pub(super) fn offsets_found(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        at: (u64, usize),
-        offsets: Result<Vec<(TxHash, Vec<Offset>)>, LookupError>,
-    ) {
-        self.ack_facts(
-            state,
-            draft,
-            at,
-            offsets.map(|found| move |facts: &mut AckFacts| facts.offsets.extend(found)),
-        );
-    }
-
-    pub(super) fn messages_found(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        at: (u64, usize),
-        messages: Result<Vec<(Offset, DeadMessage)>, LookupError>,
-    ) {
-        if let Some(ack) = self.acks.get_mut(&at.0) {
-            ack.reading -= 1;
-        }
-        self.ack_facts(
-            state,
-            draft,
-            at,
-            messages.map(|found| {
-                move |facts: &mut AckFacts| {
-                    // The messages were reclaimed after their offsets were found.
-                    if found.is_empty() {
-                        facts.offsets.clear();
-                    }
-                    facts.messages.extend(found);
-                }
-            }),
-        );
-    }
-
-    fn ack_facts(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        (ticket, at): (u64, usize),
-        put: Result<impl FnOnce(&mut AckFacts), LookupError>,
-    ) {
-        if self.transactions.contains_key(&ticket) {
-            let put = put.map(|put| {
-                move |facts: &mut dyn TransactionFacts| {
-                    if let Some(facts) = facts.of_ack(at) {
-                        put(facts);
-                    }
-                }
-            });
-            return self.transaction_fact(state, draft, ticket, put);
-        }
-        let Some(mut ack) = self.acks.remove(&ticket) else { return };
-        match put {
-            Ok(put) => {
-                if let Some(part) = ack.parts.get_mut(at) {
-                    put(&mut part.facts);
-                }
+        let Some(mut ack) = self.0.remove(&ticket) else { return };
+        ack.reading -= usize::from(matches!(fact, AckFact::Messages(_)));
+        match ack.parts.get_mut(at).map_or(Ok(()), |part| fact.add_to(&mut part.facts)) {
+            Ok(()) => {
                 let open = ack.open;
-                self.decide_part(state, draft, (ticket, at), &mut ack);
+                decide_part(cx, state, draft, (ticket, at), &mut ack);
                 if ack.open < open
                     && let Some(part) = ack.parts.get_mut(at)
                 {
@@ -275,21 +156,27 @@ impl Cycle {
                 }
             }
             Err(error) => {
-                ack.failed = Some(self.lookup_failed(&error));
+                ack.failed = Some(cx.lookups.failed(&error));
                 ack.open -= 1;
             }
         }
         while ack.reading < FILED_FROM_AT_ONCE
             && let Some(next) = ack.reads_next.pop_front()
         {
-            self.decide_part(state, draft, (ticket, next), &mut ack);
+            decide_part(cx, state, draft, (ticket, next), &mut ack);
         }
-        self.keep_or_answer_ack(draft, ticket, ack);
+        self.keep_or_answer_ack(cx, draft, ticket, ack);
     }
 
-    fn keep_or_answer_ack(&mut self, draft: &mut Draft<'_>, ticket: u64, ack: PendingAck) {
+    fn keep_or_answer_ack(
+        &mut self,
+        cx: &mut Context,
+        draft: &mut Draft<'_>,
+        ticket: u64,
+        ack: PendingAck,
+    ) {
         if ack.open > 0 {
-            self.acks.insert(ticket, ack);
+            self.0.insert(ticket, ack);
             return;
         }
         let answer = match ack.failed {
@@ -303,8 +190,87 @@ impl Cycle {
         }
         let reply = ack.reply;
         // The rows that the call changed join this plan when it is finished.
-        self.after_this(Ready::Done(Box::new(move || drop(reply.send(answer)))));
+        cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(answer)))));
     }
+}
+
+fn decide_part(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    (ticket, at): (u64, usize),
+    ack: &mut PendingAck,
+) {
+    let Some(part) = ack.parts.get(at) else { return };
+    let PartitionAcks { partition, tenant, .. } = part.group.call;
+    let Some((queue, view)) = cx.queue_of_partition(state, tenant, partition) else {
+        fail_part(ack, at, &format!("no partition {partition}"));
+        return;
+    };
+    if let Err(refusal) = check_names(queue, &ack.group) {
+        ack.failed = Some(refusal.into());
+        ack.open -= 1;
+        return;
+    }
+    let group = cx.engine.group(tenant, queue, &ack.group);
+    if let Some(error) = wrong_group(cx, state, (group, &ack.group), &part.group.call) {
+        if let Some(row) = state.partition(partition) {
+            cx.tallies.acknowledged(row.queue, part.group.items.len());
+        }
+        return fail_part(ack, at, &error);
+    }
+    match cx.engine.acknowledge(state, draft, group, &view, &part.group.call, &part.facts) {
+        AckOutcome::Done(result) => {
+            put_results(&mut ack.results, &part.group.items, &result);
+            ack.open -= 1;
+            if let Some(row) = state.partition(partition) {
+                let is_refused =
+                    |item: &&usize| matches!(ack.results.get(**item), Some(Some(Err(_))));
+                let failed = part.group.items.iter().filter(is_refused).count();
+                cx.tallies.acknowledged(row.queue, failed);
+            }
+        }
+        AckOutcome::NeedLog(question) => {
+            if matches!(question, AckQuestion::Messages { .. }) {
+                if ack.reading >= FILED_FROM_AT_ONCE {
+                    ack.reads_next.push_back(at);
+                    return;
+                }
+                ack.reading += 1;
+            }
+            let of = Known::of(state, partition);
+            cx.lookups.push(Lookup::Ack { ack: (ticket, at), of, question });
+        }
+        AckOutcome::Refused(refusal) => fail_part(ack, at, &refusal.to_string()),
+    }
+}
+
+/// The error for an ack that omits or mistakes the group that holds its lease.
+pub(super) fn wrong_group(
+    cx: &Context,
+    state: &State,
+    (group, name): (EngineGroup, &str),
+    call: &PartitionAcks,
+) -> Option<String> {
+    let lease = if let Some(lease) = call.lease {
+        Some(lease?)
+    } else {
+        // Without a lease id, the only evidence is that nobody consumes the queue without a group.
+        let queue = state.queue_by_number(state.partition(call.partition)?.queue)?;
+        if name != QUEUE_MODE || queue.group(QUEUE_MODE).is_some() {
+            return None;
+        }
+        None
+    };
+    Some(match cx.engine.other_holder((call.partition, group), lease)? {
+        QUEUE_MODE => {
+            format!("{LEASE_LOST}: the pop had no consumerGroup, so the ack must have none")
+        }
+        holder => format!(
+            "{LEASE_LOST}: the ack needs the consumerGroup of its pop, {:?}",
+            &holder[..holder.floor_char_boundary(NAME_SHOWN_MAX)]
+        ),
+    })
 }
 
 /// Groups items by partition, lease and group, and names those without a partition. While the disk is full nothing is filed: a

@@ -9,8 +9,13 @@ use queen_planner::limits::check_names;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::State;
 
+use super::encryption;
+use super::filters;
+use super::kv;
 use super::pops::refuse;
-use super::{Cycle, Ready, Reply};
+use super::replay;
+use super::throttle;
+use super::{Context, Ready, Reply};
 
 /// Deletes a queue: its names, and where the answer goes.
 #[derive(Debug)]
@@ -72,176 +77,182 @@ pub struct SeekCommand {
     pub reply: Reply<u64>,
 }
 
-impl Cycle {
-    pub(super) fn delete_letters(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        command: DeleteLettersCommand,
-    ) {
-        let DeleteLettersCommand { tenant, queue, ids, reply } = command;
-        let mut removed = 0;
-        for id in ids {
-            removed += u64::from(self.remove_letter(
-                state,
-                draft,
-                (tenant, &queue),
-                id,
-                PassReason::Purged,
-            ));
-        }
-        self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(removed))))));
+pub(super) fn delete_letters(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    command: DeleteLettersCommand,
+) {
+    let DeleteLettersCommand { tenant, queue, ids, reply } = command;
+    let mut removed = 0;
+    for id in ids {
+        removed += u64::from(replay::remove_letter(
+            cx,
+            state,
+            draft,
+            (tenant, &queue),
+            id,
+            PassReason::Purged,
+        ));
     }
+    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(removed))))));
+}
 
-    pub(super) fn resubscribe(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        command: ResubscribeCommand,
-    ) {
-        let ResubscribeCommand { tenant, group, time, reply } = command;
-        let plan = self.proposed + 1;
-        let queues: Vec<String> =
-            state.queues(tenant).map(|queue| queue.name.to_string()).collect();
-        let mut changed = 0;
-        for queue in queues {
-            let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
-            if catalog.resubscribe(draft, (tenant, &queue), &group, time) {
-                self.engine.start_changed(tenant, &queue, &group);
-                if self.overlay.filter(state, (tenant, &queue), &group).is_some() {
-                    self.scans.restart((tenant, &queue), &group, plan);
-                }
-                changed += 1;
+pub(super) fn resubscribe(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    command: ResubscribeCommand,
+) {
+    let ResubscribeCommand { tenant, group, time, reply } = command;
+    let plan = cx.plans.current();
+    let queues: Vec<String> = state.queues(tenant).map(|queue| queue.name.to_string()).collect();
+    let mut changed = 0;
+    for queue in queues {
+        let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
+        if catalog.resubscribe(draft, (tenant, &queue), &group, time) {
+            cx.engine.start_changed(tenant, &queue, &group);
+            if cx.overlay.filter(state, (tenant, &queue), &group).is_some() {
+                cx.scans.restart((tenant, &queue), &group, plan);
             }
+            changed += 1;
         }
-        self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(changed))))));
     }
+    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(changed))))));
+}
 
-    pub(super) fn seek(&mut self, state: &State, draft: &mut Draft<'_>, command: SeekCommand) {
-        let SeekCommand { tenant, queue, group, places, reply } = command;
-        let now = draft.now();
-        let mut moved = 0;
-        for (partition, place) in places {
-            let found = self.queue_of_partition(state, tenant, partition);
-            let Some((name, view)) = found.filter(|(name, _)| *name == queue) else { continue };
-            let id = self.engine.group(tenant, name, &group);
-            self.engine.seek_cursor(state, (partition, id), view.route, place, now);
-            moved += 1;
+pub(super) fn seek(cx: &mut Context, state: &State, draft: &mut Draft<'_>, command: SeekCommand) {
+    let SeekCommand { tenant, queue, group, places, reply } = command;
+    let found = places.into_iter().filter_map(|(partition, place)| {
+        let (_, view) =
+            cx.queue_of_partition(state, tenant, partition).filter(|it| it.0 == queue)?;
+        let row = state.partition(partition)?;
+        let first = match place {
+            Place::Next(offset) => offset.max(row.log_start()),
+            Place::End => row.next_offset(),
+        };
+        Some((partition, view.route, first, first < row.next_offset()))
+    });
+    let found: Vec<_> = found.collect();
+    if found.iter().any(|(.., has_messages)| *has_messages) {
+        let places = found.iter().map(|(id, route, first, _)| (*id, *route, *first));
+        if let Err(refusal) =
+            filters::refilter(cx, state, draft, ((tenant, &queue), &group), places)
+        {
+            return cx.plans.after_plan(draft, Ready::Done(refuse(reply, refusal.into())));
         }
-        // Its rows join this plan when it is finished.
-        self.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(moved))))));
     }
-
-    pub(super) fn extend(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        request: LeaseExtension,
-        reply: Reply<Extended>,
-    ) {
-        let LeaseExtension { tenant, lease, seconds, filter, .. } = request;
-        let times = (draft.now(), seconds);
-        let is_allowed = |queue: &str, partition: &str, group: &str| {
-            filter.as_ref().is_none_or(|filter| filter.may_consume(queue, Some(partition), group))
-        };
-        let (renewed, expires) = match Uuid::parse(&lease) {
-            Some(lease) => self.engine.extend_where(state, (tenant, lease), times, is_allowed),
-            None => (0, None),
-        };
-        let answer = Ok(Extended { renewed, expires });
-        self.after_this(Ready::Done(Box::new(move || drop(reply.send(answer)))));
+    let moved = found.len() as u64;
+    for (partition, route, first, _) in found {
+        let key = (partition, cx.engine.group(tenant, &queue, &group));
+        cx.engine.seek_cursor(state, key, route, Place::Next(first), draft.now());
     }
+    // Its rows join this plan when it is finished.
+    cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(moved))))));
+}
 
-    pub(super) fn configure(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        request: QueueChange,
-        reply: Reply<Configured>,
-    ) {
-        let version = self.cluster_version(state);
-        let QueueChange { tenant, queue, changes, replace, .. } = request;
-        let plan = self.proposed + 1;
-        let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
-        let answer: Box<dyn FnOnce() + Send> =
-            match catalog.configure_queue(draft, (tenant, &queue), &changes, replace, version) {
-                Ok((queue_id, options)) => {
-                    self.engine.release_held(tenant, &queue);
-                    if changes.get("encryptionEnabled") != queen_model::Patch::Absent {
-                        self.forget_encrypted(state, draft, (tenant, &queue));
-                    }
-                    let answer = Ok(Configured { queue_id, options });
-                    Box::new(move || drop(reply.send(answer)))
+pub(super) fn extend(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    request: LeaseExtension,
+    reply: Reply<Extended>,
+) {
+    let LeaseExtension { tenant, lease, seconds, filter, .. } = request;
+    let times = (draft.now(), seconds);
+    let is_allowed = |queue: &str, partition: &str, group: &str| {
+        filter.as_ref().is_none_or(|filter| filter.may_consume(queue, Some(partition), group))
+    };
+    let (renewed, expires) = match Uuid::parse(&lease) {
+        Some(lease) => cx.engine.extend_where(state, (tenant, lease), times, is_allowed),
+        None => (0, None),
+    };
+    let answer = Ok(Extended { renewed, expires });
+    cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(answer)))));
+}
+
+pub(super) fn configure(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    request: QueueChange,
+    reply: Reply<Configured>,
+) {
+    let version = cx.plans.cluster_version(state);
+    let QueueChange { tenant, queue, changes, replace, .. } = request;
+    let plan = cx.plans.current();
+    let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
+    let answer: Box<dyn FnOnce() + Send> =
+        match catalog.configure_queue(draft, (tenant, &queue), &changes, replace, version) {
+            Ok((queue_id, options)) => {
+                cx.engine.release_held(tenant, &queue);
+                if changes.get("encryptionEnabled") != queen_model::Patch::Absent {
+                    encryption::forget_encrypted(cx, state, draft, (tenant, &queue));
                 }
-                Err(refusal) => refuse(reply, refusal.into()),
-            };
-        self.after_plan(draft, Ready::Done(answer));
-    }
-
-    pub(super) fn delete_queue(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        (tenant, queue): &(Tenant, String),
-        reply: Reply<bool>,
-    ) {
-        let plan = self.proposed + 1;
-        if self.overlay.queue(state, *tenant, queue).is_some_and(|view| view.encryption_enabled) {
-            self.remember_encrypted(state, draft, (*tenant, queue));
-        }
-        self.delete_limits(state, draft, (*tenant, queue));
-        let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
-        let existed = catalog.delete_queue(draft, *tenant, queue);
-        if existed {
-            self.engine.drop_queue(plan, *tenant, queue);
-        }
-        self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(existed))))));
-    }
-
-    pub(super) fn delete_group(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        command: DeleteGroupCommand,
-    ) {
-        let DeleteGroupCommand { tenant, group, queue, metadata, reply } = command;
-        let plan = self.proposed + 1;
-        let queues = match &queue {
-            Some(queue) => vec![queue.clone()],
-            None => state.queues(tenant).map(|queue| queue.name.to_string()).collect(),
-        };
-        let too_long = queues.iter().find_map(|queue| check_names(queue, &group).err());
-        if let Some(refusal) = too_long.or_else(|| check_names("", &group).err()) {
-            return self.after_plan(draft, Ready::Done(refuse(reply, refusal.into())));
-        }
-        let mut deleted = GroupDeleted::default();
-        for queue in queues {
-            let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
-            let found = catalog.delete_group(draft, (tenant, &queue), &group, metadata);
-            let Some((cursors, subscription)) = found else { continue };
-            if self.overlay.is_filter_changing((tenant, &queue), &group) {
-                self.scans.restart((tenant, &queue), &group, plan);
+                let answer = Ok(Configured { queue_id, options });
+                Box::new(move || drop(reply.send(answer)))
             }
-            deleted.partitions += cursors;
-            deleted.metadata |= subscription;
-            deleted.queues.push(queue);
-        }
-        if metadata {
-            // A group that loses its last queue is deleted altogether.
-            let remains = |name: &&str| {
-                deleted.queues.is_empty()
-                    || state
-                        .queues(tenant)
-                        .any(|it| &*it.name != *name && it.group(&group).is_some())
-            };
-            self.delete_kafka_rows(
-                state,
-                draft,
-                (tenant, &group),
-                queue.as_deref().filter(remains),
-            );
-        }
-        self.engine.drop_group(plan, tenant, &deleted.queues, &group);
-        self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(deleted))))));
+            Err(refusal) => refuse(reply, refusal.into()),
+        };
+    cx.plans.after_plan(draft, Ready::Done(answer));
+}
+
+pub(super) fn delete_queue(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    (tenant, queue): &(Tenant, String),
+    reply: Reply<bool>,
+) {
+    let plan = cx.plans.current();
+    if cx.overlay.queue(state, *tenant, queue).is_some_and(|view| view.encryption_enabled) {
+        encryption::remember_encrypted(cx, state, draft, (*tenant, queue));
     }
+    throttle::delete_limits(cx, state, draft, (*tenant, queue));
+    let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
+    let existed = catalog.delete_queue(draft, *tenant, queue);
+    if existed {
+        cx.engine.drop_queue(plan, *tenant, queue);
+    }
+    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(existed))))));
+}
+
+pub(super) fn delete_group(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    command: DeleteGroupCommand,
+) {
+    let DeleteGroupCommand { tenant, group, queue, metadata, reply } = command;
+    let plan = cx.plans.current();
+    let queues = match &queue {
+        Some(queue) => vec![queue.clone()],
+        None => state.queues(tenant).map(|queue| queue.name.to_string()).collect(),
+    };
+    let too_long = queues.iter().find_map(|queue| check_names(queue, &group).err());
+    if let Some(refusal) = too_long.or_else(|| check_names("", &group).err()) {
+        return cx.plans.after_plan(draft, Ready::Done(refuse(reply, refusal.into())));
+    }
+    let mut deleted = GroupDeleted::default();
+    for queue in queues {
+        let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
+        let found = catalog.delete_group(draft, (tenant, &queue), &group, metadata);
+        let Some((cursors, subscription)) = found else { continue };
+        if cx.overlay.is_filter_changing((tenant, &queue), &group) {
+            cx.scans.restart((tenant, &queue), &group, plan);
+        }
+        deleted.partitions += cursors;
+        deleted.metadata |= subscription;
+        deleted.queues.push(queue);
+    }
+    if metadata {
+        // A group that loses its last queue is deleted altogether.
+        let remains = |name: &&str| {
+            deleted.queues.is_empty()
+                || state.queues(tenant).any(|it| &*it.name != *name && it.group(&group).is_some())
+        };
+        kv::delete_kafka_rows(cx, state, draft, (tenant, &group), queue.as_deref().filter(remains));
+    }
+    cx.engine.drop_group(plan, tenant, &deleted.queues, &group);
+    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(deleted))))));
 }

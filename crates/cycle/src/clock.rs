@@ -3,14 +3,15 @@
 //! The *offset* is entry time minus this node's monotonic time. It is constant while entry time runs at the real rate, so a
 //! change between two plans is the amount to compensate.
 
-use queen_model::ClockReading;
 use queen_model::Effect;
+use queen_model::{ClockReading, Feature};
 use queen_planner::consume::LeaseSet;
 use queen_planner::draft::{Draft, Route};
 use queen_record::ids::Micros;
 use queen_state::State;
 
-use super::Cycle;
+use super::pops::Pops;
+use super::{Context, Cycle};
 
 /// A smaller increase of the offset is not a jump.
 const JUMP_MIN_US: i64 = 10_000;
@@ -18,8 +19,6 @@ const JUMP_MIN_US: i64 = 10_000;
 const LOSS_MIN_US: i64 = 500_000;
 /// Entries whose offsets differ by less than this come from the same clock.
 const JITTER_US: i64 = 1_000_000;
-/// The cluster version that has [`Effect::LocksExtend`].
-const LOCKS_VERSION: u32 = 7;
 
 /// Offsets of past plans and entries.
 #[derive(Default)]
@@ -84,34 +83,41 @@ impl Cycle {
         let timeline = &self.timeline;
         timeline.change_since(timeline.applied_us.filter(|_| timeline.is_current)).max(0)
     }
+}
 
+impl Timeline {
     /// The first step of a plan.
-    pub(super) fn compensate_clock(&mut self, state: &State, draft: &mut Draft<'_>) {
+    pub(super) fn compensate_clock(
+        &mut self,
+        cx: &mut Context,
+        pops: &mut Pops,
+        state: &State,
+        draft: &mut Draft<'_>,
+    ) {
         let now = draft.now();
-        let Some(reading) = &mut self.timeline.reading else { return };
+        let Some(reading) = &mut self.reading else { return };
         reading.now = now;
         let offset_us = now.0 - reading.monotonic_us;
-        let change_us =
-            offset_us - self.timeline.planned_us.replace(offset_us).unwrap_or(offset_us);
+        let change_us = offset_us - self.planned_us.replace(offset_us).unwrap_or(offset_us);
         if change_us >= JUMP_MIN_US {
-            self.engine.clock_stepped(now, change_us);
-            self.move_pop_deadlines(now, change_us);
-            if self.cluster_version(state) >= LOCKS_VERSION {
-                self.kv.extend_locks(state, draft, self.proposed + 1, change_us);
+            cx.engine.clock_stepped(now, change_us);
+            pops.move_pop_deadlines(now, change_us);
+            if cx.features.has(Feature::LockExtension) {
+                cx.kv.extend_locks(state, draft, cx.plans.current(), change_us);
             }
-            if self.confirms_leadership && change_us >= JITTER_US {
+            if cx.plans.confirms_leadership() && change_us >= JITTER_US {
                 // Followers compare their clocks with the last entry.
                 draft.add(Effect::Noop, Route::Anywhere, 16);
             }
             return;
         }
-        let lost_us = (self.timeline.lost_us - change_us).max(0);
-        self.timeline.lost_us = lost_us;
+        let lost_us = (self.lost_us - change_us).max(0);
+        self.lost_us = lost_us;
         if lost_us >= LOSS_MIN_US {
-            self.engine.move_leases(&self.timeline.marked_leases, -lost_us);
-            self.move_pop_deadlines(self.timeline.marked, -lost_us);
-            self.timeline.marked_leases = self.engine.live_leases(now);
-            (self.timeline.marked, self.timeline.lost_us) = (now, 0);
+            cx.engine.move_leases(&self.marked_leases, -lost_us);
+            pops.move_pop_deadlines(self.marked, -lost_us);
+            self.marked_leases = cx.engine.live_leases(now);
+            (self.marked, self.lost_us) = (now, 0);
         }
     }
 }

@@ -172,3 +172,19 @@ impl Command {
         }
     }
 }
+
+impl Command {
+    /// Whether it is a pop that completes its messages. Such a pop may be sent again only if it is known to have had no effect.
+    pub fn is_committing_pop(&self) -> bool {
+        matches!(self, Self::Consume(_, request, _) if request.pop.commit_on_delivery)
+    }
+
+    /// Drops a command that this node will not plan. A committing pop is told so.
+    pub fn discard(self) {
+        if self.is_committing_pop()
+            && let Self::Consume(.., reply) = self
+        {
+            drop(reply.send(Err(queen_api::CallError::NoLeader)));
+        }
+    }
+}

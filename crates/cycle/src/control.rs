@@ -2,166 +2,178 @@
 
 use queen_api::{CallError, LeaseRelease, PauseChange, PauseChanged, Unblock, Unblocked};
 use queen_lookup::{Known, Lookup, LookupError};
-use queen_model::{EXTENSION_VERSION, ExtensionEffect, Refusal};
+use queen_model::{ExtensionEffect, Feature, Refusal};
 use queen_planner::consume::{AckQuestion, DeadMessage, EngineGroup, NotUnblocked, UnblockAction};
 use queen_planner::draft::{Draft, Route};
 use queen_planner::limits::check_names;
 use queen_record::ids::{Offset, PartitionId, QueueId};
 use queen_state::State;
 
-use super::{Cycle, Ready, Reply};
+use super::{Context, Ready, Reply, Table};
 
 /// Pauses of one queue. They are stored in its row.
 const PAUSES_MAX: usize = 10_000;
 
-impl Cycle {
-    pub(super) fn pause(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        request: PauseChange,
-        reply: Reply<Option<PauseChanged>>,
-    ) {
-        let result = self.plan_pause(state, draft, request).map_err(CallError::from);
-        self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(result)))));
+/// The unblock requests whose message is being read, by ticket.
+#[derive(Default)]
+pub(super) struct Unblocks(Table<u64, (Unblock, Reply<Unblocked>)>);
+
+impl Unblocks {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
-    /// The effect is written even if the applied state already says the same, because the opposite may be in flight.
-    fn plan_pause(
-        &self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        request: PauseChange,
-    ) -> Result<Option<PauseChanged>, Refusal> {
-        let PauseChange { tenant, queue, scope, is_paused, .. } = request;
-        for name in [&scope.group, &scope.partition].into_iter().flatten() {
-            check_names(&queue, name)?;
-            if name.is_empty() {
-                return Err(Refusal::BadRequest(
-                    "the name of a group or partition is empty".to_owned(),
-                ));
-            }
-        }
-        if self.cluster_version(state) < EXTENSION_VERSION {
-            return Err(Refusal::BadRequest(format!(
-                "pause and resume need cluster version {EXTENSION_VERSION}: upgrade every node first"
-            )));
-        }
-        let Some(view) = self.overlay.queue(state, tenant, &queue) else { return Ok(None) };
-        let mut found = PauseChanged::default();
-        if let Some(row) = state.queue(tenant, &queue).filter(|_| !view.in_flight) {
-            found.was_paused = row.pauses.contains(&scope);
-            found.is_group_unknown =
-                scope.group.as_ref().is_some_and(|name| row.group(name).is_none());
-            found.is_partition_unknown = scope
-                .partition
-                .as_ref()
-                .is_some_and(|name| state.partition_named(row, name).is_none());
-            if is_paused && !found.was_paused && row.pauses.len() >= PAUSES_MAX {
-                return Err(Refusal::BadRequest(format!(
-                    "the queue already has {PAUSES_MAX} pauses: resume some, or pause a whole group"
-                )));
-            }
-        }
-        let since = is_paused.then(|| draft.now());
-        let names = [&scope.group, &scope.partition].into_iter().flatten().map(String::len);
-        let bytes = 64 + queue.len() + names.sum::<usize>();
-        draft.add(
-            ExtensionEffect::Pause { tenant, queue, scope, since }.into(),
-            Route::Queue(view.route),
-            bytes,
-        );
-        Ok(Some(found))
+    pub(super) fn take(&mut self, ticket: u64) -> Option<(Unblock, Reply<Unblocked>)> {
+        self.0.remove(&ticket)
     }
+}
 
+impl Unblocks {
     /// `read` is the message that the log was asked for. The request is decided anew with it, because the cursor may have moved.
     pub(super) fn unblock(
         &mut self,
+        cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
         (mut request, reply): (Unblock, Reply<Unblocked>),
         read: Option<(Offset, DeadMessage)>,
     ) {
         let now = draft.now();
-        let found = self.cursor_of(state, &request).ok_or(NotUnblocked::Missing).and_then(
-            |(key, route)| {
-                let offset = self.engine.blocking_offset(
-                    state,
-                    key,
-                    (request.action, request.offset),
-                    now,
-                )?;
+        let found =
+            cursor_of(cx, state, &request).ok_or(NotUnblocked::Missing).and_then(|(key, route)| {
+                let offset =
+                    cx.engine.blocking_offset(state, key, (request.action, request.offset), now)?;
                 Ok((key, route, offset))
-            },
-        );
+            });
         let result = match (found, read) {
             (Err(refused), _) => Ok(Err(refused)),
             (Ok((key, _, offset)), _) if request.action == UnblockAction::Retry => {
-                self.engine.retry_now(state, key, now);
+                cx.engine.retry_now(state, key, now);
                 Ok(Ok(offset))
             }
-            (Ok(_), _) if self.is_full => Err(CallError::StorageFull),
+            (Ok((key, _, offset)), _)
+                if let Err(refusal) = cx.engine.check_dead_letter(state, key, offset) =>
+            {
+                Err(refusal.into())
+            }
+            (Ok(_), _) if cx.is_full => Err(CallError::StorageFull),
             (Ok((key, _, offset)), Some(read)) if read.0 == offset => {
-                self.engine.dead_letter_now(state, draft, key, read);
+                cx.engine.dead_letter_now(state, draft, key, read);
                 Ok(Ok(offset))
             }
             (Ok(((partition, _), route, offset)), _) => {
-                let (ticket, of) = (self.ticket(), Known::of(state, partition));
+                let (ticket, of) = (cx.lookups.ticket(), Known::of(state, partition));
                 let question = AckQuestion::Messages { route, offsets: vec![offset] };
-                self.lookups.push(Lookup::Ack { ack: (ticket, 0), of, question });
+                cx.lookups.push(Lookup::Ack { ack: (ticket, 0), of, question });
                 request.offset = Some(offset);
-                self.unblocks.insert(ticket, (request, reply));
+                self.0.insert(ticket, (request, reply));
                 return;
             }
         };
         // The cursor's row joins this plan when it is finished.
-        self.after_this(Ready::Done(Box::new(move || drop(reply.send(result)))));
+        cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(result)))));
     }
 
     pub(super) fn blocker_read(
         &mut self,
+        cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
         pending: (Unblock, Reply<Unblocked>),
         messages: Result<Vec<(Offset, DeadMessage)>, LookupError>,
     ) {
         let result = match messages.map(|mut messages| messages.pop()) {
-            Ok(Some(read)) => return self.unblock(state, draft, pending, Some(read)),
+            Ok(Some(read)) => return self.unblock(cx, state, draft, pending, Some(read)),
             // Retention has removed it.
             Ok(None) => Ok(Err(NotUnblocked::NotBlocked)),
-            Err(error) => Err(self.lookup_failed(&error)),
+            Err(error) => Err(cx.lookups.failed(&error)),
         };
-        self.after_plan(draft, Ready::Done(Box::new(move || drop(pending.1.send(result)))));
+        cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(pending.1.send(result)))));
     }
+}
 
-    fn cursor_of(
-        &mut self,
-        state: &State,
-        request: &Unblock,
-    ) -> Option<((PartitionId, EngineGroup), QueueId)> {
-        let name = &request.cursor;
-        let queue = state
-            .queue(name.tenant, &name.queue)
-            .filter(|queue| queue.group(&name.group).is_some())?;
-        let partition = state.partition_named(queue, &name.partition)?;
-        let (_, view) = self.queue_of_partition(state, name.tenant, partition)?;
-        Some(((partition, self.engine.group(name.tenant, &name.queue, &name.group)), view.route))
-    }
+pub(super) fn pause(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    request: PauseChange,
+    reply: Reply<Option<PauseChanged>>,
+) {
+    let result = plan_pause(cx, state, draft, request).map_err(CallError::from);
+    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(result)))));
+}
 
-    pub(super) fn release_lease(
-        &mut self,
-        state: &State,
-        request: &LeaseRelease,
-        reply: Reply<u32>,
-    ) {
-        let is_allowed = |queue: &str, partition: &str, group: &str| {
-            request
-                .filter
-                .as_ref()
-                .is_none_or(|filter| filter.may_consume(queue, Some(partition), group))
-        };
-        let released =
-            self.engine.release_where(state, (request.tenant, request.lease), is_allowed);
-        self.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(released))))));
+/// The effect is written even if the applied state already says the same, because the opposite may be in flight.
+fn plan_pause(
+    cx: &Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    request: PauseChange,
+) -> Result<Option<PauseChanged>, Refusal> {
+    let PauseChange { tenant, queue, scope, is_paused, .. } = request;
+    for name in [&scope.group, &scope.partition].into_iter().flatten() {
+        check_names(&queue, name)?;
+        if name.is_empty() {
+            return Err(Refusal::BadRequest(
+                "the name of a group or partition is empty".to_owned(),
+            ));
+        }
     }
+    if !cx.features.has(Feature::Pauses) {
+        let version = Feature::Pauses.version();
+        return Err(Refusal::BadRequest(format!(
+            "pause and resume need cluster version {version}: upgrade every node first"
+        )));
+    }
+    let Some(view) = cx.overlay.queue(state, tenant, &queue) else { return Ok(None) };
+    let mut found = PauseChanged::default();
+    if let Some(row) = state.queue(tenant, &queue).filter(|_| !view.in_flight) {
+        found.was_paused = row.pauses.contains(&scope);
+        found.is_group_unknown = scope.group.as_ref().is_some_and(|name| row.group(name).is_none());
+        found.is_partition_unknown =
+            scope.partition.as_ref().is_some_and(|name| state.partition_named(row, name).is_none());
+        if is_paused && !found.was_paused && row.pauses.len() >= PAUSES_MAX {
+            return Err(Refusal::BadRequest(format!(
+                "the queue already has {PAUSES_MAX} pauses: resume some, or pause a whole group"
+            )));
+        }
+    }
+    let since = is_paused.then(|| draft.now());
+    let names = [&scope.group, &scope.partition].into_iter().flatten().map(String::len);
+    let bytes = 64 + queue.len() + names.sum::<usize>();
+    draft.add(
+        ExtensionEffect::Pause { tenant, queue, scope, since }.into(),
+        Route::Queue(view.route),
+        bytes,
+    );
+    Ok(Some(found))
+}
+
+fn cursor_of(
+    cx: &mut Context,
+    state: &State,
+    request: &Unblock,
+) -> Option<((PartitionId, EngineGroup), QueueId)> {
+    let name = &request.cursor;
+    let queue =
+        state.queue(name.tenant, &name.queue).filter(|queue| queue.group(&name.group).is_some())?;
+    let partition = state.partition_named(queue, &name.partition)?;
+    let (_, view) = cx.queue_of_partition(state, name.tenant, partition)?;
+    Some(((partition, cx.engine.group(name.tenant, &name.queue, &name.group)), view.route))
+}
+
+pub(super) fn release_lease(
+    cx: &mut Context,
+    state: &State,
+    request: &LeaseRelease,
+    reply: Reply<u32>,
+) {
+    let is_allowed = |queue: &str, partition: &str, group: &str| {
+        request
+            .filter
+            .as_ref()
+            .is_none_or(|filter| filter.may_consume(queue, Some(partition), group))
+    };
+    let released = cx.engine.release_where(state, (request.tenant, request.lease), is_allowed);
+    cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(released))))));
 }

@@ -1,11 +1,16 @@
 //! Hands each command, and each result of a lookup, to the part of the cycle that plans it.
 
-use queen_lookup::{FilterAnswer, Found, Reader};
+use queen_lookup::{Answer, FilterAnswer, Found, Reader};
 use queen_planner::draft::Draft;
 use queen_state::State;
 
-use super::cleanup::Cleanup;
-use super::{Command, Cycle, command, outcome};
+use super::acks::AckFact;
+use super::transactions::Fact;
+use super::upkeep::Cleanup;
+use super::{
+    Command, Cycle, admin, command, control, ephemeral, filters, flags, kv, outcome, retries,
+    streams, throttle, timers,
+};
 
 impl Cycle {
     pub(super) fn take_command(
@@ -15,43 +20,68 @@ impl Cycle {
         draft: &mut Draft<'_>,
         command: Command,
     ) {
+        let cx = &mut self.cx;
         match command {
-            Command::Push(command) => self.push(state, draft, command),
+            Command::Push(command) => self.pushes.push(cx, state, draft, command),
             Command::Consume(token, request, reply) => {
-                self.pop(state, reader, draft, (token, request), reply);
+                self.pops.pop(cx, state, reader, draft, (token, request), reply);
             }
-            Command::Abandon(token) => self.abandon(state, token),
-            Command::GiveBack(lease) => self.revoke.push(lease),
-            Command::Acknowledge(acks, reply) => self.ack(state, draft, acks, reply),
-            Command::ExtendLease(request, reply) => self.extend(state, draft, request, reply),
-            Command::ReleaseLease(request, reply) => self.release_lease(state, &request, reply),
-            Command::Pause(request, reply) => self.pause(state, draft, request, reply),
+            Command::Abandon(token) => self.pops.abandon(cx, state, token),
+            Command::GiveBack(lease) => self.pops.give_back(lease),
+            Command::Acknowledge(acks, reply) => self.acks.ack(cx, state, draft, acks, reply),
+            Command::ExtendLease(request, reply) => admin::extend(cx, state, draft, request, reply),
+            Command::ReleaseLease(request, reply) => {
+                control::release_lease(cx, state, &request, reply);
+            }
+            Command::Pause(request, reply) => control::pause(cx, state, draft, request, reply),
             Command::SetLimits(scope, limits, reply) => {
-                self.set_limits(state, draft, (scope, limits), reply);
+                throttle::set_limits(cx, state, draft, (scope, limits), reply);
             }
-            Command::SetFilter(change, reply) => self.set_filter(state, draft, &change, reply),
+            Command::SetFilter(change, reply) => {
+                filters::set_filter(cx, state, draft, &change, reply);
+            }
             Command::IsScanning(names, reply) => {
-                drop(reply.send(Ok(self.scans.passes_ahead(&names) > 0)));
+                drop(reply.send(Ok(cx.scans.passes_ahead(&names) > 0)));
             }
-            Command::FilterAnswer(FilterAnswer::Scanned(scan)) => self.scanned(state, draft, scan),
-            Command::ExplainLimits(names, reply) => self.explain_limits(state, &names, reply),
-            Command::Unblock(request, reply) => self.unblock(state, draft, (request, reply), None),
-            Command::Commit(request, reply) => self.transaction(state, draft, *request, reply),
-            Command::Claim(request, reply) => self.claim_quiet(state, draft, &request, reply),
-            Command::Kv(command) => self.kv(state, draft, command),
-            Command::Timers(request, reply) => self.set_timers(state, draft, request, reply),
-            Command::Register(command) => self.register_query(state, draft, command),
-            Command::Declare(command) => self.declare(state, draft, command),
-            Command::Flags(command) => self.set_flags(draft, command),
-            Command::ConfigureQueue(request, reply) => self.configure(state, draft, request, reply),
-            Command::DeleteQueue(command) => self.delete_queue(state, draft, &command.0, command.1),
-            Command::DeleteGroup(command) => self.delete_group(state, draft, command),
-            Command::DeleteLetters(command) => self.delete_letters(state, draft, command),
-            Command::Resubscribe(command) => self.resubscribe(state, draft, command),
-            Command::Seek(command) => self.seek(state, draft, command),
-            Command::Retention(proposals) => self.propose_retention(proposals),
-            Command::Compact(step, reply) => self.cleanups.push(Cleanup::Compact(step, reply)),
-            Command::Trim(trims, reply) => self.cleanups.push(Cleanup::Trim(trims, reply)),
+            Command::FilterAnswer(FilterAnswer::Scanned(scan)) => {
+                filters::scanned(cx, state, draft, scan);
+            }
+            Command::ExplainLimits(names, reply) => {
+                throttle::explain_limits(cx, state, &names, reply);
+            }
+            Command::Unblock(request, reply) => {
+                self.unblocks.unblock(cx, state, draft, (request, reply), None);
+            }
+            Command::Commit(request, reply) => {
+                self.transactions.transaction(cx, state, draft, *request, reply);
+            }
+            Command::Claim(request, reply) => {
+                streams::claim_quiet(cx, state, draft, &request, reply);
+            }
+            Command::Kv(command) => kv::kv(cx, state, draft, command),
+            Command::Timers(request, reply) => timers::set_timers(cx, state, draft, request, reply),
+            Command::Register(command) => streams::register_query(cx, state, draft, command),
+            Command::Declare(command) => ephemeral::declare(cx, state, draft, command),
+            Command::Flags(command) => flags::set_flags(cx, draft, command),
+            Command::ConfigureQueue(request, reply) => {
+                admin::configure(cx, state, draft, request, reply);
+            }
+            Command::DeleteQueue(command) => {
+                admin::delete_queue(cx, state, draft, &command.0, command.1);
+            }
+            Command::DeleteGroup(command) => {
+                self.pops.retry_pinned(command.tenant, &command.group);
+                admin::delete_group(cx, state, draft, command);
+            }
+            Command::DeleteLetters(command) => admin::delete_letters(cx, state, draft, command),
+            Command::Resubscribe(command) => {
+                self.pops.retry_pinned(command.tenant, &command.group);
+                admin::resubscribe(cx, state, draft, command);
+            }
+            Command::Seek(command) => admin::seek(cx, state, draft, command),
+            Command::Retention(proposals) => self.upkeep.propose_retention(proposals),
+            Command::Compact(step, reply) => self.upkeep.add_cleanup(Cleanup::Compact(step, reply)),
+            Command::Trim(trims, reply) => self.upkeep.add_cleanup(Cleanup::Trim(trims, reply)),
             Command::Found(found) | Command::FilterAnswer(FilterAnswer::Found(found)) => {
                 self.found(state, reader, draft, found);
             }
@@ -60,40 +90,71 @@ impl Cycle {
                 let id = draft.mint();
                 draft.remember(id, outcome::of_digest());
             }
-            Command::Stop => self.stop_pops(state),
+            Command::Stop => self.pops.stop_pops(cx, state),
             Command::Progress => {}
             #[expect(deprecated, reason = "released variants")]
             command::superseded!() => unreachable!("`plan_commands` has replaced it"),
         }
     }
 
-    pub(super) fn found(
-        &mut self,
-        state: &State,
-        reader: &Reader,
-        draft: &mut Draft<'_>,
-        found: Found,
-    ) {
-        match found {
-            Found::Originals { push, of, facts } => {
-                let facts = of.unless_overtaken(state, facts);
-                self.originals_found(state, draft, push, facts);
+    /// Continues the request that a lookup was made for.
+    fn looked_up(&mut self, state: &State, reader: &Reader, draft: &mut Draft<'_>, answer: Answer) {
+        let Answer { found, metadata, .. } = answer;
+        if let Found::Messages { ack: (ticket, _), of, .. } = &found {
+            self.cx.engine.note_metadata(*ticket, of.partition, metadata);
+        }
+        self.found(state, reader, draft, found);
+        self.cx.engine.retain_metadata(|ticket| {
+            self.acks.contains(ticket) || self.transactions.contains(ticket)
+        });
+    }
+
+    fn found(&mut self, state: &State, reader: &Reader, draft: &mut Draft<'_>, found: Found) {
+        let (at, fact) = match found {
+            Found::Claims { pop, reads } if self.starts.contains(pop) => {
+                if let Some(command) = self.starts.found(&mut self.cx, state, pop, reads) {
+                    self.take_command(state, reader, draft, command);
+                }
+                return;
             }
-            Found::Claims { pop, reads } => self.claims_read(state, reader, draft, pop, reads),
+            Found::Claims { pop, reads } => {
+                return self.pops.claims_read(&mut self.cx, state, reader, draft, pop, reads);
+            }
+            Found::Originals { push, of, facts } => {
+                (push, Fact::Push(of.unless_overtaken(state, facts)))
+            }
             Found::Offsets { ack, of, offsets } => {
-                let offsets = of.unless_overtaken(state, offsets);
-                self.offsets_found(state, draft, ack, offsets);
+                (ack, Fact::Ack(AckFact::Offsets(of.unless_overtaken(state, offsets))))
             }
             Found::Messages { ack, of, messages } => {
                 let messages = of.unless_overtaken(state, messages);
-                if let Some(pending) = self.unblocks.remove(&ack.0) {
-                    return self.blocker_read(state, draft, pending, messages);
+                if let Some(pending) = self.unblocks.take(ack.0) {
+                    return self.unblocks.blocker_read(
+                        &mut self.cx,
+                        state,
+                        draft,
+                        pending,
+                        messages,
+                    );
                 }
-                match self.retries.reading.remove(&ack.0) {
-                    Some(exhausted) => self.exhausted_read(state, draft, &exhausted, messages),
-                    None => self.messages_found(state, draft, ack, messages),
+                if let Some(exhausted) = self.retries.take(ack.0) {
+                    return retries::exhausted_read(
+                        &mut self.cx,
+                        state,
+                        draft,
+                        &exhausted,
+                        messages,
+                    );
                 }
+                (ack, Fact::Ack(AckFact::Messages(messages)))
             }
+        };
+        match fact {
+            fact if self.transactions.contains(at.0) => {
+                self.transactions.transaction_fact(&mut self.cx, state, draft, at, fact);
+            }
+            Fact::Push(facts) => self.pushes.originals_found(&mut self.cx, state, draft, at, facts),
+            Fact::Ack(fact) => self.acks.ack_fact(&mut self.cx, state, draft, at, fact),
         }
     }
 }

@@ -6,56 +6,55 @@ use std::ops::Bound;
 
 use queen_api::INTERNAL_TENANT;
 use queen_api::encryption::{DELETED_NAMESPACE, deleted_key};
-use queen_model::EXTENSION_VERSION;
+use queen_model::Feature;
 use queen_planner::draft::Draft;
 use queen_planner::kv::{Expiry, KvAction};
 use queen_record::ids::Tenant;
 use queen_state::State;
 
-use super::Cycle;
+use super::Context;
+use super::kv;
 
 /// Beyond this, the oldest rows are removed.
 const ROWS_MAX: usize = 4096;
 
-impl Cycle {
-    pub(super) fn remember_encrypted(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        (tenant, queue): (Tenant, &str),
-    ) {
-        if self.cluster_version(state) < EXTENSION_VERSION {
-            return;
-        }
-        let key = deleted_key(tenant, queue);
-        let rows = state.kv_from(INTERNAL_TENANT, DELETED_NAMESPACE, Bound::Unbounded);
-        let mut others: Vec<_> = rows.filter(|row| row.key() != key).collect();
-        // Deletions that are planned together remove the same oldest row, so there can be several too many.
-        let excess = (others.len() + 1).saturating_sub(ROWS_MAX);
-        if excess > 0 {
-            others.select_nth_unstable_by_key(excess - 1, |row| (row.updated(), row.key()));
-        }
-        let oldest = others.iter().take(excess);
-        let mut actions: Vec<_> = oldest
-            .map(|row| KvAction::Delete { key: row.key().to_owned(), expect: None })
-            .collect();
-        let value = "true".into();
-        actions.push(KvAction::Put { key, value, expires: Expiry::Never, expect: None });
-        self.change_internal_rows(state, draft, DELETED_NAMESPACE, actions);
+pub(super) fn remember_encrypted(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    (tenant, queue): (Tenant, &str),
+) {
+    if !cx.features.has(Feature::EncryptionMarks) {
+        return;
     }
+    let key = deleted_key(tenant, queue);
+    let rows = state.kv_from(INTERNAL_TENANT, DELETED_NAMESPACE, Bound::Unbounded);
+    let mut others: Vec<_> = rows.filter(|row| row.key() != key).collect();
+    // Deletions that are planned together remove the same oldest row, so there can be several too many.
+    let excess = (others.len() + 1).saturating_sub(ROWS_MAX);
+    if excess > 0 {
+        others.select_nth_unstable_by_key(excess - 1, |row| (row.updated(), row.key()));
+    }
+    let oldest = others.iter().take(excess);
+    let mut actions: Vec<_> =
+        oldest.map(|row| KvAction::Delete { key: row.key().to_owned(), expect: None }).collect();
+    let value = "true".into();
+    actions.push(KvAction::Put { key, value, expires: Expiry::Never, expect: None });
+    kv::change_internal_rows(cx, state, draft, DELETED_NAMESPACE, actions);
+}
 
-    pub(super) fn forget_encrypted(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        (tenant, queue): (Tenant, &str),
-    ) {
-        let key = deleted_key(tenant, queue);
-        self.change_internal_rows(
-            state,
-            draft,
-            DELETED_NAMESPACE,
-            vec![KvAction::Delete { key, expect: None }],
-        );
-    }
+pub(super) fn forget_encrypted(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    (tenant, queue): (Tenant, &str),
+) {
+    let key = deleted_key(tenant, queue);
+    kv::change_internal_rows(
+        cx,
+        state,
+        draft,
+        DELETED_NAMESPACE,
+        vec![KvAction::Delete { key, expect: None }],
+    );
 }

@@ -2,11 +2,11 @@
 
 use queen_model::EphemeralOptions;
 use queen_planner::draft::Draft;
-use queen_planner::ephemeral::declare;
+use queen_planner::ephemeral;
 use queen_record::ids::Tenant;
 use queen_state::State;
 
-use super::{Cycle, Ready, Reply};
+use super::{Context, Ready, Reply};
 
 /// Declares an ephemeral queue, or declares it no more.
 #[derive(Debug)]
@@ -21,17 +21,15 @@ pub struct DeclareCommand {
     pub reply: Reply<bool>,
 }
 
-impl Cycle {
-    pub(super) fn declare(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        command: DeclareCommand,
-    ) {
-        let DeclareCommand { tenant, queue, options, reply } = command;
-        let plan = (self.proposed + 1, tenant);
-        let was = declare(state, &mut self.ephemeral, draft, plan, queue, options);
-        let answer = was.map_err(Into::into);
-        self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(answer)))));
-    }
+pub(super) fn declare(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    command: DeclareCommand,
+) {
+    let DeclareCommand { tenant, queue, options, reply } = command;
+    let plan = (cx.plans.current(), tenant);
+    let was = ephemeral::declare(state, &mut cx.ephemeral, draft, plan, queue, options);
+    let answer = was.map_err(Into::into);
+    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(answer)))));
 }

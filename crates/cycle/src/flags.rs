@@ -10,7 +10,7 @@ use queen_planner::kv::{KvAction, KvOp};
 use queen_planner::timer::{TimerAction, TimerChange};
 use queen_record::ids::Tenant;
 
-use super::{Cycle, Ready, Reply};
+use super::{Context, Ready, Reply};
 
 /// About the bytes of a turned switch in the log.
 const FLAG_BYTES: usize = 32;
@@ -24,35 +24,32 @@ pub struct FlagsCommand {
     pub reply: Reply<Flags>,
 }
 
-impl Cycle {
-    pub(super) fn set_flags(&mut self, draft: &mut Draft<'_>, command: FlagsCommand) {
-        let FlagsCommand { set, reply } = command;
-        for (flag, is_on) in set {
-            if self.flags.is_on(flag) != is_on {
-                self.flags.set(flag, is_on);
-                draft.add(Effect::FlagSet { flag, is_on }, Route::Anywhere, FLAG_BYTES);
-            }
+pub(super) fn set_flags(cx: &mut Context, draft: &mut Draft<'_>, command: FlagsCommand) {
+    let FlagsCommand { set, reply } = command;
+    for (flag, is_on) in set {
+        if cx.flags.is_on(flag) != is_on {
+            cx.flags.set(flag, is_on);
+            draft.add(Effect::FlagSet { flag, is_on }, Route::Anywhere, FLAG_BYTES);
         }
-        let flags = self.flags;
-        self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(flags))))));
     }
+    let flags = cx.flags;
+    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(flags))))));
+}
 
-    /// Refuses operations on keys that are switched off.
-    pub(super) fn check_keys(&self, tenant: Tenant, ops: &[KvOp]) -> Result<(), CallError> {
-        let is_exempt = |op: &KvOp| {
-            matches!(op.action, KvAction::Delete { .. })
-                || op.namespace == queen_api::kafka::NAMESPACE
-        };
-        self.check_flag(Flag::Kv, tenant == INTERNAL_TENANT || ops.iter().all(is_exempt))
-    }
+/// Refuses operations on keys that are switched off.
+pub(super) fn check_keys(cx: &Context, tenant: Tenant, ops: &[KvOp]) -> Result<(), CallError> {
+    let is_exempt = |op: &KvOp| {
+        matches!(op.action, KvAction::Delete { .. }) || op.namespace == queen_api::kafka::NAMESPACE
+    };
+    check_flag(cx, Flag::Kv, tenant == INTERNAL_TENANT || ops.iter().all(is_exempt))
+}
 
-    /// Refuses timers that are switched off.
-    pub(super) fn check_timers(&self, ops: &[TimerChange]) -> Result<(), CallError> {
-        let cancels = |change: &TimerChange| change.op.action == TimerAction::Cancel;
-        self.check_flag(Flag::TimersSchedule, ops.iter().all(cancels))
-    }
+/// Refuses timers that are switched off.
+pub(super) fn check_timers(cx: &Context, ops: &[TimerChange]) -> Result<(), CallError> {
+    let cancels = |change: &TimerChange| change.op.action == TimerAction::Cancel;
+    check_flag(cx, Flag::TimersSchedule, ops.iter().all(cancels))
+}
 
-    fn check_flag(&self, flag: Flag, is_exempt: bool) -> Result<(), CallError> {
-        if is_exempt || self.flags.is_on(flag) { Ok(()) } else { Err(CallError::Disabled(flag)) }
-    }
+fn check_flag(cx: &Context, flag: Flag, is_exempt: bool) -> Result<(), CallError> {
+    if is_exempt || cx.flags.is_on(flag) { Ok(()) } else { Err(CallError::Disabled(flag)) }
 }

@@ -1,10 +1,10 @@
 //! After a restore, the first entry skips the key versions that the lost history may have issued.
 
-use queen_model::{Effect, LINK_VERSION, LinkEffect};
+use queen_model::{Effect, Feature, LinkEffect};
 use queen_planner::draft::{Draft, Route};
 use queen_state::State;
 
-use super::{Cycle, Planned, RetentionDone};
+use super::{Context, Cycle};
 
 /// The progress of the skip.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,36 +24,40 @@ impl Cycle {
 
     /// Whether a skip was asked for, and is not applied yet.
     pub fn is_skipping_key_versions(&self) -> bool {
-        match self.skip {
-            Skip::Done => false,
-            Skip::Due => true,
-            Skip::Planned(plan) => plan > self.applied,
-        }
+        self.skip.is_pending(self.cx.plans.applied())
     }
+}
 
+impl Skip {
     /// Returns whether the draft has the skip. It must get nothing else, because an entry numbers its keys from its base.
-    pub(super) fn plan_skip(&mut self, state: &State, draft: &mut Draft<'_>) -> bool {
-        let version = self.cluster_version(state);
-        if self.skip != Skip::Due || version < LINK_VERSION {
+    pub(super) fn plan_skip(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        draft: &mut Draft<'_>,
+    ) -> bool {
+        if *self != Skip::Due || !cx.features.has(Feature::Standby) {
             return false;
         }
-        if state.catalogue().max(self.frontier.catalogue) < version {
-            draft.add(Effect::CatalogueSet { version }, Route::System, 16);
-        }
+        cx.plans.raise_version(state, draft, Route::System);
         let count = state.versions_lost_in_restore(draft.now());
         draft.add(Effect::Link(LinkEffect::SkipKeyVersions { count }), Route::System, 16);
-        self.skip = Skip::Planned(self.proposed + 1);
+        *self = Skip::Planned(cx.plans.current());
         true
     }
+}
 
-    pub(super) fn finish_skip(&mut self, draft: Draft<'_>) -> Planned {
-        let entry = draft.finish();
-        self.note_proposed(&entry.0);
-        Planned { entry: Some(entry), lookups: Vec::new(), retention: RetentionDone::default() }
+impl Skip {
+    fn is_pending(self, applied: u64) -> bool {
+        match self {
+            Self::Done => false,
+            Self::Due => true,
+            Self::Planned(plan) => plan > applied,
+        }
     }
 
     /// An entry in flight may be lost with the leadership.
-    pub(super) fn skip_after_begin(&self) -> Skip {
-        if self.is_skipping_key_versions() { Skip::Due } else { Skip::Done }
+    pub(super) fn after_role_change(self, applied: u64) -> Self {
+        if self.is_pending(applied) { Self::Due } else { Self::Done }
     }
 }

@@ -6,15 +6,13 @@ use queen_api::CallError;
 use queen_api::kafka::{NAMESPACE, chunk_key, group_key, members_key, start_key};
 use queen_planner::draft::Draft;
 use queen_planner::kv::{self, KvAction, KvOp, KvOutcome};
-use queen_record::ids::{Micros, Tenant};
+use queen_record::ids::Tenant;
 use queen_state::State;
 
+use super::flags;
 use super::outcome;
 use super::requests::{Arrival, RequestId};
-use super::{Cycle, Ready, Reply};
-
-/// Until the next removal of expired keys when there were more than one step takes.
-const BEHIND_PAUSE_US: i64 = 5_000;
+use super::{Context, Ready, Reply};
 
 /// A call about keys.
 #[derive(Debug)]
@@ -29,117 +27,97 @@ pub struct KvCommand {
     pub reply: Reply<KvOutcome>,
 }
 
-impl Cycle {
-    pub(super) fn kv(&mut self, state: &State, draft: &mut Draft<'_>, command: KvCommand) {
-        let KvCommand { tenant, ops, request, reply } = command;
-        let outcome = match (self.requests.arrives(request), self.check_keys(tenant, &ops)) {
-            (Arrival::New, Ok(())) => Ok(self.carry_out_keys(state, draft, tenant, &ops, request)),
-            (Arrival::New, Err(disabled)) => {
-                self.requests.ended(request);
-                Err(disabled)
-            }
-            (Arrival::Done(done), _) => {
-                outcome::keys(&done).map(KvOutcome::Done).ok_or(CallError::Forgotten)
-            }
-            (Arrival::Unsure(error), _) => Err(error),
-        };
-        let answer = Ready::Done(Box::new(move || drop(reply.send(outcome))));
-        if ops.iter().any(KvOp::is_write) {
-            self.after_plan(draft, answer);
-        } else {
-            // A read has passed the read barrier.
-            self.after_planned(draft, answer);
+pub(super) fn kv(cx: &mut Context, state: &State, draft: &mut Draft<'_>, command: KvCommand) {
+    let KvCommand { tenant, ops, request, reply } = command;
+    let outcome = match (cx.requests.arrives(request), flags::check_keys(cx, tenant, &ops)) {
+        (Arrival::New, Ok(())) => Ok(carry_out_keys(cx, state, draft, tenant, &ops, request)),
+        (Arrival::New, Err(disabled)) => {
+            cx.requests.ended(request);
+            Err(disabled)
+        }
+        (Arrival::Done(done), _) => {
+            outcome::keys(&done).map(KvOutcome::Done).ok_or(CallError::Forgotten)
+        }
+        (Arrival::Unsure(error), _) => Err(error),
+    };
+    let answer = Ready::Done(Box::new(move || drop(reply.send(outcome))));
+    if ops.iter().any(KvOp::is_write) {
+        cx.plans.after_plan(draft, answer);
+    } else {
+        // A read has passed the read barrier.
+        cx.plans.after_planned(draft, answer);
+    }
+}
+
+fn carry_out_keys(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    tenant: Tenant,
+    ops: &[KvOp],
+    request: Option<RequestId>,
+) -> KvOutcome {
+    let plan = cx.plans.current();
+    let judged = match kv::judge(state, &cx.kv, draft, tenant, ops) {
+        Ok(judged) => judged,
+        Err(refused) => {
+            cx.requests.ended(request);
+            return KvOutcome::Refused(refused);
+        }
+    };
+    let changes = !judged.is_empty();
+    let results = judged.carry_out(draft, &mut cx.kv, plan, tenant);
+    match request {
+        Some(request) if changes => draft.remember(request.id, outcome::of_keys(&results)),
+        // What changed nothing may be asked again.
+        _ => cx.requests.ended(request),
+    }
+    KvOutcome::Done(results)
+}
+
+/// Removes the Kafka listener's rows of a group that is deleted from one queue, or with `None` from all.
+pub(super) fn delete_kafka_rows(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    (tenant, group): (Tenant, &str),
+    queue: Option<&str>,
+) {
+    let exists = |key: &String| state.kv(tenant, NAMESPACE, key).is_some();
+    let prefix = start_key(group, "");
+    let is_deleted = |topic: &&str| !topic.contains('/') && queue.is_none_or(|it| it == *topic);
+    let starts = state.kv_from(tenant, NAMESPACE, Bound::Included(prefix.as_str()));
+    let topics = starts.map_while(|row| row.key().strip_prefix(prefix.as_str()));
+    let mut keys: Vec<_> = topics.filter(is_deleted).map(|it| start_key(group, it)).collect();
+    if queue.is_none() {
+        keys.push(group_key(group));
+    }
+    // Chunks without this row belong to a first write that is in progress.
+    if queue.is_none() && exists(&members_key(group)) {
+        keys.push(members_key(group));
+        for set in [0, 1] {
+            keys.extend((0..usize::MAX).map(|at| chunk_key(group, set, at)).take_while(exists));
         }
     }
+    let delete = |key| KvOp {
+        namespace: NAMESPACE.to_owned(),
+        action: KvAction::Delete { key, expect: None },
+        is_required: false,
+    };
+    let ops: Vec<_> = keys.into_iter().map(delete).collect();
+    // Without a condition, nothing is refused.
+    carry_out_keys(cx, state, draft, tenant, &ops, None);
+}
 
-    fn carry_out_keys(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        tenant: Tenant,
-        ops: &[KvOp],
-        request: Option<RequestId>,
-    ) -> KvOutcome {
-        let plan = self.proposed + 1;
-        let judged = match kv::judge(state, &self.kv, draft, tenant, ops) {
-            Ok(judged) => judged,
-            Err(refused) => {
-                self.requests.ended(request);
-                return KvOutcome::Refused(refused);
-            }
-        };
-        let changes = !judged.is_empty();
-        let results = judged.carry_out(draft, &mut self.kv, plan, tenant);
-        match request {
-            Some(request) if changes => draft.remember(request.id, outcome::of_keys(&results)),
-            // What changed nothing may be asked again.
-            _ => self.requests.ended(request),
-        }
-        KvOutcome::Done(results)
-    }
-
-    /// Removes the Kafka listener's rows of a group that is deleted from one queue, or with `None` from all.
-    pub(super) fn delete_kafka_rows(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        (tenant, group): (Tenant, &str),
-        queue: Option<&str>,
-    ) {
-        let exists = |key: &String| state.kv(tenant, NAMESPACE, key).is_some();
-        let prefix = start_key(group, "");
-        let is_deleted = |topic: &&str| !topic.contains('/') && queue.is_none_or(|it| it == *topic);
-        let starts = state.kv_from(tenant, NAMESPACE, Bound::Included(prefix.as_str()));
-        let topics = starts.map_while(|row| row.key().strip_prefix(prefix.as_str()));
-        let mut keys: Vec<_> = topics.filter(is_deleted).map(|it| start_key(group, it)).collect();
-        if queue.is_none() {
-            keys.push(group_key(group));
-        }
-        // Chunks without this row belong to a first write that is in progress.
-        if queue.is_none() && exists(&members_key(group)) {
-            keys.push(members_key(group));
-            for set in [0, 1] {
-                keys.extend((0..usize::MAX).map(|at| chunk_key(group, set, at)).take_while(exists));
-            }
-        }
-        let delete = |key| KvOp {
-            namespace: NAMESPACE.to_owned(),
-            action: KvAction::Delete { key, expect: None },
-            is_required: false,
-        };
-        let ops: Vec<_> = keys.into_iter().map(delete).collect();
-        // Without a condition, nothing is refused.
-        self.carry_out_keys(state, draft, tenant, &ops, None);
-    }
-
-    /// Changes rows of the broker's own, without conditions.
-    pub(super) fn change_internal_rows(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        namespace: &str,
-        actions: Vec<KvAction>,
-    ) {
-        let op = |action| KvOp { namespace: namespace.to_owned(), action, is_required: false };
-        let ops: Vec<_> = actions.into_iter().map(op).collect();
-        self.carry_out_keys(state, draft, queen_model::INTERNAL_TENANT, &ops, None);
-    }
-
-    /// Removes keys that have expired, now and then.
-    pub(super) fn sweep_keys(&mut self, state: &State, draft: &mut Draft<'_>) {
-        let now = draft.now();
-        if self.sweep_due().is_none_or(|due| due > now) {
-            return;
-        }
-        let (plan, most) = (self.proposed + 1, self.limits.key_sweep_rows);
-        let removed = kv::sweep(state, &mut self.kv, draft, plan, most);
-        // Whatever expires faster than that is removed as fast: what counts as absent must not fill the memory.
-        let pause_us = if removed < most { self.limits.key_sweep_us } else { BEHIND_PAUSE_US };
-        self.sweeps_keys = Micros(now.0 + pause_us.min(self.limits.key_sweep_us));
-    }
-
-    /// When keys are to be removed next.
-    pub(super) fn sweep_due(&self) -> Option<Micros> {
-        self.first_expiry.map(|at| at.max(self.sweeps_keys))
-    }
+/// Changes rows of the broker's own, without conditions.
+pub(super) fn change_internal_rows(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    namespace: &str,
+    actions: Vec<KvAction>,
+) {
+    let op = |action| KvOp { namespace: namespace.to_owned(), action, is_required: false };
+    let ops: Vec<_> = actions.into_iter().map(op).collect();
+    carry_out_keys(cx, state, draft, queen_model::INTERNAL_TENANT, &ops, None);
 }

@@ -13,12 +13,12 @@
 mod acks;
 mod admin;
 mod budgets;
-mod cleanup;
 mod clock;
 pub mod codec;
 mod command;
 #[deprecated(note = "each item names its replacement")]
 pub mod compat;
+mod context;
 mod control;
 mod dispatch;
 mod duplicates;
@@ -26,104 +26,86 @@ mod encryption;
 mod ephemeral;
 mod filters;
 mod flags;
+mod hashes;
 mod idempotency;
 mod key_versions;
 mod kv;
 mod last;
 mod limits;
+mod lookups;
 mod open_transactions;
 mod outcome;
 mod pipeline;
 mod pops;
 mod pushes;
-mod recurring;
 mod replay;
 mod requests;
-mod retention;
 mod retries;
 mod spare_parts;
+mod starts;
 mod streams;
 mod tallies;
 mod throttle;
 mod timers;
-mod transaction_facts;
 mod transaction_outcome;
 mod transactions;
-mod waiters;
+mod upkeep;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_api::{CallError, QuietClaimed, Unblock, Unblocked};
+use queen_api::{CallError, QuietClaimed};
 use queen_lookup::{Lookup, Reader};
-use queen_model::{
-    DeliveryEffect, EXTENSION_VERSION, Effect, Entry, ExtensionEffect, Flags, TransactionEffect,
-};
-use queen_planner::consume::{Engine, EngineGroup, EngineStats};
+use queen_model::{Effect, Entry, Feature, Features};
+use queen_planner::consume::EngineStats;
 use queen_planner::draft::{Draft, Route, Stamp};
-use queen_planner::ephemeral::EphemeralOverlay;
-use queen_planner::filter::{Band, DuplicateFilter};
-use queen_planner::kv::KvOverlay;
-use queen_planner::overlay::Overlay;
-use queen_planner::push::IdOrder;
-use queen_planner::retention::Proposal;
-use queen_planner::stream::QueryOverlay;
-use queen_planner::timer::TimerOverlay;
+use queen_planner::filter::DuplicateFilter;
 use queen_qlog::Damage;
-use queen_record::ids::{EntryIndex, Micros, Uuid};
+use queen_record::ids::{EntryIndex, Micros};
 use queen_state::State;
 use tokio::sync::oneshot;
 
 pub use acks::AckDoneItem;
-use acks::PendingAck;
 pub use admin::{
     DeleteGroupCommand, DeleteLettersCommand, DeleteQueueCommand, ResubscribeCommand, SeekCommand,
 };
 pub use budgets::Budgets;
-use cleanup::Cleanup;
 pub use command::Command;
 #[expect(deprecated, reason = "released paths")]
 pub use compat::{
     AckCommand, ConfigureCommand, ExtendCommand, Input, PopCommand, TimersCommand,
     TransactionCommand,
 };
+use context::Context;
 pub use duplicates::note_leaders;
 pub use ephemeral::DeclareCommand;
 pub use filters::FilterStats;
 pub use flags::FlagsCommand;
+pub use hashes::hash_window_s;
 pub use idempotency::IDEMPOTENCY_NAMESPACE;
 pub use kv::KvCommand;
 pub use limits::CycleLimits;
-use open_transactions::OpenTransactions;
 pub use outcome::wants_digest;
-use pipeline::Frontier;
-use pops::PendingPop;
 pub use pops::{ClaimData, PopGranted};
 use pushes::PendingPush;
 pub use pushes::{PartAnswer, PushCommand};
 pub use replay::ReplayedLetter;
 pub use requests::RequestId;
-use requests::Requests;
-pub use retention::RetentionDone;
 pub use spare_parts::take_spare_parts;
 pub use streams::RegisterCommand;
 pub use tallies::{Tallies, TimersFired};
 pub use timers::TimerChanges;
 pub use transaction_outcome::{Missing, TransactionOutcome};
-use transactions::PendingTransaction;
 pub use transactions::PreparedTransaction;
-use waiters::Waiters;
+pub use upkeep::RetentionDone;
 
 /// A map without iteration order.
 type Table<K, V> = HashMap<K, V, FixedState>;
 
 /// Where an answer goes.
 pub type Reply<T> = oneshot::Sender<Result<T, CallError>>;
-
-/// Answered pops that can still be taken back.
-const HANDED_OUT_MAX: usize = 4096;
 
 /// What a plan wants done.
 #[derive(Default)]
@@ -144,164 +126,101 @@ enum Ready {
     Done(Box<dyn FnOnce() + Send>),
 }
 
-/// The cycle.
+/// The cycle. It passes each command to the component that plans it, and owns no other state.
 pub struct Cycle {
-    limits: CycleLimits,
-    overlay: Overlay,
-    kv: KvOverlay,
-    filter: DuplicateFilter,
-    order: IdOrder,
-    engine: Engine,
-    /// Number of the last plan that became an entry: plans and entries are numbered alike.
-    proposed: u64,
-    applied: u64,
-    frontier: Frontier,
-    skip: key_versions::Skip,
-    timeline: clock::Timeline,
-    budgets: Budgets,
-    /// Whether a write that changes nothing still needs an entry (C6).
-    confirms_leadership: bool,
-    /// The last plan with such a write.
-    confirming_plan: u64,
-    pushes: Table<u64, PendingPush>,
-    acks: Table<u64, PendingAck>,
-    transactions: Table<u64, PendingTransaction>,
-    open_transactions: OpenTransactions,
-    pops: Table<u64, PendingPop>,
-    /// Requests whose blocking message is being read.
-    unblocks: Table<u64, (Unblock, Reply<Unblocked>)>,
-    /// Pops of each group that are waiting or under way.
-    popping: Table<EngineGroup, u32>,
-    rotation: pops::Rotation,
-    tickets: u64,
-    waiters: Waiters,
-    /// Ends of parked pops.
-    deadlines: BTreeSet<(Micros, u64)>,
-    after: VecDeque<(u64, Vec<Ready>)>,
+    cx: Context,
     /// Commands that did not fit the last plan.
     left_over: VecDeque<Command>,
-    /// What retention may remove, to be judged.
-    proposed_retention: VecDeque<Proposal>,
-    cleanups: Vec<Cleanup>,
-    /// Plans up to which the log was complete when the questions now under way were asked.
-    asked: BTreeMap<u64, u32>,
-    /// Leases whose responses were not delivered.
-    revoke: Vec<Uuid>,
-    /// The last pops that were answered: a caller that leaves just then says so a moment later.
-    handed_out: VecDeque<(u64, Uuid)>,
-    lookups: Vec<Lookup>,
-    stopping: bool,
-    scans: filters::Scans,
-    filter_reads: Vec<queen_lookup::FilterRead>,
-    filter_stats: FilterStats,
-    filter_expires: Micros,
-    /// When the first applied key expires.
-    first_expiry: Option<Micros>,
-    requests: Requests,
+    pushes: pushes::Pushes,
+    pops: pops::Pops,
+    acks: acks::PendingAcks,
+    transactions: transactions::Transactions,
+    unblocks: control::Unblocks,
+    starts: starts::Starts,
     retries: retries::Retries,
-    ephemeral: EphemeralOverlay,
-    /// The switches as this plan leaves them.
-    flags: Flags,
-    timers: TimerOverlay,
-    queries: QueryOverlay,
-    /// When the first applied timer is due.
-    first_timer: Option<Micros>,
-    /// None are pushed before.
-    fires_timers: Micros,
-    /// None are fired: the disk is full.
-    is_full: bool,
-    /// Messages of timers that are being pushed.
-    firing: Table<Uuid, ()>,
-    /// The newest catalogue of effects that all other members read.
-    others_read: u32,
-    /// No keys are removed before.
-    sweeps_keys: Micros,
-    collects: Micros,
-    damage: Option<Damage>,
-    tallies: Arc<Tallies>,
+    upkeep: upkeep::Upkeep,
+    timeline: clock::Timeline,
+    skip: key_versions::Skip,
 }
 
 impl Cycle {
     /// The cycle of a node that starts on this state. The filter is fed from the logs before.
     pub fn new(state: &State, filter: DuplicateFilter, limits: CycleLimits) -> Self {
+        Self::with_context(state, Context::new(state, hashes::Hashes::new(filter), limits))
+    }
+
+    fn with_context(state: &State, cx: Context) -> Self {
+        let (
+            left_over,
+            pushes,
+            pops,
+            acks,
+            transactions,
+            unblocks,
+            starts,
+            retries,
+            timeline,
+            skip,
+        ) = Default::default();
+        let upkeep = upkeep::Upkeep::new(state);
         Self {
-            limits,
-            overlay: Overlay::default(),
-            kv: KvOverlay::default(),
-            filter,
-            order: IdOrder::new(state.last_time()),
-            engine: Engine::new(state).with_limits(limits.planning),
-            proposed: state.applied().0,
-            applied: state.applied().0,
-            frontier: Frontier::default(),
-            skip: key_versions::Skip::Done,
-            timeline: clock::Timeline::default(),
-            budgets: Budgets::default(),
-            confirms_leadership: false,
-            confirming_plan: 0,
-            pushes: Table::default(),
-            acks: Table::default(),
-            transactions: Table::default(),
-            open_transactions: OpenTransactions::new(state),
-            pops: Table::default(),
-            unblocks: Table::default(),
-            popping: Table::default(),
-            rotation: pops::Rotation::default(),
-            tickets: 0,
-            waiters: Waiters::default(),
-            deadlines: BTreeSet::new(),
-            after: VecDeque::new(),
-            left_over: VecDeque::new(),
-            proposed_retention: VecDeque::new(),
-            cleanups: Vec::new(),
-            asked: BTreeMap::new(),
-            revoke: Vec::new(),
-            handed_out: VecDeque::new(),
-            lookups: Vec::new(),
-            stopping: false,
-            scans: filters::Scans::new(state),
-            filter_reads: Vec::new(),
-            filter_stats: FilterStats::default(),
-            filter_expires: Micros(0),
-            first_expiry: state.kv_first_expiry(),
-            requests: Requests::default(),
-            retries: retries::Retries::default(),
-            ephemeral: EphemeralOverlay::default(),
-            flags: state.flags(),
-            timers: TimerOverlay::default(),
-            queries: QueryOverlay::default(),
-            first_timer: state.first_timer(),
-            fires_timers: Micros(0),
-            is_full: false,
-            firing: Table::default(),
-            others_read: 0,
-            sweeps_keys: Micros(0),
-            collects: Micros(0),
-            damage: None,
-            tallies: Arc::default(),
+            cx,
+            left_over,
+            pushes,
+            pops,
+            acks,
+            transactions,
+            unblocks,
+            starts,
+            retries,
+            upkeep,
+            timeline,
+            skip,
         }
     }
 
     /// Counts what is done for each queue where others see it.
     #[must_use]
-    pub fn with_tallies(self, tallies: Arc<Tallies>) -> Self {
-        Self { tallies, ..self }
+    pub fn with_tallies(mut self, tallies: Arc<Tallies>) -> Self {
+        self.cx.tallies = tallies;
+        self
     }
 
     /// This node's own clock moves on, whether it plans or not.
     pub fn clock(&mut self, now: Micros) {
-        self.requests.clock(self.timeline.monotonic().unwrap_or(now));
+        self.cx.requests.clock(self.timeline.monotonic().unwrap_or(now));
     }
 
     /// Sets the memory budgets of the following plans.
     pub fn set_budgets(&mut self, budgets: Budgets) {
-        self.budgets = budgets;
-        self.requests.bytes_max = Some(budgets.outcomes);
+        self.cx.budgets = budgets;
+        self.cx.requests.bytes_max = Some(budgets.outcomes);
     }
 
     /// All other members read this catalogue of effects.
     pub fn others_read(&mut self, catalogue: u32) {
-        self.others_read = catalogue;
+        self.cx.plans.set_others_read(catalogue);
+    }
+
+    /// Turns C6 on or off.
+    pub fn set_confirms_leadership(&mut self, confirms: bool) {
+        self.cx.plans.set_confirms_leadership(confirms);
+    }
+
+    /// The cluster version that this plan may use. The plan raises the stored version if that is lower.
+    pub fn cluster_version(&self, state: &State) -> u32 {
+        self.cx.plans.cluster_version(state)
+    }
+
+    /// The latest time of any entry or append, applied or in flight. The next plan's time must be above it.
+    pub fn last_time(&self, state: &State) -> Micros {
+        self.cx.plans.last_time(state)
+    }
+
+    /// Whether the next command waits for the entries in flight (C5). No plan should be made meanwhile.
+    pub fn is_draining(&self) -> bool {
+        self.cx.plans.proposed() > self.cx.plans.applied()
+            && self.left_over.front().is_some_and(pipeline::needs_applied_state)
     }
 
     /// Plans what arrived. Call again, with nothing, while [`Cycle::has_work`] says so.
@@ -315,320 +234,167 @@ impl Cycle {
         #[expect(deprecated, reason = "callers may use released variants")]
         let inputs = inputs.map(compat::upgrade);
         let now = stamp.now;
-        let mut draft = self.new_draft(state, stamp);
-        if self.plan_skip(state, &mut draft) {
-            self.left_over.extend(inputs);
-            return self.finish_skip(draft);
-        }
-        self.compensate_clock(state, &mut draft);
-        self.engine.fire_due(now);
-        self.expire_filter(state, now);
-        self.apply_defaults(state);
-        self.collect_groups(now);
-        self.revoke_undelivered(state);
-        self.fire_timers(state, reader.vault(), &mut draft);
-        self.time_out_transactions(state, &mut draft);
+        let mut draft = self.cx.plans.new_draft(state, stamp);
+        self.cx.features = Features::of(self.cluster_version(state));
         self.left_over.extend(inputs);
-        for _ in 0..self.limits.plan_commands_max {
+        if self.skip.plan_skip(&mut self.cx, state, &mut draft) {
+            return Planned { entry: self.cx.plans.finish(draft), ..Planned::default() };
+        }
+        self.timeline.compensate_clock(&mut self.cx, &mut self.pops, state, &mut draft);
+        self.cx.engine.fire_due(now);
+        self.cx.hashes.expire(state, self.cx.limits.hash_window_min_s, now);
+        self.retries.apply_defaults(&mut self.cx, state);
+        self.pops.revoke_undelivered(&mut self.cx, state);
+        self.upkeep.collect_groups(&mut self.cx, &self.pops, now);
+        timers::fire_timers(&mut self.cx, &mut self.pushes, state, reader.vault(), &mut draft);
+        open_transactions::time_out_transactions(&mut self.cx, state, &mut draft);
+        self.pops.continue_unfinished(&mut self.cx, state, reader, &mut draft);
+        for _ in 0..self.cx.limits.plan_commands_max {
             if self.is_draining() {
                 break;
             }
             let Some(command) = self.left_over.pop_front() else { break };
-            self.take_command(state, reader, &mut draft, command);
-            if draft.bytes() >= self.limits.plan_bytes_max {
+            if let Some(command) = self.starts.admit(&mut self.cx, state, command) {
+                self.take_command(state, reader, &mut draft, command);
+            }
+            if draft.bytes() >= self.cx.limits.plan_bytes_max {
                 break;
             }
         }
-        self.advance_scans(state, reader, &mut draft);
-        self.serve_woken(state, reader, &mut draft);
-        self.time_out_pops(state, now);
-        self.hand_over_appended(state, reader.vault(), &mut draft);
-        self.read_exhausted(state);
-        self.log_held(state, now);
-        self.store_key_delays(state, &mut draft);
-        self.evaluate_appended(state, reader, &mut draft);
-        self.engine.flush(self.proposed + 1, &mut draft);
-        let retention = self.judge_retention(state, &mut draft);
-        self.judge_cleanups(state, &mut draft);
-        // Once every member reads more than entries may hold, they may hold it; a build that does not must not come back.
-        let version = state.reads().min(self.others_read);
-        if version > state.catalogue().max(self.frontier.catalogue) {
-            draft.add(Effect::CatalogueSet { version }, Route::Anywhere, 16);
-        }
-        self.sweep_keys(state, &mut draft);
-        if self.may_sweep(state) {
-            let limit = self.limits.sweep_rows_max;
+        filters::advance_scans(&mut self.cx, &mut self.pops, state, reader, &mut draft);
+        self.pops.serve_woken(&mut self.cx, state, reader, &mut draft);
+        self.pops.time_out_pops(&mut self.cx, state, now);
+        self.pops.hand_over_appended(&mut self.cx, state, reader.vault(), &mut draft);
+        self.retries.read_exhausted(&mut self.cx, state);
+        retries::log_held(&mut self.cx, state, now);
+        throttle::store_key_delays(&mut self.cx, state, &mut draft);
+        filters::evaluate_appended(&mut self.cx, state, reader, &mut draft);
+        self.cx.engine.flush(self.cx.plans.current(), &mut draft);
+        let retention = self.upkeep.judge_retention(&mut self.cx, state, &mut draft);
+        self.upkeep.judge_cleanups(&mut self.cx, state, &mut draft);
+        Planned { entry: self.finish(state, draft), lookups: self.cx.lookups.take(), retention }
+    }
+
+    fn finish(&mut self, state: &State, mut draft: Draft<'_>) -> Option<(Entry, Vec<Route>)> {
+        self.cx.plans.raise_version(state, &mut draft, Route::Anywhere);
+        self.upkeep.sweep_keys(&mut self.cx, state, &mut draft);
+        if self.cx.plans.may_sweep(state) {
+            let limit = self.cx.limits.sweep_rows_max;
             draft.add(Effect::DeleteChunk { limit }, Route::System, 16);
         }
-        if self.confirming_plan > self.proposed && draft.is_empty() {
-            draft.add(Effect::Noop, Route::Anywhere, 16);
+        let (mut entry, routes) = self.cx.plans.finish(draft)?;
+        if self.cx.features.has(Feature::EffectRuns) {
+            entry.prefer_runs();
         }
-        let mut entry = (!draft.is_empty()).then(|| draft.finish());
-        match &mut entry {
-            Some((entry, _)) => {
-                if self.cluster_version(state) >= EXTENSION_VERSION {
-                    entry.prefer_runs();
-                }
-                self.note_proposed(entry);
-            }
-            // Nothing changed: what waits for this plan waits for the one before.
-            None => {
-                if let Some((plan, _)) = self.after.back_mut() {
-                    *plan = (*plan).min(self.proposed);
-                }
-            }
-        }
-        Planned { entry, lookups: std::mem::take(&mut self.lookups), retention }
+        self.cx.proposed(&entry);
+        Some((entry, routes))
     }
 
     /// The entry of a plan is applied to `state`.
     pub fn applied(&mut self, state: &State, index: EntryIndex, entry: &Entry) {
-        assert!(index.0 == self.applied + 1, "entry {index} is applied after {}", self.applied);
-        self.applied = index.0;
+        assert!(
+            index.0 == self.cx.plans.applied() + 1,
+            "entry {index} is applied after {}",
+            self.cx.plans.applied()
+        );
         self.timeline.applied(entry.now);
-        self.engine.applied(index.0);
-        self.engine.limits_applied(state, index.0);
-        self.overlay.retire(index.0);
-        self.kv.retire(index.0);
-        self.first_expiry = state.kv_first_expiry();
-        self.timers.retire(index.0);
-        self.queries.retire(index.0);
-        self.ephemeral.retire(index.0);
-        self.first_timer = state.first_timer();
-        self.open_transactions.applied(state, index.0);
-        self.requests.applied(entry);
-        self.retire_hashes();
-        self.scans.applied(state, entry);
-        for effect in &entry.effects {
-            match effect {
-                Effect::Append(append) => self.engine.appended(state, append.id),
-                Effect::Watermark(marks) => self.engine.messages_removed(state, marks.id),
-                Effect::Delivery(DeliveryEffect::Extension(effect)) => match effect {
-                    ExtensionEffect::Pause { tenant, queue, since: None, .. } => {
-                        self.engine.resumed(*tenant, queue);
-                    }
-                    ExtensionEffect::Compaction(step) => self.engine.appended(state, step.id),
-                    ExtensionEffect::Evaluated(result) => self.engine.appended(state, result.id),
-                    ExtensionEffect::Transaction(_, TransactionEffect::End { partitions, .. }) => {
-                        for id in partitions {
-                            self.engine.appended(state, *id);
-                        }
-                    }
-                    _ => {}
-                },
-                _ => {}
-            }
-        }
+        self.upkeep.applied(state);
+        self.cx.applied(state, index.0, entry);
     }
 
     /// An entry of another node is applied: its hashes and its outcomes are of use here.
     pub fn followed(&mut self, state: &State, index: EntryIndex, entry: &Entry) {
         self.passed(index);
         self.timeline.applied(entry.now);
-        self.expire_filter(state, entry.now);
-        self.requests.applied(entry);
-        let band = Band { from: index, to: index };
-        for effect in &entry.effects {
-            let Effect::Append(append) = effect else { continue };
-            for hash in &append.hashes {
-                self.filter.insert(append.id, *hash, band, append.created);
-            }
-        }
+        self.cx.hashes.expire(state, self.cx.limits.hash_window_min_s, entry.now);
+        self.cx.hashes.followed(index, entry);
+        self.cx.requests.applied(entry);
     }
 
     /// An entry that changes no state has this place: no plan has its number.
     pub fn passed(&mut self, index: EntryIndex) {
-        self.applied = index.0;
-        self.proposed = self.proposed.max(index.0);
+        self.cx.plans.set_applied(index.0);
     }
 
     /// Begins anew on this state, as a node that starts does, with what the filter knows. Whoever waits for an answer
     /// gets none.
     pub fn begin(&mut self, state: &State) {
-        // Nobody waits for the log any more: what is applied moves to the filter, or it would be forgotten.
-        self.asked.clear();
-        self.retire_hashes();
-        let filter = std::mem::take(&mut self.filter);
-        // The log is still answering questions of the old plan: no ticket may be somebody else's now.
-        let (is_stopping, tickets) = (self.stopping, self.tickets);
-        let mut requests = std::mem::take(&mut self.requests);
-        requests.begin_anew();
-        let (timeline, budgets) = (std::mem::take(&mut self.timeline), self.budgets);
-        let (defaults, skip) = (self.retries.defaults, self.skip_after_begin());
-        let (tallies, confirms_leadership) = (self.tallies.clone(), self.confirms_leadership);
-        let filter_stats = self.filter_stats;
+        self.left_over.drain(..).for_each(Command::discard);
         *self = Self {
-            confirms_leadership,
-            filter_stats,
-            tallies,
-            ..Self::new(state, filter, self.limits)
+            skip: self.skip.after_role_change(self.cx.plans.applied()),
+            pops: self.pops.after_role_change(),
+            retries: self.retries.after_role_change(),
+            timeline: std::mem::take(&mut self.timeline).after_role_change(),
+            ..Self::with_context(state, self.cx.after_role_change(state))
         };
-        (self.stopping, self.tickets, self.requests) = (is_stopping, tickets, requests);
-        (self.timeline, self.budgets) = (timeline.after_role_change(), budgets);
-        (self.skip, self.retries.defaults) = (skip, defaults);
     }
 
     /// Hands out every answer whose entries are applied; returns how many.
     pub fn release(&mut self) -> usize {
         let mut released = 0;
-        while let Some((plan, _)) = self.after.front()
-            && *plan <= self.applied
-            && let Some((_, answers)) = self.after.pop_front()
-        {
+        while let Some(answers) = self.cx.plans.take_answers() {
             released += answers.len();
             for answer in answers {
-                self.hand_out(answer);
+                match answer {
+                    Ready::Push(push) => push.answer(),
+                    Ready::Done(answer) => answer(),
+                    Ready::Claim(claimed, reply) => self.pops.hand_out_quiet(claimed, reply),
+                    Ready::Pop(token, granted, reply) => self.pops.hand_out(token, *granted, reply),
+                }
             }
         }
         released
     }
 
-    fn hand_out(&mut self, answer: Ready) {
-        match answer {
-            Ready::Push(push) => push.answer(),
-            Ready::Done(answer) => answer(),
-            Ready::Claim(claimed, reply) => {
-                let lease = claimed.lease;
-                self.revoke.extend(reply.send(Ok(Some(claimed))).is_err().then_some(lease));
-            }
-            Ready::Pop(token, granted, reply) => {
-                let lease = granted.lease;
-                if reply.send(Ok(*granted)).is_err() {
-                    self.revoke.extend(lease);
-                } else if let Some(lease) = lease {
-                    if self.handed_out.len() >= HANDED_OUT_MAX {
-                        self.handed_out.pop_front();
-                    }
-                    self.handed_out.push_back((token, lease));
-                }
-            }
-        }
-    }
-
-    /// Queues an answer behind everything planned so far, this plan included when it has effects.
-    fn after_plan(&mut self, draft: &Draft<'_>, answer: Ready) {
-        if self.confirms_leadership {
-            self.after_this(answer);
-        } else {
-            self.after_planned(draft, answer);
-        }
-    }
-
-    /// The same for a response that needs no proof of leadership (C6).
-    fn after_planned(&mut self, draft: &Draft<'_>, answer: Ready) {
-        let plan = self.proposed + u64::from(!draft.is_empty());
-        self.after_number(plan, answer);
-    }
-
-    /// Queues an answer behind this plan whatever it has now: rows may join it when it is finished.
-    fn after_this(&mut self, answer: Ready) {
-        if self.confirms_leadership {
-            self.confirming_plan = self.proposed + 1;
-        }
-        self.after_number(self.proposed + 1, answer);
-    }
-
-    fn after_number(&mut self, plan: u64, answer: Ready) {
-        match self.after.back_mut() {
-            Some((last, answers)) if *last >= plan => answers.push(answer),
-            _ => self.after.push_back((plan, vec![answer])),
-        }
-    }
-
     /// Whether another plan should follow at once.
     pub fn has_work(&self, state: &State) -> bool {
         !self.left_over.is_empty()
-            || !self.proposed_retention.is_empty()
-            || !self.cleanups.is_empty()
-            || self.scans.next_group(self.applied).is_some()
-            || !self.revoke.is_empty()
+            || self.upkeep.has_work()
+            || self.cx.scans.next_group(self.cx.plans.applied()).is_some()
             || self.timeline.is_due()
-            || self.waiters.any_woken(&self.engine)
-            || self.may_sweep(state)
+            || self.pops.has_work(&self.cx)
+            || self.cx.plans.may_sweep(state)
     }
 
     /// When the next plan is due although nothing arrives.
     pub fn next_due(&self) -> Option<Micros> {
-        let pop = self.deadlines.first().map(|(at, _)| *at);
-        let own = [self.engine.next_due(), pop, self.sweep_due(), self.timers_due()];
-        own.into_iter().flatten().chain(self.open_transactions.due).chain(self.scans.retry_at).min()
+        let own = [
+            self.cx.engine.next_due(),
+            self.pops.next_due(),
+            self.upkeep.sweep_due(),
+            timers::timers_due(&self.cx),
+        ];
+        own.into_iter()
+            .chain([self.cx.open_transactions.due(), self.cx.scans.retry_at()])
+            .flatten()
+            .min()
     }
 
     /// Damage met since the last call.
     pub fn take_damage(&mut self) -> Option<Damage> {
-        self.damage.take()
+        self.cx.lookups.take_damage()
     }
 
     /// Pops that wait for a message.
     pub fn parked(&self) -> usize {
-        self.waiters.len()
+        self.pops.parked()
     }
 
     /// What the engine holds.
     pub fn engine_stats(&self) -> EngineStats {
-        self.engine.stats()
+        self.cx.engine.stats()
     }
 
     /// The keys of delivery limits that are in memory.
     pub fn limit_keys(&self) -> usize {
-        self.engine.limit_keys()
+        self.cx.engine.limit_keys()
     }
 
     /// Bytes of the duplicate filter.
     pub fn filter_bytes(&self) -> usize {
-        self.filter.bytes()
+        self.cx.hashes.filter().bytes()
     }
 
-    /// Moves hashes that can be read from the log, and that no question under way could miss, to the filter.
-    fn retire_hashes(&mut self) {
-        let oldest_question = self.asked.first_key_value().map_or(u64::MAX, |(plan, _)| *plan);
-        let (filter, overlay) = (&mut self.filter, &mut self.overlay);
-        let last = self.applied.min(oldest_question);
-        filter.warm_for_insert(overlay.hashes_up_to(last));
-        overlay.retire_hashes(last, |plan, id, hash, created| {
-            let at = EntryIndex(plan);
-            filter.insert(id, hash, Band { from: at, to: at }, created);
-        });
-    }
-
-    fn expire_filter(&mut self, state: &State, now: Micros) {
-        const EVERY_US: i64 = 10_000_000;
-        if now < self.filter_expires {
-            return;
-        }
-        self.filter_expires = Micros(now.0 + EVERY_US);
-        let window_s = hash_window_s(state, self.limits.hash_window_min_s);
-        let keep_since = now.plus_seconds(-window_s);
-        self.filter.expire(keep_since, now.plus_seconds(-window_s / 4));
-    }
-
-    /// Forgets groups that nobody used for a while.
-    fn collect_groups(&mut self, now: Micros) {
-        if now < self.collects || !self.revoke.is_empty() {
-            return;
-        }
-        if self.collects > Micros(0) && self.limits.idle_unload_s > 0 {
-            let popping = &self.popping;
-            self.engine.collect(|group| popping.contains_key(&group));
-        }
-        self.collects = now.plus_seconds(self.limits.idle_unload_s.max(1));
-    }
-
-    fn ticket(&mut self) -> u64 {
-        self.tickets += 1;
-        self.tickets
-    }
-}
-
-/// Seconds for which a hash may be asked for: the longest window of any queue.
-pub fn hash_window_s(state: &State, least: i64) -> i64 {
-    let of = |options: &queen_model::QueueOptions| {
-        i64::from(options.dedup_window_seconds.max(options.completed_retention_seconds))
-    };
-    state.all_queues().map(|queue| of(&queue.options)).max().unwrap_or(0).max(least)
-}
-
-impl Cycle {
     /// Whether anything is under way: an answer is owed, or a question is out.
     pub fn is_busy(&self) -> bool {
         !self.pushes.is_empty()
@@ -636,6 +402,7 @@ impl Cycle {
             || !self.transactions.is_empty()
             || !self.pops.is_empty()
             || !self.unblocks.is_empty()
+            || !self.starts.is_empty()
             || self.has_answers()
     }
 
@@ -646,7 +413,7 @@ impl Cycle {
 
     /// Whether answers or inputs wait for the next call.
     pub fn has_answers(&self) -> bool {
-        !self.after.is_empty() || !self.left_over.is_empty()
+        self.cx.plans.has_answers() || !self.left_over.is_empty()
     }
 }
 
@@ -658,9 +425,12 @@ mod tests {
     fn an_answer_for_a_plan_that_ended_is_nobodys() {
         let state = State::new();
         let mut cycle = Cycle::new(&state, DuplicateFilter::default(), CycleLimits::default());
-        let asked = [cycle.ticket(), cycle.ticket()];
+        let asked = [cycle.cx.lookups.ticket(), cycle.cx.lookups.ticket()];
         cycle.begin(&state);
-        assert!(!asked.contains(&cycle.ticket()), "the log may still answer what was asked");
+        assert!(
+            !asked.contains(&cycle.cx.lookups.ticket()),
+            "the log may still answer what was asked"
+        );
     }
 
     #[test]
@@ -669,6 +439,6 @@ mod tests {
         let cycle = Cycle::new(&state, DuplicateFilter::default(), CycleLimits::default());
         let mut cycle = cycle.with_tallies(tallies.clone());
         cycle.begin(&state);
-        assert!(Arc::ptr_eq(&cycle.tallies, &tallies));
+        assert!(Arc::ptr_eq(&cycle.cx.tallies, &tallies));
     }
 }

@@ -8,15 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::{PositionSet, Subscribe, TransactionStep};
 use queen_model::{
-    EXTENSION_VERSION, ExtensionEffect, OpenTransactionId, Refusal, StagedPosition,
-    TransactionEffect,
+    ExtensionEffect, Feature, OpenTransactionId, Refusal, StagedPosition, TransactionEffect,
 };
 use queen_planner::draft::{Draft, Route};
 use queen_planner::push::{PushPart, PushVerdict};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::{OpenTransaction, State};
 
-use super::Cycle;
+use super::Context;
 
 pub(super) type Step = (OpenTransactionId, TransactionStep);
 
@@ -34,7 +33,7 @@ pub(super) struct OpenTransactions {
     ended: BTreeMap<OpenTransactionId, u64>,
     appended: BTreeMap<(OpenTransactionId, PartitionId), u64>,
     /// The first deadline of a transaction that has no end in flight.
-    pub(super) due: Option<Micros>,
+    due: Option<Micros>,
 }
 
 impl OpenTransactions {
@@ -47,6 +46,10 @@ impl OpenTransactions {
         self.ended.retain(|_, at| *at > plan);
         self.appended.retain(|_, at| *at > plan);
         self.due = self.next(state).map(|(at, _)| at);
+    }
+
+    pub(super) fn due(&self) -> Option<Micros> {
+        self.due
     }
 
     fn next(&self, state: &State) -> Option<(Micros, OpenTransactionId)> {
@@ -83,155 +86,145 @@ fn position(staged: &StagedPosition) -> PositionSet {
     PositionSet { queue, partition, group, offset, note, subscribe }
 }
 
-impl Cycle {
-    /// Checks a step that comes with `positions`. Changes nothing.
-    pub(super) fn judge_step(
-        &self,
-        state: &State,
-        (tenant, now): (Tenant, Micros),
-        (id, step): &Step,
-        positions: &[PositionSet],
-    ) -> Result<(), Refusal> {
-        let refuse = |text: &str| Err(Refusal::BadRequest(text.to_owned()));
-        let in_flight = &self.open_transactions;
-        let open = in_flight.find(state, tenant, *id).filter(|open| now < open.deadline);
-        match (step, open) {
-            _ if self.cluster_version(state) < EXTENSION_VERSION => {
-                refuse("open transactions need cluster version 8: upgrade every node first")
-            }
-            (TransactionStep::Begin(..), _)
-                if state.open_transaction(*id).is_some() || in_flight.begun.contains_key(id) =>
-            {
-                refuse("the transaction is open already")
-            }
-            (TransactionStep::Begin(..), _)
-                if state.open_transactions().len() + in_flight.begun.len() >= OPEN_MAX =>
-            {
-                refuse("too many transactions are open")
-            }
-            (TransactionStep::Abort, _) if in_flight.begun.contains_key(id) => {
-                refuse("the transaction is still being opened")
-            }
-            (TransactionStep::Begin(..) | TransactionStep::Abort, _)
-            | (TransactionStep::Commit, Some(_)) => Ok(()),
-            (TransactionStep::Add, Some(open)) => {
-                let added: usize = positions.iter().map(|it| staged(it).bytes()).sum();
-                let (bytes, max) = (open.staged_bytes() + added, STAGED_BYTES_MAX);
-                if added > 0 && bytes > max {
-                    Err(Refusal::TooLarge { bytes, max })
-                } else if added > 0 && state.staged_bytes() + added > ALL_STAGED_BYTES_MAX {
-                    refuse("the memory for the offsets of open transactions is full")
-                } else {
-                    Ok(())
-                }
-            }
-            _ => refuse("the transaction is not open"),
+/// Checks a step that comes with `positions`. Changes nothing.
+pub(super) fn judge_step(
+    cx: &Context,
+    state: &State,
+    (tenant, now): (Tenant, Micros),
+    (id, step): &Step,
+    positions: &[PositionSet],
+) -> Result<(), Refusal> {
+    let refuse = |text: &str| Err(Refusal::BadRequest(text.to_owned()));
+    let in_flight = &cx.open_transactions;
+    let open = in_flight.find(state, tenant, *id).filter(|open| now < open.deadline);
+    match (step, open) {
+        _ if !cx.features.has(Feature::OpenTransactions) => {
+            refuse("open transactions need cluster version 8: upgrade every node first")
         }
-    }
-
-    /// Makes the messages that this plan has just appended for `part` uncommitted (O2).
-    pub(super) fn add_uncommitted(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        transaction: OpenTransactionId,
-        (part, verdicts): (&PushPart, &[PushVerdict]),
-    ) {
-        let mut queued = verdicts.iter().filter_map(|verdict| match verdict {
-            PushVerdict::Queued { offset, .. } => Some(*offset),
-            PushVerdict::Duplicate(_) => None,
-        });
-        let Some(first) = queued.next() else { return };
-        let offsets = first..Offset(queued.next_back().unwrap_or(first).0 + 1);
-        let place = self.overlay.queue(state, part.tenant, &part.queue).and_then(|view| {
-            let id =
-                self.overlay.partition(state, part.tenant, &part.queue, &view, &part.partition);
-            Some((view.route, id?))
-        });
-        let Some((route, id)) = place else { unreachable!("the push has made its partition") };
-        let effect =
-            ExtensionEffect::Transaction(transaction, TransactionEffect::Append { id, offsets });
-        draft.add(effect.into(), Route::Partition(route, id), 48);
-        self.engine.withhold(self.proposed + 1, id);
-        self.open_transactions.appended.insert((transaction, id), self.proposed + 1);
-    }
-
-    /// Carries out a step that [`Cycle::judge_step`] has accepted. Returns the positions that take effect now.
-    pub(super) fn carry_out_step(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        (tenant, (id, step)): (Tenant, Step),
-        mut positions: Vec<PositionSet>,
-    ) -> Vec<PositionSet> {
-        match (step, self.open_transactions.find(state, tenant, id)) {
-            (TransactionStep::Begin(owner, timeout), _) => {
-                let (started, bytes) = (draft.now(), owner.len());
-                let timeout_us = i64::try_from(timeout.as_micros()).unwrap_or(i64::MAX);
-                let deadline = Micros(started.0.saturating_add(timeout_us));
-                add(
-                    draft,
-                    id,
-                    TransactionEffect::Begin { tenant, owner, started, deadline },
-                    bytes,
-                );
-                self.open_transactions.begun.insert(id, self.proposed + 1);
-            }
-            (TransactionStep::Add, _) if !positions.is_empty() => {
-                let all: Vec<_> = std::mem::take(&mut positions).iter().map(staged).collect();
-                let bytes = all.iter().map(StagedPosition::bytes).sum();
-                add(draft, id, TransactionEffect::Stage(all), bytes);
-            }
-            (TransactionStep::Commit, Some(open)) => {
-                // A queue whose deletion is in flight still has its staged positions.
-                let is_live = |staged: &&StagedPosition| {
-                    self.overlay
-                        .queue(state, tenant, &staged.queue)
-                        .is_some_and(|view| !view.in_flight)
-                };
-                positions.splice(..0, open.positions().filter(is_live).map(position));
-                self.end_transaction(state, draft, id, true);
-            }
-            (TransactionStep::Abort, Some(_)) => self.end_transaction(state, draft, id, false),
-            _ => {}
+        (TransactionStep::Begin(..), _)
+            if state.open_transaction(*id).is_some() || in_flight.begun.contains_key(id) =>
+        {
+            refuse("the transaction is open already")
         }
-        positions
-    }
-
-    fn end_transaction(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        id: OpenTransactionId,
-        commits: bool,
-    ) {
-        let in_flight = &mut self.open_transactions;
-        let planned = in_flight.appended.range((id, PartitionId(0))..=(id, PartitionId(u64::MAX)));
-        let applied = state.transaction_runs(id).map(|(partition, _)| partition);
-        let partitions: BTreeSet<_> = applied.chain(planned.map(|(key, _)| key.1)).collect();
-        let bytes = size_of::<PartitionId>() * partitions.len();
-        add(
-            draft,
-            id,
-            TransactionEffect::End { commits, partitions: Vec::from_iter(partitions) },
-            bytes,
-        );
-        in_flight.ended.insert(id, self.proposed + 1);
-        in_flight.due = in_flight.next(state).map(|(at, _)| at);
-    }
-
-    /// Aborts the transactions whose deadline has passed (O3).
-    pub(super) fn time_out_transactions(&mut self, state: &State, draft: &mut Draft<'_>) {
-        for _ in 0..ABORTS_MAX {
-            let due = self.open_transactions.next(state).filter(|(at, _)| *at <= draft.now());
-            let Some((_, id)) = due else { return };
-            if let Some(open) = state.open_transaction(id) {
-                tracing::warn!(
-                    transactional_id = open.owner,
-                    "aborted a transaction after its timeout"
-                );
-            }
-            self.end_transaction(state, draft, id, false);
+        (TransactionStep::Begin(..), _)
+            if state.open_transactions().len() + in_flight.begun.len() >= OPEN_MAX =>
+        {
+            refuse("too many transactions are open")
         }
+        (TransactionStep::Abort, _) if in_flight.begun.contains_key(id) => {
+            refuse("the transaction is still being opened")
+        }
+        (TransactionStep::Begin(..) | TransactionStep::Abort, _)
+        | (TransactionStep::Commit, Some(_)) => Ok(()),
+        (TransactionStep::Add, Some(open)) => {
+            let added: usize = positions.iter().map(|it| staged(it).bytes()).sum();
+            let (bytes, max) = (open.staged_bytes() + added, STAGED_BYTES_MAX);
+            if added > 0 && bytes > max {
+                Err(Refusal::TooLarge { bytes, max })
+            } else if added > 0 && state.staged_bytes() + added > ALL_STAGED_BYTES_MAX {
+                refuse("the memory for the offsets of open transactions is full")
+            } else {
+                Ok(())
+            }
+        }
+        _ => refuse("the transaction is not open"),
+    }
+}
+
+/// Makes the messages that this plan has just appended for `part` uncommitted (O2).
+pub(super) fn add_uncommitted(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    transaction: OpenTransactionId,
+    (part, verdicts): (&PushPart, &[PushVerdict]),
+) {
+    let mut queued = verdicts.iter().filter_map(|verdict| match verdict {
+        PushVerdict::Queued { offset, .. } => Some(*offset),
+        PushVerdict::Duplicate(_) => None,
+    });
+    let Some(first) = queued.next() else { return };
+    let offsets = first..Offset(queued.next_back().unwrap_or(first).0 + 1);
+    let place = cx.overlay.queue(state, part.tenant, &part.queue).and_then(|view| {
+        let id = cx.overlay.partition(state, part.tenant, &part.queue, &view, &part.partition);
+        Some((view.route, id?))
+    });
+    let Some((route, id)) = place else { unreachable!("the push has made its partition") };
+    let effect =
+        ExtensionEffect::Transaction(transaction, TransactionEffect::Append { id, offsets });
+    draft.add(effect.into(), Route::Partition(route, id), 48);
+    cx.engine.withhold(cx.plans.current(), id);
+    cx.open_transactions.appended.insert((transaction, id), cx.plans.current());
+}
+
+/// Carries out a step that [`judge_step`] has accepted. Returns the positions that take effect now.
+pub(super) fn carry_out_step(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    (tenant, (id, step)): (Tenant, Step),
+    mut positions: Vec<PositionSet>,
+) -> Vec<PositionSet> {
+    match (step, cx.open_transactions.find(state, tenant, id)) {
+        (TransactionStep::Begin(owner, timeout), _) => {
+            let (started, bytes) = (draft.now(), owner.len());
+            let timeout_us = i64::try_from(timeout.as_micros()).unwrap_or(i64::MAX);
+            let deadline = Micros(started.0.saturating_add(timeout_us));
+            add(draft, id, TransactionEffect::Begin { tenant, owner, started, deadline }, bytes);
+            cx.open_transactions.begun.insert(id, cx.plans.current());
+        }
+        (TransactionStep::Add, _) if !positions.is_empty() => {
+            let all: Vec<_> = std::mem::take(&mut positions).iter().map(staged).collect();
+            let bytes = all.iter().map(StagedPosition::bytes).sum();
+            add(draft, id, TransactionEffect::Stage(all), bytes);
+        }
+        (TransactionStep::Commit, Some(open)) => {
+            // A queue whose deletion is in flight still has its staged positions.
+            let is_live = |staged: &&StagedPosition| {
+                cx.overlay.queue(state, tenant, &staged.queue).is_some_and(|view| !view.in_flight)
+            };
+            positions.splice(..0, open.positions().filter(is_live).map(position));
+            end_transaction(cx, state, draft, id, true);
+        }
+        (TransactionStep::Abort, Some(_)) => end_transaction(cx, state, draft, id, false),
+        _ => {}
+    }
+    positions
+}
+
+fn end_transaction(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    id: OpenTransactionId,
+    commits: bool,
+) {
+    let in_flight = &mut cx.open_transactions;
+    let planned = in_flight.appended.range((id, PartitionId(0))..=(id, PartitionId(u64::MAX)));
+    let applied = state.transaction_runs(id).map(|(partition, _)| partition);
+    let partitions: BTreeSet<_> = applied.chain(planned.map(|(key, _)| key.1)).collect();
+    let bytes = size_of::<PartitionId>() * partitions.len();
+    add(
+        draft,
+        id,
+        TransactionEffect::End { commits, partitions: Vec::from_iter(partitions) },
+        bytes,
+    );
+    in_flight.ended.insert(id, cx.plans.current());
+    in_flight.due = in_flight.next(state).map(|(at, _)| at);
+}
+
+/// Aborts the transactions whose deadline has passed (O3).
+pub(super) fn time_out_transactions(cx: &mut Context, state: &State, draft: &mut Draft<'_>) {
+    for _ in 0..ABORTS_MAX {
+        let due = cx.open_transactions.next(state).filter(|(at, _)| *at <= draft.now());
+        let Some((_, id)) = due else { return };
+        if let Some(open) = state.open_transaction(id) {
+            tracing::warn!(
+                transactional_id = open.owner,
+                "aborted a transaction after its timeout"
+            );
+        }
+        end_transaction(cx, state, draft, id, false);
     }
 }

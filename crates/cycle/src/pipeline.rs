@@ -7,43 +7,92 @@
 //! - C6: in a cluster, a write that changes nothing (a failed condition, a duplicate, a lost lease) is answered only after an
 //!   entry planned with it has committed. A deposed leader therefore cannot answer it from stale state.
 
-use queen_model::{DeliveryEffect, Effect, Entry, ExtensionEffect, LinkEffect};
-use queen_planner::draft::{Draft, Stamp};
+use std::collections::VecDeque;
+
+use queen_model::{Effect, Entry, LinkEffect};
+use queen_planner::draft::{Draft, Route, Stamp};
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::State;
 
-use super::{Command, Cycle};
+use super::{Command, Ready};
 
 /// The state's counters as the last planned entry leaves them; zero before the first.
 #[derive(Default)]
-pub(super) struct Frontier {
+struct Frontier {
     next_partition: u64,
     next_key_version: u64,
     last_time_us: i64,
-    pub(super) catalogue: u32,
+    catalogue: u32,
     /// The last plan that removes rows of deleted queues and groups.
     sweep_plan: u64,
 }
 
-impl Cycle {
-    /// The latest time of any entry or append, applied or in flight. The next plan's time must be above it.
-    pub fn last_time(&self, state: &State) -> Micros {
+/// The plans in flight, and the responses that wait for them. Plans and entries are numbered alike.
+#[derive(Default)]
+pub(super) struct Plans {
+    /// The last plan that became an entry.
+    proposed: u64,
+    applied: u64,
+    frontier: Frontier,
+    /// The newest cluster version that all other members read.
+    others_read: u32,
+    /// Whether a write that changes nothing still needs an entry (C6).
+    confirms_leadership: bool,
+    /// The last plan with such a write.
+    confirming_plan: u64,
+    after: VecDeque<(u64, Vec<Ready>)>,
+}
+
+impl Plans {
+    pub(super) fn new(state: &State, confirms_leadership: bool) -> Self {
+        let applied = state.applied().0;
+        Self { proposed: applied, applied, confirms_leadership, ..Self::default() }
+    }
+
+    /// The number of the plan that is being made.
+    pub(super) fn current(&self) -> u64 {
+        self.proposed + 1
+    }
+
+    pub(super) fn proposed(&self) -> u64 {
+        self.proposed
+    }
+
+    pub(super) fn applied(&self) -> u64 {
+        self.applied
+    }
+
+    /// The entries up to this one are applied, whoever has planned them.
+    pub(super) fn set_applied(&mut self, index: u64) {
+        (self.applied, self.proposed) = (index, self.proposed.max(index));
+    }
+
+    pub(super) fn confirms_leadership(&self) -> bool {
+        self.confirms_leadership
+    }
+
+    pub(super) fn set_confirms_leadership(&mut self, confirms: bool) {
+        self.confirms_leadership = confirms;
+    }
+
+    pub(super) fn set_others_read(&mut self, version: u32) {
+        self.others_read = version;
+    }
+
+    pub(super) fn last_time(&self, state: &State) -> Micros {
         state.last_time().max(Micros(self.frontier.last_time_us))
     }
 
-    /// Whether the next command waits for the entries in flight (C5). No plan should be made meanwhile.
-    pub fn is_draining(&self) -> bool {
-        self.proposed > self.applied && self.left_over.front().is_some_and(needs_applied_state)
-    }
-
-    /// The cluster version that this plan may use. The plan raises the stored version if that is lower.
-    pub fn cluster_version(&self, state: &State) -> u32 {
+    pub(super) fn cluster_version(&self, state: &State) -> u32 {
         state.catalogue().max(self.frontier.catalogue).max(state.reads().min(self.others_read))
     }
 
-    /// Turns C6 on or off.
-    pub fn set_confirms_leadership(&mut self, confirms: bool) {
-        self.confirms_leadership = confirms;
+    /// Once every member reads more than entries may hold, they may hold it; a build that does not must not come back.
+    pub(super) fn raise_version(&self, state: &State, draft: &mut Draft<'_>, route: Route) {
+        let version = self.cluster_version(state);
+        if version > state.catalogue().max(self.frontier.catalogue) {
+            draft.add(Effect::CatalogueSet { version }, route, 16);
+        }
     }
 
     pub(super) fn new_draft<'a>(&self, state: &State, stamp: Stamp<'a>) -> Draft<'a> {
@@ -60,7 +109,24 @@ impl Cycle {
         self.frontier.sweep_plan <= self.applied && state.has_garbage()
     }
 
-    pub(super) fn note_proposed(&mut self, entry: &Entry) {
+    /// Ends the current plan. Returns its entry, if it needs one.
+    pub(super) fn finish(&mut self, mut draft: Draft<'_>) -> Option<(Entry, Vec<Route>)> {
+        if self.confirming_plan > self.proposed && draft.is_empty() {
+            draft.add(Effect::Noop, Route::Anywhere, 16);
+        }
+        if draft.is_empty() {
+            // What waits for this plan waits for the one before.
+            if let Some((plan, _)) = self.after.back_mut() {
+                *plan = (*plan).min(self.proposed);
+            }
+            return None;
+        }
+        let finished = draft.finish();
+        self.note_proposed(&finished.0);
+        Some(finished)
+    }
+
+    fn note_proposed(&mut self, entry: &Entry) {
         self.proposed += 1;
         let frontier = &mut self.frontier;
         frontier.last_time_us = entry.now.0;
@@ -76,21 +142,53 @@ impl Cycle {
                 }
                 Effect::CatalogueSet { version } => frontier.catalogue = *version,
                 Effect::DeleteChunk { .. } => frontier.sweep_plan = self.proposed,
-                Effect::Delivery(DeliveryEffect::Extension(ExtensionEffect::Compaction(step))) => {
-                    if let Some(last) = step.removed.last() {
-                        self.engine.begin_removal(self.proposed, step.id, last.end);
-                    }
-                }
-                Effect::Watermark(marks) => {
-                    self.engine.raise_log_start(self.proposed, marks.id, marks.log_start);
-                }
                 _ => {}
             }
         }
     }
+
+    /// Queues an answer behind everything planned so far, this plan included when it has effects.
+    pub(super) fn after_plan(&mut self, draft: &Draft<'_>, answer: Ready) {
+        if self.confirms_leadership {
+            self.after_this(answer);
+        } else {
+            self.after_planned(draft, answer);
+        }
+    }
+
+    /// The same for a response that needs no proof of leadership (C6).
+    pub(super) fn after_planned(&mut self, draft: &Draft<'_>, answer: Ready) {
+        let plan = self.proposed + u64::from(!draft.is_empty());
+        self.after_number(plan, answer);
+    }
+
+    /// Queues an answer behind this plan whatever it has now: rows may join it when it is finished.
+    pub(super) fn after_this(&mut self, answer: Ready) {
+        if self.confirms_leadership {
+            self.confirming_plan = self.proposed + 1;
+        }
+        self.after_number(self.proposed + 1, answer);
+    }
+
+    pub(super) fn after_number(&mut self, plan: u64, answer: Ready) {
+        match self.after.back_mut() {
+            Some((last, answers)) if *last >= plan => answers.push(answer),
+            _ => self.after.push_back((plan, vec![answer])),
+        }
+    }
+
+    pub(super) fn has_answers(&self) -> bool {
+        !self.after.is_empty()
+    }
+
+    /// The next responses whose entries are applied.
+    pub(super) fn take_answers(&mut self) -> Option<Vec<Ready>> {
+        self.after.pop_front_if(|(plan, _)| *plan <= self.applied).map(|(_, answers)| answers)
+    }
 }
 
-fn needs_applied_state(command: &Command) -> bool {
+/// Whether a command waits for the entries in flight (C5).
+pub(super) fn needs_applied_state(command: &Command) -> bool {
     match command {
         Command::DeleteQueue(_)
         | Command::DeleteGroup(_)

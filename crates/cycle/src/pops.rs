@@ -4,17 +4,19 @@ mod appended;
 mod claims;
 mod filtered;
 mod rotation;
+mod waiters;
 
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use queen_api::{
     CallError, Chosen, ConsumeRequest, PartitionFilter, PopRequest, PopTarget, QUEUE_MODE,
-    Subscribe, WantedFilter,
+    QuietClaimed, Subscribe, WantedFilter,
 };
 use queen_lookup::Reader;
 use queen_model::{Preset, Refusal};
 use queen_planner::catalog::{Catalog, GroupTerms};
-use queen_planner::consume::{EngineGroup, Start};
+use queen_planner::consume::{EngineGroup, NextPop, Start};
 use queen_planner::draft::Draft;
 use queen_planner::limits::check_names;
 use queen_qlog::StoredRecord;
@@ -22,11 +24,16 @@ use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_state::State;
 use smallvec::SmallVec;
 
-use super::waiters::Place;
-use super::{Cycle, Ready, Reply};
+use super::{Context, Ready, Reply, Table};
 pub(super) use appended::record_of;
 use claims::{Attempt, PendingClaim};
-pub(super) use rotation::Rotation;
+use filtered::enter_filtered;
+use filtered::filtered_since;
+use rotation::Rotation;
+use waiters::{Place, Waiters};
+
+/// Answered pops that can still be taken back.
+const HANDED_OUT_MAX: usize = 4096;
 
 /// What a pop was granted; no claim means nothing.
 #[derive(Debug, Default)]
@@ -78,8 +85,102 @@ pub struct ClaimData {
     pub records: Vec<StoredRecord>,
 }
 
+/// The pops that are not answered yet, and the leases of those that may not have reached their callers.
+#[derive(Default)]
+pub(super) struct Pops {
+    pending: Table<u64, PendingPop>,
+    /// Pops of each group that are waiting or under way.
+    popping: Table<EngineGroup, u32>,
+    rotation: Rotation,
+    waiters: Waiters,
+    /// Ends of parked pops.
+    deadlines: BTreeSet<(Micros, u64)>,
+    /// Pops that have more partitions to visit than one plan allows.
+    unfinished: Vec<u64>,
+    /// Leases whose responses were not delivered.
+    revoke: Vec<Uuid>,
+    /// The last pops that were answered: a caller that leaves just then says so a moment later.
+    handed_out: VecDeque<(u64, Uuid)>,
+    stopping: bool,
+}
+
+impl Pops {
+    pub(super) fn after_role_change(&mut self) -> Self {
+        // Nothing was granted to these. Without a response, they could not be sent to the next leader.
+        for (_, pop) in self.pending.drain().filter(|(_, pop)| pop.request.commit_on_delivery) {
+            drop(pop.reply.send(Err(CallError::NoLeader)));
+        }
+        Self { stopping: self.stopping, ..Self::default() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    pub(super) fn parked(&self) -> usize {
+        self.waiters.len()
+    }
+
+    /// Whether a group's number must stay valid.
+    pub(super) fn uses(&self, group: EngineGroup) -> bool {
+        self.popping.contains_key(&group)
+    }
+
+    pub(super) fn has_work(&self, cx: &Context) -> bool {
+        !self.revoke.is_empty() || !self.unfinished.is_empty() || self.waiters.any_woken(&cx.engine)
+    }
+
+    pub(super) fn next_due(&self) -> Option<Micros> {
+        self.deadlines.first().map(|(at, _)| *at)
+    }
+
+    /// A group starts elsewhere now. Its pops that wait for a named partition look again, because no event names that.
+    pub(super) fn retry_pinned(&mut self, tenant: queen_record::ids::Tenant, group: &str) {
+        let is_affected = |pop: &PendingPop| {
+            let PopRequest { target, .. } = &pop.request;
+            pop.parked
+                && matches!(target, PopTarget::Partition { .. })
+                && (pop.request.tenant, &*pop.request.group) == (tenant, group)
+        };
+        let pops = self.pending.iter().take_while(|_| self.waiters.has_pinned());
+        let mut tokens: Vec<u64> =
+            pops.filter(|(_, pop)| is_affected(pop)).map(|(token, _)| *token).collect();
+        tokens.sort_unstable();
+        for token in tokens {
+            self.unpark(token);
+            self.unfinished.push(token);
+        }
+    }
+
+    /// The next plan takes back this lease (C3).
+    pub(super) fn give_back(&mut self, lease: Uuid) {
+        self.revoke.push(lease);
+    }
+
+    pub(super) fn hand_out(&mut self, token: u64, granted: PopGranted, reply: Reply<PopGranted>) {
+        let lease = granted.lease;
+        if reply.send(Ok(granted)).is_err() {
+            self.revoke.extend(lease);
+        } else if let Some(lease) = lease {
+            if self.handed_out.len() >= HANDED_OUT_MAX {
+                self.handed_out.pop_front();
+            }
+            self.handed_out.push_back((token, lease));
+        }
+    }
+
+    pub(super) fn hand_out_quiet(
+        &mut self,
+        claimed: QuietClaimed,
+        reply: Reply<Option<QuietClaimed>>,
+    ) {
+        let lease = claimed.lease;
+        self.revoke.extend(reply.send(Ok(Some(claimed))).is_err().then_some(lease));
+    }
+}
+
 /// A pop that is not answered yet.
-pub(super) struct PendingPop {
+struct PendingPop {
     request: PopRequest,
     /// The most messages that it takes of one partition.
     per_partition: u32,
@@ -127,9 +228,10 @@ fn terms_of(request: &PopRequest, since: Micros) -> GroupTerms {
     GroupTerms { start, since, conflation: request.conflation.unwrap_or(false) }
 }
 
-impl Cycle {
+impl Pops {
     pub(super) fn pop(
         &mut self,
+        cx: &mut Context,
         state: &State,
         reader: &Reader,
         draft: &mut Draft<'_>,
@@ -150,7 +252,7 @@ impl Cycle {
         }
         if let PopTarget::Queue(queue) | PopTarget::Partition { queue, .. } = &request.target
             && is_default_start
-            && self.is_recommended(state, request.tenant, queue)
+            && is_recommended(cx, state, request.tenant, queue)
         {
             request.subscribe = Subscribe::All;
         }
@@ -159,26 +261,27 @@ impl Cycle {
         let grants = filter.as_deref();
         let checked = group_filter
             .as_ref()
-            .map_or(Ok(()), |wanted| self.enter_filtered(state, draft, (&request, wanted), grants));
+            .map_or(Ok(()), |wanted| enter_filtered(cx, state, draft, (&request, wanted), grants));
         let entered =
-            checked.and_then(|()| self.enter(state, draft, (&request, is_default_start), grants));
+            checked.and_then(|()| enter(cx, state, draft, (&request, is_default_start), grants));
         let groups = match entered {
             Ok(groups) => groups,
             Err(refusal) => {
-                return self.after_planned(draft, Ready::Done(refuse(reply, refusal.into())));
+                return cx.plans.after_planned(draft, Ready::Done(refuse(reply, refusal.into())));
             }
         };
-        let registered = if before && draft.is_empty() { self.proposed } else { self.proposed + 1 };
+        let registered =
+            if before && draft.is_empty() { cx.plans.proposed() } else { cx.plans.current() };
         let timeout_us = i64::try_from(request.timeout.as_micros()).unwrap_or(i64::MAX);
-        let margin = self.limits.pop_margin_us.min(timeout_us / 4);
+        let margin = cx.limits.pop_margin_us.min(timeout_us / 4);
         let deadline = Micros(draft.now().0.saturating_add(timeout_us - margin));
         for group in &groups {
             // What the limits allow goes first to those who have waited for it.
-            self.serve_limited(state, reader, draft, *group);
+            self.serve_limited(cx, state, reader, draft, *group);
             *self.popping.entry(*group).or_default() += 1;
         }
         let pop = PendingPop {
-            filtered_since: self.filtered_since(state, &request),
+            filtered_since: filtered_since(cx, state, &request),
             wanted: group_filter,
             per_partition: per_partition.map_or(u32::MAX, |max| max.max(1)),
             passes_left: None,
@@ -193,99 +296,21 @@ impl Cycle {
             claims: Vec::new(),
             chosen: None,
         };
-        self.pops.insert(token, pop);
-        if matches!(self.attempt(state, reader, draft, token), Attempt::Nothing) {
-            self.park_or_answer(state, draft.now(), token);
+        self.pending.insert(token, pop);
+        if matches!(self.attempt(cx, state, reader, draft, token), Attempt::Nothing) {
+            self.park_or_answer(cx, state, draft.now(), token);
         }
-    }
-
-    /// Checks a pop's names and registers its group where it does that; returns the group on each queue.
-    fn enter(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        (request, is_default_start): (&PopRequest, bool),
-        filter: Option<&dyn PartitionFilter>,
-    ) -> Result<SmallVec<[EngineGroup; 1]>, Refusal> {
-        let tenant = request.tenant;
-        let queues: SmallVec<[String; 1]> = match &request.target {
-            PopTarget::Queue(queue) => [queue.clone()].into(),
-            PopTarget::Partition { queue, partition } => {
-                check_names(queue, partition)?;
-                [queue.clone()].into()
-            }
-            PopTarget::Labels { namespace, task } => {
-                let labels = (namespace.as_deref(), task.as_deref());
-                let mut queues = self.labelled(state, tenant, labels);
-                if let Some(filter) = filter {
-                    queues.retain(|queue| filter.may_consume(queue, None, &request.group));
-                }
-                queues
-            }
-        };
-        // A pinned pop does not register a named group, unless the policy must be kept.
-        let is_pinned = matches!(request.target, PopTarget::Partition { .. });
-        let registers =
-            !is_pinned || request.conflation == Some(true) || request.group == QUEUE_MODE;
-        let mut groups = SmallVec::new();
-        for queue in &queues {
-            check_names(queue, &request.group)?;
-            let missing = self.overlay.queue(state, tenant, queue).is_none();
-            // A subscription applies to every partition.
-            let is_confined =
-                is_pinned && filter.is_some_and(|it| !it.may_consume(queue, None, &request.group));
-            if registers && !(is_pinned && missing) && !is_confined {
-                let mut terms = terms_of(request, draft.now());
-                let by_labels = matches!(request.target, PopTarget::Labels { .. });
-                if by_labels && is_default_start && self.is_recommended(state, tenant, queue) {
-                    terms.start = Start::All;
-                }
-                let plan = self.proposed + 1;
-                let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
-                catalog.register(draft, (tenant, queue), &request.group, terms)?;
-            }
-            groups.push(self.engine.group(tenant, queue, &request.group));
-        }
-        Ok(groups)
-    }
-
-    /// Whether a queue has the recommended preset, or would be created with it.
-    fn is_recommended(
-        &self,
-        state: &State,
-        tenant: queen_record::ids::Tenant,
-        queue: &str,
-    ) -> bool {
-        self.overlay.preset(state, tenant, queue) == Preset::Recommended
-    }
-
-    /// The names of the applied queues with these labels.
-    fn labelled(
-        &self,
-        state: &State,
-        tenant: queen_record::ids::Tenant,
-        (namespace, task): (Option<&str>, Option<&str>),
-    ) -> SmallVec<[String; 1]> {
-        let matches = |queue: &&queen_state::Queue| {
-            namespace.is_none_or(|label| queue.options.namespace == label)
-                && task.is_none_or(|label| queue.options.task == label)
-        };
-        let live = |queue: &&queen_state::Queue| {
-            self.overlay.queue(state, tenant, &queue.name).is_some_and(|view| !view.in_flight)
-        };
-        let queues = state.queues(tenant).filter(matches).filter(live);
-        queues.map(|queue| queue.name.to_string()).collect()
     }
 
     /// Parks a pop that found nothing, or answers it empty.
-    fn park_or_answer(&mut self, state: &State, now: Micros, token: u64) {
+    fn park_or_answer(&mut self, cx: &mut Context, state: &State, now: Micros, token: u64) {
         let stopping = self.stopping;
-        let is_behind = !self.scans.is_idle();
-        if is_behind && self.fail_if_stalled(state, token) {
+        let is_behind = !cx.scans.is_idle();
+        if is_behind && self.fail_if_stalled(cx, state, token) {
             return;
         }
-        let awaits_scan = is_behind && self.awaits_scan(token);
-        let Some(pop) = self.pops.get_mut(&token) else { return };
+        let awaits_scan = is_behind && self.awaits_scan(cx, token);
+        let Some(pop) = self.pending.get_mut(&token) else { return };
         if (pop.request.wait || awaits_scan)
             && pop.deadline > now
             && !stopping
@@ -295,7 +320,7 @@ impl Cycle {
             pop.parked = true;
             let deadline = pop.deadline;
             if let Some(group) = pop.groups.first() {
-                self.engine.set_waiting(*group, true);
+                cx.engine.set_waiting(*group, true);
             }
             self.waiters.park(place, token);
             if first {
@@ -303,67 +328,113 @@ impl Cycle {
             }
             return;
         }
-        self.answer_empty(state, token);
+        self.answer_empty(cx, state, token);
     }
 
-    fn answer_empty(&mut self, state: &State, token: u64) {
-        if let Some(pop) = self.forget_pop(token) {
+    fn answer_empty(&mut self, cx: &mut Context, state: &State, token: u64) {
+        if let Some(pop) = self.forget_pop(cx, token) {
             let conflates = match (&pop.request.target, pop.groups.first()) {
                 (PopTarget::Labels { .. }, _) | (_, None) => pop.request.conflation == Some(true),
-                (_, Some(group)) => self.conflates(state, *group, &pop.request),
+                (_, Some(group)) => conflates(cx, state, *group, &pop.request),
             };
             let (registered, reply, chosen) = (pop.registered, pop.reply, pop.chosen);
             let granted = PopGranted { conflates, chosen, ..PopGranted::default() };
             let answer = Box::new(move || drop(reply.send(Ok(granted))));
             // Behind its own registration, and behind everything queued before it.
-            self.after_number(registered.max(self.applied), Ready::Done(answer));
+            cx.plans.after_number(registered.max(cx.plans.applied()), Ready::Done(answer));
         }
     }
 
     /// Offers what became ready to those who wait, longest first.
-    pub(super) fn serve_woken(&mut self, state: &State, reader: &Reader, draft: &mut Draft<'_>) {
-        self.waiters.wake(&mut self.engine);
-        while draft.bytes() < self.limits.plan_bytes_max
+    pub(super) fn serve_woken(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        reader: &Reader,
+        draft: &mut Draft<'_>,
+    ) {
+        self.waiters.wake(&mut cx.engine);
+        while draft.bytes() < cx.limits.plan_bytes_max
             && let Some((group, partition)) = self.waiters.next_woken()
         {
-            if !self.serve_limited(state, reader, draft, group) {
+            if !self.serve_limited(cx, state, reader, draft, group) {
                 return self.waiters.wake_again(group, partition);
             }
             let name = state.partition(partition).map(|row| state.partition_name(row));
             let pinned = name.map(|name| Place::Partition(group, name.into()));
             let places = pinned.into_iter().chain([Place::Group(group)]);
             for place in places {
-                let Some(token) = self.first_waiter(&place) else { continue };
-                self.retry_waiter(state, reader, draft, token);
+                let Some(token) = self.first_waiter(cx, &place) else { continue };
+                self.retry_waiter(cx, state, reader, draft, token);
             }
+        }
+    }
+
+    /// Serves the waiting pops of a limited group, in the scheduler's order, while its limits allow. Returns false if the plan
+    /// became full first.
+    pub(super) fn serve_limited(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        reader: &Reader,
+        draft: &mut Draft<'_>,
+        group: EngineGroup,
+    ) -> bool {
+        let mut may_take_any = true;
+        while cx.engine.is_limited(group) {
+            if draft.bytes() >= cx.limits.plan_bytes_max {
+                return false;
+            }
+            let any = self.first_waiter(cx, &Place::Group(group)).filter(|_| may_take_any);
+            match (cx.engine.next_pop(group, any.is_some()), any) {
+                (Some(NextPop::Named(partition)), _) => {
+                    let name = state.partition(partition).map(|row| state.partition_name(row));
+                    let place = name.map(|name| Place::Partition(group, name.into()));
+                    if let Some(token) = place.and_then(|place| self.first_waiter(cx, &place)) {
+                        self.retry_waiter(cx, state, reader, draft, token);
+                    }
+                }
+                (Some(_), Some(token)) => {
+                    may_take_any = self.retry_waiter(cx, state, reader, draft, token);
+                }
+                _ => break,
+            }
+        }
+        true
+    }
+
+    /// Continues the pops that the last plan had no time for.
+    pub(super) fn continue_unfinished(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        reader: &Reader,
+        draft: &mut Draft<'_>,
+    ) {
+        for token in std::mem::take(&mut self.unfinished) {
+            self.retry_waiter(cx, state, reader, draft, token);
         }
     }
 
     /// Lets a parked pop claim again; returns whether it got something.
     pub(super) fn retry_waiter(
         &mut self,
+        cx: &mut Context,
         state: &State,
         reader: &Reader,
         draft: &mut Draft<'_>,
         token: u64,
     ) -> bool {
-        let is_taken = matches!(self.attempt(state, reader, draft, token), Attempt::Taken);
+        let is_taken = matches!(self.attempt(cx, state, reader, draft, token), Attempt::Taken);
         if !is_taken {
-            self.park_or_answer(state, draft.now(), token);
+            self.park_or_answer(cx, state, draft.now(), token);
         }
         is_taken
     }
 
-    /// Whether a pop receives only the newest message: by the group's policy, or as it asks if the group has no subscription.
-    fn conflates(&self, state: &State, group: EngineGroup, request: &PopRequest) -> bool {
-        let (tenant, queue, name) = self.engine.names(group);
-        let known = self.overlay.registration(state, tenant, &queue, &name);
-        known.map_or(request.conflation == Some(true), |registration| registration.conflation)
-    }
-
     /// Moves the deadlines of the pops that arrived up to `arrived`.
     pub(super) fn move_pop_deadlines(&mut self, arrived: Micros, by_us: i64) {
-        for (token, pop) in self.pops.iter_mut().filter(|(_, pop)| pop.since <= arrived) {
+        for (token, pop) in self.pending.iter_mut().filter(|(_, pop)| pop.since <= arrived) {
             let is_queued = self.deadlines.remove(&(pop.deadline, *token));
             pop.deadline = Micros(pop.deadline.0.saturating_add(by_us));
             if is_queued {
@@ -373,20 +444,20 @@ impl Cycle {
     }
 
     /// Answers the parked pops whose time is up.
-    pub(super) fn time_out_pops(&mut self, state: &State, now: Micros) {
+    pub(super) fn time_out_pops(&mut self, cx: &mut Context, state: &State, now: Micros) {
         while let Some((at, token)) = self.deadlines.first().copied()
             && at <= now
         {
             self.deadlines.pop_first();
-            if self.pops.get(&token).is_some_and(|pop| pop.parked) {
-                self.answer_empty(state, token);
+            if self.pending.get(&token).is_some_and(|pop| pop.parked) {
+                self.answer_empty(cx, state, token);
             }
         }
     }
 
     /// A pop's caller is gone.
-    pub(super) fn abandon(&mut self, state: &State, token: u64) {
-        let Some(pop) = self.forget_pop(token) else {
+    pub(super) fn abandon(&mut self, cx: &mut Context, state: &State, token: u64) {
+        let Some(pop) = self.forget_pop(cx, token) else {
             // It was answered, and its caller left before it took the answer.
             let handed = self.handed_out.iter().rposition(|(of, _)| *of == token);
             if let Some((_, lease)) = handed.and_then(|at| self.handed_out.remove(at)) {
@@ -395,30 +466,30 @@ impl Cycle {
             return;
         };
         for held in &pop.claims {
-            self.engine.give_back(state, held.group, token, &held.claim);
+            cx.engine.give_back(state, held.group, token, &held.claim);
         }
     }
 
     /// Answers all parked pops empty, and from now on every pop that would park.
-    pub(super) fn stop_pops(&mut self, state: &State) {
+    pub(super) fn stop_pops(&mut self, cx: &mut Context, state: &State) {
         self.stopping = true;
         let mut parked: Vec<u64> =
-            self.pops.iter().filter(|(_, pop)| pop.parked).map(|(token, _)| *token).collect();
+            self.pending.iter().filter(|(_, pop)| pop.parked).map(|(token, _)| *token).collect();
         parked.sort_unstable();
         for token in parked {
-            self.answer_empty(state, token);
+            self.answer_empty(cx, state, token);
         }
     }
 
     /// Takes back what was granted to callers that were gone when it was answered.
-    pub(super) fn revoke_undelivered(&mut self, state: &State) {
+    pub(super) fn revoke_undelivered(&mut self, cx: &mut Context, state: &State) {
         for lease in std::mem::take(&mut self.revoke) {
-            self.engine.revoke_lease(state, lease);
+            cx.engine.revoke_lease(state, lease);
         }
     }
 
     fn unpark(&mut self, token: u64) {
-        if let Some(pop) = self.pops.get_mut(&token)
+        if let Some(pop) = self.pending.get_mut(&token)
             && std::mem::take(&mut pop.parked)
             && let Some(place) = pop.place()
         {
@@ -426,8 +497,8 @@ impl Cycle {
         }
     }
 
-    fn forget_pop(&mut self, token: u64) -> Option<PendingPop> {
-        let pop = self.pops.remove(&token)?;
+    fn forget_pop(&mut self, cx: &mut Context, token: u64) -> Option<PendingPop> {
+        let pop = self.pending.remove(&token)?;
         self.deadlines.remove(&(pop.deadline, token));
         if pop.parked
             && let Some(place) = pop.place()
@@ -439,12 +510,96 @@ impl Cycle {
                 *count -= 1;
                 if *count == 0 {
                     self.popping.remove(group);
-                    self.engine.set_waiting(*group, false);
+                    cx.engine.set_waiting(*group, false);
                 }
             }
         }
         Some(pop)
     }
+}
+
+/// Checks a pop's names and registers its group where it does that; returns the group on each queue.
+fn enter(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    (request, is_default_start): (&PopRequest, bool),
+    filter: Option<&dyn PartitionFilter>,
+) -> Result<SmallVec<[EngineGroup; 1]>, Refusal> {
+    let tenant = request.tenant;
+    let queues: SmallVec<[String; 1]> = match &request.target {
+        PopTarget::Queue(queue) => [queue.clone()].into(),
+        PopTarget::Partition { queue, partition } => {
+            check_names(queue, partition)?;
+            [queue.clone()].into()
+        }
+        PopTarget::Labels { namespace, task } => {
+            let labels = (namespace.as_deref(), task.as_deref());
+            let mut queues = labelled(cx, state, tenant, labels);
+            if let Some(filter) = filter {
+                queues.retain(|queue| filter.may_consume(queue, None, &request.group));
+            }
+            queues
+        }
+    };
+    // A pinned pop does not register a named group, unless the policy must be kept.
+    let is_pinned = matches!(request.target, PopTarget::Partition { .. });
+    let registers = !is_pinned || request.conflation == Some(true) || request.group == QUEUE_MODE;
+    let mut groups = SmallVec::new();
+    for queue in &queues {
+        check_names(queue, &request.group)?;
+        let missing = cx.overlay.queue(state, tenant, queue).is_none();
+        // A subscription applies to every partition.
+        let is_confined =
+            is_pinned && filter.is_some_and(|it| !it.may_consume(queue, None, &request.group));
+        if registers && !(is_pinned && missing) && !is_confined {
+            let mut terms = terms_of(request, draft.now());
+            let by_labels = matches!(request.target, PopTarget::Labels { .. });
+            if by_labels && is_default_start && is_recommended(cx, state, tenant, queue) {
+                terms.start = Start::All;
+            }
+            let plan = cx.plans.current();
+            let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
+            catalog.register(draft, (tenant, queue), &request.group, terms)?;
+        }
+        groups.push(cx.engine.group(tenant, queue, &request.group));
+    }
+    Ok(groups)
+}
+
+/// Whether a queue has the recommended preset, or would be created with it.
+fn is_recommended(
+    cx: &Context,
+    state: &State,
+    tenant: queen_record::ids::Tenant,
+    queue: &str,
+) -> bool {
+    cx.overlay.preset(state, tenant, queue) == Preset::Recommended
+}
+
+/// The names of the applied queues with these labels.
+fn labelled(
+    cx: &Context,
+    state: &State,
+    tenant: queen_record::ids::Tenant,
+    (namespace, task): (Option<&str>, Option<&str>),
+) -> SmallVec<[String; 1]> {
+    let matches = |queue: &&queen_state::Queue| {
+        namespace.is_none_or(|label| queue.options.namespace == label)
+            && task.is_none_or(|label| queue.options.task == label)
+    };
+    let live = |queue: &&queen_state::Queue| {
+        cx.overlay.queue(state, tenant, &queue.name).is_some_and(|view| !view.in_flight)
+    };
+    let queues = state.queues(tenant).filter(matches).filter(live);
+    queues.map(|queue| queue.name.to_string()).collect()
+}
+
+/// Whether a pop receives only the newest message: by the group's policy, or as it asks if the group has no subscription.
+fn conflates(cx: &Context, state: &State, group: EngineGroup, request: &PopRequest) -> bool {
+    let (tenant, queue, name) = cx.engine.names(group);
+    let known = cx.overlay.registration(state, tenant, &queue, &name);
+    known.map_or(request.conflation == Some(true), |registration| registration.conflation)
 }
 
 pub(super) fn start_of(subscribe: &Subscribe) -> Start {

@@ -1,35 +1,49 @@
 //! Retries in the cycle: reads and dead-letters messages that reached `maxDeliveries`, and logs stuck and held partitions.
 
 use queen_lookup::{Known, Lookup, LookupError};
-use queen_model::{EXTENSION_VERSION, OnRetriesExhausted, Preset, RetryState};
+use queen_model::{Feature, OnRetriesExhausted, Preset, RetryState};
 use queen_planner::consume::{AckQuestion, DeadMessage, Exhausted, FILED_FROM_AT_ONCE};
 use queen_planner::draft::Draft;
 use queen_planner::overlay::QueueView;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::State;
 
-use super::{ClaimData, Cycle, Table};
+use super::{ClaimData, Context, Cycle, Table};
 
 /// Log lines about single partitions in one second, at most.
 const LINES_PER_SECOND: u32 = 10;
 
 /// The node's settings.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Defaults {
+struct Defaults {
     delay_ms: u32,
     preset: Preset,
 }
 
 #[derive(Default)]
 pub(super) struct Retries {
-    pub(super) defaults: Defaults,
+    defaults: Defaults,
     /// Exhausted messages that are being read, by ticket.
-    pub(super) reading: Table<u64, Exhausted>,
-    /// The current second, and the lines logged in it.
-    logged: (i64, u32),
+    reading: Table<u64, Exhausted>,
 }
 
 impl Retries {
+    pub(super) fn after_role_change(&self) -> Self {
+        Self { defaults: self.defaults, ..Self::default() }
+    }
+
+    pub(super) fn take(&mut self, ticket: u64) -> Option<Exhausted> {
+        self.reading.remove(&ticket)
+    }
+}
+
+/// The current second, and the lines logged in it.
+#[derive(Default)]
+pub(super) struct LogRate {
+    logged: (i64, u32),
+}
+
+impl LogRate {
     fn may_log(&mut self, now: Micros) -> bool {
         let second = now.0 / 1_000_000;
         self.logged = (second, if self.logged.0 == second { self.logged.1 + 1 } else { 1 });
@@ -47,118 +61,122 @@ impl Cycle {
     pub fn set_default_preset(&mut self, preset: Preset) {
         self.retries.defaults.preset = preset;
     }
+}
 
+impl Retries {
     /// Passes the node's settings and the cluster version on to this plan.
-    pub(super) fn apply_defaults(&mut self, state: &State) {
-        let (Defaults { delay_ms, preset }, version) =
-            (self.retries.defaults, self.cluster_version(state));
-        self.engine.set_retry_context(delay_ms, version);
-        self.overlay.set_default_preset(if version >= EXTENSION_VERSION {
+    pub(super) fn apply_defaults(&mut self, cx: &mut Context, state: &State) {
+        let Defaults { delay_ms, preset } = self.defaults;
+        cx.engine.set_retry_context(delay_ms, cx.plans.cluster_version(state));
+        cx.overlay.set_default_preset(if cx.features.has(Feature::Presets) {
             preset
         } else {
             Preset::None
         });
     }
 
-    pub(super) fn log_held(&mut self, state: &State, now: Micros) {
-        for ((partition, group), offset) in self.engine.take_newly_held() {
-            if self.retries.may_log(now) {
-                let (_, queue, group) = self.engine.names(group);
-                tracing::warn!(
-                    queue = &*queue,
-                    partition = state.partition(partition).map(|row| state.partition_name(row)),
-                    group = &*group,
-                    offset = offset.0,
-                    "partition is held: a message has run out of retries. See its error with queen lag, then use queen unblock"
-                );
-            }
-        }
-    }
-
     /// Starts to read exhausted messages. While the disk is full they wait, because a dead letter is a copy.
-    pub(super) fn read_exhausted(&mut self, state: &State) {
-        while !self.is_full
-            && self.retries.reading.len() < FILED_FROM_AT_ONCE
-            && let Some(exhausted) = self.engine.take_exhausted()
+    pub(super) fn read_exhausted(&mut self, cx: &mut Context, state: &State) {
+        while !cx.is_full
+            && self.reading.len() < FILED_FROM_AT_ONCE
+            && let Some(exhausted) = cx.engine.take_exhausted()
         {
             let Exhausted { partition, offset, .. } = exhausted;
-            let Some((_, view)) = self.live_queue_of(state, partition) else { continue };
+            let Some((_, view)) = live_queue_of(cx, state, partition) else { continue };
             let is_readable = state
                 .partition(partition)
                 .is_some_and(|row| (row.log_start()..row.next_offset()).contains(&offset));
             if is_readable {
-                let ticket = self.ticket();
+                let ticket = cx.lookups.ticket();
                 let question = AckQuestion::Messages { route: view.route, offsets: vec![offset] };
-                self.lookups.push(Lookup::Ack {
+                cx.lookups.push(Lookup::Ack {
                     ack: (ticket, 0),
                     of: Known::of(state, partition),
                     question,
                 });
-                self.retries.reading.insert(ticket, exhausted);
+                self.reading.insert(ticket, exhausted);
             }
         }
     }
+}
 
-    /// An exhausted message was read. After a failure, the next pop of its partition tries again.
-    pub(super) fn exhausted_read(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        exhausted: &Exhausted,
-        messages: Result<Vec<(Offset, DeadMessage)>, LookupError>,
-    ) {
-        let message = match messages {
-            Ok(mut messages) => messages.pop(),
-            Err(error) => {
-                self.lookup_failed(&error);
-                None
-            }
-        };
-        if let Some((offset, message)) = message
-            && let Some((queue, view)) = self.live_queue_of(state, exhausted.partition)
-            && self.engine.dead_letter_exhausted(state, draft, exhausted, message)
-            && !holds(state, exhausted.partition)
-            && self.retries.may_log(draft.now())
-        {
-            let partition =
-                state.partition(exhausted.partition).map(|row| state.partition_name(row));
-            let outcome = if view.files_dead_letters { "dead-lettered" } else { "dropped" };
-            let group = &*exhausted.group;
-            tracing::warn!(
-                queue,
-                partition,
-                group,
-                offset = offset.0,
-                "message reached maxDeliveries and was {outcome}"
-            );
-        }
-    }
-
-    /// Logs a partition when it becomes stuck, and again each time its count of expired leases doubles.
-    pub(super) fn log_if_stuck(&mut self, claim: &ClaimData, now: Micros) {
-        if claim.attempt <= RetryState::STUCK_AFTER {
-            return;
-        }
-        let expired_leases = self.engine.expired_leases((claim.partition, claim.group));
-        let is_due = expired_leases.is_multiple_of(RetryState::STUCK_AFTER)
-            && (expired_leases / RetryState::STUCK_AFTER).is_power_of_two();
-        if is_due && self.retries.may_log(now) {
-            let (_, queue, group) = self.engine.names(claim.group);
+pub(super) fn log_held(cx: &mut Context, state: &State, now: Micros) {
+    for ((partition, group), offset) in cx.engine.take_newly_held() {
+        if cx.log_rate.may_log(now) {
+            let (_, queue, group) = cx.engine.names(group);
             tracing::warn!(
                 queue = &*queue,
-                partition = &*claim.name,
+                partition = state.partition(partition).map(|row| state.partition_name(row)),
                 group = &*group,
-                offset = claim.first.0,
-                expired_leases,
-                "partition is stuck: its leases expire without an ack. Check the consumer, raise leaseTime, or set maxDeliveries"
+                offset = offset.0,
+                "partition is held: a message has run out of retries. See its error with queen lag, then use queen unblock"
             );
         }
     }
+}
 
-    fn live_queue_of<'s>(&self, state: &'s State, id: PartitionId) -> Option<(&'s str, QueueView)> {
-        let tenant = state.queue_by_number(state.partition(id)?.queue)?.tenant;
-        self.queue_of_partition(state, tenant, id)
+/// An exhausted message was read. After a failure, the next pop of its partition tries again.
+pub(super) fn exhausted_read(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    exhausted: &Exhausted,
+    messages: Result<Vec<(Offset, DeadMessage)>, LookupError>,
+) {
+    let message = match messages {
+        Ok(mut messages) => messages.pop(),
+        Err(error) => {
+            cx.lookups.failed(&error);
+            None
+        }
+    };
+    if let Some((offset, message)) = message
+        && let Some((queue, view)) = live_queue_of(cx, state, exhausted.partition)
+        && cx.engine.dead_letter_exhausted(state, draft, exhausted, message)
+        && !holds(state, exhausted.partition)
+        && cx.log_rate.may_log(draft.now())
+    {
+        let partition = state.partition(exhausted.partition).map(|row| state.partition_name(row));
+        let outcome = if view.files_dead_letters { "dead-lettered" } else { "dropped" };
+        let group = &*exhausted.group;
+        tracing::warn!(
+            queue,
+            partition,
+            group,
+            offset = offset.0,
+            "message reached maxDeliveries and was {outcome}"
+        );
     }
+}
+
+/// Logs a partition when it becomes stuck, and again each time its count of expired leases doubles.
+pub(super) fn log_if_stuck(cx: &mut Context, claim: &ClaimData, now: Micros) {
+    if claim.attempt <= RetryState::STUCK_AFTER {
+        return;
+    }
+    let expired_leases = cx.engine.expired_leases((claim.partition, claim.group));
+    let is_due = expired_leases.is_multiple_of(RetryState::STUCK_AFTER)
+        && (expired_leases / RetryState::STUCK_AFTER).is_power_of_two();
+    if is_due && cx.log_rate.may_log(now) {
+        let (_, queue, group) = cx.engine.names(claim.group);
+        tracing::warn!(
+            queue = &*queue,
+            partition = &*claim.name,
+            group = &*group,
+            offset = claim.first.0,
+            expired_leases,
+            "partition is stuck: its leases expire without an ack. Check the consumer, raise leaseTime, or set maxDeliveries"
+        );
+    }
+}
+
+fn live_queue_of<'s>(
+    cx: &Context,
+    state: &'s State,
+    id: PartitionId,
+) -> Option<(&'s str, QueueView)> {
+    let tenant = state.queue_by_number(state.partition(id)?.queue)?.tenant;
+    cx.queue_of_partition(state, tenant, id)
 }
 
 fn holds(state: &State, id: PartitionId) -> bool {

@@ -11,7 +11,7 @@ use queen_record::ids::{Micros, Tenant};
 use queen_state::State;
 
 use super::transaction_outcome::{Missing, TransactionOutcome, of_refusal};
-use super::{Cycle, Ready, Reply, acks};
+use super::{Context, Ready, Reply, acks};
 
 /// A query to be registered.
 #[derive(Debug)]
@@ -30,125 +30,140 @@ pub(super) struct JudgedCycle {
     batch: Option<(EngineGroup, BatchDecision)>,
 }
 
-impl Cycle {
-    pub(super) fn register_query(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        command: RegisterCommand,
-    ) {
-        let RegisterCommand { tenant, registration, reply } = command;
-        let place = (self.proposed + 1, tenant);
-        let done = stream::register(state, &mut self.queries, draft, place, registration);
-        self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(done))))));
-    }
+pub(super) fn register_query(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    command: RegisterCommand,
+) {
+    let RegisterCommand { tenant, registration, reply } = command;
+    let place = (cx.plans.current(), tenant);
+    let done = stream::register(state, &mut cx.queries, draft, place, registration);
+    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(done))))));
+}
 
-    pub(super) fn claim_quiet(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        request: &QuietClaim,
-        reply: Reply<Option<QuietClaimed>>,
-    ) {
-        let tenant = request.tenant;
-        let query = state.query(request.query).filter(|query| query.tenant == tenant);
-        let claimed = query.map(|query| {
-            let name = request.group.clone().unwrap_or_else(|| format!("streams.{}", query.name));
-            check_names(query.source, &name)?;
-            let (group, lease, now) =
-                (self.engine.group(tenant, query.source, &name), draft.mint(), draft.now());
-            let times = (now, now.plus_seconds(request.lease_seconds));
-            let partitions = request.partitions.iter().map(|&id| {
-                let is_source = self
-                    .queue_of_partition(state, tenant, id)
-                    .is_some_and(|(queue, _)| queue == query.source);
-                let Some(row) = state.partition(id).filter(|_| is_source) else {
-                    return (None, QuietStatus::Missing);
-                };
-                (
-                    Some(state.partition_name(row).to_owned()),
-                    self.engine.claim_quiet(state, (id, group), lease, times),
-                )
-            });
-            Ok(QuietClaimed { lease, now, partitions: partitions.collect() })
-        });
-        self.after_this(match claimed.transpose() {
-            Ok(Some(claimed)) => Ready::Claim(claimed, reply),
-            other => Ready::Done(Box::new(move || drop(reply.send(other)))),
-        });
-    }
-
-    /// Judges what a transaction does for a query; changes nothing.
-    pub(super) fn judge_cycle(
-        &mut self,
-        state: &State,
-        now: Micros,
-        tenant: Tenant,
-        cycle: &QueryCycle,
-    ) -> Result<JudgedCycle, TransactionOutcome> {
-        // Queries are never removed, and nobody knows the id of one that is not applied.
-        if state.query(cycle.query).is_none_or(|query| query.tenant != tenant) {
-            return Err(TransactionOutcome::NotThere(Missing::Query));
-        }
-        let partition = cycle.partition;
-        let Some((queue, _)) = self.queue_of_partition(state, tenant, partition) else {
-            return Err(TransactionOutcome::NotThere(Missing::Partition));
-        };
-        let mut judged = JudgedCycle { queue: queue.to_owned(), batch: None };
-        if let Some(settle) = &cycle.settle {
-            check_names(queue, &settle.group)
-                .map_err(|refusal| TransactionOutcome::RolledBack(of_refusal(&refusal)))?;
-            let mut group = self.engine.group(tenant, queue, &settle.group);
-            // A claim defaults to the query's group, so its cycle may omit the group too. The lease id identifies it.
-            if settle.group == queen_state::QUEUE_MODE
-                && settle.lease.is_some()
-                && let Some(holder) =
-                    self.engine.other_holder((partition, group), settle.lease).map(str::to_owned)
-            {
-                group = self.engine.group(tenant, queue, &holder);
-            }
-            let step = (settle.lease, settle.step);
-            let decision = self.engine.judge_batch(state, now, (partition, group), step);
-            let decision = decision.ok_or_else(|| {
-                let error =
-                    format!("cycle rolled back: {} on partition {partition}", acks::LEASE_LOST);
-                let reason = RollbackReason::RejectedAck;
-                TransactionOutcome::RolledBack(Rollback { reason, error })
-            })?;
-            judged.batch = Some((group, decision));
-        } else {
-            // Without a lease this is all that keeps two of them apart, or one from being carried out twice: what a flush
-            // pushes it has taken from rows that it removes.
-            let of = (cycle.query, partition);
-            let is_gone = |op: &StateOp| match op {
-                StateOp::Put { .. } => false,
-                StateOp::Delete { key } => !self.queries.keeps(state, of, key),
+pub(super) fn claim_quiet(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    request: &QuietClaim,
+    reply: Reply<Option<QuietClaimed>>,
+) {
+    let tenant = request.tenant;
+    let query = state.query(request.query).filter(|query| query.tenant == tenant);
+    let claimed = query.map(|query| {
+        let name = request.group.clone().unwrap_or_else(|| group_of(query.name));
+        check_names(query.source, &name)?;
+        let (group, lease, now) =
+            (cx.engine.group(tenant, query.source, &name), draft.mint(), draft.now());
+        let times = (now, now.plus_seconds(request.lease_seconds));
+        let partitions = request.partitions.iter().map(|&id| {
+            let is_source = cx
+                .queue_of_partition(state, tenant, id)
+                .is_some_and(|(queue, _)| queue == query.source);
+            let Some(row) = state.partition(id).filter(|_| is_source) else {
+                return (None, QuietStatus::Missing);
             };
-            if cycle.ops.iter().any(is_gone) {
-                let error = "cycle rolled back: a row to be removed was already removed by another cycle: read the state again";
-                let reason = RollbackReason::Duplicate;
-                let rollback = Rollback { reason, error: error.to_owned() };
-                return Err(TransactionOutcome::RolledBack(rollback));
-            }
-        }
-        Ok(judged)
-    }
-
-    /// Carries out what was judged in this same plan.
-    pub(super) fn carry_out_cycle(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        (cycle, judged): (QueryCycle, JudgedCycle),
-    ) -> CycleDone {
-        let partition = cycle.partition;
-        let settled = judged.batch.map(|(group, decision)| {
-            self.engine.settle_batch(state, draft.now(), (partition, group), &decision)
+            (
+                Some(state.partition_name(row).to_owned()),
+                cx.engine.claim_quiet(state, (id, group), lease, times),
+            )
         });
-        let plan = self.proposed + 1;
-        stream::keep(&mut self.queries, draft, plan, (cycle.query, partition), cycle.ops);
-        CycleDone { queue: judged.queue, settled }
+        Ok(QuietClaimed { lease, now, partitions: partitions.collect() })
+    });
+    cx.plans.after_this(match claimed.transpose() {
+        Ok(Some(claimed)) => Ready::Claim(claimed, reply),
+        other => Ready::Done(Box::new(move || drop(reply.send(other)))),
+    });
+}
+
+/// Judges what a transaction does for a query; changes nothing.
+pub(super) fn judge_cycle(
+    cx: &mut Context,
+    state: &State,
+    now: Micros,
+    tenant: Tenant,
+    (cycle, flush_group): (&QueryCycle, Option<&str>),
+) -> Result<JudgedCycle, TransactionOutcome> {
+    // Queries are never removed, and nobody knows the id of one that is not applied.
+    let Some(query) = state.query(cycle.query).filter(|query| query.tenant == tenant) else {
+        return Err(TransactionOutcome::NotThere(Missing::Query));
+    };
+    let partition = cycle.partition;
+    let Some((queue, _)) = cx.queue_of_partition(state, tenant, partition) else {
+        return Err(TransactionOutcome::NotThere(Missing::Partition));
+    };
+    let mut judged = JudgedCycle { queue: queue.to_owned(), batch: None };
+    if let Some(settle) = &cycle.settle {
+        check_names(queue, &settle.group)
+            .map_err(|refusal| TransactionOutcome::RolledBack(of_refusal(&refusal)))?;
+        let mut group = cx.engine.group(tenant, queue, &settle.group);
+        // A claim defaults to the query's group, so its cycle may omit the group too. The lease id identifies it.
+        if settle.group == queen_state::QUEUE_MODE
+            && settle.lease.is_some()
+            && let Some(holder) =
+                cx.engine.other_holder((partition, group), settle.lease).map(str::to_owned)
+        {
+            group = cx.engine.group(tenant, queue, &holder);
+        }
+        let step = (settle.lease, settle.step);
+        let decision = cx.engine.judge_batch(state, now, (partition, group), step);
+        let decision = decision.ok_or_else(|| {
+            let error = format!("cycle rolled back: {} on partition {partition}", acks::LEASE_LOST);
+            let reason = RollbackReason::RejectedAck;
+            TransactionOutcome::RolledBack(Rollback { reason, error })
+        })?;
+        judged.batch = Some((group, decision));
+    } else {
+        // The holder of a lease has read the state, and will overwrite whatever this writes.
+        let name = flush_group.map_or_else(|| group_of(query.name), str::to_owned);
+        check_names(queue, &name)
+            .map_err(|refusal| TransactionOutcome::RolledBack(of_refusal(&refusal)))?;
+        let group = cx.engine.group(tenant, queue, &name);
+        if cx.engine.is_leased((partition, group), now) {
+            let error = format!(
+                "cycle rolled back: it has no lease, and its group has leased partition {partition}"
+            );
+            return Err(TransactionOutcome::RolledBack(Rollback {
+                reason: RollbackReason::RejectedAck,
+                error,
+            }));
+        }
+        // This keeps two flushes apart, and one from being carried out twice: what it pushes it has taken from rows that it removes.
+        let of = (cycle.query, partition);
+        let is_gone = |op: &StateOp| match op {
+            StateOp::Put { .. } => false,
+            StateOp::Delete { key } => !cx.queries.keeps(state, of, key),
+        };
+        if cycle.ops.iter().any(is_gone) {
+            let error = "cycle rolled back: a row to be removed was already removed by another cycle: read the state again";
+            let reason = RollbackReason::Duplicate;
+            let rollback = Rollback { reason, error: error.to_owned() };
+            return Err(TransactionOutcome::RolledBack(rollback));
+        }
     }
+    Ok(judged)
+}
+
+/// Carries out what was judged in this same plan.
+pub(super) fn carry_out_cycle(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    (cycle, judged): (QueryCycle, JudgedCycle),
+) -> CycleDone {
+    let partition = cycle.partition;
+    let settled = judged.batch.map(|(group, decision)| {
+        cx.engine.settle_batch(state, draft.now(), (partition, group), &decision)
+    });
+    let plan = cx.plans.current();
+    stream::keep(&mut cx.queries, draft, plan, (cycle.query, partition), cycle.ops);
+    CycleDone { queue: judged.queue, settled }
+}
+
+/// The default consumer group of a query.
+pub(super) fn group_of(query: &str) -> String {
+    format!("streams.{query}")
 }
 
 /// Bytes that a cycle's changes add to an entry.

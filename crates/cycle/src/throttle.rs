@@ -1,179 +1,138 @@
-//! Delivery limits in the cycle: stores them and the delays of keys, and serves the waiting pops that they allow.
+//! Delivery limits in the cycle: stores them and the delays of keys.
 
 use queen_api::{CallError, CursorName, LimitScope, LimitsChanged};
-use queen_lookup::Reader;
-use queen_model::{DeliveryLimits, EXTENSION_VERSION, INTERNAL_TENANT, Refusal};
+use queen_model::{DeliveryLimits, Feature, INTERNAL_TENANT, Refusal};
 use queen_planner::catalog::Catalog;
-use queen_planner::consume::{EngineGroup, KeyDelay, NextPop, Throttle};
+use queen_planner::consume::{KeyDelay, Throttle};
 use queen_planner::draft::Draft;
 use queen_planner::kv::{self, Expiry, KvAction, KvOp, KvResult};
 use queen_planner::limits::check_names;
 use queen_record::ids::{Tenant, Uuid};
 use queen_state::{KEY_DELAYS_NAMESPACE, LIMITS_NAMESPACE, State, key_delay_row, limits_row};
 
-use super::waiters::Place;
-use super::{Cycle, Ready, Reply};
+use super::kv::change_internal_rows;
+use super::{Context, Ready, Reply};
 
 /// Groups of one queue that have limits of their own, and the bytes of one set of limits.
 const SCOPES_MAX: usize = 256;
 const BYTES_MAX: usize = 1 << 20;
 
-impl Cycle {
-    pub(super) fn set_limits(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        (scope, limits): (LimitScope, Option<Box<DeliveryLimits>>),
-        reply: Reply<LimitsChanged>,
-    ) {
-        let result =
-            self.plan_limits(state, draft, &scope, limits.as_deref()).map_err(CallError::from);
-        self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(result)))));
-    }
+pub(super) fn set_limits(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    (scope, limits): (LimitScope, Option<Box<DeliveryLimits>>),
+    reply: Reply<LimitsChanged>,
+) {
+    let result = plan_limits(cx, state, draft, &scope, limits.as_deref()).map_err(CallError::from);
+    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(result)))));
+}
 
-    fn plan_limits(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        scope: &LimitScope,
-        limits: Option<&DeliveryLimits>,
-    ) -> Result<LimitsChanged, Refusal> {
-        let (tenant, queue) = (scope.tenant, scope.queue.as_str());
-        let group = scope.group.as_deref().unwrap_or_default();
-        let refuse = |text: String| Err(Refusal::BadRequest(text));
-        check_names(queue, group)?;
-        if queue.is_empty() || scope.group.as_ref().is_some_and(String::is_empty) {
-            return refuse("the name of the queue or the group is empty".to_owned());
-        }
-        if self.cluster_version(state) < EXTENSION_VERSION {
-            return refuse(format!(
-                "limits need cluster version {EXTENSION_VERSION}: upgrade every node first"
-            ));
-        }
-        let view = self.overlay.queue(state, tenant, queue);
-        let rows = view.map(|view| self.limit_rows(state, draft, view.id)).unwrap_or_default();
-        let mut found = LimitsChanged::default();
-        found.had_limits = view.is_some_and(|view| rows.contains(&limits_row(view.id, group)));
-        found.is_queue_unknown = view.is_none();
-        found.is_group_unknown = !group.is_empty()
-            && state.queue(tenant, queue).is_none_or(|row| row.group(group).is_none());
-        let plan = self.proposed + 1;
-        let action = match (limits, view) {
-            (None, None) => return Ok(found),
-            (None, Some(view)) => {
-                KvAction::Delete { key: limits_row(view.id, group), expect: None }
+fn plan_limits(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    scope: &LimitScope,
+    limits: Option<&DeliveryLimits>,
+) -> Result<LimitsChanged, Refusal> {
+    let (tenant, queue) = (scope.tenant, scope.queue.as_str());
+    let group = scope.group.as_deref().unwrap_or_default();
+    let refuse = |text: String| Err(Refusal::BadRequest(text));
+    check_names(queue, group)?;
+    if queue.is_empty() || scope.group.as_ref().is_some_and(String::is_empty) {
+        return refuse("the name of the queue or the group is empty".to_owned());
+    }
+    if !cx.features.has(Feature::Limits) {
+        let version = Feature::Limits.version();
+        return refuse(format!("limits need cluster version {version}: upgrade every node first"));
+    }
+    let view = cx.overlay.queue(state, tenant, queue);
+    let rows = view.map(|view| limit_rows(cx, state, draft, view.id)).unwrap_or_default();
+    let mut found = LimitsChanged::default();
+    found.had_limits = view.is_some_and(|view| rows.contains(&limits_row(view.id, group)));
+    found.is_queue_unknown = view.is_none();
+    found.is_group_unknown = !group.is_empty()
+        && state.queue(tenant, queue).is_none_or(|row| row.group(group).is_none());
+    let plan = cx.plans.current();
+    let action = match (limits, view) {
+        (None, None) => return Ok(found),
+        (None, Some(view)) => KvAction::Delete { key: limits_row(view.id, group), expect: None },
+        (Some(limits), _) => {
+            limits.check().map_err(Refusal::BadRequest)?;
+            let value = limits.to_bytes(group);
+            if value.len() > BYTES_MAX {
+                return refuse(format!("keys take more than {BYTES_MAX} bytes"));
             }
-            (Some(limits), _) => {
-                limits.check().map_err(Refusal::BadRequest)?;
-                let value = limits.to_bytes(group);
-                if value.len() > BYTES_MAX {
-                    return refuse(format!("keys take more than {BYTES_MAX} bytes"));
-                }
-                if !found.had_limits && rows.len() >= SCOPES_MAX {
-                    return refuse(format!("the queue already has {SCOPES_MAX} sets of limits"));
-                }
-                let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
-                let key = limits_row(catalog.queue_or_new(draft, (tenant, queue)).id, group);
-                KvAction::Put { key, value: value.into(), expires: Expiry::Never, expect: None }
+            if !found.had_limits && rows.len() >= SCOPES_MAX {
+                return refuse(format!("the queue already has {SCOPES_MAX} sets of limits"));
             }
+            let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
+            let key = limits_row(catalog.queue_or_new(draft, (tenant, queue)).id, group);
+            KvAction::Put { key, value: value.into(), expires: Expiry::Never, expect: None }
+        }
+    };
+    change_internal_rows(cx, state, draft, LIMITS_NAMESPACE, vec![action]);
+    cx.engine.limits_change(plan, tenant, queue);
+    Ok(found)
+}
+
+/// The keys of a queue's limits, including those in flight.
+fn limit_rows(cx: &Context, state: &State, draft: &Draft<'_>, queue: Uuid) -> Vec<String> {
+    let (prefix, limit) = (queue.to_string(), SCOPES_MAX);
+    let action = KvAction::GetPrefix { prefix, after: None, limit, keys_only: true };
+    let ops = [KvOp { namespace: LIMITS_NAMESPACE.to_owned(), action, is_required: false }];
+    match kv::judge(state, &cx.kv, draft, INTERNAL_TENANT, &ops).map(|it| it.into_results().pop()) {
+        Ok(Some(KvResult::Page { rows, .. })) => rows.into_iter().map(|row| row.key).collect(),
+        _ => unreachable!("a read of a prefix returns a page"),
+    }
+}
+
+/// Removes the limits of a queue that this plan deletes. The delays of its keys expire.
+pub(super) fn delete_limits(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    (tenant, queue): (Tenant, &str),
+) {
+    let Some(view) = cx.overlay.queue(state, tenant, queue) else { return };
+    let rows = limit_rows(cx, state, draft, view.id).into_iter();
+    let actions = rows.map(|key| KvAction::Delete { key, expect: None }).collect();
+    change_internal_rows(cx, state, draft, LIMITS_NAMESPACE, actions);
+}
+
+/// Adds the delays that the acks of this plan have set.
+pub(super) fn store_key_delays(cx: &mut Context, state: &State, draft: &mut Draft<'_>) {
+    for KeyDelay { group, key, until, .. } in cx.engine.take_key_delays() {
+        let (tenant, queue, name) = cx.engine.names(group);
+        let view = cx.overlay.queue(state, tenant, &queue);
+        // This plan may have deleted the queue since, and created it again.
+        let Some(view) = view.filter(|view| !view.in_flight) else { continue };
+        let key = key_delay_row(view.id, &name, key);
+        let action = match until {
+            Some(until) => KvAction::Put {
+                key,
+                value: until.0.to_le_bytes().to_vec().into(),
+                expires: Expiry::After((until.0 - draft.now().0) / 1_000_000 + 1),
+                expect: None,
+            },
+            None => KvAction::Delete { key, expect: None },
         };
-        self.change_internal_rows(state, draft, LIMITS_NAMESPACE, vec![action]);
-        self.engine.limits_change(plan, tenant, queue);
-        Ok(found)
+        change_internal_rows(cx, state, draft, KEY_DELAYS_NAMESPACE, vec![action]);
     }
+}
 
-    /// The keys of a queue's limits, including those in flight.
-    fn limit_rows(&self, state: &State, draft: &Draft<'_>, queue: Uuid) -> Vec<String> {
-        let (prefix, limit) = (queue.to_string(), SCOPES_MAX);
-        let action = KvAction::GetPrefix { prefix, after: None, limit, keys_only: true };
-        let ops = [KvOp { namespace: LIMITS_NAMESPACE.to_owned(), action, is_required: false }];
-        match kv::judge(state, &self.kv, draft, INTERNAL_TENANT, &ops)
-            .map(|it| it.into_results().pop())
-        {
-            Ok(Some(KvResult::Page { rows, .. })) => rows.into_iter().map(|row| row.key).collect(),
-            _ => unreachable!("a read of a prefix returns a page"),
-        }
-    }
-
-    /// Removes the limits of a queue that this plan deletes. The delays of its keys expire.
-    pub(super) fn delete_limits(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        (tenant, queue): (Tenant, &str),
-    ) {
-        let Some(view) = self.overlay.queue(state, tenant, queue) else { return };
-        let rows = self.limit_rows(state, draft, view.id).into_iter();
-        let actions = rows.map(|key| KvAction::Delete { key, expect: None }).collect();
-        self.change_internal_rows(state, draft, LIMITS_NAMESPACE, actions);
-    }
-
-    /// Adds the delays that the acks of this plan have set.
-    pub(super) fn store_key_delays(&mut self, state: &State, draft: &mut Draft<'_>) {
-        for KeyDelay { group, key, until, .. } in self.engine.take_key_delays() {
-            let (tenant, queue, name) = self.engine.names(group);
-            let view = self.overlay.queue(state, tenant, &queue);
-            // This plan may have deleted the queue since, and created it again.
-            let Some(view) = view.filter(|view| !view.in_flight) else { continue };
-            let key = key_delay_row(view.id, &name, key);
-            let action = match until {
-                Some(until) => KvAction::Put {
-                    key,
-                    value: until.0.to_le_bytes().to_vec().into(),
-                    expires: Expiry::After((until.0 - draft.now().0) / 1_000_000 + 1),
-                    expect: None,
-                },
-                None => KvAction::Delete { key, expect: None },
-            };
-            self.change_internal_rows(state, draft, KEY_DELAYS_NAMESPACE, vec![action]);
-        }
-    }
-
-    /// Serves the waiting pops of a limited group, in the scheduler's order, while its limits allow. Returns false if the plan
-    /// became full first.
-    pub(super) fn serve_limited(
-        &mut self,
-        state: &State,
-        reader: &Reader,
-        draft: &mut Draft<'_>,
-        group: EngineGroup,
-    ) -> bool {
-        let mut may_take_any = true;
-        while self.engine.is_limited(group) {
-            if draft.bytes() >= self.limits.plan_bytes_max {
-                return false;
-            }
-            let any = self.first_waiter(&Place::Group(group)).filter(|_| may_take_any);
-            match (self.engine.next_pop(group, any.is_some()), any) {
-                (Some(NextPop::Named(partition)), _) => {
-                    let name = state.partition(partition).map(|row| state.partition_name(row));
-                    let place = name.map(|name| Place::Partition(group, name.into()));
-                    if let Some(token) = place.and_then(|place| self.first_waiter(&place)) {
-                        self.retry_waiter(state, reader, draft, token);
-                    }
-                }
-                (Some(_), Some(token)) => {
-                    may_take_any = self.retry_waiter(state, reader, draft, token);
-                }
-                _ => break,
-            }
-        }
-        true
-    }
-
-    /// The limit that keeps each of these partitions waiting.
-    pub(super) fn explain_limits(
-        &mut self,
-        state: &State,
-        names: &[CursorName],
-        reply: Reply<Vec<Option<Throttle>>>,
-    ) {
-        let mut explain = |name: &CursorName| {
-            let partition =
-                state.partition_named(state.queue(name.tenant, &name.queue)?, &name.partition)?;
-            let group = self.engine.group(name.tenant, &name.queue, &name.group);
-            self.engine.throttle_of(state, (partition, group))
-        };
-        drop(reply.send(Ok(names.iter().map(&mut explain).collect())));
-    }
+/// The limit that keeps each of these partitions waiting.
+pub(super) fn explain_limits(
+    cx: &mut Context,
+    state: &State,
+    names: &[CursorName],
+    reply: Reply<Vec<Option<Throttle>>>,
+) {
+    let mut explain = |name: &CursorName| {
+        let partition =
+            state.partition_named(state.queue(name.tenant, &name.queue)?, &name.partition)?;
+        let group = cx.engine.group(name.tenant, &name.queue, &name.group);
+        cx.engine.throttle_of(state, (partition, group))
+    };
+    drop(reply.send(Ok(names.iter().map(&mut explain).collect())));
 }

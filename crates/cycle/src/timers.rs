@@ -6,12 +6,14 @@
 //! - F4: their ids are older than those of other messages, so they wait for a millisecond in which their partition has none. They
 //!   come first in a plan, before it gets any. Giving them a later time instead would carry the clock ahead, and end leases early.
 
+mod recurring;
+
 use queen_api::{CallError, RequestId};
 use queen_cipher::{QueueSealing, Vault, sealed_len_max};
 use queen_model::{Flag, Refusal};
 use queen_planner::draft::Draft;
 use queen_planner::push::{IdsOf, PushPart, PushPartItem};
-use queen_planner::timer::{self, TimerAction, TimerChange, TimerResult};
+use queen_planner::timer::{self, TimerAction, TimerChange, TimerOverlay, TimerResult};
 use queen_record::frame::Frame;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Tenant, Uuid};
@@ -19,9 +21,13 @@ use queen_state::{State, StoredTimer};
 use queen_time::Schedule;
 use tokio::sync::oneshot;
 
+use super::flags;
+use super::pushes::Pushes;
 use super::requests::Arrival;
-use super::{Cycle, PushCommand, Ready, Reply, Table, outcome, recurring};
+use super::{Context, Cycle, PushCommand, Ready, Reply, Table, outcome};
 use crate::duplicates::note_leaders;
+use recurring::advance_timer;
+pub(super) use recurring::resolve_timers;
 
 /// Messages that one plan pushes at most, and their bytes: what is left comes with the next.
 const FIRED_MAX: usize = 256;
@@ -60,6 +66,29 @@ impl TimerChanges {
     }
 }
 
+/// The timers as planned.
+#[derive(Default)]
+pub(super) struct Timers {
+    overlay: TimerOverlay,
+    /// When the first applied timer is due.
+    first_due: Option<Micros>,
+    /// None are pushed before.
+    not_before: Micros,
+    /// The messages that are being pushed.
+    firing: Table<Uuid, ()>,
+}
+
+impl Timers {
+    pub(super) fn new(state: &State) -> Self {
+        Self { first_due: state.first_timer(), ..Self::default() }
+    }
+
+    pub(super) fn applied(&mut self, state: &State, plan: u64) {
+        self.overlay.retire(plan);
+        self.first_due = state.first_timer();
+    }
+}
+
 /// A timer whose message is being pushed.
 #[derive(Clone, Debug)]
 pub(super) struct Fired {
@@ -69,235 +98,235 @@ pub(super) struct Fired {
 }
 
 impl Cycle {
-    pub(super) fn set_timers(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        command: TimerChanges,
-        reply: Reply<Vec<TimerResult>>,
-    ) {
-        let TimerChanges { tenant, changes: mut ops, request } = command;
-        let (bytes, max) = (bytes_of(&ops), self.limits.planning.command_bytes_max);
-        let fits = if bytes > max { Err(Refusal::TooLarge { bytes, max }.into()) } else { Ok(()) };
-        let allowed = self
-            .check_timers(&ops)
-            .and(fits)
-            .and_then(|()| self.resolve_timers(state, draft.now(), tenant, &mut ops));
-        let results = match (self.requests.arrives(request), allowed) {
-            (Arrival::New, Err(refused)) => {
-                self.requests.ended(request);
-                Err(refused)
-            }
-            (Arrival::New, Ok(())) => {
-                let results = self.carry_out_timers(state, draft, tenant, ops);
-                let changes = results.iter().any(|result| *result != TimerResult::Absent);
-                match request {
-                    Some(request) if changes => {
-                        draft.remember(request.id, outcome::of_timers(&results));
-                    }
-                    // What changed nothing may be asked again.
-                    _ => self.requests.ended(request),
-                }
-                Ok(results)
-            }
-            (Arrival::Done(done), _) => outcome::timers(&done).ok_or(CallError::Forgotten),
-            (Arrival::Unsure(error), _) => Err(error),
-        };
-        self.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(results)))));
-    }
-
-    pub(super) fn carry_out_timers(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        tenant: Tenant,
-        mut ops: Vec<TimerChange>,
-    ) -> Vec<TimerResult> {
-        recurring::name_occurrences(&mut ops);
-        timer::apply(state, &mut self.timers, draft, (self.proposed + 1, tenant), ops)
-    }
-
-    /// When timers are to be looked at next; never while they are switched off.
-    pub(super) fn timers_due(&self) -> Option<Micros> {
-        let first = self.first_timer.filter(|_| self.flags.is_on(Flag::TimersFire));
-        first.map(|at| at.max(self.fires_timers))
-    }
-
     /// Timers wait while the disk has no room for what they push, and no dead letter is filed.
     pub fn hold_growth(&mut self, is_full: bool) {
-        self.is_full = is_full;
+        self.cx.is_full = is_full;
     }
+}
 
-    /// Pushes the messages that are due.
-    pub(super) fn fire_timers(&mut self, state: &State, vault: &Vault, draft: &mut Draft<'_>) {
-        let now = draft.now();
-        if self.timers_due().is_none_or(|at| at > now) {
-            return;
+pub(super) fn set_timers(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    command: TimerChanges,
+    reply: Reply<Vec<TimerResult>>,
+) {
+    let TimerChanges { tenant, changes: mut ops, request } = command;
+    let (bytes, max) = (bytes_of(&ops), cx.limits.planning.command_bytes_max);
+    let fits = if bytes > max { Err(Refusal::TooLarge { bytes, max }.into()) } else { Ok(()) };
+    let allowed = flags::check_timers(cx, &ops)
+        .and(fits)
+        .and_then(|()| resolve_timers(cx, state, draft.now(), tenant, &mut ops));
+    let results = match (cx.requests.arrives(request), allowed) {
+        (Arrival::New, Err(refused)) => {
+            cx.requests.ended(request);
+            Err(refused)
         }
-        if self.is_full {
-            self.fires_timers = Micros(now.0 + FAILED_PAUSE_US);
-            return;
-        }
-        // Each of them fits alone, or it had not been set.
-        let bytes_max = FIRED_BYTES_MAX.min(self.limits.planning.command_bytes_max);
-        let mut places: Vec<(Tenant, &str, &str)> = Vec::new();
-        let mut due: Table<(Tenant, &str, &str), Vec<StoredTimer<'_>>> = Table::default();
-        let (mut count, mut bytes, mut held, mut runs_max) = (0, 0, 0, RUNS_MAX);
-        for (tenant, queue, stored) in state.stored_timers_due(now) {
-            let timer = stored.view;
-            let is_pending = self.timers.is_pending(state, (tenant, queue, timer.key), timer.id);
-            if !is_pending || self.firing.contains_key(&timer.id) {
-                continue;
-            }
-            if self.has_message_of(state, now, (tenant, queue, timer.partition)) {
-                held += 1;
-                if held == HELD_MAX {
-                    break;
+        (Arrival::New, Ok(())) => {
+            let results = carry_out_timers(cx, state, draft, tenant, ops);
+            let changes = results.iter().any(|result| *result != TimerResult::Absent);
+            match request {
+                Some(request) if changes => {
+                    draft.remember(request.id, outcome::of_timers(&results));
                 }
-                continue;
+                // What changed nothing may be asked again.
+                _ => cx.requests.ended(request),
             }
-            let is_sealed_now =
-                !timer.encrypted && vault.sealing_of(state.queue(tenant, queue)).is_due();
-            let payload = timer.payload.len();
-            let payload = if is_sealed_now { sealed_len_max(payload) } else { payload };
-            let own_bytes =
-                payload + timer.transaction_id.len() + stored.options.bytes() + OVERHEAD_BYTES;
-            if count == FIRED_MAX || (count > 0 && bytes + own_bytes > bytes_max) {
-                runs_max = RUNS_MAX_BEHIND;
+            Ok(results)
+        }
+        (Arrival::Done(done), _) => outcome::timers(&done).ok_or(CallError::Forgotten),
+        (Arrival::Unsure(error), _) => Err(error),
+    };
+    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(results)))));
+}
+
+pub(super) fn carry_out_timers(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    tenant: Tenant,
+    mut ops: Vec<TimerChange>,
+) -> Vec<TimerResult> {
+    recurring::name_occurrences(&mut ops);
+    timer::apply(state, &mut cx.timers.overlay, draft, (cx.plans.current(), tenant), ops)
+}
+
+/// When timers are to be looked at next; never while they are switched off.
+pub(super) fn timers_due(cx: &Context) -> Option<Micros> {
+    let first = cx.timers.first_due.filter(|_| cx.flags.is_on(Flag::TimersFire));
+    first.map(|at| at.max(cx.timers.not_before))
+}
+
+/// Pushes the messages that are due.
+pub(super) fn fire_timers(
+    cx: &mut Context,
+    pushes: &mut Pushes,
+    state: &State,
+    vault: &Vault,
+    draft: &mut Draft<'_>,
+) {
+    let now = draft.now();
+    if timers_due(cx).is_none_or(|at| at > now) {
+        return;
+    }
+    if cx.is_full {
+        cx.timers.not_before = Micros(now.0 + FAILED_PAUSE_US);
+        return;
+    }
+    // Each of them fits alone, or it had not been set.
+    let bytes_max = FIRED_BYTES_MAX.min(cx.limits.planning.command_bytes_max);
+    let mut places: Vec<(Tenant, &str, &str)> = Vec::new();
+    let mut due: Table<(Tenant, &str, &str), Vec<StoredTimer<'_>>> = Table::default();
+    let (mut count, mut bytes, mut held, mut runs_max) = (0, 0, 0, RUNS_MAX);
+    for (tenant, queue, stored) in state.stored_timers_due(now) {
+        let timer = stored.view;
+        let is_pending = cx.timers.overlay.is_pending(state, (tenant, queue, timer.key), timer.id);
+        if !is_pending || cx.timers.firing.contains_key(&timer.id) {
+            continue;
+        }
+        if has_message_of(cx, state, now, (tenant, queue, timer.partition)) {
+            held += 1;
+            if held == HELD_MAX {
                 break;
             }
-            let place = (tenant, queue, timer.partition);
-            let of_place = due.entry(place).or_insert_with(|| {
-                places.push(place);
-                Vec::new()
-            });
-            of_place.push(stored);
-            count += 1;
-            bytes += own_bytes;
+            continue;
         }
-        if count == 0 {
-            let next_milli = (now.0.div_euclid(MILLI_US) + 1) * MILLI_US;
-            self.fires_timers = Micros(if held > 0 { next_milli } else { now.0 + PAUSE_US });
-            return;
+        let is_sealed_now =
+            !timer.encrypted && vault.sealing_of(state.queue(tenant, queue)).is_due();
+        let payload = timer.payload.len();
+        let payload = if is_sealed_now { sealed_len_max(payload) } else { payload };
+        let own_bytes =
+            payload + timer.transaction_id.len() + stored.options.bytes() + OVERHEAD_BYTES;
+        if count == FIRED_MAX || (count > 0 && bytes + own_bytes > bytes_max) {
+            runs_max = RUNS_MAX_BEHIND;
+            break;
         }
-        let (mut parts, mut timers_of_parts) = (Vec::with_capacity(places.len()), Vec::new());
-        for (tenant, queue, partition) in places {
-            let timers = due.remove(&(tenant, queue, partition)).unwrap_or_default();
-            let sealing = vault.sealing_of(state.queue(tenant, queue));
-            let (mut part, mut fired) = (empty_part(tenant, queue, partition), Vec::new());
-            for timer in first_run(timers, runs_max) {
-                // What cannot be added waits until the next start or leader: it would fail again each time.
-                let (key, id) = (timer.view.key, timer.view.id);
-                self.firing.insert(id, ());
-                match timer.options.schedule.as_ref().map(recurring::parse).transpose() {
-                    Ok(schedule) if add(&mut part, &timer, sealing) => {
-                        fired.push(Fired {
-                            key: key.to_owned(),
-                            id,
-                            schedule: schedule.map(Box::new),
-                        });
-                    }
-                    Ok(_) => {}
-                    // A later release may know time zones that this one does not.
-                    Err(error) => tracing::error!(queue, key, "cannot push a due timer: {error}"),
-                }
-            }
-            if !fired.is_empty() {
-                // Two of one transactionId are one message.
-                note_leaders(&mut part.items);
-                parts.push(part);
-                timers_of_parts.push(fired);
-            }
-        }
-        // Nobody waits for the answer: what is pushed is what the queue has.
-        let (reply, _) = oneshot::channel();
-        self.push_parts(state, draft, PushCommand { parts, reply }, timers_of_parts);
-    }
-
-    /// Whether a partition has a message of this millisecond, or a later one.
-    fn has_message_of(
-        &self,
-        state: &State,
-        now: Micros,
-        (tenant, queue, partition): (Tenant, &str, &str),
-    ) -> bool {
-        let view = self.overlay.queue(state, tenant, queue);
-        let id =
-            view.and_then(|view| self.overlay.partition(state, tenant, queue, &view, partition));
-        let tip = id.and_then(|id| self.overlay.tip(state, id));
-        let milli = |at: Micros| at.0.div_euclid(MILLI_US);
-        tip.is_some_and(|tip| tip.last_offset >= 0 && milli(tip.last_created) >= milli(now))
-    }
-
-    /// Leaves out of a part what was taken back or set anew, or all of it when timers were switched off meanwhile; whether
-    /// anything is left.
-    pub(super) fn drop_unset(
-        &mut self,
-        state: &State,
-        part: &mut PushPart,
-        fired: &mut Vec<Fired>,
-    ) -> bool {
-        let fires = self.flags.is_on(Flag::TimersFire);
-        let is_set = |timer: &Fired| {
-            let place = (part.tenant, &*part.queue, &*timer.key);
-            fires && self.timers.is_pending(state, place, timer.id)
-        };
-        let kept: Vec<bool> = fired.iter().map(is_set).collect();
-        if kept.iter().all(|is_kept| *is_kept) {
-            return !fired.is_empty();
-        }
-        let (mut items, mut frames, mut start) = (Vec::new(), Vec::new(), 0);
-        for (item, is_kept) in part.items.iter().zip(&kept) {
-            let frame = part.frames.get(start..item.end as usize).unwrap_or_default();
-            start = item.end as usize;
-            if *is_kept {
-                frames.extend_from_slice(frame);
-                let end = u32::try_from(frames.len()).unwrap_or(u32::MAX);
-                items.push(PushPartItem { end, ..*item });
-            }
-        }
-        note_leaders(&mut items);
-        (part.items, part.frames) = (items, frames.into());
-        let mut at = 0;
-        fired.retain(|timer| {
-            let is_kept = kept.get(at).copied().unwrap_or_default();
-            at += 1;
-            if !is_kept {
-                self.firing.remove(&timer.id);
-            }
-            is_kept
+        let place = (tenant, queue, timer.partition);
+        let of_place = due.entry(place).or_insert_with(|| {
+            places.push(place);
+            Vec::new()
         });
-        !fired.is_empty()
+        of_place.push(stored);
+        count += 1;
+        bytes += own_bytes;
     }
-
-    /// The messages of a part are stored by this plan, or were before: their timers are removed or advanced with it.
-    pub(super) fn timers_fired(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        part: &PushPart,
-        fired: &[Fired],
-    ) {
-        for timer in fired {
-            let place = (part.tenant, &*part.queue, &*timer.key);
-            if let Some(schedule) = &timer.schedule {
-                self.advance_timer(state, draft, place, schedule);
-            } else {
-                timer::remove(&mut self.timers, draft, self.proposed + 1, place);
-                self.tallies.timer_fired();
+    if count == 0 {
+        let next_milli = (now.0.div_euclid(MILLI_US) + 1) * MILLI_US;
+        cx.timers.not_before = Micros(if held > 0 { next_milli } else { now.0 + PAUSE_US });
+        return;
+    }
+    let (mut parts, mut timers_of_parts) = (Vec::with_capacity(places.len()), Vec::new());
+    for (tenant, queue, partition) in places {
+        let timers = due.remove(&(tenant, queue, partition)).unwrap_or_default();
+        let sealing = vault.sealing_of(state.queue(tenant, queue));
+        let (mut part, mut fired) = (empty_part(tenant, queue, partition), Vec::new());
+        for timer in first_run(timers, runs_max) {
+            // What cannot be added waits until the next start or leader: it would fail again each time.
+            let (key, id) = (timer.view.key, timer.view.id);
+            cx.timers.firing.insert(id, ());
+            match timer.options.schedule.as_ref().map(recurring::parse).transpose() {
+                Ok(schedule) if add(&mut part, &timer, sealing) => {
+                    fired.push(Fired { key: key.to_owned(), id, schedule: schedule.map(Box::new) });
+                }
+                Ok(_) => {}
+                // A later release may know time zones that this one does not.
+                Err(error) => tracing::error!(queue, key, "cannot push a due timer: {error}"),
             }
-            self.firing.remove(&timer.id);
-        }
-    }
-
-    /// The messages of a part are not pushed now.
-    pub(super) fn timers_failed(&mut self, now: Micros, fired: &[Fired]) {
-        for timer in fired {
-            self.firing.remove(&timer.id);
         }
         if !fired.is_empty() {
-            self.fires_timers = Micros(now.0 + FAILED_PAUSE_US);
+            // Two of one transactionId are one message.
+            note_leaders(&mut part.items);
+            parts.push(part);
+            timers_of_parts.push(fired);
         }
+    }
+    // Nobody waits for the answer: what is pushed is what the queue has.
+    let (reply, _) = oneshot::channel();
+    pushes.push_parts(cx, state, draft, PushCommand { parts, reply }, timers_of_parts);
+}
+
+/// Whether a partition has a message of this millisecond, or a later one.
+fn has_message_of(
+    cx: &Context,
+    state: &State,
+    now: Micros,
+    (tenant, queue, partition): (Tenant, &str, &str),
+) -> bool {
+    let view = cx.overlay.queue(state, tenant, queue);
+    let id = view.and_then(|view| cx.overlay.partition(state, tenant, queue, &view, partition));
+    let tip = id.and_then(|id| cx.overlay.tip(state, id));
+    let milli = |at: Micros| at.0.div_euclid(MILLI_US);
+    tip.is_some_and(|tip| tip.last_offset >= 0 && milli(tip.last_created) >= milli(now))
+}
+
+/// Leaves out of a part what was taken back or set anew, or all of it when timers were switched off meanwhile; whether
+/// anything is left.
+pub(super) fn drop_unset(
+    cx: &mut Context,
+    state: &State,
+    part: &mut PushPart,
+    fired: &mut Vec<Fired>,
+) -> bool {
+    let fires = cx.flags.is_on(Flag::TimersFire);
+    let is_set = |timer: &Fired| {
+        let place = (part.tenant, &*part.queue, &*timer.key);
+        fires && cx.timers.overlay.is_pending(state, place, timer.id)
+    };
+    let kept: Vec<bool> = fired.iter().map(is_set).collect();
+    if kept.iter().all(|is_kept| *is_kept) {
+        return !fired.is_empty();
+    }
+    let (mut items, mut frames, mut start) = (Vec::new(), Vec::new(), 0);
+    for (item, is_kept) in part.items.iter().zip(&kept) {
+        let frame = part.frames.get(start..item.end as usize).unwrap_or_default();
+        start = item.end as usize;
+        if *is_kept {
+            frames.extend_from_slice(frame);
+            let end = u32::try_from(frames.len()).unwrap_or(u32::MAX);
+            items.push(PushPartItem { end, ..*item });
+        }
+    }
+    note_leaders(&mut items);
+    (part.items, part.frames) = (items, frames.into());
+    let mut at = 0;
+    fired.retain(|timer| {
+        let is_kept = kept.get(at).copied().unwrap_or_default();
+        at += 1;
+        if !is_kept {
+            cx.timers.firing.remove(&timer.id);
+        }
+        is_kept
+    });
+    !fired.is_empty()
+}
+
+/// The messages of a part are stored by this plan, or were before: their timers are removed or advanced with it.
+pub(super) fn timers_fired(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    part: &PushPart,
+    fired: &[Fired],
+) {
+    for timer in fired {
+        let place = (part.tenant, &*part.queue, &*timer.key);
+        if let Some(schedule) = &timer.schedule {
+            advance_timer(cx, state, draft, place, schedule);
+        } else {
+            timer::remove(&mut cx.timers.overlay, draft, cx.plans.current(), place);
+            cx.tallies.timer_fired();
+        }
+        cx.timers.firing.remove(&timer.id);
+    }
+}
+
+/// The messages of a part are not pushed now.
+pub(super) fn timers_failed(cx: &mut Context, now: Micros, fired: &[Fired]) {
+    for timer in fired {
+        cx.timers.firing.remove(&timer.id);
+    }
+    if !fired.is_empty() {
+        cx.timers.not_before = Micros(now.0 + FAILED_PAUSE_US);
     }
 }
 

@@ -23,14 +23,18 @@ use queen_record::hash::queue_id;
 use queen_record::ids::{PartitionId, Tenant};
 use queen_state::State;
 
-use super::acks::{self, AckGroup};
+use super::acks::{self, AckFact, AckGroup};
+use super::flags;
+use super::idempotency;
+use super::open_transactions;
 use super::outcome;
 use super::pops::start_of;
+use super::replay;
 use super::requests::{Arrival, RequestId};
 use super::streams;
-use super::transaction_facts::TransactionFacts;
+use super::timers;
 use super::transaction_outcome::{TransactionOutcome, of_refusal};
-use super::{Cycle, Ready, ReplayedLetter, Reply, Table};
+use super::{Context, Ready, ReplayedLetter, Reply, Table};
 
 /// A transaction whose pushes are ready to be planned.
 #[derive(Debug)]
@@ -64,6 +68,12 @@ pub struct PreparedTransaction {
     pub step: Option<(OpenTransactionId, TransactionStep)>,
     /// Whether a position may be beyond the end of its partition.
     pub positions_may_pass_end: bool,
+    /// The part and item of each link, ascending. A link that is a duplicate is left out, and the rest commits.
+    pub links: Vec<(u32, u32)>,
+    /// The group of a `cycle` without a lease. The default is that of the query.
+    pub flush_group: Option<String>,
+    /// Its outcome, unless it repeats a transaction that has committed.
+    pub rollback: Option<Rollback>,
 }
 
 impl PreparedTransaction {
@@ -86,12 +96,35 @@ impl PreparedTransaction {
             idempotency,
             step: None,
             positions_may_pass_end: false,
+            links: Vec::new(),
+            flush_group: None,
+            rollback: None,
         }
     }
 }
 
+/// What the log says about one call or one part of a transaction.
+pub(super) enum Fact {
+    Ack(AckFact),
+    Push(Result<PushFacts, LookupError>),
+}
+
+/// The transactions that wait for the log, by ticket.
+#[derive(Default)]
+pub(super) struct Transactions(Table<u64, PendingTransaction>);
+
+impl Transactions {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn contains(&self, ticket: u64) -> bool {
+        self.0.contains_key(&ticket)
+    }
+}
+
 /// A transaction that is not answered yet.
-pub(super) struct PendingTransaction {
+struct PendingTransaction {
     is_own: bool,
     tenant: Tenant,
     ack_count: usize,
@@ -107,6 +140,8 @@ pub(super) struct PendingTransaction {
     idempotency: Option<(IdempotencyKey, u64)>,
     step: Option<(OpenTransactionId, TransactionStep)>,
     positions_may_pass_end: bool,
+    links: Vec<(u32, u32)>,
+    flush_group: Option<String>,
     /// Answers of the log that are still to come.
     open: usize,
     asked_at: Option<u64>,
@@ -132,9 +167,10 @@ enum Judged {
     NeedLog(Vec<Lookup>),
 }
 
-impl Cycle {
+impl Transactions {
     pub(super) fn transaction(
         &mut self,
+        cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
         transaction: PreparedTransaction,
@@ -155,29 +191,37 @@ impl Cycle {
             idempotency,
             step,
             positions_may_pass_end,
+            links,
+            flush_group,
+            rollback,
         } = transaction;
         // A key is remembered for longer than a request, and by every leader.
         let request = request.filter(|_| idempotency.is_none());
-        match self.requests.arrives(request) {
+        match cx.requests.arrives(request) {
             Arrival::New => {}
-            Arrival::Unsure(error) => return self.answer_transaction(draft, reply, Err(error)),
+            Arrival::Unsure(error) => return answer_transaction(cx, draft, reply, Err(error)),
             Arrival::Done(done) => {
                 let answer =
                     outcome::transaction(&done).map(Into::into).ok_or(CallError::Forgotten);
-                return self.answer_transaction(draft, reply, answer);
+                return answer_transaction(cx, draft, reply, answer);
             }
         }
         let ack_count = acks.len();
         let acks = acks.into_iter().map(|ack| (Some(ack.group), ack.item));
-        let (groups, strays) = acks::group_items(tenant, self.is_full, acks);
-        if !strays.is_empty() {
-            // The partition of a committed transaction may have been deleted since.
-            if let Some(answer) = idempotency.and_then(|key| self.check_key(state, draft, key)) {
-                return self.answer_transaction(draft, reply, answer);
+        let (groups, strays) = acks::group_items(tenant, cx.is_full, acks);
+        let stray = || rolled_back(RollbackReason::BadRequest, acks::NO_PARTITION_ID);
+        if let Some(outcome) = rollback
+            .map(TransactionOutcome::RolledBack)
+            .or_else(|| (!strays.is_empty()).then(stray))
+        {
+            // What a committed transaction names may have been deleted since.
+            if let Some(answer) =
+                idempotency.and_then(|key| idempotency::check_key(cx, state, draft, key))
+            {
+                return answer_transaction(cx, draft, reply, answer);
             }
-            self.requests.ended(request);
-            let outcome = rolled_back(RollbackReason::BadRequest, acks::NO_PARTITION_ID);
-            return self.answer_transaction(draft, reply, Ok(outcome));
+            cx.requests.ended(request);
+            return answer_transaction(cx, draft, reply, Ok(outcome));
         }
         let pending = PendingTransaction {
             is_own,
@@ -195,394 +239,423 @@ impl Cycle {
             idempotency,
             step,
             positions_may_pass_end,
+            links,
+            flush_group,
             open: 0,
             asked_at: None,
             failed: None,
             reply,
         };
-        let ticket = self.ticket();
-        self.decide_transaction(state, draft, ticket, pending);
+        let ticket = cx.lookups.ticket();
+        self.decide_transaction(cx, state, draft, ticket, pending);
     }
 
     fn decide_transaction(
         &mut self,
+        cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
         ticket: u64,
         mut pending: PendingTransaction,
     ) {
         // Checked again after each lookup, because a duplicate may have committed meanwhile.
-        if let Some(answer) = pending.idempotency.and_then(|key| self.check_key(state, draft, key))
+        if let Some(answer) =
+            pending.idempotency.and_then(|key| idempotency::check_key(cx, state, draft, key))
         {
-            self.decided(pending.asked_at);
-            return self.answer_transaction(draft, pending.reply, answer);
+            cx.decided(pending.asked_at);
+            return answer_transaction(cx, draft, pending.reply, answer);
         }
         // Here, as something may be switched off while the log is asked.
-        let allowed = self
-            .check_keys(pending.tenant, &pending.kv)
-            .and(self.check_timers(&pending.timers))
+        let allowed = flags::check_keys(cx, pending.tenant, &pending.kv)
+            .and(flags::check_timers(cx, &pending.timers))
             .and_then(|()| {
-                self.resolve_timers(state, draft.now(), pending.tenant, &mut pending.timers)
+                timers::resolve_timers(cx, state, draft.now(), pending.tenant, &mut pending.timers)
             });
         if let Err(disabled) = allowed
             && !pending.is_own
         {
-            self.requests.ended(pending.request);
-            self.decided(pending.asked_at);
-            return self.answer_transaction(draft, pending.reply, Err(disabled));
+            cx.requests.ended(pending.request);
+            cx.decided(pending.asked_at);
+            return answer_transaction(cx, draft, pending.reply, Err(disabled));
         }
-        let judged = self.judge_transaction(state, draft, ticket, &pending);
+        let judged = judge_transaction(cx, state, draft, ticket, &pending);
         let outcome = match judged {
             Judged::NeedLog(lookups) => {
                 pending.open = lookups.len();
                 if pending.asked_at.is_none() {
                     // The overlay holds every hash that comes later, so each is asked for at most once.
-                    pending.asked_at = Some(self.applied);
-                    *self.asked.entry(self.applied).or_default() += 1;
+                    pending.asked_at = Some(cx.hashes.keep_from(cx.plans.applied()));
                 }
-                self.lookups.extend(lookups);
-                self.transactions.insert(ticket, pending);
+                cx.lookups.extend(lookups);
+                self.0.insert(ticket, pending);
                 return;
             }
             Judged::Ends(outcome) => outcome,
             Judged::Holds(acks, steps, duplicates) => {
-                self.carry_out_transaction(state, draft, &mut pending, (&acks, steps), &duplicates)
+                carry_out_transaction(cx, state, draft, &mut pending, (&acks, steps), &duplicates)
             }
         };
         if let TransactionOutcome::Committed { acks, parts, kv, timers, cycle } = &outcome {
             let encoded = || outcome::of_transaction((acks, parts), kv, timers, cycle.as_deref());
             if let Some((key, _)) = pending.idempotency {
-                self.store_outcome(state, draft, key, &encoded());
+                idempotency::store_outcome(cx, state, draft, key, &encoded());
             } else if let Some(request) = pending.request {
                 draft.remember(request.id, encoded());
             }
         } else {
-            self.requests.ended(pending.request);
+            cx.requests.ended(pending.request);
         }
-        self.decided(pending.asked_at);
-        self.answer_transaction(draft, pending.reply, Ok(outcome));
-    }
-
-    fn answer_transaction(
-        &mut self,
-        draft: &Draft<'_>,
-        reply: Reply<TransactionOutcome>,
-        outcome: Result<TransactionOutcome, CallError>,
-    ) {
-        let changes = matches!(outcome, Ok(TransactionOutcome::Committed { .. }));
-        let answer = Ready::Done(Box::new(move || drop(reply.send(outcome))));
-        if changes {
-            // Cursor rows join this plan when it is finished.
-            self.after_this(answer);
-        } else {
-            self.after_plan(draft, answer);
-        }
-    }
-
-    /// Judges everything in the order acks, pushes, positions, keys; changes nothing.
-    fn judge_transaction(
-        &mut self,
-        state: &State,
-        draft: &Draft<'_>,
-        ticket: u64,
-        pending: &PendingTransaction,
-    ) -> Judged {
-        if let Err(outcome) =
-            self.judge_letters(state, pending.tenant, &pending.letters, &pending.parts)
-        {
-            return Judged::Ends(outcome);
-        }
-        if let Some(cycle) = &pending.cycle
-            && let Err(outcome) = self.judge_cycle(state, draft.now(), pending.tenant, cycle)
-        {
-            return Judged::Ends(outcome);
-        }
-        if let Some(step) = &pending.step
-            && let Err(refusal) =
-                self.judge_step(state, (pending.tenant, draft.now()), step, &pending.positions)
-        {
-            return Judged::Ends(TransactionOutcome::RolledBack(of_refusal(&refusal)));
-        }
-        let acks = match self.bundle_acks(state, pending) {
-            Ok(acks) => acks,
-            Err(rollback) => return Judged::Ends(TransactionOutcome::RolledBack(rollback)),
-        };
-        let mut lookups = Vec::new();
-        let mut steps = Vec::new();
-        match self.engine.judge_transaction(state, draft.now(), &acks) {
-            BundleVerdict::Holds(found) => steps = found,
-            BundleVerdict::Refused { at, result } => {
-                let partition = acks.get(at).map_or(PartitionId(0), |(ack, _)| ack.call.partition);
-                let rollback = rejected_ack(partition, &result);
-                return Judged::Ends(TransactionOutcome::RolledBack(rollback));
-            }
-            BundleVerdict::TooLarge(refusal) => {
-                let rollback = of_refusal(&refusal);
-                return Judged::Ends(TransactionOutcome::RolledBack(rollback));
-            }
-            BundleVerdict::NeedLog(questions) => {
-                for (at, question) in questions {
-                    let Some((ack, _)) = acks.get(at) else { continue };
-                    let partition = ack.call.partition;
-                    let of = Known::of(state, partition);
-                    lookups.push(Lookup::Ack { ack: (ticket, at), of, question });
-                }
-            }
-        }
-        // While the log is asked about acks, these only ask too: whatever is wrong with the acks is said first.
-        let are_acks_open = !lookups.is_empty();
-        let mut duplicates = Duplicates::new();
-        let pushes =
-            self.judge_pushes(state, draft, ticket, pending, (&mut lookups, &mut duplicates));
-        if let Err(outcome) = pushes.and_then(|()| {
-            self.judge_positions(state, pending).map_err(TransactionOutcome::RolledBack)
-        }) && !are_acks_open
-        {
-            return Judged::Ends(outcome);
-        }
-        if !lookups.is_empty() {
-            return Judged::NeedLog(lookups);
-        }
-        match kv::judge(state, &self.kv, draft, pending.tenant, &pending.kv) {
-            Ok(_) => Judged::Holds(acks, steps, duplicates),
-            Err(refused) => Judged::Ends(TransactionOutcome::KeyRefused(refused)),
-        }
-    }
-
-    /// The acknowledgments with their groups and queues as they are now.
-    fn bundle_acks(
-        &mut self,
-        state: &State,
-        pending: &PendingTransaction,
-    ) -> Result<Vec<(GroupAcks, AckFacts)>, Rollback> {
-        let mut acks = Vec::with_capacity(pending.groups.len());
-        for (group, facts) in &pending.groups {
-            let partition = group.call.partition;
-            let found = self.queue_of_partition(state, pending.tenant, partition);
-            let Some((queue, view)) = found else {
-                let error =
-                    format!("transaction rolled back: no partition {partition}, so no lease on it");
-                return Err(Rollback { reason: RollbackReason::RejectedAck, error });
-            };
-            let name = group.name.as_deref().unwrap_or(QUEUE_MODE);
-            check_names(queue, name).map_err(|refusal| of_refusal(&refusal))?;
-            let id = self.engine.group(pending.tenant, queue, name);
-            if let Some(error) = self.wrong_group(state, (id, name), &group.call) {
-                let error = format!("transaction rolled back: {error}");
-                return Err(Rollback { reason: RollbackReason::RejectedAck, error });
-            }
-            let ack = GroupAcks::new(id, view, group.call.clone());
-            acks.push((ack, facts.clone()));
-        }
-        Ok(acks)
-    }
-
-    fn judge_pushes(
-        &mut self,
-        state: &State,
-        draft: &Draft<'_>,
-        ticket: u64,
-        pending: &PendingTransaction,
-        (lookups, duplicates): (&mut Vec<Lookup>, &mut Duplicates),
-    ) -> Result<(), TransactionOutcome> {
-        let pushed: usize = pending.parts.iter().map(|(part, _)| part.bytes()).sum();
-        let kept = streams::bytes_of(pending.cycle.as_ref());
-        let bytes = pushed + kept + super::timers::bytes_of(&pending.timers);
-        let max = self.limits.planning.command_bytes_max;
-        if bytes > max {
-            let rollback = of_refusal(&Refusal::TooLarge { bytes, max });
-            return Err(TransactionOutcome::RolledBack(rollback));
-        }
-        if !pending.copies.is_empty() {
-            return Ok(());
-        }
-        let context = self.push_context(state);
-        for (at, (part, facts)) in pending.parts.iter().enumerate() {
-            match context.judge(draft.now(), part, facts) {
-                PushJudged::Decided(stored) if pending.adds_to().is_some() => {
-                    duplicates.push(stored);
-                }
-                PushJudged::Decided(stored) => {
-                    if let Some(original) = stored.into_iter().flatten().next() {
-                        return Err(duplicate(part, original));
-                    }
-                }
-                PushJudged::Refused(refusal) => {
-                    return Err(TransactionOutcome::RolledBack(of_refusal(&refusal)));
-                }
-                PushJudged::NeedLog(partition, questions) => {
-                    let route = queue_id(part.tenant, &part.queue);
-                    let (push, of) = ((ticket, at), Known::of(state, partition));
-                    lookups.push(Lookup::Originals { push, of, route, questions });
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn judge_positions(&self, state: &State, pending: &PendingTransaction) -> Result<(), Rollback> {
-        if pending.positions.is_empty() {
-            return Ok(());
-        }
-        let tenant = pending.tenant;
-        // What the transaction adds: messages per partition, and queues that may come to be with it.
-        let mut more: Table<(&str, &str), usize> = Table::default();
-        let mut pushed: Table<&str, ()> = Table::default();
-        for (part, _) in &pending.parts {
-            *more.entry((&*part.queue, &*part.partition)).or_default() += part.items.len();
-            pushed.insert(&*part.queue, ());
-        }
-        for position in &pending.positions {
-            check_names(&position.queue, &position.group)
-                .map_err(|refusal| of_refusal(&refusal))?;
-            check_names(&position.queue, &position.partition)
-                .map_err(|refusal| of_refusal(&refusal))?;
-            check_note(position.note.as_deref()).map_err(|refusal| of_refusal(&refusal))?;
-            let view = self.overlay.queue(state, tenant, &position.queue);
-            if view.is_none() && !pushed.contains_key(&*position.queue) {
-                let error = format!("transaction rolled back: no queue {:?}", position.queue);
-                return Err(Rollback { reason: RollbackReason::QueueNotFound, error });
-            }
-            let id = view.and_then(|view| {
-                let (queue, partition) = (&position.queue, &position.partition);
-                self.overlay.partition(state, tenant, queue, &view, partition)
-            });
-            let tip =
-                id.and_then(|id| self.overlay.tip(state, id)).map_or(-1, |tip| tip.last_offset);
-            let more = more.get(&(&*position.queue, &*position.partition)).copied().unwrap_or(0);
-            let end = u64::try_from(tip + 1).unwrap_or(0) + more as u64;
-            if let Some(offset) = position.offset.filter(|offset| offset.0 > end)
-                && !pending.positions_may_pass_end
-            {
-                let error = format!(
-                    "transaction rolled back: position {offset} is beyond the end of partition {:?}, {end}",
-                    position.partition
-                );
-                return Err(Rollback { reason: RollbackReason::BadRequest, error });
-            }
-        }
-        Ok(())
-    }
-
-    fn carry_out_transaction(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        pending: &mut PendingTransaction,
-        (acks, steps): (&[(GroupAcks, AckFacts)], Vec<BundleStep>),
-        duplicates: &Duplicates,
-    ) -> TransactionOutcome {
-        let (tenant, ops) = (pending.tenant, std::mem::take(&mut pending.kv));
-        // First, while nothing is changed: what was judged a moment ago is judged the same.
-        let judged = pending.cycle.take().map(|cycle| {
-            let judged = self.judge_cycle(state, draft.now(), tenant, &cycle);
-            judged.map(|judged| (cycle, judged))
-        });
-        let cycle = match judged.transpose() {
-            Ok(cycle) => cycle,
-            Err(outcome) => return outcome,
-        };
-        let kv = match kv::judge(state, &self.kv, draft, tenant, &ops) {
-            Ok(judged) => judged.carry_out(draft, &mut self.kv, self.proposed + 1, tenant),
-            Err(refused) => return TransactionOutcome::KeyRefused(refused),
-        };
-        let cycle = cycle.map(|cycle| Box::new(self.carry_out_cycle(state, draft, cycle)));
-        let settled = self.engine.settle_transaction(state, draft, acks, steps);
-        let mut done = vec![AckDone::default(); pending.ack_count];
-        for ((group, _), results) in pending.groups.iter().zip(&settled) {
-            acks::put_done(&mut done, &group.items, results);
-        }
-        let mut letters = std::mem::take(&mut pending.letters);
-        let copies =
-            self.plan_copies(state, (tenant, &mut letters), &pending.copies, &mut pending.parts);
-        let mut parts = Vec::with_capacity(pending.parts.len());
-        for (at, (part, _)) in (0_u32..).zip(&pending.parts) {
-            let stored =
-                duplicates.get(at as usize).map_or_else(|| copies.stored(at), Vec::as_slice);
-            let verdicts = self.push_context(state).carry_out(draft, part, stored);
-            if let Some(id) = pending.adds_to() {
-                self.add_uncommitted(state, draft, id, (part, &verdicts));
-            }
-            parts.push(verdicts);
-        }
-        let mut positions = std::mem::take(&mut pending.positions);
-        if let Some(step) = pending.step.take() {
-            positions = self.carry_out_step(state, draft, (tenant, step), positions);
-        }
-        for position in positions {
-            self.set_position(state, draft, pending.tenant, position);
-        }
-        self.move_letters(state, draft, (tenant, letters), (copies, &parts), &pending.parts);
-        let timers = std::mem::take(&mut pending.timers);
-        let timers = self.carry_out_timers(state, draft, tenant, timers);
-        TransactionOutcome::Committed { acks: done, parts, kv, timers, cycle }
-    }
-
-    fn set_position(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        tenant: Tenant,
-        position: PositionSet,
-    ) {
-        let plan = self.proposed + 1;
-        let PositionSet { queue, partition, group, offset, note, subscribe } = position;
-        if let Some(subscribe) = subscribe {
-            let since = draft.now();
-            let terms = GroupTerms { start: start_of(&subscribe), since, conflation: false };
-            let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
-            let entered = catalog.register(draft, (tenant, &queue), &group, terms);
-            debug_assert!(entered.is_ok(), "its names were judged");
-        }
-        let Some(view) = self.overlay.queue(state, tenant, &queue) else { return };
-        let known = self.overlay.partition(state, tenant, &queue, &view, &partition);
-        let engine_group = self.engine.group(tenant, &queue, &group);
-        let now = draft.now();
-        match (offset, known) {
-            (Some(offset), known) => {
-                let id = known.unwrap_or_else(|| {
-                    self.push_context(state).make_partition(
-                        draft,
-                        tenant,
-                        (&queue, &view),
-                        &partition,
-                    )
-                });
-                let place = (Place::Next(offset), note);
-                self.engine.move_cursor(state, (id, engine_group), view.route, place, now);
-            }
-            (None, Some(id)) => {
-                self.engine.forget_cursor(state, draft, (id, engine_group), plan);
-            }
-            (None, None) => {}
-        }
+        cx.decided(pending.asked_at);
+        answer_transaction(cx, draft, pending.reply, Ok(outcome));
     }
 
     /// A fact for a transaction arrived; with the last of them it is decided.
     pub(super) fn transaction_fact(
         &mut self,
+        cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
-        ticket: u64,
-        put: Result<impl FnOnce(&mut dyn TransactionFacts), LookupError>,
+        (ticket, at): (u64, usize),
+        fact: Fact,
     ) {
-        let Some(mut pending) = self.transactions.remove(&ticket) else { return };
-        match put {
-            Ok(put) => {
-                put(&mut pending);
+        let Some(mut pending) = self.0.remove(&ticket) else { return };
+        let added = match fact {
+            Fact::Ack(fact) => pending.groups.get_mut(at).map(|(_, facts)| fact.add_to(facts)),
+            Fact::Push(found) => {
+                pending.parts.get_mut(at).map(|(_, facts)| found.map(|it| facts.extend(it)))
             }
-            Err(error) => pending.failed = Some(self.lookup_failed(&error)),
+        };
+        if let Some(Err(error)) = added {
+            pending.failed = Some(cx.lookups.failed(&error));
         }
         pending.open -= 1;
         if pending.open > 0 {
-            self.transactions.insert(ticket, pending);
+            self.0.insert(ticket, pending);
         } else if let Some(error) = pending.failed.take() {
-            self.requests.ended(pending.request);
-            self.decided(pending.asked_at);
-            self.answer_transaction(draft, pending.reply, Err(error));
+            cx.requests.ended(pending.request);
+            cx.decided(pending.asked_at);
+            answer_transaction(cx, draft, pending.reply, Err(error));
         } else {
-            self.decide_transaction(state, draft, ticket, pending);
+            self.decide_transaction(cx, state, draft, ticket, pending);
         }
+    }
+}
+
+fn answer_transaction(
+    cx: &mut Context,
+    draft: &Draft<'_>,
+    reply: Reply<TransactionOutcome>,
+    outcome: Result<TransactionOutcome, CallError>,
+) {
+    let changes = matches!(outcome, Ok(TransactionOutcome::Committed { .. }));
+    let answer = Ready::Done(Box::new(move || drop(reply.send(outcome))));
+    if changes {
+        // Cursor rows join this plan when it is finished.
+        cx.plans.after_this(answer);
+    } else {
+        cx.plans.after_plan(draft, answer);
+    }
+}
+
+/// Judges everything in the order acks, pushes, positions, keys; changes nothing.
+fn judge_transaction(
+    cx: &mut Context,
+    state: &State,
+    draft: &Draft<'_>,
+    ticket: u64,
+    pending: &PendingTransaction,
+) -> Judged {
+    if let Err(outcome) = replay::judge_letters(
+        cx,
+        state,
+        (pending.tenant, &pending.letters),
+        &pending.copies,
+        &pending.parts,
+    ) {
+        return Judged::Ends(outcome);
+    }
+    if let Some(cycle) = &pending.cycle
+        && let Err(outcome) = streams::judge_cycle(
+            cx,
+            state,
+            draft.now(),
+            pending.tenant,
+            (cycle, pending.flush_group.as_deref()),
+        )
+    {
+        return Judged::Ends(outcome);
+    }
+    if let Some(step) = &pending.step
+        && let Err(refusal) = open_transactions::judge_step(
+            cx,
+            state,
+            (pending.tenant, draft.now()),
+            step,
+            &pending.positions,
+        )
+    {
+        return Judged::Ends(TransactionOutcome::RolledBack(of_refusal(&refusal)));
+    }
+    let acks = match bundle_acks(cx, state, pending) {
+        Ok(acks) => acks,
+        Err(rollback) => return Judged::Ends(TransactionOutcome::RolledBack(rollback)),
+    };
+    let mut lookups = Vec::new();
+    let mut steps = Vec::new();
+    match cx.engine.judge_transaction(state, draft.now(), &acks) {
+        BundleVerdict::Holds(found) => steps = found,
+        BundleVerdict::Refused { at, result } => {
+            let partition = acks.get(at).map_or(PartitionId(0), |(ack, _)| ack.call.partition);
+            let rollback = rejected_ack(partition, &result);
+            return Judged::Ends(TransactionOutcome::RolledBack(rollback));
+        }
+        BundleVerdict::TooLarge(refusal) => {
+            let rollback = of_refusal(&refusal);
+            return Judged::Ends(TransactionOutcome::RolledBack(rollback));
+        }
+        BundleVerdict::NeedLog(questions) => {
+            for (at, question) in questions {
+                let Some((ack, _)) = acks.get(at) else { continue };
+                let partition = ack.call.partition;
+                let of = Known::of(state, partition);
+                lookups.push(Lookup::Ack { ack: (ticket, at), of, question });
+            }
+        }
+    }
+    // While the log is asked about acks, these only ask too: whatever is wrong with the acks is said first.
+    let are_acks_open = !lookups.is_empty();
+    let mut duplicates = Duplicates::new();
+    let pushes = judge_pushes(cx, state, draft, ticket, pending, (&mut lookups, &mut duplicates));
+    if let Err(outcome) = pushes
+        .and_then(|()| judge_positions(cx, state, pending).map_err(TransactionOutcome::RolledBack))
+        && !are_acks_open
+    {
+        return Judged::Ends(outcome);
+    }
+    if !lookups.is_empty() {
+        return Judged::NeedLog(lookups);
+    }
+    match kv::judge(state, &cx.kv, draft, pending.tenant, &pending.kv) {
+        Ok(_) => Judged::Holds(acks, steps, duplicates),
+        Err(refused) => Judged::Ends(TransactionOutcome::KeyRefused(refused)),
+    }
+}
+
+/// The acknowledgments with their groups and queues as they are now.
+fn bundle_acks(
+    cx: &mut Context,
+    state: &State,
+    pending: &PendingTransaction,
+) -> Result<Vec<(GroupAcks, AckFacts)>, Rollback> {
+    let mut acks = Vec::with_capacity(pending.groups.len());
+    for (group, facts) in &pending.groups {
+        let partition = group.call.partition;
+        let found = cx.queue_of_partition(state, pending.tenant, partition);
+        let Some((queue, view)) = found else {
+            let error =
+                format!("transaction rolled back: no partition {partition}, so no lease on it");
+            return Err(Rollback { reason: RollbackReason::RejectedAck, error });
+        };
+        let name = group.name.as_deref().unwrap_or(QUEUE_MODE);
+        check_names(queue, name).map_err(|refusal| of_refusal(&refusal))?;
+        let id = cx.engine.group(pending.tenant, queue, name);
+        if let Some(error) = acks::wrong_group(cx, state, (id, name), &group.call) {
+            let error = format!("transaction rolled back: {error}");
+            return Err(Rollback { reason: RollbackReason::RejectedAck, error });
+        }
+        let ack = GroupAcks::new(id, view, group.call.clone());
+        acks.push((ack, facts.clone()));
+    }
+    Ok(acks)
+}
+
+fn judge_pushes(
+    cx: &mut Context,
+    state: &State,
+    draft: &Draft<'_>,
+    ticket: u64,
+    pending: &PendingTransaction,
+    (lookups, duplicates): (&mut Vec<Lookup>, &mut Duplicates),
+) -> Result<(), TransactionOutcome> {
+    let pushed: usize = pending.parts.iter().map(|(part, _)| part.bytes()).sum();
+    let kept = streams::bytes_of(pending.cycle.as_ref());
+    let bytes = pushed + kept + timers::bytes_of(&pending.timers);
+    let max = cx.limits.planning.command_bytes_max;
+    if bytes > max {
+        let rollback = of_refusal(&Refusal::TooLarge { bytes, max });
+        return Err(TransactionOutcome::RolledBack(rollback));
+    }
+    if !pending.copies.is_empty() {
+        return Ok(());
+    }
+    let context = cx.push_context(state);
+    for (at, (part, facts)) in pending.parts.iter().enumerate() {
+        match context.judge(draft.now(), part, facts) {
+            PushJudged::Decided(stored) if pending.adds_to().is_some() => {
+                duplicates.push(stored);
+            }
+            PushJudged::Decided(stored) => {
+                let is_link = |item| {
+                    u32::try_from(at)
+                        .is_ok_and(|at| pending.links.binary_search(&(at, item)).is_ok())
+                };
+                let mut repeated =
+                    (0..).zip(&stored).filter(|(item, it)| it.is_some() && !is_link(*item));
+                if let Some((_, Some(original))) = repeated.next() {
+                    return Err(duplicate(part, *original));
+                }
+                duplicates.extend((!pending.links.is_empty()).then_some(stored));
+            }
+            PushJudged::Refused(refusal) => {
+                return Err(TransactionOutcome::RolledBack(of_refusal(&refusal)));
+            }
+            PushJudged::NeedLog(partition, questions) => {
+                let route = queue_id(part.tenant, &part.queue);
+                let (push, of) = ((ticket, at), Known::of(state, partition));
+                lookups.push(Lookup::Originals { push, of, route, questions });
+            }
+        }
+    }
+    Ok(())
+}
+
+fn judge_positions(
+    cx: &Context,
+    state: &State,
+    pending: &PendingTransaction,
+) -> Result<(), Rollback> {
+    if pending.positions.is_empty() {
+        return Ok(());
+    }
+    let tenant = pending.tenant;
+    // What the transaction adds: messages per partition, and queues that may come to be with it.
+    let mut more: Table<(&str, &str), usize> = Table::default();
+    let mut pushed: Table<&str, ()> = Table::default();
+    for (part, _) in &pending.parts {
+        *more.entry((&*part.queue, &*part.partition)).or_default() += part.items.len();
+        pushed.insert(&*part.queue, ());
+    }
+    for position in &pending.positions {
+        check_names(&position.queue, &position.group).map_err(|refusal| of_refusal(&refusal))?;
+        check_names(&position.queue, &position.partition)
+            .map_err(|refusal| of_refusal(&refusal))?;
+        check_note(position.note.as_deref()).map_err(|refusal| of_refusal(&refusal))?;
+        let view = cx.overlay.queue(state, tenant, &position.queue);
+        if view.is_none() && !pushed.contains_key(&*position.queue) {
+            let error = format!("transaction rolled back: no queue {:?}", position.queue);
+            return Err(Rollback { reason: RollbackReason::QueueNotFound, error });
+        }
+        let id = view.and_then(|view| {
+            let (queue, partition) = (&position.queue, &position.partition);
+            cx.overlay.partition(state, tenant, queue, &view, partition)
+        });
+        let tip = id.and_then(|id| cx.overlay.tip(state, id)).map_or(-1, |tip| tip.last_offset);
+        let more = more.get(&(&*position.queue, &*position.partition)).copied().unwrap_or(0);
+        let end = u64::try_from(tip + 1).unwrap_or(0) + more as u64;
+        if let Some(offset) = position.offset.filter(|offset| offset.0 > end)
+            && !pending.positions_may_pass_end
+        {
+            let error = format!(
+                "transaction rolled back: position {offset} is beyond the end of partition {:?}, {end}",
+                position.partition
+            );
+            return Err(Rollback { reason: RollbackReason::BadRequest, error });
+        }
+    }
+    Ok(())
+}
+
+fn carry_out_transaction(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    pending: &mut PendingTransaction,
+    (acks, steps): (&[(GroupAcks, AckFacts)], Vec<BundleStep>),
+    duplicates: &Duplicates,
+) -> TransactionOutcome {
+    let (tenant, ops) = (pending.tenant, std::mem::take(&mut pending.kv));
+    // First, while nothing is changed: what was judged a moment ago is judged the same.
+    let judged = pending.cycle.take().map(|cycle| {
+        let judged = streams::judge_cycle(
+            cx,
+            state,
+            draft.now(),
+            tenant,
+            (&cycle, pending.flush_group.as_deref()),
+        );
+        judged.map(|judged| (cycle, judged))
+    });
+    let cycle = match judged.transpose() {
+        Ok(cycle) => cycle,
+        Err(outcome) => return outcome,
+    };
+    let kv = match kv::judge(state, &cx.kv, draft, tenant, &ops) {
+        Ok(judged) => judged.carry_out(draft, &mut cx.kv, cx.plans.current(), tenant),
+        Err(refused) => return TransactionOutcome::KeyRefused(refused),
+    };
+    let cycle = cycle.map(|cycle| Box::new(streams::carry_out_cycle(cx, state, draft, cycle)));
+    let settled = cx.engine.settle_transaction(state, draft, acks, steps);
+    let mut done = vec![AckDone::default(); pending.ack_count];
+    for ((group, _), results) in pending.groups.iter().zip(&settled) {
+        acks::put_done(&mut done, &group.items, results);
+    }
+    let mut letters = std::mem::take(&mut pending.letters);
+    let copies =
+        replay::plan_copies(cx, state, (tenant, &mut letters), &pending.copies, &mut pending.parts);
+    let mut parts = Vec::with_capacity(pending.parts.len());
+    for (at, (part, _)) in (0_u32..).zip(&pending.parts) {
+        let stored = duplicates.get(at as usize).map_or_else(|| copies.stored(at), Vec::as_slice);
+        let verdicts = cx.push_context(state).carry_out(draft, part, stored);
+        if let Some(id) = pending.adds_to() {
+            open_transactions::add_uncommitted(cx, state, draft, id, (part, &verdicts));
+        }
+        parts.push(verdicts);
+    }
+    let mut positions = std::mem::take(&mut pending.positions);
+    if let Some(step) = pending.step.take() {
+        positions = open_transactions::carry_out_step(cx, state, draft, (tenant, step), positions);
+    }
+    for position in positions {
+        set_position(cx, state, draft, pending.tenant, position);
+    }
+    replay::move_letters(cx, state, draft, (tenant, letters), (copies, &parts), &pending.parts);
+    let timers = std::mem::take(&mut pending.timers);
+    let timers = timers::carry_out_timers(cx, state, draft, tenant, timers);
+    TransactionOutcome::Committed { acks: done, parts, kv, timers, cycle }
+}
+
+fn set_position(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    tenant: Tenant,
+    position: PositionSet,
+) {
+    let plan = cx.plans.current();
+    let PositionSet { queue, partition, group, offset, note, subscribe } = position;
+    if let Some(subscribe) = subscribe {
+        let since = draft.now();
+        let terms = GroupTerms { start: start_of(&subscribe), since, conflation: false };
+        let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
+        let entered = catalog.register(draft, (tenant, &queue), &group, terms);
+        debug_assert!(entered.is_ok(), "its names were judged");
+    }
+    let Some(view) = cx.overlay.queue(state, tenant, &queue) else { return };
+    let known = cx.overlay.partition(state, tenant, &queue, &view, &partition);
+    let engine_group = cx.engine.group(tenant, &queue, &group);
+    let now = draft.now();
+    match (offset, known) {
+        (Some(offset), known) => {
+            let id = known.unwrap_or_else(|| {
+                cx.push_context(state).make_partition(draft, tenant, (&queue, &view), &partition)
+            });
+            let place = (Place::Next(offset), note);
+            cx.engine.move_cursor(state, (id, engine_group), view.route, place, now);
+        }
+        (None, Some(id)) => {
+            cx.engine.forget_cursor(state, draft, (id, engine_group), plan);
+        }
+        (None, None) => {}
     }
 }
 
@@ -613,14 +686,4 @@ fn duplicate(part: &PushPart, original: Original) -> TransactionOutcome {
         part.queue, part.partition, original.offset
     );
     TransactionOutcome::Duplicate(Rollback { reason: RollbackReason::Duplicate, error }, original)
-}
-
-impl TransactionFacts for PendingTransaction {
-    fn of_ack(&mut self, at: usize) -> Option<&mut AckFacts> {
-        self.groups.get_mut(at).map(|(_, facts)| facts)
-    }
-
-    fn of_push(&mut self, at: usize) -> Option<&mut PushFacts> {
-        self.parts.get_mut(at).map(|(_, facts)| facts)
-    }
 }

@@ -63,6 +63,16 @@ impl Filter {
         })
     }
 
+    /// Whether it can exclude a partition by its name or that of its queue.
+    pub fn reads_names(&self) -> bool {
+        self.conditions.iter().any(|it| matches!(it.field, Field::Queue | Field::Partition))
+    }
+
+    /// Whether it has a condition on a header.
+    pub fn reads_headers(&self) -> bool {
+        self.conditions.iter().any(|it| matches!(it.field, Field::Header(_)))
+    }
+
     /// How many times an evaluation reads a message at most.
     pub fn passes(&self) -> usize {
         self.conditions.iter().filter(|it| matches!(it.field, Field::Data(_))).count().max(1)

@@ -190,6 +190,14 @@ impl<'de> Fields<'de> for Named<'de> {
     const NAME: &'static str = "an object with \"queue\" and \"options\"";
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
+        if name == "from" {
+            return match map.next_value::<Option<Raw<'de>>>()? {
+                None => Ok(()),
+                Some(_) => Err(serde::de::Error::custom(
+                    "from is not supported: a queue cannot read from other queues; use a consumer group with where",
+                )),
+            };
+        }
         let Some(name) = names().find(|known| *known == name) else {
             if self.1 < UNKNOWN_MAX {
                 self.1 += 1;

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use queen_api::{Api, LimitScope, LimitsChanged};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::options::SubscribeDefault;
 use queen_http_core::warning::{quoted, warn};
 use queen_http_core::wire::{self, ErrorResponse};
 use queen_http_core::{routes, shared};
@@ -161,10 +162,14 @@ pub(crate) struct LimitsRow {
 /// Count the workers that a group can use.
 ///
 /// A partition is leased to one worker at a time, so more than `deliverablePartitions` workers would be idle. Partitions that
-/// are paused, held, delayed or waiting for a retry do not count. See [Autoscaling](autoscaling.md).
+/// are paused, held, delayed or waiting for a retry do not count. A group that has not popped yet is counted from where it would
+/// start: with `new` that gives 0, and a warning. See [Autoscaling](autoscaling.md).
 #[utoipa::path(
     get, path = "/api/v1/resources/queues/{queue}/demand", tag = "consumer groups", operation_id = "Demand",
-    params(("consumerGroup" = Option<String>, Query, description = "Default: queue mode")),
+    params(
+        ("consumerGroup" = Option<String>, Query, description = "Default: queue mode"),
+        ("subscriptionMode" = Option<String>, Query, description = "`all` or `new`, as the group's first pop will send it. Default: as for a pop"),
+    ),
     responses(
         (status = 200, body = DemandResponse<'static>, description = "The counts, from all partitions"),
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
@@ -173,11 +178,27 @@ pub(crate) struct LimitsRow {
 async fn demand<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
     let LimitScope { queue, group, .. } = scope(call, queue)?;
     let group = shared::group(group.as_deref());
-    let demand = call
+    let mode = call.query.filled("subscriptionMode")?.map(|mode| {
+        SubscribeDefault::known(&mode)
+            .ok_or_else(|| ApiError::bad_request("subscriptionMode must be all or new"))
+    });
+    let mode = mode.transpose()?;
+    let mut demand = call
         .api()?
         .demand(call.tenant, queue.clone(), group.clone())
         .await?
         .ok_or_else(no_queue)?;
+    let start = mode.unwrap_or(if demand.is_recommended {
+        SubscribeDefault::All
+    } else {
+        call.options.subscribe_default
+    });
+    if demand.is_new_group && group != queen_api::QUEUE_MODE && start == SubscribeDefault::New {
+        warn(
+            "the group has not popped yet, and would start at new messages, so it has no demand: pop once, or use subscriptionMode=all (--from start)",
+        );
+        demand = queen_api::Demand::default();
+    }
     wire::ok(&DemandResponse {
         queue: &queue,
         consumer_group: &group,

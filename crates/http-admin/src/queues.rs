@@ -56,12 +56,17 @@ async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
     }
     let api = call.api()?;
     let stored = api.stored(call.tenant);
+    let unread = api.unread_by_queue(call.tenant).await?;
     let list = QueueList {
         queues: queues
             .iter()
             .map(|queue| QueueListRow {
                 kafka_topic: api.is_kafka_topic(call.tenant, &queue.name),
-                ..row(queue, api.retry_policy(call.tenant, &queue.name))
+                ..row(
+                    queue,
+                    api.retry_policy(call.tenant, &queue.name),
+                    unread.get(&*queue.name).copied(),
+                )
             })
             .collect(),
         kv_rows: stored.keys,
@@ -99,7 +104,7 @@ pub(crate) struct QueueList<'a> {
     timer_bytes: u64,
 }
 
-fn row(queue: &QueueSummary, policy: Option<RetryPolicy>) -> QueueListRow<'_> {
+fn row(queue: &QueueSummary, policy: Option<RetryPolicy>, unread: Option<u64>) -> QueueListRow<'_> {
     let counts = queue.counts.unwrap_or_default();
     QueueListRow {
         id: Id(queue.id),
@@ -110,7 +115,7 @@ fn row(queue: &QueueSummary, policy: Option<RetryPolicy>) -> QueueListRow<'_> {
         storage: "segments",
         partitions: queue.partitions,
         segments: Segments { segments: queue.log_files, messages: counts.total },
-        messages: counts_net(&counts),
+        messages: ListedCounts { counts: counts_net(&counts), unread: unread.unwrap_or(0) },
         retained_bytes: queue.retained_bytes,
         queue_config: option_fields(&queue.options, policy),
         created_at: TimeMicros(queue.created),
@@ -129,7 +134,7 @@ pub(crate) struct QueueListRow<'a> {
     storage: &'static str,
     partitions: u64,
     segments: Segments,
-    messages: QueueCounts,
+    messages: ListedCounts,
     retained_bytes: i64,
     #[serde(flatten)]
     queue_config: QueueConfig,
@@ -137,6 +142,14 @@ pub(crate) struct QueueListRow<'a> {
     /// Present if Kafka clients use the queue as a topic.
     #[serde(skip_serializing_if = "Not::not")]
     kafka_topic: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ListedCounts {
+    #[serde(flatten)]
+    counts: QueueCounts,
+    /// The messages in the partitions that the [filters](filters.md) of all groups exclude by name.
+    unread: u64,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -164,6 +177,13 @@ async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
     let bytes = 1024 + detail.partitions.len() * 640;
     let room = call.room(shared::wide(bytes)).await?;
     let policy = call.api()?.retry_policy(call.tenant, &queue.name);
+    let names = detail.partitions.iter().map(|row| &*row.name);
+    let excluded =
+        call.api()?.excluded_partitions(call.tenant, &queue.name, &names.collect::<Vec<_>>());
+    let rows = detail.partitions.iter().enumerate().map(|(at, row)| {
+        let is_excluded = excluded.get(at) == Some(&true);
+        PartitionRow { unread: if is_excluded { row.counts.total } else { 0 }, ..partition(row) }
+    });
     let response = QueueResponse {
         kafka_topic: call.api()?.is_kafka_topic(call.tenant, &queue.name),
         id: Id(queue.id),
@@ -173,7 +193,7 @@ async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
         created_at: TimeMicros(queue.created),
         queue_config: option_fields(&queue.options, policy)
             .with_warning(queen_http_core::encryption::warning(call, &queue.name)),
-        partitions: detail.partitions.iter().map(partition).collect(),
+        partitions: rows.collect(),
         segments: Segments { segments: queue.log_files, messages: counts.total },
         totals: Totals { counts: counts_gross(&counts), unread },
         retained_bytes: queue.retained_bytes,
@@ -224,6 +244,7 @@ pub fn partition(row: &PartitionSummary) -> PartitionRow<'_> {
         oldest_message: row.oldest.map(TimeMicros),
         newest_message: row.newest.map(TimeMicros),
         retained_bytes: row.retained_bytes,
+        unread: 0,
     }
 }
 
@@ -243,6 +264,8 @@ pub struct PartitionRow<'a> {
     #[schema(required)]
     newest_message: Option<TimeMicros>,
     retained_bytes: i64,
+    /// All of its messages if the [filters](filters.md) of all groups exclude it by name, and otherwise 0.
+    unread: u64,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -255,9 +278,11 @@ pub(crate) struct CursorTotals {
 /// Delete a queue and all of its data.
 #[utoipa::path(
     delete, path = "/api/v1/resources/queues/{queue}", tag = "queues", operation_id = "DeleteQueue",
+    params(("force" = Option<bool>, Query, description = "Accepted for Queen MQ's clients. It has no effect, because nothing prevents a deletion")),
     responses((status = 200, body = DeleteQueueResponse<'static>, description = "The queue was deleted, or did not exist")),
 )]
 async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+    call.query.boolean("force")?;
     let existed = call.api()?.delete_queue(call.tenant, queue.clone(), call.deadline()).await?;
     wire::ok(&DeleteQueueResponse {
         deleted: existed,

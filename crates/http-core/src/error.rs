@@ -384,6 +384,11 @@ impl ApiError {
         self.unknown
     }
 
+    /// Whether it says that there is no leader, and so that nothing was done.
+    pub fn is_no_leader(&self) -> bool {
+        matches!(self.shape, Shape::Coded("no_leader"))
+    }
+
     fn unknown(mut self) -> Self {
         self.unknown = true;
         self

@@ -82,6 +82,12 @@ impl PushRequestItem<'_> {
         })
     }
 
+    /// The destination and the headers of a link; `None` without a queue.
+    pub fn of_link(&self) -> Option<NewMessage<'_>> {
+        Some(queen_api::build!(NewMessage { payload: b"null", ..self.of_push() }))
+            .filter(|it| !it.queue.is_empty())
+    }
+
     /// Whether a transaction can store it: it has a queue and a payload.
     pub fn is_whole(&self) -> bool {
         filled(self.queue.as_ref()).is_some() && (self.payload.is_some() || self.data.is_some())

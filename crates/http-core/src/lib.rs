@@ -26,6 +26,7 @@ pub mod headers;
 pub mod holder;
 pub mod item;
 pub mod json;
+pub mod link;
 pub mod metrics;
 pub mod options;
 pub mod peers;

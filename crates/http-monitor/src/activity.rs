@@ -130,7 +130,31 @@ async fn partition_lag<A: Api>(call: &Call<'_, A>) -> Handled {
         }
         row
     });
-    call.respond(&PartitionLagResponse { partitions: rows.collect(), truncated }).await
+    let mut partitions: Vec<_> = rows.collect();
+    let is_blocked = |row: &&mut PartitionLagRow<'_>| row.is_blocked;
+    for row in partitions.iter_mut().filter(is_blocked).take(NAMED_MAX) {
+        row.transaction_id = transaction_id(call, row).await;
+    }
+    call.respond(&PartitionLagResponse { partitions, truncated }).await
+}
+
+/// Rows whose message is read from the log.
+const NAMED_MAX: usize = 100;
+
+/// `None` if the caller may not read the message, or if it cannot be read. The explanation of the lag must not fail with it.
+async fn transaction_id<A: Api>(call: &Call<'_, A>, row: &PartitionLagRow<'_>) -> Option<String> {
+    let (queue, partition, offset) = (row.queue.to_owned(), row.partition.to_owned(), row.offset?);
+    let entries = vec![queen_api::FetchEntry { queue, partition, offset, bytes_max: 1 }];
+    let request = queen_api::FetchRequest {
+        tenant: call.tenant,
+        entries,
+        bytes_max: 1,
+        wait: std::time::Duration::ZERO,
+        bytes_min: 0,
+    };
+    let fetched = call.api().ok()?.fetch_messages(request).await.ok()?.pop()?;
+    let message = fetched.messages.first().filter(|message| message.offset.0 == offset)?;
+    Some(String::from_utf8_lossy(&message.transaction_id).into_owned())
 }
 
 fn row<'a>(
@@ -213,6 +237,8 @@ fn row<'a>(
         last_polled_at: lag.last_poll.at.map(TimeMicros),
         explanation,
         offset: status.offset.map(|offset| offset.0),
+        transaction_id: None,
+        is_blocked: status.failure.is_some() || status.expired_leases > 0 || lag.redeliveries > 0,
         expired_leases: status.expired_leases,
         blocker: Blocker::of(status),
     }
@@ -277,6 +303,11 @@ pub(crate) struct PartitionLagRow<'a> {
     explanation: String,
     #[schema(required)]
     offset: Option<u64>,
+    /// That of the message at `offset`, in the first 100 rows whose message has failed or was redelivered. It needs `read`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transaction_id: Option<String>,
+    #[serde(skip)]
+    is_blocked: bool,
     /// Leases that have expired since the group last completed a message of the partition.
     expired_leases: u32,
     #[serde(flatten)]

@@ -62,6 +62,7 @@ async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
         partitions_ready: depth.partitions_ready,
         conflation: depth.conflation,
         filter: ShownFilter::of(filter.as_deref()),
+        unread: api.unread_if_readable(call.tenant, queue.clone()).await?.unwrap_or(0),
         effective_pending: pending,
         effective_ready: ready,
         partitions: depth
@@ -87,6 +88,8 @@ pub(crate) struct DepthResponse<'a> {
     conflation: bool,
     #[serde(flatten)]
     filter: ShownFilter,
+    /// The messages in the partitions that the [filters](filters.md) of all groups exclude by name. It needs `read` on the queue.
+    unread: u64,
     effective_pending: u64,
     effective_ready: u64,
     partitions: Vec<PartitionDepth<'a>>,

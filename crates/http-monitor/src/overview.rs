@@ -23,12 +23,13 @@ routes! {
 async fn overview<A: Api>(call: &Call<'_, A>) -> Handled {
     let view = call.api()?.overview(call.tenant).await?;
     let counts = &view.counts;
+    let unread = call.api()?.unread_by_queue(call.tenant).await?.values().sum();
     wire::ok(&OverviewResponse {
         queues: view.queues,
         partitions: view.partitions,
         namespaces: view.namespaces,
         tasks: view.tasks,
-        messages: shared::counts_total(counts),
+        messages: OverviewCounts { counts: shared::counts_total(counts), unread },
         lag: OverviewLag { time: spread(view.lag_seconds), offset: spread(view.lag_messages) },
         timestamp: TimeMillis(view.now),
         stats_age: view.age_seconds,
@@ -42,10 +43,18 @@ pub(crate) struct OverviewResponse {
     partitions: u64,
     namespaces: u64,
     tasks: u64,
-    messages: TotalCounts,
+    messages: OverviewCounts,
     lag: OverviewLag,
     timestamp: TimeMillis,
     stats_age: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct OverviewCounts {
+    #[serde(flatten)]
+    counts: TotalCounts,
+    /// The messages in the partitions that the [filters](filters.md) of all groups exclude by name.
+    unread: u64,
 }
 
 #[derive(Serialize, ToSchema)]

@@ -113,7 +113,7 @@ fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     check_name("partition", partition)?;
     if read.has_headers() {
         let health = call.gate.group(call.group)?.health();
-        if health.is_clustered && health.catalogue < queen_model::EXTENSION_VERSION {
+        if health.is_clustered && !health.features().has(queen_model::Feature::Headers) {
             return Err(queen_model::Refusal::cluster_version("headers").into());
         }
     }

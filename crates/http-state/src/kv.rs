@@ -68,7 +68,7 @@ async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     }
     call.count_keys(ops.iter().any(KvOp::is_write))?;
     call.some_room().await?;
-    let keys: Vec<String> = ops.iter().map(|op| op.key().to_owned()).collect();
+    let keys: Vec<_> = ops.iter().map(|op| (op.namespace.clone(), op.key().to_owned())).collect();
     let (metrics, asked) = (&call.options.metrics, Instant::now());
     let outcome = call.api()?.kv(call.tenant, ops, call.request, call.deadline()).await?;
     let results = match outcome {
@@ -86,9 +86,9 @@ async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     // What changed nothing can still be refused.
     let room = if is_changed { call.room_for_done(bytes).await } else { call.room(bytes).await? };
     let results = results.iter().zip(names.iter().zip(&keys)).enumerate().map(
-        |(index, (found, (name, key)))| {
+        |(index, (found, (name, (namespace, key))))| {
             metrics.key(name, found, asked.elapsed());
-            KvIndexedResult { index, result: result_fields(name, key, found) }
+            KvIndexedResult { index, result: result_fields(call, name, (namespace, key), found) }
         },
     );
     let json = Json::of(&KvResponse::Done(KvResults { results: results.collect() }))?;
@@ -184,7 +184,7 @@ async fn one<A: Api>(
 ) -> Result<(KvResult, Answer), ApiError> {
     call.count_keys(op.is_write())?;
     call.some_room().await?;
-    let key = op.key().to_owned();
+    let (namespace, key) = (op.namespace.clone(), op.key().to_owned());
     let (ops, asked) = (vec![op], Instant::now());
     let outcome = call.api()?.kv(call.tenant, ops, call.request, call.deadline()).await?;
     let (result, json) = match outcome {
@@ -195,7 +195,10 @@ async fn one<A: Api>(
         KvOutcome::Done(results) => {
             let result = results.into_iter().next().ok_or_else(ApiError::panicked)?;
             call.options.metrics.key(name, &result, asked.elapsed());
-            let done = KvIndexedResult { index: 0, result: result_fields(name, &key, &result) };
+            let done = KvIndexedResult {
+                index: 0,
+                result: result_fields(call, name, (&namespace, &key), &result),
+            };
             let json = Json::of(&KeyResponse::Done(done))?;
             (result, json)
         }

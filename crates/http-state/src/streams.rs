@@ -158,7 +158,10 @@ pub(crate) struct StateRow<'a> {
 ///   Without it, the first `count` messages are completed, and the rest are redelivered when the lease expires.
 /// - Any `status` other than `completed`, `success`, `acked` or `ok` returns the batch to the queue.
 /// - If the lease has expired, the whole cycle is rejected.
-/// - A cycle without `ack` needs no lease, but every key that it deletes must exist. This ensures that a flushed window is pushed only once.
+/// - A cycle without `ack` needs no lease. It is rejected while its group has leased the partition, or if a key that it deletes does
+///   not exist.
+/// - An item of `push_items` with `link`, which has `offset`, `transactionId` and optionally `partitionId`,
+///   [copies that message](transactions.md#links). Its own `payload` is ignored.
 #[utoipa::path(
     post, path = "/streams/v1/cycle", tag = "streams", operation_id = "Cycle",
     request_body = CycleRequest<'static>,
@@ -182,6 +185,10 @@ async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
         (None, _) => return Err(ApiError::unsuccessful_missing(NO_QUERY)),
         (_, None) => return Err(ApiError::unsuccessful_missing(NO_PARTITION)),
     };
+    let own = Some(PartitionRef::Number(partition));
+    let links = given.links().map(|(at, source)| Ok((at, source.resolve(call, own)?)));
+    let links: Vec<_> = links.collect::<Result<_, ApiError>>()?;
+    queen_http_core::link::attach(&mut items, &links);
     let cycle = given.cycle((query, partition), ops)?;
     let unknown = given
         .unknown_status()
@@ -193,8 +200,19 @@ async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     let room = call.mirror_room(items.iter().map(output).sum()).await?;
     let (pushes, request) = (Pushes::Items(&items), call.request);
     encryption::check_pushes(call, pushes);
-    let answer =
-        call.api()?.commit_cycle(call.tenant, cycle, pushes, request, call.deadline()).await?;
+    let answer = match given.group().filter(|_| cycle.settle.is_none()) {
+        Some(group) => {
+            api.commit_flush(
+                call.tenant,
+                (cycle, group.to_owned()),
+                pushes,
+                request,
+                call.deadline(),
+            )
+            .await?
+        }
+        None => api.commit_cycle(call.tenant, cycle, pushes, request, call.deadline()).await?,
+    };
     let response = match answer {
         CycleAnswer::NoQuery => return Err(ApiError::unsuccessful_missing(NO_QUERY)),
         CycleAnswer::NoPartition => return Err(ApiError::unsuccessful_missing(NO_PARTITION)),
@@ -202,8 +220,8 @@ async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
             let lost_claim = rollback.reason == RollbackReason::RejectedAck && given.ends_claim();
             CycleResponse::RolledBack(CycleRolledBack {
                 success: false,
-                error: rollback.error,
-                reason: if lost_claim { "bad_lease" } else { rollback.reason.code() },
+                error: rollback.prefixed(),
+                reason: if lost_claim { "bad_lease" } else { rollback.code() },
             })
         }
         CycleAnswer::Committed { done, pushes } => {

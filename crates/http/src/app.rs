@@ -421,13 +421,16 @@ impl<A: Api> App<A> {
             };
             match dispatch::run(&call, matched, body.clone()).await {
                 // This node lost the lead with the call under way: the next leader knows what came of it.
-                Err(lost) if lost.is_unknown() && may_go_on(parts, route, &mut attempt) => {
+                Err(lost) if may_repeat_here(parts, route, &lost, &mut attempt) => {
                     // A leader that was lost is taken for one until the others have elected.
                     tokio::time::sleep(LEADER_LOOK).await;
                     match self.leader(parts, (route, group), wait).await {
                         Ok(next) => leader = next,
                         Err(_) => return Err(lost),
                     }
+                }
+                Err(unplanned) if unplanned.is_no_leader() && commits(parts, route) => {
+                    return Err(unplanned.unplaced());
                 }
                 answer => return answer.map_err(|error| disabled_first(&call, rules, error)),
             }
@@ -629,7 +632,24 @@ fn buffered_bytes(parts: &Parts, body: &impl Body) -> usize {
 
 /// Whether a call whose fate is unknown is asked again from here.
 fn may_go_on(parts: &Parts, route: &Route, attempt: &mut Attempt) -> bool {
-    !attempt::is_forwarded(&parts.headers) && route.rules.retry == Retry::Safe && attempt.is_lost()
+    // The messages of a committing pop may be completed, and a second pop would hide that they were lost.
+    !attempt::is_forwarded(&parts.headers)
+        && route.rules.retry == Retry::Safe
+        && !commits(parts, route)
+        && attempt.is_lost()
+}
+
+/// Whether a call that has failed on this node is sent to the next leader.
+fn may_repeat_here(parts: &Parts, route: &Route, error: &ApiError, attempt: &mut Attempt) -> bool {
+    if error.is_no_leader() && commits(parts, route) {
+        return !attempt::is_forwarded(&parts.headers) && attempt.is_lost();
+    }
+    error.is_unknown() && may_go_on(parts, route, attempt)
+}
+
+/// Whether a call is a pop that completes its messages on delivery.
+fn commits(parts: &Parts, route: &Route) -> bool {
+    route.rules.leases && crate::routes::pop::commits(&Query::new(parts.uri.query())) == Ok(true)
 }
 
 /// How long another member may take to respond.

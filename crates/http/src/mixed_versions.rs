@@ -10,7 +10,7 @@ use queen_api::offload::offload;
 use queen_api::{Api, CallError};
 use queen_http_core::error::ApiError;
 use queen_http_core::read::without_bom;
-use queen_model::{CleanupOptions, EXTENSION_VERSION, Refusal};
+use queen_model::{CleanupOptions, Feature, Refusal};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
@@ -24,7 +24,7 @@ const SUBSCRIPTION: &str = "consumer-groups/{group}/subscription";
 
 /// Refuses a request that needs a later cluster version.
 pub(crate) async fn check(api: &impl Api, path: &str, body: &Bytes) -> Result<(), ApiError> {
-    let is_upgraded = || api.health().catalogue >= EXTENSION_VERSION;
+    let is_upgraded = || api.health().features().has(Feature::RequestFields);
     let Some(feature) = (!is_upgraded()).then(|| new_feature(path, body)).flatten() else {
         return Ok(());
     };
@@ -33,7 +33,7 @@ pub(crate) async fn check(api: &impl Api, path: &str, body: &Bytes) -> Result<()
 
 /// Refuses a feature of the current cluster version, unless the cluster has that version.
 pub(crate) async fn require(api: &impl Api, feature: &str) -> Result<(), ApiError> {
-    let is_upgraded = || api.health().catalogue >= EXTENSION_VERSION;
+    let is_upgraded = || api.health().features().has(Feature::RequestFields);
     if !is_upgraded() && !api.may_read(CATCH_UP_MAX).await {
         return Err(CallError::NoLeader.into());
     }

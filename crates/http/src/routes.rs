@@ -9,7 +9,7 @@ mod lease;
 mod messages;
 mod next;
 mod page;
-mod pop;
+pub(crate) mod pop;
 mod positions;
 pub(crate) mod push;
 mod schemas;

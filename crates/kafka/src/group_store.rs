@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use queen_api::kafka::{MEMBERS_PREFIX, NAMESPACE, chunk_key, members_key};
 use queen_api::{Api, CallError, Expiry, KvAction, KvOp, KvOutcome, KvResult};
 use queen_kafka_coordinator::Snapshot;
-use queen_model::EXTENSION_VERSION;
+use queen_model::Feature;
 use queen_record::ids::Tenant;
 use serde::{Deserialize, Serialize};
 
@@ -198,7 +198,7 @@ impl<A: Api> Rows<'_, A> {
 impl<A: Api> Lead<A> {
     /// Whether groups are stored. A leader of an earlier release would let the rows go stale, and a standby has only its source's.
     pub(crate) fn stores_groups(&self) -> bool {
-        self.api.health().catalogue >= EXTENSION_VERSION && !self.api.is_standby_cluster()
+        self.api.health().features().has(Feature::KafkaState) && !self.api.is_standby_cluster()
     }
 
     fn check_term(&self) -> Result<(), Failure> {
@@ -266,7 +266,7 @@ impl<A: Api> Lead<A> {
     /// Returns when the group's changes so far are in the log.
     pub(crate) async fn save_group(&self, key: &Key) -> Result<(), Code> {
         let health = self.api.health();
-        if !health.is_clustered && health.catalogue < EXTENSION_VERSION {
+        if !health.is_clustered && !health.features().has(Feature::KafkaState) {
             // A single node raises its version with its first write.
             self.publish_groups().await;
         }

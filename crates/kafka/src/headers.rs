@@ -6,7 +6,7 @@
 use queen_api::Api;
 use queen_kafka_wire::batch::Envelopes;
 use queen_kafka_wire::envelope::{Record, headers_of};
-use queen_model::EXTENSION_VERSION;
+use queen_model::Feature;
 use queen_record::headers::{HeaderBlock, Headers, HeadersBuilder};
 
 use crate::call::Call;
@@ -40,7 +40,7 @@ pub(crate) fn copies<A: Api>(
 fn may_copy<A: Api>(call: &Call<'_, A>, topic: &str) -> bool {
     let health = call.api.health();
     // A single node raises its version with its next entry.
-    (!health.is_clustered || health.catalogue >= EXTENSION_VERSION)
+    (!health.is_clustered || health.features().has(Feature::Headers))
         && call.api.queue_options(call.tenant, topic).is_some_and(|it| !it.encryption_enabled)
 }
 

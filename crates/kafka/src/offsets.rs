@@ -19,7 +19,7 @@ use kafka_protocol::messages::{
 use queen_access::Need;
 use queen_api::{Api, Bounds, CommitRequest, PositionSet, Pushes, Subscribe, TransactionAnswer};
 use queen_kafka_wire::request::{Commit, CommittedOffset, OffsetFetch, Topic};
-use queen_model::EXTENSION_VERSION;
+use queen_model::Feature;
 use queen_record::ids::Offset;
 
 use crate::call::{Call, NAMES_BYTES_MAX};
@@ -52,7 +52,7 @@ pub(crate) async fn check<A: Api>(
     let lead = if count > PARTITIONS_MAX { Err(Code::InvalidCommitOffsetSize) } else { lead };
     let mut checked = Vec::with_capacity(topics.len());
     // Earlier releases never have a cursor beyond the end.
-    let may_pass_end = call.api.health().catalogue >= EXTENSION_VERSION;
+    let may_pass_end = call.api.health().features().has(Feature::KafkaState);
     for Topic { name, partitions } in topics {
         let allowed =
             |index| call.require(Need::Commit(&name, index, group), Code::TopicAuthorizationFailed);

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use queen_kafka_wire::request::ConfigChange;
-use queen_model::{EXTENSION_VERSION, OptionChanges};
+use queen_model::{Feature, Features, OptionChanges};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Code, Failure};
@@ -316,7 +316,7 @@ impl Topic {
                 .retention_enabled(policy != COMPACT && (seconds > 0 || completed > 0));
         }
         let bytes = if policy == COMPACT { 0 } else { value(RETENTION_BYTES) };
-        let can_compact = self.cluster_version >= EXTENSION_VERSION;
+        let can_compact = Features::of(self.cluster_version).has(Feature::Cleanup);
         if can_compact {
             patch = patch
                 .retention_bytes(bytes)
@@ -376,7 +376,7 @@ mod tests {
     #[test]
     fn below_cluster_version_8_compaction_is_only_stored() {
         let mut topic = Topic::new(1);
-        topic.cluster_version = EXTENSION_VERSION - 1;
+        topic.cluster_version = Feature::Cleanup.version() - 1;
         assert_eq!(patched(&mut topic, RETENTION_BYTES, "1"), Err(Code::InvalidConfig));
         assert_eq!(patched(&mut topic, POLICY, COMPACT), Ok(options(false, 0, 0)));
         assert_eq!(patched(&mut topic, LAG, "5"), Ok(OptionChanges::default()));

@@ -8,7 +8,7 @@ use queen_access::Need;
 use queen_api::kafka::topic_key;
 use queen_api::{Api, Expiry, QueueChange};
 use queen_kafka_wire::request::TopicId;
-use queen_model::{CleanupOptions, EXTENSION_VERSION, OptionChanges, QueueOptions};
+use queen_model::{CleanupOptions, Feature, Features, OptionChanges, QueueOptions};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use serde::{Deserialize, Serialize};
 
@@ -132,7 +132,7 @@ impl<A: Api> Call<'_, A> {
             }
             None => (self.server.options.default_partitions, None, BTreeMap::new()),
         };
-        let has_epoch = queue.cluster_version >= EXTENSION_VERSION;
+        let has_epoch = Features::of(queue.cluster_version).has(Feature::KafkaState);
         Ok(Topic {
             partitions,
             cleanup_policy: policy.unwrap_or_else(|| DEFAULT_POLICY.to_owned()),

@@ -17,7 +17,7 @@ use queen_api::kafka::transaction_key;
 use queen_api::{Api, OpenTransactionQuery, Pushes, TransactionStep};
 use queen_kafka_wire::batch::Sequence;
 use queen_kafka_wire::request::{Commit, InitProducerId, Producer, Topic};
-use queen_model::{EXTENSION_VERSION, OpenTransactionId};
+use queen_model::{Feature, OpenTransactionId};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::call::Call;
@@ -156,7 +156,7 @@ async fn open<'s, A: Api>(
     if row.transaction.is_some() {
         return Ok(None);
     }
-    if row.state == State::Open || call.api.health().catalogue < EXTENSION_VERSION {
+    if row.state == State::Open || !call.api.health().features().has(Feature::OpenTransactions) {
         return slot.open(&call.rows(), (row, version)).await.map(Some);
     }
     // JSON readers keep 53 bits of a number.

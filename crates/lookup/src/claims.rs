@@ -313,27 +313,28 @@ impl Reader {
             Some((offset, _)) => offset.0.checked_sub(1).map(|before| Offset(before).min(last)),
             None => Some(last),
         };
-        let nothing = || ClaimRead {
-            delivered: Delivered {
-                first: wanted,
-                hashes: Vec::new(),
-                too_young: too_young.map(|(_, created)| created),
-            },
+        let too_young = too_young.map(|(_, created)| created);
+        let nothing = |first| ClaimRead {
+            delivered: Delivered { first, hashes: Vec::new(), too_young },
             records: Vec::new(),
             bytes: 0,
             damage: None,
         };
-        let Some(newest) = newest.filter(|newest| *newest >= wanted) else { return Ok(nothing()) };
+        let Some(newest) = newest.filter(|newest| *newest >= wanted) else {
+            return Ok(nothing(wanted));
+        };
         let limit = ReadLimit { messages: 1, bytes: 1 };
         let records = self.qlog.read(log, claim.partition, newest, limit)?;
-        let is_before = |since: Micros| records.iter().any(|record| record.created < since);
-        // Compaction may have removed the message before the first one that is too young.
-        let is_removed =
-            newest < last && records.first().is_some_and(|record| record.base > newest);
-        if is_removed || since.is_some_and(is_before) {
-            return Ok(nothing());
+        if since.is_some_and(|since| records.iter().any(|record| record.created < since)) {
+            return Ok(nothing(wanted));
         }
-        select(Some(&self.unpacked), claim, newest, records, (u64::MAX, weight))
+        // Compaction may have removed the message before the first one that is too young.
+        if newest < last && records.first().is_none_or(|record| record.base > newest) {
+            return Ok(nothing(newest));
+        }
+        let mut read = select(Some(&self.unpacked), claim, newest, records, (u64::MAX, weight))?;
+        read.delivered.too_young = too_young;
+        Ok(read)
     }
 
     /// Reads a claim if it is in memory; `None` when it is not, and the disk must be asked.

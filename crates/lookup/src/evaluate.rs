@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use queen_filter::Subject;
+use queen_kafka_wire::envelope::{Header, headers_of};
 use queen_qlog::{ReadLimit, StoredRecord};
 use queen_record::frame::{Frame, FrameReader};
 use queen_record::ids::{LogId, Micros, Offset, PartitionId, QueueId};
@@ -108,7 +109,8 @@ struct Origin<'a> {
     partition: &'a str,
 }
 
-struct Message<'a>(Origin<'a>, &'a Frame<'a>);
+/// The last field has the headers of a Kafka record that were not copied to its frame.
+struct Message<'a>(Origin<'a>, &'a Frame<'a>, Vec<Header<'a>>);
 
 impl Subject for Message<'_> {
     fn queue(&self) -> &str {
@@ -124,7 +126,11 @@ impl Subject for Message<'_> {
     }
 
     fn header(&self, name: &str) -> Option<&str> {
-        self.1.headers.get(name)
+        let mut own = self.2.iter().filter(|(key, _)| key.eq_ignore_ascii_case(name));
+        self.1
+            .headers
+            .get(name)
+            .or_else(|| own.find_map(|(_, value)| str::from_utf8(value.as_deref()?).ok()))
     }
 }
 
@@ -241,9 +247,15 @@ impl Reader {
             let frame = frames.next().and_then(Result::ok);
             let frame = frame.ok_or_else(|| missing(partition, offset))?;
             let payload = || self.vault.opened(frame.data, frame.encrypted);
-            let is_match = filter
-                .matches(&Message(origin, &frame), payload)
-                .map_err(|error| LookupError::Sealed { partition, offset, error })?;
+            let sealed = |error| LookupError::Sealed { partition, offset, error };
+            // A Kafka record that is encrypted, or older than cluster version 8, has its headers only in its payload.
+            let envelope = (frame.headers.is_empty() && filter.reads_headers())
+                .then(payload)
+                .transpose()
+                .map_err(sealed)?;
+            let message =
+                Message(origin, &frame, envelope.as_deref().map(headers_of).unwrap_or_default());
+            let is_match = filter.matches(&message, payload).map_err(sealed)?;
             let next = Offset(offset.0 + 1);
             match result.matches.last_mut() {
                 Some(run) if is_match && run.end == offset => run.end = next,

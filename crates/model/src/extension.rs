@@ -1,4 +1,4 @@
-//! Effects that were added with cluster version 8, and their encoding. Unlike [`crate::Effect`], this enum can grow.
+//! Effects that were added with cluster versions 8 and 9, and their encoding. Unlike [`crate::Effect`], this enum can grow.
 //!
 //! | kind | body |
 //! | --- | --- |
@@ -12,6 +12,9 @@
 //! | 0x8130 | see `cleanup.rs` |
 //! | 0x8170, 0x8171 | see `filter.rs` |
 //! | 0x8150, 0x8151 | see `timer.rs` |
+//! | 0x8180 | partition u64, group, settled messages (first u64, last u64, reason u8), end of the window u64; version 9 |
+//! | 0x8181 | partition u64, offset u64; version 9 |
+//! | 0x8182 | partition u64, group, offset u64; version 9 |
 
 use std::sync::Arc;
 
@@ -22,7 +25,7 @@ use crate::codec::{DecodeError, Put, Take, length};
 use crate::filter::{EVALUATED, Evaluated, FILTER_SET, FilterSet};
 use crate::open_transaction::{self, OpenTransactionId, TransactionEffect};
 use crate::timer::{self, TimerEffect};
-use crate::{DeliveryEffect, Effect, Failure, Failures};
+use crate::{Ahead, DeliveryEffect, Effect, Failure, Failures};
 use crate::{MessageMetadata, PassReason, PassedRange, SharedCopy};
 
 /// The cluster version from which entries may hold an [`ExtensionEffect`].
@@ -39,11 +42,16 @@ const PAUSE: u16 = 0x8102;
 const CURSOR_PASSED: u16 = 0x8110;
 const LETTER_METADATA: u16 = 0x8111;
 const SHARED_COPY: u16 = 0x8112;
+const CURSOR_AHEAD: u16 = 0x8180;
+const SUPERSEDED: u16 = 0x8181;
+const MATCHES_DROPPED: u16 = 0x8182;
 
 /// The encoded size of a [`crate::FailedRange`].
 const RANGE_LEN: usize = 20;
+/// The same of a [`PassedRange`].
+const PASSED_LEN: usize = 17;
 
-/// An effect that needs cluster version 8.
+/// An effect that needs cluster version 8, or the [`crate::Feature`] that it names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ExtensionEffect {
@@ -122,6 +130,31 @@ pub enum ExtensionEffect {
         /// The change.
         effect: Box<TimerEffect>,
     },
+    /// Replaces what a cursor knows about the messages ahead of it. Needs [`crate::Feature::Lookahead`].
+    CursorAhead {
+        /// The partition.
+        id: PartitionId,
+        /// Group name.
+        group: Arc<str>,
+        /// The new state. A `CursorSet` does not clear it.
+        ahead: Arc<Ahead>,
+    },
+    /// Marks the replayed copy of a message that a newer one had replaced. Needs [`crate::Feature::SupersededCopies`].
+    Superseded {
+        /// The partition.
+        id: PartitionId,
+        /// The copy, which an earlier effect of the entry has appended.
+        offset: Offset,
+    },
+    /// Forgets the results of a group's filter from an offset on. Needs [`crate::Feature::Refiltering`].
+    MatchesDropped {
+        /// The partition.
+        id: PartitionId,
+        /// Group name.
+        group: Arc<str>,
+        /// The first message to be evaluated again.
+        from: Offset,
+    },
 }
 
 /// The part of a queue that a pause covers. The default is all of it.
@@ -194,6 +227,9 @@ impl ExtensionEffect {
             | Self::SharedCopy { id, .. }
             | Self::CursorFailures { id, .. }
             | Self::LeaseHolder { id, .. }
+            | Self::CursorAhead { id, .. }
+            | Self::Superseded { id, .. }
+            | Self::MatchesDropped { id, .. }
             | Self::Transaction(_, TransactionEffect::Append { id, .. }) => {
                 EffectOwner::of_partition(*id)
             }
@@ -219,6 +255,9 @@ impl ExtensionEffect {
             Self::FilterSet(_) => "filter",
             Self::Evaluated(_) => "filter matches",
             Self::Timer { effect, .. } => effect.name(),
+            Self::CursorAhead { .. } => "messages ahead of a cursor",
+            Self::Superseded { .. } => "superseded copy",
+            Self::MatchesDropped { .. } => "dropped filter matches",
         }
     }
 
@@ -235,6 +274,9 @@ impl ExtensionEffect {
             Self::FilterSet(_) => FILTER_SET,
             Self::Evaluated(_) => EVALUATED,
             Self::Timer { effect, .. } => effect.kind(),
+            Self::CursorAhead { .. } => CURSOR_AHEAD,
+            Self::Superseded { .. } => SUPERSEDED,
+            Self::MatchesDropped { .. } => MATCHES_DROPPED,
         }
     }
 
@@ -260,9 +302,23 @@ impl ExtensionEffect {
             Self::CursorPassed { id, group, range } => {
                 out.put_u64(id.0);
                 out.put_text(group);
-                out.put_u64(range.first.0);
-                out.put_u64(range.last.0);
-                out.put_u8(range.reason as u8);
+                put_passed(out, range);
+            }
+            Self::CursorAhead { id, group, ahead } => {
+                out.put_u64(id.0);
+                out.put_text(group);
+                out.put_u32(length(ahead.settled.len()));
+                ahead.settled.iter().for_each(|range| put_passed(out, range));
+                out.put_u64(ahead.window_end.0);
+            }
+            Self::Superseded { id, offset } => {
+                out.put_u64(id.0);
+                out.put_u64(offset.0);
+            }
+            Self::MatchesDropped { id, group, from } => {
+                out.put_u64(id.0);
+                out.put_text(group);
+                out.put_u64(from.0);
             }
             Self::LetterMetadata { id, letter, metadata } => {
                 out.put_u64(id.0);
@@ -319,6 +375,23 @@ impl ExtensionEffect {
                 id: PartitionId(body.u64("partition id")?),
                 group: body.text("group")?.into(),
                 range: take_passed(body)?,
+            },
+            CURSOR_AHEAD => Self::CursorAhead {
+                id: PartitionId(body.u64("partition id")?),
+                group: body.text("group")?.into(),
+                ahead: Arc::new(Ahead {
+                    settled: body.list("settled messages", PASSED_LEN, take_passed)?,
+                    window_end: Offset(body.u64("end of the window")?),
+                }),
+            },
+            SUPERSEDED => Self::Superseded {
+                id: PartitionId(body.u64("partition id")?),
+                offset: Offset(body.u64("offset")?),
+            },
+            MATCHES_DROPPED => Self::MatchesDropped {
+                id: PartitionId(body.u64("partition id")?),
+                group: body.text("group")?.into(),
+                from: Offset(body.u64("offset")?),
             },
             LETTER_METADATA => Self::LetterMetadata {
                 id: PartitionId(body.u64("partition id")?),
@@ -396,6 +469,12 @@ fn take_failures(body: &mut Take<'_>) -> Result<Failures, DecodeError> {
         })
     })?;
     Ok(failures)
+}
+
+fn put_passed(out: &mut Vec<u8>, range: &PassedRange) {
+    out.put_u64(range.first.0);
+    out.put_u64(range.last.0);
+    out.put_u8(range.reason as u8);
 }
 
 fn take_passed(body: &mut Take<'_>) -> Result<PassedRange, DecodeError> {

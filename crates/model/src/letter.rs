@@ -54,13 +54,17 @@ pub enum PassReason {
     Replayed = 5,
     /// Their dead letters were deleted.
     Purged = 6,
+    /// They have dead letters. Only [`crate::Ahead`] stores this: behind the cursor, the dead letter says so.
+    DeadLettered = 7,
 }
 
 impl PassReason {
     /// The reason with this stored number.
     pub fn numbered(number: u8) -> Option<Self> {
-        use PassReason::{BeforeStart, Conflated, Dropped, Purged, Replayed, Seek, Unknown};
-        let all = [Unknown, BeforeStart, Seek, Conflated, Dropped, Replayed, Purged];
+        use PassReason::{
+            BeforeStart, Conflated, DeadLettered, Dropped, Purged, Replayed, Seek, Unknown,
+        };
+        let all = [Unknown, BeforeStart, Seek, Conflated, Dropped, Replayed, Purged, DeadLettered];
         all.into_iter().find(|reason| *reason as u8 == number)
     }
 }

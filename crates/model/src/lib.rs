@@ -4,6 +4,7 @@
 //! M2. Decoding any bytes ends in an entry or an error and allocates at most a fixed multiple of their length.
 #![forbid(unsafe_code)]
 
+mod ahead;
 mod cleanup;
 mod clock_reading;
 mod codec;
@@ -17,6 +18,7 @@ mod entry;
 mod ephemeral;
 mod extension;
 mod failure;
+mod features;
 mod filter;
 mod flag;
 mod letter;
@@ -28,6 +30,7 @@ mod retry;
 mod runs;
 mod timer;
 
+pub use ahead::Ahead;
 pub use cleanup::{CleanupOptions, Compaction, CompactionMarks};
 pub use clock_reading::ClockReading;
 pub use codec::DecodeError;
@@ -53,6 +56,7 @@ pub use extension::{
     failures_from_bytes, failures_to_bytes,
 };
 pub use failure::{FailedRange, Failure, FailureCounts, Failures};
+pub use features::{Feature, Features};
 pub use filter::{Evaluated, FilterSet};
 pub use flag::{Flag, Flags};
 pub use letter::{MessageMetadata, PassReason, PassedRange, SharedCopy};

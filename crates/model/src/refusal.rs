@@ -24,13 +24,17 @@ pub enum Refusal {
     BadRequest(String),
 }
 
-/// Ends the text of [`Refusal::cluster_version`]. The enum cannot grow, and this text is what travels between members.
-const NEEDS_UPGRADE: &str = "cluster version 8: upgrade every node first";
+/// Ends the text of a refusal for the cluster version. The enum cannot grow, and this text is what travels between members.
+const NEEDS_UPGRADE: &str = ": upgrade every node first";
 
 impl Refusal {
     /// The refusal of a feature below [`crate::EXTENSION_VERSION`]. Its code is `cluster_version`.
     pub fn cluster_version(feature: &str) -> Self {
-        Self::BadRequest(format!("{feature} needs {NEEDS_UPGRADE}"))
+        Self::needs_version(feature, crate::EXTENSION_VERSION)
+    }
+
+    pub(crate) fn needs_version(what: &str, version: u32) -> Self {
+        Self::BadRequest(format!("{what} needs cluster version {version}{NEEDS_UPGRADE}"))
     }
 
     /// The stable code string of the error body.
@@ -38,10 +42,16 @@ impl Refusal {
         match self {
             Self::NameTooLong { .. } => "name_too_long",
             Self::TooLarge { .. } => "too_large",
-            Self::BadRequest(text) if text.ends_with(NEEDS_UPGRADE) => "cluster_version",
+            Self::BadRequest(text) if is_about_version(text) => "cluster_version",
             Self::BadRequest(_) => "bad_request",
         }
     }
+}
+
+/// Refusals for version 7 have always had the code `bad_request`.
+fn is_about_version(text: &str) -> bool {
+    let parts = text.strip_suffix(NEEDS_UPGRADE).and_then(|it| it.rsplit_once("cluster version "));
+    parts.and_then(|(_, version)| version.parse().ok()) >= Some(crate::EXTENSION_VERSION)
 }
 
 /// Bytes that tenant, queue and the longer of partition and group may have together: a store key of 511 bytes

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use queen_model::FailureCounts;
 use queen_record::ids::Offset;
+use smallvec::SmallVec;
 
 /// A consumer's verdict about one message, weakest first: on one offset the strongest counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,11 +97,102 @@ impl AckDecision {
     }
 }
 
+/// Why a cursor passes messages that its group receives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reason {
+    Completed,
+    DeadLettered,
+    /// Given up in a queue without dead letters.
+    Dropped,
+    Conflated,
+    BeforeStart,
+    Seek,
+}
+
+/// One change of a cursor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Passes the messages below this offset.
+    Pass(Offset, Reason),
+    /// Passes the offsets below this one, none of which the group receives.
+    Skip(Offset),
+    /// Settles this message, and none before it.
+    Alone(Offset, Reason),
+}
+
+/// What a decision depends on besides its cursor.
+pub(crate) struct Surroundings<'a> {
+    /// The `failed` acks that each message has had.
+    pub(crate) counts: &'a FailureCounts,
+    /// Moves a position over the offsets behind it that the group does not receive.
+    pub(crate) skip: &'a dyn Fn(i64) -> i64,
+    /// The oldest retained offset.
+    pub(crate) start: Offset,
+    /// Whether a message stands for those before it.
+    pub(crate) conflates: bool,
+    /// Whether the call presents the live lease.
+    pub(crate) is_holder: bool,
+    /// How many more messages may be settled alone.
+    pub(crate) room: usize,
+}
+
+/// A decision, with a reason for each message that it settles.
+#[derive(Debug)]
+pub(crate) struct Decided {
+    pub(crate) decision: AckDecision,
+    /// In ascending order.
+    pub(crate) steps: SmallVec<[Step; 2]>,
+}
+
+impl Decided {
+    /// Whether a message is still to be delivered afterwards.
+    pub(crate) fn leaves(&self, offset: Offset) -> bool {
+        let is_before = |step: &Step| !matches!(step, Step::Alone(alone, _) if *alone >= offset);
+        let next = self.steps.get(self.steps.partition_point(is_before));
+        signed(offset) > self.decision.committed
+            && !matches!(next, Some(Step::Alone(it, _)) if *it == offset)
+    }
+
+    /// Passes the messages up to `last`, and the skipped offsets after them.
+    fn pass(&mut self, last: i64, reason: Reason, around: &Surroundings<'_>) {
+        self.steps.push(Step::Pass(offset_of(last + 1), reason));
+        self.decision.committed = (around.skip)(last).max(self.decision.committed);
+        if self.decision.committed > last {
+            self.steps.push(Step::Skip(offset_of(self.decision.committed + 1)));
+        }
+    }
+}
+
 /// Decides the items of one call for one cursor.
 ///
-/// Shape: `items` are place and verdict in input order. The places were resolved against `cursor.committed`.
+/// Shape: `items` are place and verdict in input order. The places were resolved against `cursor.committed`. An [`AckDecision`]
+/// cannot say that a message is settled alone, so a call that needs this changes nothing, and its items are unresolved.
 pub fn decide(cursor: &AckCursor, items: &[(Place, Verdict)]) -> AckDecision {
-    decide_counted(cursor, &FailureCounts::default(), items, |position| position)
+    let (counts, skip) = (&FailureCounts::default(), &|position| position);
+    let around = Surroundings {
+        counts,
+        skip,
+        start: Offset(0),
+        conflates: cursor.conflated,
+        is_holder: cursor.batch_end.is_some(),
+        room: 0,
+    };
+    decide_among(cursor, items, &around).map_or_else(
+        || AckDecision { items: vec![ItemVerdict::Unresolved; items.len()], ..unchanged(cursor) },
+        |decided| decided.decision,
+    )
+}
+
+fn unchanged(cursor: &AckCursor) -> AckDecision {
+    AckDecision {
+        committed: cursor.committed,
+        release: false,
+        settled: false,
+        retries: cursor.retries,
+        marker: None,
+        dead: Vec::new(),
+        items: Vec::new(),
+    }
 }
 
 /// The earlier `failed` acks of a message. Without `counts`, which cluster version 7 does not store, only those of the message
@@ -114,15 +206,16 @@ pub(crate) fn earlier_failures(
     if counts.is_empty() && !completes { retries } else { counts.of(offset) }
 }
 
-/// Like [`decide`], with the `failed` acks that each message has had. `skip` moves a position over the messages behind it that
-/// the group does not receive.
-pub(crate) fn decide_counted(
+/// The strongest verdict on each message, and the item that has it.
+type ByOffset = BTreeMap<i64, (Verdict, usize)>;
+
+/// Like [`decide`]. Returns `None` if a `dlq` ack must settle its message alone, and there is no room for that.
+pub(crate) fn decide_among(
     cursor: &AckCursor,
-    counts: &FailureCounts,
     items: &[(Place, Verdict)],
-    skip: impl Fn(i64) -> i64,
-) -> AckDecision {
-    let mut by_offset: BTreeMap<i64, (Verdict, usize)> = BTreeMap::new();
+    around: &Surroundings<'_>,
+) -> Option<Decided> {
+    let mut by_offset = ByOffset::new();
     // Without a failure only the highest offset matters, and the map stays empty.
     let is_clean = items.iter().all(|(_, verdict)| *verdict == Verdict::Completed);
     let mut highest = None;
@@ -139,107 +232,104 @@ pub(crate) fn decide_counted(
         }
     }
     let head = by_offset.iter().find(|(_, (verdict, _))| *verdict != Verdict::Completed);
-    let head = head.map(|(offset, (verdict, item))| (*offset, *verdict, *item));
-    let below_head = head.map_or(i64::MAX, |(offset, ..)| offset);
-    let done = by_offset.range(..below_head).next_back().map(|(offset, _)| *offset).or(highest);
-    let new = done.map_or(cursor.committed, &skip).max(cursor.committed);
-    let earlier = |offset| {
-        earlier_failures(counts, cursor.retries, new > cursor.committed, offset_of(offset))
-    };
-    let mut decision = AckDecision {
-        committed: new,
-        release: false,
-        settled: false,
-        retries: cursor.retries,
-        marker: None,
-        dead: Vec::new(),
-        items: Vec::new(),
-    };
-    match head {
-        None => settle_clean(cursor, done.is_some(), &mut decision),
-        Some((_, Verdict::Retry | Verdict::Completed, _)) => decision.release = true,
-        Some((offset, Verdict::Failed, _)) if earlier(offset) < cursor.retry_limit => {
-            decision.release = true;
+    let head = head.map(|(offset, _)| *offset);
+    let done =
+        by_offset.range(..head.unwrap_or(i64::MAX)).next_back().map(|(at, _)| *at).or(highest);
+    let mut decided = Decided { decision: unchanged(cursor), steps: SmallVec::new() };
+    if let Some(mut done) = done {
+        if let Some(end) = cursor.batch_end.filter(|_| cursor.conflated) {
+            done = if head.is_none() { signed(end) } else { done };
+            decided.steps.push(Step::Pass(offset_of(done), Reason::Conflated));
         }
-        Some((offset, verdict, item)) => {
-            if verdict == Verdict::Dead || cursor.files_exhausted {
-                decision.dead.push((offset_of(offset), item));
-            }
-            decision.committed = skip(offset);
-            decision.release = true;
-            decision.marker = Some(Marker::Reset);
-            settle_above(cursor, &by_offset, (earlier, &skip), &mut decision);
-        }
+        decided.pass(done, Reason::Completed, around);
     }
+    if let Some(head) = head {
+        give_up(cursor, (&by_offset, head), around, &mut decided)?;
+    }
+    let decision = &mut decided.decision;
     let moves = decision.committed > cursor.committed;
-    let mut left = by_offset.range(decision.committed + 1..);
-    decision.retries = match left.find(|(_, (verdict, _))| *verdict != Verdict::Completed) {
+    decision.settled = !decided.steps.is_empty()
+        && cursor.batch_end.is_some_and(|end| decision.committed >= signed(end));
+    decision.release = decision.settled || head.is_some();
+    if decision.settled {
+        decision.marker = Some(Marker::Reset);
+    } else if moves && head.is_none() && cursor.batch_end.is_some() {
+        decision.marker = Some(Marker::MoveTo(offset_of(decision.committed + 1)));
+    }
+    let is_rejected = |(offset, (verdict, _)): &(&i64, &(Verdict, usize))| {
+        *verdict != Verdict::Completed && decided.leaves(offset_of(**offset))
+    };
+    decided.decision.retries = match by_offset.iter().find(is_rejected) {
         Some((offset, (Verdict::Failed, _))) => {
-            earlier_failures(counts, cursor.retries, moves, offset_of(*offset)).saturating_add(1)
+            earlier_failures(around.counts, cursor.retries, moves, offset_of(*offset))
+                .saturating_add(1)
         }
-        _ if moves => counts.of(offset_of(decision.committed + 1)),
+        _ if moves || !decided.steps.is_empty() => {
+            around.counts.of(offset_of(decided.decision.committed + 1))
+        }
         _ => cursor.retries,
     };
-    decision.items = verdicts(items, &decision);
-    decision
+    decided.decision.items = verdicts(items, &decided.decision);
+    Some(decided)
 }
 
-/// No message failed: the cursor moves up, and the lease ends when it reaches the batch's end.
-fn settle_clean(cursor: &AckCursor, any: bool, decision: &mut AckDecision) {
-    if !any {
-        return;
-    }
-    let Some(end) = cursor.batch_end else { return };
-    if cursor.conflated {
-        decision.committed = signed(end);
-    }
-    if decision.committed >= signed(end) {
-        decision.release = true;
-        decision.settled = true;
-        decision.marker = Some(Marker::Reset);
-    } else {
-        let next = offset_of(decision.committed + 1);
-        decision.marker = Some(Marker::MoveTo(next));
-    }
-}
-
-/// Above a dead-lettered head: goes on while each offset is decided by this same call.
-fn settle_above(
+/// Gives up the first message that is not completed, if its verdict says so, and those after it that the call decides.
+fn give_up(
     cursor: &AckCursor,
-    by_offset: &BTreeMap<i64, (Verdict, usize)>,
-    (earlier, skip): (impl Fn(i64) -> u32, impl Fn(i64) -> i64),
-    decision: &mut AckDecision,
-) {
-    let highest_completed = by_offset
-        .iter()
-        .rev()
-        .find(|(_, (verdict, _))| *verdict == Verdict::Completed)
-        .map_or(-1, |(offset, _)| *offset);
-    let last = by_offset.last_key_value().map_or(-1, |(offset, _)| *offset);
-    let mut next = decision.committed + 1;
-    while next <= last {
-        match by_offset.get(&next) {
-            Some((Verdict::Dead, item)) => decision.dead.push((offset_of(next), *item)),
-            Some((Verdict::Failed, item)) if earlier(next) >= cursor.retry_limit => {
-                if cursor.files_exhausted {
-                    decision.dead.push((offset_of(next), *item));
-                }
-            }
-            Some((Verdict::Completed, _)) => {}
-            None if next < highest_completed => {
-                // A gap below something completed is done with it: jump to the next decided offset.
-                let decided = by_offset.range(next..).next().map_or(next, |(offset, _)| *offset);
-                next = decided;
-                decision.committed = next - 1;
-                continue;
-            }
-            Some((Verdict::Failed | Verdict::Retry, _)) | None => break,
-        }
-        decision.committed = skip(next);
-        next = decision.committed + 1;
+    (by_offset, head): (&ByOffset, i64),
+    around: &Surroundings<'_>,
+    decided: &mut Decided,
+) -> Option<()> {
+    let completes = decided.decision.committed > cursor.committed;
+    let reason_of = |offset: i64, verdict: Verdict| {
+        let earlier = earlier_failures(around.counts, cursor.retries, completes, offset_of(offset));
+        let is_exhausted = verdict == Verdict::Failed && earlier >= cursor.retry_limit;
+        let is_filed = verdict == Verdict::Dead || is_exhausted && cursor.files_exhausted;
+        is_filed.then_some(Reason::DeadLettered).or(is_exhausted.then_some(Reason::Dropped))
+    };
+    if by_offset.get(&head).is_none_or(|(verdict, _)| reason_of(head, *verdict).is_none()) {
+        return Some(());
     }
-    let end = cursor.batch_end.map(signed);
-    decision.settled = end.is_some_and(|end| decision.committed >= end);
+    let last = |wanted: Verdict| by_offset.iter().rfind(|(_, it)| it.0 == wanted).map(|it| *it.0);
+    let last_completed = last(Verdict::Completed);
+    // A consumer that says so has handled the messages before it.
+    let is_cumulative = around.conflates
+        || last_completed > Some(head)
+        || around.is_holder && last(Verdict::Dead).is_some();
+    let mut room = around.room;
+    for (&offset, &(verdict, item)) in by_offset.range(head..) {
+        if is_cumulative && (offset == head || Some(offset) <= last_completed) {
+            let is_replaced = offset == head && around.conflates;
+            decided.pass(
+                offset - 1,
+                if is_replaced { Reason::Conflated } else { Reason::Completed },
+                around,
+            );
+        }
+        let retained = decided.decision.committed.max(signed(around.start) - 1);
+        let is_first = (around.skip)(retained) + 1 >= offset;
+        let reason = reason_of(offset, verdict)
+            .or((verdict == Verdict::Completed).then_some(Reason::Completed));
+        match reason {
+            Some(reason) if is_first => {
+                decided.steps.push(Step::Skip(offset_of(offset)));
+                decided.pass(offset, reason, around);
+                decided.decision.marker = Some(Marker::Reset);
+            }
+            _ if is_cumulative => break,
+            Some(reason) if room > 0 => {
+                room -= 1;
+                decided.steps.push(Step::Alone(offset_of(offset), reason));
+            }
+            _ if verdict == Verdict::Dead => return None,
+            // It is given up when it fails as the first message.
+            _ => continue,
+        }
+        if reason == Some(Reason::DeadLettered) {
+            decided.decision.dead.push((offset_of(offset), item));
+        }
+    }
+    Some(())
 }
 
 fn verdicts(items: &[(Place, Verdict)], decision: &AckDecision) -> Vec<ItemVerdict> {

@@ -5,13 +5,12 @@
 //! one whole row per part, however many pops and acks touched it, and rides in the cycle's entry.
 //!
 //! E1. A partition is in a group's ready list at most once, and may be there although it is not ready: readiness is
-//!     judged when it is taken out.
+//!     judged when it is taken out, by the delivery rule ([`queen_state::GroupLog::next`]).
 //! E2. A part that is leased or reserved is in nobody's hands but its holder's; it comes back to the list when the
 //!     lease ends, by whatever way.
 //! E3. A part lives until every row written from it is applied: until then it, not the state, is the truth.
 
 mod ack;
-mod addressed;
 mod arrivals;
 mod backoff;
 mod batch;
@@ -20,35 +19,36 @@ mod claim;
 mod clock;
 mod compaction;
 mod control;
+mod cursor;
 mod failures;
-mod filtered;
+mod grant;
 mod group;
+mod groups;
 mod leases;
 mod letter;
+mod limited;
 mod named;
 mod part;
-mod passed;
+mod parts;
 mod poison;
 mod polls;
 mod position;
-mod probe;
 mod quiet;
 mod retention;
 mod throttle;
+mod view;
+mod waits;
 
-use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use foldhash::fast::FixedState;
-use hashbrown::{HashMap, HashSet};
-use queen_model::{DELIVERY_VERSION, DeliveryEffect, EXTENSION_VERSION, Effect, RetryState};
-use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
-use queen_state::State;
-use smallvec::SmallVec;
+use hashbrown::HashMap;
+use queen_model::Features;
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
+use queen_state::{Cursor, Queue, State};
 
-use crate::draft::{Draft, Route};
+use crate::draft::Draft;
 use crate::limits::Limits;
-use crate::names::{Name, Names};
 use crate::overlay::Overlay;
 
 #[expect(deprecated, reason = "released paths")]
@@ -56,73 +56,44 @@ pub use crate::compat::{AckCall, AckDelays, AckItem, BundleAck};
 pub use ack::{
     AckFacts, AckOutcome, AckQuestion, AckResult, ItemResult, MessageAck, PartitionAcks,
 };
-use arrivals::QueueGroups;
 pub use batch::{BatchDecision, BatchSettled, BatchStep};
 pub use bundle::{BundleStep, BundleVerdict, FILED_FROM_AT_ONCE, GroupAcks};
-pub use claim::{Claim, ClaimFrom, ClaimRequest, Delivered, Grant, LeaseTerms, Start, Taken};
+pub use claim::{Claim, ClaimFrom, ClaimRequest, Start};
 pub use clock::LeaseSet;
 pub use control::{NotUnblocked, UnblockAction};
-use group::GroupState;
+pub use grant::{Delivered, Grant, LeaseTerms, Taken};
+pub use groups::EngineGroup;
+use groups::{ANY, GroupSet, Groups};
+use leases::Leases;
 pub use letter::DeadMessage;
+use letter::Letters;
 use part::Part;
-pub use passed::add_passed;
+use parts::Parts;
 pub use poison::Exhausted;
 use polls::Polls;
-pub use position::Place;
+pub use position::{Place, add_passed};
 pub use queen_state::QUEUE_MODE;
 pub use quiet::QuietStatus;
 use throttle::Throttles;
 pub use throttle::{KeyDelay, NextPop, Throttle};
-
-/// A consumer group on one queue, by its number in the engine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct EngineGroup(u32);
-
-/// Groups on a queue whose places are compared each time one of them looks for work.
-const GROUPS_COMPARED_MAX: usize = 8;
-
-/// The first moment at which a lease is not live any more.
-fn over(expires: Micros) -> Micros {
-    Micros(expires.0 + 1)
-}
+use view::LogChanges;
+use waits::Waits;
 
 type Table<K, V> = HashMap<K, V, FixedState>;
 type PartKey = (PartitionId, EngineGroup);
 
-/// The consumption engine.
+/// The consumption engine. Each component owns its state; the engine's methods connect them.
 #[derive(Default)]
 pub struct Engine {
     limits: Limits,
-    groups: Vec<GroupState>,
-    /// Numbers of collected groups, to be used again.
-    free: Vec<EngineGroup>,
-    index: Table<(Tenant, Arc<str>, Arc<str>), EngineGroup>,
-    by_queue: Table<(Tenant, Arc<str>), QueueGroups>,
-    parts: Table<PartKey, Part>,
-    leases: Table<Uuid, SmallVec<[PartKey; 1]>>,
-    /// Ends of live leases and of delays; what ends early is taken out, so this is as large as what is live.
-    due: BTreeSet<(Micros, PartKey)>,
-    held: Table<PartKey, Micros>,
-    dirty: Vec<PartKey>,
-    in_flight: VecDeque<(u64, Vec<PartKey>)>,
-    /// Groups whose stored cursors a plan in flight deletes: they must not be read any more.
-    fresh: Table<EngineGroup, u64>,
-    /// The same for single cursors.
-    forgotten: Table<PartKey, u64>,
-    /// Log starts that retention raises in flight, each with its plan.
-    log_starts: Table<PartitionId, (u64, Offset)>,
-    /// The ends of the messages that compaction removes in flight, each with its plan.
-    removals: Table<PartitionId, (u64, Offset)>,
-    /// Partitions with an addressed or uncommitted message in flight, each with its plan.
-    addressing: Table<PartitionId, u64>,
-    /// Messages that may have reached `maxDeliveries`.
-    exhausted: BTreeSet<Exhausted>,
-    metadata: letter::Metadata,
-    /// Messages at which a partition was stopped, for the log.
-    newly_held: Vec<(PartKey, Offset)>,
+    features: Features,
     default_retry_delay_ms: u32,
-    cluster_version: u32,
-    woken: Vec<(EngineGroup, PartitionId)>,
+    groups: Groups,
+    parts: Parts,
+    leases: Leases,
+    waits: Waits,
+    log: LogChanges,
+    letters: Letters,
     polls: Polls,
     throttles: Throttles,
 }
@@ -163,7 +134,7 @@ impl Engine {
             let live = group.and_then(|group| queue.group(&group.name));
             if let Some(live) = live.filter(|live| live.number == number) {
                 let group = engine.group(queue.tenant, &queue.name, &live.name);
-                engine.load_part(state, id, group, Start::Stored);
+                engine.load_part(state, (id, group), Start::Stored);
             }
         }
         engine
@@ -177,389 +148,209 @@ impl Engine {
 
     /// The engine's number of a group, made on first use. The queue need not exist.
     pub fn group(&mut self, tenant: Tenant, queue: &str, name: &str) -> EngineGroup {
-        if let Some(group) = self.index.get(&Names(tenant, queue, name)).copied() {
-            self.state_of_mut(group).used = true;
-            return group;
-        }
-        let key = (tenant, Arc::<str>::from(queue), Arc::<str>::from(name));
-        let (_, queue, name) = key.clone();
-        let made = GroupState::new(tenant, queue.clone(), name);
-        let group = if let Some(group) = self.free.pop() {
-            *self.state_of_mut(group) = made;
-            group
-        } else {
-            self.groups.push(made);
-            EngineGroup(u32::try_from(self.groups.len() - 1).unwrap_or(u32::MAX))
-        };
-        self.index.insert(key, group);
-        self.by_queue.entry((tenant, queue)).or_default().groups.push(group);
-        group
+        self.groups.find_or_add(tenant, queue, name)
     }
 
     /// Forgets groups that were not used since the last call and hold nothing: their ready lists, and their names.
     /// `in_use` says which have callers.
     pub fn collect(&mut self, in_use: impl Fn(EngineGroup) -> bool) {
-        let mut gone: HashSet<EngineGroup, FixedState> = HashSet::default();
         // A deletion in flight refers to its group by number, so the number must not be reused yet.
-        let deleting: HashSet<EngineGroup, FixedState> = self
-            .fresh
-            .keys()
-            .chain(self.forgotten.keys().map(|(_, group)| group))
-            .copied()
-            .collect();
-        let in_use = |group: EngineGroup| in_use(group) || deleting.contains(&group);
-        let now = self.throttles.now;
-        for at in 0..self.groups.len() {
-            let group = EngineGroup(u32::try_from(at).unwrap_or(u32::MAX));
-            let state = self.state_of_mut(group);
-            let used = std::mem::take(&mut state.used);
-            let remembers = state.throttle.scheduler.as_ref().is_some_and(|it| it.remembers(now));
-            if used || state.collected || state.parts > 0 || remembers || in_use(group) {
-                continue;
-            }
-            state.collected = true;
-            let throttle = std::mem::take(&mut state.throttle);
-            state.unload();
-            let (tenant, queue, name) = (state.tenant, state.queue.clone(), state.name.clone());
-            self.throttles.keys -= throttle.keys;
-            self.index.remove(&(tenant, queue, name));
-            self.free.push(group);
-            gone.insert(group);
-        }
-        if gone.is_empty() {
-            return;
-        }
-        // Once for all of them: there may be many, and much else.
-        self.by_queue.retain(|_, queue| {
-            queue.groups.retain(|group| !gone.contains(group));
-            queue.waiting.retain(|group| !gone.contains(group));
-            !queue.groups.is_empty()
+        let deleting = self.parts.deleting();
+        let gone = self.groups.collect(|group| {
+            self.parts.has_any(group)
+                || self.throttles.remembers(group)
+                || deleting.contains(&group)
+                || in_use(group)
         });
-        self.held.retain(|key, _| !gone.contains(&key.1));
-        self.due.retain(|(_, key)| !gone.contains(&key.1));
-        self.throttles.due.retain(|(_, group)| !gone.contains(group));
-        self.woken.retain(|(woken, _)| !gone.contains(woken));
+        if !gone.is_empty() {
+            self.waits.remove_groups(&gone);
+            gone.into_iter().for_each(|group| self.throttles.forget(group));
+        }
     }
 
     /// Somebody waits for a group, or nobody does any more.
     pub fn set_waiting(&mut self, group: EngineGroup, waits: bool) {
-        let state = self.state_of_mut(group);
-        if std::mem::replace(&mut state.waits, waits) == waits {
-            return;
-        }
-        let name = (state.tenant, state.queue.clone());
-        let Some(queue) = self.by_queue.get_mut(&name) else { return };
-        if waits {
-            queue.waiting.push(group);
-        } else {
-            queue.waiting.retain(|waiting| *waiting != group);
-        }
+        self.groups.set_waiting(group, waits);
     }
 
     /// A group's queue and name.
     pub fn names(&self, group: EngineGroup) -> (Tenant, Arc<str>, Arc<str>) {
-        let state = self.state_of(group);
+        let state = self.groups.get(group);
         (state.tenant, state.queue.clone(), state.name.clone())
     }
 
     /// The groups on a queue for which somebody waits.
     pub fn waiting_on(&self, tenant: Tenant, queue: &Arc<str>) -> &[EngineGroup] {
-        self.by_queue.get(&Name(tenant, queue)).map_or(&[], |queue| &queue.waiting)
+        self.groups.waiting_on(tenant, queue)
     }
 
-    fn state_of(&self, group: EngineGroup) -> &GroupState {
-        match self.groups.get(group.0 as usize) {
-            Some(state) => state,
-            None => unreachable!("a group number comes from this engine"),
-        }
-    }
-
-    fn state_of_mut(&mut self, group: EngineGroup) -> &mut GroupState {
-        match self.groups.get_mut(group.0 as usize) {
-            Some(state) => state,
-            None => unreachable!("a group number comes from this engine"),
-        }
+    /// Whether a group has cursors or claims that may not be applied yet.
+    pub fn has_parts(&self, group: EngineGroup) -> bool {
+        self.parts.has_any(group)
     }
 
     /// The groups and partitions that something became ready for since the last call.
     pub fn take_woken(&mut self) -> Vec<(EngineGroup, PartitionId)> {
         self.review_throttles();
-        std::mem::take(&mut self.woken)
+        self.groups.take_woken()
     }
 
     /// Whether `take_woken` would return something.
     pub fn has_woken(&self) -> bool {
-        !self.woken.is_empty()
+        self.groups.has_woken()
+    }
+
+    /// The lease or wait that ends first.
+    fn first_due(&self) -> Option<(Micros, PartKey)> {
+        self.leases.by_expiry().next().into_iter().chain(self.waits.first()).min()
     }
 
     /// When the engine must be called next although nothing was asked.
     pub fn next_due(&self) -> Option<Micros> {
-        let throttle = self.throttles.due.first().map(|(at, _)| *at);
-        self.due.first().map(|(at, _)| *at).into_iter().chain(throttle).min()
+        self.first_due().map(|(at, _)| at).into_iter().chain(self.throttles.next_due()).min()
     }
 
     /// Ends leases and delays that are over at `now`.
     pub fn fire_due(&mut self, now: Micros) {
         self.polls.turn(now);
-        self.fire_throttles(now);
-        while let Some((at, key)) = self.due.first().copied()
-            && at <= now
-        {
-            self.due.pop_first();
-            let expired = self
-                .parts
-                .get(&key)
-                .and_then(|part| part.lease)
-                .is_some_and(|lease| lease.expires < now);
-            if expired {
+        self.throttles.fire(now);
+        while let Some((at, key)) = self.first_due().filter(|(at, _)| *at <= now) {
+            if self.waits.first() == Some((at, key)) {
+                self.waits.remove(key);
+            } else {
                 self.expire_lease(key);
                 self.unload_if_idle(key);
-                self.offer(key);
-            } else if self.held.get(&key).is_some_and(|until| *until <= now) {
-                self.held.remove(&key);
-                self.offer(key);
             }
+            self.offer(key);
         }
     }
 
     /// Puts a partition into a group's ready list and notes that its waiters have something to look at.
     fn offer(&mut self, key: PartKey) {
-        let (partition, group) = key;
-        if self.held.contains_key(&key) || self.parts.get(&key).is_some_and(Part::is_taken) {
+        if is_free(&self.waits, &self.parts, key) {
+            self.groups.get_mut(key.1).offer(key.0);
+            // Also when it was in the list: a pinned pop may wait for it that no wildcard pop knows of.
+            self.groups.wake(key);
+        }
+    }
+
+    /// Puts a partition behind the others when the group has more to read in it.
+    fn offer_rest(&mut self, state: &State, key: PartKey) {
+        let Some(row) = state.partition(key.0) else { return };
+        if self.parts.get(key).is_some_and(|part| part.wanted() >= row.next_offset()) {
             return;
         }
-        self.state_of_mut(group).offer(partition);
-        // Also when it was in the list: a pinned pop may wait for it that no wildcard pop knows of.
-        self.woken.push((group, partition));
+        if self.groups.get(key.1).is_loaded() {
+            self.offer(key);
+        } else {
+            // The list is filled on its next use; a pop that waits for this partition by name does not look there.
+            self.groups.wake(key);
+        }
     }
 
     /// Messages were appended to a partition and are applied.
     pub fn appended(&mut self, state: &State, partition: PartitionId) {
-        let Some(row) = state.partition(partition) else { return };
-        let Some(queue) = state.queue_by_number(row.queue) else { return };
-        let Some(known) = self.by_queue.get_mut(&Name(queue.tenant, &queue.name)) else {
-            return;
-        };
-        known.arrivals.note(partition);
-        if known.arrivals.is_long() {
-            forget_seen(known, &self.groups);
-        }
-        for group in &known.waiting {
-            let key = (partition, *group);
-            let name = self.groups.get(group.0 as usize).map_or("", |group| &group.name);
-            if !self.held.contains_key(&key)
-                && !self.parts.get(&key).is_some_and(Part::is_taken)
-                && filtered::may_have_matches(state, (queue, partition), name)
-            {
-                self.woken.push((*group, partition));
-            }
-        }
+        let Some(queue) = queue_of(state, partition) else { return };
+        self.groups.note_arrival((queue.tenant, &queue.name), partition, |group, name| {
+            is_free(&self.waits, &self.parts, (partition, group))
+                && may_have_matches(state, (queue, partition), name)
+        });
     }
 
-    /// Puts into a group's ready list what arrived since it looked last.
-    fn catch_up(&mut self, group: EngineGroup) {
-        let Some(known) = self.groups.get_mut(group.0 as usize) else { return };
-        let Some(queue) = self.by_queue.get_mut(&Name(known.tenant, &known.queue)) else { return };
-        let end = queue.arrivals.end();
-        let Some(from) = known.seen.filter(|seen| *seen < end) else { return };
-        for partition in queue.arrivals.look(from) {
-            let key = (partition, group);
-            // Those that are not free come back to the list when they are.
-            if !self.held.contains_key(&key) && !self.parts.get(&key).is_some_and(Part::is_taken) {
-                known.offer(partition);
-            }
+    /// Retention removed messages of a partition: a wait for one of them must not delay the rest.
+    pub fn messages_removed(&mut self, state: &State, id: PartitionId) {
+        if state.has_filters() || state.open_transactions().len() > 0 {
+            // The message that a group waited for may have been uncommitted, or not evaluated.
+            self.appended(state, id);
         }
-        known.seen = Some(end);
-        // With many groups it is done now and then.
-        if queue.groups.len() <= GROUPS_COMPARED_MAX {
-            forget_seen(queue, &self.groups);
+        let Some(queue) = queue_of(state, id).filter(|_| !self.waits.is_empty()) else { return };
+        for group in self.groups.of_queue(queue.tenant, &queue.name).to_vec() {
+            if self.waits.remove((id, group)) {
+                self.offer((id, group));
+            }
         }
     }
 
     /// Adds one row per changed part to the draft; `plan` is the number of this plan.
     pub fn flush(&mut self, plan: u64, draft: &mut Draft<'_>) {
         self.review_throttles();
-        if self.dirty.is_empty() {
-            return;
-        }
-        let mut flushed = Vec::with_capacity(self.dirty.len());
-        draft.reserve(2 * self.dirty.len());
-        for key in self.dirty.drain(..) {
-            let (Some(GroupState { name, .. }), Some(part)) =
-                (self.groups.get(key.1.0 as usize), self.parts.get_mut(&key))
-            else {
-                continue;
-            };
-            if !std::mem::take(&mut part.dirty) {
-                continue;
-            }
-            part.rows_in_flight += 1;
-            let set = part.row(key.0, name);
-            let route = Route::Partition(part.route, key.0);
-            draft.add(Effect::CursorSet(set), route, 160 + name.len());
-            if part.retry != RetryState::default() && self.cluster_version >= DELIVERY_VERSION {
-                let effect = DeliveryEffect::CursorRetry {
-                    id: key.0,
-                    group: name.to_string(),
-                    state: part.retry,
-                };
-                draft.add(Effect::Delivery(effect), route, 56 + name.len());
-            }
-            let passed = std::mem::take(&mut part.passed);
-            if self.cluster_version >= EXTENSION_VERSION {
-                part.add_extensions(draft, key.0, name);
-                for range in passed {
-                    add_passed(draft, (part.route, key.0), name.clone(), range);
-                }
-            }
-            flushed.push(key);
-        }
-        self.dirty.shrink_to(4096);
-        if !flushed.is_empty() {
-            self.in_flight.push_back((plan, flushed));
-        }
+        self.parts.flush((plan, draft), &self.groups, self.features);
     }
 
     /// Plans up to `plan` are applied.
     pub fn applied(&mut self, plan: u64) {
-        self.fresh.retain(|_, deleted| *deleted > plan);
-        self.forgotten.retain(|_, deleted| *deleted > plan);
-        self.addressing.retain(|_, addressed| *addressed > plan);
-        self.log_starts.retain(|_, (raised, _)| *raised > plan);
-        self.removals.retain(|_, (removed, _)| *removed > plan);
-        while let Some((first, _)) = self.in_flight.front()
-            && *first <= plan
-            && let Some((_, keys)) = self.in_flight.pop_front()
-        {
-            for key in keys {
-                if let Some(part) = self.parts.get_mut(&key) {
-                    part.rows_in_flight -= 1;
-                    self.unload_if_idle(key);
-                }
-            }
-        }
-        if self.parts.capacity() > 4096 && self.parts.len() < self.parts.capacity() / 8 {
-            self.parts.shrink_to_fit();
-        }
+        self.log.applied(plan);
+        self.parts.applied(plan);
     }
 
     /// A queue is deleted by this plan: nothing of it is held any more.
     pub fn drop_queue(&mut self, plan: u64, tenant: Tenant, queue: &str) {
-        let groups = self.known_groups(tenant, queue);
+        let groups = self.groups.of_queue(tenant, queue).to_vec();
         for group in &groups {
             self.drop_scheduler(*group);
         }
         self.limits_change(plan, tenant, queue);
-        self.drop_parts(&groups);
-        self.fresh.extend(groups.into_iter().map(|group| (group, plan)));
+        self.drop_parts(plan, &groups);
     }
 
     /// A group's cursors on these queues are deleted by this plan.
     pub fn drop_group(&mut self, plan: u64, tenant: Tenant, queues: &[String], name: &str) {
         let groups: Vec<EngineGroup> =
             queues.iter().map(|queue| self.group(tenant, queue, name)).collect();
-        let parts = self.drop_parts(&groups);
         // Its leases and delays are gone with it: whoever waited for their end looks again, and whoever waits for any.
-        self.woken.extend(parts.into_iter().map(|(partition, group)| (group, partition)));
-        for group in groups {
-            self.fresh.insert(group, plan);
-            self.woken.push((group, PartitionId(0)));
+        for key in
+            self.drop_parts(plan, &groups).into_iter().chain(groups.iter().map(|it| (ANY, *it)))
+        {
+            self.groups.wake(key);
         }
     }
 
-    fn known_groups(&self, tenant: Tenant, queue: &str) -> Vec<EngineGroup> {
-        let queue = self.by_queue.get(&Name(tenant, queue));
-        queue.map(|queue| queue.groups.clone()).unwrap_or_default()
+    /// Returns the parts and the waits that were there.
+    fn drop_parts(&mut self, plan: u64, groups: &[EngineGroup]) -> Vec<PartKey> {
+        let dropped: GroupSet = groups.iter().copied().collect();
+        let mut keys = Vec::new();
+        for (key, part) in self.parts.delete_groups(plan, &dropped) {
+            part.lease.inspect(|lease| self.leases.remove(key, lease));
+            self.release_if_free(key);
+            keys.push(key);
+        }
+        keys.extend(self.waits.remove_groups(&dropped));
+        for group in groups {
+            self.groups.get_mut(*group).unload();
+        }
+        keys
     }
 
     /// Where a group starts was changed: its ready list is filled anew, for those who wait too.
     pub fn start_changed(&mut self, tenant: Tenant, queue: &str, name: &str) {
         let group = self.group(tenant, queue, name);
-        self.state_of_mut(group).unload();
-        // No partition has this number; whoever waits for any looks again.
-        self.woken.push((group, PartitionId(0)));
+        self.end_waits(&GroupSet::from_iter([group]));
+        self.groups.get_mut(group).unload();
+        self.groups.wake((ANY, group));
     }
 
     /// The delays of a queue changed: what was kept back for them is judged again.
     pub fn release_held(&mut self, tenant: Tenant, queue: &str) {
-        let groups = self.known_groups(tenant, queue);
-        let (due, mut released) = (&mut self.due, Vec::new());
-        self.held.retain(|key, until| {
-            let of_queue = groups.contains(&key.1);
-            if of_queue {
-                due.remove(&(*until, *key));
-                released.push(*key);
-            }
-            !of_queue
-        });
-        released.sort_unstable();
-        for key in released {
+        self.end_waits(&self.groups.of_queue(tenant, queue).iter().copied().collect());
+    }
+
+    fn end_waits(&mut self, groups: &GroupSet) {
+        for group in groups {
+            self.groups.get_mut(*group).findings = Table::default();
+        }
+        for key in self.waits.remove_groups(groups) {
             self.offer(key);
         }
-    }
-
-    /// A delay that keeps a partition out of the ready list does not count any more.
-    fn release_hold(&mut self, key: PartKey) {
-        if let Some(until) = self.held.remove(&key) {
-            self.due.remove(&(until, key));
-        }
-    }
-
-    /// Rows in flight of a part that was dropped say nothing about the part that may follow it.
-    fn disown_rows(&mut self, of: impl Fn(&PartKey) -> bool) {
-        for (_, keys) in &mut self.in_flight {
-            keys.retain(|key| !of(key));
-        }
-    }
-
-    /// The parts that were there.
-    fn drop_parts(&mut self, groups: &[EngineGroup]) -> Vec<PartKey> {
-        // Once for all of them: there may be many, and many parts of others.
-        let dropped: HashSet<EngineGroup, FixedState> = groups.iter().copied().collect();
-        self.disown_rows(|key| dropped.contains(&key.1));
-        let (mut parts, mut leases) = (Vec::new(), Vec::new());
-        self.parts.retain(|key, part| {
-            let is_dropped = dropped.contains(&key.1);
-            if is_dropped {
-                parts.push(*key);
-            }
-            if is_dropped && let Some(lease) = part.lease {
-                leases.push((lease, *key));
-            }
-            !is_dropped
-        });
-        for (lease, key) in leases {
-            self.due.remove(&(over(lease.expires), key));
-            self.forget_lease(lease.worker, key);
-        }
-        let due = &mut self.due;
-        self.held.retain(|key, until| {
-            let is_dropped = dropped.contains(&key.1);
-            if is_dropped {
-                due.remove(&(*until, *key));
-            }
-            !is_dropped
-        });
-        for group in groups {
-            let state = self.state_of_mut(*group);
-            state.parts = 0;
-            state.unload();
-        }
-        parts.sort_unstable();
-        for key in &parts {
-            self.release_if_free(*key);
-        }
-        parts
     }
 
     /// What an autopilot goes by: partitions that may be ready, consumers that hold some, messages settled per second
     /// of lease.
     pub fn load(&mut self, state: &State, overlay: &Overlay, group: EngineGroup) -> GroupLoad {
         self.load_group(state, overlay, group);
-        let known = self.state_of(group);
+        let known = self.groups.get(group);
         GroupLoad {
-            ready: known.ready_count(),
-            holders: known.holders,
+            ready: self.throttles.ready_count(group, known.ready().len()),
+            holders: self.leases.holders(group),
             drain_rate: known.drain_rate(),
         }
     }
@@ -567,41 +358,59 @@ impl Engine {
     /// Counts for metrics.
     pub fn stats(&self) -> EngineStats {
         EngineStats {
-            groups: self.groups.len() - self.free.len(),
+            groups: self.groups.len(),
             parts: self.parts.len(),
             leases: self.leases.len(),
-            arrivals: self.by_queue.values().map(|queue| queue.arrivals.len()).sum(),
+            arrivals: self.groups.arrivals(),
         }
+    }
+
+    /// The part of a partition and group, made from the stored row or from where the group starts.
+    fn load_part(&mut self, state: &State, key: PartKey, start: Start) -> Option<&mut Part> {
+        if self.parts.get(key).is_none() {
+            let row = state.partition(key.0)?;
+            let queue = state.queue_by_number(row.queue)?;
+            let group =
+                queue.group(&self.groups.get(key.1).name).filter(|_| !self.parts.is_deleted(key));
+            let part = Part::load(state, (key.0, row, queue.route), group, start);
+            part.lease.inspect(|lease| self.leases.insert(key, lease));
+            self.parts.insert(key, part);
+        }
+        self.parts.get_mut(key)
+    }
+
+    /// The same without a lease that has expired.
+    fn load_current(
+        &mut self,
+        state: &State,
+        key: PartKey,
+        start: Start,
+        now: Micros,
+    ) -> Option<&mut Part> {
+        if self.load_part(state, key, start)?.lease.is_some_and(|lease| lease.expires < now) {
+            self.expire_lease(key);
+        }
+        self.parts.get_mut(key)
     }
 
     fn mark_dirty(&mut self, key: PartKey) {
         self.release_if_free(key);
-        if let Some(part) = self.parts.get_mut(&key)
-            && !part.dirty
-        {
-            part.dirty = true;
-            self.dirty.push(key);
-        }
+        self.parts.mark_dirty(key);
     }
 
     fn unload_if_idle(&mut self, key: PartKey) {
         self.release_if_free(key);
-        if self.parts.get(&key).is_some_and(Part::is_idle) {
-            self.parts.remove(&key);
-            self.state_of_mut(key.1).parts -= 1;
-        }
+        self.parts.unload_if_idle(key);
     }
 
     /// Fills a group's ready list from the applied state when that has not been done.
     fn load_group(&mut self, state: &State, overlay: &Overlay, group: EngineGroup) {
         self.load_throttle(state, group);
-        if self.state_of(group).is_loaded() {
-            return self.catch_up(group);
+        if self.groups.get(group).is_loaded() {
+            return self.groups.catch_up(group, |key| is_free(&self.waits, &self.parts, key));
         }
+        self.groups.begin_list(group);
         let (tenant, queue, name) = self.names(group);
-        let known = self.by_queue.entry((tenant, queue.clone())).or_default();
-        let seen = known.arrivals.see_all();
-        self.state_of_mut(group).seen = Some(seen);
         let Some(queue) = state.queue(tenant, &queue) else { return };
         let subscription = overlay.subscription(state, tenant, &queue.name, &name);
         let number = queue.group(&name).map(|group| group.number);
@@ -610,12 +419,9 @@ impl Engine {
                 continue;
             };
             let cursor = number.and_then(|number| state.cursor(id, number));
-            let gone =
-                |key: PartKey| self.fresh.contains_key(&group) || self.forgotten.contains_key(&key);
-            let cursor = cursor.filter(|_| !gone((id, group)));
-            let planned = self.parts.get(&(id, group)).map(|part| part.committed);
-            let behind = match planned.or(cursor.map(|cursor| cursor.committed)) {
-                Some(committed) => committed < row.last_offset,
+            let stored = cursor.filter(|_| !self.parts.is_deleted((id, group))).map(Cursor::wanted);
+            let behind = match self.parts.get((id, group)).map(Part::wanted).or(stored) {
+                Some(wanted) => wanted < row.next_offset(),
                 None => part::may_have_messages(row, &name, subscription),
             };
             if behind {
@@ -625,10 +431,20 @@ impl Engine {
     }
 }
 
-/// Forgets the arrivals that every group with a ready list has in it. Without such a group that is all of them: lists are filled
-/// from the state.
-fn forget_seen(queue: &mut QueueGroups, groups: &[GroupState]) {
-    let states = queue.groups.iter().filter_map(|group| groups.get(group.0 as usize));
-    let seen = states.filter_map(|state| state.seen).min();
-    queue.arrivals.forget(seen.unwrap_or(u64::MAX), queue.groups.len());
+/// Whether a partition belongs into its group's ready list when it has messages.
+fn is_free(waits: &Waits, parts: &Parts, key: PartKey) -> bool {
+    waits.end_of(key).is_none() && !parts.is_taken(key)
+}
+
+fn queue_of(state: &State, id: PartitionId) -> Option<&Queue> {
+    state.queue_by_number(state.partition(id)?.queue)
+}
+
+/// False if the group has a filter, and no match left in the partition.
+fn may_have_matches(state: &State, (queue, id): (&Queue, PartitionId), group: &str) -> bool {
+    state.selection(id, group).is_none_or(|selection| {
+        let cursor = queue.group(group).and_then(|group| state.cursor(id, group.number));
+        let wanted = cursor.map_or(Offset(0), Cursor::wanted);
+        selection.matches(wanted..Offset(u64::MAX)).next().is_some()
+    })
 }

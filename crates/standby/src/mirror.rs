@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use queen_cluster_types::LinkError;
-use queen_model::{CommandSpan, Effect, Entry, LINK_VERSION, LinkEffect, LinkRole, LogPosition};
+use queen_model::{
+    CommandSpan, Effect, Entry, Feature, Features, LINK_VERSION, LinkEffect, LinkRole, LogPosition,
+};
 use queen_record::ids::{Micros, PartitionId, Uuid};
 use queen_state::{LINK_NOTE_VERSION, LinkNote, State};
 
@@ -190,7 +192,7 @@ impl Mirror {
             return None;
         }
         let id = u32::try_from(conditions.random >> 32).unwrap_or_default();
-        let is_supported = conditions.version >= LINK_VERSION;
+        let is_supported = Features::of(conditions.version).has(Feature::Standby);
         if self.follow_at.is_some() {
             self.follow_at = (!is_supported).then_some(Micros(conditions.now.0 + RETRY_US));
             if is_supported {
@@ -205,7 +207,8 @@ impl Mirror {
         let (order, reply) = self.standby.queue.take_order()?;
         let effects = order::effects(&order, (state, &self.standby.options), (conditions.now, id));
         // While a member is of version 7, a fence is a plain demotion, and each node forgets a standby only when it is told.
-        let note = order.note().filter(|_| conditions.version >= LINK_NOTE_VERSION);
+        let note =
+            order.note().filter(|_| Features::of(conditions.version).has(Feature::LinkNotes));
         let keeps_role = matches!(order, Order::Forget(_))
             && note.is_some()
             && accepts_writes(self.standby.options.role(state));

@@ -350,6 +350,7 @@ impl State {
     /// Removes a group's cursor from a partition, wherever it lies; whether there was one.
     fn drop_cursor(&mut self, id: PartitionId, group: GroupNumber) -> bool {
         self.drop_passed_above(id, group, -1);
+        self.drop_ahead(id, group);
         self.unindex_cursor(id, group);
         let inline = self
             .partitions
@@ -417,6 +418,7 @@ impl State {
         self.drop_query_state(id);
         self.drop_addresses_below(id, Offset(u64::MAX));
         self.drop_gaps_below(id, Offset(u64::MAX));
+        self.drop_superseded_below(id, Offset(u64::MAX));
         self.drop_matches_below(id, Offset(u64::MAX));
         self.drop_compaction(id);
         self.drop_uncommitted(id);

@@ -44,6 +44,11 @@ impl Group {
         self.cursor_count > 0 || self.subscription.is_some() || &*self.name == QUEUE_MODE
     }
 
+    /// Whether the group receives only the newest message of a partition.
+    pub fn conflates(&self) -> bool {
+        self.subscription.as_ref().is_some_and(|stored| stored.conflation)
+    }
+
     /// The time at which a `new` or timestamp subscription starts.
     pub fn start_time(&self) -> Option<Micros> {
         let stored = self.subscription.as_ref().filter(|_| &*self.name != QUEUE_MODE)?;
@@ -54,7 +59,26 @@ impl Group {
 impl Partition {
     /// Whether every retained message is known to be from `time` or later.
     pub fn is_all_since(&self, time: Micros) -> bool {
-        self.marks.as_ref().and_then(|marks| marks.oldest).unwrap_or(self.created) >= time
+        self.oldest_time() >= time
+    }
+
+    /// No retained message is older than this.
+    pub(crate) fn oldest_time(&self) -> Micros {
+        self.marks.as_ref().and_then(|marks| marks.oldest).unwrap_or(self.created)
+    }
+
+    /// When a retained message was appended, if that is known without the log.
+    pub fn time_of(&self, offset: Offset) -> Option<Micros> {
+        if offset.0.cast_signed() == self.last_offset {
+            return Some(self.last_created);
+        }
+        match &self.marks {
+            Some(marks) if marks.log_start > 0 => {
+                marks.oldest.filter(|_| offset.0 == marks.log_start)
+            }
+            // A partition is made by its first message.
+            _ => (offset == Offset(0)).then_some(self.created),
+        }
     }
 }
 
@@ -93,19 +117,14 @@ impl State {
         })
     }
 
-    /// The first offset from `wanted` on that is neither removed, nor in a gap, nor addressed to another group, nor known to
-    /// fail the group's filter.
+    /// The first offset from `wanted` on that the group has no [reason to skip](crate::Skip).
     pub fn next_for_group(
         &self,
         group: &str,
-        (id, row): (PartitionId, &Partition),
+        partition: (PartitionId, &Partition),
         wanted: Offset,
     ) -> Offset {
-        let mut next = self.skip_gap(id, wanted.max(row.log_start()));
-        while self.addressed.get(&(id, next)).is_some_and(|to| &**to != group) {
-            next = self.skip_gap(id, Offset(next.0 + 1));
-        }
-        self.selection(id, group).map_or(next, |selection| selection.next(next))
+        self.group_log(group, partition).first(wanted)
     }
 
     /// The backlog of a group that has consumed everything up to `done` and holds `lease`.
@@ -117,24 +136,10 @@ impl State {
         lease: Option<&Lease>,
     ) -> GroupBacklog {
         let wanted = Offset(u64::try_from(done.saturating_add(1)).unwrap_or(0));
-        let (selection, end) = (self.selection(id, group), row.next_offset());
-        let first = match selection {
-            Some(selection) => selection.matches(wanted..end).next().unwrap_or(end),
-            None => self.next_for_group(group, (id, row), wanted),
-        };
-        let count_below = |end: Offset| {
-            if let Some(selection) = selection {
-                return selection.count(first..end);
-            }
-            let addressed = self.addressed_from(id, first).take_while(|(offset, _)| *offset < end);
-            let for_others =
-                addressed.filter(|(offset, to)| *to != group && !self.is_gap(id, *offset));
-            end.0.saturating_sub(first.0)
-                - self.gap_count(id, first..end)
-                - for_others.count() as u64
-        };
-        let pending = count_below(end);
-        let leased = lease.map_or(0, |lease| count_below(Offset(lease.batch_end.0 + 1)));
+        let (log, end) = (self.group_log(group, (id, row)), row.next_offset());
+        let first = log.first_known(wanted);
+        let pending = log.count(first..end);
+        let leased = lease.map_or(0, |lease| log.count(first..Offset(lease.batch_end.0 + 1)));
         GroupBacklog { pending, processing: leased.min(pending), first }
     }
 

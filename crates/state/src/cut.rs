@@ -14,7 +14,9 @@ use crate::ephemeral::{self, EphemeralName};
 use crate::kv::{Keyed, KvName};
 use crate::partition::QueueNumber;
 use crate::partition_set::PartitionSet;
-use crate::{Keyspace, addressed, compaction, copies, flags, gaps, passed, rows, transactions};
+use crate::{
+    Keyspace, addressed, ahead, compaction, copies, flags, gaps, passed, rows, transactions,
+};
 
 /// One stored row by its identity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,6 +27,8 @@ pub(crate) enum RowKey {
     Cursor(PartitionId, GroupNumber),
     Addressed(PartitionId, Offset),
     Passed(PartitionId, GroupNumber),
+    Ahead(PartitionId, GroupNumber),
+    Superseded(PartitionId, Offset),
     Copy(PartitionId, Offset),
     Gaps(PartitionId, Offset),
     Matches(crate::matches::BlockKey),
@@ -47,6 +51,10 @@ impl RowKey {
             Self::Partition(id) => (Keyspace::Partitions, rows::key_partition(id, &[])),
             Self::Addressed(id, offset) => (Keyspace::Cursors, addressed::key(id, offset)),
             Self::Passed(id, group) => (Keyspace::Cursors, passed::key(id, group)),
+            Self::Ahead(id, group) => (Keyspace::Cursors, ahead::key(id, group)),
+            Self::Superseded(id, offset) => {
+                (Keyspace::Cursors, addressed::key_with(id, offset, ahead::SUPERSEDED_SUFFIX))
+            }
             Self::Copy(id, original) => (Keyspace::Cursors, copies::key(id, original)),
             Self::Compaction(id) => {
                 (Keyspace::Cursors, addressed::key_with(id, Offset(0), compaction::KEY_SUFFIX))

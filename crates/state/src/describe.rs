@@ -52,6 +52,19 @@ pub fn describe_row(keyspace: Keyspace, key: &[u8], row: &[u8]) -> Result<Vec<Fi
             let (id, offset, group) = crate::addressed::from_row(key, row)?;
             Ok(vec![partition_of(id), ("offset", number(offset.0)), ("onlyGroup", text(group))])
         }
+        Keyspace::Cursors if crate::ahead::is_key(key) => {
+            let ((id, group), ahead) = crate::ahead::from_row(key, row)?;
+            let ahead = text(format_args!("{ahead:?}"));
+            Ok(vec![
+                ("partition", number(id.0)),
+                ("group", number(group.0.get())),
+                ("ahead", ahead),
+            ])
+        }
+        Keyspace::Cursors if has_suffix(key, crate::ahead::SUPERSEDED_SUFFIX) => {
+            let (id, offset) = crate::addressed::split_key(key)?;
+            Ok(vec![("partition", number(id.0)), ("superseded", number(offset.0))])
+        }
         Keyspace::Cursors if crate::passed::is_key(key) => {
             let ((id, group), ranges) = crate::passed::from_row(key, row)?;
             Ok(vec![

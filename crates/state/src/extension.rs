@@ -1,4 +1,4 @@
-//! Applies and describes the effects of cluster version 8.
+//! Applies and describes the effects of cluster versions 8 and 9.
 
 use queen_model::ExtensionEffect;
 
@@ -43,6 +43,16 @@ impl State {
             }
             ExtensionEffect::Timer { tenant, queue, key, effect } => {
                 self.change_timer((*tenant, queue, key), effect)
+            }
+            ExtensionEffect::CursorAhead { id, group, ahead } => {
+                self.set_ahead(*id, group, ahead).ok_or_else(|| no_cursor(id, group))
+            }
+            ExtensionEffect::Superseded { id, offset } => self
+                .supersede(*id, *offset)
+                .ok_or_else(|| format!("partition {id} has no offset {offset}")),
+            ExtensionEffect::MatchesDropped { id, group, from } => {
+                self.drop_matches_from(*id, group, *from);
+                Ok(())
             }
             _ => Err("this build cannot apply the effect".to_owned()),
         }
@@ -110,6 +120,17 @@ pub(crate) fn describe(effect: &ExtensionEffect) -> Vec<Field> {
             ("end", number(result.offsets.end.0)),
             ("matches", number(result.match_count())),
         ],
+        ExtensionEffect::CursorAhead { id, group, ahead } => vec![
+            ("partition", number(id.0)),
+            ("group", text(group)),
+            ("ahead", text(format_args!("{ahead:?}"))),
+        ],
+        ExtensionEffect::Superseded { id, offset } => {
+            vec![("partition", number(id.0)), ("offset", number(offset.0))]
+        }
+        ExtensionEffect::MatchesDropped { id, group, from } => {
+            vec![("partition", number(id.0)), ("group", text(group)), ("offset", number(from.0))]
+        }
         _ => Vec::new(),
     }
 }

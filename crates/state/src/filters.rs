@@ -1,7 +1,7 @@
 //! The filters of groups. A filter is stored in its group's row.
 //!
 //! A change applies to the messages that are appended after it. The group therefore keeps its earlier filters, and a message
-//! gets the same result whenever it is evaluated.
+//! gets the same result whenever it is evaluated. A seek replaces them all with the current one.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -41,6 +41,17 @@ impl GroupFilter {
         let kept = self.earlier.iter().skip((self.earlier.len() + 1).saturating_sub(EARLIER_MAX));
         let earlier = kept.cloned().chain([(self.current.clone(), now)]).collect();
         Self { created: self.created, earlier, current: filter }
+    }
+
+    /// With the current filter for messages of any time. It still counts as changed, because results of the others may be stored.
+    #[must_use]
+    pub fn for_all_times(&self) -> Self {
+        let earlier = self.earlier.last().map(|(_, replaced)| (self.current.clone(), *replaced));
+        Self {
+            created: self.created,
+            earlier: Vec::from_iter(earlier),
+            current: self.current.clone(),
+        }
     }
 
     /// When the group got its first filter. This tells it from a later group of the same name.

@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 mod addressed;
+mod ahead;
 mod apply;
 mod compaction;
 mod compat;
@@ -26,6 +27,7 @@ mod filters;
 pub mod fixtures;
 mod flags;
 mod gaps;
+mod group_log;
 mod keyspace;
 mod kv;
 mod letters;
@@ -39,6 +41,7 @@ mod pauses;
 mod queue;
 mod retry;
 mod rows;
+mod rule;
 mod status;
 mod stored;
 mod streams;
@@ -57,6 +60,7 @@ pub use describe::{
 };
 pub use digest::{DIGEST_FORMAT, Digest};
 pub use filters::GroupFilter;
+pub use group_log::{GroupLog, Skip};
 pub use keyspace::Keyspace;
 pub use kv::{KvTotals, KvView};
 pub use letters::LetterEntry;
@@ -67,6 +71,7 @@ pub use pauses::Pauses;
 pub use queue::{DeadLetterRow, Group, Queue, Tally};
 pub use retry::describe_delivery;
 pub use rows::RowError;
+pub use rule::{Next, Progress, Terms, Verdict};
 pub use status::{DeliveryStatus, SkipReason};
 pub use stored::{RowPlace, stored_again};
 pub use streams::{QUERY_KEY_BYTES_MAX, QueryView};

@@ -5,6 +5,7 @@
 //! runs of matches, both as in `gaps.rs`.
 //!
 //! The matches are exactly what the group receives: no gap and no replay for another group is one, and a replay for this group is.
+//! A superseded copy is a match of a conflating group only if it was one before it was marked.
 
 use std::num::NonZeroU32;
 use std::ops::Range;
@@ -16,6 +17,7 @@ use roaring::RoaringBitmap;
 use crate::cursor::GroupNumber;
 use crate::cut::RowKey;
 use crate::gaps::{BLOCK, absolute, block_of, put_runs, take_runs, within};
+use crate::queue::Group;
 use crate::rows::{self, PutRow, RowError, TakeRow, VERSION};
 use crate::tables::State;
 
@@ -142,6 +144,10 @@ impl State {
             return None;
         }
         let group = self.queue_by_number(self.partitions.get(id)?.queue)?.group(group)?;
+        self.selection_of(id, group)
+    }
+
+    pub(crate) fn selection_of(&self, id: PartitionId, group: &Group) -> Option<Selection<'_>> {
         group.filter.is_some().then_some(Selection { state: self, id, group: group.number })
     }
 
@@ -151,6 +157,7 @@ impl State {
         let row = self.partition(id)?;
         let known = self.queue_by_number(row.queue)?.group_by_number(group)?;
         let name = known.filter.as_ref().map(|_| known.name.clone())?;
+        let conflates = known.conflates();
         let all =
             result.offsets.start.max(row.log_start())..result.offsets.end.min(row.next_offset());
         if all.is_empty() {
@@ -165,9 +172,14 @@ impl State {
             let mut block = self.matches.remove(&(id, group, first)).unwrap_or_default();
             block.evaluated.insert_range(clip(&offsets));
             block.evaluated.optimize();
+            let copies = self.superseded.range((id, offsets.start)..(id, offsets.end));
+            let copies =
+                copies.filter(|_| conflates).map(|(_, at)| within(first, &(*at..*at)).start);
+            let skipped: RoaringBitmap = copies.filter(|at| !block.matches.contains(*at)).collect();
             let runs = result.matches.iter().skip_while(|run| run.end <= offsets.start);
             let runs = runs.take_while(|run| run.start < offsets.end);
             let added: u64 = runs.map(|run| block.matches.insert_range(clip(run))).sum();
+            block.matches -= skipped;
             let addressed = self.addressed_from(id, offsets.start);
             for (offset, to) in addressed.take_while(|(offset, _)| *offset < offsets.end) {
                 let at = within(first, &(offset..offset)).start;
@@ -215,12 +227,21 @@ impl State {
     }
 
     pub(crate) fn drop_matches_below(&mut self, id: PartitionId, end: Offset) {
-        let dropped = Offset(0)..end;
-        for key in self.match_blocks(id, &dropped) {
+        self.drop_results(self.match_blocks(id, &(Offset(0)..end)), &(Offset(0)..end));
+    }
+
+    pub(crate) fn drop_matches_from(&mut self, id: PartitionId, group: &str, from: Offset) {
+        let Some(selection) = self.selection(id, group) else { return };
+        let blocks = selection.blocks(&(from..END)).map(|(first, _)| (id, selection.group, first));
+        self.drop_results(blocks.collect(), &(from..END));
+    }
+
+    fn drop_results(&mut self, blocks: Vec<BlockKey>, dropped: &Range<Offset>) {
+        for key in blocks {
             self.touch(&RowKey::Matches(key));
             let Some(block) = self.matches.get_mut(&key) else { continue };
-            block.evaluated.remove_range(within(key.2, &dropped));
-            block.matches.remove_range(within(key.2, &dropped));
+            block.evaluated.remove_range(within(key.2, dropped));
+            block.matches.remove_range(within(key.2, dropped));
             if block.evaluated.is_empty() {
                 self.matches.remove(&key);
             }

@@ -21,8 +21,13 @@ const CONFLATED_RANGES_MAX: usize = 8;
 const KEY_SUFFIX: u8 = 1;
 
 pub(crate) fn key(id: PartitionId, group: GroupNumber) -> Vec<u8> {
+    key_with(id, group, KEY_SUFFIX)
+}
+
+/// The key of a row that belongs to a cursor. `suffix` tells its kind.
+pub(crate) fn key_with(id: PartitionId, group: GroupNumber, suffix: u8) -> Vec<u8> {
     let mut key = rows::key_partition(id, &rows::key_u32(group.0.get(), None));
-    key.push(KEY_SUFFIX);
+    key.push(suffix);
     key
 }
 
@@ -33,27 +38,42 @@ pub(crate) fn is_key(key: &[u8]) -> bool {
 
 pub(crate) fn row(ranges: &[PassedRange]) -> Vec<u8> {
     let mut row = vec![VERSION];
+    put_ranges(ranges, &mut row);
+    row
+}
+
+pub(crate) fn put_ranges(ranges: &[PassedRange], row: &mut Vec<u8>) {
     for range in ranges {
         row.put_number(range.first.0);
         row.put_number(range.last.0);
         row.push(range.reason as u8);
     }
-    row
 }
 
 type Row = ((PartitionId, GroupNumber), Vec<PassedRange>);
 
 pub(crate) fn from_row(key: &[u8], row: &[u8]) -> Result<Row, RowError> {
-    let invalid = |what: &str| RowError(format!("a row of passed messages has an invalid {what}"));
+    Ok((split_key(key)?, take_ranges(TakeRow::versioned(row)?)?))
+}
+
+fn invalid(what: &str) -> RowError {
+    RowError(format!("a row of passed messages has an invalid {what}"))
+}
+
+pub(crate) fn split_key(key: &[u8]) -> Result<(PartitionId, GroupNumber), RowError> {
     let (id, rest) = rows::split_partition(key)?;
     let group = NonZeroU32::new(rows::split_u32(rest)?.0).ok_or_else(|| invalid("group"))?;
-    let (mut take, mut ranges) = (TakeRow::versioned(row)?, Vec::new());
+    Ok((id, GroupNumber(group)))
+}
+
+pub(crate) fn take_ranges(mut take: TakeRow<'_>) -> Result<Vec<PassedRange>, RowError> {
+    let mut ranges = Vec::new();
     while !take.is_empty() {
         let (first, last) = (take.narrow::<i64>("an offset")?, take.narrow("an offset")?);
         let reason = PassReason::numbered(take.byte()?).ok_or_else(|| invalid("reason"))?;
         ranges.push(PassedRange::between(first - 1, last, reason).ok_or_else(|| invalid("range"))?);
     }
-    Ok(((id, GroupNumber(group)), ranges))
+    Ok(ranges)
 }
 
 /// The part of a range above the position `after` and up to `last`.

@@ -3,6 +3,7 @@
 use queen_model::PassReason;
 use queen_record::ids::{Micros, Offset, PartitionId};
 
+use crate::group_log::Skip;
 use crate::queue::{Group, Queue};
 use crate::tables::State;
 
@@ -70,13 +71,19 @@ impl State {
     ) -> (DeliveryStatus, Option<SkipReason>) {
         let skipped = |reason| (DeliveryStatus::Skipped, Some(reason));
         let (position, cursor) = (offset.0.cast_signed(), self.cursor(id, group.number));
-        if self.addressed.get(&(id, offset)).is_some_and(|to| *to != group.name) {
-            return skipped(SkipReason::OtherGroup);
+        let log = self.partition(id).map(|row| self.group_log(&group.name, (id, row)));
+        let is_superseded = group.conflates() && self.superseded.contains(&(id, offset));
+        let is_addressed = self.addressed.get(&(id, offset)).is_some_and(|to| *to != group.name);
+        let skip = log.and_then(|log| log.skip(offset)).map(|(_, skip)| skip);
+        match skip {
+            _ if is_addressed => return skipped(SkipReason::OtherGroup),
+            Some(Skip::Superseded | Skip::Filtered) if is_superseded => {
+                return skipped(SkipReason::Conflated);
+            }
+            Some(Skip::Filtered) => return skipped(SkipReason::Filtered),
+            _ => {}
         }
-        if self.selection(id, &group.name).is_some_and(|it| it.result(offset) == Some(false)) {
-            return skipped(SkipReason::Filtered);
-        }
-        if position > done {
+        if position > done && skip != Some(Skip::Settled) {
             let lease = cursor.and_then(|cursor| cursor.live_lease(now));
             let is_leased = lease.is_some_and(|lease| {
                 offset == lease.batch_end || (offset < lease.batch_end && !lease.conflated)
@@ -91,7 +98,10 @@ impl State {
             return (DeliveryStatus::DeadLetter, None);
         }
         let Some(cursor) = cursor else { return skipped(SkipReason::BeforeStart) };
-        let ranges = self.passed(id, group.number);
+        let ranges = match self.ahead(id, group.number).filter(|_| position > done) {
+            Some(ahead) => &ahead.settled,
+            None => self.passed(id, group.number),
+        };
         let range = ranges.get(ranges.partition_point(|range| range.last < offset));
         match range.filter(|range| range.first <= offset).map(|range| range.reason) {
             Some(PassReason::BeforeStart) => skipped(SkipReason::BeforeStart),
@@ -102,8 +112,13 @@ impl State {
             Some(PassReason::Purged) => (DeliveryStatus::Purged, None),
             Some(_) => (DeliveryStatus::Unknown, None),
             // Cursors from before cluster version 8 have no ranges, but their count shows that they did not come this way.
-            None if group.start_time().is_some_and(|start| created < start)
-                && (done - position).cast_unsigned() >= cursor.consumed =>
+            None if ranges.is_empty()
+                && group
+                    .start_time()
+                    .is_some_and(|start| created < start && start <= cursor.created)
+                && log.is_some_and(|log| {
+                    log.count(Offset(offset.0 + 1)..cursor.wanted()) >= cursor.consumed
+                }) =>
             {
                 skipped(SkipReason::BeforeStart)
             }

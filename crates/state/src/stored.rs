@@ -16,7 +16,7 @@ use crate::partition::QueueNumber;
 use crate::rows::{self, RowError};
 use crate::tables::State;
 use crate::transactions::{self, RUN_SUFFIX, TRANSACTION_SUFFIX};
-use crate::{compaction, copies, gaps, letters, matches, passed};
+use crate::{ahead, compaction, copies, gaps, letters, matches, passed};
 
 /// A stored row as this build would store it: rows of an older version differ from it in their bytes only.
 ///
@@ -45,6 +45,11 @@ pub fn stored_again(keyspace: Keyspace, key: &[u8], value: &[u8]) -> Result<Vec<
             addressed::row(addressed::from_row(key, value)?.2)
         }
         Keyspace::Cursors if passed::is_key(key) => passed::row(&passed::from_row(key, value)?.1),
+        Keyspace::Cursors if ahead::is_key(key) => ahead::row(&ahead::from_row(key, value)?.1),
+        Keyspace::Cursors if addressed::has_suffix(key, ahead::SUPERSEDED_SUFFIX) => {
+            rows::TakeRow::versioned(value)?.end()?;
+            vec![rows::VERSION]
+        }
         Keyspace::Cursors if matches::is_key(key) => {
             matches::row(&matches::from_row(key, value)?.1)
         }
@@ -104,6 +109,8 @@ impl RowPlace {
             | RowKey::Cursor(id, _)
             | RowKey::Addressed(id, _)
             | RowKey::Passed(id, _)
+            | RowKey::Ahead(id, _)
+            | RowKey::Superseded(id, _)
             | RowKey::Copy(id, _)
             | RowKey::Gaps(id, _)
             | RowKey::Matches((id, ..))
@@ -233,6 +240,9 @@ impl State {
         for (original, _) in self.shared_copies_from(id, Offset(0)) {
             shown = show(RowKey::Copy(id, original));
         }
+        for offset in self.superseded_below(id, Offset(u64::MAX)) {
+            shown = show(RowKey::Superseded(id, offset));
+        }
         if self.compactions.contains_key(&id) {
             shown = show(RowKey::Compaction(id));
         }
@@ -251,6 +261,9 @@ impl State {
             }
             if self.passed.contains_key(&(id, *group)) {
                 shown = show(RowKey::Passed(id, *group));
+            }
+            if self.ahead.contains_key(&(id, *group)) {
+                shown = show(RowKey::Ahead(id, *group));
             }
         }
         for letter in queue.dead_letters_at(id, i64::MIN..=i64::MAX) {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_model::{Flags, KINDS_VERSION, PassedRange, SharedCopy};
+use queen_model::{Ahead, Flags, KINDS_VERSION, PassedRange, SharedCopy};
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant};
 
 use crate::cursor::{Cursor, GroupNumber};
@@ -20,7 +20,7 @@ use crate::rows::{self, RowError, Scalars};
 use crate::streams::Streams;
 use crate::transactions::{self, RUN_SUFFIX, TRANSACTION_SUFFIX, Transactions};
 use crate::{
-    Keyspace, addressed, compaction, copies, flags, gaps, letters, matches, passed,
+    Keyspace, addressed, ahead, compaction, copies, flags, gaps, letters, matches, passed,
     rows::split_partition,
 };
 
@@ -54,6 +54,10 @@ pub struct State {
     pub(crate) addressed: BTreeMap<(PartitionId, Offset), Arc<str>>,
     /// The messages that each cursor has passed without completing them.
     pub(crate) passed: BTreeMap<(PartitionId, GroupNumber), Box<[PassedRange]>>,
+    /// What cursors know about the messages ahead of them. None is empty.
+    pub(crate) ahead: BTreeMap<(PartitionId, GroupNumber), Arc<Ahead>>,
+    /// The replayed copies that conflating groups skip.
+    pub(crate) superseded: BTreeSet<(PartitionId, Offset)>,
     /// The copies that all groups received, by the offset of the original.
     pub(crate) copies: BTreeMap<(PartitionId, Offset), SharedCopy>,
     /// The retained offsets that have no message, by the first offset of each bitmap.
@@ -112,6 +116,8 @@ impl State {
             failing: crate::failures::FailureIndex::default(),
             addressed: BTreeMap::new(),
             passed: BTreeMap::new(),
+            ahead: BTreeMap::new(),
+            superseded: BTreeSet::new(),
             copies: BTreeMap::new(),
             gaps: BTreeMap::new(),
             compactions: BTreeMap::new(),
@@ -422,6 +428,10 @@ impl State {
             RowKey::Passed(id, group) => {
                 self.passed.get(&(id, group)).map(|ranges| passed::row(ranges))
             }
+            RowKey::Ahead(id, group) => self.ahead.get(&(id, group)).map(|it| ahead::row(it)),
+            RowKey::Superseded(id, offset) => {
+                self.superseded.contains(&(id, offset)).then(|| vec![rows::VERSION])
+            }
             RowKey::Copy(id, original) => self.copies.get(&(id, original)).map(copies::row),
             RowKey::Compaction(id) => self.compactions.get(&id).map(compaction::row),
             RowKey::Gaps(id, block) => self.gaps.get(&(id, block)).map(gaps::row),
@@ -478,6 +488,14 @@ impl State {
                 let (key, ranges) = passed::from_row(key, value)?;
                 self.passed.insert(key, ranges.into());
                 Ok(())
+            }
+            Keyspace::Cursors if ahead::is_key(key) => {
+                self.ahead.extend([ahead::from_row(key, value)?]);
+                Ok(())
+            }
+            Keyspace::Cursors if addressed::has_suffix(key, ahead::SUPERSEDED_SUFFIX) => {
+                self.superseded.insert(addressed::split_key(key)?);
+                rows::TakeRow::versioned(value)?.end()
             }
             Keyspace::Cursors if matches::is_key(key) => {
                 self.matches.extend([matches::from_row(key, value)?]);

@@ -168,6 +168,8 @@ fn parse(text: &str) -> Result<Cron, String> {
     let parser = CronParser::builder()
         .seconds(Seconds::Optional)
         .year(Year::Disallowed)
+        // Accepts `0/15`, as Quartz, Spring and Kubernetes do.
+        .sloppy_ranges(true)
         .fixed_time_rule(FixedTimeRule::NoWildcard);
     let parser = parser.build();
     parser.parse(text).map_err(|error| {
@@ -296,6 +298,15 @@ mod tests {
         assert_sequence("* * 2 * * *", NEW_YORK, &["2027-03-13T03:00-05", "2027-03-15T02:00-04"]);
         let autumn = ["2027-11-07T01:30-04", "2027-11-07T01:00-05", "2027-11-07T01:30-05"];
         assert_sequence("*/30 * * * *", NEW_YORK, &autumn);
+    }
+
+    #[test]
+    fn a_step_may_follow_a_single_number() {
+        assert_sequence(
+            "0/15 * * * *",
+            "UTC",
+            &["2027-01-01T00:30Z", "2027-01-01T00:45Z", "2027-01-01T01:00Z"],
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use queen_api::{CursorName, CursorStatus, HeldGroup, Pause, StopQuery};
 use queen_model::PauseScope;
-use queen_state::{Queue, State};
+use queen_state::{Group, Queue, State};
 
 use crate::Views;
 
@@ -15,21 +15,17 @@ pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
     status.pause = queue.pauses.covering(&name.group, Some(&name.partition));
     let cursor = queue.group(&name.group).and_then(|group| state.cursor(id, group.number));
     let Some(cursor) = cursor else { return Some(status) };
-    let start = state.partition(id)?.log_start();
-    status.failure = cursor.last_failure(start).cloned();
-    status.offset =
-        Some(status.failure.as_ref().map_or(cursor.wanted().max(start), |failure| failure.offset));
+    let log = state.group_log(&name.group, (id, state.partition(id)?));
+    let (progress, first) =
+        (log.progress(Some(cursor), cursor.committed), log.first(cursor.wanted()));
+    let conflates = queue.group(&name.group).is_some_and(Group::conflates);
+    status.failure = progress.failure(first).cloned();
+    status.offset = Some(log.blocker(&progress, conflates).unwrap_or(first));
     let lease = cursor.live_lease(now);
     status.lease = lease.map(|lease| (lease.batch_end, lease.expires));
     status.holder = lease.and(cursor.holder()).cloned();
-    if cursor.wanted() >= start {
-        let retry = cursor.retry_state();
-        // The row keeps an expired lease until the next delivery.
-        let is_expired = lease.is_none()
-            && cursor.lease().is_some_and(|lease| lease.batch_end >= cursor.wanted());
-        status.expired_leases = retry.expired_leases.saturating_add(is_expired.into());
-        status.retry_at = retry.not_before.filter(|at| *at > now);
-    }
+    status.expired_leases = progress.expired_leases(first, now);
+    status.retry_at = progress.not_before(first).filter(|at| *at > now);
     Some(status)
 }
 

@@ -9,18 +9,19 @@ use std::sync::Arc;
 use queen_api::{CallError, Demand, GroupDemand, LimitScope, Limited, StoredLimits};
 use queen_model::{DeliveryLimits, Limit};
 use queen_record::hash::tx_hash;
-use queen_record::ids::{Micros, Tenant};
-use queen_state::{Cursor, Group, GroupBacklog, Queue, State};
+use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant};
+use queen_state::{Cursor, Group, GroupBacklog, Next, Queue, State, Terms};
 
 use super::focus::Focus;
-use super::oldest::known_time;
-use super::partition_lag::deliverable_at;
+use super::oldest::ask;
 use super::walk::{At, Target};
 use super::{backlog, sampled};
 use crate::Views;
 
 /// Scopes and named keys after which a listing ends.
 const LISTED_MAX: usize = 20_000;
+/// Messages whose time is looked up for the demand of one group. Further ones count as old enough.
+const LOOKUPS_MAX: usize = 16_384;
 
 /// The limits that apply to a group, or the queue's own; `None` if the queue does not exist.
 pub fn limits(state: &State, scope: &LimitScope) -> Option<DeliveryLimits> {
@@ -78,6 +79,17 @@ pub(super) struct DemandSum {
     delayed: u64,
     /// Keys that can have several partitions and have a limit.
     keys: BTreeMap<String, Count>,
+    unsure: Vec<Unsure>,
+}
+
+/// A waiting partition whose next message may be too young. Only the log knows its time.
+struct Unsure {
+    message: (PartitionId, Offset),
+    /// It is deliverable if it is from this time or earlier.
+    appended_by: Micros,
+    /// Its key, if that is counted.
+    key: Option<String>,
+    is_delayed: bool,
 }
 
 impl DemandSum {
@@ -95,18 +107,38 @@ impl DemandSum {
         &mut self,
         at: At<'_>,
         (group, cursor): (&str, Option<&Cursor>),
-        left: GroupBacklog,
+        (done, left): (i64, GroupBacklog),
         now: Micros,
     ) {
-        let is_leased = cursor.is_some_and(|cursor| cursor.live_lease(now).is_some());
-        if !is_leased && !is_deliverable(at, (group, cursor), left, now) {
-            return;
-        }
+        let log = at.state.group_log(group, (at.id, at.row));
+        let (progress, terms) = (log.progress(cursor, done), Terms::of(now, &at.queue.options));
+        let verdict = log.next(&progress, &terms);
+        let (is_leased, wait_us) = match verdict.next {
+            Next::Leased(_) => (true, 0),
+            Next::Deliver { is_due: false, .. } => (false, terms.delay_us),
+            Next::NeedsTime => (false, terms.delay_us.max(terms.window_us)),
+            // A pop would give up the exhausted message, or wait a moment for the filter.
+            Next::Deliver { .. } | Next::Exhausted | Next::Undecided if left.pending > 0 => {
+                (false, 0)
+            }
+            _ => return,
+        };
         let key = self.limits.key_of(at.name());
-        if !is_leased
+        let is_delayed = !is_leased
             && self.has_delays
-            && at.state.key_delay(at.queue, group, tx_hash(key)) > Some(now)
-        {
+            && at.state.key_delay(at.queue, group, tx_hash(key)) > Some(now);
+        let is_keyed =
+            self.limits.separator.is_some() && self.limits.of_key(key).limit != Limit::default();
+        if wait_us > 0 && self.unsure.len() < LOOKUPS_MAX {
+            let (message, appended_by) = ((at.id, verdict.first), Micros(now.0 - wait_us));
+            self.unsure.push(Unsure {
+                message,
+                appended_by,
+                key: is_keyed.then(|| key.into()),
+                is_delayed,
+            });
+        }
+        if is_delayed {
             self.delayed += 1;
             return;
         }
@@ -114,12 +146,38 @@ impl DemandSum {
             *(if is_leased { &mut count.leased } else { &mut count.waiting }) += 1;
         };
         add(&mut self.all);
-        if self.limits.separator.is_some() && self.limits.of_key(key).limit != Limit::default() {
+        if is_keyed {
             match self.keys.get_mut(key) {
                 Some(count) => add(count),
                 None => add(self.keys.entry(key.into()).or_default()),
             }
         }
+    }
+
+    /// Takes out the partitions whose next message is too young. Asks the log at most `lookups` times.
+    pub(super) fn confirm(
+        &mut self,
+        views: &Views,
+        route: QueueId,
+        lookups: usize,
+    ) -> Result<(), CallError> {
+        let unsure = std::mem::take(&mut self.unsure);
+        for Unsure { message: (id, offset), appended_by, key, is_delayed } in
+            unsure.into_iter().take(lookups)
+        {
+            if ask(views, route, id, offset)? <= Some(appended_by) {
+                continue;
+            }
+            if is_delayed {
+                self.delayed -= 1;
+                continue;
+            }
+            self.all.waiting -= 1;
+            if let Some(count) = key.and_then(|key| self.keys.get_mut(&key)) {
+                count.waiting -= 1;
+            }
+        }
+        Ok(())
     }
 
     /// Scales the counts of a sample up.
@@ -144,27 +202,8 @@ impl DemandSum {
     }
 }
 
-/// Whether a pop could lease the partition now, limits aside. A message whose time only the log knows counts as old enough.
-fn is_deliverable(
-    at: At<'_>,
-    (group, cursor): (&str, Option<&Cursor>),
-    left: GroupBacklog,
-    now: Micros,
-) -> bool {
-    let At { state, queue, id, row } = at;
-    let waits = |cursor: &Cursor| {
-        cursor.last_failure(row.log_start()).is_some_and(|last| last.is_held)
-            || cursor.wanted() >= row.log_start() && cursor.retry_state().not_before > Some(now)
-    };
-    left.pending > 0
-        && left.first < state.stable_end(id, row)
-        && !cursor.is_some_and(waits)
-        && !queue.pauses.covers(group, Some(at.name()))
-        && deliverable_at(queue, known_time(row, left.first).unwrap_or(row.created)) <= now
-}
-
-/// The demand of one group, from all partitions; `None` if the queue does not exist. A group that has not popped yet has every
-/// message before it, so that its workers can be scaled up from zero.
+/// The demand of one group, from all partitions; `None` if the queue does not exist. A group that has not popped yet is counted
+/// as if it started at the oldest message, and is marked with [`Demand::is_new_group`].
 pub fn demand(
     views: &Views,
     tenant: Tenant,
@@ -173,7 +212,7 @@ pub fn demand(
 ) -> Result<Option<Demand>, CallError> {
     let Some(target) = Target::find(views, tenant, queue) else { return Ok(None) };
     let (now, mut sum) = (views.clock.now(), None);
-    backlog::all(views, &target.focused(Focus::One(name.into())), |backlogs| {
+    backlog::all(views, &target.clone().focused(Focus::One(name.into())), |backlogs| {
         let at @ At { state, queue, id, row } = backlogs.at;
         let group = queue.group(name).filter(|group| Group::is_consumer(group));
         let Some(done) = group.map_or(Some(-1), |group| backlogs.done(group)) else { return };
@@ -182,11 +221,18 @@ pub fn demand(
         sum.get_or_insert_with(|| DemandSum::new(state, queue, name)).visit(
             at,
             (name, cursor),
-            left,
+            (done, left),
             now,
         );
     })?;
-    Ok(Some(sum.unwrap_or_default().finish()))
+    let mut sum = sum.unwrap_or_default();
+    sum.confirm(views, target.route(), LOOKUPS_MAX)?;
+    let (mut demand, state) = (sum.finish(), views.state.read());
+    demand.is_new_group =
+        target.queue(&state).and_then(|it| it.group(name)).is_none_or(|it| !it.is_consumer());
+    demand.is_recommended =
+        target.queue(&state).is_some_and(|it| it.retry.preset == queen_model::Preset::Recommended);
+    Ok(Some(demand))
 }
 
 /// The demand of every group of all tenants, for the metrics. That of a very large queue is from its last background scan.

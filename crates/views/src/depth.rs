@@ -10,7 +10,7 @@ use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
 use super::backlog::{self, Backlogs};
 use super::focus::Focus;
-use super::oldest::{ask, known_time, seconds_since};
+use super::oldest::{ask, seconds_since};
 use super::sampled::EXACT_PARTITIONS;
 use super::walk::{self, At, Target, Walked};
 use crate::Views;
@@ -146,7 +146,7 @@ pub fn busy(
 
 fn busy_of(backlogs: Backlogs<'_>, queue: usize, now: Micros) -> Busy {
     let (at, (counts, first)) = (backlogs.at, backlogs.counts(now));
-    let oldest = (counts.pending > 0).then(|| (first, known_time(at.row, first)));
+    let oldest = (counts.pending > 0).then(|| (first, at.row.time_of(first)));
     // The leases of every group are shown, but only those of the slowest reduce what is ready.
     let groups = at.state.groups_with_cursor(at.queue, at.id);
     let leased =

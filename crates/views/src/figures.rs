@@ -15,6 +15,9 @@ use super::sampled::Extent;
 use super::walk::{At, Target, Walked};
 use crate::Views;
 
+/// Index lookups for the demand of one group. They are not taken from those for the oldest messages, which alerts depend on.
+const DEMAND_LOOKUPS_MAX: usize = 256;
+
 /// Sums over one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QueueFigures {
@@ -153,7 +156,7 @@ impl Gathering {
                 sum.oldest.add(id, left.first, row);
                 let demand =
                     sum.demand.get_or_insert_with(|| DemandSum::new(state, queue, &group.name));
-                demand.visit(backlogs.at, (&group.name, cursor), left, self.now);
+                demand.visit(backlogs.at, (&group.name, cursor), (done, left), self.now);
             }
         }
     }
@@ -193,8 +196,10 @@ impl Gathering {
         let mut groups = Vec::with_capacity(self.groups.len());
         for (number, sum) in self.groups {
             let GroupSum { partitions, with_lag, lag, consumed, demand, oldest } = sum;
-            let demand = demand.map(|sum| sum.finish()).unwrap_or_default();
             let oldest = oldest.find(views, route, lookups)?;
+            let mut demand = demand.unwrap_or_default();
+            demand.confirm(views, route, DEMAND_LOOKUPS_MAX.min(*lookups))?;
+            let demand = demand.finish();
             groups.push(GroupFigures {
                 number,
                 partitions,
@@ -278,7 +283,6 @@ mod tests {
     use queen_record::ids::{Offset, Tenant};
     use queen_state::{Keyspace, State};
 
-    use super::super::oldest::known_time;
     use super::*;
 
     fn left(state: &State, committed: i64) -> (u64, Offset) {
@@ -328,7 +332,7 @@ mod tests {
         }
         let times = [(3, None), (4, Some(30)), (5, None), (9, Some(50)), (10, None)];
         for (offset, expected) in times {
-            assert_eq!(known_time(row, Offset(offset)), expected.map(Micros), "{offset}");
+            assert_eq!(row.time_of(Offset(offset)), expected.map(Micros), "{offset}");
         }
     }
 
@@ -337,8 +341,8 @@ mod tests {
         let whole = state(9, None);
         let row = whole.partition(PartitionId(1)).unwrap();
         assert_eq!(left(&whole, -1), (10, Offset(0)));
-        assert_eq!(known_time(row, Offset(0)), Some(Micros(20)));
-        assert_eq!(known_time(row, Offset(1)), None);
+        assert_eq!(row.time_of(Offset(0)), Some(Micros(20)));
+        assert_eq!(row.time_of(Offset(1)), None);
         let empty = state(-1, None);
         assert_eq!(left(&empty, -1), (0, Offset(0)));
     }

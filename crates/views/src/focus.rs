@@ -53,7 +53,7 @@ impl<'s> Groups<'s> {
     /// The groups to look at in a partition. One without a cursor may be repeated.
     ///
     /// Among groups without a cursor, none has more pending messages than the one that starts first, unless messages are
-    /// addressed to it or that one has a filter.
+    /// addressed to it or that one has a filter or conflates.
     pub(super) fn of(
         &self,
         state: &'s State,
@@ -71,7 +71,12 @@ impl<'s> Groups<'s> {
             let is_unfiltered =
                 move |group: &&Group| has_no_cursor(group) && group.filter().is_none();
             let filtered = state.filtered_groups(queue).filter(has_no_cursor);
-            let earliest = filtered.chain(by_start.iter().copied().find(is_unfiltered));
+            let mut unfiltered = by_start.iter().copied().filter(is_unfiltered);
+            let first = unfiltered.next();
+            let second = first
+                .filter(|it| it.conflates())
+                .and_then(|_| unfiltered.find(|it| !it.conflates()));
+            let earliest = filtered.chain(first).chain(second);
             state.groups_with_cursor(queue, id).chain(named.filter(has_no_cursor)).chain(earliest)
         });
         listed.iter().copied().chain(deciding)

@@ -14,7 +14,7 @@ use queen_state::{Group, GroupBacklog, GroupNumber, QUEUE_MODE};
 
 use super::backlog::{self, Backlogs};
 use super::focus::Focus;
-use super::oldest::{ask, known_time, seconds_since};
+use super::oldest::{ask, seconds_since};
 use super::sampled::{self, Figured};
 use super::walk::{self, Target};
 use crate::Views;
@@ -148,7 +148,7 @@ fn group_partition(
     if cursor.is_none() && lag == 0 {
         return None;
     }
-    let known = known_time(at.row, wanted);
+    let known = at.row.time_of(wanted);
     if lag > 0 && known.is_none() {
         unknown.push(Unknown { lag, id: at.id, wanted, row });
     }

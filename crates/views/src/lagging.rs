@@ -11,7 +11,7 @@ use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::GroupNumber;
 
 use super::backlog::{self, Backlogs};
-use super::oldest::{ask, known_time, seconds_since};
+use super::oldest::{ask, seconds_since};
 use super::walk::{self, At, Target};
 use crate::Views;
 
@@ -128,7 +128,7 @@ impl Search<'_> {
         for group in queue.groups().filter(|group| wanted.is_none_or(|name| *group.name == *name)) {
             let left = backlogs.of_group(group, self.now).filter(|left| left.pending > 0);
             let Some(left) = left else { continue };
-            let known = known_time(row, left.first);
+            let known = row.time_of(left.first);
             let evidence = match known.unwrap_or(row.last_created) {
                 at_most if at_most < self.before => Evidence::Lagging(at_most),
                 _ if known.is_some() => continue,

@@ -58,7 +58,7 @@ pub use dead_letters::{list_dead_letters, listed_letters, oldest_letters};
 pub use demand::{demand, demands, limits, stored_limits};
 pub use depth::{busy, depth};
 pub use fetch::{Fetch, numbered_bounds, numbered_readable, offsets};
-pub use filters::{group_filter, unread};
+pub use filters::{excluded_partitions, group_filter, unread, unread_by_queue};
 pub use groups::{group, groups, positions, positions_in};
 pub use kv::{kv_namespaces, kv_page};
 pub use lag_report::lag_report;

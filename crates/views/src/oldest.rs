@@ -34,7 +34,7 @@ impl Oldest {
         if wanted >= row.next_offset() {
             return;
         }
-        let known = known_time(row, wanted);
+        let known = row.time_of(wanted);
         let at_most = known.unwrap_or(row.last_created);
         self.at_most = Some(self.at_most.map_or(at_most, |oldest| oldest.min(at_most)));
         if known.is_some() {
@@ -69,19 +69,6 @@ impl Oldest {
             }
         }
         Ok(oldest)
-    }
-}
-
-/// The time of a retained message, if the state has it.
-pub(crate) fn known_time(row: &Partition, offset: Offset) -> Option<Micros> {
-    let is = |at: u64| offset.0 == at;
-    if is(row.next_offset().0.wrapping_sub(1)) {
-        return Some(row.last_created);
-    }
-    match &row.marks {
-        Some(marks) if marks.log_start > 0 => marks.oldest.filter(|_| is(marks.log_start)),
-        // A partition is made by its first message.
-        _ => is(0).then_some(row.created),
     }
 }
 

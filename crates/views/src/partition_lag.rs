@@ -1,10 +1,11 @@
 //! Explains why the backlog of a partition is not being consumed.
 
 use queen_api::{CallError, LagReason, LaggingCursor, Limited, PartitionLag, PartitionLagQuery};
-use queen_record::ids::{Micros, Offset, PartitionId};
-use queen_state::{Cursor, Queue, State};
+use queen_state::{Next, Terms};
 
-use crate::{Views, lagging};
+use crate::focus::Focus;
+use crate::walk::{At, Target};
+use crate::{Views, backlog, lagging};
 
 /// The partitions with a backlog, in the order of [`lagging`](crate::lagging()).
 pub fn partition_lag(
@@ -12,44 +13,48 @@ pub fn partition_lag(
     query: &PartitionLagQuery,
 ) -> Result<Limited<Vec<PartitionLag>>, CallError> {
     let Limited { value: rows, truncated } = lagging::select(views, query)?;
-    let value = rows.into_iter().filter_map(|row| explain(views, query, row)).collect();
+    let value = rows
+        .into_iter()
+        .filter_map(|row| explain(views, query, row).transpose())
+        .collect::<Result<_, _>>()?;
     Ok(Limited { value, truncated })
 }
 
 /// `None` if the partition or the group was deleted since it was selected.
-fn explain(views: &Views, query: &PartitionLagQuery, row: LaggingCursor) -> Option<PartitionLag> {
-    let state = views.state.read();
-    let queue = state.queue(query.tenant, &row.queue)?;
-    let id = state.partition_named(queue, &row.partition)?;
-    // Retention may have removed the message that the cursor's retry state is about.
-    let log_start = state.partition(id)?.log_start();
-    let cursor = state.cursor(id, queue.group(&row.group)?.number);
-    let deliveries = cursor.map_or(0, |cursor| cursor.deliveries_from(log_start));
-    let last_poll = views.polls.last(queue, &row.group, Some(&row.partition));
-    let now = views.clock.now();
-    let lease = cursor.and_then(|cursor| cursor.live_lease(now));
-    let retry = cursor.filter(|cursor| cursor.wanted() >= log_start).map(Cursor::retry_state);
-    let reason = if let Some(lease) = lease {
-        LagReason::Leased(lease.expires)
-    } else if cursor
-        .and_then(|cursor| cursor.last_failure(log_start))
-        .is_some_and(|last| last.is_held)
-    {
-        LagReason::Held
-    } else if queue.pauses.covers(&row.group, Some(&row.partition)) {
-        LagReason::Paused
-    } else if let Some(deadline) = blocking_deadline(&state, id, &row.group, cursor) {
-        LagReason::OpenTransaction(deadline)
-    } else if let Some(at) = retry.and_then(|retry| retry.not_before).filter(|at| *at > now) {
-        LagReason::Backoff(at)
-    } else if let Some(at) = Some(deliverable_at(queue, row.oldest)).filter(|at| *at > now) {
-        LagReason::Delayed(at)
-    } else if last_poll.is_polling {
-        LagReason::Ready
-    } else {
-        LagReason::NoConsumer
-    };
-    Some(PartitionLag {
+fn explain(
+    views: &Views,
+    query: &PartitionLagQuery,
+    row: LaggingCursor,
+) -> Result<Option<PartitionLag>, CallError> {
+    let Some(target) = Target::find(views, query.tenant, &row.queue) else { return Ok(None) };
+    let (target, now, mut found) =
+        (target.focused(Focus::One(row.group.clone())), views.clock.now(), None);
+    backlog::selected(views, &target, Some(&row.partition), |backlogs| {
+        let At { state, queue, id, row: partition } = backlogs.at;
+        let Some(group) = queue.group(&row.group) else { return };
+        let Some(done) = backlogs.done(group) else { return };
+        let (log, cursor) =
+            (state.group_log(&group.name, (id, partition)), state.cursor(id, group.number));
+        let (progress, mut terms) = (log.progress(cursor, done), Terms::of(now, &queue.options));
+        terms.appended = Some((log.first(progress.wanted), row.oldest..=row.oldest));
+        let last_poll = views.polls.last(queue, &row.group, Some(&row.partition));
+        let reason = match log.next(&progress, &terms).next {
+            Next::Leased(until) => LagReason::Leased(until),
+            Next::Held => LagReason::Held,
+            Next::Paused => LagReason::Paused,
+            Next::OpenTransaction(deadline) => LagReason::OpenTransaction(deadline),
+            Next::Backoff(until) => LagReason::Backoff(until),
+            Next::Delayed(until) => LagReason::Delayed(until),
+            _ if last_poll.is_polling => LagReason::Ready,
+            _ => LagReason::NoConsumer,
+        };
+        found = Some((
+            reason,
+            cursor.map_or(0, |it| it.deliveries_from(partition.log_start())),
+            last_poll,
+        ));
+    })?;
+    Ok(found.map(|(reason, deliveries, last_poll)| PartitionLag {
         group: row.group,
         queue: row.queue,
         partition: row.partition,
@@ -58,23 +63,5 @@ fn explain(views: &Views, query: &PartitionLagQuery, row: LaggingCursor) -> Opti
         reason,
         redeliveries: deliveries.saturating_sub(1),
         last_poll,
-    })
-}
-
-/// The deadline of the open transaction that keeps a group from its next message.
-fn blocking_deadline(
-    state: &State,
-    id: PartitionId,
-    group: &str,
-    cursor: Option<&Cursor>,
-) -> Option<Micros> {
-    let row = state.partition(id)?;
-    let next = state.next_for_group(group, (id, row), cursor.map_or(Offset(0), Cursor::wanted));
-    let (_, transaction) = state.uncommitted_in(id, row.log_start()..Offset(next.0 + 1)).next()?;
-    Some(state.open_transaction(transaction)?.deadline)
-}
-
-pub(super) fn deliverable_at(queue: &Queue, appended: Micros) -> Micros {
-    let delay_s = queue.options.delayed_processing.max(queue.options.window_buffer);
-    if delay_s > 0 { appended.plus_seconds(delay_s.into()) } else { Micros(0) }
+    }))
 }

@@ -123,7 +123,7 @@ fn partition_summary(backlogs: Backlogs<'_>, now: Micros) -> PartitionSummary {
         completed: counted.total.saturating_sub(counted.pending + dead_letter),
         dead_letter,
     };
-    let oldest = (counts.total > 0).then(|| oldest::known_time(row, row.log_start())).flatten();
+    let oldest = (counts.total > 0).then(|| row.time_of(row.log_start())).flatten();
     PartitionSummary {
         uuid: row.uuid,
         id,

@@ -24,6 +24,43 @@ impl<A: Api> Scoped<'_, A> {
         self.sees_cursors(Resource::queue(queue).group(group)).then_some(filter)
     }
 
+    /// The queues on which the caller has `read`.
+    pub async fn unread_by_queue(
+        self,
+        tenant: Tenant,
+    ) -> Result<std::collections::BTreeMap<String, u64>, Error> {
+        let mut counts = self.api.unread_by_queue(tenant).await?;
+        counts.retain(|queue, _| self.allows(Read, Resource::queue(queue)));
+        Ok(counts)
+    }
+
+    /// Empty without `read` on the whole queue.
+    pub fn excluded_partitions(
+        self,
+        tenant: Tenant,
+        queue: &str,
+        partitions: &[&str],
+    ) -> Vec<bool> {
+        if self.allows(Read, Resource::queue(queue)) {
+            self.api.excluded_partitions(tenant, queue, partitions)
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// `None` also without `read` on the whole queue.
+    pub async fn unread_if_readable(
+        self,
+        tenant: Tenant,
+        queue: String,
+    ) -> Result<Option<u64>, Error> {
+        if self.allows(Read, Resource::queue(&queue)) {
+            self.unread(tenant, queue).await
+        } else {
+            Ok(None)
+        }
+    }
+
     /// Needs `read` on the whole queue.
     pub async fn unread(self, tenant: Tenant, queue: String) -> Result<Option<u64>, Error> {
         self.require(Read, Resource::queue(&queue))?;

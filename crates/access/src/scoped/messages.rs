@@ -27,12 +27,44 @@ impl<A: Api> Scoped<'_, A> {
         Ok(self.api.produce(tenant, batch, request, deadline).await?)
     }
 
+    /// The source of a link by the ID of its partition. [`Scoped::commit`] checks the grant for it.
+    pub fn link_to(
+        self,
+        tenant: Tenant,
+        partition: Option<queen_api::PartitionRef>,
+        (offset, id): (queen_record::ids::Offset, String),
+    ) -> queen_api::Link {
+        let number = partition.and_then(|partition| self.partition_number(tenant, partition));
+        queen_api::Link::new(
+            number.and_then(|number| self.api.partition_names(tenant, number)),
+            offset,
+            id,
+        )
+    }
+
     pub(super) fn check_pushes(self, batch: Pushes<'_>) -> Result<(), Forbidden> {
         let Some(grants) = self.grants else { return Ok(()) };
         let check = |queue, name| grants.require(Produce, Resource::partition(queue, name));
         match batch {
             Pushes::Items(items) => {
-                items.iter().try_for_each(|item| check(item.queue, item.partition))
+                let check_link = |link: &queen_api::Link| {
+                    match &link.source {
+                    Some((queue, name))
+                        if !grants.allows(
+                            Consume,
+                            Resource::partition(queue, name).group(&link.group),
+                        ) =>
+                    {
+                        Err(Forbidden(
+                            "a link needs a consume grant for its source partition and from.consumerGroup".to_owned(),
+                        ))
+                    }
+                    _ => Ok(()),
+                }
+                };
+                items.iter().try_for_each(|item| {
+                    check(item.queue, item.partition).and(item.link.map_or(Ok(()), check_link))
+                })
             }
             Pushes::Framed(groups, _) => {
                 groups.iter().try_for_each(|group| check(&group.queue, &group.partition))

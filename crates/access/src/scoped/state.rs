@@ -29,6 +29,19 @@ impl<A: Api> Scoped<'_, A> {
         Ok(self.api.kv(tenant, ops, request, deadline).await?)
     }
 
+    /// `None` also without `write` on the key.
+    pub fn kv_expiry(
+        self,
+        tenant: Tenant,
+        namespace: &str,
+        key: &str,
+        version: u64,
+    ) -> Option<queen_record::ids::Micros> {
+        let is_allowed =
+            self.grants.is_none_or(|it| it.require_keys(Write, namespace, Keys::One(key)).is_ok());
+        self.api.kv_expiry(tenant, namespace, key, version).filter(|_| is_allowed)
+    }
+
     pub(super) fn check_keys(self, ops: &[KvOp]) -> Result<(), Forbidden> {
         let Some(grants) = self.grants else { return Ok(()) };
         ops.iter().try_for_each(|op| {

@@ -52,19 +52,45 @@ impl<A: Api> Scoped<'_, A> {
         request: RequestId,
         deadline: Duration,
     ) -> Result<CycleAnswer, Error> {
+        match self.check_cycle(tenant, &cycle, pushes)? {
+            Some(missing) => Ok(missing),
+            None => Ok(self.api.commit_cycle(tenant, cycle, pushes, request, deadline).await?),
+        }
+    }
+
+    /// Needs the same as [`Scoped::commit_cycle`].
+    pub async fn commit_flush(
+        self,
+        tenant: Tenant,
+        flush: (QueryCycle, String),
+        pushes: Pushes<'_>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> Result<CycleAnswer, Error> {
+        match self.check_cycle(tenant, &flush.0, pushes)? {
+            Some(missing) => Ok(missing),
+            None => Ok(self.api.commit_flush(tenant, flush, pushes, request, deadline).await?),
+        }
+    }
+
+    /// Returns the response if the query or the partition does not exist.
+    fn check_cycle(
+        self,
+        tenant: Tenant,
+        cycle: &QueryCycle,
+        pushes: Pushes<'_>,
+    ) -> Result<Option<CycleAnswer>, Forbidden> {
         self.check_pushes(pushes)?;
         if self.grants.is_some() {
             let source = self.api.query_source_by_id(tenant, cycle.query);
-            let Some(source) = source else { return Ok(CycleAnswer::NoQuery) };
+            let Some(source) = source else { return Ok(Some(CycleAnswer::NoQuery)) };
             if !self.allows(Consume, whole(&source)) {
-                let text = "the token has no consume grant for the source of this query";
-                return Err(Forbidden(text.to_owned()).into());
+                return Err(Forbidden(
+                    "the token has no consume grant for the source of this query".to_owned(),
+                ));
             }
         }
-        if !self.check_source(tenant, cycle.partition)? {
-            return Ok(CycleAnswer::NoPartition);
-        }
-        Ok(self.api.commit_cycle(tenant, cycle, pushes, request, deadline).await?)
+        Ok((!self.check_source(tenant, cycle.partition)?).then_some(CycleAnswer::NoPartition))
     }
 
     /// Needs `consume` on the queue of each partition.

@@ -75,7 +75,8 @@ impl Broker {
     pub(super) async fn pop_guarded(&self, request: ConsumeRequest) -> Result<Consumed, CallError> {
         let token = self.tokens.fetch_add(1, Ordering::Relaxed);
         let _poll = self.shared.views.poll(&request.pop);
-        let (frames, waits) = (request.pop.frames, request.pop.wait);
+        let (frames, waits, commits) =
+            (request.pop.frames, request.pop.wait, request.pop.commit_on_delivery);
         let deadline = request.pop.timeout + Duration::from_millis(500);
         let until = Instant::now() + request.pop.timeout;
         let filtered = self.filtered_group(&request);
@@ -94,8 +95,8 @@ impl Broker {
                     },
                 )
             }
-            // A pop changes nothing that its caller knows of: no answer in time means nothing was there.
-            Err(CallError::Timeout(_)) => Ok(Consumed::default()),
+            // A lease that comes too late is given back, so no answer in time is like an empty one. A commit cannot be.
+            Err(CallError::Timeout(_)) if !commits => Ok(Consumed::default()),
             Err(error) => {
                 if waits && matches!(error, CallError::Internal(_)) {
                     tokio::time::sleep_until(until.min(Instant::now() + DAMAGE_PAUSE)).await;

@@ -5,15 +5,13 @@ use std::time::Duration;
 use queen_api::{
     CallError, CycleAnswer, Pushes, QueryCycle, Registered, Registration, RequestId, StateOp,
 };
-use queen_cycle::{
-    Command, Missing, PartAnswer, PreparedTransaction, RegisterCommand, TransactionOutcome,
-};
+use queen_cycle::{Command, Missing, PartAnswer, RegisterCommand, TransactionOutcome};
 use queen_model::Refusal;
 use queen_planner::limits::check_names;
 use queen_record::ids::Tenant;
 use queen_state::QUERY_KEY_BYTES_MAX;
 
-use super::{Broker, Handed, hand_over, push_answer};
+use super::{Broker, Handed, push_answer};
 
 impl Broker {
     pub(super) async fn register_query(
@@ -33,7 +31,7 @@ impl Broker {
     pub(super) async fn carry_out(
         &self,
         tenant: Tenant,
-        cycle: QueryCycle,
+        (cycle, group): (QueryCycle, Option<String>),
         pushes: Pushes<'_>,
         request: RequestId,
         deadline: Duration,
@@ -47,10 +45,10 @@ impl Broker {
                 return Err(Refusal::NameTooLong { bytes, max }.into());
             }
         }
-        let Handed { parts, minted, places } = hand_over(self.prepare(tenant, pushes)?);
+        let (mut transaction, Handed { minted, places, .. }) =
+            self.prepare_transaction(tenant, pushes, deadline).await?;
         let outcome = self.shared.call(deadline, |reply| {
-            let mut transaction = PreparedTransaction::new(tenant, parts);
-            transaction.cycle = Some(cycle);
+            (transaction.cycle, transaction.flush_group) = (Some(cycle), group);
             transaction.request = request;
             Command::Commit(Box::new(transaction), reply)
         });

@@ -24,7 +24,8 @@ impl Broker {
             TimerAction::Cancel => None,
         })))?;
         let sealing = self.shared.reader.vault().sealing(&self.shared.state);
-        for TimerChange { op: TimerOp { queue, key, action }, .. } in ops {
+        for TimerChange { op: TimerOp { queue, key, action }, at, .. } in ops {
+            *at = at.map(|wall| self.shared.clock.entry_time_at(wall));
             let TimerAction::Set { partition, payload, encrypted, .. } = action else { continue };
             check_names(queue, partition)?;
             let (bytes, max) = (queue.len() + key.len(), TIMER_NAMES_BYTES_MAX);

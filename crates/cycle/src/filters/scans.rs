@@ -12,9 +12,13 @@ use queen_lookup::{FilterRead, LookupError, Reader, Scan, ScanRange, Scanned, Sc
 use queen_model::{Effect, Entry, Evaluated};
 use queen_planner::draft::Draft;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
-use queen_state::{Cursor, Group, GroupNumber, Queue, State};
+use queen_state::{Cursor, Group, GroupFilter, Queue, State};
 
-use crate::Cycle;
+use super::FilterStats;
+use crate::Context;
+use crate::filters::add_evaluated;
+use crate::filters::is_kept;
+use crate::pops::Pops;
 
 /// Scans that are read at once, each for another group.
 const READS_MAX: usize = 2;
@@ -83,10 +87,11 @@ pub(crate) struct Scans {
     /// The group that was advanced last.
     last: Option<Names>,
     /// The scans that are being read, by ticket.
-    reads: BTreeMap<u64, (Names, GroupNumber, Vec<Job>)>,
+    reads: BTreeMap<u64, (Names, Arc<GroupFilter>, Vec<Job>)>,
     /// The partitions in which a message cannot be evaluated, each with the error.
     stalled: BTreeMap<(Names, PartitionId), String>,
-    pub(crate) retry_at: Option<Micros>,
+    retry_at: Option<Micros>,
+    stats: FilterStats,
 }
 
 impl Scans {
@@ -100,8 +105,23 @@ impl Scans {
         scans
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.groups.len()
+    /// Forgets everything but the counts.
+    pub(crate) fn begin(&self, state: &State) -> Self {
+        Self { stats: self.stats, ..Self::new(state) }
+    }
+
+    pub(crate) fn stats(&self) -> FilterStats {
+        FilterStats { scanning: self.groups.len(), ..self.stats }
+    }
+
+    pub(super) fn count(&mut self, result: &Evaluated) {
+        self.stats.evaluated += result.offsets.end.0 - result.offsets.start.0;
+        self.stats.matched += result.match_count();
+    }
+
+    /// When the stalled partitions are tried again.
+    pub(crate) fn retry_at(&self) -> Option<Micros> {
+        self.retry_at
     }
 
     /// Whether no group is behind or stalled.
@@ -221,111 +241,117 @@ fn verify(state: &State, id: PartitionId, result: &mut ScannedRange) -> Option<L
     (result.offsets.end == at).then_some(error)
 }
 
-impl Cycle {
-    /// Starts the next scans, and retries the pops that have waited for a pass.
-    pub(crate) fn advance_scans(&mut self, state: &State, reader: &Reader, draft: &mut Draft<'_>) {
-        if self.scans.retry_at.take_if(|at| *at <= draft.now()).is_some() {
-            for (names, id) in self.scans.stalled.keys().cloned().collect::<Vec<_>>() {
-                self.scans.add(names, id, None);
-            }
-        }
-        if !self.scans.stalled.is_empty() {
-            self.scans.retry_at.get_or_insert(draft.now().plus_seconds(RETRY_SECONDS));
-        }
-        for _ in 0..GROUPS_MAX {
-            let Some(names) = self.scans.next_group(self.applied).cloned() else { return };
-            let Some(mut passes) = self.scans.groups.remove(&names) else { return };
-            self.scans.last = Some(names.clone());
-            if passes.has_jobs() {
-                self.start_scan(state, &names, &mut passes);
-                self.scans.groups.insert(names, passes);
-                continue;
-            }
-            if passes.has_next() {
-                let jobs = passes.next.into_iter().map(|(id, from)| Job { id, from, end: None });
-                let walk = passes.walks_next.then_some(PartitionId(0));
-                self.scans
-                    .groups
-                    .insert(names, Passes { jobs: jobs.collect(), walk, ..Passes::default() });
-            }
-            for token in passes.pops {
-                self.pass_ended(state, reader, draft, token);
-            }
+/// Starts the next scans, and retries the pops that have waited for a pass.
+pub(crate) fn advance_scans(
+    cx: &mut Context,
+    pops: &mut Pops,
+    state: &State,
+    reader: &Reader,
+    draft: &mut Draft<'_>,
+) {
+    if cx.scans.retry_at.take_if(|at| *at <= draft.now()).is_some() {
+        for (names, id) in cx.scans.stalled.keys().cloned().collect::<Vec<_>>() {
+            cx.scans.add(names, id, None);
         }
     }
+    if !cx.scans.stalled.is_empty() {
+        cx.scans.retry_at.get_or_insert(draft.now().plus_seconds(RETRY_SECONDS));
+    }
+    for _ in 0..GROUPS_MAX {
+        let Some(names) = cx.scans.next_group(cx.plans.applied()).cloned() else { return };
+        let Some(mut passes) = cx.scans.groups.remove(&names) else { return };
+        cx.scans.last = Some(names.clone());
+        if passes.has_jobs() {
+            start_scan(cx, state, &names, &mut passes);
+            cx.scans.groups.insert(names, passes);
+            continue;
+        }
+        if passes.has_next() {
+            let jobs = passes.next.into_iter().map(|(id, from)| Job { id, from, end: None });
+            let walk = passes.walks_next.then_some(PartitionId(0));
+            cx.scans
+                .groups
+                .insert(names, Passes { jobs: jobs.collect(), walk, ..Passes::default() });
+        }
+        for token in passes.pops {
+            pops.pass_ended(cx, state, reader, draft, token);
+        }
+    }
+}
 
-    fn start_scan(&mut self, state: &State, names: &Names, passes: &mut Passes) {
-        let found = filtered(state, names).and_then(|(queue, it)| Some((queue, it, it.filter()?)));
-        let Some((queue, group, filter)) = found else {
-            (passes.jobs, passes.walk) = (VecDeque::new(), None);
-            return self.scans.stalled.retain(|(of, _), _| of != names);
+fn start_scan(cx: &mut Context, state: &State, names: &Names, passes: &mut Passes) {
+    let found = filtered(state, names).and_then(|(queue, it)| Some((queue, it, it.filter()?)));
+    let Some((queue, group, filter)) = found else {
+        (passes.jobs, passes.walk) = (VecDeque::new(), None);
+        return cx.scans.stalled.retain(|(of, _), _| of != names);
+    };
+    let (mut jobs, mut ranges, mut messages) = (Vec::new(), Vec::new(), 0);
+    for mut job in std::iter::from_fn(|| passes.next_job(queue)).take(VISITS_MAX) {
+        let Some(range) = range_of(state, group, &mut job) else {
+            // A job that starts at an append says nothing about the messages before it.
+            if job.from.is_none() {
+                cx.scans.resume(names, job.id);
+            }
+            continue;
         };
-        let (mut jobs, mut ranges, mut messages) = (Vec::new(), Vec::new(), 0);
-        for mut job in std::iter::from_fn(|| passes.next_job(queue)).take(VISITS_MAX) {
-            let Some(range) = range_of(state, group, &mut job) else {
-                // A job that starts at an append says nothing about the messages before it.
-                if job.from.is_none() {
-                    self.scans.resume(names, job.id);
-                }
-                continue;
-            };
-            messages += range.since.map_or(range.offsets.end.0 - range.offsets.start.0, |_| 1);
-            jobs.push(job);
-            ranges.push(range);
-            if messages >= MESSAGES_MAX {
-                break;
-            }
-        }
-        if !ranges.is_empty() {
-            let (ticket, queue) = (self.ticket(), (queue.name.clone(), queue.route));
-            self.filter_reads.push(FilterRead::Scan(Scan::new(
-                ticket,
-                queue,
-                filter.clone(),
-                ranges,
-            )));
-            self.scans.reads.insert(ticket, (names.clone(), group.number, jobs));
-            passes.is_reading = true;
+        messages += range.since.map_or(range.offsets.end.0 - range.offsets.start.0, |_| 1);
+        jobs.push(job);
+        ranges.push(range);
+        if messages >= MESSAGES_MAX {
+            break;
         }
     }
+    if !ranges.is_empty() {
+        let (ticket, queue) = (cx.lookups.ticket(), (queue.name.clone(), queue.route));
+        cx.lookups.push_filtered(FilterRead::Scan(Scan::new(
+            ticket,
+            queue,
+            filter.clone(),
+            ranges,
+        )));
+        cx.scans.reads.insert(ticket, (names.clone(), filter.clone(), jobs));
+        passes.is_reading = true;
+    }
+}
 
-    /// Records the result of a scan. Its jobs continue behind what it has evaluated.
-    pub(crate) fn scanned(&mut self, state: &State, draft: &mut Draft<'_>, scanned: Scanned) {
-        let Some((names, number, jobs)) = self.scans.reads.remove(&scanned.ticket) else { return };
-        let found = filtered(state, &names);
-        let found =
-            found.filter(|(queue, group)| group.number == number && self.is_kept(state, queue));
-        let (mut results, mut rest, mut plan) = (scanned.ranges.into_iter(), Vec::new(), 0);
-        for job in jobs {
-            let (id, result) = (job.id, results.next());
-            let is_kept = state.partition(id).is_some() && !self.overlay.is_partition_gone(id);
-            let Some((queue, _)) = found.filter(|_| is_kept) else { continue };
-            let Some(mut result) = result else {
-                rest.push(job);
-                continue;
-            };
-            if let Some(error) = verify(state, id, &mut result) {
-                let name = state.partition(id).map_or("", |row| state.partition_name(row));
-                let (queue, group) = (&names.1, &names.2);
-                let text =
-                    format!("queue {queue}, partition {name}, filter of group {group}: {error}");
-                self.damage = Some(queen_qlog::Damage { text: text.clone(), ..error.into() });
-                self.scans.stalled.insert((names.clone(), id), text);
-            } else {
-                rest.push(Job { from: Some(result.offsets.end), ..job });
-                if job.from.is_none() {
-                    self.scans.resume(&names, id);
-                }
-            }
-            if !result.offsets.is_empty() {
-                let result = Evaluated::new(id, number.0.get(), result.offsets, result.matches);
-                self.add_evaluated(draft, queue.route, result);
-                plan = self.proposed + 1;
+/// Records the result of a scan. Its jobs continue behind what it has evaluated.
+pub(crate) fn scanned(cx: &mut Context, state: &State, draft: &mut Draft<'_>, scanned: Scanned) {
+    let Some((names, filter, jobs)) = cx.scans.reads.remove(&scanned.ticket) else { return };
+    // Another filter has its own pass over all partitions.
+    let found = filtered(state, &names).filter(|(queue, group)| {
+        group.filter().is_some_and(|current| Arc::ptr_eq(current, &filter))
+            && !cx.overlay.is_filter_changing((names.0, &names.1), &names.2)
+            && is_kept(cx, state, queue)
+    });
+    let (mut results, mut rest, mut plan) = (scanned.ranges.into_iter(), Vec::new(), 0);
+    for job in jobs {
+        let (id, result) = (job.id, results.next());
+        let is_kept = state.partition(id).is_some() && !cx.overlay.is_partition_gone(id);
+        let Some((queue, group)) = found.filter(|_| is_kept) else { continue };
+        let Some(mut result) = result else {
+            rest.push(job);
+            continue;
+        };
+        if let Some(error) = verify(state, id, &mut result) {
+            let name = state.partition(id).map_or("", |row| state.partition_name(row));
+            let (queue, group) = (&names.1, &names.2);
+            let text = format!("queue {queue}, partition {name}, filter of group {group}: {error}");
+            cx.lookups.note_damage(Some(queen_qlog::Damage { text: text.clone(), ..error.into() }));
+            cx.scans.stalled.insert((names.clone(), id), text);
+        } else {
+            rest.push(Job { from: Some(result.offsets.end), ..job });
+            if job.from.is_none() {
+                cx.scans.resume(&names, id);
             }
         }
-        if let Some(passes) = self.scans.groups.get_mut(&names) {
-            (passes.is_reading, passes.plan) = (false, passes.plan.max(plan));
-            rest.into_iter().rev().for_each(|job| passes.jobs.push_front(job));
+        if !result.offsets.is_empty() {
+            let result = Evaluated::new(id, group.number.0.get(), result.offsets, result.matches);
+            add_evaluated(cx, draft, queue.route, result);
+            plan = cx.plans.current();
         }
+    }
+    if let Some(passes) = cx.scans.groups.get_mut(&names) {
+        (passes.is_reading, passes.plan) = (false, passes.plan.max(plan));
+        rest.into_iter().rev().for_each(|job| passes.jobs.push_front(job));
     }
 }

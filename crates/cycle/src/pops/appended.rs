@@ -17,9 +17,12 @@ use queen_record::ids::{EntryIndex, Offset, PartitionId};
 use queen_state::{QueueNumber, State};
 use smallvec::SmallVec;
 
+use super::Pops;
 use super::claims::{Attempt, PendingClaim};
-use crate::Cycle;
-use crate::waiters::Place;
+use super::waiters::Place;
+use crate::Context;
+use crate::pops::claims::json_weight;
+use crate::pops::claims::view_of;
 
 /// What a plan appends to one partition.
 struct Appended {
@@ -45,10 +48,11 @@ struct Waited {
     at: BTreeMap<PartitionId, usize>,
 }
 
-impl Cycle {
+impl Pops {
     /// Gives what this plan appends to those who wait for it.
     pub(crate) fn hand_over_appended(
         &mut self,
+        cx: &mut Context,
         state: &State,
         vault: &Vault,
         draft: &mut Draft<'_>,
@@ -57,51 +61,26 @@ impl Cycle {
         if self.waiters.len() == 0 || vault.has_key() {
             return;
         }
-        for waited in self.waited_for(state, draft).into_values() {
+        for waited in waited_for(cx, state, draft).into_values() {
             for group in waited.groups {
-                let Some(view) = self.view_of(state, group).filter(|view| !view.encryption_enabled)
+                let Some(view) = view_of(cx, state, group).filter(|view| !view.encryption_enabled)
                 else {
                     continue;
                 };
                 let mut left = waited.appended.as_slice();
                 while !left.is_empty() {
-                    let seen = self.hand_over(state, draft, (group, view), left);
+                    let seen = self.hand_over(cx, state, draft, (group, view), left);
                     left = left.get(seen.max(1)..).unwrap_or_default();
                 }
             }
         }
     }
 
-    fn waited_for(&self, state: &State, draft: &Draft<'_>) -> BTreeMap<QueueNumber, Waited> {
-        let mut queues: BTreeMap<QueueNumber, Waited> = BTreeMap::new();
-        for append in draft.appends() {
-            // Of a partition that this plan makes nobody has a cursor.
-            let Some(row) = state.partition(append.id) else { continue };
-            let waited = queues.entry(row.queue).or_insert_with(|| {
-                let queue = state.queue_by_number(row.queue);
-                let groups = queue.map(|queue| self.engine.waiting_on(queue.tenant, &queue.name));
-                let groups = groups.into_iter().flatten().copied().collect();
-                Waited { groups, appended: Vec::new(), at: BTreeMap::new() }
-            });
-            if waited.groups.is_empty() {
-                continue;
-            }
-            let Some(record) = record_of(append, EntryIndex(self.proposed + 1)) else { continue };
-            let end = waited.appended.len();
-            let at = *waited.at.entry(append.id).or_insert(end);
-            if let Some(appended) = waited.appended.get_mut(at) {
-                appended.records.push(record);
-            } else {
-                waited.appended.push(Appended { partition: append.id, records: vec![record] });
-            }
-        }
-        queues
-    }
-
     /// Gives the first of `left`, and what follows as far as one pop may take it, to whoever has waited longest; returns how many
     /// partitions the group needs no other pop for.
     fn hand_over(
         &mut self,
+        cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
         of: (EngineGroup, QueueView),
@@ -112,25 +91,25 @@ impl Cycle {
             && let Some(row) = next.first().and_then(|next| state.partition(next.partition))
         {
             let place = Place::Partition(of.0, state.partition_name(row).into());
-            if let Some(token) = self.first_waiter(&place)
-                && let (1.., seen) = self.give(state, draft, token, of, next)
+            if let Some(token) = self.first_waiter(cx, &place)
+                && let (1.., seen) = self.give(cx, state, draft, token, of, next)
             {
                 return seen;
             }
         }
-        match self.first_waiter(&Place::Group(of.0)) {
-            Some(token) => self.give(state, draft, token, of, left).1,
+        match self.first_waiter(cx, &Place::Group(of.0)) {
+            Some(token) => self.give(cx, state, draft, token, of, left).1,
             None => left.len().min(if self.waiters.has_pinned() { 1 } else { usize::MAX }),
         }
     }
 
     /// Who has waited longest at a place and is still there.
-    pub(crate) fn first_waiter(&mut self, place: &Place) -> Option<u64> {
+    pub(super) fn first_waiter(&mut self, cx: &mut Context, place: &Place) -> Option<u64> {
         while let Some(token) = self.waiters.first(place) {
-            if self.pops.get(&token).is_some_and(|pop| !pop.reply.is_closed()) {
+            if self.pending.get(&token).is_some_and(|pop| !pop.reply.is_closed()) {
                 return Some(token);
             }
-            self.forget_pop(token)?;
+            self.forget_pop(cx, token)?;
         }
         None
     }
@@ -138,6 +117,7 @@ impl Cycle {
     /// Gives a pop what it may take; returns of how many partitions, and how many were looked at.
     fn give(
         &mut self,
+        cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
         token: u64,
@@ -145,12 +125,12 @@ impl Cycle {
         appended: &[Appended],
     ) -> (usize, usize) {
         // Out of the table while it is worked on; nothing below looks for it there.
-        let Some(mut pop) = self.pops.remove(&token) else { return (0, 0) };
-        let sizes = self.sizes(state, group, &mut pop);
+        let Some(mut pop) = self.pending.remove(&token) else { return (0, 0) };
+        let sizes = self.sizes(cx, state, group, &mut pop);
         let (takes_frames, per_partition) = (pop.request.frames, pop.per_partition);
-        self.pops.insert(token, pop);
+        self.pending.insert(token, pop);
         let partitions_max = sizes.partitions as usize;
-        let mut room = ClaimRoom::new(self.budgets.pop, appended.len().min(partitions_max));
+        let mut room = ClaimRoom::new(cx.budgets.pop, appended.len().min(partitions_max));
         let (mut held, mut seen, mut messages) = (Vec::new(), 0, sizes.messages);
         for next in appended {
             if messages == 0 || held.len() >= partitions_max {
@@ -166,17 +146,17 @@ impl Cycle {
                 conflates: sizes.conflates,
             };
             let (key, what) = ((next.partition, group), (next.first(), next.count()));
-            let Some(claim) = self.engine.claim_appended(state, &self.overlay, key, what, &asked)
+            let Some(claim) = cx.engine.claim_appended(state, &cx.overlay, key, what, &asked)
             else {
                 seen += 1;
                 continue;
             };
             let weight =
-                if takes_frames { Weight::Stored } else { self.json_weight(state, group, &claim) };
+                if takes_frames { Weight::Stored } else { json_weight(cx, state, group, &claim) };
             let Ok(Some(read)) = ClaimRead::of(&claim, next.records.clone(), weight, &mut room)
             else {
                 // No room is left in its answer.
-                self.engine.give_back(state, group, token, &claim);
+                cx.engine.give_back(state, group, token, &claim);
                 break;
             };
             seen += 1;
@@ -186,15 +166,41 @@ impl Cycle {
         let given = held.len();
         if given > 0 {
             self.unpark(token);
-            if let Some(pop) = self.pops.get_mut(&token) {
+            if let Some(pop) = self.pending.get_mut(&token) {
                 pop.claims = held;
             }
-            if matches!(self.grant(state, draft, token), Attempt::Nothing) {
-                self.park_or_answer(state, draft.now(), token);
+            if matches!(self.grant(cx, state, draft, token), Attempt::Nothing) {
+                self.park_or_answer(cx, state, draft.now(), token);
             }
         }
         (given, seen)
     }
+}
+
+fn waited_for(cx: &Context, state: &State, draft: &Draft<'_>) -> BTreeMap<QueueNumber, Waited> {
+    let mut queues: BTreeMap<QueueNumber, Waited> = BTreeMap::new();
+    for append in draft.appends() {
+        // Of a partition that this plan makes nobody has a cursor.
+        let Some(row) = state.partition(append.id) else { continue };
+        let waited = queues.entry(row.queue).or_insert_with(|| {
+            let queue = state.queue_by_number(row.queue);
+            let groups = queue.map(|queue| cx.engine.waiting_on(queue.tenant, &queue.name));
+            let groups = groups.into_iter().flatten().copied().collect();
+            Waited { groups, appended: Vec::new(), at: BTreeMap::new() }
+        });
+        if waited.groups.is_empty() {
+            continue;
+        }
+        let Some(record) = record_of(append, EntryIndex(cx.plans.current())) else { continue };
+        let end = waited.appended.len();
+        let at = *waited.at.entry(append.id).or_insert(end);
+        if let Some(appended) = waited.appended.get_mut(at) {
+            appended.records.push(record);
+        } else {
+            waited.appended.push(Appended { partition: append.id, records: vec![record] });
+        }
+    }
+    queues
 }
 
 /// An append as the log will have it.

@@ -17,9 +17,13 @@ use queen_qlog::{Damage, StoredRecord};
 use queen_record::ids::Micros;
 use queen_state::State;
 
+use super::Pops;
 use super::{ClaimData, PendingPop, PopGranted, refuse, start_of};
 use crate::last::LastOf;
-use crate::{Cycle, Ready};
+use crate::pops::conflates;
+use crate::pops::is_recommended;
+use crate::retries;
+use crate::{Context, Ready};
 
 /// Partitions of one pop at most, where each gives one message.
 const CONFLATED_MAX: u32 = 1000;
@@ -31,7 +35,7 @@ const AUTOPILOT_BATCH: std::ops::RangeInclusive<u64> = 100..=1000;
 const AUTOPILOT_PER_SECOND: u64 = 5;
 /// From this many partitions, a pop is read on a lookup thread even if its messages are in memory.
 const WIDE_CLAIMS: usize = 16;
-/// Rounds of claiming and reading for one pop in one plan.
+/// Rounds of claiming and reading for one pop in one plan. It continues in the next.
 const ATTEMPTS_MAX: usize = 1024;
 /// Seconds of a lease by labels that names no length, unless the queue has the recommended preset.
 const LABELS_LEASE_S: i32 = 60;
@@ -60,7 +64,7 @@ enum Read {
 }
 
 pub(super) enum Attempt {
-    /// Answered, or waiting for the disk.
+    /// Answered, or waiting for the disk or the next plan.
     Taken,
     /// Nothing was there.
     Nothing,
@@ -74,47 +78,65 @@ pub(super) struct Sizes {
     pub(super) conflates: bool,
 }
 
-impl Cycle {
+impl Pops {
     /// Tries to claim for a pop.
     pub(super) fn attempt(
         &mut self,
+        cx: &mut Context,
         state: &State,
         reader: &Reader,
         draft: &mut Draft<'_>,
         token: u64,
     ) -> Attempt {
         // A claimed partition may turn out to have nothing deliverable yet, while the next one has.
-        (0..ATTEMPTS_MAX)
-            .find_map(|_| self.attempt_once(state, reader, draft, token))
-            .unwrap_or(Attempt::Nothing)
+        let is_cut_short = match (0..ATTEMPTS_MAX)
+            .find_map(|_| self.attempt_once(cx, state, reader, draft, token))
+        {
+            Some(Attempt::Taken) => return Attempt::Taken,
+            Some(Attempt::Nothing) => false,
+            None => true,
+        };
+        let is_unfinished = self.pending.get(&token).is_some_and(|pop| {
+            let takes_any = !matches!(pop.request.target, PopTarget::Partition { .. });
+            pop.deadline > draft.now()
+                && (is_cut_short
+                    || takes_any && pop.groups.iter().any(|group| cx.engine.was_cut_short(*group)))
+        });
+        if !is_unfinished {
+            return Attempt::Nothing;
+        }
+        self.unpark(token);
+        self.unfinished.push(token);
+        Attempt::Taken
     }
 
     /// `None` if partitions were claimed, and none of them had a deliverable message.
     fn attempt_once(
         &mut self,
+        cx: &mut Context,
         state: &State,
         reader: &Reader,
         draft: &mut Draft<'_>,
         token: u64,
     ) -> Option<Attempt> {
-        if self.answer_if_outdated(state, token) {
+        if self.answer_if_outdated(cx, state, token) {
             return Some(Attempt::Taken);
         }
         // Out of the table while it is worked on; nothing below looks for it there.
-        let Some(mut pop) = self.pops.remove(&token) else { return Some(Attempt::Taken) };
+        let Some(mut pop) = self.pending.remove(&token) else { return Some(Attempt::Taken) };
         // A caller that has just left still claims. `grant` gives the claims back, which wakes the next waiter.
         if let PopTarget::Queue(queue) = &pop.request.target {
             // The group may have been deleted, with its queue or alone, while the pop was parked.
-            let plan = self.proposed + 1;
+            let plan = cx.plans.current();
             let terms = pop.terms();
-            let mut catalog = Catalog { state, overlay: &mut self.overlay, plan };
+            let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
             let names = (pop.request.tenant, queue.as_str());
             let entered = catalog.register(draft, names, &pop.request.group, terms);
             debug_assert!(entered.is_ok(), "its names were checked when it arrived");
         }
-        let claims = self.claim(state, draft.now(), token, &mut pop);
+        let claims = self.claim(cx, state, draft.now(), token, &mut pop);
         let takes_frames = pop.request.frames;
-        self.pops.insert(token, pop);
+        self.pending.insert(token, pop);
         if claims.is_empty() {
             return Some(Attempt::Nothing);
         }
@@ -126,21 +148,20 @@ impl Cycle {
         // The records of a filtered group hold other messages too, so its matches are always copied out of them.
         let is_filtered = state.has_filters()
             && claims.iter().any(|(group, claim)| {
-                self.engine.claimed_offsets((claim.partition, *group)).is_some()
+                cx.engine.claimed_offsets((claim.partition, *group)).is_some()
             });
         let is_framed =
             takes_frames && !is_filtered && !claims.iter().any(|(_, claim)| is_newest(claim));
-        let mut room = ClaimRoom::new(self.budgets.pop, claims.len());
+        let mut room = ClaimRoom::new(cx.budgets.pop, claims.len());
         let mut held = Vec::with_capacity(claims.len());
         let is_wide = claims.len() >= WIDE_CLAIMS;
         let mut later = Vec::with_capacity(if is_wide { claims.len() } else { 0 });
         let mut last = LastOf::default();
         for (at, (group, claim)) in claims.into_iter().enumerate() {
             let (encrypts, fields) =
-                last.get(group, || (self.encrypts(state, group), self.json_fields(group)));
+                last.get(group, || (encrypts(cx, state, group), json_fields(cx, group)));
             let sealed = has_key || encrypts || is_filtered;
-            let weight =
-                if is_framed { Weight::Stored } else { json_weight(state, fields, &claim) };
+            let weight = if is_framed { Weight::Stored } else { weight_of(state, fields, &claim) };
             let now =
                 if sealed || is_wide { None } else { reader.try_claim(&claim, weight, &mut room) };
             let read = if let Some(read) = now {
@@ -154,33 +175,23 @@ impl Cycle {
         let complete = later.is_empty();
         if is_filtered {
             let offsets =
-                held.iter().map(|it| self.engine.claimed_offsets((it.claim.partition, it.group)));
+                held.iter().map(|it| cx.engine.claimed_offsets((it.claim.partition, it.group)));
             let claims = later.into_iter().zip(offsets).collect();
-            self.filter_reads.push(FilterRead::Claims { pop: token, claims, room });
+            cx.lookups.push_filtered(FilterRead::Claims { pop: token, claims, room });
         } else if !complete {
-            self.lookups.push(Lookup::Claims { pop: token, claims: later, room });
+            cx.lookups.push(Lookup::Claims { pop: token, claims: later, room });
         }
-        if let Some(pop) = self.pops.get_mut(&token) {
+        if let Some(pop) = self.pending.get_mut(&token) {
             pop.claims = held;
         }
-        (!complete || matches!(self.grant(state, draft, token), Attempt::Taken))
+        (!complete || matches!(self.grant(cx, state, draft, token), Attempt::Taken))
             .then_some(Attempt::Taken)
-    }
-
-    /// What a message of a claim counts in a JSON answer, which names group and partition with each.
-    pub(super) fn json_weight(&self, state: &State, group: EngineGroup, claim: &Claim) -> Weight {
-        json_weight(state, self.json_fields(group), claim)
-    }
-
-    /// The part of that which is the same for all partitions.
-    fn json_fields(&self, group: EngineGroup) -> u64 {
-        let (_, _, name) = self.engine.names(group);
-        MESSAGE_JSON_MAX + escaped_len(&*name)
     }
 
     /// Reserves what a pop may take.
     fn claim(
         &mut self,
+        cx: &mut Context,
         state: &State,
         now: Micros,
         token: u64,
@@ -188,20 +199,20 @@ impl Cycle {
     ) -> Vec<(EngineGroup, Claim)> {
         let mut groups = pop.groups.clone();
         if groups.len() > 1 {
-            self.rotation.order(&self.engine, &mut groups);
+            self.rotation.order(&cx.engine, &mut groups);
         }
         let mut claims: Vec<(EngineGroup, Claim)> = Vec::new();
         let mut left: Option<Sizes> = None;
         for group in groups {
-            let sizes = self.sizes(state, group, pop);
+            let sizes = self.sizes(cx, state, group, pop);
             let request = &pop.request;
             let now_left = *left.get_or_insert(sizes);
             if now_left.messages == 0 || now_left.partitions == 0 {
                 break;
             }
-            let (tenant, name, _) = self.engine.names(group);
-            let view = self.overlay.queue(state, tenant, &name).filter(|view| !view.in_flight);
-            let is_changing = self.overlay.is_filter_changing((tenant, &name), &request.group);
+            let (tenant, name, _) = cx.engine.names(group);
+            let view = cx.overlay.queue(state, tenant, &name).filter(|view| !view.in_flight);
+            let is_changing = cx.overlay.is_filter_changing((tenant, &name), &request.group);
             let Some(queue) = view.filter(|_| !is_changing) else { continue };
             let asked = ClaimRequest {
                 token,
@@ -218,7 +229,7 @@ impl Cycle {
             };
             let found = match &request.target {
                 PopTarget::Queue(_) | PopTarget::Labels { .. } => {
-                    self.engine.claim_any(state, &self.overlay, group, &asked, pop.per_partition)
+                    cx.engine.claim_any(state, &cx.overlay, group, &asked, pop.per_partition)
                 }
                 PopTarget::Partition { queue, partition } => {
                     let queue = state.queue(request.tenant, queue);
@@ -226,16 +237,16 @@ impl Cycle {
                     let messages_max = asked.messages_max.min(pop.per_partition);
                     let asked = ClaimRequest { messages_max, ..asked };
                     let claim = id.and_then(|id| {
-                        self.engine.claim_pinned(state, &self.overlay, group, id, &asked)
+                        cx.engine.claim_pinned(state, &cx.overlay, group, id, &asked)
                     });
                     claim.into_iter().collect()
                 }
             };
             if let [claim] = &found[..]
-                && self.engine.is_isolated(state, (claim.partition, group))
+                && cx.engine.is_isolated(state, (claim.partition, group))
             {
                 if !claims.is_empty() {
-                    self.engine.give_back(state, group, token, claim);
+                    cx.engine.give_back(state, group, token, claim);
                     break;
                 }
                 left = Some(Sizes { messages: 0, ..now_left });
@@ -248,7 +259,7 @@ impl Cycle {
             claims.extend(found.into_iter().map(|claim| (group, claim)));
         }
         if let Some((first, _)) = claims.first().filter(|_| pop.groups.len() > 1) {
-            self.rotation.served_first(&self.engine, *first);
+            self.rotation.served_first(&cx.engine, *first);
         }
         claims
     }
@@ -256,19 +267,20 @@ impl Cycle {
     /// How much a pop takes from a group: as asked, as the defaults say, or as the autopilot chooses.
     pub(super) fn sizes(
         &mut self,
+        cx: &mut Context,
         state: &State,
         group: EngineGroup,
         pop: &mut PendingPop,
     ) -> Sizes {
         let request = &pop.request;
-        let conflates = self.conflates(state, group, request);
+        let conflates = conflates(cx, state, group, request);
         if conflates {
             let messages = request.batch.unwrap_or(BATCH_DEFAULT);
             let partitions = request.partitions.unwrap_or(messages.min(CONFLATED_MAX));
             return Sizes { messages, partitions, conflates };
         }
         if request.autopilot && matches!(request.target, PopTarget::Queue(_)) {
-            let chosen = self.choose(state, group, request);
+            let chosen = self.choose(cx, state, group, request);
             pop.chosen = Some(chosen);
             let Chosen { batch, partitions } = chosen;
             return Sizes { messages: batch, partitions, conflates };
@@ -281,8 +293,14 @@ impl Cycle {
     }
 
     /// An even share of what is ready, and work for a fraction of a second.
-    fn choose(&mut self, state: &State, group: EngineGroup, request: &PopRequest) -> Chosen {
-        let load = self.engine.load(state, &self.overlay, group);
+    fn choose(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        group: EngineGroup,
+        request: &PopRequest,
+    ) -> Chosen {
+        let load = cx.engine.load(state, &cx.overlay, group);
         let asking = self.popping.get(&group).copied().unwrap_or(0) as usize;
         // A consumer at work comes back: what is ready is shared with it too.
         let consumers = (asking + load.holders).max(1);
@@ -295,61 +313,57 @@ impl Cycle {
         }
     }
 
-    /// The applied queue of a group, with the options as planned.
-    pub(super) fn view_of(&self, state: &State, group: EngineGroup) -> Option<QueueView> {
-        let (tenant, queue, _) = self.engine.names(group);
-        self.overlay.queue(state, tenant, &queue).filter(|view| !view.in_flight)
-    }
-
-    /// Whether a group's queue asks for encryption.
-    fn encrypts(&self, state: &State, group: EngineGroup) -> bool {
-        self.view_of(state, group).is_some_and(|view| view.encryption_enabled)
-    }
-
     pub(crate) fn claims_read(
         &mut self,
+        cx: &mut Context,
         state: &State,
         reader: &Reader,
         draft: &mut Draft<'_>,
         token: u64,
         reads: Vec<(usize, ClaimAnswer)>,
     ) {
-        let Some(pop) = self.pops.get_mut(&token) else { return };
+        let Some(pop) = self.pending.get_mut(&token) else { return };
         if reads.iter().any(|(_, read)| matches!(read, Some(Ok(read)) if read.needs_decryption())) {
-            return self.read_again_for_json(state, token);
+            return self.read_again_for_json(cx, state, token);
         }
         for (at, read) in reads {
             if let Some(held) = pop.claims.get_mut(at) {
                 held.read = Read::Done(read);
             }
         }
-        if matches!(self.grant(state, draft, token), Attempt::Nothing)
-            && matches!(self.attempt(state, reader, draft, token), Attempt::Nothing)
+        if matches!(self.grant(cx, state, draft, token), Attempt::Nothing)
+            && matches!(self.attempt(cx, state, reader, draft, token), Attempt::Nothing)
         {
-            self.park_or_answer(state, draft.now(), token);
+            self.park_or_answer(cx, state, draft.now(), token);
         }
     }
 
     /// A pop that asked for frames met an encrypted message, or headers. Messages are larger as JSON, so all its claims are selected again.
-    fn read_again_for_json(&mut self, state: &State, token: u64) {
-        let Some(mut pop) = self.pops.remove(&token) else { return };
-        let room = ClaimRoom::new(self.budgets.pop, pop.claims.len());
+    fn read_again_for_json(&mut self, cx: &mut Context, state: &State, token: u64) {
+        let Some(mut pop) = self.pending.remove(&token) else { return };
+        let room = ClaimRoom::new(cx.budgets.pop, pop.claims.len());
         let claims = pop.claims.iter_mut().enumerate().map(|(at, held)| {
             (held.sealed, held.read) = (true, Read::Awaited);
-            let weight = self.json_weight(state, held.group, &held.claim);
+            let weight = json_weight(cx, state, held.group, &held.claim);
             ClaimLookup { at, claim: held.claim, sealed: true, weight }
         });
         let claims = claims.collect();
-        self.lookups.push(Lookup::Claims { pop: token, claims, room });
-        self.pops.insert(token, pop);
+        cx.lookups.push(Lookup::Claims { pop: token, claims, room });
+        self.pending.insert(token, pop);
     }
 
     /// Turns the read claims of a pop into its answer.
-    pub(super) fn grant(&mut self, state: &State, draft: &mut Draft<'_>, token: u64) -> Attempt {
-        let Some(pop) = self.pops.get_mut(&token) else { return Attempt::Taken };
+    pub(super) fn grant(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        draft: &mut Draft<'_>,
+        token: u64,
+    ) -> Attempt {
+        let Some(pop) = self.pending.get_mut(&token) else { return Attempt::Taken };
         let mut claims = std::mem::take(&mut pop.claims);
         let gone = pop.reply.is_closed();
-        let damaged = claims.iter().find_map(|held| self.damage_of(state, held));
+        let damaged = claims.iter().find_map(|held| damage_of(cx, state, held));
         // What stands before it is delivered all the same.
         let ahead = claims.iter().find_map(|held| match &held.read {
             Read::Done(Some(Ok(read))) => read.damage.clone(),
@@ -360,51 +374,38 @@ impl Cycle {
         let is_lost =
             |held: &mut PendingClaim| gone || !matches!(held.read, Read::Done(Some(Ok(_))));
         for held in claims.extract_if(.., is_lost) {
-            self.engine.give_back(state, held.group, token, &held.claim);
+            cx.engine.give_back(state, held.group, token, &held.claim);
         }
         if gone {
-            self.forget_pop(token);
+            self.forget_pop(cx, token);
             return Attempt::Taken;
         }
-        let granted = self.grant_claims(state, draft, token, claims);
-        self.damage = damaged.clone().or(ahead).or(self.damage.take());
+        let granted = self.grant_claims(cx, state, draft, token, claims);
+        cx.lookups.note_damage(damaged.clone().or(ahead));
         if granted.claims.is_empty() {
             let Some(damaged) = damaged else { return Attempt::Nothing };
-            if let Some(pop) = self.forget_pop(token) {
+            if let Some(pop) = self.forget_pop(cx, token) {
                 let answer = refuse(pop.reply, CallError::Internal(damaged.text));
-                self.after_planned(draft, Ready::Done(answer));
+                cx.plans.after_planned(draft, Ready::Done(answer));
             }
             return Attempt::Taken;
         }
-        if let Some(pop) = self.forget_pop(token) {
-            self.after_this(Ready::Pop(token, Box::new(granted), pop.reply));
+        if let Some(pop) = self.forget_pop(cx, token) {
+            cx.plans.after_this(Ready::Pop(token, Box::new(granted), pop.reply));
         }
         Attempt::Taken
     }
 
-    /// What is wrong with a claim, for the consumer and for the operator.
-    fn damage_of(&self, state: &State, held: &PendingClaim) -> Option<Damage> {
-        let Read::Done(Some(Err(error))) = &held.read else { return None };
-        let row = state.partition(held.claim.partition);
-        if row.is_none_or(|row| row.log_start() > held.claim.start) {
-            // Removed while it was read; what could not be read is not there any more.
-            return None;
-        }
-        let (_, queue, _) = self.engine.names(held.group);
-        let partition = row.map_or("", |row| state.partition_name(row));
-        let text = format!("queue {queue}, partition {partition}: {error}");
-        Some(Damage { text, ..error.into() })
-    }
-
     fn grant_claims(
         &mut self,
+        cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
         token: u64,
         claims: Vec<PendingClaim>,
     ) -> PopGranted {
         let mut granted = PopGranted::default();
-        let Some(pop) = self.pops.get(&token) else { return granted };
+        let Some(pop) = self.pending.get(&token) else { return granted };
         granted.chosen = pop.chosen;
         let commits = pop.request.commit_on_delivery;
         let (asked_s, holder) = (pop.request.lease_seconds, pop.holder.clone());
@@ -417,15 +418,15 @@ impl Cycle {
             let Read::Done(Some(Ok(ClaimRead { mut delivered, records, .. }))) = read else {
                 continue;
             };
-            let view = last.get(group, || self.view_of(state, group));
+            let view = last.get(group, || view_of(cx, state, group));
             if !commits {
                 delivered
                     .end_before_repeated_id(view.is_some_and(|view| view.dedup_window_us == 0));
             }
             let (delay_us, own_s) = view.map_or((0, 1), |view| (view.delay_us, view.lease_time_s));
             let takes_own = !by_labels || {
-                let (tenant, queue, _) = self.engine.names(group);
-                self.is_recommended(state, tenant, &queue)
+                let (tenant, queue, _) = cx.engine.names(group);
+                is_recommended(cx, state, tenant, &queue)
             };
             let lease_s = asked_s.unwrap_or(if takes_own { own_s } else { LABELS_LEASE_S }).max(1);
             let terms = match granted.lease {
@@ -433,28 +434,69 @@ impl Cycle {
                 None => LeaseTerms::Commit,
             };
             let terms = (now, delay_us, terms);
-            let taken = self.engine.grant(state, group, token, &claim, &delivered, terms);
+            let taken = cx.engine.grant(state, group, token, &claim, &delivered, terms);
             if let Taken::Granted(grant) = taken {
                 granted.sealed |= sealed;
                 granted.conflates |= matches!(claim.from, ClaimFrom::Newest { .. });
                 if grant.passed_over > 0
                     && let Some(row) = state.partition(claim.partition)
                 {
-                    self.tallies.conflated(row.queue, grant.passed_over);
+                    cx.tallies.conflated(row.queue, grant.passed_over);
                 }
                 let data = claim_data(state, (group, &claim), &delivered, records, grant.attempt);
-                self.log_if_stuck(&data, now);
+                retries::log_if_stuck(cx, &data, now);
                 granted.claims.push(data);
             }
         }
         if let Some((lease, holder)) = granted.lease.zip(holder) {
-            self.engine.name_holder(lease, &holder);
+            cx.engine.name_holder(lease, &holder);
         }
         granted
     }
 }
 
-fn json_weight(state: &State, fields: u64, claim: &Claim) -> Weight {
+/// What a message of a claim counts in a JSON answer, which names group and partition with each.
+pub(super) fn json_weight(
+    cx: &Context,
+    state: &State,
+    group: EngineGroup,
+    claim: &Claim,
+) -> Weight {
+    weight_of(state, json_fields(cx, group), claim)
+}
+
+/// The part of that which is the same for all partitions.
+fn json_fields(cx: &Context, group: EngineGroup) -> u64 {
+    let (_, _, name) = cx.engine.names(group);
+    MESSAGE_JSON_MAX + escaped_len(&*name)
+}
+
+/// The applied queue of a group, with the options as planned.
+pub(super) fn view_of(cx: &Context, state: &State, group: EngineGroup) -> Option<QueueView> {
+    let (tenant, queue, _) = cx.engine.names(group);
+    cx.overlay.queue(state, tenant, &queue).filter(|view| !view.in_flight)
+}
+
+/// Whether a group's queue asks for encryption.
+fn encrypts(cx: &Context, state: &State, group: EngineGroup) -> bool {
+    view_of(cx, state, group).is_some_and(|view| view.encryption_enabled)
+}
+
+/// What is wrong with a claim, for the consumer and for the operator.
+fn damage_of(cx: &Context, state: &State, held: &PendingClaim) -> Option<Damage> {
+    let Read::Done(Some(Err(error))) = &held.read else { return None };
+    let row = state.partition(held.claim.partition);
+    if row.is_none_or(|row| row.log_start() > held.claim.start) {
+        // Removed while it was read; what could not be read is not there any more.
+        return None;
+    }
+    let (_, queue, _) = cx.engine.names(held.group);
+    let partition = row.map_or("", |row| state.partition_name(row));
+    let text = format!("queue {queue}, partition {partition}: {error}");
+    Some(Damage { text, ..error.into() })
+}
+
+fn weight_of(state: &State, fields: u64, claim: &Claim) -> Weight {
     let partition = state.partition(claim.partition);
     let partition = partition.map_or(0, |row| escaped_len(state.partition_name(row)));
     Weight::Json { fields: fields + partition }

@@ -10,57 +10,29 @@ use queen_planner::limits::check_names;
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::{GroupFilter, State};
 
+use super::Pops;
 use super::{PendingPop, refuse, terms_of};
+use crate::filters;
 use crate::filters::mismatch;
-use crate::{Cycle, Ready};
+use crate::{Context, Ready};
 
 /// How long a pop that does not long-poll waits for the evaluation of messages that existed when it arrived.
 const CATCH_UP_SECONDS: i64 = 10;
 
-impl Cycle {
-    /// A pop with `where` subscribes its group to the whole queue, also if it names a partition.
-    pub(super) fn enter_filtered(
-        &mut self,
-        state: &State,
-        draft: &mut Draft<'_>,
-        (request, wanted): (&PopRequest, &WantedFilter),
-        grants: Option<&dyn PartitionFilter>,
-    ) -> Result<(), Refusal> {
-        let queue = match &request.target {
-            PopTarget::Queue(queue) => queue,
-            PopTarget::Partition { queue, partition } => {
-                check_names(queue, partition)?;
-                queue
-            }
-            PopTarget::Labels { .. } => {
-                return Err(Refusal::BadRequest("where requires a pop from one queue".to_owned()));
-            }
-        };
-        let may_create = grants.is_none_or(|it| it.may_consume(queue, None, &request.group));
-        let terms = may_create.then(|| terms_of(request, draft.now()));
-        self.require_filter(state, draft, ((request.tenant, queue), &request.group), wanted, terms)
-    }
-
-    /// When the group of a pop got its first filter, if it has one.
-    pub(super) fn filtered_since(&self, state: &State, request: &PopRequest) -> Option<Micros> {
-        Some(self.filter_of(state, request)?.created())
-    }
-
-    fn filter_of(&self, state: &State, request: &PopRequest) -> Option<Arc<GroupFilter>> {
-        let (PopTarget::Queue(queue) | PopTarget::Partition { queue, .. }) = &request.target else {
-            return None;
-        };
-        self.overlay.filter(state, (request.tenant, queue), &request.group)
-    }
-
+impl Pops {
     /// Answers a pop that has waited while its filtered group was deleted, so that it does not create the group again without
     /// the filter, or while its `where` was replaced. Returns whether it did.
-    pub(super) fn answer_if_outdated(&mut self, state: &State, token: u64) -> bool {
-        let pop = self.pops.get(&token).filter(|pop| pop.filtered_since.is_some());
+    pub(super) fn answer_if_outdated(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        token: u64,
+    ) -> bool {
+        let pop = self.pending.get(&token).filter(|pop| pop.filtered_since.is_some());
         let Some(PendingPop { request, groups, filtered_since, wanted, .. }) = pop else {
             return false;
         };
-        let stored = self.filter_of(state, request);
+        let stored = filter_of(cx, state, request);
         let stored = stored.filter(|stored| Some(stored.created()) == *filtered_since);
         if let Some(stored) = &stored
             && wanted.as_ref().is_none_or(|wanted| wanted.filter == *stored.current())
@@ -78,50 +50,54 @@ impl Cycle {
             self.waiters.wake_again(*group, named.unwrap_or(PartitionId(0)));
         }
         if stored.is_none() {
-            self.answer_empty(state, token);
-        } else if let Some(pop) = self.forget_pop(token) {
-            self.after_number(self.proposed, Ready::Done(refuse(pop.reply, mismatch().into())));
+            self.answer_empty(cx, state, token);
+        } else if let Some(pop) = self.forget_pop(cx, token) {
+            cx.plans.after_number(
+                cx.plans.proposed(),
+                Ready::Done(refuse(pop.reply, mismatch().into())),
+            );
         }
         true
     }
 
     /// Whether a pop that found nothing must try again after a pass of its group's scan, although it does not long-poll.
-    pub(super) fn awaits_scan(&mut self, token: u64) -> bool {
-        let Some(pop) = self.pops.get_mut(&token).filter(|pop| pop.place().is_some()) else {
+    pub(super) fn awaits_scan(&mut self, cx: &mut Context, token: u64) -> bool {
+        let Some(pop) = self.pending.get_mut(&token).filter(|pop| pop.place().is_some()) else {
             return false;
         };
-        let Some(names) = pop.groups.first().map(|group| self.engine.names(*group)) else {
+        let Some(names) = pop.groups.first().map(|group| cx.engine.names(*group)) else {
             return false;
         };
         if pop.request.wait {
             // A match wakes it, unless it could not claim at all.
-            return self.overlay.is_filter_changing((names.0, &names.1), &names.2)
-                && self.scans.await_pass(&names, token);
+            return cx.overlay.is_filter_changing((names.0, &names.1), &names.2)
+                && cx.scans.await_pass(&names, token);
         }
         if pop.passes_left.is_none() {
             pop.deadline = pop.deadline.min(pop.since.plus_seconds(CATCH_UP_SECONDS));
         }
-        *pop.passes_left.get_or_insert_with(|| self.scans.passes_ahead(&names)) > 0
-            && self.scans.await_pass(&names, token)
+        *pop.passes_left.get_or_insert_with(|| cx.scans.passes_ahead(&names)) > 0
+            && cx.scans.await_pass(&names, token)
     }
 
     pub(crate) fn pass_ended(
         &mut self,
+        cx: &mut Context,
         state: &State,
         reader: &Reader,
         draft: &mut Draft<'_>,
         token: u64,
     ) {
-        let Some(pop) = self.pops.get_mut(&token) else { return };
+        let Some(pop) = self.pending.get_mut(&token) else { return };
         pop.passes_left = pop.passes_left.map(|left| left.saturating_sub(1));
         if pop.parked {
-            self.retry_waiter(state, reader, draft, token);
+            self.retry_waiter(cx, state, reader, draft, token);
         }
     }
 
     /// Fails a pop that found nothing, if a message that it could receive cannot be evaluated; returns whether it did.
-    pub(super) fn fail_if_stalled(&mut self, state: &State, token: u64) -> bool {
-        let Some(pop) = self.pops.get(&token) else { return false };
+    pub(super) fn fail_if_stalled(&mut self, cx: &mut Context, state: &State, token: u64) -> bool {
+        let Some(pop) = self.pending.get(&token) else { return false };
         let is_wanted = |id| match &pop.request.target {
             PopTarget::Partition { partition, .. } => {
                 state.partition(id).is_some_and(|row| state.partition_name(row) == partition)
@@ -129,15 +105,58 @@ impl Cycle {
             _ => state.partition(id).is_some(),
         };
         let error = pop.groups.iter().find_map(|group| {
-            let names = self.engine.names(*group);
-            let mut stalls = self.scans.stalls(&names);
+            let names = cx.engine.names(*group);
+            let mut stalls = cx.scans.stalls(&names);
             stalls.find(|(id, _)| is_wanted(*id)).map(|(_, error)| error.to_owned())
         });
-        let Some((error, pop)) = error.and_then(|it| Some((it, self.forget_pop(token)?))) else {
+        let Some((error, pop)) = error.and_then(|it| Some((it, self.forget_pop(cx, token)?)))
+        else {
             return false;
         };
         let answer = refuse(pop.reply, CallError::Internal(error));
-        self.after_number(pop.registered.max(self.applied), Ready::Done(answer));
+        cx.plans.after_number(pop.registered.max(cx.plans.applied()), Ready::Done(answer));
         true
     }
+}
+
+/// A pop with `where` subscribes its group to the whole queue, also if it names a partition.
+pub(super) fn enter_filtered(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    (request, wanted): (&PopRequest, &WantedFilter),
+    grants: Option<&dyn PartitionFilter>,
+) -> Result<(), Refusal> {
+    let queue = match &request.target {
+        PopTarget::Queue(queue) => queue,
+        PopTarget::Partition { queue, partition } => {
+            check_names(queue, partition)?;
+            queue
+        }
+        PopTarget::Labels { .. } => {
+            return Err(Refusal::BadRequest("where requires a pop from one queue".to_owned()));
+        }
+    };
+    let may_create = grants.is_none_or(|it| it.may_consume(queue, None, &request.group));
+    let terms = may_create.then(|| terms_of(request, draft.now()));
+    filters::require_filter(
+        cx,
+        state,
+        draft,
+        ((request.tenant, queue), &request.group),
+        wanted,
+        terms,
+    )
+}
+
+/// When the group of a pop got its first filter, if it has one.
+pub(super) fn filtered_since(cx: &Context, state: &State, request: &PopRequest) -> Option<Micros> {
+    Some(filter_of(cx, state, request)?.created())
+}
+
+fn filter_of(cx: &Context, state: &State, request: &PopRequest) -> Option<Arc<GroupFilter>> {
+    let (PopTarget::Queue(queue) | PopTarget::Partition { queue, .. }) = &request.target else {
+        return None;
+    };
+    cx.overlay.filter(state, (request.tenant, queue), &request.group)
 }

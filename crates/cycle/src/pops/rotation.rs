@@ -13,7 +13,7 @@ use queen_planner::consume::{Engine, EngineGroup};
 const PAIRS_MAX: usize = 100_000;
 
 #[derive(Default)]
-pub(crate) struct Rotation {
+pub(super) struct Rotation {
     turn: u64,
     last_turns: HashMap<u64, u64, FixedState>,
 }

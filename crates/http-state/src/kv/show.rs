@@ -1,6 +1,9 @@
 //! Results about keys as JSON.
 
-use queen_api::{KV_READ_BYTES_MAX as READ_BYTES_MAX, KvAction, KvOp, KvRead, KvRefused, KvResult};
+use queen_api::{
+    Api, KV_READ_BYTES_MAX as READ_BYTES_MAX, KvAction, KvOp, KvRead, KvRefused, KvResult,
+};
+use queen_http_core::call::Call;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::{Payload, TimeOffset};
 use serde::Serialize;
@@ -78,7 +81,13 @@ pub struct KvPrecondition<'a> {
 }
 
 /// The fields of one result, behind its index.
-pub fn result_fields<'a>(op: &'a str, key: &'a str, result: &'a KvResult) -> KvOperationResult<'a> {
+pub fn result_fields<'a, A: Api>(
+    call: &Call<'_, A>,
+    op: &'a str,
+    (namespace, key): (&str, &'a str),
+    result: &'a KvResult,
+) -> KvOperationResult<'a> {
+    let expiry = |version| call.api().ok()?.kv_expiry(call.tenant, namespace, key, version);
     match result {
         KvResult::Judged { done, value, version } => KvOperationResult::Written(KvWritten {
             op,
@@ -87,6 +96,7 @@ pub fn result_fields<'a>(op: &'a str, key: &'a str, result: &'a KvResult) -> KvO
             key,
             value: Payload(value.as_deref().unwrap_or_default()),
             version: *version,
+            expires_at: done.ok().and_then(|()| expiry(*version)).map(TimeOffset),
         }),
         KvResult::Got(None) => KvOperationResult::Absent(KvAbsent { op, found: false, key }),
         KvResult::Got(Some(row)) => {
@@ -117,6 +127,9 @@ pub struct KvWritten<'a> {
     key: &'a str,
     value: Payload<'a>,
     version: u64,
+    /// When the written key expires. Absent if it does not, or if it has already been replaced or removed.
+    #[serde(rename = "expiresAt", skip_serializing_if = "Option::is_none")]
+    expires_at: Option<TimeOffset>,
 }
 
 #[derive(Serialize, ToSchema)]

@@ -9,6 +9,7 @@ use queen_http_core::ack_status::Report;
 use queen_http_core::error::ApiError;
 use queen_http_core::fields;
 use queen_http_core::item::{self, PushRequestItem, filled};
+use queen_http_core::link::LinkSource;
 use queen_http_core::read::{self, Fields, Integer, Lenient, List, Object, Raw, Text, skip};
 use queen_http_core::shared::{self, ITEMS_MAX, partition_id};
 use queen_http_core::wire::PartitionNumber;
@@ -214,7 +215,18 @@ impl<'a> CycleRequest<'a> {
         let outputs = self.outputs.as_ref().map(|outputs| &*outputs.items).unwrap_or_default();
         let missing =
             || ApiError::bad_request("queue and payload are required in every item of push_items");
-        outputs.iter().map(|output| output.0.0.of_transaction().ok_or_else(missing)).collect()
+        outputs.iter().map(|output| output.0.message().ok_or_else(missing)).collect()
+    }
+
+    /// The outputs that are links, by position.
+    pub(super) fn links(&self) -> impl Iterator<Item = (usize, &LinkSource<'a>)> {
+        let outputs = self.outputs.iter().flat_map(|outputs| &outputs.items);
+        outputs.enumerate().filter_map(|(at, output)| Some((at, &output.0.1.as_ref()?.0)))
+    }
+
+    /// The group that the cycle names.
+    pub(super) fn group(&self) -> Option<&str> {
+        filled(self.group.as_ref())
     }
 
     pub(super) fn ops(&self) -> Result<Vec<StateOp>, ApiError> {
@@ -278,12 +290,22 @@ impl StateOperation<'_> {
 
 /// A message that a cycle pushes.
 #[derive(Debug, Default)]
-struct Output<'a>(PushRequestItem<'a>);
+struct Output<'a>(PushRequestItem<'a>, Option<Box<Object<LinkSource<'a>>>>);
+
+impl Output<'_> {
+    fn message(&self) -> Option<NewMessage<'_>> {
+        if self.1.is_some() { self.0.of_link() } else { self.0.of_transaction() }
+    }
+}
 
 impl<'de> Fields<'de> for Output<'de> {
     const NAME: &'static str = PushRequestItem::NAME;
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
+        if name == "link" {
+            self.1 = map.next_value()?;
+            return Ok(());
+        }
         self.0.field(name, map)
     }
 

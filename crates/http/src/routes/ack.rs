@@ -31,8 +31,8 @@ routes! {
 
 /// Acknowledge messages.
 ///
-/// Reports the result of processing. `consumerGroup` must be the group that popped the message. An ack commits a position: all
-/// earlier messages in the batch count as completed.
+/// Reports the result of processing. `consumerGroup` must be the group that popped the message. An ack commits a position: after
+/// `completed`, or `dlq` with a `leaseId`, all earlier messages count as completed. Any other status settles no earlier message.
 ///
 /// | `status` (case-insensitive) | effect |
 /// | --- | --- |

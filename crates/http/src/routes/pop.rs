@@ -304,8 +304,7 @@ pub(super) fn request<A>(call: &Call<'_, A>, target: PopTarget) -> Result<PopReq
         warning::warn("leaseSeconds is negative: using the default lease time");
     }
     let lease_seconds = lease_seconds.filter(|seconds| *seconds > 0);
-    let commits = [query.boolean("commitOnDelivery")?, query.boolean("autoAck")?];
-    let commit_on_delivery = commits.contains(&Some(true));
+    let commit_on_delivery = commits(query)?;
     let group = shared::group(query.text("consumerGroup")?.as_deref());
     let conflation = query.boolean("conflation")?;
     if conflation == Some(true) && group == QUEUE_MODE {
@@ -349,6 +348,11 @@ fn names_start(query: &Query<'_>) -> bool {
     let from = query.filled("subscriptionFrom").ok().flatten();
     from.is_some_and(|from| SubscribeDefault::known(&from).is_some())
         || query.filled("subscriptionMode").is_ok_and(|mode| mode.is_some())
+}
+
+/// Whether a pop completes its messages on delivery.
+pub(crate) fn commits(query: &Query<'_>) -> Result<bool, BadQuery> {
+    Ok([query.boolean("commitOnDelivery")?, query.boolean("autoAck")?].contains(&Some(true)))
 }
 
 /// Where a group that this pop registers starts: a time that parses, then a keyword, then the mode.

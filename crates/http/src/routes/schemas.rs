@@ -198,4 +198,15 @@ pub(crate) enum PushOperation<'a> {
 pub(crate) enum TransactionOperation<'a> {
     Ack(Acknowledgment<'a>),
     Push(PushOperation<'a>),
+    Link(LinkOperation<'a>),
+}
+
+/// Copies a stored message to a queue.
+#[derive(ToSchema)]
+pub(crate) struct LinkOperation<'a> {
+    queue: &'a str,
+    partition: Option<&'a str>,
+    from: queen_http_core::link::LinkSource<'a>,
+    /// They override those of the source.
+    headers: Option<queen_http_core::headers::RequestHeaders>,
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{
-    AckDone, Api, CommitRequest, GroupAck, KvOp, KvRefused, KvResult, NewMessage, PushAnswer,
+    AckDone, Api, CommitRequest, GroupAck, KvOp, KvRefused, KvResult, Link, NewMessage, PushAnswer,
     PushStatus, Pushes, Rollback, RollbackReason, TimerAction, TimerChange, TimerResult,
     TransactionAnswer, escaped_len,
 };
@@ -17,6 +17,7 @@ use queen_http_core::budget::Room;
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::json::Json;
+use queen_http_core::link::{self, LinkSource};
 use queen_http_core::routes;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::ErrorResponse;
@@ -46,7 +47,8 @@ routes! {
 ///
 /// Applies acks, pushes, group positions, KV operations and timer operations atomically. Acks are checked first, then pushes, then positions.
 /// The first failure rolls everything back, and no partial result is ever visible. `reason` is then `rejected_ack`, `duplicate`,
-/// `queue_not_found`, `too_large`, `name_too_long`, `kv_precondition` or `bad_request`.
+/// `queue_not_found`, `too_large`, `name_too_long`, `kv_precondition`, `source_gone`, `source_mismatch` or `bad_request`. `error` starts with
+/// `QTXN` for `rejected_ack`, `QDUP` for `duplicate` and `QKV` for `kv_precondition`.
 ///
 /// - If all acks for a partition refer to messages that are already completed, the transaction fails with `rejected_ack`. Resending a
 ///   committed transaction therefore pushes nothing twice, even while its lease is still active.
@@ -56,6 +58,7 @@ routes! {
 ///   ack that has a lease ID is checked against that lease.
 /// - An entry in `positions` sets the next offset that a group reads, or clears its position with `null`, and releases the group's
 ///   lease on that partition. Its `metadata` is limited to 4,096 bytes.
+/// - A `link` [copies a stored message](transactions.md#links) with its IDs and headers. A duplicate link is skipped, and the rest commits.
 /// - `kv` and `timers` take the same operations as the [KV](api/kv.md) and [timer](api/timers.md) routes, and their results include the same fields.
 /// - A transaction is limited to 131,072 acks and pushes, 16,384 positions and a 64 MiB response. A larger one is rejected with 413
 ///   or 400, and nothing is applied.
@@ -91,7 +94,7 @@ pub(super) async fn run<A: Api>(
     let id = key::transaction_id(idempotency_key);
     let (keys, timers) = bundle.take_riders();
     let has_riders = !keys.ops.is_empty() || !timers.ops.is_empty();
-    let Shape { acks, ack_ids, mut items, positions, order } = match bundle.shape(has_riders) {
+    let Shape { acks, ack_ids, items, links, positions, order } = match bundle.shape(has_riders) {
         Ok(shape) => shape,
         Err(error) => {
             let rollback = Rollback { reason: RollbackReason::BadRequest, error };
@@ -103,10 +106,8 @@ pub(super) async fn run<A: Api>(
     {
         return Ok(rolled_back(&id, &Rollback { reason: RollbackReason::BadRequest, error }));
     }
-    queen_http_core::headers::check_items(call.header_limits, &items)?;
-    for item in &mut items {
-        item.producer_sub = call.sub;
-    }
+    let links = resolve(call, &links)?;
+    let items = checked(call, items, &links)?;
     let position_count = positions.len();
     let named = items.iter().map(|item| (item.queue, item.transaction_id));
     let kv_bytes = kv::ops_json_max(&keys.ops, limits.value_bytes_max.min(USUAL_VALUE));
@@ -140,7 +141,7 @@ pub(super) async fn run<A: Api>(
                         Slot::Push(at) => results.push(items.get(at), pushes.get(at)),
                     }
                 }
-                results.keys(&key_names, &kv);
+                results.keys(call, &key_names, &kv);
                 results.timers(&timer_names, &timers);
                 for at in 0..position_count {
                     results.position(at);
@@ -150,6 +151,27 @@ pub(super) async fn run<A: Api>(
             error::ok_in(outgrown(call, (room, bytes), &json).await, json)
         }
     })
+}
+
+fn resolve<A: Api>(
+    call: &Call<'_, A>,
+    links: &[(usize, &LinkSource<'_>)],
+) -> Result<Vec<(usize, Link)>, ApiError> {
+    links.iter().map(|(at, source)| Ok((*at, source.resolve(call, None)?))).collect()
+}
+
+/// The items with their links and their producer.
+fn checked<'a, A>(
+    call: &'a Call<'_, A>,
+    mut items: Vec<NewMessage<'a>>,
+    links: &'a [(usize, Link)],
+) -> Result<Vec<NewMessage<'a>>, ApiError> {
+    queen_http_core::headers::check_items(call.header_limits, &items)?;
+    link::attach(&mut items, links);
+    for item in &mut items {
+        item.producer_sub = call.sub;
+    }
+    Ok(items)
 }
 
 /// Bytes of the answer at most, when it has an element for each part.
@@ -204,8 +226,8 @@ pub(crate) enum Slot {
 fn rolled_back(id: &Uuid, rollback: &Rollback) -> Answer {
     let mut json = Json::new();
     json.raw("{").field("transactionId").uuid(id).field("success").bool(false);
-    json.field("reason").string(rollback.reason.code());
-    json.field("error").string(&rollback.error);
+    json.field("reason").string(rollback.code());
+    json.field("error").string(&rollback.prefixed());
     without_results(json)
 }
 
@@ -222,7 +244,7 @@ fn key_refused(id: &Uuid, refused: &KvRefused, before: usize) -> Answer {
     json.raw("{").field("transactionId").uuid(id).field("success").bool(false);
     json.fields(&kv::precondition(refused, before + refused.at));
     let error = format!(
-        "transaction rolled back: the condition of kv operation {} failed: {}",
+        "QKV transaction rolled back: the condition of kv operation {} failed: {}",
         refused.at,
         refused.lost.code()
     );
@@ -230,14 +252,15 @@ fn key_refused(id: &Uuid, refused: &KvRefused, before: usize) -> Answer {
     without_results(json)
 }
 
-/// What the results about keys are called: the name that each operation was sent under, and its key.
-struct Riders(Vec<(&'static str, String)>);
+/// What the results about keys are called: the name that each operation was sent under, and its namespace and key.
+struct Riders(Vec<(&'static str, String, String)>);
 
 impl Riders {
     /// The operations, and how their results are called.
     fn of(keys: KvOps) -> (Vec<KvOp>, Self) {
         let names = keys.names.iter().zip(&keys.ops);
-        let names = names.map(|(name, op)| (*name, op.key().to_owned())).collect();
+        let names =
+            names.map(|(name, op)| (*name, op.namespace.clone(), op.key().to_owned())).collect();
         (keys.ops, Self(names))
     }
 }
@@ -271,11 +294,22 @@ impl Results {
 
     fn push(&mut self, item: Option<&NewMessage<'_>>, answer: Option<&PushAnswer>) {
         let (Some(item), Some(answer)) = (item, answer) else { return };
-        self.pushed(item.queue, item.transaction_id, answer);
+        self.pushed(
+            if item.link.is_some() { "link" } else { "push" },
+            item.queue,
+            item.transaction_id,
+            answer,
+        );
     }
 
-    fn pushed(&mut self, queue: &str, transaction_id: Option<&str>, answer: &PushAnswer) {
-        let json = self.element("push").field("transactionId");
+    fn pushed(
+        &mut self,
+        kind: &str,
+        queue: &str,
+        transaction_id: Option<&str>,
+        answer: &PushAnswer,
+    ) {
+        let json = self.element(kind).field("transactionId");
         match transaction_id {
             Some(id) => json.string(id),
             None => json.uuid(&answer.message_id),
@@ -288,12 +322,12 @@ impl Results {
         json.raw("}");
     }
 
-    fn keys(&mut self, riders: &Riders, results: &[KvResult]) {
-        for (at, ((name, key), result)) in riders.0.iter().zip(results).enumerate() {
+    fn keys<A: Api>(&mut self, call: &Call<'_, A>, riders: &Riders, results: &[KvResult]) {
+        for (at, ((name, namespace, key), result)) in riders.0.iter().zip(results).enumerate() {
             self.json.next().raw("{").field("index").u64(wide(self.index));
             self.index += 1;
             self.json.field("type").string("kv").field("opIndex").u64(wide(at));
-            self.json.fields(&kv::result_fields(name, key, result));
+            self.json.fields(&kv::result_fields(call, name, (namespace, key), result));
             self.json.raw("}");
         }
     }

@@ -144,6 +144,7 @@ async fn a_rollback_is_answered_with_its_reason() {
     let reply = node.post("/api/v1/transaction", body).await;
     let mut answer = reply.json();
     answer.as_object_mut().unwrap().remove("transactionId").unwrap();
+    let error = format!("QTXN {error}");
     let expected = json!({"success":false,"reason":"rejected_ack","error":error,"results":[]});
     assert_eq!((reply.status, answer), (200, expected));
 }

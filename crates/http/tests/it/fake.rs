@@ -317,6 +317,23 @@ impl Api for Fake {
         Ok(self.registered.lock().unwrap().pop_front().unwrap_or(Registered::Fresh(ID)))
     }
 
+    async fn commit_flush(
+        &self,
+        tenant: Tenant,
+        flush: (QueryCycle, String),
+        pushes: Pushes<'_>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> Called<CycleAnswer> {
+        self.commit_cycle(tenant, flush.0, pushes, request, deadline).await
+    }
+
+    unscripted! {
+        [async] unread_by_queue(Tenant) -> Called<std::collections::BTreeMap<String, u64>> = Ok(std::collections::BTreeMap::new());
+        [] excluded_partitions(Tenant, &str, &[&str]) -> Vec<bool> = Vec::new();
+        [] kv_expiry(Tenant, &str, &str, u64) -> Option<Micros> = None;
+    }
+
     async fn commit_cycle(
         &self,
         _: Tenant,

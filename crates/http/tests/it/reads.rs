@@ -38,7 +38,7 @@ async fn the_queue_list_shows_pending_without_what_is_leased() {
     assert_eq!((&row["namespace"], &row["task"]), (&json!("billing"), &json!("invoices")));
     assert_eq!(
         row["messages"],
-        json!({"total":10,"pending":4,"processing":2,"completed":3,"deadLetter":1})
+        json!({"total":10,"pending":4,"processing":2,"completed":3,"deadLetter":1,"unread":0})
     );
     assert_eq!(row["segments"], json!({"segments":7,"messages":10}));
     let stored = ["kvRows", "kvBytes", "timerRows", "timerBytes"].map(|name| answer[name].clone());
@@ -80,7 +80,7 @@ async fn the_queue_detail_shows_pending_gross() {
         answer["partitions"][0],
         json!({"id":ID_TEXT,"name":"p","createdAt":AT_TEXT,"messages":counts,"stats":counts,
             "cursor":{"totalConsumed":5,"batchesConsumed":0},"lastActivity":AT_TEXT,
-            "oldestMessage":null,"newestMessage":AT_TEXT,"retainedBytes":512})
+            "oldestMessage":null,"newestMessage":AT_TEXT,"retainedBytes":512,"unread":0})
     );
 }
 
@@ -168,7 +168,7 @@ async fn health_always_has_a_body() {
         reply.json(),
         json!({"status":"healthy","engine":"raft","version":"1.2.3","raft":{"role":"leader",
             "leader":true,"term":1,"applied":7,"commit":8,"lag":34,"quorumAckMs":12,"storageReady":true,
-            "clusterVersion":6,"kinds":8,"apply":{"failure":null,"skipped":[]}}})
+            "clusterVersion":6,"kinds":9,"apply":{"failure":null,"skipped":[]}}})
     );
     *node.fake.is_stopped.lock().unwrap() = true;
     let reply = node.get("/health").await;

@@ -31,7 +31,7 @@ async fn depth_of_a_group_that_conflates_is_counted_in_partitions() {
         answer,
         json!({"queue":"orders","group":null,"pending":9,"processing":4,"ready":5,
             "partitionsPending":2,"partitionsReady":1,"conflation":false,"effectivePending":9,
-            "effectiveReady":5,"partitions":partitions})
+            "effectiveReady":5,"unread":0,"partitions":partitions})
     );
     let conflating = QueueDepth { conflation: true, truncated: true, ..depth };
     *node.fake.reads.depth.lock().unwrap() = Some(conflating);
@@ -98,7 +98,7 @@ async fn sums_by_label_and_over_all() {
         node.get("/api/v1/resources/overview").await.json(),
         json!({"queues":2,"partitions":5,"namespaces":1,"tasks":0,
             "messages":{"total":10,"pending":4,"processing":2,"completed":3,"failed":0,
-                "deadLetter":1},
+                "deadLetter":1,"unread":0},
             "lag":{"time":{"avg":3,"median":0,"min":0,"max":4},
                 "offset":{"avg":5,"median":0,"min":0,"max":6}},
             "timestamp":"2026-10-02T09:14:03.512Z","statsAge":7})

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{OptionRange, OptionValue, Preset, QUEUE_OPTIONS, QueueOption, StoredOptions};
-use crate::{RETRY_DELAY_DEFAULT_MS, Refusal};
+use crate::{Feature, Features, RETRY_DELAY_DEFAULT_MS, Refusal};
 
 /// What a `configure` call says about one option.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,7 +76,7 @@ impl OptionChanges {
         let mut options =
             self.merge(if replace { StoredOptions::default() } else { stored.clone() });
         // Old clients send `retryDelay: 1000`, and must keep working during an upgrade.
-        options.retry.is_delay_explicit &= cluster_version >= crate::DELIVERY_VERSION;
+        options.retry.is_delay_explicit &= Features::of(cluster_version).has(Feature::Retries);
         for option in QUEUE_OPTIONS {
             option.check_stored(&options)?;
             if option.cluster_version > cluster_version

@@ -4,16 +4,18 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_model::{Lease, Refusal, Released};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, TxHash, Uuid};
-use queen_state::{Partition, Selection, State};
+use queen_state::{GroupLog, Skip, State};
 use smallvec::SmallVec;
 
 use super::failures::{FailureRules, Settlement};
-use super::filtered::{count_between, skip_unmatched};
-use super::letter::{DeadMessage, check_letters};
+use super::letter::{DeadMessage, check_letters, no_room};
 use super::named::Named;
 use super::part::Part;
-use super::{Engine, EngineGroup, PartKey, Start};
-use crate::ack::{AckCursor, AckDecision, ItemVerdict, Marker, Place, Verdict, decide_counted};
+use super::view::View;
+use super::{Engine, EngineGroup, PartKey, Start, queue_of};
+use crate::ack::{
+    AckCursor, AckDecision, ItemVerdict, Marker, Place, Step, Surroundings, Verdict, decide_among,
+};
 use crate::draft::Draft;
 use crate::overlay::QueueView;
 
@@ -129,7 +131,7 @@ pub enum AckOutcome {
     Done(AckResult),
     /// Not decided, nothing changed: ask the log, then call again.
     NeedLog(AckQuestion),
-    /// It would file more than one command may write; nothing changed.
+    /// It would file more than one command may write, or settle a message alone where that cannot be stored; nothing changed.
     Refused(Refusal),
 }
 
@@ -141,7 +143,7 @@ pub(super) enum Judged {
     Unchanged(AckResult),
     /// The log must be asked first.
     NeedLog(AckQuestion),
-    /// It would file too much.
+    /// It cannot be stored.
     Refused(Refusal),
 }
 
@@ -158,16 +160,14 @@ impl Engine {
     ) -> AckOutcome {
         let key = (call.partition, group);
         let (now, max) = (draft.now(), self.limits.command_bytes_max);
-        let Some(row) = state.partition(key.0) else {
-            return AckOutcome::Done(vec![ItemResult::Unresolved; call.items.len()]);
+        let unresolved = || AckOutcome::Done(vec![ItemResult::Unresolved; call.items.len()]);
+        let Some(view) = self.view(state, key) else { return unresolved() };
+        let rules = self.failure_rules(&view);
+        let Some(part) = self.load_current(state, key, Start::Stored, now) else {
+            return unresolved();
         };
-        let (rules, selection) = (self.failure_rules(state, row), self.selection(state, key));
-        let Some(part) = self.load_part(state, key.0, group, Start::Stored) else {
-            return AckOutcome::Done(vec![ItemResult::Unresolved; call.items.len()]);
-        };
-        let leased = part.live_lease(now).is_some();
-        let is_applied = !part.dirty && part.rows_in_flight == 0;
-        match judge(part, (call, facts), (queue, rules, selection), (now, row, max)) {
+        let leased = part.lease.is_some();
+        match judge((&view, part), (call, facts), (queue, rules), (now, max)) {
             Judged::NeedLog(question) => {
                 self.unload_if_idle(key);
                 AckOutcome::NeedLog(question)
@@ -177,15 +177,15 @@ impl Engine {
                 AckOutcome::Refused(refusal)
             }
             Judged::Unchanged(mut result) => {
-                if is_applied && queue.files_dead_letters {
+                if self.parts.is_applied(key) && queue.files_dead_letters {
                     self.refuse_late_failures(state, key, (call, facts), &mut result);
                 }
                 self.unload_if_idle(key);
                 AckOutcome::Done(result)
             }
             Judged::Decided(settlement) => {
-                self.carry_out(state, draft, key, (call, facts), &settlement);
-                AckOutcome::Done(results(&settlement.decision, leased))
+                self.carry_out(&view, draft, (call, facts), &settlement);
+                AckOutcome::Done(results(&settlement.decided.decision, leased))
             }
         }
     }
@@ -199,8 +199,8 @@ impl Engine {
         (call, facts): (&PartitionAcks, &AckFacts),
         results: &mut AckResult,
     ) {
-        let Some(queue) = super::backoff::queue_of(state, key.0) else { return };
-        let group = queue.group(&self.state_of(key.1).name).map(|group| group.number);
+        let Some(queue) = queue_of(state, key.0) else { return };
+        let group = queue.group(&self.groups.get(key.1).name).map(|group| group.number);
         let is_dead = |offset: &Offset| {
             queue
                 .dead_letters_at(key.0, signed(*offset)..=signed(*offset))
@@ -222,72 +222,70 @@ impl Engine {
         (partition, group): (PartitionId, EngineGroup),
         lease: Option<Uuid>,
     ) -> Option<&str> {
-        let own = self.state_of(group);
+        let own = self.groups.get(group);
         let holds = |group: EngineGroup| {
-            let held = self.parts.get(&(partition, group)).and_then(|part| part.lease);
+            let held = self.parts.get((partition, group)).and_then(|part| part.lease);
             held.is_some_and(|held| lease.is_none_or(|lease| held.worker == lease))
         };
         if holds(group) {
             return None;
         }
-        let groups = &self.by_queue.get(&(own.tenant, own.queue.clone()))?.groups;
-        groups.iter().find(|other| holds(**other)).map(|other| &*self.state_of(*other).name)
+        let groups = self.groups.of_queue(own.tenant, &own.queue);
+        groups.iter().find(|other| holds(**other)).map(|other| &*self.groups.get(*other).name)
     }
 
     /// Files the dead letters of a call, moves the cursor, and starts the wait for a retry.
     pub(super) fn carry_out(
         &mut self,
-        state: &State,
+        view: &View<'_>,
         draft: &mut Draft<'_>,
-        key: PartKey,
         (call, facts): (&PartitionAcks, &AckFacts),
         settlement: &Settlement,
     ) {
-        self.file(state, draft, key, (call, facts, &settlement.decision));
-        self.delay_key_of(state, key, (call, &settlement.decision), draft.now());
-        let retry_at = self.retry_time(state, draft, key, settlement);
-        self.settle(state, key, settlement, draft.now(), retry_at);
+        let decision = &settlement.decided.decision;
+        self.file(draft, view.key, (call, facts, decision));
+        self.delay_key_of(view, (call, decision), draft.now());
+        let retry_at = self.retry_time(view, draft, settlement);
+        self.settle(view, settlement, draft.now(), retry_at);
     }
 
     /// Moves the cursor as decided, and keeps the partition back until `retry_at`.
     pub(super) fn settle(
         &mut self,
-        state: &State,
-        key: PartKey,
+        view: &View<'_>,
         settlement: &Settlement,
         now: Micros,
         retry_at: Option<Micros>,
     ) {
-        let decision = &settlement.decision;
-        self.newly_held.extend(settlement.held().map(|offset| (key, offset)));
-        let selection = self.selection(state, key);
-        let Some(part) = self.parts.get_mut(&key) else { return };
-        let progresses = decision.committed > part.committed;
-        part.consumed += count_between(selection, part.committed, decision.committed);
-        let held = part.live_lease(now).copied();
-        let low = part.lease_low;
-        let moved = advance(part, settlement, now);
+        let (key, is_settled) = (view.key, settlement.decided.decision.settled);
+        settlement.held().inspect(|offset| self.letters.note_held(key, *offset));
+        let Some(part) = self.parts.get_mut(key) else { return };
+        if let Some(lease) = part.lease.filter(|_| is_settled) {
+            let messages = view.log(part).count(part.lease_low..Offset(lease.batch_end.0 + 1));
+            self.groups.get_mut(key.1).drained(messages, now.0 - lease.acquired.0);
+        }
+        let moved = advance((view, part), settlement);
+        if let Some(until) = retry_at {
+            // Where no failure is stored, this says which message waits.
+            part.attempt_offset = part.attempt_offset.or(Some(part.wanted()));
+            (part.retry.not_before, part.reserved) = (Some(until), None);
+        }
         if moved == Moved::LeaseEnds {
             self.end_lease(key);
-            if !decision.settled {
+            if !is_settled {
                 self.queue_if_final(key);
-            }
-            if let Some(lease) = held.filter(|_| decision.settled && progresses) {
-                let messages = count_between(selection, signed(low) - 1, signed(lease.batch_end));
-                self.state_of_mut(key.1).drained(messages, now.0 - lease.acquired.0);
             }
         }
         match retry_at {
-            Some(until) => self.wait_until(key, until),
-            None if progresses => self.release_hold(key),
-            None => {}
+            Some(until) => self.waits.insert(key, until),
+            None => drop(self.waits.remove(key)),
         }
-        if moved == Moved::Nothing {
+        if moved == Moved::Nothing && retry_at.is_none() {
             self.unload_if_idle(key);
         } else {
             self.mark_dirty(key);
         }
-        self.offer_rest(state, key);
+        self.offer_rest(view.state, key);
     }
 }
 
@@ -300,68 +298,60 @@ pub(super) enum Moved {
     LeaseEnds,
 }
 
-/// Carries a decision out on a part.
-pub(super) fn advance(part: &mut Part, settlement: &Settlement, now: Micros) -> Moved {
-    let decision = &settlement.decision;
-    let leased = part.live_lease(now).is_some();
-    let before = (part.committed, part.retries, part.attempt_offset);
-    part.note_settled(decision, &settlement.dropped);
-    part.committed = decision.committed;
-    part.seed_time = None;
-    if decision.marker == Some(Marker::Reset) {
-        (part.attempt_offset, part.attempts) = (None, 0);
-    } else if leased && decision.committed > before.0 {
-        part.pass_attempts_on();
+/// Carries a decision out on a part that has no expired lease.
+pub(super) fn advance((view, part): (&View<'_>, &mut Part), settlement: &Settlement) -> Moved {
+    let decision = &settlement.decided.decision;
+    let (before, retries) = (part.wanted(), part.retries);
+    let mut is_changed = false;
+    for step in &settlement.decided.steps {
+        is_changed |= part.step(view, *step);
+    }
+    if part.lease.is_some() && part.wanted() > before && decision.marker != Some(Marker::Reset) {
+        // The next message is in its own first delivery, unless it has failed before.
+        let attempts = part.failure_counts().of(part.wanted()).saturating_add(1);
+        (part.attempt_offset, part.attempts) = (Some(part.wanted()), attempts);
     }
     part.retries = decision.retries;
-    if let Some(failures) = &settlement.failures {
-        part.failures = Some(failures.clone());
-    }
-    let after = (part.committed, part.retries, part.attempt_offset);
-    if before.0 != after.0 {
-        // What is being read for a pop begins at the old place: it reads again.
-        part.reserved = None;
-        part.note_progress();
-    }
-    let ends = decision.release && leased;
-    if ends {
+    is_changed |= settlement.record_failures(view, part) || part.retries != retries;
+    let Some(Lease { worker, batch_end: high, conflated, .. }) =
+        part.lease.filter(|_| decision.release)
+    else {
+        return if is_changed { Moved::Cursor } else { Moved::Nothing };
+    };
+    if settlement.is_deferral {
+        part.uncount_delivery();
+    } else {
         part.note_incomplete_batch();
     }
-    if ends && decision.settled {
-        // One message that stands for its span is in the batch's place, and the span is what was settled.
-        let low = |lease: Lease| {
-            let first = Offset(u64::try_from(before.0 + 1).unwrap_or(0));
-            match &part.keys {
-                _ if lease.conflated => first,
-                Some(_) => part.lease_low,
-                // After a restart nobody knows where the batch began; what is committed below does no harm.
-                None => Offset(part.lease_low.0.saturating_sub(RECOGNISED_BELOW)),
-            }
+    if decision.settled {
+        let low = match &part.keys {
+            // One message that stands for its span is in the batch's place, and the span is what was settled.
+            _ if conflated => before,
+            Some(_) => part.lease_low,
+            // After a restart nobody knows where the batch began; what is committed below does no harm.
+            None => Offset(part.lease_low.0.saturating_sub(RECOGNISED_BELOW)),
         };
-        part.released = part.lease.map(|lease| Released {
-            worker: lease.worker,
-            low: low(lease),
-            high: lease.batch_end,
-        });
+        part.released = Some(Released { worker, low, high });
     }
-    if part.created == Micros(0) {
-        part.created = now;
-    }
-    match ends {
-        true => Moved::LeaseEnds,
-        false if before != after || settlement.failures.is_some() => Moved::Cursor,
-        false => Moved::Nothing,
-    }
+    Moved::LeaseEnds
 }
 
-/// Decides a call for a part, changing nothing.
+/// Moves a position over the offsets behind it that the group does not receive, but not beyond `end`.
+pub(super) fn skip_up_to(log: &GroupLog<'_>, position: i64, end: i64) -> i64 {
+    if position >= end {
+        return position;
+    }
+    (signed(log.first(Offset((position + 1).cast_unsigned()))) - 1).min(end)
+}
+
+/// Decides a call for a part that has no expired lease, changing nothing.
 pub(super) fn judge(
-    part: &Part,
+    (view, part): (&View<'_>, &Part),
     (call, facts): (&PartitionAcks, &AckFacts),
-    (queue, rules, selection): (&QueueView, FailureRules, Option<Selection<'_>>),
-    (now, row, letters_max): (Micros, &Partition, usize),
+    (queue, rules): (&QueueView, FailureRules),
+    (now, letters_max): (Micros, usize),
 ) -> Judged {
-    let live = part.live_lease(now);
+    let (live, row) = (part.lease, view.row);
     let known_from = row.txns_start();
     if let Some(presented) = call.lease
         && live.is_none_or(|lease| Some(lease.worker) != presented)
@@ -371,39 +361,56 @@ pub(super) fn judge(
     // A lease may cover messages whose entry is still in flight. No consumer has those yet, and the log may not either.
     let end = live.map_or(row.last_offset, |lease| signed(lease.batch_end).min(row.last_offset));
     // An ack of a later message would complete a held one with it.
-    let held = part.last_failure().filter(|last| last.is_held && last.offset >= row.log_start());
-    let end = held.map_or(end, |held| signed(held.offset).min(end));
-
+    let end = part.held(view).map_or(end, |held| signed(held).min(end));
+    // A leased message can be acknowledged although retention has removed it.
+    let log = view.log_from(Offset(0), part);
     let conflated = live.is_some_and(|lease| lease.conflated);
-    let places = match places(part, (call, facts), (known_from, end), (conflated, selection)) {
+    let places = match places(part, (call, facts), (known_from, end), (conflated, &log)) {
         Ok(places) => places,
         Err(question) => return Judged::NeedLog(question),
     };
     let cursor = AckCursor {
-        committed: part.committed,
+        committed: part.committed(),
         batch_end: live.map(|lease| lease.batch_end),
         retries: part.retries,
         conflated,
-        retry_limit: if rules.holds { u32::MAX } else { part.retry_limit(queue) },
+        retry_limit: if rules.holds { u32::MAX } else { part.retry_limit(view, queue) },
         files_exhausted: queue.files_dead_letters,
     };
     let verdicts: SmallVec<[_; 4]> =
         places.iter().copied().zip(call.items.iter().map(|item| item.verdict)).collect();
-    let skip = |position| skip_unmatched(selection, position, end);
-    let mut decision = decide_counted(&cursor, part.failure_counts(), &verdicts, skip);
-    if part.seed_time.is_some() && decision.committed == part.committed {
+    let may_give_up = call.items.iter().any(|item| item.verdict >= Verdict::Failed);
+    let around = Surroundings {
+        counts: part.failure_counts(),
+        skip: &|position| skip_up_to(&log, position, end),
+        start: view.start,
+        conflates: conflated || may_give_up && view.conflates(),
+        is_holder: call.lease.is_some(),
+        room: part.room_ahead(rules),
+    };
+    let Some(mut decided) = decide_among(&cursor, &verdicts, &around) else {
+        return Judged::Refused(no_room(rules));
+    };
+    if part.cursor().since().is_some() && !matches!(decided.steps.first(), Some(Step::Pass(..))) {
         // Nothing was ever delivered from here, and only the log knows where the group starts: it must not start earlier now.
         return Judged::Unchanged(vec![ItemResult::Unresolved; call.items.len()]);
     }
-    drop_removed(&mut decision, &places, known_from);
+    drop_removed(&mut decided.decision, &places, known_from);
     // Before more is read.
     if let Err(refusal) = check_letters(std::iter::once(facts), letters_max) {
         return Judged::Refused(refusal);
     }
     let missing = |(offset, _): &&(Offset, usize)| !facts.messages.contains_key(offset);
-    let offsets: Vec<Offset> = decision.dead.iter().filter(missing).map(|dead| dead.0).collect();
+    let offsets: Vec<Offset> =
+        decided.decision.dead.iter().filter(missing).map(|dead| dead.0).collect();
     if offsets.is_empty() {
-        Judged::Decided(Settlement::new(part, (call, &places), decision, (queue, rules), now))
+        Judged::Decided(Settlement::new(
+            (view, part),
+            (call, &places),
+            decided,
+            (queue, rules),
+            now,
+        ))
     } else {
         Judged::NeedLog(AckQuestion::Messages { route: part.route, offsets })
     }
@@ -451,7 +458,8 @@ fn repeated(
     let inside = |item: &MessageAck| {
         facts.offsets.get(&item.hash).is_some_and(|offsets| {
             offsets.iter().any(|offset| {
-                (released.low..=released.high).contains(offset) && signed(*offset) <= part.committed
+                (released.low..=released.high).contains(offset)
+                    && signed(*offset) <= part.committed()
             })
         })
     };
@@ -470,7 +478,7 @@ fn places(
     part: &Part,
     (call, facts): (&PartitionAcks, &AckFacts),
     (known_from, end): (Offset, i64),
-    (conflated, selection): (bool, Option<Selection<'_>>),
+    (conflated, log): (bool, &GroupLog<'_>),
 ) -> Result<SmallVec<[Place; 4]>, AckQuestion> {
     let keys = part.keys.as_deref().unwrap_or_default();
     let mut places = SmallVec::with_capacity(call.items.len());
@@ -489,26 +497,28 @@ fn places(
             let offset = part.offset_at(part.lease_low, at);
             if signed(offset) > end {
                 Place::Unknown
-            } else if signed(offset) > part.committed {
+            } else if signed(offset) > part.committed() {
                 Place::InRange(offset)
             } else {
                 Place::Below(offset)
             }
         } else if let Some(offsets) = facts.offsets.get(&item.hash) {
-            // A message that does not match may have the same id as one that does.
-            let matching = selection.map(|selection| -> Vec<Offset> {
-                offsets.iter().copied().filter(|it| selection.result(*it) != Some(false)).collect()
-            });
-            let offsets = matching.as_ref().unwrap_or(offsets);
+            // A message that the group skips may have the same id as one that it receives.
+            let skip = |offset: &Offset| log.skip(*offset).map(|(_, skip)| skip);
+            let settled = offsets
+                .iter()
+                .find(|it| signed(**it) <= part.committed() || skip(it) == Some(Skip::Settled));
+            let offsets: Vec<Offset> =
+                offsets.iter().copied().filter(|it| skip(it).is_none()).collect();
             let count = |last: i64| offsets.partition_point(|offset| signed(*offset) <= last);
-            let open = offsets.get(count(part.committed)..count(end)).unwrap_or_default();
+            let open = offsets.get(count(part.committed())..count(end)).unwrap_or_default();
             let times = named.entry(item.hash).or_default();
             let at = std::mem::replace(times, *times + 1);
             // A conflated batch is its last message, whichever before it has the same id.
             let newest = open.last().filter(|last| conflated && signed(**last) == end);
-            match (newest.or_else(|| open.get(at)).or(open.first()), offsets.first()) {
+            match (newest.or_else(|| open.get(at)).or(open.first()), settled) {
                 (Some(offset), _) => Place::InRange(*offset),
-                (None, Some(offset)) if signed(*offset) <= part.committed => Place::Below(*offset),
+                (None, Some(offset)) => Place::Below(*offset),
                 (None, _) => Place::Unknown,
             }
         } else {
@@ -517,7 +527,7 @@ fn places(
         };
         places.push(place);
     }
-    let from = u64::try_from(part.committed + 1).unwrap_or(0).saturating_sub(RECOGNISED_BELOW);
+    let from = u64::try_from(part.committed() + 1).unwrap_or(0).saturating_sub(RECOGNISED_BELOW);
     let from = Offset(from).max(known_from);
     let to = Offset(u64::try_from(end).unwrap_or(0));
     if unknown.is_empty() || from > to {

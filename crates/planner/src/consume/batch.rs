@@ -3,10 +3,10 @@
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_state::State;
 
+use super::ack::skip_up_to;
 use super::failures::Settlement;
-use super::filtered::count_between;
 use super::{Engine, EngineGroup, Start};
-use crate::ack::{AckCursor, Place, Verdict, decide};
+use crate::ack::{AckCursor, Place, Surroundings, Verdict, decide_among};
 
 /// What becomes of a leased batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,12 +41,12 @@ impl Engine {
         key: (PartitionId, EngineGroup),
         (lease, step): (Option<Uuid>, BatchStep),
     ) -> Option<BatchDecision> {
-        let selection = self.selection(state, key);
-        let part = self.load_part(state, key.0, key.1, Start::Stored)?;
-        let live = part.live_lease(now).copied().filter(|live| Some(live.worker) == lease);
-        let decision = live.map(|live| {
+        let view = self.view(state, key)?;
+        let part = self.load_current(state, key, Start::Stored, now)?;
+        let log = view.log_from(Offset(0), part);
+        let decision = part.lease.filter(|live| Some(live.worker) == lease).and_then(|live| {
             let cursor = AckCursor {
-                committed: part.committed,
+                committed: part.committed(),
                 batch_end: Some(live.batch_end),
                 retries: part.retries,
                 conflated: live.conflated,
@@ -58,7 +58,7 @@ impl Engine {
                 BatchStep::Whole => Some((live.batch_end, Verdict::Completed)),
                 BatchStep::Messages(0) => None,
                 BatchStep::Messages(count) => {
-                    let rest = match selection {
+                    let rest = match log.selection() {
                         Some(selection) => {
                             let mut matches = selection.matches(next..Offset(live.batch_end.0 + 1));
                             matches.nth(usize::try_from(count).unwrap_or(usize::MAX))
@@ -71,7 +71,15 @@ impl Engine {
                 BatchStep::Back => Some((next, Verdict::Retry)),
             };
             let item = item.map(|(offset, verdict)| (Place::InRange(offset), verdict));
-            BatchDecision(decide(&cursor, item.as_slice()).into())
+            let around = Surroundings {
+                counts: part.failure_counts(),
+                skip: &|position| skip_up_to(&log, position, live.batch_end.0.cast_signed()),
+                start: view.start,
+                conflates: live.conflated,
+                is_holder: true,
+                room: 0,
+            };
+            decide_among(&cursor, item.as_slice(), &around).map(|it| BatchDecision(it.into()))
         });
         self.unload_if_idle(key);
         decision
@@ -85,11 +93,21 @@ impl Engine {
         key: (PartitionId, EngineGroup),
         decision: &BatchDecision,
     ) -> BatchSettled {
-        let BatchDecision(settlement @ Settlement { decision, .. }) = decision;
-        let before = self.load_part(state, key.0, key.1, Start::Stored).map(|part| part.committed);
-        self.settle(state, key, settlement, now, None);
-        let selection = self.selection(state, key);
-        let count = before.map_or(0, |before| count_between(selection, before, decision.committed));
+        let BatchDecision(settlement) = decision;
+        let decision = &settlement.decided.decision;
+        let (Some(view), Some(part)) =
+            (self.view(state, key), self.load_part(state, key, Start::Stored))
+        else {
+            return BatchSettled::default();
+        };
+        let count =
+            view.log(part).count(part.wanted()..Offset((decision.committed + 1).cast_unsigned()));
+        self.settle(&view, settlement, now, None);
         BatchSettled { count, released: decision.release }
+    }
+
+    /// Whether a group has a live lease on a partition.
+    pub fn is_leased(&self, key: (PartitionId, EngineGroup), now: Micros) -> bool {
+        self.parts.get(key).is_some_and(|part| part.live_lease(now).is_some())
     }
 }

@@ -55,7 +55,8 @@ pub enum BundleVerdict {
         /// The results of its items.
         result: AckResult,
     },
-    /// Together they would file more dead letters than one command may write.
+    /// They cannot be stored: together they would file more dead letters than one command may write, or one would settle a
+    /// message alone where that is not possible.
     TooLarge(Refusal),
 }
 
@@ -119,8 +120,9 @@ impl Engine {
                     break;
                 }
                 Judged::Decided(settlement) => {
-                    let mut result = results(&settlement.decision, false);
-                    if settles_nothing(&settlement.decision) && !shadows.contains_key(&key) {
+                    let mut result = results(&settlement.decided.decision, false);
+                    if settles_nothing(&settlement.decided.decision) && !shadows.contains_key(&key)
+                    {
                         result.fill(ItemResult::Unresolved);
                     }
                     if result.contains(&ItemResult::Unresolved) {
@@ -129,7 +131,7 @@ impl Engine {
                     }
                     // A later call on the same part must see what this one does.
                     if last.get(&key).is_some_and(|last| *last > at) {
-                        self.shadow(key, &settlement, now, &mut shadows);
+                        self.shadow(state, key, &settlement, &mut shadows);
                     }
                     steps.push(BundleStep { key, settlement });
                 }
@@ -158,11 +160,11 @@ impl Engine {
         let (call, max) = (&ack.call, self.limits.command_bytes_max);
         let key = (call.partition, ack.group);
         let unresolved = || Judged::Unchanged(vec![ItemResult::Unresolved; call.items.len()]);
-        let Some(row) = state.partition(key.0) else { return unresolved() };
-        let (rules, selection) = (self.failure_rules(state, row), self.selection(state, key));
+        let Some(view) = self.view(state, key) else { return unresolved() };
+        let rules = self.failure_rules(&view);
         let part = match shadows.get(&key) {
             Some(part) => part,
-            None => match self.load_part(state, key.0, key.1, Start::Stored) {
+            None => match self.load_current(state, key, Start::Stored, now) {
                 Some(part) => part,
                 None => return unresolved(),
             },
@@ -173,19 +175,19 @@ impl Engine {
             // A settled lease is not answered again here: a transaction that repeats is a new one.
             return Judged::Unchanged(vec![ItemResult::LeaseLost; call.items.len()]);
         }
-        judge(part, (call, facts), (&ack.queue, rules, selection), (now, row, max))
+        judge((&view, part), (call, facts), (&ack.queue, rules), (now, max))
     }
 
     fn shadow(
         &self,
+        state: &State,
         key: PartKey,
         settlement: &Settlement,
-        now: Micros,
         shadows: &mut Table<PartKey, Part>,
     ) {
-        let before = shadows.get(&key).or_else(|| self.parts.get(&key));
-        let Some(mut part) = before.cloned() else { return };
-        if advance(&mut part, settlement, now) == Moved::LeaseEnds {
+        let before = shadows.get(&key).or_else(|| self.parts.get(key));
+        let (Some(view), Some(mut part)) = (self.view(state, key), before.cloned()) else { return };
+        if advance((&view, &mut part), settlement) == Moved::LeaseEnds {
             (part.lease, part.keys) = (None, None);
         }
         shadows.insert(key, part);
@@ -202,10 +204,13 @@ impl Engine {
         let now = draft.now();
         let mut answers = Vec::with_capacity(steps.len());
         for ((ack, facts), BundleStep { key, settlement }) in acks.iter().zip(steps) {
-            let part = self.load_part(state, key.0, key.1, Start::Stored);
-            let leased = part.is_some_and(|part| part.live_lease(now).is_some());
-            self.carry_out(state, draft, key, (&ack.call, facts), &settlement);
-            answers.push(results(&settlement.decision, leased));
+            let leased = self
+                .load_current(state, key, Start::Stored, now)
+                .is_some_and(|it| it.lease.is_some());
+            if let Some(view) = self.view(state, key) {
+                self.carry_out(&view, draft, (&ack.call, facts), &settlement);
+            }
+            answers.push(results(&settlement.decided.decision, leased));
         }
         answers
     }

@@ -1,23 +1,28 @@
-//! Taking messages: which partitions a pop claims, and what the claim becomes once the messages were read.
+//! Which partitions a pop claims, and what it reads of them.
 //!
 //! A claim has two steps, because its payload must have been read before it may be committed. *Claim* reserves
-//! partitions and says what to read; *grant* turns what was read into a lease, or gives the reservation back.
+//! partitions and says what to read; *grant* (`grant.rs`) turns what was read into a lease, or gives the reservation back.
+//! A *probe* is a claim that delivers nothing: it reads the next message to learn its time or offset, which only the log knows.
 
 use std::sync::Arc;
 
-use queen_model::{Lease, PassReason};
-use queen_record::ids::{Micros, Offset, PartitionId, QueueId, TxHash, Uuid};
-use queen_state::{Partition, State};
+use queen_model::Feature;
+use queen_record::ids::{Micros, Offset, PartitionId, QueueId};
+use queen_state::{Next, State, Terms, Verdict};
 
-use super::addressed::is_interrupted;
-use super::filtered::count_between;
-use super::poison::max_deliveries;
-use super::retention::pass_removed;
+use super::groups::ANY;
+use super::part::Reservation;
+use super::view::View;
 use super::{Engine, EngineGroup, PartKey, QUEUE_MODE};
+use crate::ack::{Reason, Step};
 use crate::overlay::{Overlay, QueueView, Subscription};
 
 /// A paused or held partition waits like a delayed one. Whatever ends its stop also ends the wait.
 const STOPPED_RECHECK_SECONDS: i64 = 3600;
+/// How long a partition rests before another attempt, if its exhausted message could not be dead-lettered.
+const EXHAUSTED_RECHECK_SECONDS: i64 = 1;
+/// Partitions without a deliverable message that one claim visits.
+const VISITED_MAX: usize = 1 << 14;
 
 /// Where a group starts in a partition that it has no cursor in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,60 +100,12 @@ pub struct Claim {
     pub deliver_until: Option<Micros>,
 }
 
-/// What was read for a claim.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Delivered {
-    /// Offset of the first message that may be delivered; where the group stands when there is none.
-    pub first: Offset,
-    /// Hashes of the deliverable messages from `first` on, in order.
-    pub hashes: Vec<TxHash>,
-    /// When the first message that is too young was appended.
-    pub too_young: Option<Micros>,
-}
-
-/// What the claimed messages are held under.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaseTerms {
-    /// A lease under this id until then.
-    Lease {
-        /// The pop's lease id.
-        id: Uuid,
-        /// When it ends.
-        expires: Micros,
-    },
-    /// Committed at delivery.
-    Commit,
-}
-
-/// What a claim became.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Grant {
-    /// 1, or one more than the previous leased delivery that started at the same offset.
-    pub attempt: u32,
-    /// Messages that the granted one stands for, besides itself.
-    pub passed_over: u64,
-}
-
-/// The end of a grant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Taken {
-    /// Messages are held or committed.
-    Granted(Grant),
-    /// There was nothing to deliver; the reservation is given back.
-    Nothing,
-    /// The reservation is gone: the queue or group was deleted meanwhile.
-    Lost,
-}
-
-pub(super) enum Readiness {
-    Ready {
-        from: ClaimFrom,
-        available: u64,
-    },
-    /// One message must be read first (`probe.rs`).
-    Probe(ClaimFrom),
-    Later(Micros),
-    Idle,
+/// What the rule allows a pop to read.
+struct Readable {
+    from: ClaimFrom,
+    /// Only messages below this offset.
+    end: Offset,
+    probe_us: Option<i64>,
 }
 
 impl Engine {
@@ -163,24 +120,35 @@ impl Engine {
     ) -> Vec<Claim> {
         self.load_group(state, overlay, group);
         let mut claims = Vec::new();
-        if self.is_group_paused(state, group) {
+        let known = self.groups.get_mut(group);
+        known.is_cut_short = false;
+        if state
+            .queue(known.tenant, &known.queue)
+            .is_some_and(|it| it.pauses.covers(&known.name, None))
+        {
             return claims;
         }
         let start = self.start(state, overlay, group, request.pinned_start);
-        let (mut left, mut sorted) = (request.messages_max, 0);
+        let (mut left, mut sorted, mut visited) = (request.messages_max, 0, 0);
         while left > 0
             && claims.len() < request.partitions_max as usize
             && let Some(partition) = self.take_ready(state, group, &mut sorted)
         {
             let (key, wanted) = ((partition, group), (start, left.min(per_partition)));
-            let claim = self.reserve(state, overlay, key, request, wanted);
-            let Some(claim) = claim else { continue };
-            if self.is_isolated(state, (partition, group)) {
+            let Some(claim) = self.reserve(state, overlay, key, request, wanted) else {
+                visited += 1;
+                if visited == VISITED_MAX {
+                    self.cut_short(group);
+                    break;
+                }
+                continue;
+            };
+            if self.is_isolated(state, key) {
                 if claims.is_empty() {
                     return vec![claim];
                 }
                 // The next pop takes it alone.
-                self.return_ready(state, (partition, group));
+                self.return_ready(state, key);
                 self.give_back(state, group, request.token, &claim);
                 break;
             }
@@ -188,6 +156,16 @@ impl Engine {
             claims.push(claim);
         }
         claims
+    }
+
+    pub(super) fn cut_short(&mut self, group: EngineGroup) {
+        self.groups.get_mut(group).is_cut_short = true;
+        self.groups.wake((ANY, group));
+    }
+
+    /// Whether the last [`Engine::claim_any`] of a group stopped early to bound its time. Its pop should continue in the next plan.
+    pub fn was_cut_short(&self, group: EngineGroup) -> bool {
+        self.groups.get(group).is_cut_short
     }
 
     /// Reserves one named partition for a pop.
@@ -209,8 +187,7 @@ impl Engine {
 
     /// Reserves messages that this same plan appends behind everything that is applied, for a pop that waits for them.
     ///
-    /// Only a group gets them so early that has read all before them and has a cursor to say so, on a queue that keeps nothing
-    /// back: all others are judged once the messages are applied.
+    /// Only a group gets them so early that has read all before them and has a cursor to say so.
     pub fn claim_appended(
         &mut self,
         state: &State,
@@ -219,40 +196,50 @@ impl Engine {
         (first, count): (Offset, u64),
         request: &ClaimRequest,
     ) -> Option<Claim> {
-        let row = state.partition(key.0).filter(|_| !overlay.is_partition_gone(key.0))?;
-        let keeps_back = request.queue.delay_us > 0 || request.queue.window_us > 0;
-        if row.next_offset() != first
-            || state.stable_end(key.0, row) != first
-            || keeps_back
+        let view = self.view(state, key).filter(|_| !overlay.is_partition_gone(key.0))?;
+        if view.row.next_offset() != first
             || request.conflates
-            || self.held.contains_key(&key)
-            || self.addressing.contains_key(&key.0)
-            || self.selection(state, key).is_some()
-            || self.is_paused(state, row, key.1)
-            || !self.allows_overtaking(key.1)
+            || self.log.is_withheld(key.0)
+            || !self.throttles.allows_overtaking(key.1)
         {
             return None;
         }
-        let part = self.load_part(state, key.0, key.1, Start::Stored)?;
-        let is_next = part.created != Micros(0)
-            && part.seed_time.is_none()
+        let mut terms = self.terms(key, request);
+        terms.appending = count;
+        let part = self.load_part(state, key, Start::Stored)?;
+        let is_next = part.is_written()
             && part.wanted() == first
-            && !part.is_taken();
+            && !part.is_taken()
+            && matches!(
+                view.log(part).next(&part.progress(), &terms).next,
+                Next::Deliver { is_due: true, .. }
+            );
         let wanted = u32::try_from(count).unwrap_or(u32::MAX).min(request.messages_max);
         let Some(messages_max) = is_next.then(|| self.admit(state, key, wanted)).flatten() else {
             self.unload_if_idle(key);
             return None;
         };
-        let part = self.parts.get_mut(&key)?;
-        (part.reserved, part.probe_window_us) = (Some(request.token), None);
+        let reservation = Reservation { token: request.token, probe_us: None, window_end: None };
+        self.parts.get_mut(key)?.reserved = Some(reservation);
         Some(Claim {
             partition: key.0,
             route: request.queue.route,
             from: ClaimFrom::Offset(first),
-            start: row.log_start(),
+            start: view.row.log_start(),
             messages_max,
             deliver_until: None,
         })
+    }
+
+    /// The offsets of a reserved claim, if they are not a plain run. They replace [`Claim::from`].
+    pub fn claimed_offsets(&self, key: (PartitionId, EngineGroup)) -> Option<Arc<[Offset]>> {
+        self.parts.get(key)?.offsets.clone()
+    }
+
+    fn terms(&self, key: PartKey, request: &ClaimRequest) -> Terms {
+        let mut terms = Terms::new(request.now, request.queue.delay_us, request.queue.window_us);
+        terms.removing = self.log.removing(key.0);
+        terms
     }
 
     fn reserve(
@@ -263,48 +250,66 @@ impl Engine {
         request: &ClaimRequest,
         (start, left): ((Start, bool), u32),
     ) -> Option<Claim> {
-        let row = state.partition(key.0).filter(|_| !overlay.is_partition_gone(key.0))?;
-        let QueueView { route, delay_us, window_us, .. } = request.queue;
-        let (from, messages_max, probe_window_us) = match self
-            .readiness(state, row, key, request, start)
-        {
-            Readiness::Ready { from, .. } if request.conflates || self.is_isolated(state, key) => {
-                (from, 1, None)
-            }
-            Readiness::Ready { from, available } => {
-                (from, u32::try_from(available).unwrap_or(u32::MAX).min(left), None)
-            }
-            Readiness::Probe(from) => (from, 1, Some(window_us)),
-            Readiness::Later(at) => {
-                self.hold(key, at);
-                self.unload_if_idle(key);
-                return None;
-            }
-            Readiness::Idle => {
-                self.unload_if_idle(key);
-                return None;
+        let mut view = self.view(state, key).filter(|_| !overlay.is_partition_gone(key.0))?;
+        view.is_conflating_pop = request.conflates;
+        let claim = self
+            .readable(&view, request, start)
+            .and_then(|it| self.take(&view, request, &it, left));
+        if claim.is_none() {
+            self.unload_if_idle(key);
+        }
+        claim
+    }
+
+    /// Reserves as much of what is readable as the pop and the limits allow.
+    fn take(
+        &mut self,
+        view: &View<'_>,
+        request: &ClaimRequest,
+        readable: &Readable,
+        left: u32,
+    ) -> Option<Claim> {
+        let (state, key, &Readable { from, end, probe_us }) = (view.state, view.key, readable);
+        let is_single = probe_us.is_some() || request.conflates || self.is_isolated(state, key);
+        let part = self.parts.get(key)?;
+        let (first, log) = (part.wanted(), view.log(part));
+        let mut offsets = None;
+        let available = if is_single {
+            1
+        } else {
+            let end = part.before_exhausted(view, &request.queue, end);
+            match log.selection() {
+                Some(matches) => offsets
+                    .insert(matches.batch(first..log.batch_end(first..end), left))
+                    .len() as u64,
+                None => {
+                    log.batch_end(first..end.min(Offset(first.0 + u64::from(left)))).0 - first.0
+                }
             }
         };
-        let Some(messages_max) = self.admit(state, key, messages_max) else {
-            self.await_turn(state, key);
-            self.unload_if_idle(key);
+        if is_single && probe_us.is_none() && !request.conflates && log.selection().is_some() {
+            offsets = Some(vec![first]);
+        }
+        let opens_window = request.queue.window_us > 0
+            && first >= part.cursor().window_end()
+            && self.features.has(Feature::Lookahead);
+        let wanted = u32::try_from(available).unwrap_or(u32::MAX);
+        let Some(messages_max) = probe_us.map(|_| 1).or_else(|| self.admit(state, key, wanted))
+        else {
+            self.throttles.await_turn(state, key);
             return None;
         };
-        let selection = self.selection(state, key).filter(|_| probe_window_us.is_none());
-        let part = self.parts.get_mut(&key)?;
-        (part.reserved, part.probe_window_us) = (Some(request.token), probe_window_us);
-        part.offsets = match (selection, from) {
-            (Some(selection), ClaimFrom::Offset(first)) => {
-                Some(selection.batch(first..row.next_offset(), messages_max).into())
-            }
-            _ => None,
-        };
-        let age_us = probe_window_us.unwrap_or(delay_us);
+        let part = self.parts.get_mut(key)?;
+        let window_end = opens_window.then_some(view.row.next_offset());
+        part.reserved = Some(Reservation { token: request.token, probe_us, window_end });
+        part.offsets =
+            offsets.map(|offsets| offsets.into_iter().take(messages_max as usize).collect());
+        let age_us = probe_us.unwrap_or(request.queue.delay_us);
         Some(Claim {
             partition: key.0,
-            route,
+            route: request.queue.route,
             from,
-            start: state.next_stored(key.0, self.log_start(key.0, row)),
+            start: state.next_stored(key.0, view.start),
             messages_max,
             deliver_until: (age_us > 0).then_some(Micros(request.now.0 - age_us)),
         })
@@ -319,7 +324,7 @@ impl Engine {
         group: EngineGroup,
         pinned_start: Start,
     ) -> (Start, bool) {
-        let known = self.state_of(group);
+        let known = self.groups.get(group);
         if &*known.name == QUEUE_MODE {
             return (Start::All, false);
         }
@@ -329,275 +334,80 @@ impl Engine {
         }
     }
 
-    fn readiness(
+    /// Asks the delivery rule. If nothing may be read, arranges for the partition to be offered again when that changes.
+    fn readable(
         &mut self,
-        state: &State,
-        row: &Partition,
-        key: PartKey,
+        view: &View<'_>,
         request: &ClaimRequest,
-        (start, own): (Start, bool),
-    ) -> Readiness {
-        if let Some(until) = self.held.get(&key)
-            && *until > request.now
-        {
-            return Readiness::Idle;
+        (start, is_own): (Start, bool),
+    ) -> Option<Readable> {
+        let (key, now) = (view.key, request.now);
+        let (mut terms, is_limited) = (self.terms(key, request), self.is_limited(key.1));
+        let is_waiting = self.waits.end_of(key).is_some_and(|until| until > now);
+        let finding = self.groups.get(key.1).findings.get(&key.0).copied().unwrap_or_default();
+        terms.appended = finding.appended_by.map(|(offset, time)| (offset, Micros(0)..=time));
+        let part =
+            self.load_current(view.state, key, start, now).filter(|part| !part.is_taken())?;
+        let Verdict { first, next, .. } = view.log(part).next(&part.progress(), &terms);
+        if let Next::NeedsStart(time) = next {
+            // One read can find the start and deliver from it, unless the end of the batch depends on its start.
+            let (log, mut progress) = (view.log(part), part.progress());
+            progress.since = None;
+            let is_one_read =
+                !(is_limited || request.conflates || terms.window_us > 0 || view.is_interrupted())
+                    && log.selection().is_none()
+                    && matches!(log.next(&progress, &terms).next, Next::Deliver { .. });
+            let (from, end) = (ClaimFrom::Time(time), view.row.next_offset());
+            return Some(Readable { from, end, probe_us: (!is_one_read).then_some(0) });
         }
-        let Some(part) = self.load_part(state, key.0, key.1, start) else { return Readiness::Idle };
-        if part.lease.is_some_and(|lease| lease.expires < request.now) {
-            self.expire_lease(key);
-        }
-        let log_start = self.log_start(key.0, row);
-        let Some(part) = self.parts.get_mut(&key) else { return Readiness::Idle };
-        if part.is_taken() {
-            return Readiness::Idle;
-        }
-        let behind = row.last_offset - part.committed;
-        let wanted = part.wanted().max(log_start);
-        let since = part.seed_time;
-        // A wait ends when retention removes its message.
-        let not_before = part.retry.not_before.filter(|_| wanted == part.wanted());
         // Whatever keeps a pinned group from taking something now: the next time it must not begin later.
-        if part.created == Micros(0) && own && start != Start::All && since.is_none() {
-            part.created = request.now;
+        let mut is_changed = is_own && start != Start::All && !part.is_written();
+        is_changed |= part.step(view, Step::Skip(first));
+        if part.cursor().since().is_some() {
+            part.step(view, Step::Pass(first, Reason::BeforeStart));
+        }
+        let newest = |end: Offset| {
+            let end = finding
+                .newest_below
+                .filter(|(_, until)| now < *until)
+                .map_or(end, |(below, _)| end.min(below));
+            let last = view.log(part).newest(first..end).unwrap_or(first);
+            ClaimFrom::Newest { wanted: first, last, since: None }
+        };
+        let (mut from, mut wait) = (ClaimFrom::Offset(first), None);
+        let readable = match next {
+            _ if is_waiting => None,
+            Next::Deliver { end, .. } => {
+                from = if request.conflates { newest(end) } else { from };
+                Some(Readable { from, end, probe_us: None })
+            }
+            Next::NeedsTime => Some(Readable { from, end: first, probe_us: Some(terms.window_us) }),
+            _ => {
+                wait = wait_for(next, now);
+                None
+            }
+        };
+        if is_changed {
             self.mark_dirty(key);
         }
-        if behind <= 0 {
-            return Readiness::Idle;
+        if next == Next::Exhausted {
+            self.queue_if_final(key);
         }
-        let selection = self.selection(state, key);
-        if let Some(time) = since.filter(|_| selection.is_some()) {
-            // Matches are known by offset, so the start must be too.
-            return Readiness::Probe(ClaimFrom::Time(time));
+        if readable.is_none() {
+            self.groups.get_mut(key.1).forget_finding(key.0);
         }
-        let wanted = self.skip_addressed(state, key, wanted, request.now);
-        if wanted >= row.next_offset() {
-            self.pass_to_end(key, row);
-            return Readiness::Idle;
-        }
-        // The end of a transaction offers the partition again, and so does a step of compaction once it is applied.
-        let end = state.stable_end(key.0, row);
-        let available = end.0.saturating_sub(wanted.0);
-        // So does the evaluation of a filter.
-        let is_unevaluated = selection.is_some_and(|it| it.result(wanted).is_none());
-        if available == 0 || is_unevaluated || self.is_being_removed(key.0, wanted) {
-            return Readiness::Idle;
-        }
-        if self.is_stopped(state, row, key) {
-            return Readiness::Later(request.now.plus_seconds(STOPPED_RECHECK_SECONDS));
-        }
-        let later = self.defer_exhausted(state, key, request.now).or(not_before);
-        if let Some(later) = later.filter(|later| *later > request.now) {
-            return Readiness::Later(later);
-        }
-        if let Some(waits) = self.await_window(row, key, request, (wanted, since)) {
-            return waits;
-        }
-        if let Some(time) = since
-            && (request.conflates || is_interrupted(state, key.0))
-        {
-            // Where the batch must end depends on where it starts.
-            return Readiness::Probe(ClaimFrom::Time(time));
-        }
-        if let Some(selection) = selection {
-            let from = if request.conflates {
-                let last = self.newest_match(selection, key, (wanted, end));
-                ClaimFrom::Newest { wanted, last, since }
-            } else {
-                ClaimFrom::Offset(wanted)
-            };
-            let available = selection.batch(wanted..end, request.messages_max).len() as u64;
-            return Readiness::Ready { from, available };
-        }
-        let available =
-            self.before_addressed(state, key, wanted, available.min(request.messages_max.into()));
-        let from = match since {
-            since if request.conflates => {
-                ClaimFrom::Newest { wanted, last: self.newest_for_group(state, key, end), since }
-            }
-            Some(time) => ClaimFrom::Time(time),
-            None => ClaimFrom::Offset(wanted),
-        };
-        Readiness::Ready { from, available }
-    }
-
-    /// Keeps a partition out of the ready list until a time.
-    pub(super) fn hold(&mut self, key: PartKey, until: Micros) {
-        if let Some(before) = self.held.insert(key, until) {
-            self.due.remove(&(before, key));
-        }
-        self.due.insert((until, key));
-    }
-
-    /// Turns what was read for a claim into a lease or a commit.
-    pub fn grant(
-        &mut self,
-        state: &State,
-        group: EngineGroup,
-        token: u64,
-        claim: &Claim,
-        delivered: &Delivered,
-        (now, delay_us, terms): (Micros, i64, LeaseTerms),
-    ) -> Taken {
-        let key = (claim.partition, group);
-        let selection = self.selection(state, key);
-        let is_for_others = match selection {
-            Some(selection) => selection.result(delivered.first) != Some(true),
-            None => self.before_addressed(state, key, delivered.first, 1) == 0,
-        };
-        let (Some(log_start), Some(part)) = (
-            state.partition(claim.partition).map(|row| self.log_start(claim.partition, row)),
-            self.parts.get_mut(&key).filter(|part| part.reserved == Some(token)),
-        ) else {
-            return Taken::Lost;
-        };
-        part.reserved = None;
-        // A read from a time has no fixed end, so it may have reached messages that were appended after the claim.
-        let is_unbounded =
-            matches!(claim.from, ClaimFrom::Time(_)) && part.probe_window_us.is_none();
-        if !delivered.hashes.is_empty()
-            && (delivered.first < log_start || is_unbounded && is_interrupted(state, key.0))
-        {
-            // The partition changed while it was read: it is claimed anew.
-            self.unload_if_idle(key);
-            self.offer_rest(state, key);
-            return Taken::Nothing;
-        }
-        pass_removed(part, log_start);
-        if part.created == Micros(0) {
-            part.created = now;
-        }
-        if let Some(window_us) = part.probe_window_us.take() {
-            self.probed(state, key, delivered, window_us);
-            return Taken::Nothing;
-        }
-        let count = delivered.hashes.len();
-        let conflated = matches!(claim.from, ClaimFrom::Newest { .. });
-        if conflated && count > 0 && is_for_others {
-            if !self.claim_older_match(state, key, delivered.first) {
-                // A newer message for this group exists, and becomes deliverable within the delay.
-                self.hold(key, Micros(now.0 + delay_us.clamp(1, 1_000_000)));
-            }
-            self.unload_if_idle(key);
-            return Taken::Nothing;
-        }
-        // The newest message says nothing about where the group starts.
-        let sought = part.seed_time.is_some() && !conflated;
-        if sought {
-            // What was read does. If the lease comes to nothing, the group starts there again.
-            part.start_at(delivered.first);
-        }
-        if sought || count > 0 {
-            part.seed_time = None;
-        }
-        let Some(last) = count.checked_sub(1).map(|at| part.offset_at(delivered.first, at)) else {
-            return self.nothing(key, delivered, (delay_us, sought));
-        };
-        let passed_over =
-            if conflated { count_between(selection, part.committed, before(last)) } else { 0 };
-        let taken = match terms {
-            LeaseTerms::Commit => {
-                if conflated {
-                    part.note_passed(last, PassReason::Conflated);
-                }
-                let position = i64::try_from(last.0).unwrap_or(i64::MAX);
-                part.consumed += count_between(selection, part.committed, position);
-                part.committed = position;
-                (part.retries, part.attempt_offset, part.attempts) = (0, None, 0);
-                part.note_progress();
-                Grant { attempt: 1, passed_over }
-            }
-            LeaseTerms::Lease { id, expires } => {
-                let limit = max_deliveries(state, claim.partition);
-                part.count_delivery((delivered.first, last), conflated, limit);
-                part.lease =
-                    Some(Lease { worker: id, batch_end: last, expires, acquired: now, conflated });
-                part.lease_low = delivered.first;
-                part.keys = Some(Arc::from(&*delivered.hashes));
-                let attempt = part.attempts;
-                self.note_lease(id, key);
-                self.clear_final_if_shared(id);
-                self.due.insert((super::over(expires), key));
-                Grant { attempt, passed_over }
-            }
-        };
-        self.count_delivered(key, count);
-        self.mark_dirty(key);
-        self.offer_rest(state, key);
-        Taken::Granted(taken)
-    }
-
-    /// Nothing could be delivered: the partition waits for its delay, or for its next message.
-    fn nothing(
-        &mut self,
-        key: PartKey,
-        delivered: &Delivered,
-        (delay_us, sought): (i64, bool),
-    ) -> Taken {
-        if let Some(part) = self.parts.get_mut(&key) {
-            part.committed = part.committed.max(before(delivered.first));
-        }
-        if let Some(created) = delivered.too_young {
-            self.hold(key, Micros(created.0 + delay_us));
-        }
-        if sought || delivered.too_young.is_none() {
-            // Remember what the log said about where the group starts.
-            self.mark_dirty(key);
-        }
-        self.unload_if_idle(key);
-        Taken::Nothing
-    }
-
-    /// Gives a reservation back as if it had never been made.
-    pub fn give_back(&mut self, state: &State, group: EngineGroup, token: u64, claim: &Claim) {
-        let key = (claim.partition, group);
-        if let Some(part) = self.parts.get_mut(&key)
-            && part.reserved == Some(token)
-        {
-            part.reserved = None;
-            self.unload_if_idle(key);
-            self.offer_rest(state, key);
-        }
-    }
-
-    /// Takes back a lease whose response was not delivered, without counting an attempt.
-    pub fn revoke_lease(&mut self, state: &State, lease: Uuid) {
-        for (partition, group) in self.leases.get(&lease).cloned().unwrap_or_default() {
-            self.revoke_part(state, (partition, group), lease);
-        }
-    }
-
-    pub(crate) fn revoke_part(&mut self, state: &State, key: PartKey, lease: Uuid) {
-        let Some(part) = self.parts.get_mut(&key) else { return };
-        if part.lease.is_none_or(|held| held.worker != lease) {
-            return;
-        }
-        part.attempts = part.attempts.saturating_sub(1);
-        part.retry.final_delivery = None;
-        if part.attempts == 0 {
-            part.attempt_offset = None;
-        }
-        self.end_lease(key);
-        self.mark_dirty(key);
-        self.offer_rest(state, key);
-    }
-
-    /// Puts a partition behind the others when the group has more to read in it.
-    pub(super) fn offer_rest(&mut self, state: &State, key: PartKey) {
-        let Some(row) = state.partition(key.0) else { return };
-        let behind = match self.parts.get(&key) {
-            Some(part) => part.committed < row.last_offset,
-            None => true,
-        };
-        if behind && self.state_of(key.1).is_loaded() {
-            self.offer(key);
-        } else if behind {
-            // The list is filled on its next use; a pop that waits for this partition by name does not look there.
-            self.woken.push((key.1, key.0));
-        }
+        wait.inspect(|until| self.waits.insert(key, *until));
+        readable
     }
 }
 
-/// The cursor of a group that reads this offset next.
-fn before(first: Offset) -> i64 {
-    i64::try_from(first.0).unwrap_or(i64::MAX) - 1
+/// How long a partition stays out of the ready list. `None` if it is offered again by an event: an append, the end of a lease or
+/// of a transaction, or a step of a filter or of compaction.
+fn wait_for(next: Next, now: Micros) -> Option<Micros> {
+    match next {
+        Next::Backoff(until) | Next::Delayed(until) => Some(until),
+        Next::Held | Next::Paused => Some(now.plus_seconds(STOPPED_RECHECK_SECONDS)),
+        Next::Exhausted => Some(now.plus_seconds(EXHAUSTED_RECHECK_SECONDS)),
+        _ => None,
+    }
 }

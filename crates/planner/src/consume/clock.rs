@@ -4,7 +4,7 @@
 
 use queen_record::ids::Micros;
 
-use super::{Engine, PartKey, over};
+use super::{Engine, PartKey};
 
 /// Bounds the size of one entry. Further leases move in memory only, until their row is next written.
 const ROWS_MAX: usize = 1 << 18;
@@ -16,10 +16,9 @@ pub struct LeaseSet(Vec<(PartKey, Micros)>);
 impl Engine {
     /// The leases that are live at `now`.
     pub fn live_leases(&self, now: Micros) -> LeaseSet {
-        let live = self.due.iter().filter_map(|(at, key)| {
-            let expires = self.parts.get(key)?.live_lease(now)?.expires;
-            (over(expires) == *at).then_some((*key, expires))
-        });
+        let live = self.leases.by_expiry();
+        let live =
+            live.filter_map(|(_, key)| Some((key, self.parts.get(key)?.live_lease(now)?.expires)));
         LeaseSet(live.collect())
     }
 
@@ -32,13 +31,11 @@ impl Engine {
     /// Moves these leases, except those that have since been extended or ended.
     pub fn move_leases(&mut self, leases: &LeaseSet, by_us: i64) {
         for &(key, expires) in &leases.0 {
-            let lease = self.parts.get_mut(&key).and_then(|part| part.lease.as_mut());
+            let lease = self.parts.get_mut(key).and_then(|part| part.lease.as_mut());
             let Some(lease) = lease.filter(|lease| lease.expires == expires) else { continue };
-            lease.expires.0 += by_us;
             lease.acquired.0 += by_us;
-            self.due.remove(&(over(expires), key));
-            self.due.insert((over(lease.expires), key));
-            if self.dirty.len() < ROWS_MAX {
+            self.leases.set_expiry(key, lease, Micros(expires.0 + by_us));
+            if self.parts.dirty_count() < ROWS_MAX {
                 self.mark_dirty(key);
             }
         }

@@ -1,4 +1,4 @@
-//! Keeps compaction away from the messages that consumers are using, and consumers away from those that it is removing.
+//! Keeps compaction away from the messages that consumers are using.
 
 use std::ops::Range;
 
@@ -9,15 +9,6 @@ use queen_state::{Queue, State};
 use super::Engine;
 
 impl Engine {
-    /// Records that this plan removes messages below `end`. Until it is applied, no claim starts below that offset.
-    pub fn begin_removal(&mut self, plan: u64, id: PartitionId, end: Offset) {
-        self.removals.insert(id, (plan, end));
-    }
-
-    pub(super) fn is_being_removed(&self, id: PartitionId, wanted: Offset) -> bool {
-        self.removals.get(&id).is_some_and(|(_, end)| wanted < *end)
-    }
-
     /// The offsets that are leased, are being read for a pop, or have failed: as applied, and as planned.
     pub(crate) fn in_use(
         &self,
@@ -31,7 +22,7 @@ impl Engine {
             let lease = cursor.live_lease(now);
             add_used(&mut used, cursor.wanted(), lease, cursor.retry_state(), failures);
         }
-        for part in self.groups_of(queue).filter_map(|group| self.parts.get(&(id, group))) {
+        for part in self.groups_of(queue).filter_map(|group| self.parts.get((id, group))) {
             let failures = part.failures.as_deref();
             add_used(&mut used, part.wanted(), part.live_lease(now), part.retry, failures);
             // Only the read tells where a claim ends.

@@ -1,11 +1,15 @@
-//! What an operator can do to deliveries: pause them, and unblock a partition. A consumer can release its lease.
+//! What an operator can do to deliveries: pause them, and unblock a partition.
 //!
 //! Pauses are read from the applied state. The response to a pause is sent once it is applied, so it covers every later pop.
 
-use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
-use queen_state::{Partition, State};
+use queen_model::Refusal;
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
+use queen_state::State;
 
-use super::{DeadMessage, Engine, EngineGroup, PartKey, Start, Throttle};
+use super::groups::ANY;
+use super::leases::over;
+use super::letter::no_room;
+use super::{DeadMessage, Engine, EngineGroup, Start, Throttle};
 use crate::draft::Draft;
 
 /// Waiting pops of one group that a resume wakes at most. Each later ack or push wakes another.
@@ -36,60 +40,18 @@ pub enum NotUnblocked {
 }
 
 impl Engine {
-    /// Whether a group is paused in all partitions.
-    pub(super) fn is_group_paused(&self, state: &State, group: EngineGroup) -> bool {
-        let group = self.state_of(group);
-        state
-            .queue(group.tenant, &group.queue)
-            .is_some_and(|queue| queue.pauses.covers(&group.name, None))
-    }
-
-    pub(super) fn is_paused(&self, state: &State, row: &Partition, group: EngineGroup) -> bool {
-        let queue = state.queue_by_number(row.queue).filter(|queue| !queue.pauses.is_empty());
-        queue.is_some_and(|queue| {
-            queue.pauses.covers(&self.state_of(group).name, Some(state.partition_name(row)))
-        })
-    }
-
-    /// Whether a partition is paused or held for a group.
-    pub(super) fn is_stopped(&self, state: &State, row: &Partition, key: PartKey) -> bool {
-        let last = self.parts.get(&key).and_then(|part| part.last_failure());
-        last.is_some_and(|last| last.is_held && last.offset >= self.log_start(key.0, row))
-            || self.is_paused(state, row, key.1)
-    }
-
     /// A resume of a queue is applied: wakes the pops that wait for it.
     pub fn resumed(&mut self, tenant: Tenant, queue: &str) {
-        for group in self.known_groups(tenant, queue) {
-            let ready: Vec<_> = self.state_of(group).ready().take(WOKEN_MAX).collect();
-            self.woken.extend(ready.into_iter().map(|partition| (group, partition)));
+        for group in self.groups.of_queue(tenant, queue).to_vec() {
             // Its scheduler has the other ready partitions.
-            self.woken.extend(self.is_limited(group).then_some((group, PartitionId(0))));
-        }
-        self.release_held(tenant, queue);
-    }
-
-    /// Ends the parts of a lease whose queue, partition and group names `is_allowed` accepts, without counting their delivery.
-    /// Returns how many there were.
-    pub fn release_where(
-        &mut self,
-        state: &State,
-        (tenant, lease): (Tenant, Uuid),
-        is_allowed: impl Fn(&str, &str, &str) -> bool,
-    ) -> u32 {
-        let mut released = 0;
-        for key in self.leases.get(&lease).cloned().unwrap_or_default() {
-            let (group, row) = (self.state_of(key.1), state.partition(key.0));
-            if group.tenant == tenant
-                && row.is_some_and(|row| {
-                    is_allowed(&group.queue, state.partition_name(row), &group.name)
-                })
-            {
-                self.revoke_part(state, key, lease);
-                released += 1;
+            let others = self.is_limited(group).then_some(ANY);
+            let ready: Vec<_> =
+                self.groups.get(group).ready().take(WOKEN_MAX).chain(others).collect();
+            for partition in ready {
+                self.groups.wake((partition, group));
             }
         }
-        released
+        self.release_held(tenant, queue);
     }
 
     /// The message that `action` applies to. With `expected`, a message that is leased counts as blocking too. Changes nothing.
@@ -103,18 +65,22 @@ impl Engine {
         (action, expected): (UnblockAction, Option<Offset>),
         now: Micros,
     ) -> Result<Offset, NotUnblocked> {
-        let row = state.partition(key.0).ok_or(NotUnblocked::Missing)?;
-        let start = self.log_start(key.0, row);
+        let view = self.view(state, key).ok_or(NotUnblocked::Missing)?;
         let is_delayed = matches!(self.throttle_of(state, key), Some(Throttle::KeyDelay(_)));
-        let part = self.load_current(state, key, now).ok_or(NotUnblocked::Missing)?;
-        let (next, lease) = (part.wanted(), part.lease);
-        let is_suspect = part.retry.expired_leases > 0
-            || part.failures.is_none() && part.retries > 0
-            || lease.is_some() && expected.is_some()
-            || action == UnblockAction::Retry && (is_delayed || part.retry.not_before > Some(now));
-        let offset = part.last_failure().map(|last| last.offset).or(is_suspect.then_some(next));
+        let part =
+            self.load_current(state, key, Start::Stored, now).ok_or(NotUnblocked::Missing)?;
+        let (log, progress, lease) = (view.log(part), part.progress(), part.lease);
+        let first = log.first(part.wanted());
+        let is_blocked = progress.failure(first).is_some()
+            || progress.expired_leases(first, now) > 0
+            || part.failures.is_none() && part.retries > 0 && first == part.wanted()
+            || expected.is_some() && lease.is_some_and(|lease| lease.batch_end >= first)
+            || action == UnblockAction::Retry
+                && (is_delayed || progress.not_before(first) > Some(now));
+        let offset = log
+            .blocker(&progress, view.conflates())
+            .filter(|_| is_blocked && progress.since.is_none());
         self.unload_if_idle(key);
-        let offset = offset.filter(|offset| (start..row.next_offset()).contains(offset));
         match (offset.ok_or(NotUnblocked::NotBlocked)?, lease) {
             (offset, _) if expected.is_some_and(|expected| expected != offset) => {
                 Err(NotUnblocked::OtherOffset(offset))
@@ -126,23 +92,50 @@ impl Engine {
         }
     }
 
+    /// Checks that [`Engine::dead_letter_now`] can settle a message without those before it.
+    ///
+    /// # Errors
+    /// The cluster version cannot store that, or too many messages are settled so.
+    pub fn check_dead_letter(
+        &mut self,
+        state: &State,
+        key: (PartitionId, EngineGroup),
+        offset: Offset,
+    ) -> Result<(), Refusal> {
+        let Some(view) = self.view(state, key) else { return Ok(()) };
+        let rules = self.failure_rules(&view);
+        let is_possible = self.load_part(state, key, Start::Stored).is_none_or(|part| {
+            part.room_ahead(rules) > 0
+                || view.conflates()
+                || view.log(part).first(part.wanted()) >= offset
+        });
+        self.unload_if_idle(key);
+        if is_possible { Ok(()) } else { Err(no_room(rules)) }
+    }
+
     /// Ends the wait or the hold of a message that [`Engine::blocking_offset`] returned in this plan, and the delay of its key. Its
     /// counts stay, so a held message gets one more delivery.
     pub fn retry_now(&mut self, state: &State, key: (PartitionId, EngineGroup), now: Micros) {
-        let Some(part) = self.load_current(state, key, now) else { return };
-        (part.retry.not_before, part.retry.final_delivery) = (None, None);
-        if let Some(mut failure) = part.last_failure().cloned() {
-            failure.is_held = false;
-            part.set_last_failure(failure);
+        let Some(part) = self.load_current(state, key, Start::Stored, now) else { return };
+        if part.retry.not_before.is_some()
+            || part.retry.final_delivery.is_some()
+            || part.failures.is_some()
+        {
+            (part.retry.not_before, part.retry.final_delivery) = (None, None);
+            if let Some(mut failure) = part.last_failure().cloned() {
+                failure.is_held = false;
+                part.set_last_failure(failure);
+            }
+            self.mark_dirty(key);
         }
-        self.mark_dirty(key);
-        self.end_key_delay(state, key);
-        self.release_hold(key);
+        self.unload_if_idle(key);
+        self.throttles.end_key_delay(state, key);
+        self.waits.remove(key);
         self.offer_rest(state, key);
     }
 
-    /// Dead-letters a message that [`Engine::blocking_offset`] returned in this plan. A consumer that has it loses its lease, but
-    /// may work until that would have expired, so the next message waits until then.
+    /// Dead-letters a message that [`Engine::blocking_offset`] returned in this plan, unless [`Engine::check_dead_letter`] fails. A
+    /// consumer that has it loses its lease, but may work until that would have expired, so the next message waits until then.
     pub fn dead_letter_now(
         &mut self,
         state: &State,
@@ -150,36 +143,25 @@ impl Engine {
         key: (PartitionId, EngineGroup),
         (offset, message): (Offset, DeadMessage),
     ) {
-        let Some(part) = self.load_current(state, key, draft.now()) else { return };
-        let error = part
-            .last_failure()
-            .map(|last| last.error.to_string())
-            .filter(|error| !error.is_empty());
-        let lease = part.lease;
+        let view =
+            self.view(state, key).filter(|_| self.check_dead_letter(state, key, offset).is_ok());
+        let Some(view) = view else { return };
+        let Some(part) = self.load_current(state, key, Start::Stored, draft.now()) else { return };
+        let failure =
+            part.last_failure().filter(|last| last.offset >= view.start && !last.error.is_empty());
+        let error = failure.map_or("dead-lettered by an operator", |last| &last.error).to_owned();
+        let lease = part.lease.filter(|lease| lease.batch_end >= offset || view.conflates());
         part.uncount_last_failure(offset);
-        part.note_incomplete_batch();
-        self.end_lease(key);
-        let error = error.unwrap_or_else(|| "dead-lettered by an operator".to_owned());
-        self.give_up(state, draft, key, (offset, Some(message)), error);
-        if let Some(lease) = lease {
-            self.wait_until(key, super::over(lease.expires));
+        if lease.is_some() {
+            part.note_incomplete_batch();
+            self.end_lease(key);
         }
-    }
-
-    /// The part, without a lease that has expired.
-    fn load_current(
-        &mut self,
-        state: &State,
-        key: PartKey,
-        now: Micros,
-    ) -> Option<&mut super::Part> {
-        if self
-            .load_part(state, key.0, key.1, Start::Stored)?
-            .lease
-            .is_some_and(|lease| lease.expires < now)
-        {
-            self.expire_lease(key);
+        self.give_up(&view, draft, (offset, Some(message)), error);
+        if let Some((lease, part)) = lease.zip(self.parts.get_mut(key)) {
+            // This wait belongs to no message.
+            (part.attempt_offset, part.attempts) = (None, 0);
+            part.retry.not_before = Some(over(lease.expires));
+            self.waits.insert(key, over(lease.expires));
         }
-        self.parts.get_mut(&key)
     }
 }

@@ -6,16 +6,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-use queen_model::{
-    EXTENSION_VERSION, ExtensionEffect, Failure, FailureCounts, Failures, OnRetriesExhausted,
-};
-use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
-use queen_state::{Partition, State};
+use queen_model::{Failure, FailureCounts, Feature, OnRetriesExhausted};
+use queen_record::ids::{Micros, Offset};
 
 use super::part::Part;
-use super::{Engine, EngineGroup, MessageAck, PartKey, PartitionAcks};
-use crate::ack::{AckDecision, Place, Verdict, earlier_failures};
-use crate::draft::{Draft, Route};
+use super::view::View;
+use super::{Engine, MessageAck, PartitionAcks};
+use crate::ack::{AckDecision, Decided, Place, Verdict, earlier_failures};
 use crate::limits::shorten;
 use crate::overlay::QueueView;
 
@@ -32,6 +29,8 @@ static NO_COUNTS: LazyLock<FailureCounts> = LazyLock::new(FailureCounts::default
 pub(super) struct FailureRules {
     /// Whether the cluster version can store them.
     are_stored: bool,
+    /// Whether a message can be settled alone.
+    pub(super) has_lookahead: bool,
     /// Whether an exhausted message holds the partition.
     pub(super) holds: bool,
     error_bytes_max: usize,
@@ -40,87 +39,116 @@ pub(super) struct FailureRules {
 /// A decision, with what follows from it for the messages that remain.
 #[derive(Debug)]
 pub(super) struct Settlement {
-    pub(super) decision: AckDecision,
-    /// The cursor's new failures, if the call reports any.
-    pub(super) failures: Option<Arc<Failures>>,
+    pub(super) decided: Decided,
+    /// The new counts of the messages that failed.
+    counts: Vec<(Offset, u32)>,
+    /// The new last failure.
+    last: Option<Failure>,
     /// The longest delay that the call asks for.
     pub(super) delay_ms: Option<u32>,
-    /// Whether a `failed` message is delivered again.
-    pub(super) has_failed: bool,
-    /// The failed messages that are given up without a dead letter.
-    pub(super) dropped: Vec<Offset>,
+    /// How often the first `failed` message that is delivered again has failed now.
+    pub(super) failures: Option<u32>,
+    /// Whether the call only delays the key, so that the delivery does not count.
+    pub(super) is_deferral: bool,
 }
 
-impl From<AckDecision> for Settlement {
-    fn from(decision: AckDecision) -> Self {
-        Self { decision, failures: None, delay_ms: None, has_failed: false, dropped: Vec::new() }
+impl From<Decided> for Settlement {
+    fn from(decided: Decided) -> Self {
+        Self {
+            decided,
+            counts: Vec::new(),
+            last: None,
+            delay_ms: None,
+            failures: None,
+            is_deferral: false,
+        }
     }
 }
 
 impl Settlement {
     pub(super) fn new(
-        part: &Part,
+        (view, part): (&View<'_>, &Part),
         (call, places): (&PartitionAcks, &[Place]),
-        decision: AckDecision,
+        decided: Decided,
         (queue, rules): (&QueueView, FailureRules),
         now: Micros,
     ) -> Self {
-        let dropped = super::passed::dropped(call, places, &decision);
-        let mut settlement = Self { dropped, ..Self::from(decision) };
-        let decision = &settlement.decision;
+        let mut settlement = Self::from(decided);
+        let (decided, decision) = (&settlement.decided, &settlement.decided.decision);
         // The strongest verdict on each message that is delivered again.
         let mut rejected: BTreeMap<Offset, &MessageAck> = BTreeMap::new();
         for (item, place) in call.items.iter().zip(places) {
-            if let Place::InRange(offset) = *place
-                && offset.0.cast_signed() > decision.committed
-                && matches!(item.verdict, Verdict::Failed | Verdict::Retry)
+            if let (Verdict::Failed | Verdict::Retry, Place::InRange(offset)) =
+                (item.verdict, *place)
+                && decided.leaves(offset)
             {
-                settlement.delay_ms = settlement.delay_ms.max(item.delay_ms);
-                settlement.has_failed |= item.verdict == Verdict::Failed;
+                settlement.delay_ms =
+                    settlement.delay_ms.max(item.delay_ms.filter(|_| offset >= view.start));
                 let strongest = rejected.entry(offset).or_insert(item);
                 if item.verdict > strongest.verdict {
                     *strongest = item;
                 }
             }
         }
-        let Some((&offset, blocker)) = rejected.first_key_value().filter(|_| rules.are_stored)
-        else {
+        let is_deferred = |item: &&MessageAck| item.delays_key && item.delay_ms.is_some();
+        settlement.is_deferral = rejected.values().next().is_some_and(is_deferred)
+            && rejected.values().all(|item| item.verdict == Verdict::Retry);
+        let Some((&offset, blocker)) = rejected.range(view.start..).next() else {
             return settlement;
         };
-        let mut failures = part.failures.as_deref().cloned().unwrap_or_default();
-        if part.lease.is_some_and(|lease| lease.conflated) {
-            // Older messages are superseded, and are never delivered again.
-            failures = failures.rest_from(offset).unwrap_or_default();
-        }
-        let failed = rejected.iter().filter(|(_, item)| item.verdict == Verdict::Failed);
+        let failed = rejected.range(offset..).filter(|(_, item)| item.verdict == Verdict::Failed);
         let counts = failed.map(|(at, _)| (*at, part.failures_of(*at, decision).saturating_add(1)));
-        failures.counts = failures.counts.with(counts);
+        settlement.failures = counts.clone().next().map(|(_, count)| count);
+        if !rules.are_stored {
+            return settlement;
+        }
+        settlement.counts = counts.collect();
         let is_failed = blocker.verdict == Verdict::Failed;
         if is_failed || blocker.error.is_some() || blocker.delay_ms.is_some() {
             let earlier = part.failures_of(offset, decision);
-            let attempt = part.attempts_of(offset, decision).max(earlier.saturating_add(1));
+            let attempts = if decision.committed > part.committed() { 0 } else { part.attempts };
             // Clients that fail a whole batch may give the error with one item only.
             let error = blocker
                 .error
                 .as_deref()
                 .or_else(|| rejected.values().find_map(|item| item.error.as_deref()));
             let error = shorten(error.unwrap_or_default(), rules.error_bytes_max);
-            let mut failure = Failure::new(offset, attempt, now, error.into());
-            failure.is_held = rules.holds && is_failed && earlier >= part.retry_limit(queue)
-                || failures.last.as_ref().is_some_and(|last| last.is_held && last.offset >= offset);
-            failures.last = Some(failure);
-        } else if !settlement.has_failed {
-            return settlement;
+            let mut failure =
+                Failure::new(offset, attempts.max(earlier.saturating_add(1)), now, error.into());
+            failure.is_held = rules.holds && is_failed && earlier >= part.retry_limit(view, queue)
+                || part.held(view).is_some_and(|held| decided.leaves(held));
+            settlement.last = Some(failure);
         }
-        settlement.failures = Some(Arc::new(failures));
         settlement
     }
 
     /// The message at which the call stops the partition.
     pub(super) fn held(&self) -> Option<Offset> {
-        let last = self.failures.as_ref()?.last.as_ref()?;
-        (last.is_held && last.offset.0.cast_signed() > self.decision.committed)
-            .then_some(last.offset)
+        self.last.as_ref().filter(|last| last.is_held).map(|last| last.offset)
+    }
+
+    /// Stores the failures on a part whose cursor has moved. Returns whether there are any.
+    pub(super) fn record_failures(&self, view: &View<'_>, part: &mut Part) -> bool {
+        if self.counts.is_empty() && self.last.is_none() {
+            return false;
+        }
+        // The wait of a message that retention has removed must not pass on to this one.
+        part.retry.not_before = part.progress().not_before(view.log(part).first(part.wanted()));
+        let conflated = part.lease.filter(|lease| lease.conflated).and(self.last.as_ref());
+        let failures = Arc::make_mut(part.failures.get_or_insert_default());
+        if let Some(last) = conflated {
+            // Older messages are superseded, and are never delivered again.
+            *failures = failures.rest_from(last.offset).unwrap_or_default();
+        }
+        failures.counts = failures.counts.with(self.counts.iter().copied());
+        failures.last = self.last.clone().or(failures.last.take());
+        if failures.counts.is_empty() {
+            part.retries = 0;
+        }
+        if self.held().is_some() {
+            part.retry.final_delivery = None;
+        }
+        true
     }
 }
 
@@ -133,40 +161,66 @@ impl Part {
         self.failures.as_ref()?.last.as_ref()
     }
 
-    pub(super) fn is_held(&self) -> bool {
-        self.last_failure().is_some_and(|failure| failure.is_held)
+    /// The retained message that holds the partition.
+    pub(super) fn held(&self, view: &View<'_>) -> Option<Offset> {
+        self.last_failure()
+            .filter(|last| last.is_held && last.offset >= view.start)
+            .map(|last| last.offset)
+    }
+
+    /// The message of a final delivery, unless `maxDeliveries` has been raised since, or retention has removed it.
+    pub(super) fn final_delivery(&self, view: &View<'_>) -> Option<Offset> {
+        let offset =
+            self.retry.final_delivery.filter(|it| self.lease.is_some() || *it >= view.start);
+        offset.filter(|_| view.max_deliveries().is_some_and(|max| self.attempts >= max))
+    }
+
+    /// How many `failed` acks redeliver: none on a final delivery.
+    pub(super) fn retry_limit(&self, view: &View<'_>, queue: &QueueView) -> u32 {
+        self.final_delivery(view).map_or(u32::try_from(queue.retry_limit).unwrap_or(0), |_| 0)
+    }
+
+    /// Ends a batch before a message that is out of retries, and could not be given up because it was not the first.
+    pub(super) fn before_exhausted(
+        &self,
+        view: &View<'_>,
+        queue: &QueueView,
+        end: Offset,
+    ) -> Offset {
+        let (limit, second) =
+            (u32::try_from(queue.retry_limit).unwrap_or(0), Offset(self.wanted().0 + 1));
+        if self.failures.is_none() && self.retries <= limit || holds(view) {
+            return end;
+        }
+        let mut exhausted = self
+            .failure_counts()
+            .ranges()
+            .iter()
+            .filter(|it| it.count > limit && it.last >= second);
+        // Without counts, it is not known which message has failed.
+        let unknown = self.failures.is_none().then_some(second);
+        exhausted.next().map(|it| it.first.max(second)).or(unknown).map_or(end, |it| it.min(end))
     }
 
     /// The `failed` acks that a message had before the call that `decision` settles.
     pub(super) fn failures_of(&self, offset: Offset, decision: &AckDecision) -> u32 {
         // A call that gives up the blocking message moves the cursor without completing anything.
         let first_dead = decision.dead.first().map(|(offset, _)| *offset);
-        let completes = decision.committed > self.committed && first_dead != Some(self.wanted());
+        let completes = decision.committed > self.committed() && first_dead != Some(self.wanted());
         earlier_failures(self.failure_counts(), self.retries, completes, offset)
     }
 
-    /// The number of the current delivery of a message that `decision` leaves unsettled.
-    fn attempts_of(&self, offset: Offset, decision: &AckDecision) -> u32 {
-        if decision.committed > self.committed {
-            self.attempts_behind(offset)
-        } else {
-            self.attempts
+    /// A message has been settled alone.
+    pub(super) fn forget_failures_of(&mut self, offset: Offset) {
+        self.retry.final_delivery.take_if(|it| *it == offset);
+        if let Some(mut failures) = self.failures.as_deref().cloned() {
+            failures.counts = failures.counts.with([(offset, 0)]);
+            if failures.last.take_if(|last| last.offset == offset).is_some() {
+                self.retry.not_before = None;
+            }
+            self.failures = failures.rest_from(self.wanted()).map(Arc::new);
         }
-    }
-
-    /// The deliveries of a message behind the blocking one, without those that only the blocking one's failures caused.
-    fn attempts_behind(&self, offset: Offset) -> u32 {
-        let own = self
-            .attempts
-            .saturating_sub(self.retries)
-            .saturating_add(self.failure_counts().of(offset));
-        own.max(1).min(self.attempts)
-    }
-
-    /// The cursor has moved inside the leased batch, so the attempts are now those of the next message.
-    pub(super) fn pass_attempts_on(&mut self) {
-        (self.attempts, self.attempt_offset) =
-            (self.attempts_behind(self.wanted()), Some(self.wanted()));
+        self.retries = self.failure_counts().of(self.wanted());
     }
 
     /// Call it before a message is given up. Its dead letter counts the failures before its last delivery, so if that delivery
@@ -190,37 +244,19 @@ impl Part {
     pub(super) fn set_last_failure(&mut self, failure: Failure) {
         Arc::make_mut(self.failures.get_or_insert_default()).last = Some(failure);
     }
+}
 
-    /// Adds the effects that follow the part's row at cluster version 8.
-    pub(super) fn add_extensions(&self, draft: &mut Draft<'_>, id: PartitionId, group: &Arc<str>) {
-        let route = Route::Partition(self.route, id);
-        if let Some(failures) = self.failures.clone() {
-            let bytes = 24 + group.len() + failures.bytes();
-            draft.add(
-                ExtensionEffect::CursorFailures { id, group: group.clone(), failures }.into(),
-                route,
-                bytes,
-            );
-        }
-        if let Some(holder) = self.holder.clone() {
-            let bytes = 24 + group.len() + holder.len();
-            draft.add(
-                ExtensionEffect::LeaseHolder { id, group: group.clone(), holder }.into(),
-                route,
-                bytes,
-            );
-        }
-    }
+fn holds(view: &View<'_>) -> bool {
+    view.queue().is_some_and(|queue| queue.retry.on_retries_exhausted == OnRetriesExhausted::Hold)
 }
 
 impl Engine {
-    pub(super) fn failure_rules(&self, state: &State, row: &Partition) -> FailureRules {
-        let queue = state.queue_by_number(row.queue);
-        let is_large = state.failure_bytes() > ALL_BYTES_MAX;
+    pub(super) fn failure_rules(&self, view: &View<'_>) -> FailureRules {
+        let is_large = view.state.failure_bytes() > ALL_BYTES_MAX;
         FailureRules {
-            are_stored: self.cluster_version >= EXTENSION_VERSION,
-            holds: queue
-                .is_some_and(|queue| queue.retry.on_retries_exhausted == OnRetriesExhausted::Hold),
+            are_stored: self.features.has(Feature::DeliveryDetails),
+            has_lookahead: self.features.has(Feature::Lookahead),
+            holds: holds(view),
             error_bytes_max: if is_large { SHORT_ERROR_BYTES_MAX } else { ERROR_BYTES_MAX },
         }
     }
@@ -228,15 +264,12 @@ impl Engine {
     /// Holds a partition at a message that has reached `maxDeliveries`. The consumer's last error is appended to `reason`.
     pub(super) fn hold_at(
         &mut self,
-        state: &State,
-        key: PartKey,
+        view: &View<'_>,
         offset: Offset,
         (reason, now): (&str, Micros),
     ) {
-        let Some(rules) = state.partition(key.0).map(|row| self.failure_rules(state, row)) else {
-            return;
-        };
-        let Some(part) = self.parts.get_mut(&key) else { return };
+        let (key, rules) = (view.key, self.failure_rules(view));
+        let Some(part) = self.parts.get_mut(key) else { return };
         let earlier =
             part.last_failure().filter(|last| last.offset == offset && !last.error.is_empty());
         let error = match earlier
@@ -251,22 +284,9 @@ impl Engine {
             Failure::new(offset, part.attempts, now, shorten(&error, rules.error_bytes_max).into());
         failure.is_held = true;
         part.set_last_failure(failure);
+        part.retry.final_delivery = None;
         self.mark_dirty(key);
-        self.newly_held.push((key, offset));
-    }
-
-    /// The messages at which partitions were held since the last call.
-    pub fn take_newly_held(&mut self) -> Vec<((PartitionId, EngineGroup), Offset)> {
-        std::mem::take(&mut self.newly_held)
-    }
-
-    /// Names the consumer that was granted a lease in this plan.
-    pub fn name_holder(&mut self, lease: Uuid, holder: &Arc<str>) {
-        for key in self.leases.get(&lease).into_iter().flatten() {
-            if let Some(part) = self.parts.get_mut(key) {
-                part.holder = Some(holder.clone());
-            }
-        }
+        self.letters.note_held(key, offset);
     }
 }
 

@@ -4,8 +4,18 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use hashbrown::hash_map::Entry;
-use queen_record::ids::{Offset, PartitionId, Tenant};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 
+/// What only the log knows about the times of a partition's messages.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Finding {
+    /// This message was appended at or before this time.
+    pub(super) appended_by: Option<(Offset, Micros)>,
+    /// Until this time, a conflating group's newest message that has waited for `delayedProcessing` is below this offset.
+    pub(super) newest_below: Option<(Offset, Micros)>,
+}
+
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct GroupState {
     pub(super) tenant: Tenant,
     pub(super) queue: Arc<str>,
@@ -18,17 +28,12 @@ pub(super) struct GroupState {
     pub(super) used: bool,
     /// Whether its number is free.
     pub(super) collected: bool,
-    /// Parts the engine holds for it.
-    pub(super) parts: usize,
-    /// Leases that hold a part of it.
-    pub(super) holders: usize,
+    /// Whether its last claim stopped before it had visited every ready partition.
+    pub(super) is_cut_short: bool,
     /// Messages settled per second of lease, smoothed; 0 while none was measured.
     drain_rate: u64,
-    /// For each partition whose `windowBuffer` has passed, the end of the messages that it had accumulated.
-    pub(super) buffered: super::Table<PartitionId, Offset>,
-    /// For a conflating group with a filter: the newest message of a partition that is old enough, if it does not match.
-    pub(super) aged: super::Table<PartitionId, Offset>,
-    pub(super) throttle: super::throttle::GroupThrottle,
+    /// What reads have found out, until their partition is delivered or waits.
+    pub(super) findings: super::Table<PartitionId, Finding>,
     ready: VecDeque<PartitionId>,
     queued: SparseBitmap,
 }
@@ -64,12 +69,9 @@ impl GroupState {
             waits: false,
             used: true,
             collected: false,
-            parts: 0,
-            holders: 0,
+            is_cut_short: false,
             drain_rate: 0,
-            buffered: super::Table::default(),
-            aged: super::Table::default(),
-            throttle: super::throttle::GroupThrottle::default(),
+            findings: super::Table::default(),
             ready: VecDeque::new(),
             queued: SparseBitmap::default(),
         }
@@ -107,15 +109,14 @@ impl GroupState {
     }
 
     /// The partitions in the list, in order.
-    pub(super) fn ready(&self) -> impl Iterator<Item = PartitionId> {
+    pub(super) fn ready(&self) -> impl ExactSizeIterator<Item = PartitionId> {
         self.ready.iter().copied()
     }
 
-    /// Partitions in the list or with its scheduler, up to as many as may be leased at once.
-    pub(super) fn ready_count(&self) -> usize {
-        let scheduler = self.throttle.scheduler.as_ref();
-        scheduler
-            .map_or(self.ready.len(), |it| (self.ready.len() + it.ready_count()).min(it.width()))
+    pub(super) fn forget_finding(&mut self, partition: PartitionId) {
+        if !self.findings.is_empty() {
+            self.findings.remove(&partition);
+        }
     }
 
     /// Notes a batch that was settled whole.
@@ -134,9 +135,8 @@ impl GroupState {
 
     /// Forgets the list: the next use fills it again.
     pub(super) fn unload(&mut self) {
-        self.seen = None;
-        self.buffered = super::Table::default();
-        self.aged = super::Table::default();
+        (self.seen, self.is_cut_short) = (None, false);
+        self.findings = super::Table::default();
         self.ready = VecDeque::new();
         self.queued = SparseBitmap::default();
     }

@@ -1,15 +1,18 @@
 //! Turns the messages that an ack gives up into dead letters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use queen_model::{
-    DlqInsert, EXTENSION_VERSION, Effect, ExtensionEffect, MessageMetadata, Refusal,
+    Ahead, DlqInsert, Effect, ExtensionEffect, Feature, Features, MessageMetadata, PassReason,
+    Refusal,
 };
 use queen_record::ids::{Offset, PartitionId, Uuid};
 use queen_state::State;
 
-use super::{AckFacts, Engine, PartKey, PartitionAcks};
+use super::failures::FailureRules;
+use super::part::Part;
+use super::{AckFacts, Engine, EngineGroup, Exhausted, PartKey, PartitionAcks, Start};
 use crate::ack::AckDecision;
 use crate::draft::{Draft, Route};
 use crate::limits::{cut_reason, shorten};
@@ -27,8 +30,53 @@ pub struct DeadMessage {
     pub encrypted: bool,
 }
 
-/// The metadata of messages that were read to become dead letters, by the ticket of the request that asked for them.
-pub(super) type Metadata = BTreeMap<u64, BTreeMap<(PartitionId, Offset), MessageMetadata>>;
+/// Messages on their way to becoming dead letters.
+#[derive(Default)]
+pub(super) struct Letters {
+    /// Those that may have reached `maxDeliveries`.
+    exhausted: BTreeSet<Exhausted>,
+    /// The metadata of those that were read, by the ticket of the request that asked for them.
+    metadata: BTreeMap<u64, BTreeMap<(PartitionId, Offset), MessageMetadata>>,
+    /// Those at which a partition was stopped, for the log.
+    newly_held: Vec<(PartKey, Offset)>,
+}
+
+impl Letters {
+    pub(super) fn set_exhausted(&mut self, message: Exhausted, is_exhausted: bool) {
+        if is_exhausted {
+            self.exhausted.insert(message);
+        } else {
+            self.exhausted.remove(&message);
+        }
+    }
+
+    pub(super) fn note_held(&mut self, key: PartKey, offset: Offset) {
+        self.newly_held.push((key, offset));
+    }
+}
+
+impl Part {
+    /// How many more messages may be settled alone.
+    pub(super) fn room_ahead(&self, rules: FailureRules) -> usize {
+        if rules.has_lookahead {
+            Ahead::SETTLED_MAX.saturating_sub(self.cursor().settled().len())
+        } else {
+            0
+        }
+    }
+}
+
+/// Why a message cannot be dead-lettered before earlier ones.
+pub(super) fn no_room(rules: FailureRules) -> Refusal {
+    const WHAT: &str = "a dead letter behind unsettled messages";
+    match Features::default().require(Feature::Lookahead, WHAT) {
+        Err(refusal) if !rules.has_lookahead => refusal,
+        _ => Refusal::BadRequest(format!(
+            "a partition can have at most {} dead letters behind unsettled messages: settle those messages first",
+            Ahead::SETTLED_MAX
+        )),
+    }
+}
 
 impl AckFacts {
     /// About how many bytes the dead letters of these messages take, but for their reasons.
@@ -66,30 +114,55 @@ impl Engine {
         found: Vec<(Offset, MessageMetadata)>,
     ) {
         for (offset, metadata) in found {
-            self.metadata.entry(ticket).or_default().insert((id, offset), metadata);
+            self.letters.metadata.entry(ticket).or_default().insert((id, offset), metadata);
         }
     }
 
     /// Forgets the metadata of the requests that have been decided.
     pub fn retain_metadata(&mut self, is_pending: impl Fn(u64) -> bool) {
-        self.metadata.retain(|ticket, _| is_pending(*ticket));
+        self.letters.metadata.retain(|ticket, _| is_pending(*ticket));
+    }
+
+    /// The next message to read and pass to [`Engine::dead_letter_exhausted`].
+    pub fn take_exhausted(&mut self) -> Option<Exhausted> {
+        self.letters.exhausted.pop_first()
+    }
+
+    /// The messages at which partitions were held since the last call.
+    pub fn take_newly_held(&mut self) -> Vec<((PartitionId, EngineGroup), Offset)> {
+        std::mem::take(&mut self.letters.newly_held)
+    }
+
+    /// Records with a group's cursor why the dead letter of a message is gone.
+    pub fn letter_removed(
+        &mut self,
+        state: &State,
+        key: (PartitionId, EngineGroup),
+        offset: Offset,
+        reason: PassReason,
+    ) {
+        if let Some(part) =
+            self.load_part(state, key, Start::Stored).filter(|part| part.is_written())
+        {
+            part.relabel(offset, reason);
+            self.mark_dirty(key);
+        }
+        self.unload_if_idle(key);
     }
 
     /// Adds the dead letters of a decision to the draft.
     pub(super) fn file(
         &self,
-        state: &State,
         draft: &mut Draft<'_>,
         key: PartKey,
         (call, facts, decision): (&PartitionAcks, &AckFacts, &AckDecision),
     ) {
-        let group = self.state_of(key.1);
-        let Some(part) = self.parts.get(&key) else { return };
+        let Some(part) = decision.dead.first().and_then(|_| self.parts.get(key)) else { return };
+        let group = self.groups.get(key.1);
         let any_error = call.items.iter().find_map(|item| item.error.as_deref());
         // Otherwise one long error would be multiplied by the size of the batch.
         let share = (SHARED_ERROR_BYTES_MAX / decision.dead.len().max(1)).max(LETTER_BYTES);
-        let any_error =
-            any_error.filter(|_| !decision.dead.is_empty()).map(|error| shorten(error, share));
+        let any_error = any_error.map(|error| shorten(error, share));
         let failed = draft.now();
         for (offset, item) in &decision.dead {
             let Some(message) = facts.messages.get(offset) else { continue };
@@ -114,9 +187,9 @@ impl Engine {
             let bytes = LETTER_BYTES + letter.payload.len() + texts;
             let id = letter.id;
             draft.add(Effect::DlqInsert(letter), Route::Queue(part.route), bytes);
-            if self.cluster_version >= EXTENSION_VERSION
+            if self.features.has(Feature::DeliveryDetails)
                 && let Some(metadata) =
-                    self.metadata.values().find_map(|read| read.get(&(key.0, *offset)))
+                    self.letters.metadata.values().find_map(|read| read.get(&(key.0, *offset)))
             {
                 let bytes = 64
                     + metadata.producer_sub.as_ref().map_or(0, String::len)
@@ -129,6 +202,5 @@ impl Engine {
                 draft.add(effect.into(), Route::Partition(part.route, key.0), bytes);
             }
         }
-        debug_assert!(state.partition(key.0).is_some(), "a dead letter has a partition");
     }
 }

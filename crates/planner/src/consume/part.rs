@@ -2,20 +2,39 @@
 
 use std::sync::Arc;
 
-use queen_model::{CursorSet, Failures, Lease, PassReason, PassedRange, Released, RetryState};
+use queen_model::{
+    CursorSet, DeliveryEffect, Effect, ExtensionEffect, Failures, Feature, Features, Lease,
+    PassReason, Released, RetryState,
+};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, TxHash};
-use queen_state::{Group, Partition, State};
+use queen_state::{Group, Partition, Progress, State};
 
-use super::{Engine, EngineGroup, QUEUE_MODE, Start};
-use crate::overlay::{QueueView, Subscription};
+use super::cursor::{Cursor, Pass};
+use super::view::View;
+use super::{QUEUE_MODE, Start, add_passed};
+use crate::ack::{Reason, Step};
+use crate::draft::{Draft, Route};
+use crate::overlay::Subscription;
+
+/// A claim that is being read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reservation {
+    /// The token of its pop.
+    pub(super) token: u64,
+    /// Set if it delivers nothing, and asks for the next message's offset, or whether that message is this many microseconds old.
+    pub(super) probe_us: Option<i64>,
+    /// The end of the window that its delivery opens.
+    pub(super) window_end: Option<Offset>,
+}
 
 /// A group's place in one partition, as of everything planned.
 #[derive(Clone, Debug)]
 pub(super) struct Part {
     pub(super) route: QueueId,
-    pub(super) committed: i64,
-    /// Where a part without stored row starts, when only the log can tell.
-    pub(super) seed_time: Option<Micros>,
+    cursor: Cursor,
+    consumed: u64,
+    /// Zero until it is first written.
+    created: Micros,
     pub(super) lease: Option<Lease>,
     /// First offset of the leased batch.
     pub(super) lease_low: Offset,
@@ -30,21 +49,89 @@ pub(super) struct Part {
     pub(super) failures: Option<Arc<Failures>>,
     /// The consumer that took the lease.
     pub(super) holder: Option<Arc<str>>,
-    /// What the cursor has passed without completing it, since the last row.
-    pub(super) passed: Vec<PassedRange>,
-    pub(super) consumed: u64,
-    pub(super) created: Micros,
     pub(super) metadata: String,
     pub(super) released: Option<Released>,
-    /// A claim is being read: the token of its pop.
-    pub(super) reserved: Option<u64>,
-    /// The reserved claim is a probe, for a window of this length.
-    pub(super) probe_window_us: Option<i64>,
-    pub(super) dirty: bool,
-    pub(super) rows_in_flight: u32,
+    pub(super) reserved: Option<Reservation>,
 }
 
 impl Part {
+    /// A part without history.
+    pub(super) fn new(route: QueueId, cursor: Cursor) -> Self {
+        Self {
+            route,
+            lease_low: cursor.wanted(),
+            cursor,
+            consumed: 0,
+            created: Micros(0),
+            lease: None,
+            keys: None,
+            offsets: None,
+            retries: 0,
+            attempt_offset: None,
+            attempts: 0,
+            retry: RetryState::default(),
+            failures: None,
+            holder: None,
+            metadata: String::new(),
+            released: None,
+            reserved: None,
+        }
+    }
+
+    /// From the stored row of `group`, or from where the group starts.
+    pub(super) fn load(
+        state: &State,
+        (id, row, route): (PartitionId, &Partition, QueueId),
+        group: Option<&Group>,
+        start: Start,
+    ) -> Self {
+        let Some(stored) = group.and_then(|group| state.cursor(id, group.number)) else {
+            let (first, since) = seed(row, subscribed(group, start));
+            let mut cursor = Cursor::new(row.log_start(), since);
+            if since.is_none() {
+                cursor.pass(first, Pass::Settled(Reason::BeforeStart));
+            }
+            return Self::new(route, cursor);
+        };
+        let set = stored.to_effect(id, "");
+        Self {
+            consumed: set.consumed,
+            created: set.created,
+            lease: set.lease,
+            retries: set.retries,
+            attempt_offset: set.attempt_offset,
+            attempts: set.attempts,
+            retry: stored.retry_state(),
+            failures: stored.failures().cloned(),
+            holder: stored.holder().cloned(),
+            metadata: set.metadata,
+            released: set.released,
+            ..Self::new(
+                route,
+                Cursor::stored(stored.wanted(), state.ahead(id, stored.group).cloned()),
+            )
+        }
+    }
+
+    pub(super) fn cursor(&self) -> &Cursor {
+        &self.cursor
+    }
+
+    /// The first offset that the cursor has not passed.
+    pub(super) fn wanted(&self) -> Offset {
+        self.cursor.wanted()
+    }
+
+    /// The last offset that it has passed, or -1.
+    pub(super) fn committed(&self) -> i64 {
+        self.wanted().0.cast_signed() - 1
+    }
+
+    /// Whether a row of it is stored or in flight.
+    pub(super) fn is_written(&self) -> bool {
+        self.created != Micros(0)
+    }
+
     /// Whether somebody holds the partition for the group.
     pub(super) fn is_taken(&self) -> bool {
         self.lease.is_some() || self.reserved.is_some()
@@ -55,49 +142,94 @@ impl Part {
         self.lease.as_ref().filter(|lease| lease.expires >= now)
     }
 
-    /// Whether the state's row says the same.
-    pub(super) fn is_idle(&self) -> bool {
-        !self.is_taken() && !self.dirty && self.rows_in_flight == 0
+    /// The input of the delivery rule.
+    pub(super) fn progress(&self) -> Progress<'_> {
+        let mut progress = Progress::default();
+        (progress.wanted, progress.since) = (self.wanted(), self.cursor.since());
+        (progress.lease, progress.retry) = (self.lease.as_ref(), self.retry);
+        progress.failures = self.failures.as_deref();
+        progress.attempts = (self.attempt_offset, self.attempts);
+        progress.window_end = self.cursor.window_end();
+        progress
     }
 
-    pub(super) fn row(&self, id: PartitionId, group: &str) -> CursorSet {
-        CursorSet {
-            id,
-            group: group.to_owned(),
-            committed: self.committed,
-            lease: self.lease,
-            retries: self.retries,
-            attempt_offset: self.attempt_offset,
-            attempts: self.attempts,
-            consumed: self.consumed,
-            created: self.created,
-            metadata: self.metadata.clone(),
-            released: self.released,
+    /// Moves the cursor. Returns whether anything changed.
+    pub(super) fn step(&mut self, view: &View<'_>, step: Step) -> bool {
+        let before = self.wanted();
+        match step {
+            Step::Pass(end, reason) => {
+                let is_consumed = !matches!(reason, Reason::BeforeStart | Reason::Seek);
+                let count = if is_consumed { view.log(self).count(before..end) } else { 0 };
+                self.consumed += count;
+                self.cursor.pass(end, Pass::Settled(reason));
+                if count > 0 {
+                    self.retry.expired_leases = 0;
+                }
+            }
+            Step::Skip(end) => {
+                while self.wanted() < end
+                    && let Some((next, skip)) = view.log(self).skip(self.wanted())
+                {
+                    self.cursor.pass(next.min(end), Pass::Skipped(skip));
+                }
+            }
+            Step::Alone(offset, reason) => {
+                self.consumed += 1;
+                self.cursor.settle_alone(offset, reason);
+                self.forget_failures_of(offset);
+                self.reserved = None;
+                return true;
+            }
         }
+        let has_moved = self.wanted() > before;
+        if has_moved {
+            self.forget_passed();
+        }
+        has_moved
     }
 
-    /// How many `failed` acks redeliver: none on a final delivery.
-    pub(super) fn retry_limit(&self, queue: &QueueView) -> u32 {
+    /// Forgets the retry state of the messages behind the cursor.
+    fn forget_passed(&mut self) {
+        let wanted = self.wanted();
+        // What is being read for a pop begins at the old place: it reads again.
+        self.reserved = None;
+        self.retry.not_before = self.progress().not_before(wanted);
+        self.retry.redeliver_until = self.retry.redeliver_until.filter(|last| *last >= wanted);
+        self.retry.final_delivery = self.retry.final_delivery.filter(|it| *it >= wanted);
+        if self.retry.redeliver_until.is_none() {
+            self.retry.expired_leases = 0;
+        }
+        self.failures = self.failures.as_ref().and_then(|all| all.rest_from(wanted)).map(Arc::new);
+        self.retries = self.failure_counts().of(wanted);
         if self.retry.final_delivery.is_some() {
-            0
-        } else {
-            u32::try_from(queue.retry_limit).unwrap_or(0)
+            // A conflating group counts at the start of its span.
+            self.attempt_offset = Some(wanted);
+        } else if self.attempt_offset < Some(wanted) {
+            (self.attempt_offset, self.attempts) = (None, 0);
         }
     }
 
-    /// The cursor has advanced: forgets the retry state of the messages behind it.
-    pub(super) fn note_progress(&mut self) {
-        let redeliver_until = self.retry.redeliver_until.filter(|end| *end >= self.wanted());
-        self.retry = RetryState::default();
-        self.retry.redeliver_until = redeliver_until;
-        self.failures =
-            self.failures.as_ref().and_then(|all| all.rest_from(self.wanted())).map(Arc::new);
+    /// Puts the cursor before `first`, and forgets every delivery.
+    pub(super) fn move_to(&mut self, first: Offset, reason: Reason) {
+        self.cursor.pass(first, Pass::Settled(reason));
+        self.cursor.rewind(first);
+        (self.retries, self.attempt_offset, self.attempts) = (0, None, 0);
+        (self.retry, self.failures, self.reserved) = (RetryState::default(), None, None);
+    }
+
+    /// The dead letter of a message has been removed.
+    pub(super) fn relabel(&mut self, offset: Offset, reason: PassReason) {
+        self.cursor.relabel(offset, reason);
+    }
+
+    /// The messages below `end` have waited for `windowBuffer`.
+    pub(super) fn open_window(&mut self, end: Offset) {
+        self.cursor.open_window(end);
     }
 
     /// The lease is about to end. Records the messages that it leaves, and returns whether there are any.
     pub(super) fn note_incomplete_batch(&mut self) -> bool {
-        let lease = self.lease.filter(|lease| lease.batch_end.0.cast_signed() > self.committed);
-        let end = lease.map(|lease| lease.batch_end);
+        let end = self.lease.map(|lease| lease.batch_end).filter(|end| *end >= self.wanted());
         self.retry.redeliver_until = self.retry.redeliver_until.max(end);
         end.is_some()
     }
@@ -126,32 +258,92 @@ impl Part {
         (self.retry.final_delivery, self.retry.not_before) = (is_final.then_some(last), None);
     }
 
+    /// The current delivery does not count.
+    pub(super) fn uncount_delivery(&mut self) {
+        self.attempts = self.attempts.saturating_sub(1);
+        self.retry.final_delivery = None;
+        if self.attempts == 0 {
+            self.attempt_offset = None;
+        }
+    }
+
     /// The offset of a message of the claim or the batch that starts at `first`.
     pub(super) fn offset_at(&self, first: Offset, index: usize) -> Offset {
         let listed = self.offsets.as_ref().and_then(|offsets| offsets.get(index).copied());
         listed.unwrap_or(Offset(first.0 + index as u64))
     }
 
-    /// First offset that the group has not done.
-    pub(super) fn wanted(&self) -> Offset {
-        Offset(u64::try_from(self.committed + 1).unwrap_or(0))
+    /// Adds its row to the draft, with whatever else the cluster version stores.
+    pub(super) fn write(
+        &mut self,
+        draft: &mut Draft<'_>,
+        (id, name): (PartitionId, &Arc<str>),
+        features: Features,
+    ) {
+        if !self.is_written() {
+            self.created = draft.now();
+        }
+        let set = CursorSet {
+            id,
+            group: name.to_string(),
+            committed: self.committed(),
+            lease: self.lease,
+            retries: self.retries,
+            attempt_offset: self.attempt_offset,
+            attempts: self.attempts,
+            consumed: self.consumed,
+            created: self.created,
+            metadata: self.metadata.clone(),
+            released: self.released,
+        };
+        let route = Route::Partition(self.route, id);
+        if let Some(first) = self.cursor.take_rewound() {
+            // The state forgets the reasons above a cursor only if it sees the cursor there.
+            let rewound =
+                CursorSet { committed: first.0.cast_signed() - 1, lease: None, ..set.clone() };
+            draft.add(Effect::CursorSet(rewound), route, 160 + name.len());
+        }
+        draft.add(Effect::CursorSet(set), route, 160 + name.len());
+        if self.retry != RetryState::default() && features.has(Feature::Retries) {
+            let effect =
+                DeliveryEffect::CursorRetry { id, group: name.to_string(), state: self.retry };
+            draft.add(Effect::Delivery(effect), route, 56 + name.len());
+        }
+        let (ahead, passed) = self.cursor.take_changes();
+        if !features.has(Feature::DeliveryDetails) {
+            return;
+        }
+        let mut add = |effect: ExtensionEffect, bytes: usize| {
+            draft.add(effect.into(), route, 24 + name.len() + bytes);
+        };
+        if let Some(failures) = self.failures.clone() {
+            let bytes = failures.bytes();
+            add(ExtensionEffect::CursorFailures { id, group: name.clone(), failures }, bytes);
+        }
+        if let Some(holder) = self.holder.clone() {
+            let bytes = holder.len();
+            add(ExtensionEffect::LeaseHolder { id, group: name.clone(), holder }, bytes);
+        }
+        if let Some(ahead) = ahead {
+            debug_assert!(features.has(Feature::Lookahead), "nothing is settled alone without it");
+            let bytes = size_of_val(&*ahead.settled);
+            add(ExtensionEffect::CursorAhead { id, group: name.clone(), ahead }, bytes);
+        }
+        for range in passed {
+            add_passed(draft, (self.route, id), name.clone(), range);
+        }
     }
 }
 
-/// The committed offset of a group that begins before the oldest retained message.
-fn before_start(row: &Partition) -> i64 {
-    i64::try_from(row.log_start().0).unwrap_or(i64::MAX) - 1
-}
-
-/// Where a group without cursor starts: an offset, or a time that the log must resolve.
-pub(super) fn seed(row: &Partition, start: Start) -> (i64, Option<Micros>) {
+/// Where a group without cursor starts: at an offset, or at a time from that offset on that the log must resolve.
+fn seed(row: &Partition, start: Start) -> (Offset, Option<Micros>) {
     match start {
-        Start::Stored | Start::All => (before_start(row), None),
-        Start::End => (row.last_offset, None),
+        Start::Stored | Start::All => (row.log_start(), None),
+        Start::End => (row.next_offset(), None),
         // Every message of a partition made at or after the instant is at or after it.
-        Start::From(time) if row.created >= time => (before_start(row), None),
-        Start::From(time) if row.last_created < time => (row.last_offset, None),
-        Start::From(time) => (before_start(row), Some(time)),
+        Start::From(time) if row.created >= time => (row.log_start(), None),
+        Start::From(time) if row.last_created < time => (row.next_offset(), None),
+        Start::From(time) => (row.log_start(), Some(time)),
     }
 }
 
@@ -162,74 +354,7 @@ pub(super) fn may_have_messages(
     subscription: Option<Subscription>,
 ) -> bool {
     let subscription = subscription.filter(|_| group != QUEUE_MODE);
-    let start = subscription.map_or(Start::All, Start::from);
-    seed(row, start).0 < row.last_offset
-}
-
-impl Engine {
-    /// The part of a partition and group, made from the stored row or from where the group starts.
-    pub(super) fn load_part(
-        &mut self,
-        state: &State,
-        id: PartitionId,
-        group: EngineGroup,
-        start: Start,
-    ) -> Option<&mut Part> {
-        let key = (id, group);
-        if !self.parts.contains_key(&key) {
-            let row = state.partition(id)?;
-            let queue = state.queue_by_number(row.queue)?;
-            let known = queue.group(&self.state_of(group).name);
-            let stored = known.and_then(|group| state.cursor(id, group.number));
-            let gone = self.fresh.contains_key(&group) || self.forgotten.contains_key(&key);
-            let stored = stored.filter(|_| !gone);
-            let route = queue.route;
-            let part = if let Some(cursor) = stored {
-                Part {
-                    retry: cursor.retry_state(),
-                    failures: cursor.failures().cloned(),
-                    holder: cursor.holder().cloned(),
-                    ..from_row(&cursor.to_effect(id, ""), route)
-                }
-            } else {
-                fresh(row, subscribed(known.filter(|_| !gone), start), route)
-            };
-            if let Some(lease) = part.lease {
-                self.note_lease(lease.worker, key);
-                self.due.insert((super::over(lease.expires), key));
-            }
-            self.parts.insert(key, part);
-            self.state_of_mut(group).parts += 1;
-        }
-        self.parts.get_mut(&key)
-    }
-}
-
-fn from_row(row: &CursorSet, route: QueueId) -> Part {
-    Part {
-        route,
-        committed: row.committed,
-        seed_time: None,
-        lease: row.lease,
-        lease_low: Offset(u64::try_from(row.committed + 1).unwrap_or(0)),
-        keys: None,
-        offsets: None,
-        retries: row.retries,
-        attempt_offset: row.attempt_offset,
-        attempts: row.attempts,
-        retry: RetryState::default(),
-        failures: None,
-        holder: None,
-        passed: Vec::new(),
-        probe_window_us: None,
-        consumed: row.consumed,
-        created: row.created,
-        metadata: row.metadata.clone(),
-        released: row.released,
-        reserved: None,
-        dirty: false,
-        rows_in_flight: 0,
-    }
+    seed(row, subscription.map_or(Start::All, Start::from)).0 < row.next_offset()
 }
 
 /// Where a group starts that says nothing of it.
@@ -238,40 +363,4 @@ fn subscribed(group: Option<&Group>, start: Start) -> Start {
         .filter(|group| start == Start::Stored && &*group.name != QUEUE_MODE)
         .and_then(|group| group.subscription.as_ref());
     subscription.map_or(start, |stored| Subscription::of(stored).into())
-}
-
-fn fresh(row: &Partition, start: Start, route: QueueId) -> Part {
-    let (committed, seed_time) = seed(row, start);
-    let skipped = PassedRange::between(before_start(row), committed, PassReason::BeforeStart);
-    Part { seed_time, passed: Vec::from_iter(skipped), ..Part::at(route, committed) }
-}
-
-impl Part {
-    /// A part without history that stands at an offset.
-    pub(super) fn at(route: QueueId, committed: i64) -> Self {
-        Self {
-            route,
-            committed,
-            seed_time: None,
-            lease: None,
-            lease_low: Offset(0),
-            keys: None,
-            offsets: None,
-            retries: 0,
-            attempt_offset: None,
-            attempts: 0,
-            retry: RetryState::default(),
-            failures: None,
-            holder: None,
-            passed: Vec::new(),
-            probe_window_us: None,
-            consumed: 0,
-            created: Micros(0),
-            metadata: String::new(),
-            released: None,
-            reserved: None,
-            dirty: false,
-            rows_in_flight: 0,
-        }
-    }
 }

@@ -1,12 +1,31 @@
-//! Moving a group's cursor by hand: seeks, and the positions of a transaction.
+//! Moving a group's cursor by hand: seeks, and the positions of a transaction. Also messages that only one group receives.
 
-use queen_model::Effect;
+use std::sync::Arc;
+
+use queen_model::{DeliveryEffect, Effect, ExtensionEffect, PassedRange};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId};
 use queen_state::State;
 
+use super::cursor::Cursor;
 use super::part::Part;
-use super::{Engine, EngineGroup, Start};
+use super::{Engine, EngineGroup, PartKey, Start, queue_of};
+use crate::ack::Reason;
 use crate::draft::{Draft, Route};
+
+/// Adds the effect that records a range.
+pub fn add_passed(
+    draft: &mut Draft<'_>,
+    (route, id): (QueueId, PartitionId),
+    group: Arc<str>,
+    range: PassedRange,
+) {
+    let bytes = 40 + group.len();
+    draft.add(
+        ExtensionEffect::CursorPassed { id, group, range }.into(),
+        Route::Partition(route, id),
+        bytes,
+    );
+}
 
 /// Where a cursor is put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,33 +46,63 @@ impl Engine {
         (partition, group): (PartitionId, EngineGroup),
         route: QueueId,
         (place, note): (Place, Option<String>),
-        now: Micros,
+        _now: Micros,
     ) {
-        let key = (partition, group);
-        let row = state.partition(partition);
-        let (start, last) = row.map_or((0, -1), |row| (row.log_start().0, row.last_offset));
-        let committed = match place {
-            Place::Next(offset) => i64::try_from(offset.0.max(start)).unwrap_or(i64::MAX) - 1,
-            Place::End => last,
+        self.put_cursor(state, ((partition, group), route), (place, note), Reason::Completed);
+    }
+
+    /// Like [`Engine::move_cursor`], but the messages that the cursor passes count as skipped instead of completed.
+    pub fn seek_cursor(
+        &mut self,
+        state: &State,
+        key: (PartitionId, EngineGroup),
+        route: QueueId,
+        place: Place,
+        _now: Micros,
+    ) {
+        self.put_cursor(state, (key, route), (place, None), Reason::Seek);
+    }
+
+    fn put_cursor(
+        &mut self,
+        state: &State,
+        (key, route): (PartKey, QueueId),
+        (place, note): (Place, Option<String>),
+        reason: Reason,
+    ) {
+        let row = state.partition(key.0);
+        let first = match place {
+            Place::Next(offset) => {
+                offset.max(row.map_or(Offset(0), queen_state::Partition::log_start))
+            }
+            Place::End => row.map_or(Offset(0), queen_state::Partition::next_offset),
         };
-        if self.load_part(state, partition, group, Start::All).is_none() {
-            self.parts.insert(key, Part::at(route, -1));
-            self.state_of_mut(group).parts += 1;
+        if self.load_part(state, key, Start::All).is_none() {
+            self.parts.insert(key, Part::new(route, Cursor::default()));
         }
         self.end_lease(key);
-        self.release_hold(key);
-        if let Some(part) = self.parts.get_mut(&key) {
-            part.committed = committed;
-            (part.seed_time, part.reserved) = (None, None);
-            (part.retries, part.attempt_offset, part.attempts) = (0, None, 0);
-            (part.retry, part.failures) = (queen_model::RetryState::default(), None);
+        self.waits.remove(key);
+        self.groups.get_mut(key.1).forget_finding(key.0);
+        if let Some(part) = self.parts.get_mut(key) {
+            part.move_to(first.min(Offset(i64::MAX.cast_unsigned())), reason);
             part.metadata = note.unwrap_or_else(|| std::mem::take(&mut part.metadata));
-            if part.created == Micros(0) {
-                part.created = now;
-            }
         }
         self.mark_dirty(key);
         self.offer_rest(state, key);
+    }
+
+    /// Restricts a message that this plan has appended to one group. Needs cluster version 7.
+    pub fn address(
+        &mut self,
+        draft: &mut Draft<'_>,
+        plan: u64,
+        route: QueueId,
+        (id, offset): (PartitionId, Offset),
+        group: &str,
+    ) {
+        self.withhold(plan, id);
+        let effect = DeliveryEffect::Address { id, offset, group: group.to_owned() };
+        draft.add(Effect::Delivery(effect), Route::Partition(route, id), 32 + group.len());
     }
 
     /// Forgets a group's cursor: its next contact is a first one.
@@ -65,25 +114,17 @@ impl Engine {
         plan: u64,
     ) {
         let key = (partition, group);
-        let Some(row) = state.partition(partition) else { return };
-        let Some(queue) = state.queue_by_number(row.queue) else { return };
-        let name = self.state_of(group).name.clone();
+        let Some(queue) = queue_of(state, partition) else { return };
+        let name = self.groups.get(group).name.clone();
         self.end_lease(key);
-        self.release_hold(key);
-        let planned = self.parts.remove(&key).inspect(|_| self.state_of_mut(group).parts -= 1);
-        self.release_if_free(key);
-        let stored =
-            queue.group(&name).is_some_and(|known| state.cursor(partition, known.number).is_some())
-                && !self.fresh.contains_key(&group)
-                && !self.forgotten.contains_key(&key);
-        let in_flight = planned.is_some_and(|part| part.rows_in_flight > 0);
-        self.disown_rows(|of| *of == key);
-        if stored || in_flight {
-            let route = Route::Partition(queue.route, partition);
+        self.waits.remove(key);
+        let is_stored =
+            queue.group(&name).is_some_and(|known| state.cursor(partition, known.number).is_some());
+        if self.parts.delete(plan, key, is_stored) {
             let effect = Effect::CursorDelete { id: partition, group: name.to_string() };
-            draft.add(effect, route, 60 + name.len());
-            self.forgotten.insert(key, plan);
+            draft.add(effect, Route::Partition(queue.route, partition), 60 + name.len());
         }
+        self.release_if_free(key);
         self.offer_rest(state, key);
     }
 }

@@ -4,10 +4,10 @@
 
 use queen_model::Lease;
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
-use queen_state::State;
+use queen_state::{Next, State, Terms};
 
-use super::retention::pass_removed;
 use super::{Engine, EngineGroup, PartKey, Start};
+use crate::ack::{Reason, Step};
 
 /// The result of claiming one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,38 +43,29 @@ impl Engine {
         worker: Uuid,
         (now, expires): (Micros, Micros),
     ) -> Option<QuietStatus> {
-        let row = state.partition(key.0)?;
-        let (batch_end, start) =
-            (Offset(row.next_offset().0.checked_sub(1)?), self.log_start(key.0, row));
-        if self.is_paused(state, row, key.1) {
+        let view = self.view(state, key)?;
+        let batch_end = Offset(view.row.next_offset().0.checked_sub(1)?);
+        if view.is_paused() {
             return Some(QuietStatus::Busy);
         }
-        let part = self.load_part(state, key.0, key.1, Start::Stored)?;
-        match part.live_lease(now) {
-            Some(lease) if lease.worker == worker => return Some(QuietStatus::Claimed),
-            None if part.reserved.is_none() => {}
-            _ => return Some(QuietStatus::Busy),
-        }
-        let wanted = part.wanted().max(start);
-        if part.lease.is_some() {
-            self.expire_lease(key);
-            self.offer(key);
-        }
-        if self.skip_addressed(state, key, wanted, now) <= batch_end {
-            return Some(QuietStatus::Backlog);
+        let part = self.load_current(state, key, Start::Stored, now)?;
+        let verdict = view.log(part).next(&part.progress(), &Terms::new(now, 0, 0));
+        match verdict.next {
+            Next::Leased(_) if part.lease?.worker == worker => return Some(QuietStatus::Claimed),
+            _ if part.is_taken() => return Some(QuietStatus::Busy),
+            Next::Nothing => {}
+            _ => return Some(QuietStatus::Backlog),
         }
         if self.admit(state, key, 0).is_none() {
             return Some(QuietStatus::Busy);
         }
-        let part = self.parts.get_mut(&key)?;
-        pass_removed(part, start);
-        part.lease = Some(Lease { worker, batch_end, expires, acquired: now, conflated: false });
-        (part.lease_low, part.seed_time) = (part.wanted(), None);
-        if part.created == Micros(0) {
-            part.created = now;
-        }
-        self.note_lease(worker, key);
-        self.due.insert((super::over(expires), key));
+        let part = self.parts.get_mut(key)?;
+        part.step(&view, Step::Skip(verdict.first));
+        // If the group's start was unknown, it is here.
+        part.step(&view, Step::Pass(verdict.first, Reason::BeforeStart));
+        let lease = Lease { worker, batch_end, expires, acquired: now, conflated: false };
+        (part.lease, part.lease_low) = (Some(lease), part.wanted());
+        self.leases.insert(key, &lease);
         self.mark_dirty(key);
         Some(QuietStatus::Claimed)
     }

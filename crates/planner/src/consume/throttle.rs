@@ -17,12 +17,9 @@ use std::sync::Arc;
 use queen_record::ids::{Micros, PartitionId, Tenant, TxHash};
 use queen_state::State;
 
-use super::{Engine, EngineGroup, PartKey, Table};
-pub(super) use scheduler::Scheduler;
-use scheduler::{KeyId, Lane};
-
-/// Ready partitions that one claim moves to their keys. The order of service is exact unless more than this arrive at once.
-const SORTED_MAX: usize = 1 << 17;
+use super::groups::PerGroup;
+use super::{EngineGroup, PartKey, Table};
+use scheduler::{KeyId, Lane, Scheduler};
 
 /// The limit that keeps a partition from being delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,29 +57,30 @@ pub struct KeyDelay {
 
 /// A group's share of the throttle.
 #[derive(Default)]
-pub(super) struct GroupThrottle {
+struct GroupThrottle {
     /// Whether the stored limits have been read.
     is_loaded: bool,
-    pub(super) scheduler: Option<Box<Scheduler>>,
+    scheduler: Option<Box<Scheduler>>,
     /// Its entry in [`Throttles::due`].
     due: Option<Micros>,
     /// Whether it is in [`Throttles::changed`].
     is_changed: bool,
     /// Its share of [`Throttles::keys`].
-    pub(super) keys: usize,
+    keys: usize,
 }
 
-/// What all limited groups share.
+/// The limits of all groups.
 #[derive(Default)]
 pub(super) struct Throttles {
     /// The time of the current plan.
-    pub(super) now: Micros,
-    pub(super) due: BTreeSet<(Micros, EngineGroup)>,
+    now: Micros,
+    groups: PerGroup<GroupThrottle>,
+    due: BTreeSet<(Micros, EngineGroup)>,
     changed: Vec<EngineGroup>,
     /// Queues whose limits a plan in flight changes.
     changing: Vec<(u64, Tenant, Arc<str>)>,
     delays: Vec<KeyDelay>,
-    pub(super) keys: usize,
+    keys: usize,
 }
 
 /// Returns the memory of a table that has lost most of its entries.
@@ -96,168 +94,144 @@ fn key_of(scheduler: &Scheduler, state: &State, id: PartitionId) -> Option<(KeyI
     Some((scheduler.key_of(state.partition_name(state.partition(id)?)), id))
 }
 
-impl Engine {
-    /// A group's scheduler for a change, and the time. [`Engine::review_throttles`] acts on the change.
+impl Throttles {
+    /// A group's scheduler for a change, and the time. [`Throttles::next_opened`] acts on the change.
     fn scheduler_mut(&mut self, group: EngineGroup) -> Option<(&mut Scheduler, Micros)> {
-        let throttle = &mut self.groups.get_mut(group.0 as usize)?.throttle;
+        let throttle = self.groups.get_mut(group);
         let scheduler = throttle.scheduler.as_deref_mut()?;
         if !std::mem::replace(&mut throttle.is_changed, true) {
-            self.throttles.changed.push(group);
+            self.changed.push(group);
         }
-        Some((scheduler, self.throttles.now))
+        Some((scheduler, self.now))
+    }
+
+    /// The same with the key of a partition.
+    fn keyed(
+        &mut self,
+        state: &State,
+        (partition, group): PartKey,
+    ) -> Option<(&mut Scheduler, (KeyId, PartitionId), Micros)> {
+        let (scheduler, now) = self.scheduler_mut(group)?;
+        let key = key_of(scheduler, state, partition)?;
+        Some((scheduler, key, now))
     }
 
     fn scheduler(&self, group: EngineGroup) -> Option<&Scheduler> {
-        self.state_of(group).throttle.scheduler.as_deref()
+        self.groups.get(group)?.scheduler.as_deref()
     }
 
-    /// Whether a group has limits or delayed keys.
-    pub fn is_limited(&self, group: EngineGroup) -> bool {
+    pub(super) fn is_limited(&self, group: EngineGroup) -> bool {
         self.scheduler(group).is_some()
     }
 
-    /// Reads a group's limits, unless that has been done.
-    pub(super) fn load_throttle(&mut self, state: &State, group: EngineGroup) {
-        if !self.state_of(group).throttle.is_loaded {
-            self.read_limits(state, group, false);
-        }
+    pub(super) fn is_loaded(&self, group: EngineGroup) -> bool {
+        self.groups.get(group).is_some_and(|throttle| throttle.is_loaded)
     }
 
-    /// With `is_needed`, the group gets a scheduler even without limits.
-    fn read_limits(&mut self, state: &State, group: EngineGroup, is_needed: bool) {
-        let ((tenant, queue, name), now) = (self.names(group), self.throttles.now);
-        let queue = state.queue(tenant, &queue);
+    /// Whether forgetting a group would lift a limit.
+    pub(super) fn remembers(&self, group: EngineGroup) -> bool {
+        self.scheduler(group).is_some_and(|it| it.remembers(self.now))
+    }
+
+    pub(super) fn key_count(&self) -> usize {
+        self.keys
+    }
+
+    /// The partitions in a ready list of this length or with the scheduler, up to as many as may be leased at once.
+    pub(super) fn ready_count(&self, group: EngineGroup, listed: usize) -> usize {
+        self.scheduler(group).map_or(listed, |it| (listed + it.ready_count()).min(it.width()))
+    }
+
+    /// Reads a group's stored limits. With `is_needed`, it gets a scheduler even without any.
+    ///
+    /// If it returns partitions, the caller offers them again and calls [`Throttles::count_lease`] for each lease of the group.
+    pub(super) fn read_limits(
+        &mut self,
+        state: &State,
+        (group, (tenant, queue, name)): (EngineGroup, (Tenant, Arc<str>, Arc<str>)),
+        is_needed: bool,
+    ) -> Option<Vec<PartitionId>> {
+        let (queue, now) = (state.queue(tenant, &queue), self.now);
         let limits = queue.and_then(|queue| state.limits(queue, &name));
         let stored = queue.into_iter().flat_map(|queue| state.key_delays(queue, &name));
         let mut delays = stored.filter(|(_, until)| *until > now).peekable();
-        let throttle = &mut self.state_of_mut(group).throttle;
-        throttle.is_loaded = true;
-        let is_new = throttle.scheduler.is_none();
-        let remembers = throttle.scheduler.as_ref().is_some_and(|it| it.remembers(now));
-        if limits.is_none() && !is_needed && !remembers && delays.peek().is_none() {
-            return self.drop_scheduler(group);
+        let is_new = !self.is_limited(group);
+        self.groups.get_mut(group).is_loaded = true;
+        if limits.is_none() && !is_needed && !self.remembers(group) && delays.peek().is_none() {
+            return (!is_new).then(|| self.drop_scheduler(group));
         }
-        throttle.scheduler.get_or_insert_default();
-        let Some((scheduler, _)) = self.scheduler_mut(group) else { return };
+        self.groups.get_mut(group).scheduler.get_or_insert_default();
+        let (scheduler, _) = self.scheduler_mut(group)?;
         let unsorted = scheduler.set_limits(limits.unwrap_or_default(), now);
         // An existing scheduler knows them, and also those in flight.
         for (key, until) in delays.take_while(|_| is_new) {
             scheduler.delay(key, until, now);
         }
-        if is_new || unsorted.is_some() {
-            self.count_leases(state, group);
-        }
-        for partition in unsorted.unwrap_or_default() {
-            self.offer((partition, group));
+        unsorted.or(is_new.then(Vec::new))
+    }
+
+    /// Returns the partitions that it had.
+    pub(super) fn drop_scheduler(&mut self, group: EngineGroup) -> Vec<PartitionId> {
+        let throttle = self.groups.get_mut(group);
+        self.keys -= std::mem::take(&mut throttle.keys);
+        throttle.due.take().map(|at| self.due.remove(&(at, group)));
+        throttle.scheduler.take().map(|mut it| it.take_partitions()).unwrap_or_default()
+    }
+
+    /// A group's number is free for another.
+    pub(super) fn forget(&mut self, group: EngineGroup) {
+        self.drop_scheduler(group);
+        self.groups.get_mut(group).is_loaded = false;
+    }
+
+    pub(super) fn count_lease(&mut self, state: &State, key: PartKey) {
+        if let Some((scheduler, key, now)) = self.keyed(state, key) {
+            scheduler.charge(key, 0, now);
         }
     }
 
-    pub(super) fn drop_scheduler(&mut self, group: EngineGroup) {
-        let throttle = &mut self.state_of_mut(group).throttle;
-        let (scheduler, due) = (throttle.scheduler.take(), throttle.due.take());
-        let keys = std::mem::take(&mut throttle.keys);
-        self.throttles.keys -= keys;
-        if let Some(at) = due {
-            self.throttles.due.remove(&(at, group));
-        }
-        for partition in scheduler.map(|mut it| it.take_partitions()).unwrap_or_default() {
-            self.offer((partition, group));
+    pub(super) fn note_change(&mut self, plan: u64, tenant: Tenant, queue: &str) {
+        self.changing.push((plan, tenant, queue.into()));
+    }
+
+    /// The queues whose limits the plans up to `plan` have changed.
+    pub(super) fn take_changes(&mut self, plan: u64) -> Vec<(u64, Tenant, Arc<str>)> {
+        self.changing.extract_if(.., |(changed, ..)| *changed <= plan).collect()
+    }
+
+    /// Queues a ready partition for pops that take any.
+    pub(super) fn offer(&mut self, state: &State, key: PartKey) {
+        if let Some((scheduler, key, now)) = self.keyed(state, key) {
+            scheduler.offer(Lane::Any, key, now);
         }
     }
 
-    fn count_leases(&mut self, state: &State, group: EngineGroup) {
-        if self.state_of(group).parts == 0 {
-            return;
-        }
-        let taken = self.parts.iter().filter(|(key, part)| key.1 == group && part.is_taken());
-        let mut taken: Vec<_> = taken.map(|(key, _)| key.0).collect();
-        taken.sort_unstable();
-        let Some((scheduler, now)) = self.scheduler_mut(group) else { return };
-        for partition in taken {
-            if let Some(key) = key_of(scheduler, state, partition) {
-                scheduler.charge(key, 0, now);
-            }
-        }
+    /// The next of those that the limits allow.
+    pub(super) fn take(&mut self, group: EngineGroup) -> Option<PartitionId> {
+        self.scheduler_mut(group).and_then(|(scheduler, now)| scheduler.take(Lane::Any, now))
     }
 
-    /// This plan changes the limits of a queue. They apply from [`Engine::limits_applied`] on.
-    pub fn limits_change(&mut self, plan: u64, tenant: Tenant, queue: &str) {
-        self.throttles.changing.push((plan, tenant, queue.into()));
-    }
-
-    /// Reads the limits that the plans up to `plan` have changed.
-    pub fn limits_applied(&mut self, state: &State, plan: u64) {
-        let applied = self.throttles.changing.extract_if(.., |(changed, ..)| *changed <= plan);
-        for (_, tenant, queue) in applied.collect::<Vec<_>>() {
-            for group in self.known_groups(tenant, &queue) {
-                self.read_limits(state, group, false);
-            }
-        }
-        self.review_throttles();
-    }
-
-    /// The next partition for a pop that takes any. `sorted` counts those that this claim has moved to their keys.
-    pub(super) fn take_ready(
-        &mut self,
-        state: &State,
-        group: EngineGroup,
-        sorted: &mut usize,
-    ) -> Option<PartitionId> {
-        while self.is_limited(group)
-            && *sorted < SORTED_MAX
-            && let Some(partition) = self.state_of_mut(group).take()
-        {
-            *sorted += 1;
-            let (scheduler, now) = self.scheduler_mut(group)?;
-            if let Some(key) = key_of(scheduler, state, partition) {
-                scheduler.offer(Lane::Any, key, now);
-            }
-            if *sorted == SORTED_MAX {
-                // No partition has this number. A waiting pop continues in the next plan.
-                self.woken.push((group, PartitionId(0)));
-            }
-        }
-        match self.scheduler_mut(group) {
-            Some((scheduler, now)) => scheduler.take(Lane::Any, now),
-            None => self.state_of_mut(group).take(),
-        }
-    }
-
-    /// Returns the partition that [`Engine::take_ready`] has just given, so that the next pop gets it first.
-    pub(super) fn return_ready(&mut self, state: &State, (partition, group): PartKey) {
-        match self.scheduler_mut(group) {
-            Some((scheduler, now)) => {
-                if let Some(key) = key_of(scheduler, state, partition) {
-                    scheduler.put_back(key, now);
-                }
-            }
-            None => self.state_of_mut(group).offer_first(partition),
+    /// Returns the partition that was taken last, so that it is also taken next.
+    pub(super) fn put_back(&mut self, state: &State, key: PartKey) {
+        if let Some((scheduler, key, now)) = self.keyed(state, key) {
+            scheduler.put_back(key, now);
         }
     }
 
     /// Counts a partition that is about to be reserved or leased, and returns how many of `messages` it may deliver.
     /// `None` if a limit refuses it.
-    pub(super) fn admit(
-        &mut self,
-        state: &State,
-        (partition, group): PartKey,
-        messages: u32,
-    ) -> Option<u32> {
-        self.load_throttle(state, group);
-        let Some((scheduler, now)) = self.scheduler_mut(group) else { return Some(messages) };
-        let key = key_of(scheduler, state, partition)?;
+    pub(super) fn admit(&mut self, state: &State, key: PartKey, messages: u32) -> Option<u32> {
+        let Some((scheduler, key, now)) = self.keyed(state, key) else { return Some(messages) };
         // Its lease may just have expired.
-        scheduler.release(partition, now);
+        scheduler.release(key.1, now);
         let messages = Some(scheduler.allowance(key.0, now)).filter(|it| *it > 0)?.min(messages);
         scheduler.charge(key, messages, now);
         Some(messages)
     }
 
     /// Queues a partition that a limit has refused to a pop that names it.
-    pub(super) fn await_turn(&mut self, state: &State, (partition, group): PartKey) {
-        if let Some((scheduler, now)) = self.scheduler_mut(group)
-            && let Some(key) = key_of(scheduler, state, partition)
-        {
+    pub(super) fn await_turn(&mut self, state: &State, key: PartKey) {
+        if let Some((scheduler, key, now)) = self.keyed(state, key) {
             scheduler.offer(Lane::Named, key, now);
         }
     }
@@ -274,19 +248,15 @@ impl Engine {
         }
     }
 
-    /// Stops counting a partition that nobody holds. Every change of a part ends with this.
-    pub(super) fn release_if_free(&mut self, key: PartKey) {
-        if self.is_limited(key.1)
-            && !self.parts.get(&key).is_some_and(super::Part::is_taken)
-            && let Some((scheduler, now)) = self.scheduler_mut(key.1)
-        {
-            scheduler.release(key.0, now);
+    /// Stops counting a partition that nobody holds.
+    pub(super) fn release(&mut self, (partition, group): PartKey) {
+        if let Some((scheduler, now)) = self.scheduler_mut(group) {
+            scheduler.release(partition, now);
         }
     }
 
-    /// The waiting pop that the limits now allow. `has_any_waiter` says whether one takes any partition.
-    pub fn next_pop(&mut self, group: EngineGroup, has_any_waiter: bool) -> Option<NextPop> {
-        match self.scheduler(group)?.next_lane(has_any_waiter, self.throttles.now)? {
+    pub(super) fn next_pop(&mut self, group: EngineGroup, has_any_waiter: bool) -> Option<NextPop> {
+        match self.scheduler(group)?.next_lane(has_any_waiter, self.now)? {
             Lane::Any => Some(NextPop::Any),
             Lane::Named => {
                 let (scheduler, now) = self.scheduler_mut(group)?;
@@ -296,80 +266,72 @@ impl Engine {
     }
 
     /// Delays the key of a partition, unless it is already delayed for longer.
-    pub(super) fn delay_key(&mut self, state: &State, (partition, group): PartKey, until: Micros) {
-        if !self.is_limited(group) {
-            self.read_limits(state, group, true);
-        }
-        if let Some((scheduler, now)) = self.scheduler_mut(group)
-            && let Some((key, _)) = key_of(scheduler, state, partition)
+    pub(super) fn delay_key(&mut self, state: &State, part: PartKey, until: Micros) {
+        if let Some((scheduler, (key, _), now)) = self.keyed(state, part)
             && scheduler.delay_of(key, now).unwrap_or(now) < until
         {
             scheduler.delay(key, until, now);
-            self.throttles.delays.push(KeyDelay { group, key, until: Some(until) });
+            self.delays.push(KeyDelay { group: part.1, key, until: Some(until) });
         }
     }
 
     /// Ends the delay of a partition's key, if it has one.
-    pub(super) fn end_key_delay(&mut self, state: &State, (partition, group): PartKey) {
-        if let Some((scheduler, now)) = self.scheduler_mut(group)
-            && let Some((key, _)) = key_of(scheduler, state, partition)
+    pub(super) fn end_key_delay(&mut self, state: &State, part: PartKey) {
+        if let Some((scheduler, (key, _), now)) = self.keyed(state, part)
             && scheduler.delay_of(key, now).is_some()
         {
             scheduler.delay(key, Micros(0), now);
-            self.throttles.delays.push(KeyDelay { group, key, until: None });
+            self.delays.push(KeyDelay { group: part.1, key, until: None });
         }
     }
 
-    /// The changes of delays since the last call, in order.
-    pub fn take_key_delays(&mut self) -> Vec<KeyDelay> {
-        std::mem::take(&mut self.throttles.delays)
+    pub(super) fn take_key_delays(&mut self) -> Vec<KeyDelay> {
+        std::mem::take(&mut self.delays)
     }
 
-    /// The limit that keeps a partition from a group.
-    pub fn throttle_of(
-        &mut self,
+    pub(super) fn throttle_of(
+        &self,
         state: &State,
-        (partition, group): (PartitionId, EngineGroup),
+        (partition, group): PartKey,
     ) -> Option<Throttle> {
-        self.load_throttle(state, group);
         let scheduler = self.scheduler(group)?;
-        scheduler.throttle_of(key_of(scheduler, state, partition)?.0, self.throttles.now)
+        scheduler.throttle_of(key_of(scheduler, state, partition)?.0, self.now)
     }
 
-    /// The keys that the schedulers of all groups have in memory.
-    pub fn limit_keys(&self) -> usize {
-        self.throttles.keys
+    pub(super) fn next_due(&self) -> Option<Micros> {
+        self.due.first().map(|(at, _)| *at)
     }
 
-    pub(super) fn fire_throttles(&mut self, now: Micros) {
-        self.throttles.now = now;
-        while let Some(&(at, group)) = self.throttles.due.first()
+    pub(super) fn fire(&mut self, now: Micros) {
+        self.now = now;
+        while let Some(&(at, group)) = self.due.first()
             && at <= now
         {
-            self.throttles.due.pop_first();
-            self.state_of_mut(group).throttle.due = None;
+            self.due.pop_first();
+            self.groups.get_mut(group).due = None;
             if let Some((scheduler, _)) = self.scheduler_mut(group) {
                 scheduler.fire(now);
             }
         }
     }
 
-    /// Wakes the groups that can be served again, and sets the timer of each group that has changed.
-    pub(super) fn review_throttles(&mut self) {
-        let now = self.throttles.now;
-        while let Some(group) = self.throttles.changed.pop() {
-            let throttle = &mut self.state_of_mut(group).throttle;
+    /// Sets the timers of the groups that have changed, until it finds one that can be served again.
+    pub(super) fn next_opened(&mut self) -> Option<EngineGroup> {
+        while let Some(group) = self.changed.pop() {
+            let throttle = self.groups.get_mut(group);
             throttle.is_changed = false;
             let Some(scheduler) = &mut throttle.scheduler else { continue };
-            let (has_opened, due) = (scheduler.has_opened(now), scheduler.next_due(now));
+            let (has_opened, due) = (scheduler.has_opened(self.now), scheduler.next_due(self.now));
             let (before, keys) = (std::mem::replace(&mut throttle.due, due), scheduler.key_count());
-            let counted = std::mem::replace(&mut throttle.keys, keys);
-            self.throttles.keys = self.throttles.keys + keys - counted;
+            self.keys = self.keys + keys - std::mem::replace(&mut throttle.keys, keys);
             if before != due {
-                before.map(|at| self.throttles.due.remove(&(at, group)));
-                self.throttles.due.extend(due.map(|at| (at, group)));
+                before.map(|at| self.due.remove(&(at, group)));
+                self.due.extend(due.map(|at| (at, group)));
             }
-            self.woken.extend(has_opened.then_some((group, PartitionId(0))));
+            if has_opened {
+                return Some(group);
+            }
         }
+        None
     }
 }

@@ -20,7 +20,6 @@ use std::sync::atomic::AtomicU64;
 
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use parking_lot::Mutex;
-pub(crate) use queen_raft_net::PIPELINE_VERSION;
 use queen_raft_net::connection;
 
 use super::auth::{Fallback, Tokens};

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 use queen_model::Entry;
+use queen_model::{Feature, Features};
 use queen_qlog::Fault;
 use queen_record::ids::{EntryIndex, Micros};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
@@ -26,7 +27,6 @@ use tokio::time::Instant;
 
 use super::cache::planned_size;
 use super::machine::{Core, Event};
-use super::network::PIPELINE_VERSION;
 use super::runtime::spawn;
 use super::store::Shared;
 use super::types::Raft;
@@ -134,7 +134,9 @@ impl Replicator for ClusterReplicator {
         }
         let Some(newest) = self.in_flight.back() else { return Duration::ZERO };
         // An older member cannot skip a failed entry that others were planned on (K2 of `skip`).
-        if self.stop_by.is_some() || self.others_read().min(self.store.catalogue) < PIPELINE_VERSION
+        if self.stop_by.is_some()
+            || !Features::of(self.others_read().min(self.store.catalogue))
+                .has(Feature::RaftPipeline)
         {
             return Duration::MAX;
         }

@@ -40,8 +40,6 @@ use super::files::FilesError;
 use super::types::{LogId, Membership, StoredMembership, Vote};
 use super::wire::{Wire, WireError, u8_of, u64_of};
 
-/// The cluster version that introduced the frames below. Kinds 32 to 47 are reserved for snapshots.
-const DELTA_VERSION: u32 = 7;
 /// The member accepts an extended request: u8 1 if it accepts a delta, else 0.
 const ACCEPT: u8 = 32;
 const KEEPALIVE: u8 = 33;

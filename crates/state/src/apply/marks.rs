@@ -47,6 +47,7 @@ impl State {
                 queue.retained_bytes -= freed;
             }
             self.drop_gaps_below(moved.id, moved.log_start);
+            self.drop_superseded_below(moved.id, moved.log_start);
             self.drop_matches_below(moved.id, moved.log_start);
             self.drop_passed_below(moved.id, moved.log_start);
             self.prune_copies(moved.id, Offset(0)..moved.log_start);

@@ -70,8 +70,10 @@ pub(super) fn candidates(
         )
     };
     let passed = |reason| {
-        let ranges =
-            state.groups_with_cursor(queue, id).flat_map(|group| state.passed(id, group.number));
+        let ranges = state.groups_with_cursor(queue, id).flat_map(|group| {
+            let ahead = state.ahead(id, group.number).into_iter().flat_map(|it| &it.settled);
+            state.passed(id, group.number).iter().chain(ahead)
+        });
         let spans = ranges
             .filter(|range| range.reason == reason)
             .map(|range| (range.first.0.cast_signed(), range.last.0.cast_signed()));
@@ -91,8 +93,10 @@ pub(super) fn candidates(
         Some(DeliveryStatus::Purged) => passed(PassReason::Purged)?,
         Some(DeliveryStatus::Dropped) => passed(PassReason::Dropped)?,
         Some(DeliveryStatus::Unknown) => passed(PassReason::Unknown)?,
-        // A message that fails a filter is skipped wherever the group's cursor is.
-        Some(_) if state.filtered_groups(queue).next().is_some() => (first, last),
+        // A message that fails a filter is skipped wherever the group's cursor is, and so is a superseded copy.
+        Some(_) if queue.groups().any(|group| group.filter().is_some() || group.conflates()) => {
+            (first, last)
+        }
         Some(_) => (first, boundary().1),
     };
     Some((from.max(first), to.min(last)))

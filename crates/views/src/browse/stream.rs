@@ -73,7 +73,7 @@ impl Stream {
     /// The stream of a partition; `None` when the state knows that nothing in it is wanted.
     pub(super) fn of(backlogs: Backlogs<'_>, queue: usize, filter: &Filter) -> Option<Self> {
         let at @ At { row, .. } = backlogs.at;
-        let oldest = super::super::oldest::known_time(row, row.log_start());
+        let oldest = row.time_of(row.log_start());
         if row.last_created < filter.from || oldest.is_none_or(|oldest| oldest >= filter.to) {
             return None;
         }

@@ -41,18 +41,28 @@ impl Proxied {
         &mut self,
         (leader, through): (usize, usize),
         (path, body): (&str, &str),
-        (read, is_applied): (&str, impl Fn(&Value) -> bool),
+        read: (&str, impl Fn(&Value) -> bool),
     ) -> Value {
+        let (status, response) =
+            self.try_across_failover((leader, through), ("POST", path, body), read);
+        assert!(status < 300, "{status} {response}");
+        serde_json::from_str(&response).unwrap()
+    }
+
+    fn try_across_failover(
+        &mut self,
+        (leader, through): (usize, usize),
+        request: (&str, &str, &str),
+        (read, is_applied): (&str, impl Fn(&Value) -> bool),
+    ) -> (u16, String) {
         let address = self.direct[through].to_string();
         std::thread::scope(|scope| {
-            let sent = scope.spawn(|| call_at(&address, "", ("POST", path, body)));
+            let sent = scope.spawn(|| call_at(&address, "", request));
             let found = || self.trio.ask_until_taken(leader, "GET", read, "");
             wait(|| is_applied(&serde_json::from_str(&found()).unwrap()), found);
             assert!(!sent.is_finished(), "the first response was not lost");
             self.trio.kill(leader);
-            let (status, response) = sent.join().unwrap();
-            assert!(status < 300, "{status} {response}");
-            serde_json::from_str(&response).unwrap()
+            sent.join().unwrap()
         })
     }
 }
@@ -133,4 +143,18 @@ fn an_ack_that_is_retried_on_the_next_leader_has_the_result_of_its_first_attempt
     );
     let fields = ["success", "dlq", "leaseReleased", "noop"].map(|name| &results[0][name]);
     assert_eq!(fields, [true, true, true, false], "{results}");
+}
+
+#[test]
+fn a_pop_that_commits_is_not_repeated_when_its_response_is_lost() {
+    let mut cluster = Proxied::start();
+    let leader = cluster.trio.leader();
+    push(&cluster.trio, leader, 1);
+    cluster.http[leader].set(Mode::DropResponsesTo("commitOnDelivery".to_owned()));
+    let (status, response) = cluster.try_across_failover(
+        (leader, (leader + 1) % 3),
+        ("GET", "/api/v1/pop/queue/q?commitOnDelivery=true&batch=1", ""),
+        ("/api/v1/resources/queues/q/depth", |found| found["pending"] == 1),
+    );
+    assert!(status >= 500, "{status} {response}");
 }

@@ -18,7 +18,7 @@ fn limits_are_changed_value_by_value() {
     for partition in ["acme/1", "acme/2", "acme/3"] {
         rig.push("calls", partition, &["1"]);
     }
-    assert_eq!(rig.cli("demand calls --group callers").printed(), "2\n");
+    assert_eq!(rig.cli("demand calls --group callers --from start").printed(), "2\n");
     rig.node.get("/api/v1/pop/queue/calls?partitions=9");
     assert!(rig.cli("lag calls").printed().contains("max_in_flight"));
     assert!(!rig.cli("limits delete calls --key acme").printed().contains("acme"));

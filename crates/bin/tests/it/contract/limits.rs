@@ -36,7 +36,9 @@ impl Rig {
 
     /// The deliverable, leased and limited partitions of group `g`.
     fn demand(&mut self) -> [u64; 3] {
-        let demand = self.client.get("/api/v1/resources/queues/q/demand?consumerGroup=g");
+        let demand = self
+            .client
+            .get("/api/v1/resources/queues/q/demand?consumerGroup=g&subscriptionMode=all");
         ["deliverablePartitions", "leasedPartitions", "limitedPartitions"]
             .map(|name| demand[name].as_u64().unwrap())
     }

@@ -6,6 +6,7 @@ use std::fmt;
 use queen_api::{GroupAck, NewMessage, PositionSet, Subscribe};
 use queen_http_core::ack_status::Report;
 use queen_http_core::error::ApiError;
+use queen_http_core::link::LinkSource;
 use queen_http_core::options::{KvLimits, SubscribeDefault};
 use queen_http_core::read::{self, Fields, Leading, List, Object, Raw, Text, unknown};
 use queen_http_core::shared::{self, ITEMS_MAX, PARTITION_DEFAULT};
@@ -44,6 +45,8 @@ pub(crate) struct Shape<'a> {
     /// The transactionId of each.
     pub(crate) ack_ids: Vec<&'a str>,
     pub(crate) items: Vec<NewMessage<'a>>,
+    /// The items that are links, by position.
+    pub(crate) links: Vec<(usize, &'a LinkSource<'a>)>,
     pub(crate) positions: Vec<PositionSet>,
     /// What each result of `operations` belongs to.
     pub(crate) order: Vec<Slot>,
@@ -103,7 +106,7 @@ impl<'a> Bundle<'a> {
         let mut ack_ids = Vec::with_capacity(ack_count);
         let mut items = Vec::with_capacity(item_count);
         let mut order = Vec::with_capacity(ack_count + item_count);
-        let shared_lease = self.shared_lease();
+        let (shared_lease, mut links) = (self.shared_lease(), Vec::new());
         for operation in &self.operations {
             match operation.kind {
                 Kind::Ack => {
@@ -114,6 +117,20 @@ impl<'a> Bundle<'a> {
                     order.push(Slot::Ack(acks.len()));
                     acks.push(ack);
                     ack_ids.push(id);
+                }
+                Kind::Link => {
+                    let (item, source) =
+                        operation.link().ok_or("queue and from are required in every link")?;
+                    order.push(Slot::Push(items.len()));
+                    if operation.transaction_id.is_some()
+                        || operation.inline.as_ref().is_some_and(|it| it.is_whole())
+                    {
+                        queen_http_core::warning::warn(
+                            "a link has the transactionId and the payload of its source: its own are ignored",
+                        );
+                    }
+                    links.push((items.len(), source));
+                    items.push(item);
                 }
                 Kind::Push => {
                     if operation.delay.is_some() {
@@ -132,7 +149,7 @@ impl<'a> Bundle<'a> {
         if order.is_empty() && positions.is_empty() && !others {
             return Err("the transaction is empty: add at least one operation".to_owned());
         }
-        Ok(Shape { acks, ack_ids, items, positions, order })
+        Ok(Shape { acks, ack_ids, items, links, positions, order })
     }
 
     /// The one lease id that the whole body names, if it is one.
@@ -228,6 +245,7 @@ enum Kind {
     #[default]
     Ack,
     Push,
+    Link,
 }
 
 #[derive(Debug, Default)]
@@ -243,12 +261,13 @@ struct Operation<'a> {
     delay: Option<ack::Delay>,
     delays_key: Option<bool>,
     items: Option<Leading<Item<'a>>>,
+    from: Option<Box<Object<LinkSource<'a>>>>,
     /// On the heap, so that the other operations are small.
     inline: Option<Box<item::PushRequestItem<'a>>>,
 }
 
 impl<'de> Fields<'de> for Operation<'de> {
-    const NAME: &'static str = "an operation of type \"ack\" or \"push\"";
+    const NAME: &'static str = "an operation of type \"ack\", \"push\" or \"link\"";
     const LIST_MAX: usize = ITEMS_MAX;
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -258,9 +277,10 @@ impl<'de> Fields<'de> for Operation<'de> {
                 self.kind = match &*text.0 {
                     "ack" => Kind::Ack,
                     "push" => Kind::Push,
+                    "link" => Kind::Link,
                     other => {
                         return Err(Error::custom(format_args!(
-                            "unknown operation type {other:?}: use \"ack\" or \"push\""
+                            "unknown operation type {other:?}: use \"ack\", \"push\" or \"link\""
                         )));
                     }
                 };
@@ -277,6 +297,7 @@ impl<'de> Fields<'de> for Operation<'de> {
             "delayMs" => self.delay = map.next_value()?,
             "delayKey" => self.delays_key = map.next_value()?,
             "items" => self.items = map.next_value()?,
+            "from" if !self.has_kind || self.kind == Kind::Link => self.from = map.next_value()?,
             _ if Report::reads(name) => self.report.field(name, map)?,
             _ => self.inline.get_or_insert_default().field(name, map)?,
         }
@@ -286,6 +307,7 @@ impl<'de> Fields<'de> for Operation<'de> {
     fn is_whole(&self) -> bool {
         match (self.kind, &self.items) {
             (Kind::Ack, _) => self.transaction_id.is_some(),
+            (Kind::Link, _) => self.link().is_some(),
             (Kind::Push, Some(items)) => items.items.last().is_none_or(Item::is_whole),
             (Kind::Push, None) => self.inline.as_ref().is_some_and(|item| item.is_whole()),
         }
@@ -331,8 +353,12 @@ impl Operation<'_> {
         match (self.kind, &self.items) {
             (Kind::Ack, _) => 0,
             (Kind::Push, Some(items)) => items.items.len(),
-            (Kind::Push, None) => 1,
+            (Kind::Push, None) | (Kind::Link, _) => 1,
         }
+    }
+
+    fn link(&self) -> Option<(NewMessage<'_>, &LinkSource<'_>)> {
+        Some((self.inline.as_ref()?.of_link()?, &self.from.as_ref()?.0))
     }
 
     fn ack(&self) -> Result<(&str, GroupAck), String> {

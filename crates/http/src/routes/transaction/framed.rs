@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use queen_api::{
-    Api, CommitRequest, FramedGroup, Pushes, Rollback, RollbackReason, TransactionAnswer,
+    Api, CommitRequest, FramedGroup, NewMessage, Pushes, Rollback, RollbackReason,
+    TransactionAnswer,
 };
 use queen_history::queues::QueueCount;
 use queen_http_core::call::Call;
@@ -14,8 +15,8 @@ use queen_record::frame::FrameReader;
 
 use super::body::{Bundle, Shape};
 use super::{
-    Results, Riders, USUAL_VALUE, json_len, key, key_refused, outgrown, rolled_back,
-    timers_json_max,
+    Results, Riders, Slot, USUAL_VALUE, checked, json_len, key, key_refused, outgrown, resolve,
+    rolled_back, timers_json_max,
 };
 use crate::binary::BinaryTransaction;
 use crate::routes::next;
@@ -36,18 +37,21 @@ pub(super) async fn transaction<A: Api>(
     let id = key::transaction_id(idempotency_key);
     let (keys, timers) = bundle.take_riders();
     let has_riders = !keys.ops.is_empty() || !timers.ops.is_empty();
-    let Shape { acks, ack_ids, positions, .. } = match shape(&bundle, &groups, has_riders)? {
-        Ok(shape) => shape,
-        Err(error) => {
-            let rollback = Rollback { reason: RollbackReason::BadRequest, error };
-            return Ok(rolled_back(&id, &rollback));
-        }
-    };
+    let Shape { acks, ack_ids, items, links, positions, order } =
+        match shape(&bundle, &groups, has_riders)? {
+            Ok(shape) => shape,
+            Err(error) => {
+                let rollback = Rollback { reason: RollbackReason::BadRequest, error };
+                return Ok(rolled_back(&id, &rollback));
+            }
+        };
     next::check_group(pop_group, acks.iter().map(|ack| &*ack.group))?;
     if let Err(error) = ack_status::check(call.api()?, call.tenant, acks.iter().map(|it| &it.item))
     {
         return Ok(rolled_back(&id, &Rollback { reason: RollbackReason::BadRequest, error }));
     }
+    let links = resolve(call, &links)?;
+    let mut items = checked(call, items, &links)?;
     let position_count = positions.len();
     let named = || {
         groups.iter().flat_map(|group| {
@@ -58,7 +62,8 @@ pub(super) async fn transaction<A: Api>(
     let bytes = if wants_counts {
         json_len(&[], std::iter::empty(), position_count)
     } else {
-        json_len(&acks, named().map(|(queue, id)| (queue, Some(id))), position_count)
+        let linked = items.iter().map(|item| (item.queue, item.transaction_id));
+        json_len(&acks, linked.chain(named().map(|(queue, id)| (queue, Some(id)))), position_count)
     };
     let bytes = bytes
         + kv::ops_json_max(&keys.ops, value_bytes_max.min(USUAL_VALUE))
@@ -67,8 +72,13 @@ pub(super) async fn transaction<A: Api>(
     let (kv, riders) = Riders::of(keys);
     let (timers, timer_names) = timers::named(timers, call.sub);
     queen_http_core::headers::check_timers(call.header_limits, &timers)?;
-    let before = acks.len();
-    let pushes = Pushes::Framed(&groups, call.sub);
+    let before = order.len();
+    let pushes = if links.is_empty() {
+        Pushes::Framed(&groups, call.sub)
+    } else {
+        items.extend(groups.iter().flat_map(|group| unframed(group, call.sub)));
+        Pushes::Items(&items)
+    };
     encryption::check_pushes(call, pushes);
     encryption::check_timers(call, &timers);
     let mut request = CommitRequest::new(call.tenant, pushes, call.request);
@@ -91,14 +101,17 @@ pub(super) async fn transaction<A: Api>(
     if wants_counts {
         results.index = acks.len() + pushes.len();
     } else {
-        for (transaction_id, done) in ack_ids.into_iter().zip(&acks) {
-            results.ack(Some(transaction_id), Some(done));
+        for slot in order {
+            match slot {
+                Slot::Ack(at) => results.ack(ack_ids.get(at).copied(), acks.get(at)),
+                Slot::Push(at) => results.push(items.get(at), pushes.get(at)),
+            }
         }
-        for ((queue, transaction_id), answer) in named().zip(&pushes) {
-            results.pushed(queue, Some(transaction_id), answer);
+        for ((queue, transaction_id), answer) in named().zip(pushes.iter().skip(links.len())) {
+            results.pushed("push", queue, Some(transaction_id), answer);
         }
     }
-    results.keys(&riders, &kv);
+    results.keys(call, &riders, &kv);
     results.timers(&timer_names, &timers);
     for at in 0..position_count {
         results.position(at);
@@ -106,6 +119,24 @@ pub(super) async fn transaction<A: Api>(
     let json =
         if wants_counts { results.finish_counted(&pushes, acks.len()) } else { results.finish() };
     Ok(error::ok_in(outgrown(call, (room, bytes), &json).await, json))
+}
+
+/// The messages of a group as items, which links can precede.
+fn unframed<'a>(
+    group: &'a FramedGroup,
+    producer_sub: Option<&'a str>,
+) -> impl Iterator<Item = NewMessage<'a>> {
+    FrameReader::new(&group.frames).filter_map(Result::ok).map(move |frame| {
+        queen_api::build!(NewMessage {
+            queue: &group.queue,
+            partition: &group.partition,
+            transaction_id: Some(frame.transaction_id),
+            payload: frame.data,
+            producer_sub: producer_sub,
+            headers: frame.headers,
+            message_id: Some(frame.id),
+        })
+    })
 }
 
 /// The head of a body; it may be empty.
@@ -120,7 +151,7 @@ pub(crate) fn shape<'b>(
     others: bool,
 ) -> Result<Result<Shape<'b>, String>, ApiError> {
     match head.shape(others || !groups.is_empty()) {
-        Ok(Shape { items, .. }) if !items.is_empty() => Err(ApiError::bad_request(
+        Ok(Shape { items, links, .. }) if items.len() > links.len() => Err(ApiError::bad_request(
             "the JSON header of a binary transaction must not contain pushes: send them as framed groups",
         )),
         shape => Ok(shape),

@@ -48,6 +48,11 @@ impl Gate {
         }
     }
 
+    /// Adds the tokens that have accrued, before the limit is replaced. Without a rate the bucket is full.
+    pub(super) fn refill(&mut self, limit: &Limit, now: Micros) {
+        (self.spent, self.at) = (bucket(limit).map_or(0.0, |it| self.spent(it, now)), now);
+    }
+
     pub(super) fn is_full(&self, limit: &Limit) -> bool {
         limit.max_in_flight.is_some_and(|max| self.in_flight >= max)
     }

@@ -6,7 +6,7 @@
 //!
 //! - S1: a key is in `turns` only while its own limits allow a delivery. Other keys therefore never wait for it.
 //! - S2: a key is forgotten once it has no partitions, no leases, no delay and a full bucket.
-//! - S3: each call takes logarithmic time, or handles a bounded number of keys. Only a change of the separator visits them all.
+//! - S3: each call takes logarithmic time, or handles a bounded number of keys. Only a change of the limits visits them all.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ const SECOND_US: i64 = 1_000_000;
 
 /// Which pops a partition is queued for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::consume) enum Lane {
+pub(super) enum Lane {
     /// Those that take any partition.
     Any,
     /// Those that name it, and that a limit has refused.
@@ -108,7 +108,7 @@ struct Taken {
 }
 
 #[derive(Default)]
-pub(in crate::consume) struct Scheduler {
+pub(super) struct Scheduler {
     limits: DeliveryLimits,
     /// What applies to the keys of `limits`, and to all others.
     named: Table<KeyId, KeyLimits>,
@@ -152,12 +152,22 @@ impl Scheduler {
         if limits == self.limits {
             return None;
         }
+        // Until now, the buckets have refilled at the old rates.
+        self.total.refill(&self.limits.total, now);
+        for (id, key) in &mut self.keys {
+            key.gate.refill(&self.named.get(id).unwrap_or(&self.unnamed).limit, now);
+        }
         let regroups = limits.separator != self.limits.separator;
         let named = limits.keys.keys().map(|name| (tx_hash(name), limits.of_key(name))).collect();
         let before = std::mem::replace(&mut self.named, named);
         self.unnamed = KeyLimits::new(limits.per_key, None, None);
         self.has_priorities = limits.keys.values().any(|key| key.priority.is_some());
         self.limits = limits;
+        let refills =
+            self.keys.iter().map(|(id, key)| key.gate.refill_time(&self.terms(*id).limit));
+        self.remembers_until = refills
+            .fold(self.remembers_until, Micros::max)
+            .max(self.total.refill_time(&self.limits.total));
         let mut changed: Vec<KeyId> = before.keys().chain(self.named.keys()).copied().collect();
         for id in &changed {
             let is_moved = before.get(id).and_then(|it| it.priority) != self.terms(*id).priority;
@@ -470,22 +480,22 @@ impl Scheduler {
     }
 
     /// Whether forgetting this scheduler would lift a limit.
-    pub(in crate::consume) fn remembers(&self, now: Micros) -> bool {
+    pub(super) fn remembers(&self, now: Micros) -> bool {
         self.remembers_until > now
     }
 
     /// The partitions that are queued for any pop.
-    pub(in crate::consume) fn ready_count(&self) -> usize {
+    pub(super) fn ready_count(&self) -> usize {
         self.lines.any.len()
     }
 
     /// The most partitions that can be leased at once.
-    pub(in crate::consume) fn width(&self) -> usize {
+    pub(super) fn width(&self) -> usize {
         self.limits.total.max_in_flight.map_or(usize::MAX, |max| max as usize)
     }
 
     /// The keys in memory.
-    pub(in crate::consume) fn key_count(&self) -> usize {
+    pub(super) fn key_count(&self) -> usize {
         self.keys.len()
     }
 }

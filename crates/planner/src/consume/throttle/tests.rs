@@ -101,6 +101,16 @@ fn a_higher_priority_goes_first_and_a_key_brings_no_debt_from_another() {
 }
 
 #[test]
+fn a_lower_rate_does_not_charge_for_tokens_that_were_refilled() {
+    let mut rig = Rig::new(limits(rate(1000.0), Limit::default(), &[]), [1000]);
+    assert_eq!(rig.lease(1000), Some((1000, 1000)));
+    rig.complete(1000);
+    rig.now.0 += SECOND;
+    rig.scheduler.set_limits(limits(rate(0.1), Limit::default(), &[]), rig.now);
+    assert_eq!(rig.lease(1000), Some((1000, 1)));
+}
+
+#[test]
 fn an_endless_supply_of_new_keys_starves_no_old_one() {
     let mut rig = Rig::new(DeliveryLimits::default(), [1000]);
     let mut served = 0;

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use parking_lot::Mutex;
 use queen_model::{Effect, Entry};
+use queen_model::{Feature, Features};
 
 use crate::cluster::files::{Files, FilesError};
 use crate::cluster::runtime::blocking;
 use crate::cluster::wire::{Wire, WireError, u8_of};
 
 /// The cluster version from which every member can prove the token.
-const PROOF_VERSION: u32 = 7;
+const PROOF_VERSION: u32 = Feature::TokenProofs.version();
 /// Holds [`PROOF_VERSION`]. The store has the cluster version too, but only from its next checkpoint on.
 const FILE: &str = "version.json";
 
@@ -49,7 +50,9 @@ pub(crate) struct Fallback {
 impl Fallback {
     /// `version` is the cluster version of the last checkpoint.
     pub(crate) fn open(files: Files, version: u32, is_empty: bool) -> Result<Self, FilesError> {
-        let stage = if version >= PROOF_VERSION || files.read::<u32>(FILE)?.is_some() {
+        let stage = if Features::of(version).has(Feature::TokenProofs)
+            || files.read::<u32>(FILE)?.is_some()
+        {
             Stage::Closed
         } else if is_empty {
             Stage::Unknown
@@ -65,7 +68,7 @@ impl Fallback {
 
     /// Closes the fallback if this committed entry raises the cluster version far enough.
     pub(crate) async fn observe(&self, entry: &Entry) {
-        let raises = |effect: &Effect| matches!(effect, Effect::CatalogueSet { version } if *version >= PROOF_VERSION);
+        let raises = |effect: &Effect| matches!(effect, Effect::CatalogueSet { version } if Features::of(*version).has(Feature::TokenProofs));
         if self.stage() != Stage::Closed && entry.effects.iter().any(raises) {
             self.advance(Stage::Closed).await;
         }

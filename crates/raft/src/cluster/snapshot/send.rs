@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::session::Session;
-use super::{ACCEPT, DELTA_VERSION, Head, Request, Snapshot, SnapshotSource, TransferError, delta};
+use super::{ACCEPT, Head, Request, Snapshot, SnapshotSource, TransferError, delta};
 use crate::cluster::link::Link;
 use crate::cluster::network::{frame, kind};
 use crate::cluster::store::Shared;
@@ -61,7 +61,11 @@ impl Sending {
         vote: Vote,
         least: Option<LogId>,
     ) -> Result<Sent, SendError> {
-        let request = Request { vote, is_extended: self.common_version(target) >= DELTA_VERSION };
+        let request = Request {
+            vote,
+            is_extended: queen_model::Features::of(self.common_version(target))
+                .has(queen_model::Feature::DeltaSnapshots),
+        };
         let mut session = Session::new(link, request.is_extended);
         let result = self.transfer(&mut session, target, request, least).await;
         match &result {

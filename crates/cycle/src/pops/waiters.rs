@@ -6,7 +6,7 @@ use std::sync::Arc;
 use queen_planner::consume::{Engine, EngineGroup};
 use queen_record::ids::PartitionId;
 
-use super::Table;
+use crate::Table;
 
 /// Where a pop waits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -4,7 +4,8 @@ use queen_planner::draft::Draft;
 use queen_planner::retention::{Dropped, Judged, Proposal, RetentionContext};
 use queen_state::State;
 
-use super::Cycle;
+use super::Upkeep;
+use crate::Context;
 
 /// What became of the proposals of one plan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,37 +44,38 @@ impl RetentionDone {
     }
 }
 
-impl Cycle {
+impl Upkeep {
     /// Takes proposals; they are judged when the plan is otherwise complete.
-    pub(super) fn propose_retention(&mut self, proposals: Vec<Proposal>) {
+    pub(crate) fn propose_retention(&mut self, proposals: Vec<Proposal>) {
         self.proposed_retention.extend(proposals);
     }
 
     /// Judges what was proposed, as much as one plan may.
-    pub(super) fn judge_retention(
+    pub(crate) fn judge_retention(
         &mut self,
+        cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
     ) -> RetentionDone {
         let mut done = RetentionDone::default();
-        let terms = self.limits.retention_terms();
+        let terms = cx.limits.retention_terms();
         // Whatever else the plan is full of: a node that is never idle must remove what is old too.
-        while done.judged < self.limits.proposals_max
+        while done.judged < cx.limits.proposals_max
             && let Some(proposal) = self.proposed_retention.pop_front()
         {
             let mut context = RetentionContext {
                 state,
-                overlay: &mut self.overlay,
-                engine: &self.engine,
+                overlay: &mut cx.overlay,
+                engine: &cx.engine,
                 terms: &terms,
-                plan: self.proposed + 1,
+                plan: cx.plans.current(),
             };
             let judged = context.judge(draft, &proposal);
             if let (Judged::Moved { messages, cause: Some(cause), .. }, Proposal::Expire(expiry)) =
                 (judged, &proposal)
                 && let Some(row) = state.partition(expiry.partition)
             {
-                self.tallies.removed(row.queue, cause, messages);
+                cx.tallies.removed(row.queue, cause, messages);
             }
             done.note(judged);
         }

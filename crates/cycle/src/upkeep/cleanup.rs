@@ -1,29 +1,35 @@
 //! Compaction and trims in the cycle. They are judged at the end of a plan, when no further claim can join it.
 
-use queen_model::{EXTENSION_VERSION, Refusal};
+use queen_model::{Feature, Refusal};
 use queen_planner::cleanup::{Compacted, CompactionStep, Trim};
 use queen_planner::draft::Draft;
 use queen_planner::retention::RetentionContext;
 use queen_state::State;
 
-use super::{Cycle, Ready, Reply};
+use super::Upkeep;
+use crate::{Context, Ready, Reply};
 
 /// A command that waits for the end of a plan.
-pub(super) enum Cleanup {
+pub(crate) enum Cleanup {
     Compact(Box<CompactionStep>, Reply<Option<Compacted>>),
     Trim(Vec<Trim>, Reply<()>),
 }
 
-impl Cycle {
-    pub(super) fn judge_cleanups(&mut self, state: &State, draft: &mut Draft<'_>) {
+impl Upkeep {
+    pub(crate) fn judge_cleanups(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        draft: &mut Draft<'_>,
+    ) {
         // A waiting proposal of retention has measured bytes that compaction would free a second time.
         if !self.proposed_retention.is_empty() {
             return;
         }
-        let (terms, plan) = (self.limits.retention_terms(), self.proposed + 1);
-        let is_supported = self.cluster_version(state) >= EXTENSION_VERSION;
+        let (terms, plan) = (cx.limits.retention_terms(), cx.plans.current());
+        let is_supported = cx.features.has(Feature::Cleanup);
         for cleanup in std::mem::take(&mut self.cleanups) {
-            let (overlay, engine) = (&mut self.overlay, &self.engine);
+            let (overlay, engine) = (&mut cx.overlay, &cx.engine);
             let mut context = RetentionContext { state, overlay, engine, terms: &terms, plan };
             let answer: Box<dyn FnOnce() + Send> = match cleanup {
                 Cleanup::Compact(step, reply) => {
@@ -41,7 +47,7 @@ impl Cycle {
                     Box::new(move || drop(reply.send(Err(Refusal::BadRequest(text.into()).into()))))
                 }
             };
-            self.after_this(Ready::Done(answer));
+            cx.plans.after_this(Ready::Done(answer));
         }
     }
 }

@@ -1,0 +1,162 @@
+//! Prepares the pushes of a transaction or a cycle. A link among them becomes a copy of the stored message that it names.
+//!
+//! The source is read before the transaction is planned. A message never changes, so it does not matter if it is removed between the two.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use queen_api::{
+    CallError, FetchEntry, FetchRequest, Link, NewMessage, Pushes, Reads, Rollback, RollbackReason,
+    StoredMessage,
+};
+use queen_cycle::PreparedTransaction;
+use queen_record::headers::{Headers, HeadersBuilder};
+use queen_record::ids::Tenant;
+
+use super::Broker;
+use super::handed::{Handed, hand_over};
+
+/// Links to messages this close to each other share a read of up to so many bytes.
+const NEAR_OFFSETS: u64 = 64;
+const READ_BYTES: u64 = 256 << 10;
+/// The copies of one transaction. The size of its request says nothing about them.
+const LINKED_BYTES_MAX: usize = 32 << 20;
+
+/// Queue, partition and offset.
+type Source<'a> = (&'a str, &'a str, u64);
+
+fn source_of(link: &Link) -> Option<Source<'_>> {
+    link.source.as_ref().map(|(queue, partition)| (&**queue, &**partition, link.offset.0))
+}
+
+/// The headers of a message, overridden by those of the item that links it.
+fn merged(
+    item: &NewMessage<'_>,
+    link: &Link,
+    message: &StoredMessage,
+) -> Result<Headers, Rollback> {
+    if item.headers.is_empty() {
+        return Ok(message.headers.clone());
+    }
+    let mut builder = HeadersBuilder::new(link.header_limits);
+    let kept = message.headers.block().iter().filter(|(name, _)| item.headers.get(name).is_none());
+    for (name, value) in kept.chain(item.headers.iter()) {
+        let invalid = |error| Rollback {
+            reason: RollbackReason::BadRequest,
+            error: format!("the headers of a link and its source: {error}"),
+        };
+        builder.add(name, value).map_err(invalid)?;
+    }
+    Ok(builder.finish())
+}
+
+impl Broker {
+    /// A transaction with these pushes. `Handed::parts` is empty, because the transaction has them.
+    pub(super) async fn prepare_transaction(
+        &self,
+        tenant: Tenant,
+        pushes: Pushes<'_>,
+        deadline: Duration,
+    ) -> Result<(PreparedTransaction, Handed), CallError> {
+        match pushes {
+            Pushes::Items(items) if items.iter().any(|item| item.link.is_some()) => {
+                Box::pin(self.prepare_links(tenant, items, deadline)).await
+            }
+            _ => self.prepare_plain(tenant, pushes, deadline).await,
+        }
+    }
+
+    async fn prepare_plain(
+        &self,
+        tenant: Tenant,
+        pushes: Pushes<'_>,
+        deadline: Duration,
+    ) -> Result<(PreparedTransaction, Handed), CallError> {
+        if pushes.has_headers() {
+            Box::pin(self.require_headers(deadline)).await?;
+        }
+        let mut handed = hand_over(self.prepare(tenant, pushes)?);
+        Ok((PreparedTransaction::new(tenant, std::mem::take(&mut handed.parts)), handed))
+    }
+
+    async fn prepare_links<'a>(
+        &self,
+        tenant: Tenant,
+        items: &[NewMessage<'a>],
+        deadline: Duration,
+    ) -> Result<(PreparedTransaction, Handed), CallError> {
+        let sources = self.read_sources(tenant, items).await?;
+        let copy = |item: &NewMessage<'a>| {
+            let Some(link) = item.link else { return Ok(None) };
+            let sources = sources.as_ref().map_err(Rollback::clone)?;
+            match source_of(link).and_then(|source| sources.get(&source)) {
+                Some(message) if message.transaction_id == link.transaction_id => {
+                    Ok(Some((message, merged(item, link, message)?)))
+                }
+                other => Err(Rollback::of_link(link, other.is_some())),
+            }
+        };
+        let copies: Result<Vec<_>, Rollback> = items.iter().map(copy).collect();
+        let mut resolved = items.to_vec();
+        for (item, copy) in resolved.iter_mut().zip(copies.iter().flatten()) {
+            if let Some((message, headers)) = copy {
+                (item.message_id, item.trace_id) = (Some(message.id), message.trace_id);
+                (item.payload, item.headers) = (&message.data, headers.block());
+            }
+        }
+        let (mut transaction, handed) =
+            self.prepare_plain(tenant, Pushes::Items(&resolved), deadline).await?;
+        let links = items.iter().zip(&handed.places).filter(|(item, _)| item.link.is_some());
+        transaction.links = links.map(|(_, place)| *place).collect();
+        transaction.links.sort_unstable();
+        // It is still planned, because it may repeat a transaction that committed while its sources existed.
+        transaction.rollback = copies.err();
+        Ok((transaction, handed))
+    }
+
+    /// The linked messages. The inner error rolls the transaction back.
+    async fn read_sources<'a>(
+        &self,
+        tenant: Tenant,
+        items: &[NewMessage<'a>],
+    ) -> Result<Result<BTreeMap<Source<'a>, StoredMessage>, Rollback>, CallError> {
+        let mut wanted: BTreeMap<Source<'a>, usize> = BTreeMap::new();
+        for source in items.iter().filter_map(|item| source_of(item.link?)) {
+            *wanted.entry(source).or_default() += 1;
+        }
+        let (mut found, mut bytes, max) = (BTreeMap::new(), 0, LINKED_BYTES_MAX);
+        while let Some((&first @ (queue, partition, offset), _)) = wanted.first_key_value() {
+            let near =
+                wanted.range(first..=(queue, partition, offset.saturating_add(NEAR_OFFSETS)));
+            let bytes_max = if near.count() > 1 { READ_BYTES } else { 1 };
+            let entries = vec![FetchEntry {
+                queue: queue.to_owned(),
+                partition: partition.to_owned(),
+                offset,
+                bytes_max,
+            }];
+            let request =
+                FetchRequest { tenant, entries, bytes_max, wait: Duration::ZERO, bytes_min: 0 };
+            let fetched = self.fetch_messages(request).await?.pop().unwrap_or_default();
+            for message in fetched.messages {
+                let source = (queue, partition, message.offset.0);
+                let Some(copies) = wanted.remove(&source) else { continue };
+                bytes += copies * (message.data.len() + message.headers.block().as_bytes().len());
+                found.insert(source, message);
+            }
+            if bytes > max {
+                let error =
+                    format!("transaction rolled back: its links copy more than {max} bytes");
+                return Ok(Err(Rollback { reason: RollbackReason::TooLarge, error }));
+            }
+            if wanted.contains_key(&first) {
+                let link = items
+                    .iter()
+                    .filter_map(|item| item.link)
+                    .find(|link| source_of(link) == Some(first));
+                return Ok(link.map_or(Ok(found), |link| Err(Rollback::of_link(link, false))));
+            }
+        }
+        Ok(Ok(found))
+    }
+}

@@ -1,0 +1,55 @@
+//! Checks and prepares a transaction before it reaches the core thread.
+
+use std::time::Duration;
+
+use queen_api::{CallError, CommitRequest, TransactionAnswer};
+use queen_cycle::{Command, PartAnswer, TransactionOutcome};
+
+use super::handed::{Handed, push_answer};
+use super::{Broker, KEYS_SHARE, ROW_COPIES, growth, sum_of};
+
+impl Broker {
+    pub(super) async fn commit_transaction(
+        &self,
+        request: CommitRequest<'_>,
+        deadline: Duration,
+    ) -> Result<TransactionAnswer, CallError> {
+        let idempotency =
+            request.idempotency_key.map(|key| (key, self.shared.memory.share(KEYS_SHARE)));
+        let positions_may_pass_end = request.positions_may_pass_end;
+        let CommitRequest {
+            tenant, acks, pushes, positions, kv, mut timers, request, step, ..
+        } = request;
+        self.throttle_failures(&acks, |ack| ack.item.status).await;
+        let request = self.shared_request(request);
+        self.check_growth(sum_of(kv.iter().map(growth)))?;
+        self.check_growth(sum_of(
+            positions
+                .iter()
+                .map(|set| Some(ROW_COPIES * set.note.as_ref()?.len()).filter(|n| *n > 0)),
+        ))?;
+        self.prepare_timers(tenant, &mut timers)?;
+        let (mut transaction, Handed { minted, places, .. }) =
+            self.prepare_transaction(tenant, pushes, deadline).await?;
+        (transaction.acks, transaction.positions) = (acks, positions);
+        (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
+        (transaction.idempotency, transaction.step) = (idempotency, step);
+        transaction.positions_may_pass_end = positions_may_pass_end;
+        let command = |reply| Command::Commit(Box::new(transaction), reply);
+        let outcome = self.shared.call(deadline, command).await?;
+        Ok(match outcome {
+            TransactionOutcome::Committed { acks, parts, kv, timers, .. } => {
+                let parts: Vec<PartAnswer> = parts.into_iter().map(Ok).collect();
+                let answer = |place: &(u32, u32)| push_answer(*place, &minted, &parts);
+                let pushes = places.iter().map(answer).collect();
+                TransactionAnswer::Committed { acks, pushes, kv, timers }
+            }
+            TransactionOutcome::KeyRefused(refused) => TransactionAnswer::KeyRefused(refused),
+            TransactionOutcome::RolledBack(rollback)
+            | TransactionOutcome::Duplicate(rollback, _) => TransactionAnswer::RolledBack(rollback),
+            TransactionOutcome::LetterGone | TransactionOutcome::NotThere(_) => {
+                unreachable!("no dead letter and no cycle goes with it")
+            }
+        })
+    }
+}

@@ -1,0 +1,189 @@
+//! What every command is planned against: the applied state plus the plans in flight.
+
+use std::sync::Arc;
+
+use queen_model::{
+    DeliveryEffect, Effect, Entry, ExtensionEffect, Features, Flags, TransactionEffect,
+};
+use queen_planner::consume::Engine;
+use queen_planner::ephemeral::EphemeralOverlay;
+use queen_planner::kv::KvOverlay;
+use queen_planner::overlay::{Overlay, QueueView};
+use queen_planner::push::{IdOrder, PushContext};
+use queen_planner::stream::QueryOverlay;
+use queen_record::ids::{PartitionId, Tenant};
+use queen_state::State;
+
+use super::filters::Scans;
+use super::hashes::Hashes;
+use super::lookups::Lookups;
+use super::open_transactions::OpenTransactions;
+use super::pipeline::Plans;
+use super::replay::MarkedCopies;
+use super::requests::Requests;
+use super::retries::LogRate;
+use super::timers::Timers;
+use super::{Budgets, CycleLimits, Tallies};
+
+/// Each field is a setting, or a type whose state only its own module can reach. None knows a pending request.
+pub(super) struct Context {
+    pub(super) limits: CycleLimits,
+    pub(super) budgets: Budgets,
+    /// What the current plan may write.
+    pub(super) features: Features,
+    /// The switches as this plan leaves them.
+    pub(super) flags: Flags,
+    /// Whether the disk is full. No timer fires then, and no dead letter is filed.
+    pub(super) is_full: bool,
+
+    pub(super) plans: Plans,
+    pub(super) lookups: Lookups,
+    pub(super) requests: Requests,
+    pub(super) tallies: Arc<Tallies>,
+    pub(super) log_rate: LogRate,
+
+    pub(super) overlay: Overlay,
+    pub(super) engine: Engine,
+    pub(super) hashes: Hashes,
+    pub(super) scans: Scans,
+    pub(super) marked_copies: MarkedCopies,
+    pub(super) open_transactions: OpenTransactions,
+    pub(super) kv: KvOverlay,
+    pub(super) timers: Timers,
+    pub(super) queries: QueryOverlay,
+    pub(super) ephemeral: EphemeralOverlay,
+    order: IdOrder,
+}
+
+impl Context {
+    pub(super) fn new(state: &State, hashes: Hashes, limits: CycleLimits) -> Self {
+        Self {
+            limits,
+            budgets: Budgets::default(),
+            features: Features::default(),
+            flags: state.flags(),
+            is_full: false,
+            plans: Plans::new(state, false),
+            lookups: Lookups::default(),
+            requests: Requests::default(),
+            tallies: Arc::default(),
+            log_rate: LogRate::default(),
+            overlay: Overlay::default(),
+            engine: Engine::new(state).with_limits(limits.planning),
+            hashes,
+            scans: Scans::new(state),
+            marked_copies: MarkedCopies::default(),
+            open_transactions: OpenTransactions::new(state),
+            kv: KvOverlay::default(),
+            timers: Timers::new(state),
+            queries: QueryOverlay::default(),
+            ephemeral: EphemeralOverlay::default(),
+            order: IdOrder::new(state.last_time()),
+        }
+    }
+
+    /// Forgets the plans in flight, which may not have committed.
+    pub(super) fn after_role_change(&mut self, state: &State) -> Self {
+        let hashes = self.hashes.after_role_change(&mut self.overlay, self.plans.applied());
+        self.requests.begin_anew();
+        Self {
+            budgets: self.budgets,
+            plans: Plans::new(state, self.plans.confirms_leadership()),
+            lookups: self.lookups.after_role_change(),
+            requests: std::mem::take(&mut self.requests),
+            tallies: self.tallies.clone(),
+            scans: self.scans.begin(state),
+            ..Self::new(state, hashes, self.limits)
+        }
+    }
+
+    /// Later plans do not deliver the messages that the last proposed entry removes.
+    pub(super) fn proposed(&mut self, entry: &Entry) {
+        let plan = self.plans.proposed();
+        for effect in &entry.effects {
+            match effect {
+                Effect::Delivery(DeliveryEffect::Extension(ExtensionEffect::Compaction(step))) => {
+                    step.removed
+                        .last()
+                        .inspect(|last| self.engine.begin_removal(plan, step.id, last.end));
+                }
+                Effect::Watermark(marks) => {
+                    self.engine.raise_log_start(plan, marks.id, marks.log_start);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// The entry of a plan is applied to `state`.
+    pub(super) fn applied(&mut self, state: &State, plan: u64, entry: &Entry) {
+        self.plans.set_applied(plan);
+        self.engine.applied(plan);
+        self.engine.limits_applied(state, plan);
+        self.overlay.retire(plan);
+        self.kv.retire(plan);
+        self.timers.applied(state, plan);
+        self.queries.retire(plan);
+        self.ephemeral.retire(plan);
+        self.marked_copies.applied(plan);
+        self.open_transactions.applied(state, plan);
+        self.requests.applied(entry);
+        self.hashes.retire(&mut self.overlay, plan);
+        self.scans.applied(state, entry);
+        for effect in &entry.effects {
+            match effect {
+                Effect::Append(append) => self.engine.appended(state, append.id),
+                Effect::Watermark(marks) => self.engine.messages_removed(state, marks.id),
+                Effect::Delivery(DeliveryEffect::Extension(effect)) => match effect {
+                    ExtensionEffect::Pause { tenant, queue, since: None, .. } => {
+                        self.engine.resumed(*tenant, queue);
+                    }
+                    ExtensionEffect::Compaction(step) => self.engine.appended(state, step.id),
+                    ExtensionEffect::Evaluated(result) => self.engine.appended(state, result.id),
+                    ExtensionEffect::Transaction(_, TransactionEffect::End { partitions, .. }) => {
+                        for id in partitions {
+                            self.engine.appended(state, *id);
+                        }
+                    }
+                    _ => {}
+                },
+                _ => {}
+            }
+        }
+    }
+
+    /// The queue of a tenant's partition, unless it is gone or going.
+    pub(super) fn queue_of_partition<'s>(
+        &self,
+        state: &'s State,
+        tenant: Tenant,
+        partition: PartitionId,
+    ) -> Option<(&'s str, QueueView)> {
+        let row = state.partition(partition)?;
+        if self.overlay.is_partition_gone(partition) {
+            return None;
+        }
+        let queue = state.queue_by_number(row.queue).filter(|queue| queue.tenant == tenant)?;
+        let view = self.overlay.queue(state, tenant, &queue.name)?;
+        // One of the same name that was made since does not have this partition.
+        (!view.in_flight).then_some((&*queue.name, view))
+    }
+
+    pub(super) fn push_context<'a>(&'a mut self, state: &'a State) -> PushContext<'a> {
+        PushContext {
+            state,
+            overlay: &mut self.overlay,
+            filter: self.hashes.filter(),
+            order: &mut self.order,
+            limits: &self.limits.planning,
+            plan: self.plans.current(),
+        }
+    }
+
+    /// A push is decided: hashes that were kept for its question may leave the overlay.
+    pub(super) fn decided(&mut self, asked_at: Option<u64>) {
+        if let Some(asked_at) = asked_at {
+            self.hashes.answered(asked_at, &mut self.overlay, self.plans.applied());
+        }
+    }
+}

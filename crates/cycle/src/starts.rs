@@ -1,0 +1,136 @@
+//! Commands that use a cursor without a lease. A group that starts at a time has no cursor in a partition that it has not read,
+//! and only the log knows the offset of that time. Such a command waits until the log has said it.
+
+use std::collections::BTreeSet;
+
+use queen_api::Ack;
+use queen_lookup::{ClaimAnswer, ClaimLookup, ClaimRoom, Lookup, Weight};
+use queen_planner::consume::Claim;
+use queen_record::ids::{PartitionId, Tenant};
+use queen_state::State;
+
+use super::{Command, Context, Table};
+
+/// Sets the tickets of these lookups apart from the tokens of pops, which share the field.
+const TICKET_BIT: u64 = 1 << 63;
+
+/// A read for the start of the named group.
+type Probe = (String, Claim);
+
+/// The commands that wait, by ticket.
+#[derive(Default)]
+pub(super) struct Starts(Table<u64, (Command, Vec<Probe>)>);
+
+fn without_lease<'a>(group: &'a str, ack: &Ack) -> Option<(PartitionId, &'a str)> {
+    Some((ack.partition_id.filter(|_| ack.lease.is_none())?, group))
+}
+
+fn probes<'a>(
+    cx: &mut Context,
+    state: &State,
+    tenant: Tenant,
+    cursors: impl Iterator<Item = (PartitionId, &'a str)>,
+) -> Vec<Probe> {
+    let probe = |(id, name): (PartitionId, &str)| {
+        let (queue, _) = cx.queue_of_partition(state, tenant, id)?;
+        state.queue(tenant, queue)?.group(name)?.start_time()?;
+        let key = (id, cx.engine.group(tenant, queue, name));
+        Some((name.to_owned(), cx.engine.probe_start(state, key)?))
+    };
+    cursors.collect::<BTreeSet<_>>().into_iter().filter_map(probe).collect()
+}
+
+fn probes_of(cx: &mut Context, state: &State, command: &Command) -> Option<Vec<Probe>> {
+    Some(match command {
+        Command::Acknowledge(acks, _) => probes(
+            cx,
+            state,
+            acks.tenant,
+            acks.items.iter().filter_map(|it| without_lease(&acks.group, it)),
+        ),
+        Command::Commit(transaction, _) => {
+            let cursors =
+                transaction.acks.iter().filter_map(|it| without_lease(&it.group, &it.item));
+            probes(cx, state, transaction.tenant, cursors)
+        }
+        Command::Unblock(request, _) => {
+            let name = &request.cursor;
+            let id =
+                state.partition_named(state.queue(name.tenant, &name.queue)?, &name.partition)?;
+            probes(cx, state, name.tenant, std::iter::once((id, &*name.group)))
+        }
+        Command::Claim(request, _) => {
+            let query = state.query(request.query)?;
+            let group =
+                request.group.clone().unwrap_or_else(|| super::streams::group_of(query.name));
+            probes(cx, state, request.tenant, request.partitions.iter().map(|id| (*id, &*group)))
+        }
+        _ => return None,
+    })
+}
+
+impl Starts {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn contains(&self, ticket: u64) -> bool {
+        self.0.contains_key(&ticket)
+    }
+
+    /// Returns the command if it need not wait.
+    pub(super) fn admit(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        command: Command,
+    ) -> Option<Command> {
+        let Some(probes) = probes_of(cx, state, &command).filter(|it| !it.is_empty()) else {
+            return Some(command);
+        };
+        let lookup = |(at, (_, claim)): (usize, &Probe)| ClaimLookup {
+            at,
+            claim: *claim,
+            sealed: false,
+            weight: Weight::Stored,
+        };
+        let (claims, ticket) =
+            (probes.iter().enumerate().map(lookup).collect(), cx.lookups.ticket() | TICKET_BIT);
+        cx.lookups.push(Lookup::Claims {
+            pop: ticket,
+            claims,
+            room: ClaimRoom::new(u64::MAX, probes.len()),
+        });
+        self.0.insert(ticket, (command, probes));
+        None
+    }
+
+    /// Stores the starts that were found, and returns the command. It settles nothing where the log could not be read.
+    pub(super) fn found(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        ticket: u64,
+        reads: Vec<(usize, ClaimAnswer)>,
+    ) -> Option<Command> {
+        let (command, probes) = self.0.remove(&ticket)?;
+        for (at, read) in reads {
+            let Some(((name, probe), read)) = probes.get(at).zip(read) else { continue };
+            let queue =
+                state.partition(probe.partition).and_then(|row| state.queue_by_number(row.queue));
+            let Some(queue) = queue
+                .filter(|it| cx.queue_of_partition(state, it.tenant, probe.partition).is_some())
+            else {
+                continue;
+            };
+            match read {
+                Ok(read) => {
+                    let group = cx.engine.group(queue.tenant, &queue.name, name);
+                    cx.engine.start_found(state, group, probe, read.delivered.first);
+                }
+                Err(error) => drop(cx.lookups.failed(&error)),
+            }
+        }
+        Some(command)
+    }
+}

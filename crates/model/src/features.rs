@@ -1,0 +1,125 @@
+//! What each cluster version adds. A cluster uses a feature only once every member can read what it writes.
+
+use crate::Refusal;
+
+/// Something that members of earlier releases cannot read, or would not obey.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Feature {
+    /// Retry options of queues, retry state of cursors, and messages for one group.
+    Retries,
+    /// Tokens with grants.
+    Grants,
+    /// Standby clusters, and skipped key versions.
+    Standby,
+    /// Locks that outlast a step of the clock.
+    LockExtension,
+    /// Several entries in flight between members.
+    RaftPipeline,
+    /// Proofs in place of the Raft token.
+    TokenProofs,
+    /// Snapshots without the records that a member has.
+    DeltaSnapshots,
+
+    /// The failures, lease holder and passed ranges of a cursor, and the metadata and copies of dead letters.
+    DeliveryDetails,
+    /// Pauses.
+    Pauses,
+    /// Delivery limits and the delays of keys.
+    Limits,
+    /// Filtered groups.
+    Filters,
+    /// Message headers.
+    Headers,
+    /// Queue presets.
+    Presets,
+    /// Compaction, size limits and the deletion of records.
+    Cleanup,
+    /// Transactions that stay open over several entries.
+    OpenTransactions,
+    /// Timers with a schedule or headers.
+    TimerOptions,
+    /// The `idempotencyKey` of a transaction.
+    IdempotencyKeys,
+    /// The results of acks in entries.
+    AckOutcomes,
+    /// Effects that are stored in runs.
+    EffectRuns,
+    /// Notes about the standby link in entries.
+    LinkNotes,
+    /// The rows that remember deleted encrypted queues.
+    EncryptionMarks,
+    /// The fields of HTTP requests that earlier leaders would ignore.
+    RequestFields,
+    /// Kafka's stored groups, leader epochs and forwarded requests.
+    KafkaState,
+
+    /// What a cursor knows about the messages ahead of it.
+    Lookahead,
+    /// Replayed copies that conflating groups skip.
+    SupersededCopies,
+    /// A seek that evaluates messages again, with the group's current filter.
+    Refiltering,
+    /// Cron expressions with a step after a single number.
+    OpenSteps,
+}
+
+impl Feature {
+    /// The first cluster version that has it.
+    pub const fn version(self) -> u32 {
+        match self {
+            Self::Retries
+            | Self::Grants
+            | Self::Standby
+            | Self::LockExtension
+            | Self::RaftPipeline
+            | Self::TokenProofs
+            | Self::DeltaSnapshots => 7,
+            Self::DeliveryDetails
+            | Self::Pauses
+            | Self::Limits
+            | Self::Filters
+            | Self::Headers
+            | Self::Presets
+            | Self::Cleanup
+            | Self::OpenTransactions
+            | Self::TimerOptions
+            | Self::IdempotencyKeys
+            | Self::AckOutcomes
+            | Self::EffectRuns
+            | Self::LinkNotes
+            | Self::EncryptionMarks
+            | Self::RequestFields
+            | Self::KafkaState => 8,
+            Self::Lookahead | Self::SupersededCopies | Self::Refiltering | Self::OpenSteps => 9,
+        }
+    }
+}
+
+/// The features of one cluster version.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Features(u32);
+
+impl Features {
+    /// Those of a cluster version.
+    pub const fn of(version: u32) -> Self {
+        Self(version)
+    }
+
+    /// Whether the cluster may use a feature.
+    pub const fn has(self, feature: Feature) -> bool {
+        self.0 >= feature.version()
+    }
+
+    /// `what` names the part of a request that needs the feature.
+    ///
+    /// # Errors
+    /// The cluster may not use it yet. The code is `cluster_version`.
+    pub fn require(self, feature: Feature, what: &str) -> Result<(), Refusal> {
+        if self.has(feature) {
+            Ok(())
+        } else {
+            Err(Refusal::needs_version(what, feature.version()))
+        }
+    }
+}

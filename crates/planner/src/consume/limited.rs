@@ -1,0 +1,144 @@
+//! Connects the delivery limits of `throttle.rs` with the ready lists and the parts.
+
+use queen_record::ids::{Micros, PartitionId, Tenant};
+use queen_state::State;
+
+use super::groups::ANY;
+use super::{Engine, EngineGroup, KeyDelay, NextPop, PartKey, Throttle};
+
+/// Ready partitions that one claim moves to their keys. The order of service is exact unless more than this arrive at once.
+const SORTED_MAX: usize = 1 << 17;
+
+impl Engine {
+    /// Whether a group has limits or delayed keys.
+    pub fn is_limited(&self, group: EngineGroup) -> bool {
+        self.throttles.is_limited(group)
+    }
+
+    /// Reads a group's limits, unless that has been done.
+    pub(super) fn load_throttle(&mut self, state: &State, group: EngineGroup) {
+        if !self.throttles.is_loaded(group) {
+            self.read_limits(state, group, false);
+        }
+    }
+
+    fn read_limits(&mut self, state: &State, group: EngineGroup, is_needed: bool) {
+        let Some(unsorted) =
+            self.throttles.read_limits(state, (group, self.names(group)), is_needed)
+        else {
+            return;
+        };
+        let mut taken: Vec<_> = self.parts.taken(group).collect();
+        taken.sort_unstable();
+        for key in taken {
+            self.throttles.count_lease(state, key);
+        }
+        for partition in unsorted {
+            self.offer((partition, group));
+        }
+    }
+
+    pub(super) fn drop_scheduler(&mut self, group: EngineGroup) {
+        for partition in self.throttles.drop_scheduler(group) {
+            self.offer((partition, group));
+        }
+    }
+
+    /// This plan changes the limits of a queue. They apply from [`Engine::limits_applied`] on.
+    pub fn limits_change(&mut self, plan: u64, tenant: Tenant, queue: &str) {
+        self.throttles.note_change(plan, tenant, queue);
+    }
+
+    /// Reads the limits that the plans up to `plan` have changed.
+    pub fn limits_applied(&mut self, state: &State, plan: u64) {
+        for (_, tenant, queue) in self.throttles.take_changes(plan) {
+            for group in self.groups.of_queue(tenant, &queue).to_vec() {
+                self.read_limits(state, group, false);
+            }
+        }
+        self.review_throttles();
+    }
+
+    /// The next partition for a pop that takes any. `sorted` counts those that this claim has moved to their keys.
+    pub(super) fn take_ready(
+        &mut self,
+        state: &State,
+        group: EngineGroup,
+        sorted: &mut usize,
+    ) -> Option<PartitionId> {
+        if !self.is_limited(group) {
+            return self.groups.get_mut(group).take();
+        }
+        while *sorted < SORTED_MAX
+            && let Some(partition) = self.groups.get_mut(group).take()
+        {
+            *sorted += 1;
+            self.throttles.offer(state, (partition, group));
+            if *sorted == SORTED_MAX {
+                self.cut_short(group);
+            }
+        }
+        self.throttles.take(group)
+    }
+
+    /// Returns the partition that [`Engine::take_ready`] has just given, so that the next pop gets it first.
+    pub(super) fn return_ready(&mut self, state: &State, key: PartKey) {
+        if self.is_limited(key.1) {
+            self.throttles.put_back(state, key);
+        } else {
+            self.groups.get_mut(key.1).offer_first(key.0);
+        }
+    }
+
+    /// How many of `messages` a partition that is about to be reserved or leased may deliver; `None` if a limit refuses it.
+    pub(super) fn admit(&mut self, state: &State, key: PartKey, messages: u32) -> Option<u32> {
+        self.load_throttle(state, key.1);
+        self.throttles.admit(state, key, messages)
+    }
+
+    /// Stops counting a partition that nobody holds. Every change of a part ends with this.
+    pub(super) fn release_if_free(&mut self, key: PartKey) {
+        if self.is_limited(key.1) && !self.parts.is_taken(key) {
+            self.throttles.release(key);
+        }
+    }
+
+    /// The waiting pop that the limits now allow. `has_any_waiter` says whether one takes any partition.
+    pub fn next_pop(&mut self, group: EngineGroup, has_any_waiter: bool) -> Option<NextPop> {
+        self.throttles.next_pop(group, has_any_waiter)
+    }
+
+    pub(super) fn delay_key(&mut self, state: &State, key: PartKey, until: Micros) {
+        if !self.is_limited(key.1) {
+            self.read_limits(state, key.1, true);
+        }
+        self.throttles.delay_key(state, key, until);
+    }
+
+    /// The changes of delays since the last call, in order.
+    pub fn take_key_delays(&mut self) -> Vec<KeyDelay> {
+        self.throttles.take_key_delays()
+    }
+
+    /// The limit that keeps a partition from a group.
+    pub fn throttle_of(
+        &mut self,
+        state: &State,
+        (partition, group): (PartitionId, EngineGroup),
+    ) -> Option<Throttle> {
+        self.load_throttle(state, group);
+        self.throttles.throttle_of(state, (partition, group))
+    }
+
+    /// The keys that the schedulers of all groups have in memory.
+    pub fn limit_keys(&self) -> usize {
+        self.throttles.key_count()
+    }
+
+    /// Wakes the groups that can be served again.
+    pub(super) fn review_throttles(&mut self) {
+        while let Some(group) = self.throttles.next_opened() {
+            self.groups.wake((ANY, group));
+        }
+    }
+}

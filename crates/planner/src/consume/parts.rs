@@ -1,0 +1,181 @@
+//! The parts that are in memory, and which of their rows are still to be written or applied (E3).
+
+use std::collections::VecDeque;
+
+use hashbrown::hash_map::Entry;
+use queen_model::Features;
+
+use super::groups::{GroupSet, Groups, PerGroup};
+use super::part::Part;
+use super::{EngineGroup, PartKey, Table};
+use crate::draft::Draft;
+
+struct Slot {
+    part: Part,
+    is_dirty: bool,
+    rows_in_flight: u32,
+}
+
+#[derive(Default)]
+pub(super) struct Parts {
+    slots: Table<PartKey, Slot>,
+    counts: PerGroup<usize>,
+    dirty: Vec<PartKey>,
+    in_flight: VecDeque<(u64, Vec<PartKey>)>,
+    /// Groups whose stored cursors a plan in flight deletes.
+    deleted_groups: Table<EngineGroup, u64>,
+    /// The same for single cursors.
+    deleted: Table<PartKey, u64>,
+}
+
+impl Parts {
+    pub(super) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    pub(super) fn has_any(&self, group: EngineGroup) -> bool {
+        self.counts.get(group).is_some_and(|count| *count > 0)
+    }
+
+    pub(super) fn get(&self, key: PartKey) -> Option<&Part> {
+        self.slots.get(&key).map(|slot| &slot.part)
+    }
+
+    pub(super) fn get_mut(&mut self, key: PartKey) -> Option<&mut Part> {
+        self.slots.get_mut(&key).map(|slot| &mut slot.part)
+    }
+
+    pub(super) fn is_taken(&self, key: PartKey) -> bool {
+        self.get(key).is_some_and(Part::is_taken)
+    }
+
+    /// The leased and reserved parts of a group, in any order.
+    pub(super) fn taken(&self, group: EngineGroup) -> impl Iterator<Item = PartKey> {
+        let slots = self.has_any(group).then_some(&self.slots).into_iter().flatten();
+        slots.filter(move |(key, slot)| key.1 == group && slot.part.is_taken()).map(|it| *it.0)
+    }
+
+    pub(super) fn insert(&mut self, key: PartKey, part: Part) {
+        self.slots.insert(key, Slot { part, is_dirty: false, rows_in_flight: 0 });
+        *self.counts.get_mut(key.1) += 1;
+    }
+
+    /// Whether the state's row says the same.
+    pub(super) fn is_applied(&self, key: PartKey) -> bool {
+        self.slots.get(&key).is_none_or(|slot| !slot.is_dirty && slot.rows_in_flight == 0)
+    }
+
+    /// A part whose start is unknown is not written: its row would start the group too early.
+    pub(super) fn mark_dirty(&mut self, key: PartKey) {
+        if let Some(slot) = self.slots.get_mut(&key)
+            && slot.part.cursor().since().is_none()
+            && !std::mem::replace(&mut slot.is_dirty, true)
+        {
+            self.dirty.push(key);
+        }
+    }
+
+    pub(super) fn dirty_count(&self) -> usize {
+        self.dirty.len()
+    }
+
+    pub(super) fn unload_if_idle(&mut self, key: PartKey) {
+        if let Entry::Occupied(entry) = self.slots.entry(key)
+            && let Slot { part, is_dirty: false, rows_in_flight: 0 } = entry.get()
+            && !part.is_taken()
+        {
+            entry.remove();
+            *self.counts.get_mut(key.1) -= 1;
+        }
+    }
+
+    pub(super) fn flush(
+        &mut self,
+        (plan, draft): (u64, &mut Draft<'_>),
+        groups: &Groups,
+        features: Features,
+    ) {
+        if self.dirty.is_empty() {
+            return;
+        }
+        let mut flushed = Vec::with_capacity(self.dirty.len());
+        draft.reserve(2 * self.dirty.len());
+        for key in self.dirty.drain(..) {
+            if let Some(slot) = self.slots.get_mut(&key)
+                && std::mem::take(&mut slot.is_dirty)
+            {
+                slot.rows_in_flight += 1;
+                slot.part.write(draft, (key.0, &groups.get(key.1).name), features);
+                flushed.push(key);
+            }
+        }
+        self.dirty.shrink_to(4096);
+        if !flushed.is_empty() {
+            self.in_flight.push_back((plan, flushed));
+        }
+    }
+
+    pub(super) fn applied(&mut self, plan: u64) {
+        self.deleted_groups.retain(|_, deleted| *deleted > plan);
+        self.deleted.retain(|_, deleted| *deleted > plan);
+        while let Some((_, keys)) = self.in_flight.pop_front_if(|(first, _)| *first <= plan) {
+            for key in keys {
+                if let Some(slot) = self.slots.get_mut(&key) {
+                    slot.rows_in_flight -= 1;
+                    self.unload_if_idle(key);
+                }
+            }
+        }
+        if self.slots.capacity() > 4096 && self.slots.len() < self.slots.capacity() / 8 {
+            self.slots.shrink_to_fit();
+        }
+    }
+
+    /// Whether a plan in flight deletes the stored cursor, which must then not be read.
+    pub(super) fn is_deleted(&self, key: PartKey) -> bool {
+        self.is_group_deleted(key.1) || self.deleted.contains_key(&key)
+    }
+
+    pub(super) fn is_group_deleted(&self, group: EngineGroup) -> bool {
+        self.deleted_groups.contains_key(&group)
+    }
+
+    /// The groups that a deletion in flight refers to.
+    pub(super) fn deleting(&self) -> GroupSet {
+        self.deleted_groups
+            .keys()
+            .chain(self.deleted.keys().map(|(_, group)| group))
+            .copied()
+            .collect()
+    }
+
+    /// Removes a part. Returns whether `plan` must delete a row: the stored one, or one in flight.
+    pub(super) fn delete(&mut self, plan: u64, key: PartKey, is_stored: bool) -> bool {
+        let slot = self.slots.remove(&key).inspect(|_| *self.counts.get_mut(key.1) -= 1);
+        self.disown_rows(|of| *of == key);
+        let has_row =
+            is_stored && !self.is_deleted(key) || slot.is_some_and(|it| it.rows_in_flight > 0);
+        self.deleted.extend(has_row.then_some((key, plan)));
+        has_row
+    }
+
+    /// `plan` deletes the cursors of these groups. Returns their parts, in order.
+    pub(super) fn delete_groups(&mut self, plan: u64, groups: &GroupSet) -> Vec<(PartKey, Part)> {
+        self.disown_rows(|key| groups.contains(&key.1));
+        let slots = self.slots.extract_if(|key, _| groups.contains(&key.1));
+        let mut parts: Vec<_> = slots.map(|(key, slot)| (key, slot.part)).collect();
+        parts.sort_unstable_by_key(|(key, _)| *key);
+        for group in groups {
+            *self.counts.get_mut(*group) = 0;
+            self.deleted_groups.insert(*group, plan);
+        }
+        parts
+    }
+
+    /// Rows in flight of a part that was dropped say nothing about the part that may follow it.
+    fn disown_rows(&mut self, of: impl Fn(&PartKey) -> bool) {
+        for (_, keys) in &mut self.in_flight {
+            keys.retain(|key| !of(key));
+        }
+    }
+}

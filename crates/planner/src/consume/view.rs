@@ -1,0 +1,115 @@
+//! A partition as one group sees it once the plans in flight are applied.
+
+use std::sync::Arc;
+
+use queen_record::ids::{Offset, PartitionId};
+use queen_state::{Group, GroupLog, Partition, Queue, State};
+
+use super::part::Part;
+use super::{Engine, PartKey, Table};
+
+/// What plans in flight do to the messages of partitions. Each value starts with its plan.
+#[derive(Default)]
+pub(super) struct LogChanges {
+    starts: Table<PartitionId, (u64, Offset)>,
+    /// The ends of the messages that compaction removes.
+    removals: Table<PartitionId, (u64, Offset)>,
+    /// Partitions with an appended message that not every group may receive.
+    withheld: Table<PartitionId, u64>,
+}
+
+impl LogChanges {
+    pub(super) fn applied(&mut self, plan: u64) {
+        self.starts.retain(|_, (raised, _)| *raised > plan);
+        self.removals.retain(|_, (removed, _)| *removed > plan);
+        self.withheld.retain(|_, appended| *appended > plan);
+    }
+
+    /// No claim starts below this offset.
+    pub(super) fn removing(&self, id: PartitionId) -> Offset {
+        self.removals.get(&id).map_or(Offset(0), |(_, end)| *end)
+    }
+
+    pub(super) fn is_withheld(&self, id: PartitionId) -> bool {
+        self.withheld.contains_key(&id)
+    }
+}
+
+/// It does not borrow the engine.
+pub(super) struct View<'s> {
+    pub(super) state: &'s State,
+    pub(super) key: PartKey,
+    pub(super) row: &'s Partition,
+    /// The oldest retained offset.
+    pub(super) start: Offset,
+    /// Set by a pop that conflates, whose subscription may not be applied yet.
+    pub(super) is_conflating_pop: bool,
+    group: Arc<str>,
+}
+
+impl<'s> View<'s> {
+    /// The messages that the group has still to receive.
+    #[inline]
+    pub(super) fn log<'a>(&'a self, part: &'a Part) -> GroupLog<'a> {
+        self.log_from(self.start, part)
+    }
+
+    /// The same as if retention had stopped at `start`.
+    #[inline]
+    pub(super) fn log_from<'a>(&'a self, start: Offset, part: &'a Part) -> GroupLog<'a> {
+        let log = self.state.group_log(&self.group, (self.key.0, self.row));
+        let log = log.planned(start, part.cursor().settled());
+        if self.is_conflating_pop { log.conflating() } else { log }
+    }
+
+    pub(super) fn queue(&self) -> Option<&'s Queue> {
+        self.state.queue_by_number(self.row.queue)
+    }
+
+    pub(super) fn conflates(&self) -> bool {
+        self.is_conflating_pop
+            || self.queue().and_then(|it| it.group(&self.group)).is_some_and(Group::conflates)
+    }
+
+    /// `maxDeliveries`, if the queue has it.
+    pub(super) fn max_deliveries(&self) -> Option<u32> {
+        self.queue().map(|queue| queue.retry.max_deliveries).filter(|max| *max > 0)
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        let name = Some(self.state.partition_name(self.row));
+        self.queue().is_some_and(|queue| queue.pauses.covers(&self.group, name))
+    }
+
+    /// Whether the messages of the partition cannot be read as one run.
+    pub(super) fn is_interrupted(&self) -> bool {
+        let (state, id) = (self.state, self.key.0);
+        state.addressed_from(id, Offset(0)).next().is_some()
+            || state.hidden_in(id, Offset(0)..Offset(u64::MAX)).next().is_some()
+    }
+}
+
+impl Engine {
+    #[inline]
+    pub(super) fn view<'s>(&self, state: &'s State, key: PartKey) -> Option<View<'s>> {
+        let row = state.partition(key.0)?;
+        let start = self.log.starts.get(&key.0).map_or(row.log_start(), |(_, start)| *start);
+        let group = self.groups.get(key.1).name.clone();
+        Some(View { state, key, row, start, is_conflating_pop: false, group })
+    }
+
+    /// Records that this plan removes a partition's messages below `start`. Later plans do not deliver them (T4).
+    pub fn raise_log_start(&mut self, plan: u64, id: PartitionId, start: Offset) {
+        self.log.starts.insert(id, (plan, start));
+    }
+
+    /// Records that this plan removes messages below `end`. Until it is applied, no claim starts below that offset.
+    pub fn begin_removal(&mut self, plan: u64, id: PartitionId, end: Offset) {
+        self.log.removals.insert(id, (plan, end));
+    }
+
+    /// Keeps the messages that this plan appends to a partition from being handed to a waiting pop before they are applied.
+    pub fn withhold(&mut self, plan: u64, id: PartitionId) {
+        self.log.withheld.insert(id, plan);
+    }
+}

@@ -1,0 +1,225 @@
+//! A partition as one group sees it: without the messages that the group has a reason to skip.
+
+use std::ops::Range;
+
+use queen_model::PassedRange;
+use queen_record::ids::{Offset, PartitionId};
+
+use crate::matches::Selection;
+use crate::partition::Partition;
+use crate::tables::State;
+
+/// Why a group does not receive an offset, wherever its cursor is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Skip {
+    /// Retention has removed it.
+    Removed,
+    /// It was settled before earlier messages.
+    Settled,
+    /// Its transaction was aborted, or compaction has removed it.
+    Gap,
+    /// It is a replay for another group.
+    OtherGroup,
+    /// It does not match the group's filter.
+    Filtered,
+    /// The group conflates, and it is the replay of a message that a newer one had replaced.
+    Superseded,
+}
+
+/// The messages of one partition that one group receives.
+#[derive(Clone, Copy)]
+pub struct GroupLog<'s> {
+    pub(crate) state: &'s State,
+    pub(crate) id: PartitionId,
+    pub(crate) row: &'s Partition,
+    pub(crate) group: &'s str,
+    pub(crate) selection: Option<Selection<'s>>,
+    /// The oldest retained offset.
+    pub(crate) start: Offset,
+    skips_superseded: bool,
+    settled: &'s [PassedRange],
+}
+
+impl State {
+    /// The group need not exist.
+    #[inline]
+    pub fn group_log<'s>(
+        &'s self,
+        group: &'s str,
+        (id, row): (PartitionId, &'s Partition),
+    ) -> GroupLog<'s> {
+        let is_plain =
+            self.filtered.is_empty() && self.ahead.is_empty() && self.superseded.is_empty();
+        let known = if is_plain {
+            None
+        } else {
+            self.queue_by_number(row.queue).and_then(|it| it.group(group))
+        };
+        let selection = known.and_then(|known| self.selection_of(id, known));
+        let ahead = known.and_then(|known| self.ahead(id, known.number));
+        GroupLog {
+            state: self,
+            id,
+            row,
+            group,
+            selection,
+            start: row.log_start(),
+            // The matches of a filter leave them out already.
+            skips_superseded: selection.is_none() && known.is_some_and(crate::Group::conflates),
+            settled: ahead.map_or(&[], |ahead| &ahead.settled),
+        }
+    }
+}
+
+fn after(offset: Offset) -> Offset {
+    Offset(offset.0 + 1)
+}
+
+impl<'s> GroupLog<'s> {
+    /// With the oldest retained offset and the settled messages that plans in flight leave.
+    #[must_use]
+    pub fn planned(self, start: Offset, settled: &'s [PassedRange]) -> Self {
+        Self { start, settled, ..self }
+    }
+
+    /// For a group that conflates, whether or not its subscription is applied.
+    #[must_use]
+    pub fn conflating(self) -> Self {
+        Self { skips_superseded: self.selection.is_none(), ..self }
+    }
+
+    /// The group's matches, if it has a filter.
+    pub fn selection(&self) -> Option<Selection<'s>> {
+        self.selection
+    }
+
+    fn settled_in(&self, offsets: &Range<Offset>) -> impl Iterator<Item = Offset> {
+        let (first, end) =
+            (self.settled.partition_point(|it| it.first < offsets.start), offsets.end);
+        self.settled.iter().skip(first).map(|it| it.first).take_while(move |offset| *offset < end)
+    }
+
+    /// The messages in a range that have a row of their own, and that an unfiltered group skips. They may repeat, in any order.
+    fn marked_in(&self, offsets: Range<Offset>) -> impl Iterator<Item = Offset> {
+        let (range, group) = ((self.id, offsets.start)..(self.id, offsets.end), self.group);
+        let addressed = self.state.addressed.range(range.clone());
+        let others = addressed.filter(move |(_, to)| ***to != *group).map(|(key, _)| key.1);
+        let superseded = self.skips_superseded.then(|| self.state.superseded.range(range));
+        others.chain(superseded.into_iter().flatten().map(|key| key.1))
+    }
+
+    /// Why the group skips the offset `from`, and the next offset that this reason does not cover. `None` if it receives it.
+    #[inline]
+    pub fn skip(&self, from: Offset) -> Option<(Offset, Skip)> {
+        let (state, key) = (self.state, (self.id, from));
+        if from < self.start {
+            return Some((self.start, Skip::Removed));
+        }
+        if self.settled_in(&(from..after(from))).next().is_some() {
+            return Some((after(from), Skip::Settled));
+        }
+        if !state.gaps.is_empty()
+            && let Some(end) = Some(state.skip_gap(self.id, from)).filter(|end| *end > from)
+        {
+            return Some((end, Skip::Gap));
+        }
+        if state.addressed.get(&key).is_some_and(|to| **to != *self.group) {
+            return Some((after(from), Skip::OtherGroup));
+        }
+        if self.skips_superseded && state.superseded.contains(&key) {
+            return Some((after(from), Skip::Superseded));
+        }
+        let next = self.selection?.next(from);
+        (next > from).then_some((next, Skip::Filtered))
+    }
+
+    /// The first offset from `from` on that the group receives, or that its filter has not evaluated.
+    #[inline]
+    pub fn first(&self, mut from: Offset) -> Offset {
+        while let Some((next, _)) = self.skip(from) {
+            from = next;
+        }
+        from
+    }
+
+    /// The same, but only among the messages that are known to match.
+    pub(crate) fn first_known(&self, from: Offset) -> Offset {
+        let (Some(selection), end) = (self.selection, self.row.next_offset()) else {
+            return self.first(from);
+        };
+        selection.matches(from..end).find(|offset| self.skip(*offset).is_none()).unwrap_or(end)
+    }
+
+    /// How many messages of a range the group is known to receive.
+    pub fn count(&self, offsets: Range<Offset>) -> u64 {
+        if offsets.is_empty() {
+            return 0;
+        }
+        let (state, settled) = (self.state, self.settled_in(&offsets));
+        if let Some(selection) = self.selection {
+            let settled = settled.filter(|offset| selection.result(*offset) == Some(true));
+            return selection.count(offsets.clone()) - settled.count() as u64;
+        }
+        // A settled message was received, so it is not marked, and no message has two marks.
+        let skipped = settled.chain(self.marked_in(offsets.clone()));
+        let skipped = skipped.filter(|offset| !state.is_gap(self.id, *offset)).count() as u64;
+        (offsets.end.0 - offsets.start.0 - state.gap_count(self.id, offsets.clone()))
+            .saturating_sub(skipped)
+    }
+
+    /// Where a batch that starts at the first offset of a range must end. Without a filter, a batch is a run of offsets.
+    #[inline]
+    pub fn batch_end(&self, offsets: Range<Offset>) -> Offset {
+        let (state, id) = (self.state, self.id);
+        let mut end = self.settled_in(&offsets).next().unwrap_or(offsets.end);
+        if self.selection.is_none() && !(state.gaps.is_empty() && state.addressed.is_empty()) {
+            end = state.gaps_in(id, offsets.start..end).next().map_or(end, |gap| gap.start);
+            end = self.marked_in(offsets.start..end).next().unwrap_or(end);
+        }
+        end
+    }
+
+    /// The last message of a range that the group receives.
+    pub fn newest(&self, offsets: Range<Offset>) -> Option<Offset> {
+        let is_received = |offset: &Offset| self.skip(*offset).is_none();
+        if let Some(selection) = self.selection {
+            return selection.matches(offsets).rfind(is_received);
+        }
+        let before =
+            |end: Offset| self.state.skip_gap_back(self.id, end).0.checked_sub(1).map(Offset);
+        let earlier = std::iter::successors(before(offsets.end), |offset| before(*offset));
+        earlier.take_while(|offset| *offset >= offsets.start).find(is_received)
+    }
+
+    /// Whether the group receives a message that was pushed after this one, or may have before retention. Replays do not count.
+    pub fn has_successor(&self, original: Offset) -> bool {
+        let (state, id) = (self.state, self.id);
+        let own_copy = state.shared_copy(id, original).map(|copy| copy.offset);
+        let is_copy = |offset: &Offset| {
+            own_copy == Some(*offset)
+                || state.addressed.contains_key(&(id, *offset))
+                || state.superseded.contains(&(id, *offset))
+        };
+        let next = |offset: &Offset| Some(self.first_known(after(*offset)));
+        let later = std::iter::successors(next(&original), next);
+        after(original) < self.start
+            || later.take_while(|offset| *offset < self.row.next_offset()).any(|it| !is_copy(&it))
+    }
+}
+
+impl State {
+    /// Whether conflating groups must skip a copy of this message, because they have got a newer message or will get one.
+    pub fn is_superseded(&self, (id, row): (PartitionId, &Partition), original: Offset) -> bool {
+        let group_of = |name: &str| self.queue_by_number(row.queue)?.group(name);
+        // Only a conflating group's own replay is known to be of the newest message.
+        let is_old_replay = self
+            .addressed
+            .get(&(id, original))
+            .is_some_and(|to| !group_of(to).is_some_and(crate::Group::conflates));
+        // No group has an empty name.
+        is_old_replay
+            || self.superseded.contains(&(id, original))
+            || self.group_log("", (id, row)).has_successor(original)
+    }
+}
