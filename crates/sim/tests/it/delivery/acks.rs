@@ -1,0 +1,258 @@
+//! Acknowledgments, by every route.
+
+use std::collections::BTreeMap;
+
+use queen_broker::api::{Ack, AckStatus, Acks, BatchSettle, BatchStep, GroupAck, QueryCycle};
+use queen_broker::cycle::{Command, PreparedTransaction, TransactionOutcome};
+use queen_model::RetryPolicy;
+use queen_record::ids::{PartitionId, Uuid};
+use queen_state::SkipReason;
+
+use super::check;
+use super::model::{GROUPS, Key, Model};
+use super::script::{Item, Route};
+use super::world::{T, World, choose};
+
+/// What a call says about each message.
+type Verdicts = BTreeMap<usize, Item>;
+
+impl World {
+    pub(super) fn ack(&mut self, key: Key, route: Route, items: &[Item]) -> Result<(), String> {
+        let Some(id) = self.usable(key) else { return Ok(()) };
+        if self.model.groups[key.0].start.is_none() {
+            self.model.place(key, i64::MIN);
+        }
+        let open = self.model.acknowledgeable(key);
+        let verdicts: Verdicts =
+            items.iter().filter_map(|it| Some((choose(&open, it.pick)?, *it))).collect();
+        let Some((&lowest, &item)) = verdicts.first_key_value() else { return Ok(()) };
+        let lease = self.model.progress(key).lease.clone();
+        if let (Route::Stream, Some(lease)) = (route, &lease) {
+            let open: Vec<_> =
+                lease.messages.iter().filter(|it| self.model.is_open(key, **it)).collect();
+            let count = open.iter().filter(|it| ***it <= lowest).count() as u64;
+            if *open[0] < self.model.partitions[key.1].start || GROUPS[key.0].conflates {
+                return Ok(());
+            }
+            return self.stream_step(key, (id, lease.id), (lowest, item), count);
+        }
+        let presented = match route {
+            Route::StaleLease => Some(Uuid([7; 16])),
+            Route::WithoutLeaseId => None,
+            _ => lease.map(|lease| lease.id),
+        };
+        let acks = verdicts.iter().map(|(offset, item)| {
+            let name = self.model.partitions[key.1].messages[*offset].id.clone();
+            let mut ack = Ack::new(name, Some(id), presented.map(|it| it.to_string()), item.status);
+            (ack.error, ack.delay_ms, ack.delays_key) =
+                (Some("boom".into()), item.delay_ms, item.delays_key);
+            ack
+        });
+        let (acks, group): (Vec<_>, _) = (acks.collect(), GROUPS[key.0].name);
+        let is_accepted = if route == Route::Transaction {
+            let mut transaction = PreparedTransaction::new(T, Vec::new());
+            transaction.acks =
+                acks.into_iter().map(|ack| GroupAck::new(group.into(), ack)).collect();
+            self.commit(transaction)?
+        } else {
+            let acks = Acks::new(T, group.into(), acks);
+            self.node.ask(|reply| Command::Acknowledge(acks, reply))?.iter().all(Result::is_ok)
+        };
+        let expected = route != Route::StaleLease
+            && self.model.acknowledge(key, &verdicts, presented.is_some());
+        check!(is_accepted == expected, "{key:?}: {verdicts:?} was accepted: {is_accepted}");
+        Ok(())
+    }
+
+    pub(super) fn commit(&mut self, transaction: PreparedTransaction) -> Result<bool, String> {
+        let outcome = self.node.ask(|reply| Command::Commit(Box::new(transaction), reply))?;
+        Ok(matches!(outcome, TransactionOutcome::Committed { .. }))
+    }
+
+    /// A stream processor completes the first `count` messages, or gives the batch back.
+    fn stream_step(
+        &mut self,
+        key: Key,
+        (partition, lease): (PartitionId, Uuid),
+        (last, item): (usize, Item),
+        count: u64,
+    ) -> Result<(), String> {
+        let completes = item.status == AckStatus::Completed;
+        let step = if completes { BatchStep::Messages(count) } else { BatchStep::Back };
+        let settle =
+            Some(BatchSettle { group: GROUPS[key.0].name.into(), lease: Some(lease), step });
+        let mut transaction = PreparedTransaction::new(T, Vec::new());
+        transaction.cycle =
+            Some(QueryCycle { query: self.query, partition, settle, ops: Vec::new() });
+        check!(self.commit(transaction)?, "{key:?}: the cycle was refused");
+        if completes {
+            self.model.acknowledge(key, &[(last, item)].into(), true);
+        } else {
+            self.model.end_lease(key);
+        }
+        Ok(())
+    }
+}
+
+impl Model {
+    /// The messages that an ack can name without doubt.
+    fn acknowledgeable(&self, key: Key) -> Vec<usize> {
+        let progress = &self.reader(key).progress;
+        let mut open =
+            progress.lease.as_ref().map_or_else(|| self.pending(key), |it| it.messages.clone());
+        let end = progress.blocker.filter(|it| it.1).map_or(self.stable_end(key.1), |it| it.0 + 1);
+        open.retain(|offset| {
+            self.is_open(key, *offset) && (*offset < end || progress.lease.is_some())
+        });
+        let messages = &self.partitions[key.1].messages;
+        let first = if progress.lease.is_some() { open.first().copied().unwrap_or(0) } else { 0 };
+        let is_namesake = |other: usize, offset: usize| {
+            messages[other].id == messages[offset].id
+                && (other < self.partitions[key.1].start || self.is_open(key, other))
+        };
+        open.retain(|offset| !(first..*offset).any(|other| is_namesake(other, *offset)));
+        open
+    }
+
+    /// The `failed` acks after which a message is exhausted.
+    fn limit_of(&self, key: Key) -> u32 {
+        let last = self.reader(key).progress.last_chance;
+        let is_last =
+            last.is_some_and(|it| (1..=it.1).contains(&self.options.retry.max_deliveries));
+        if is_last { 0 } else { self.retry_limit() }
+    }
+
+    /// Returns whether the call is accepted.
+    fn acknowledge(&mut self, key: Key, verdicts: &Verdicts, is_holder: bool) -> bool {
+        use AckStatus::{Completed, DeadLetter, Failed};
+        let (lease, conflates) = (self.progress(key).lease.clone(), GROUPS[key.0].conflates);
+        let limit = self.limit_of(key);
+        let failures: Vec<_> = self.reader(key).slots.iter().map(|slot| slot.failures).collect();
+        let (holds, keeps) = (self.holds(), self.options.base.files_dead_letters());
+        let is_given_up = |offset: &usize| match verdicts.get(offset).map(|item| item.status) {
+            Some(Failed) => !holds && failures[*offset] >= limit,
+            status => status == Some(DeadLetter),
+        };
+        let is_filed = |offset: usize| keeps || verdicts[&offset].status == DeadLetter;
+        let named =
+            |status| verdicts.iter().filter(move |it| it.1.status == status).map(|it| *it.0);
+        let head = verdicts.iter().find(|(_, item)| item.status != Completed).map(|it| *it.0);
+        let done = named(Completed).rfind(|offset| head.is_none_or(|head| *offset < head));
+        let given_up = head.filter(is_given_up);
+        let last_completed = named(Completed).next_back();
+        let is_cumulative =
+            conflates || last_completed > head || is_holder && named(DeadLetter).next().is_some();
+        if given_up.is_some() && !is_cumulative && self.version < 9 {
+            let left = self.pending(key).into_iter().filter(|offset| Some(*offset) > done);
+            let stop = left.into_iter().find(|offset| !is_given_up(offset)).unwrap_or(usize::MAX);
+            if named(DeadLetter).any(|offset| offset > stop) {
+                return false;
+            }
+        }
+        self.reader_mut(key).has_cursor = true;
+        if let Some(done) = done {
+            self.settle_before(
+                key,
+                done,
+                (conflates && lease.is_some()).then_some(SkipReason::Conflated),
+            );
+            self.settle_before(key, done + 1, None);
+            let next = lease.iter().flat_map(|it| &it.messages).find(|offset| **offset > done);
+            self.progress(key).attempt = next.filter(|_| given_up.is_none()).map(|next| (*next, 1));
+        }
+        match given_up {
+            Some(head) if is_cumulative => {
+                self.settle_before(key, head, conflates.then_some(SkipReason::Conflated));
+                for offset in head..=*verdicts.keys().next_back().unwrap() {
+                    let status = verdicts.get(&offset).map(|item| item.status);
+                    if is_given_up(&offset) {
+                        self.give_up(key, offset, is_filed(offset));
+                    } else if status == Some(Completed)
+                        || status.is_none() && Some(offset) < last_completed
+                    {
+                        self.settle_before(key, offset + 1, None);
+                    } else if self.is_open(key, offset) {
+                        break;
+                    }
+                }
+            }
+            Some(_) => {
+                for offset in verdicts.keys().copied().filter(is_given_up) {
+                    if self.version >= 9 || self.is_first(key, offset) {
+                        self.give_up(key, offset, is_filed(offset));
+                    }
+                }
+            }
+            None => {}
+        }
+        let rejected =
+            verdicts.iter().filter(|it| it.1.status != Completed && self.is_open(key, *it.0));
+        let rejected: Vec<_> = rejected.map(|(offset, item)| (*offset, *item)).collect();
+        self.reject(key, &rejected, limit);
+        self.delay_key(key, verdicts);
+        let delays_only = rejected.iter().all(|(_, item)| item.status != Failed)
+            && rejected.first().is_some_and(|(_, item)| delays_key(item).is_some());
+        if delays_only && lease.is_some() {
+            self.give_back(key);
+        } else if head.is_some()
+            || lease.is_some_and(|it| !it.messages.iter().any(|at| self.is_open(key, *at)))
+        {
+            self.end_lease(key);
+        }
+        true
+    }
+
+    /// Counts the failures of messages that stay, and starts the wait or the hold.
+    fn reject(&mut self, key: Key, rejected: &[(usize, Item)], limit: u32) {
+        let (pending, is_leased) = (self.pending(key), self.progress(key).lease.is_some());
+        if self.progress(key).blocker.take_if(|(offset, _)| !pending.contains(offset)).is_some() {
+            self.progress(key).not_before = 0;
+        }
+        for (offset, _) in rejected.iter().filter(|(_, item)| item.status == AckStatus::Failed) {
+            let slot = &mut self.reader_mut(key).slots[*offset];
+            slot.failures += 1;
+            slot.deliveries += u32::from(!is_leased);
+        }
+        if let Some((newest, _)) = rejected.first().filter(|_| is_leased && GROUPS[key.0].conflates)
+        {
+            self.reader_mut(key).slots[..*newest].iter_mut().for_each(|slot| slot.failures = 0);
+        }
+        let retained =
+            || rejected.iter().filter(|(offset, _)| *offset >= self.partitions[key.1].start);
+        let Some(&(offset, item)) = retained().find(|it| it.1.status != AckStatus::DeadLetter)
+        else {
+            return;
+        };
+        let (slots, before) = (&self.reader(key).slots, self.reader(key).progress.blocker);
+        let is_held =
+            self.holds() && item.status == AckStatus::Failed && slots[offset].failures > limit
+                || before.is_some_and(|(_, is_held)| is_held);
+        let policy = RetryPolicy::new(&self.options.base, self.options.retry, 0);
+        let failed = retained().find(|(_, item)| item.status == AckStatus::Failed);
+        let asked = retained()
+            .filter(|it| it.1.status != AckStatus::DeadLetter)
+            .filter_map(|it| it.1.delay_ms);
+        let delay = asked.max().map(|millis| i64::from(millis) * 1000);
+        let delay = delay.or(failed.map(|(at, _)| policy.delay_us(slots[*at].failures, || 0)));
+        let now = self.now;
+        let progress = self.progress(key);
+        progress.blocker = Some((offset, is_held));
+        if is_held {
+            progress.last_chance = None;
+        } else if let Some(delay) = delay.filter(|delay| *delay > 0) {
+            progress.not_before = now + delay;
+        }
+    }
+
+    fn delay_key(&mut self, key: Key, verdicts: &Verdicts) {
+        if let Some(millis) = verdicts.values().filter_map(delays_key).max() {
+            let until = self.key_delays.entry((key.0, self.key_name(key.1))).or_default();
+            *until = (self.now + i64::from(millis) * 1000).max(*until);
+        }
+    }
+}
+
+fn delays_key(item: &Item) -> Option<u32> {
+    item.delay_ms
+        .filter(|_| item.delays_key && matches!(item.status, AckStatus::Failed | AckStatus::Retry))
+}

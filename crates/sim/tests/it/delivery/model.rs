@@ -1,0 +1,429 @@
+//! The naive model: a status for each message and group, and linear searches. It has no cursor, ready list or timer.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use queen_model::{OnRetriesExhausted, StoredOptions};
+use queen_record::ids::Uuid;
+use queen_state::{DeliveryStatus as Status, QUEUE_MODE, SkipReason};
+
+use super::limits::Limits;
+
+pub(super) const SECOND: i64 = 1_000_000;
+pub(super) const PARTITIONS: [&str; 3] = ["a/1", "a/2", "b"];
+
+pub(super) struct Kind {
+    pub(super) name: &'static str,
+    pub(super) conflates: bool,
+    pub(super) is_filtered: bool,
+    pub(super) pops_by_name: bool,
+}
+
+const fn kind(name: &'static str, conflates: bool, is_filtered: bool, pops_by_name: bool) -> Kind {
+    Kind { name, conflates, is_filtered, pops_by_name }
+}
+
+pub(super) const GROUPS: [Kind; 7] = [
+    kind(QUEUE_MODE, false, false, false),
+    kind("plain", false, false, false),
+    kind("other", false, false, false),
+    kind("by name", false, false, true),
+    kind("conflating", true, false, false),
+    kind("filtered", false, true, false),
+    kind("both", true, true, false),
+];
+
+/// A group and a partition.
+pub(super) type Key = (usize, usize);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Presence {
+    Stored,
+    Uncommitted,
+    /// Aborted or compacted.
+    Gone,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Message {
+    pub(super) id: String,
+    /// The value of the header that filters look at.
+    pub(super) color: u64,
+    /// The other choices that make its payload.
+    pub(super) bits: u64,
+    pub(super) created: i64,
+    pub(super) presence: Presence,
+    pub(super) only_for: Option<usize>,
+    /// The message that it is a replay of.
+    pub(super) copy_of: Option<usize>,
+    /// Whether it is the replay of a message that a newer one had replaced.
+    pub(super) is_superseded: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Partition {
+    pub(super) messages: Vec<Message>,
+    /// The messages before this one are removed.
+    pub(super) start: usize,
+}
+
+/// One message for one group.
+#[derive(Clone, Debug)]
+pub(super) struct Slot {
+    pub(super) status: Status,
+    pub(super) skipped: Option<SkipReason>,
+    pub(super) failures: u32,
+    pub(super) deliveries: u32,
+    /// The result of the group's filter, once it is fixed.
+    pub(super) matches: Option<bool>,
+    /// Whether it is a replay that the group gets in any case.
+    pub(super) is_own_replay: bool,
+}
+
+impl Slot {
+    pub(super) const PENDING: Self = Self {
+        status: Status::Pending,
+        skipped: None,
+        failures: 0,
+        deliveries: 0,
+        matches: None,
+        is_own_replay: false,
+    };
+
+    pub(super) fn skip(&mut self, reason: SkipReason) {
+        (self.status, self.skipped) = (Status::Skipped, Some(reason));
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Lease {
+    pub(super) id: Uuid,
+    pub(super) messages: Vec<usize>,
+    pub(super) expires: i64,
+}
+
+/// What a group has going on in a partition.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Progress {
+    pub(super) lease: Option<Lease>,
+    /// The message that failed last, and whether it holds the partition.
+    pub(super) blocker: Option<(usize, bool)>,
+    pub(super) not_before: i64,
+    /// The last message of any batch that was not completed.
+    pub(super) unfinished: Option<usize>,
+    pub(super) has_expired: bool,
+    /// The first message of the last delivery, and its attempt.
+    pub(super) attempt: Option<(usize, u32)>,
+    /// A message that was delivered alone at `maxDeliveries`, and its attempt.
+    pub(super) last_chance: Option<(usize, u32)>,
+    /// The messages before this one have waited for their window.
+    pub(super) window_end: usize,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Reader {
+    pub(super) slots: Vec<Slot>,
+    /// Whether the group's start no longer applies here.
+    pub(super) has_cursor: bool,
+    pub(super) was_positioned: bool,
+    pub(super) progress: Progress,
+}
+
+#[derive(Default)]
+pub(super) struct Group {
+    /// The time of its subscription, if it has one.
+    pub(super) start: Option<i64>,
+    /// The color that matches, from each time on.
+    pub(super) filters: Vec<(i64, u64)>,
+    pub(super) readers: [Reader; 3],
+    /// Counts its deletions.
+    pub(super) life: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Letter {
+    pub(super) key: Key,
+    pub(super) offset: usize,
+    pub(super) life: u32,
+}
+
+/// What a group gets next from a partition, limits aside.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Next {
+    Nothing,
+    Leased(i64),
+    Held,
+    Paused,
+    Uncommitted,
+    Backoff(i64),
+    Delayed(i64),
+    /// The longest batch.
+    Ready(Vec<usize>),
+}
+
+#[derive(Default)]
+pub(super) struct Model {
+    pub(super) now: i64,
+    pub(super) version: u32,
+    pub(super) options: StoredOptions,
+    pub(super) partitions: [Partition; 3],
+    pub(super) groups: [Group; GROUPS.len()],
+    pub(super) letters: Vec<Letter>,
+    pub(super) pauses: BTreeSet<(Option<usize>, Option<usize>)>,
+    pub(super) limits: Limits,
+    pub(super) key_delays: BTreeMap<(usize, &'static str), i64>,
+}
+
+pub(super) fn keys() -> impl Iterator<Item = Key> {
+    (0..GROUPS.len()).flat_map(|group| (0..PARTITIONS.len()).map(move |it| (group, it)))
+}
+
+impl Model {
+    pub(super) fn reader(&self, (group, partition): Key) -> &Reader {
+        &self.groups[group].readers[partition]
+    }
+
+    pub(super) fn reader_mut(&mut self, (group, partition): Key) -> &mut Reader {
+        &mut self.groups[group].readers[partition]
+    }
+
+    pub(super) fn progress(&mut self, key: Key) -> &mut Progress {
+        &mut self.reader_mut(key).progress
+    }
+
+    /// Whether the partition counts for the group's backlog.
+    pub(super) fn reads(&self, key: Key) -> bool {
+        self.groups[key.0].start.is_some() || self.reader(key).has_cursor
+    }
+
+    pub(super) fn is_consumer(&self, group: usize) -> bool {
+        (0..PARTITIONS.len()).any(|partition| self.reads((group, partition)))
+    }
+
+    pub(super) fn holds(&self) -> bool {
+        self.options.retry.on_retries_exhausted == OnRetriesExhausted::Hold
+    }
+
+    pub(super) fn retry_limit(&self) -> u32 {
+        self.options.base.retry_limit.cast_unsigned()
+    }
+
+    pub(super) fn append(&mut self, partition: usize, message: Message) {
+        let offset = self.partitions[partition].messages.len();
+        self.partitions[partition].messages.push(message);
+        for group in 0..GROUPS.len() {
+            self.reader_mut((group, partition)).slots.push(Slot::PENDING);
+            self.fix_match((group, partition), offset);
+        }
+    }
+
+    /// Applies a start to a partition in which the group has no cursor.
+    pub(super) fn place(&mut self, key: Key, start: i64) {
+        let reader = &mut self.groups[key.0].readers[key.1];
+        for (slot, message) in reader.slots.iter_mut().zip(&self.partitions[key.1].messages) {
+            if !reader.has_cursor {
+                *slot = Slot {
+                    matches: slot.matches,
+                    is_own_replay: slot.is_own_replay,
+                    ..Slot::PENDING
+                };
+                if message.created < start {
+                    slot.skip(SkipReason::BeforeStart);
+                }
+            }
+        }
+    }
+
+    fn fix_match(&mut self, key: Key, offset: usize) {
+        self.reader_mut(key).slots[offset].matches = self.matches(key, offset);
+    }
+
+    fn matches(&self, key: Key, offset: usize) -> Option<bool> {
+        let (message, filters) =
+            (&self.partitions[key.1].messages[offset], &self.groups[key.0].filters);
+        let of_its_time = filters.iter().rfind(|(since, _)| *since <= message.created);
+        let color = of_its_time.or(filters.first()).map(|(_, color)| *color == message.color);
+        self.reader(key).slots[offset].matches.or(color)
+    }
+
+    /// Whether a message is meant for a group, whatever has become of it.
+    pub(super) fn receives(&self, key: Key, offset: usize) -> bool {
+        let message = &self.partitions[key.1].messages[offset];
+        message.presence != Presence::Gone
+            && match message.only_for {
+                Some(group) => group == key.0,
+                None if self.reader(key).slots[offset].is_own_replay => true,
+                None if message.is_superseded && GROUPS[key.0].conflates => false,
+                None => self.matches(key, offset) != Some(false),
+            }
+    }
+
+    pub(super) fn is_open(&self, key: Key, offset: usize) -> bool {
+        self.reader(key).slots[offset].status == Status::Pending && self.receives(key, offset)
+    }
+
+    /// The backlog.
+    pub(super) fn pending(&self, key: Key) -> Vec<usize> {
+        let Partition { messages, start } = &self.partitions[key.1];
+        (*start..messages.len()).filter(|offset| self.is_open(key, *offset)).collect()
+    }
+
+    /// The first message that no group may receive yet.
+    pub(super) fn stable_end(&self, partition: usize) -> usize {
+        let Partition { messages, start } = &self.partitions[partition];
+        let is_uncommitted = |offset: &usize| messages[*offset].presence == Presence::Uncommitted;
+        (*start..messages.len()).find(is_uncommitted).unwrap_or(messages.len())
+    }
+
+    pub(super) fn is_paused(&self, (group, partition): Key) -> bool {
+        self.pauses
+            .iter()
+            .any(|(g, p)| g.is_none_or(|g| g == group) && p.is_none_or(|p| p == partition))
+    }
+
+    pub(super) fn next(&self, key: Key) -> Next {
+        let (messages, progress) = (&self.partitions[key.1].messages, &self.reader(key).progress);
+        if let Some(lease) = &progress.lease {
+            return Next::Leased(lease.expires);
+        }
+        let mut pending = self.pending(key);
+        let Some(&first) = pending.first() else { return Next::Nothing };
+        let options = &self.options.base;
+        let delay = i64::from(options.delayed_processing) * SECOND;
+        let window =
+            i64::from(options.window_buffer) * SECOND * i64::from(first >= progress.window_end);
+        let (due, end) = (messages[first].created + delay.max(window), self.stable_end(key.1));
+        if progress.blocker.is_some_and(|(_, is_held)| is_held) {
+            Next::Held
+        } else if self.is_paused(key) {
+            Next::Paused
+        } else if first >= end {
+            Next::Uncommitted
+        } else if progress.not_before > self.now {
+            Next::Backoff(progress.not_before)
+        } else if due > self.now {
+            Next::Delayed(due)
+        } else {
+            pending.retain(|offset| *offset < end && messages[*offset].created + delay <= self.now);
+            Next::Ready(self.batch(key, pending))
+        }
+    }
+
+    /// The part of the deliverable messages that one lease can cover.
+    fn batch(&self, key: Key, mut due: Vec<usize>) -> Vec<usize> {
+        if GROUPS[key.0].conflates {
+            return due.split_off(due.len() - 1);
+        }
+        let slots = &self.reader(key).slots;
+        let continues = |pair: &[usize]| {
+            let is_passed_over = |offset: usize| {
+                GROUPS[key.0].is_filtered && slots[offset].status == Status::Pending
+            };
+            let is_exhausted = !self.holds() && slots[pair[1]].failures > self.retry_limit();
+            (pair[0] + 1..pair[1]).all(is_passed_over) && !is_exhausted
+        };
+        let count = 1 + due.windows(2).take_while(|pair| continues(pair)).count();
+        due.truncate(if self.is_isolated(key) { 1 } else { count });
+        due
+    }
+
+    pub(super) fn is_isolated(&self, key: Key) -> bool {
+        let first = self.pending(key).first().copied();
+        self.options.retry.max_deliveries > 0 && first <= self.reader(key).progress.unfinished
+    }
+
+    /// Settles the open messages before `end`.
+    pub(super) fn settle_before(&mut self, key: Key, end: usize, skipped: Option<SkipReason>) {
+        for offset in 0..end {
+            if self.is_open(key, offset) {
+                let slot = &mut self.reader_mut(key).slots[offset];
+                slot.status = Status::Completed;
+                skipped.inspect(|reason| slot.skip(*reason));
+                self.progress(key).has_expired = false;
+            }
+        }
+    }
+
+    /// Makes a message a dead letter, or drops it. It settles no other, except those that it stands for.
+    pub(super) fn give_up(&mut self, key: Key, offset: usize, keeps_letter: bool) {
+        if GROUPS[key.0].conflates {
+            self.settle_before(key, offset, Some(SkipReason::Conflated));
+        }
+        if self.is_first(key, offset) {
+            self.settle_before(key, offset, None);
+            self.progress(key).has_expired = false;
+        }
+        let status = if keeps_letter { Status::DeadLetter } else { Status::Dropped };
+        self.reader_mut(key).slots[offset].status = status;
+        let life = self.groups[key.0].life;
+        self.letters.extend(keeps_letter.then_some(Letter { key, offset, life }));
+    }
+
+    /// Whether no retained message before this one is open.
+    pub(super) fn is_first(&self, key: Key, offset: usize) -> bool {
+        self.pending(key).first().is_none_or(|first| *first >= offset)
+    }
+
+    /// Ends a lease whose delivery counts.
+    pub(super) fn end_lease(&mut self, key: Key) -> Option<Lease> {
+        let progress = self.progress(key);
+        let lease = progress.lease.take()?;
+        progress.unfinished = progress.unfinished.max(lease.messages.last().copied());
+        Some(lease)
+    }
+
+    /// Ends a lease as if its open messages had not been delivered.
+    pub(super) fn give_back(&mut self, key: Key) {
+        let reader = self.reader_mut(key);
+        for offset in reader.progress.lease.take().map(|it| it.messages).unwrap_or_default() {
+            reader.slots[offset].deliveries = reader.slots[offset].deliveries.saturating_sub(1);
+        }
+        reader.progress.last_chance = None;
+        reader.progress.attempt =
+            reader.progress.attempt.map(|(at, it)| (at, it.saturating_sub(1)));
+    }
+
+    /// Draws the consequences of the last step and of the time.
+    pub(super) fn tidy(&mut self) {
+        for key in keys() {
+            if let Some(start) = self.groups[key.0].start {
+                self.place(key, start);
+                for offset in self.partitions[key.1].start..self.reader(key).slots.len() {
+                    if self.reader(key).slots[offset].status == Status::Pending {
+                        self.fix_match(key, offset);
+                    }
+                }
+            }
+            if self.reader(key).has_cursor {
+                self.expire(key);
+            }
+        }
+    }
+
+    fn expire(&mut self, key: Key) {
+        let now = self.now;
+        if self.progress(key).lease.as_ref().is_some_and(|lease| lease.expires < now) {
+            let has_messages = self.end_lease(key).is_some_and(|lease| !lease.messages.is_empty());
+            self.progress(key).has_expired |= has_messages;
+        }
+        let (max, is_free) =
+            (self.options.retry.max_deliveries, self.progress(key).lease.is_none());
+        if let Some((offset, attempt)) = self.progress(key).last_chance.take_if(|_| is_free)
+            && (1..=attempt).contains(&max)
+            && self.pending(key).contains(&offset)
+        {
+            if self.holds() {
+                self.progress(key).blocker = Some((offset, true));
+            } else {
+                self.give_up(key, offset, self.options.base.files_dead_letters());
+            }
+        }
+        let pending = self.pending(key);
+        let progress = self.progress(key);
+        if progress.blocker.take_if(|(offset, _)| !pending.contains(offset)).is_some() {
+            progress.not_before = 0;
+        }
+        if is_free && pending.first().is_none_or(|first| Some(*first) > progress.unfinished) {
+            progress.has_expired = false;
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! The real machine and views on one thread, in virtual time. A round runs only when the machine asks for one.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use metrics::Counter;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use queen_broker::api::{CallError, NewMessage, Pushes};
+use queen_broker::cipher::{EncryptionKey, Vault, VaultCounters};
+use queen_broker::cleanup::{Cleaner, Source, Task, key_of};
+use queen_broker::cycle::{Command, Cycle, CycleLimits, Reply};
+use queen_broker::lookup::Reader;
+use queen_broker::machine::Machine;
+use queen_broker::prepare::{ClockIds, Prepared, prepare_pushes};
+use queen_broker::recover::{self, Kind};
+use queen_broker::retention::{Scanner, ScannerOptions};
+use queen_broker::{LeaderClock, PageLimits};
+use queen_io::{Disk, ManualClock, SimDisk};
+use queen_model::KINDS_VERSION;
+use queen_qlog::{Damage, Fault};
+use queen_raft::{LocalReplicator, Proposal, Replicator, Skips, Step};
+use queen_record::ids::{EntryIndex, Micros, Tenant};
+use queen_sim::node::{Cutting, DATA, new_disk};
+use queen_sim::rng::Rng;
+use queen_state::State;
+use queen_store::DiskStore;
+use queen_views::{Storage, Views};
+use tokio::sync::oneshot::{Receiver, channel};
+
+use super::check;
+
+/// The rounds of one step. Each takes a microsecond, and steps are a millisecond apart.
+const ROUNDS_MAX: i64 = 400;
+
+pub(super) type Pending<T> = Receiver<Result<T, CallError>>;
+
+/// A single node's replicator that also reports the changes of role that it is given.
+struct Elected(LocalReplicator, Arc<Mutex<Vec<Step>>>);
+
+impl Replicator for Elected {
+    fn leads_at_start(&self) -> bool {
+        true
+    }
+
+    fn propose(&mut self, proposal: Proposal) -> Result<(), Fault> {
+        self.0.propose(proposal)
+    }
+
+    fn commit(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
+        self.0.commit(steps)
+    }
+
+    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
+        steps.append(&mut self.1.lock());
+        self.0.begin_round(steps)
+    }
+
+    fn end_round(&mut self) {
+        self.0.end_round();
+    }
+
+    fn applied(&mut self, index: EntryIndex) {
+        self.0.applied(index);
+    }
+}
+
+struct NoStorage;
+
+impl Storage for NoStorage {
+    fn letter_rows(&self, _: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, CallError> {
+        Err(CallError::Internal("no view of the test reads a dead letter".to_owned()))
+    }
+
+    fn report_damage(&self, damage: Damage) -> CallError {
+        CallError::Internal(damage.text)
+    }
+}
+
+pub(super) struct Node {
+    pub(super) views: Arc<Views>,
+    disk: SimDisk,
+    store: DiskStore,
+    machine: Machine,
+    roles: Arc<Mutex<Vec<Step>>>,
+    clock: Arc<ManualClock>,
+    ids: ClockIds,
+    rng: Rng,
+    inputs: Vec<Command>,
+    now: i64,
+    /// The time of the current step.
+    began: i64,
+}
+
+fn limits() -> CycleLimits {
+    CycleLimits { cleanup_s: None, idle_unload_s: 3, ..CycleLimits::default() }
+}
+
+impl Node {
+    pub(super) fn new(version: u32, has_key: bool, now: i64) -> Self {
+        Self::open(new_disk(), version, has_key, now)
+    }
+
+    fn open(disk: SimDisk, version: u32, has_key: bool, now: i64) -> Self {
+        let (shared, dir): (Arc<dyn Disk>, _) = (Arc::new(disk.clone()), Path::new(DATA));
+        let mut store = DiskStore::open(shared.clone(), &dir.join("store")).unwrap();
+        let qlog = queen_qlog::Options {
+            segment_bytes: 4096,
+            prealloc_kb: 0,
+            precreate: false,
+            fsync_threads: 0,
+            ..queen_qlog::Options::new(dir.join("qlog"))
+        };
+        let how = (Kind::Local, version.min(KINDS_VERSION), &Skips::default());
+        let opened = recover::open_as(&shared, dir, &qlog, &mut store, how).unwrap();
+        let filter = recover::warm_filter(&opened.qlog, Micros(0)).unwrap();
+        let cycle = Cycle::new(&opened.state, filter, limits());
+        let key = has_key.then(|| EncryptionKey::parse(&"5a".repeat(32)).unwrap());
+        let (sealed, failed) = (Counter::noop(), Counter::noop());
+        let vault =
+            Vault::new(key.as_ref(), VaultCounters { sealed, opened: Counter::noop(), failed });
+        let reader = Reader::new(opened.qlog.clone(), Arc::new(vault));
+        let (roles, last) = (Arc::<Mutex<_>>::default(), opened.state.last_time());
+        let local = LocalReplicator::new(opened.qlog, opened.state.applied());
+        let (state, clock) = (Arc::new(RwLock::new(opened.state)), Arc::new(ManualClock::new(now)));
+        let time = Arc::new(LeaderClock::new(clock.clone()));
+        let (storage, pages) = (Box::new(NoStorage), PageLimits::default());
+        Self {
+            views: Arc::new(Views::new(
+                state.clone(),
+                reader.clone(),
+                time.clone(),
+                storage,
+                pages,
+            )),
+            machine: Machine::new(state, reader, cycle, Box::new(Elected(local, roles.clone()))),
+            ids: ClockIds::with_tails(time, last, || 0),
+            rng: Rng::new(now.cast_unsigned()),
+            inputs: Vec::new(),
+            began: now,
+            disk,
+            store,
+            roles,
+            clock,
+            now,
+        }
+    }
+
+    pub(super) fn restart(&mut self, version: u32, checkpoints: bool) -> Result<(), String> {
+        let (state, qlog) = (self.machine.state(), self.machine.reader().qlog());
+        if checkpoints {
+            let cutting = Cutting::begin(&mut state.write(), qlog);
+            cutting.write(&mut state.write(), &mut self.store, qlog)?;
+        }
+        let (digest, has_key) = (self.state().digest(), self.machine.reader().vault().has_key());
+        *self = Self::open(self.disk.clone(), version, has_key, self.now);
+        check!(self.state().digest() == digest, "the state differs after a restart");
+        self.send(Command::Progress);
+        self.settle()
+    }
+
+    /// The cycle forgets all that is not in the state, as it does on the next leader.
+    pub(super) fn change_leader(&mut self) -> Result<(), String> {
+        self.roles.lock().extend([Step::Follow, Step::Lead]);
+        self.send(Command::Progress);
+        self.settle()
+    }
+
+    pub(super) fn state(&self) -> RwLockReadGuard<'_, State> {
+        self.machine.state().read()
+    }
+
+    pub(super) fn now(&self) -> Micros {
+        Micros(self.now)
+    }
+
+    pub(super) fn begin_step(&mut self, now: i64) {
+        self.began = now;
+        self.move_clock(now - self.now);
+    }
+
+    fn move_clock(&mut self, micros: i64) {
+        self.now += micros;
+        self.clock.advance_us(micros);
+    }
+
+    pub(super) fn send(&mut self, command: Command) {
+        self.inputs.push(command);
+    }
+
+    pub(super) fn settle(&mut self) -> Result<(), String> {
+        let is_due = |node: &Self| node.machine.next_due().is_some_and(|due| due.0 <= node.now);
+        while !self.inputs.is_empty() || self.machine.has_work() || is_due(self) {
+            check!(self.now - self.began < ROUNDS_MAX, "the node does not come to rest");
+            let (now, rng) = (Micros(self.now + 1), &mut self.rng);
+            let round = self.machine.round_of(now, &mut || rng.draw(), &mut self.inputs)?;
+            check!(round.damage.is_none(), "damage: {:?}", round.damage);
+            self.move_clock(2);
+            for read in self.machine.take_filter_reads() {
+                self.inputs.push(Command::FilterAnswer(self.machine.reader().read_filtered(read)));
+            }
+            for lookup in round.lookups {
+                self.inputs.push(Command::Answer(self.machine.reader().look_up(lookup)));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn start<T>(
+        &mut self,
+        command: impl FnOnce(Reply<T>) -> Command,
+    ) -> Result<Pending<T>, String> {
+        let (reply, pending) = channel();
+        self.send(command(reply));
+        self.settle().map(|()| pending)
+    }
+
+    pub(super) fn try_ask<T>(
+        &mut self,
+        command: impl FnOnce(Reply<T>) -> Command,
+    ) -> Result<Result<T, CallError>, String> {
+        self.start(command)?.try_recv().map_err(|_| "no response".to_owned())
+    }
+
+    pub(super) fn ask<T>(
+        &mut self,
+        command: impl FnOnce(Reply<T>) -> Command,
+    ) -> Result<T, String> {
+        self.try_ask(command)?.map_err(|error| format!("refused: {error}"))
+    }
+
+    pub(super) fn prepare(&self, items: &[NewMessage<'_>]) -> Prepared {
+        let sealing = self.machine.reader().vault().sealing(self.machine.state());
+        prepare_pushes(Tenant::DEFAULT, Pushes::Items(items), &self.ids, 0, sealing).unwrap()
+    }
+
+    /// One walk of retention.
+    pub(super) fn retain(&mut self) -> Result<(), String> {
+        let mut scanner = Scanner::new(ScannerOptions {
+            interval_us: 0,
+            partitions_per_s: 1_000_000_000,
+            appends_max: 1000,
+            terms: limits().retention_terms(),
+        });
+        let visits = scanner.walk(&self.state(), self.now(), usize::MAX);
+        let look = |visit| scanner.look(self.machine.reader().qlog(), visit, self.now()).unwrap();
+        let proposals = visits.iter().filter_map(look).collect();
+        self.send(Command::Retention(proposals));
+        self.settle()
+    }
+
+    /// Compacts, until a size limit removes something.
+    pub(super) fn clean(&mut self) -> Result<(), String> {
+        let mut cleaner = Cleaner::new(Duration::ZERO, limits().retention_terms());
+        for _ in 0..8 {
+            let reader = self.machine.reader();
+            let source = Source::new(self.machine.state(), reader.qlog());
+            match cleaner.step(source, &|frame| key_of(reader.vault(), frame), self.now()).unwrap()
+            {
+                Some(Task::Compact(step)) => {
+                    let result = self.ask(|reply| Command::Compact(step, reply))?;
+                    cleaner.compacted(result, self.now());
+                }
+                Some(Task::Trim(trims)) => return self.ask(|reply| Command::Trim(trims, reply)),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}

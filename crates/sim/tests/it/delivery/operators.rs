@@ -1,0 +1,407 @@
+//! What an operator does: pauses, limits, filters, seeks, unblocks and replays.
+
+use queen_broker::api::{
+    CursorName, FilterChange, LimitScope, NotUnblocked, PauseChange, PositionSet, Unblock,
+    UnblockAction,
+};
+use queen_broker::cycle::{
+    Command, DeleteGroupCommand, DeleteLettersCommand, PreparedTransaction, ReplayedLetter,
+    ResubscribeCommand, SeekCommand,
+};
+use queen_model::{DeliveryLimits, PauseScope};
+use queen_planner::consume::Place;
+use queen_record::ids::{Micros, Offset, Uuid};
+use queen_state::{DeliveryStatus as Status, SkipReason};
+
+use super::check;
+use super::model::{
+    GROUPS, Key, Lease, Letter, Message, Model, PARTITIONS, Presence, Progress, Reader, Slot,
+};
+use super::pops::wanted;
+use super::script::{Limit, index};
+use super::world::{QUEUE, T, World, choose};
+
+impl World {
+    pub(super) fn pause(
+        &mut self,
+        scope: (Option<usize>, Option<usize>),
+        is_paused: bool,
+    ) -> Result<(), String> {
+        let names = PauseScope::new(
+            scope.0.map(|it| GROUPS[it].name.into()),
+            scope.1.map(|it| PARTITIONS[it].into()),
+        );
+        self.node.ask(|reply| {
+            Command::Pause(PauseChange::new(T, QUEUE.into(), names, is_paused), reply)
+        })?;
+        self.model.pauses.remove(&scope);
+        self.model.pauses.extend(is_paused.then_some(scope));
+        Ok(())
+    }
+
+    pub(super) fn set_limits(
+        &mut self,
+        limits: Option<(Limit, Limit, bool)>,
+    ) -> Result<(), String> {
+        let limit = |(rate, leases): Limit| {
+            queen_model::Limit::new(rate.map(|it| it.0.into()), rate.and_then(|it| it.1), leases)
+        };
+        let limits = limits.map(|(total, per_key, has_separator)| {
+            let mut limits = DeliveryLimits::default();
+            (limits.total, limits.per_key) = (limit(total), limit(per_key));
+            limits.separator = has_separator.then(|| "/".into());
+            limits
+        });
+        self.model.limits.set = limits.clone().unwrap_or_default();
+        let scope = LimitScope::new(T, QUEUE.into(), None);
+        self.node.ask(|reply| Command::SetLimits(scope, limits.map(Box::new), reply)).map(drop)
+    }
+
+    pub(super) fn change_filter(&mut self, group: usize) -> Result<(), String> {
+        let Some(&(_, color)) = self.model.groups[group].filters.last() else { return Ok(()) };
+        // A pop that has named its filter would be refused.
+        self.abandon(|poll| poll.pop.group == group)?;
+        let filters = &mut self.model.groups[group].filters;
+        filters.push((self.model.now, 1 - color));
+        filters.drain(..filters.len().saturating_sub(8));
+        let change =
+            FilterChange::new(T, QUEUE.into(), GROUPS[group].name.into(), wanted(1 - color));
+        self.node.ask(|reply| Command::SetFilter(change.into(), reply)).map(drop)
+    }
+
+    /// The offset that a step means.
+    fn offset_in(&self, partition: usize, place: Option<u64>) -> usize {
+        let partition = &self.model.partitions[partition];
+        place.map_or(usize::MAX, index).clamp(partition.start, partition.messages.len())
+    }
+
+    pub(super) fn seek(
+        &mut self,
+        (group, own): Key,
+        is_whole_queue: bool,
+        place: Option<u64>,
+    ) -> Result<(), String> {
+        let partitions = (0..PARTITIONS.len()).filter(|it| is_whole_queue || *it == own);
+        let found = partitions
+            .filter_map(|it| Some((it, self.usable((group, it))?, self.offset_in(it, place))));
+        let found: Vec<_> = found.collect();
+        let to = |offset: usize| place.map_or(Place::End, |_| Place::Next(Offset(offset as u64)));
+        let places = found.iter().map(|(_, id, offset)| (*id, to(*offset))).collect();
+        let (queue, name) = (QUEUE.into(), GROUPS[group].name.into());
+        let result = self.node.try_ask(|reply| {
+            Command::Seek(SeekCommand { tenant: T, queue, group: name, places, reply })
+        })?;
+        let filters = &mut self.model.groups[group].filters;
+        let refilters = filters.len() > 1
+            && found
+                .iter()
+                .any(|(it, _, offset)| *offset < self.model.partitions[*it].messages.len());
+        check!(
+            result.is_err() == (refilters && self.model.version < 9),
+            "the seek ended as {result:?}"
+        );
+        if result.is_err() {
+            return Ok(());
+        }
+        if refilters {
+            let color = filters[filters.len() - 1].1;
+            for filter in filters {
+                filter.1 = color;
+            }
+        }
+        for (partition, _, offset) in found {
+            let key = (group, partition);
+            self.model.move_to(key, offset, Some(SkipReason::Seek));
+            for slot in
+                self.model.reader_mut(key).slots.iter_mut().skip(offset).filter(|_| refilters)
+            {
+                (slot.matches, slot.is_own_replay) = (None, false);
+            }
+        }
+        Ok(())
+    }
+
+    /// Commits a position, as Kafka consumers do.
+    pub(super) fn position(&mut self, key: Key, place: Option<u64>) -> Result<(), String> {
+        if self.usable(key).is_none() {
+            return Ok(());
+        }
+        let offset = self.offset_in(key.1, place);
+        let mut transaction = PreparedTransaction::new(T, Vec::new());
+        transaction.positions = vec![PositionSet {
+            queue: QUEUE.into(),
+            partition: PARTITIONS[key.1].into(),
+            group: GROUPS[key.0].name.into(),
+            offset: Some(Offset(offset as u64)),
+            note: None,
+            subscribe: None,
+        }];
+        check!(self.commit(transaction)?, "the position was refused");
+        self.model.move_to(key, offset, None);
+        self.model.reader_mut(key).was_positioned = true;
+        Ok(())
+    }
+
+    pub(super) fn resubscribe(&mut self, group: usize, ago: u64) -> Result<(), String> {
+        let (time, name) = (Micros(self.ago(ago)), GROUPS[group].name.into());
+        self.node.ask(|reply| {
+            Command::Resubscribe(ResubscribeCommand { tenant: T, group: name, time, reply })
+        })?;
+        if let Some(start) = self.model.groups[group].start.as_mut().filter(|_| group > 0) {
+            *start = time.0;
+        }
+        Ok(())
+    }
+
+    pub(super) fn delete_group(&mut self, group: usize, metadata: bool) -> Result<(), String> {
+        self.abandon(|poll| poll.pop.group == group)?;
+        let (name, queue) = (GROUPS[group].name.into(), Some(QUEUE.into()));
+        self.node.ask(|reply| {
+            Command::DeleteGroup(DeleteGroupCommand {
+                tenant: T,
+                group: name,
+                queue,
+                metadata,
+                reply,
+            })
+        })?;
+        let group = &mut self.model.groups[group];
+        group.life += 1;
+        for reader in &mut group.readers {
+            *reader =
+                Reader { slots: vec![Slot::PENDING; reader.slots.len()], ..Reader::default() };
+        }
+        if metadata {
+            (group.start, group.filters) = (None, Vec::new());
+        }
+        Ok(())
+    }
+
+    pub(super) fn unblock(
+        &mut self,
+        key: Key,
+        action: UnblockAction,
+        names_offset: bool,
+    ) -> Result<(), String> {
+        if self.usable(key).is_none() || !self.model.is_consumer(key.0) {
+            return Ok(());
+        }
+        if self.model.groups[key.0].start.is_none() {
+            self.model.place(key, i64::MIN);
+        }
+        let (model, is_retry) = (&mut self.model, action == UnblockAction::Retry);
+        let (blocker, progress) = (model.blocking(key), model.reader(key).progress.clone());
+        let is_leased =
+            progress.lease.as_ref().is_some_and(|it| it.messages.last().copied() >= blocker);
+        let is_blocked =
+            progress.blocker.is_some()
+                || progress.has_expired
+                    && blocker
+                        <= progress.unfinished.max(is_leased.then_some(usize::MAX).filter(|_| {
+                            model.pending(key).first().copied() <= progress.unfinished
+                        }))
+                || is_leased && names_offset
+                || is_retry && (model.is_key_delayed(key) || progress.not_before > model.now);
+        let name = CursorName::new(T, QUEUE, PARTITIONS[key.1], GROUPS[key.0].name);
+        let named = blocker.filter(|_| names_offset).map(|offset| Offset(offset as u64));
+        let result = self
+            .node
+            .try_ask(|reply| Command::Unblock(Unblock::new(name, action, named), reply))?;
+        let is_expected = match blocker.filter(|_| is_blocked) {
+            None => result == Ok(Err(NotUnblocked::NotBlocked)),
+            Some(_) if is_retry && progress.lease.is_some() => {
+                matches!(result, Ok(Err(NotUnblocked::Leased(_))))
+            }
+            Some(offset)
+                if !is_retry
+                    && model.version < 9
+                    && !GROUPS[key.0].conflates
+                    && !model.is_first(key, offset) =>
+            {
+                result.is_err()
+            }
+            Some(offset) => {
+                model.unblock(key, offset, is_retry);
+                result == Ok(Ok(Offset(offset as u64)))
+            }
+        };
+        check!(
+            is_expected,
+            "{key:?}: the unblock ended as {result:?}; {blocker:?} blocks: {is_blocked}"
+        );
+        Ok(())
+    }
+
+    /// A dead letter of the model, and its ID on the node.
+    fn letter(&self, pick: u64) -> Option<(Letter, Uuid)> {
+        let letter = choose(&self.model.letters, pick)?;
+        let (id, offset) = (self.id_of(letter.key.1)?, i64::try_from(letter.offset).unwrap());
+        let state = self.node.state();
+        let queue = state.queue(T, QUEUE)?;
+        let group = queue.group(GROUPS[letter.key.0].name).map(|group| group.number);
+        let is_current = letter.life == self.model.groups[letter.key.0].life;
+        let row = queue.dead_letters_at(id, offset..=offset).find(|row| {
+            row.letter.group == GROUPS[letter.key.0].name
+                && (Some(row.group) == group) == is_current
+        });
+        Some((letter, row?.letter.id))
+    }
+
+    pub(super) fn purge(&mut self, pick: u64) -> Result<(), String> {
+        let Some((letter, id)) = self.letter(pick) else { return Ok(()) };
+        let (queue, ids) = (QUEUE.into(), vec![id]);
+        self.node.ask(|reply| {
+            Command::DeleteLetters(DeleteLettersCommand { tenant: T, queue, ids, reply })
+        })?;
+        self.model.remove_letter(letter, Status::Purged);
+        Ok(())
+    }
+
+    pub(super) fn replay(&mut self, pick: u64, is_group_only: bool) -> Result<(), String> {
+        let Some((letter @ Letter { key, offset, .. }, id)) = self.letter(pick) else {
+            return Ok(());
+        };
+        let (model, kind) = (&self.model, &GROUPS[key.0]);
+        if !model.is_consumer(key.0) || model.options.retry.cleanup.compaction && !is_group_only {
+            return Ok(());
+        }
+        let original = model.partitions[key.1].messages[offset].clone();
+        let prepared = self.prepare(key.1, std::slice::from_ref(&original));
+        let mut transaction = PreparedTransaction::new(T, prepared.parts);
+        let only_for = is_group_only.then(|| (kind.name.to_owned(), (0, 0)));
+        transaction.letters = vec![ReplayedLetter { queue: QUEUE.into(), id, only_for }];
+        transaction.copies = prepared.places;
+        let is_superseded = model.is_superseded(key.1, offset, None);
+        let is_outdated = kind.conflates
+            && model.groups[key.0].start.is_some()
+            && model.is_superseded(key.1, offset, Some(key.0));
+        let has_conflating =
+            (0..GROUPS.len()).any(|it| GROUPS[it].conflates && model.groups[it].start.is_some());
+        let may_refuse = model.version < 9 && is_superseded && has_conflating && !is_group_only;
+        let has_copy = model.partitions[key.1]
+            .messages
+            .iter()
+            .any(|it| it.copy_of == Some(offset) && it.only_for.is_none());
+        if !self.commit(transaction)? {
+            check!(may_refuse, "the replay of {letter:?} was refused");
+            return Ok(());
+        }
+        let (partition, end) =
+            (self.id_of(key.1).unwrap(), self.model.partitions[key.1].messages.len());
+        let state = self.node.state();
+        let is_stored = state.partition(partition).unwrap().next_offset().0 > end as u64;
+        let only_for = state.addressed_from(partition, Offset(end as u64)).next().map(|_| key.0);
+        drop(state);
+        check!(is_stored || has_copy || is_outdated, "the replay of {letter:?} stored nothing");
+        check!(
+            !is_stored || only_for.is_some() == is_group_only || has_copy,
+            "{letter:?} went to {only_for:?}"
+        );
+        check!(!is_outdated || only_for.is_none(), "{letter:?} has replaced a newer message");
+        check!(
+            !may_refuse || !is_stored || only_for.is_some(),
+            "{letter:?} has replaced a newer message"
+        );
+        self.model
+            .remove_letter(letter, if is_outdated { Status::Skipped } else { Status::Replayed });
+        if is_stored {
+            let (created, presence, copy_of) = (self.model.now, Presence::Stored, Some(offset));
+            let is_superseded = is_superseded && only_for.is_none() && self.model.version >= 9;
+            self.model.append(
+                key.1,
+                Message { created, presence, only_for, copy_of, is_superseded, ..original },
+            );
+            let is_filtered = !self.model.groups[key.0].filters.is_empty();
+            self.model.reader_mut(key).slots[end].is_own_replay = is_filtered && !is_outdated;
+        }
+        Ok(())
+    }
+}
+
+impl Model {
+    /// A seek, or with no reason a committed position.
+    fn move_to(&mut self, key: Key, offset: usize, skipped: Option<SkipReason>) {
+        self.place(key, i64::MIN);
+        self.settle_before(key, offset, skipped);
+        let reader = self.reader_mut(key);
+        for slot in &mut reader.slots[offset..] {
+            *slot =
+                Slot { matches: slot.matches, is_own_replay: slot.is_own_replay, ..Slot::PENDING };
+        }
+        (reader.has_cursor, reader.progress) = (true, Progress::default());
+    }
+
+    /// The message that an operator sees as the blocking one.
+    pub(super) fn blocking(&self, key: Key) -> Option<usize> {
+        let progress = &self.reader(key).progress;
+        let leased = progress.lease.as_ref().and_then(|lease| lease.messages.last().copied());
+        let delivered = leased.max(progress.unfinished).filter(|_| GROUPS[key.0].conflates);
+        let pending = self.pending(key);
+        let delivered = delivered.filter(|offset| pending.contains(offset));
+        progress
+            .blocker
+            .map(|it| it.0)
+            .filter(|_| progress.blocker.is_some_and(|it| it.1))
+            .or(progress.blocker.map(|it| it.0).max(delivered).max(pending.first().copied()))
+    }
+
+    fn unblock(&mut self, key: Key, offset: usize, is_retry: bool) {
+        if is_retry {
+            self.key_delays.remove(&(key.0, self.key_name(key.1)));
+            let progress = self.progress(key);
+            progress.blocker = progress.blocker.map(|(offset, _)| (offset, false));
+            (progress.not_before, progress.last_chance) = (0, None);
+            return;
+        }
+        let takes =
+            |lease: &Lease| GROUPS[key.0].conflates || lease.messages.last() >= Some(&offset);
+        let lease =
+            self.reader(key).progress.lease.clone().filter(takes).and_then(|_| self.end_lease(key));
+        self.give_up(key, offset, true);
+        let progress = self.progress(key);
+        if progress.blocker.take().is_some() {
+            progress.not_before = 0;
+        }
+        if let Some(lease) = lease {
+            (progress.not_before, progress.attempt) = (lease.expires, None);
+        }
+    }
+
+    /// Whether a newer message than this one was pushed: any, or one that a group receives.
+    fn is_superseded(&self, partition: usize, offset: usize, group: Option<usize>) -> bool {
+        let (messages, start) =
+            (&self.partitions[partition].messages, self.partitions[partition].start);
+        let is_newer = |later: usize| {
+            let message = &messages[later];
+            let is_copy = message.only_for.is_some()
+                || message.is_superseded
+                || message.copy_of == Some(offset);
+            // A filter is not evaluated for the messages before its group's start.
+            let is_known = |key: Key| {
+                self.groups[key.0].filters.is_empty()
+                    || self.reader(key).slots[later].matches.is_some()
+            };
+            let is_received = group
+                .map(|it| (it, partition))
+                .is_none_or(|key| is_known(key) && self.receives(key, later));
+            later < start || message.presence != Presence::Gone && !is_copy && is_received
+        };
+        let own = &messages[offset];
+        let is_old_copy = own.is_superseded
+            || own
+                .only_for
+                .is_some_and(|it| !GROUPS[it].conflates || self.groups[it].start.is_none());
+        group.is_none() && offset >= start && is_old_copy
+            || (offset + 1..messages.len()).any(is_newer)
+    }
+
+    fn remove_letter(&mut self, letter: Letter, status: Status) {
+        let at = self.letters.iter().position(|other| *other == letter).unwrap();
+        self.letters.remove(at);
+        let is_current = letter.life == self.groups[letter.key.0].life;
+        let slot = &mut self.reader_mut(letter.key).slots[letter.offset];
+        if is_current && slot.status != Status::Pending {
+            (slot.status, slot.skipped) = (status, None);
+        }
+    }
+}

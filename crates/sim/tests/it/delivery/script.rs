@@ -1,0 +1,337 @@
+//! The options and operations of one seed. A step names its targets by numbers that stay valid when other steps are removed.
+
+use queen_broker::api::{AckStatus, UnblockAction};
+use queen_sim::rng::Rng;
+
+use super::model::{GROUPS, PARTITIONS};
+
+/// The options that scripts set, with their values in JSON. `retryBackoff` is in thousandths.
+pub(super) const OPTIONS: &[(&str, &[&str])] = &[
+    ("preset", &["recommended", "none"]),
+    ("leaseTime", &["1", "2", "30"]),
+    ("retryLimit", &["0", "0", "1", "2"]),
+    ("retryDelay", &["0", "500", "2000"]),
+    ("retryBackoff", &["1000", "2000"]),
+    ("retryDelayMax", &["0", "1500"]),
+    ("maxDeliveries", &["0", "1", "2", "3"]),
+    ("onRetriesExhausted", &["hold", "hold", "dlq"]),
+    ("deadLetterQueue", &["false", "true"]),
+    ("dlqAfterMaxRetries", &["false", "true"]),
+    ("dedupWindowSeconds", &["0", "3600"]),
+    ("delayedProcessing", &["0", "1", "2"]),
+    ("windowBuffer", &["0", "1", "2"]),
+    ("retentionEnabled", &["true", "true", "false"]),
+    ("retentionSeconds", &["0", "2", "4"]),
+    ("completedRetentionSeconds", &["0", "1"]),
+    ("maxWaitTimeSeconds", &["0", "1", "3"]),
+    ("retentionBytes", &["0", "300"]),
+    ("compaction", &["true", "false"]),
+    ("compactionLagSeconds", &["0", "1"]),
+    ("tombstoneRetentionSeconds", &["1", "3600"]),
+    ("retentionSinkHold", &["", "sink"]),
+    ("encryptionEnabled", &["true", "false"]),
+];
+
+/// The other options, each with the reason why scripts leave it alone.
+pub(super) const EXEMPT: &[(&str, &str)] = &[
+    ("retryJitter", "it only shortens a wait at random, and the model needs exact times"),
+    ("retentionSinkHoldMaxSeconds", "its least value is longer than a script"),
+    ("namespace", "it only selects queues; it is set once, for pops by label"),
+    ("task", "it only selects queues, as the namespace does"),
+    ("priority", "it has no effect"),
+    ("ttl", "it has no effect"),
+    ("maxSize", "it has no effect"),
+    ("minPopWaitTime", "it has no effect"),
+];
+
+/// A group and a partition. With `is_busy`, another one that has a lease or a failure is preferred.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Target {
+    pub(super) group: usize,
+    pub(super) partition: usize,
+    pub(super) is_busy: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Start {
+    All,
+    New,
+    /// So many tenths of a second ago.
+    Ago(u64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Source {
+    Queue,
+    Partition(usize),
+    Label,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pop {
+    pub(super) group: usize,
+    pub(super) source: Source,
+    pub(super) start: Start,
+    pub(super) batch: u32,
+    pub(super) partitions: u32,
+    pub(super) per_partition: Option<u32>,
+    pub(super) lease_seconds: Option<i32>,
+    pub(super) commits: bool,
+    pub(super) waits: bool,
+}
+
+/// The how-manieth open message, and what is said about it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Item {
+    pub(super) pick: u64,
+    pub(super) status: AckStatus,
+    pub(super) delay_ms: Option<u32>,
+    pub(super) delays_key: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Route {
+    Ack,
+    WithoutLeaseId,
+    StaleLease,
+    Transaction,
+    Stream,
+}
+
+/// A rate with its burst, and a number of leases.
+pub(super) type Limit = (Option<(u32, Option<u32>)>, Option<u32>);
+
+#[derive(Clone, Debug)]
+pub(super) enum Step {
+    Configure(Vec<(&'static str, &'static str)>),
+    /// `bits` chooses the header, the key and the form of each message.
+    Push {
+        partition: usize,
+        count: u64,
+        bits: u64,
+        is_uncommitted: bool,
+    },
+    EndTransaction {
+        commits: bool,
+    },
+    Pop(Pop),
+    AbandonPoll,
+    Ack(Target, Route, Vec<Item>),
+    Extend(Target),
+    Release(Target),
+    ClaimQuiet(Target),
+    /// Tenths of a second.
+    Advance(u64),
+    Pause {
+        group: Option<usize>,
+        partition: Option<usize>,
+    },
+    Resume(u64),
+    Limits(Option<(Limit, Limit, bool)>),
+    ChangeFilter(usize),
+    /// `place` is an offset; without it, the end.
+    Seek {
+        target: Target,
+        is_whole_queue: bool,
+        place: Option<u64>,
+    },
+    Position(Target, Option<u64>),
+    Resubscribe {
+        group: usize,
+        ago: u64,
+    },
+    DeleteGroup {
+        group: usize,
+        metadata: bool,
+    },
+    DeleteQueue,
+    Unblock {
+        target: Target,
+        action: UnblockAction,
+        names_offset: bool,
+    },
+    Replay {
+        pick: u64,
+        is_group_only: bool,
+    },
+    Purge(u64),
+    Retention,
+    Cleanup,
+    Restart {
+        checkpoints: bool,
+    },
+    LeaderChange,
+    Upgrade,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Script {
+    /// The cluster version at its start.
+    pub(super) version: u32,
+    pub(super) has_key: bool,
+    pub(super) steps: Vec<Step>,
+}
+
+/// How often each kind of step is drawn, in the order of [`Dice::step`]. The first four are in every script.
+const WEIGHTS: [u64; 25] =
+    [12, 20, 16, 10, 3, 2, 1, 1, 2, 1, 1, 2, 3, 2, 3, 1, 1, 1, 1, 6, 5, 1, 5, 3, 5];
+
+/// Draws steps from the subset of everything that a seed has chosen.
+struct Dice {
+    rng: Rng,
+    options: Vec<(&'static str, &'static [&'static str])>,
+    groups: Vec<usize>,
+    partitions: u64,
+    weights: Vec<u64>,
+    statuses: Vec<AckStatus>,
+}
+
+impl Script {
+    pub(super) fn new(seed: u64) -> Self {
+        use AckStatus::{Completed, DeadLetter, Failed, Retry};
+        let mut rng = Rng::new(seed);
+        let share = 2 + rng.below(3);
+        let mut dice = Dice {
+            options: OPTIONS.iter().copied().filter(|_| rng.below(share) == 0).collect(),
+            groups: (0..=rng.below(3)).map(|_| index(rng.below(GROUPS.len() as u64))).collect(),
+            partitions: 1 + rng.below(PARTITIONS.len() as u64),
+            weights: (0..)
+                .zip(WEIGHTS)
+                .map(|(at, it)| it * rng.below(2).max((at < 4).into()))
+                .collect(),
+            statuses: [Completed, Completed, Failed, Failed, Retry, DeadLetter]
+                .into_iter()
+                .filter(|_| rng.below(4) > 0)
+                .chain([Failed])
+                .collect(),
+            rng,
+        };
+        let (version, has_key) = (if dice.chance(5) { 8 } else { 9 }, dice.chance(4));
+        let all = dice.options.clone().into_iter();
+        let first = Step::Configure(all.map(|(name, values)| (name, dice.pick(values))).collect());
+        let rest = (0..20 + dice.rng.below(60)).map(|_| dice.step());
+        Self { version, has_key, steps: [first].into_iter().chain(rest).collect() }
+    }
+}
+
+pub(super) fn index(number: u64) -> usize {
+    usize::try_from(number).unwrap()
+}
+
+impl Dice {
+    fn pick<T: Copy>(&mut self, values: &[T]) -> T {
+        values[index(self.rng.below(values.len() as u64))]
+    }
+
+    /// True once in so many times.
+    fn chance(&mut self, times: u64) -> bool {
+        self.rng.below(times) == 0
+    }
+
+    fn group(&mut self) -> usize {
+        self.pick(&self.groups.clone())
+    }
+
+    fn partition(&mut self) -> usize {
+        index(self.rng.below(self.partitions))
+    }
+
+    fn target(&mut self) -> Target {
+        Target { group: self.group(), partition: self.partition(), is_busy: !self.chance(5) }
+    }
+
+    fn pop(&mut self) -> Pop {
+        let (partition, ago) =
+            (Source::Partition(self.partition()), Start::Ago(self.rng.below(30)));
+        let group = self.group();
+        let source = match self.rng.below(8) {
+            0 => Source::Label,
+            1 | 2 => partition,
+            _ => Source::Queue,
+        };
+        Pop {
+            group,
+            source: if GROUPS[group].pops_by_name { partition } else { source },
+            start: self.pick(&[Start::All, Start::All, Start::New, ago]),
+            batch: self.pick(&[1, 2, 2, 3, 4, 10]),
+            partitions: self.pick(&[1, 1, 3]),
+            per_partition: self.pick(&[None, None, None, Some(2)]),
+            lease_seconds: self.pick(&[None, Some(1), Some(5)]),
+            commits: self.chance(10),
+            waits: self.chance(4),
+        }
+    }
+
+    fn ack(&mut self) -> Step {
+        use Route::{Ack, StaleLease, Stream, Transaction, WithoutLeaseId};
+        let route =
+            self.pick(&[Ack, Ack, Ack, Ack, WithoutLeaseId, StaleLease, Transaction, Stream]);
+        let items = (0..self.pick(&[1, 1, 2, 3])).map(|_| Item {
+            pick: self.rng.below(12),
+            status: self.pick(&self.statuses.clone()),
+            delay_ms: self.pick(&[None, None, None, Some(700)]),
+            delays_key: self.chance(2),
+        });
+        let items = items.collect();
+        Step::Ack(self.target(), route, items)
+    }
+
+    fn limit(&mut self) -> Limit {
+        let rate = self.pick(&[None, None, Some((1, None)), Some((1, Some(3))), Some((5, None))]);
+        (rate, self.pick(&[None, None, Some(1), Some(2)]))
+    }
+
+    fn step(&mut self) -> Step {
+        let mut left = self.rng.below(self.weights.iter().sum());
+        let is_hit = |weight: &u64| left.checked_sub(*weight).map(|rest| left = rest).is_none();
+        let (number, place) = (self.rng.below(12), self.rng.below(8));
+        let place = (!self.chance(4)).then_some(place);
+        match self.weights.iter().position(is_hit).unwrap() {
+            0 => Step::Push {
+                partition: self.partition(),
+                count: 1 + self.rng.below(4),
+                bits: self.rng.below(1 << 32),
+                is_uncommitted: self.weights[5] > 0 && self.chance(4),
+            },
+            1 => Step::Pop(self.pop()),
+            2 => self.ack(),
+            3 => Step::Advance(self.pick(&[3, 5, 10, 10, 20, 50])),
+            4 if !self.options.is_empty() => {
+                let (name, values) = self.pick(&self.options.clone());
+                Step::Configure(vec![(name, self.pick(values))])
+            }
+            5 => Step::EndTransaction { commits: self.chance(2) },
+            6 => Step::AbandonPoll,
+            7 => Step::Extend(self.target()),
+            8 => Step::Release(self.target()),
+            9 => Step::ClaimQuiet(self.target()),
+            10 | 11 if self.chance(2) => Step::Resume(number),
+            10 | 11 => {
+                let Target { group, partition, .. } = self.target();
+                let group = self.chance(2).then_some(group);
+                Step::Pause { group, partition: self.chance(2).then_some(partition) }
+            }
+            12 => Step::Limits(
+                (!self.chance(5)).then(|| (self.limit(), self.limit(), self.chance(2))),
+            ),
+            13 => Step::ChangeFilter(self.group()),
+            14 => Step::Seek { target: self.target(), is_whole_queue: self.chance(2), place },
+            15 => Step::Position(self.target(), place),
+            16 => Step::Resubscribe { group: self.group(), ago: self.rng.below(50) },
+            17 => Step::DeleteGroup { group: self.group(), metadata: self.chance(2) },
+            18 if self.chance(3) => Step::DeleteQueue,
+            18 => Step::Upgrade,
+            19 => Step::Unblock {
+                target: self.target(),
+                action: self.pick(&[UnblockAction::Retry, UnblockAction::DeadLetter]),
+                names_offset: self.chance(2),
+            },
+            20 => Step::Replay { pick: number, is_group_only: self.chance(2) },
+            21 => Step::Purge(number),
+            22 => Step::Retention,
+            23 => Step::Cleanup,
+            _ if self.chance(2) => Step::Restart { checkpoints: self.chance(2) },
+            _ => Step::LeaderChange,
+        }
+    }
+}
