@@ -48,7 +48,8 @@ pub(super) struct Settlement {
     pub(super) delay_ms: Option<u32>,
     /// How often the first `failed` message that is delivered again has failed now.
     pub(super) failures: Option<u32>,
-    /// Whether the call only delays the key, so that the delivery does not count.
+    /// Whether the call only delays the key, so that the delivery does not count towards
+    /// `maxDeliveries`. Without that limit it counts, because handlers read `deliveryAttempt`.
     pub(super) is_deferral: bool,
 }
 
@@ -91,7 +92,8 @@ impl Settlement {
             }
         }
         let is_deferred = |item: &&MessageAck| item.delays_key && item.delay_ms.is_some();
-        settlement.is_deferral = rejected.values().next().is_some_and(is_deferred)
+        settlement.is_deferral = view.max_deliveries().is_some()
+            && rejected.values().next().is_some_and(is_deferred)
             && rejected.values().all(|item| item.verdict == Verdict::Retry);
         let Some((&offset, blocker)) = rejected.range(view.start..).next() else {
             return settlement;

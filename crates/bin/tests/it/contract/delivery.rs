@@ -218,6 +218,16 @@ fn delaying_a_key_spends_no_delivery() {
 }
 
 #[test]
+fn delaying_a_key_raises_the_attempt_if_deliveries_are_unlimited() {
+    let mut rig = Rig::with_messages("q", 0..1);
+    for attempt in 1..=3 {
+        let popped = rig.pop("q", &format!("{G}&wait=true&timeout=20000"));
+        assert_eq!(popped[0]["deliveryAttempt"], attempt);
+        rig.client.post("/api/v1/ack", &deferral(&popped[0], 1));
+    }
+}
+
+#[test]
 fn a_message_does_not_inherit_the_attempts_of_the_one_before() {
     let mut rig = Rig::with_messages("q", 0..1);
     for _ in 0..9 {

@@ -192,7 +192,7 @@ impl Model {
         self.delay_key(key, verdicts);
         let delays_only = rejected.iter().all(|(_, item)| item.status != Failed)
             && rejected.first().is_some_and(|(_, item)| delays_key(item).is_some());
-        if delays_only && lease.is_some() {
+        if delays_only && lease.is_some() && self.options.retry.max_deliveries > 0 {
             self.give_back(key);
         } else if head.is_some()
             || lease.is_some_and(|it| !it.messages.iter().any(|at| self.is_open(key, *at)))
