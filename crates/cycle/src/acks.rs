@@ -61,16 +61,6 @@ impl AckFact {
 #[derive(Default)]
 pub(super) struct PendingAcks(Table<u64, PendingAck>);
 
-impl PendingAcks {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    pub(super) fn contains(&self, ticket: u64) -> bool {
-        self.0.contains_key(&ticket)
-    }
-}
-
 /// A call that is not answered yet.
 struct PendingAck {
     group: String,
@@ -93,6 +83,14 @@ const NAME_SHOWN_MAX: usize = 100;
 const UNRESOLVED: &str = "unresolvable transactionId, or its offset is already committed";
 
 impl PendingAcks {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn contains(&self, ticket: u64) -> bool {
+        self.0.contains_key(&ticket)
+    }
+
     pub(super) fn ack(
         &mut self,
         cx: &mut Context,

@@ -9,13 +9,8 @@ use queen_planner::limits::check_names;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::State;
 
-use super::encryption;
-use super::filters;
-use super::kv;
 use super::pops::refuse;
-use super::replay;
-use super::throttle;
-use super::{Context, Ready, Reply};
+use super::{Context, Ready, Reply, encryption, filters, kv, replay, throttle};
 
 /// Deletes a queue: its names, and where the answer goes.
 #[derive(Debug)]

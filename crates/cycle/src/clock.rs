@@ -38,6 +38,21 @@ pub(super) struct Timeline {
     marked_leases: LeaseSet,
 }
 
+impl Cycle {
+    /// Call before each plan, with the reading that gives that plan its time.
+    pub fn observe_clock(&mut self, reading: ClockReading) {
+        self.timeline.reading = Some(reading);
+        let offset_us = reading.now.0 - reading.monotonic_us;
+        self.timeline.planned_us.get_or_insert(offset_us);
+    }
+
+    /// How far this node's time is ahead of the entries that it receives; 0 if unknown.
+    pub fn ahead_of_log_us(&self) -> i64 {
+        let timeline = &self.timeline;
+        timeline.change_since(timeline.applied_us.filter(|_| timeline.is_current)).max(0)
+    }
+}
+
 impl Timeline {
     pub(super) fn monotonic(&self) -> Option<Micros> {
         self.reading.map(|reading| Micros(reading.monotonic_us))
@@ -68,24 +83,7 @@ impl Timeline {
         let Self { reading, applied_us, .. } = self;
         Self { reading, applied_us, planned_us: applied_us, ..Self::default() }
     }
-}
 
-impl Cycle {
-    /// Call before each plan, with the reading that gives that plan its time.
-    pub fn observe_clock(&mut self, reading: ClockReading) {
-        self.timeline.reading = Some(reading);
-        let offset_us = reading.now.0 - reading.monotonic_us;
-        self.timeline.planned_us.get_or_insert(offset_us);
-    }
-
-    /// How far this node's time is ahead of the entries that it receives; 0 if unknown.
-    pub fn ahead_of_log_us(&self) -> i64 {
-        let timeline = &self.timeline;
-        timeline.change_since(timeline.applied_us.filter(|_| timeline.is_current)).max(0)
-    }
-}
-
-impl Timeline {
     /// The first step of a plan.
     pub(super) fn compensate_clock(
         &mut self,

@@ -26,9 +26,7 @@ impl Unblocks {
     pub(super) fn take(&mut self, ticket: u64) -> Option<(Unblock, Reply<Unblocked>)> {
         self.0.remove(&ticket)
     }
-}
 
-impl Unblocks {
     /// `read` is the message that the log was asked for. The request is decided anew with it, because the cursor may have moved.
     pub(super) fn unblock(
         &mut self,

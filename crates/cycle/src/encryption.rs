@@ -12,8 +12,7 @@ use queen_planner::kv::{Expiry, KvAction};
 use queen_record::ids::Tenant;
 use queen_state::State;
 
-use super::Context;
-use super::kv;
+use super::{Context, kv};
 
 /// Beyond this, the oldest rows are removed.
 const ROWS_MAX: usize = 4096;

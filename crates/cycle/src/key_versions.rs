@@ -45,9 +45,7 @@ impl Skip {
         *self = Skip::Planned(cx.plans.current());
         true
     }
-}
 
-impl Skip {
     fn is_pending(self, applied: u64) -> bool {
         match self {
             Self::Done => false,

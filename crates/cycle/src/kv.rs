@@ -9,10 +9,8 @@ use queen_planner::kv::{self, KvAction, KvOp, KvOutcome};
 use queen_record::ids::Tenant;
 use queen_state::State;
 
-use super::flags;
-use super::outcome;
 use super::requests::{Arrival, RequestId};
-use super::{Context, Ready, Reply};
+use super::{Context, Ready, Reply, flags, outcome};
 
 /// A call about keys.
 #[derive(Debug)]

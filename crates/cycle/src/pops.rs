@@ -104,6 +104,55 @@ pub(super) struct Pops {
     stopping: bool,
 }
 
+/// A pop that is not answered yet.
+struct PendingPop {
+    request: PopRequest,
+    /// The most messages that it takes of one partition.
+    per_partition: u32,
+    holder: Option<Arc<str>>,
+    reply: Reply<PopGranted>,
+    /// Its group on each queue that it may take from; one but for a pop by labels.
+    groups: SmallVec<[EngineGroup; 1]>,
+    deadline: Micros,
+    /// When it arrived: where it starts when it starts "now".
+    since: Micros,
+    /// The plan that registered its group: an empty answer must not come before it is applied.
+    registered: u64,
+    parked: bool,
+    claims: Vec<PendingClaim>,
+    chosen: Option<Chosen>,
+    /// When its group got its first filter. If that changes, the group has been deleted.
+    filtered_since: Option<Micros>,
+    /// The `where` that it was sent with.
+    wanted: Option<WantedFilter>,
+    /// The passes of its group's scan for which it still waits; `None` until it finds nothing.
+    passes_left: Option<u8>,
+}
+
+impl PendingPop {
+    /// Where it waits; a pop by labels does not.
+    fn place(&self) -> Option<Place> {
+        let group = *self.groups.first()?;
+        match &self.request.target {
+            PopTarget::Queue(_) => Some(Place::Group(group)),
+            PopTarget::Partition { partition, .. } => {
+                Some(Place::Partition(group, partition.as_str().into()))
+            }
+            PopTarget::Labels { .. } => None,
+        }
+    }
+
+    /// How it registers its group.
+    fn terms(&self) -> GroupTerms {
+        terms_of(&self.request, self.since)
+    }
+}
+
+fn terms_of(request: &PopRequest, since: Micros) -> GroupTerms {
+    let start = start_of(&request.subscribe);
+    GroupTerms { start, since, conflation: request.conflation.unwrap_or(false) }
+}
+
 impl Pops {
     pub(super) fn after_role_change(&mut self) -> Self {
         // Nothing was granted to these. Without a response, they could not be sent to the next leader.
@@ -177,58 +226,7 @@ impl Pops {
         let lease = claimed.lease;
         self.revoke.extend(reply.send(Ok(Some(claimed))).is_err().then_some(lease));
     }
-}
 
-/// A pop that is not answered yet.
-struct PendingPop {
-    request: PopRequest,
-    /// The most messages that it takes of one partition.
-    per_partition: u32,
-    holder: Option<Arc<str>>,
-    reply: Reply<PopGranted>,
-    /// Its group on each queue that it may take from; one but for a pop by labels.
-    groups: SmallVec<[EngineGroup; 1]>,
-    deadline: Micros,
-    /// When it arrived: where it starts when it starts "now".
-    since: Micros,
-    /// The plan that registered its group: an empty answer must not come before it is applied.
-    registered: u64,
-    parked: bool,
-    claims: Vec<PendingClaim>,
-    chosen: Option<Chosen>,
-    /// When its group got its first filter. If that changes, the group has been deleted.
-    filtered_since: Option<Micros>,
-    /// The `where` that it was sent with.
-    wanted: Option<WantedFilter>,
-    /// The passes of its group's scan for which it still waits; `None` until it finds nothing.
-    passes_left: Option<u8>,
-}
-
-impl PendingPop {
-    /// Where it waits; a pop by labels does not.
-    fn place(&self) -> Option<Place> {
-        let group = *self.groups.first()?;
-        match &self.request.target {
-            PopTarget::Queue(_) => Some(Place::Group(group)),
-            PopTarget::Partition { partition, .. } => {
-                Some(Place::Partition(group, partition.as_str().into()))
-            }
-            PopTarget::Labels { .. } => None,
-        }
-    }
-
-    /// How it registers its group.
-    fn terms(&self) -> GroupTerms {
-        terms_of(&self.request, self.since)
-    }
-}
-
-fn terms_of(request: &PopRequest, since: Micros) -> GroupTerms {
-    let start = start_of(&request.subscribe);
-    GroupTerms { start, since, conflation: request.conflation.unwrap_or(false) }
-}
-
-impl Pops {
     pub(super) fn pop(
         &mut self,
         cx: &mut Context,

@@ -9,9 +9,8 @@ use queen_planner::draft::Draft;
 use queen_planner::push::{PushFacts, PushPart, PushPlan, PushVerdict};
 use queen_state::State;
 
-use super::timers;
 use super::timers::Fired;
-use super::{Context, Ready, Reply, Table, spare_parts};
+use super::{Context, Ready, Reply, Table, spare_parts, timers};
 
 /// Parts whose rows are loaded together. With their buckets of the duplicate filter they fit the first-level cache.
 const WARMED_PARTS: usize = 32;
@@ -31,12 +30,6 @@ pub struct PushCommand {
 /// The pushes that wait for the log, by ticket.
 #[derive(Default)]
 pub(super) struct Pushes(Table<u64, PendingPush>);
-
-impl Pushes {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
 
 /// A push that is not answered yet.
 ///
@@ -72,6 +65,10 @@ impl PendingPush {
 }
 
 impl Pushes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn push(
         &mut self,
         cx: &mut Context,

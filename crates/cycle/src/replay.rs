@@ -17,8 +17,7 @@ use queen_planner::push::{PushFacts, PushPart, PushVerdict};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, Uuid};
 use queen_state::{DeliveryStatus, Group, LetterEntry, Queue, State};
 
-use super::filters;
-use super::{Context, Table, TransactionOutcome};
+use super::{Context, Table, TransactionOutcome, filters};
 
 /// The part and the item of a message in a transaction.
 type Place = (u32, u32);

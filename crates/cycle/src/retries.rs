@@ -27,16 +27,6 @@ pub(super) struct Retries {
     reading: Table<u64, Exhausted>,
 }
 
-impl Retries {
-    pub(super) fn after_role_change(&self) -> Self {
-        Self { defaults: self.defaults, ..Self::default() }
-    }
-
-    pub(super) fn take(&mut self, ticket: u64) -> Option<Exhausted> {
-        self.reading.remove(&ticket)
-    }
-}
-
 /// The current second, and the lines logged in it.
 #[derive(Default)]
 pub(super) struct LogRate {
@@ -64,6 +54,14 @@ impl Cycle {
 }
 
 impl Retries {
+    pub(super) fn after_role_change(&self) -> Self {
+        Self { defaults: self.defaults, ..Self::default() }
+    }
+
+    pub(super) fn take(&mut self, ticket: u64) -> Option<Exhausted> {
+        self.reading.remove(&ticket)
+    }
+
     /// Passes the node's settings and the cluster version on to this plan.
     pub(super) fn apply_defaults(&mut self, cx: &mut Context, state: &State) {
         let Defaults { delay_ms, preset } = self.defaults;

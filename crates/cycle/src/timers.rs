@@ -21,10 +21,9 @@ use queen_state::{State, StoredTimer};
 use queen_time::Schedule;
 use tokio::sync::oneshot;
 
-use super::flags;
 use super::pushes::Pushes;
 use super::requests::Arrival;
-use super::{Context, Cycle, PushCommand, Ready, Reply, Table, outcome};
+use super::{Context, Cycle, PushCommand, Ready, Reply, Table, flags, outcome};
 use crate::duplicates::note_leaders;
 use recurring::advance_timer;
 pub(super) use recurring::resolve_timers;

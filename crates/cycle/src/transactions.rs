@@ -24,17 +24,13 @@ use queen_record::ids::{PartitionId, Tenant};
 use queen_state::State;
 
 use super::acks::{self, AckFact, AckGroup};
-use super::flags;
-use super::idempotency;
-use super::open_transactions;
-use super::outcome;
 use super::pops::start_of;
-use super::replay;
 use super::requests::{Arrival, RequestId};
-use super::streams;
-use super::timers;
 use super::transaction_outcome::{TransactionOutcome, of_refusal};
-use super::{Context, Ready, ReplayedLetter, Reply, Table};
+use super::{
+    Context, Ready, ReplayedLetter, Reply, Table, flags, idempotency, open_transactions, outcome,
+    replay, streams, timers,
+};
 
 /// A transaction whose pushes are ready to be planned.
 #[derive(Debug)]
@@ -113,16 +109,6 @@ pub(super) enum Fact {
 #[derive(Default)]
 pub(super) struct Transactions(Table<u64, PendingTransaction>);
 
-impl Transactions {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    pub(super) fn contains(&self, ticket: u64) -> bool {
-        self.0.contains_key(&ticket)
-    }
-}
-
 /// A transaction that is not answered yet.
 struct PendingTransaction {
     is_own: bool,
@@ -168,6 +154,14 @@ enum Judged {
 }
 
 impl Transactions {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn contains(&self, ticket: u64) -> bool {
+        self.0.contains_key(&ticket)
+    }
+
     pub(super) fn transaction(
         &mut self,
         cx: &mut Context,

@@ -59,9 +59,7 @@ impl Upkeep {
         }
         self.collects = now.plus_seconds(cx.limits.idle_unload_s.max(1));
     }
-}
 
-impl Upkeep {
     /// Removes keys that have expired, now and then.
     pub(super) fn sweep_keys(&mut self, cx: &mut Context, state: &State, draft: &mut Draft<'_>) {
         let now = draft.now();

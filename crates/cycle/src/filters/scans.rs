@@ -14,10 +14,8 @@ use queen_planner::draft::Draft;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::{Cursor, Group, GroupFilter, Queue, State};
 
-use super::FilterStats;
+use super::{FilterStats, add_evaluated, is_kept};
 use crate::Context;
-use crate::filters::add_evaluated;
-use crate::filters::is_kept;
 use crate::pops::Pops;
 
 /// Scans that are read at once, each for another group.

@@ -18,11 +18,9 @@ use queen_state::{QueueNumber, State};
 use smallvec::SmallVec;
 
 use super::Pops;
-use super::claims::{Attempt, PendingClaim};
+use super::claims::{Attempt, PendingClaim, json_weight, view_of};
 use super::waiters::Place;
 use crate::Context;
-use crate::pops::claims::json_weight;
-use crate::pops::claims::view_of;
 
 /// What a plan appends to one partition.
 struct Appended {

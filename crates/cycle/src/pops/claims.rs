@@ -17,13 +17,9 @@ use queen_qlog::{Damage, StoredRecord};
 use queen_record::ids::Micros;
 use queen_state::State;
 
-use super::Pops;
-use super::{ClaimData, PendingPop, PopGranted, refuse, start_of};
+use super::{ClaimData, PendingPop, PopGranted, Pops, conflates, is_recommended, refuse, start_of};
 use crate::last::LastOf;
-use crate::pops::conflates;
-use crate::pops::is_recommended;
-use crate::retries;
-use crate::{Context, Ready};
+use crate::{Context, Ready, retries};
 
 /// Partitions of one pop at most, where each gives one message.
 const CONFLATED_MAX: u32 = 1000;

@@ -10,11 +10,9 @@ use queen_planner::limits::check_names;
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::{GroupFilter, State};
 
-use super::Pops;
-use super::{PendingPop, refuse, terms_of};
-use crate::filters;
+use super::{PendingPop, Pops, refuse, terms_of};
 use crate::filters::mismatch;
-use crate::{Context, Ready};
+use crate::{Context, Ready, filters};
 
 /// How long a pop that does not long-poll waits for the evaluation of messages that existed when it arrived.
 const CATCH_UP_SECONDS: i64 = 10;

@@ -88,3 +88,32 @@ pub(super) fn advance_timer(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use queen_model::Features;
+    use queen_planner::filter::DuplicateFilter;
+    use queen_planner::timer::TimerOp;
+
+    use super::*;
+    use crate::{Cycle, CycleLimits};
+
+    #[test]
+    fn a_schedule_that_an_earlier_release_cannot_parse_needs_the_cluster_version() {
+        let state = State::new();
+        let mut cx = Cycle::new(&state, DuplicateFilter::default(), CycleLimits::default()).cx;
+        for (cron, version, is_accepted) in
+            [("*/15 1-5/2 * * *", 8, true), ("0/15 * * * *", 8, false), ("0/15 * * * *", 9, true)]
+        {
+            cx.features = Features::of(version);
+            let mut change = TimerChange::from(TimerOp {
+                queue: "q".into(),
+                key: "k".into(),
+                action: TimerAction::Cancel,
+            });
+            change.options.schedule = Some(TimerSchedule::new(cron.into(), "UTC".into()));
+            let resolved = resolve_timers(&cx, &state, Micros(1), Tenant::DEFAULT, &mut [change]);
+            assert_eq!(resolved.is_ok(), is_accepted, "{cron} at {version}");
+        }
+    }
+}
