@@ -19,6 +19,33 @@ tests:
             exp_annotations:
               summary: Group packing has an unconsumed message in orders that has waited for 25m 0s
 
+  - name: backlog figures that are old or missing, and suspended expiry
+    interval: 1m
+    input_series:
+      - { series: 'queen_consumer_group_lag_complete{instance="fresh"}', values: "0x30" }
+      - { series: 'queen_backlog_stats_age_seconds{instance="fresh"}', values: "3x30" }
+      - { series: 'queen_consumer_group_lag_complete{instance="old"}', values: "1x30" }
+      - { series: 'queen_backlog_stats_age_seconds{instance="old"}', values: "0+60x30" }
+      - { series: 'queen_consumer_group_lag_complete{instance="missing"}', values: "0x30" }
+      - { series: 'queen_expiry_suspended{instance="fresh", queue="orders"}', values: "1x30" }
+    alert_rule_test:
+      - eval_time: 25m
+        alertname: QueenBacklogUnknown
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: old }
+            exp_annotations:
+              summary: old has no recent backlog figures, so a stopped consumer may go unnoticed
+          - exp_labels: { severity: warning, instance: missing }
+            exp_annotations:
+              summary: missing has no recent backlog figures, so a stopped consumer may go unnoticed
+      - eval_time: 25m
+        alertname: QueenExpirySuspended
+        exp_alerts:
+          - exp_labels: { severity: warning, queue: orders }
+            exp_annotations:
+              summary: Expiry of orders is suspended after a restore
+              description: Consume the restored backlog, then run queen resume-expiry. See docs/retention.md.
+
   - name: a full disk
     interval: 1m
     input_series:
@@ -32,7 +59,7 @@ tests:
           - exp_labels: { severity: critical, instance: a, job: queen }
             exp_annotations:
               summary: "a is rejecting pushes because its disk is nearly full"
-              description: Consumers are still served. Enlarge the volume, delete a queue or shorten retention. See docs/retention.md.
+              description: Consumers are still served. Enlarge the volume, or run queen usage to see what holds the space. See docs/retention.md.
 
   - name: a lost majority
     interval: 15s
@@ -487,7 +514,7 @@ tests:
           - exp_labels: { severity: critical, instance: a }
             exp_annotations:
               summary: a is rejecting pushes because its disk is nearly full
-              description: "Consumers are still served. Enlarge the volume, delete a queue or shorten retention. See docs/retention.md."
+              description: "Consumers are still served. Enlarge the volume, or run queen usage to see what holds the space. See docs/retention.md."
       - eval_time: 31m
         alertname: QueenPlacementPending
         exp_alerts:

@@ -111,7 +111,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} is rejecting pushes because its disk is nearly full"
-          description: "Consumers are still served. Enlarge the volume, delete a queue or shorten retention. See docs/retention.md."
+          description: "Consumers are still served. Enlarge the volume, or run queen usage to see what holds the space. See docs/retention.md."
 
       - alert: QueenDiskFilling
         expr: max without (group) (predict_linear(queen_disk_used_ratio[6h], 86400) > 0.85 and queen_disk_used_ratio > 0.6)
@@ -119,6 +119,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} will reject pushes within a day if its disk keeps filling"
+
+      - alert: QueenExpirySuspended
+        expr: max by (cluster, namespace, tenant, queue) (queen_expiry_suspended) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Expiry of {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }} is suspended after a restore"
+          description: "Consume the restored backlog, then run queen resume-expiry. See docs/retention.md."
 
       - alert: QueenDamage
         expr: queen_raft_checksum_failures_total > 0
@@ -133,6 +141,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Group {{ $labels.group }} has an unconsumed message in {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }} that has waited for {{ $value | humanizeDuration }}"
+
+      - alert: QueenBacklogUnknown
+        # Every leader has the second series, even if it has no backlog figures at all.
+        expr: queen_backlog_stats_age_seconds > 900 or (queen_consumer_group_lag_complete unless queen_backlog_stats_age_seconds)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has no recent backlog figures, so a stopped consumer may go unnoticed"
 
       - alert: QueenDeadLetters
         # A queue without dead letters has no series. A missing earlier value counts as 0 if any node was being scraped then.

@@ -84,7 +84,7 @@ enum Command {
     Schema(schema::Args),
     /// Simulate a power failure at the disk calls of a workload, and check recovery
     Crash(Forwarded),
-    /// Simulate three months of steady traffic, and compare disk usage with the live data
+    /// Simulate six months of steady traffic, and compare disk usage with the live data
     Age(Forwarded),
     /// Run deterministic cluster simulations with all fault classes, one per seed
     Simulate(Forwarded),

@@ -99,6 +99,7 @@ forward! {
         fn stored_limits(tenant: Tenant, queue: Option<&str>) -> Limited<Vec<StoredLimits>>;
         fn group_filter(tenant: Tenant, queue: &str, group: &str) -> Option<Arc<Filter>>;
         fn consumed_end(tenant: Tenant, queue: &str, partition: &str) -> u64;
+        fn suspended_expiry() -> Vec<(Tenant, String)>;
         fn health() -> Health;
         fn memory_pressure() -> MemoryPressure;
         fn members() -> Option<Members>;
@@ -127,6 +128,9 @@ forward! {
         fn unread_by_queue(tenant: Tenant) -> Result<BTreeMap<String, u64>, CallError>;
         fn demand(tenant: Tenant, queue: String, group: String)
             -> Result<Option<Demand>, CallError>;
+        fn usage() -> Result<usage::Usage, CallError>;
+        fn resume_expiry(tenant: Tenant, queue: Option<String>, deadline: Duration)
+            -> Result<Vec<String>, CallError>;
         fn demands() -> Result<Vec<GroupDemand>, CallError>;
         fn unblock(request: Unblock, deadline: Duration) -> Result<Unblocked, CallError>;
         fn delete_records(

@@ -48,6 +48,7 @@ mod streams;
 mod timers;
 mod traces;
 mod transaction;
+pub mod usage;
 mod writes;
 
 pub use activity::{

@@ -233,6 +233,26 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         async { Err(fallback::unsupported("counting deliverable partitions")) }
     }
 
+    /// What this node's disk and memory hold, for all tenants.
+    fn usage(&self) -> impl Future<Output = Result<crate::usage::Usage, CallError>> + Send {
+        async { Ok(crate::usage::Usage::default()) }
+    }
+
+    /// The queues of all tenants whose expiry is suspended after a restore, from memory only.
+    fn suspended_expiry(&self) -> Vec<(Tenant, String)> {
+        Vec::new()
+    }
+
+    /// Ends the suspension for one queue, or for all of a tenant's. Returns the queues that had one.
+    fn resume_expiry(
+        &self,
+        _tenant: Tenant,
+        _queue: Option<String>,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<Vec<String>, CallError>> + Send {
+        async { Ok(Vec::new()) }
+    }
+
     /// The demand of every group of all tenants.
     fn demands(&self) -> impl Future<Output = Result<Vec<crate::GroupDemand>, CallError>> + Send {
         async { Ok(Vec::new()) }

@@ -144,6 +144,8 @@ enum Command {
     Delivery(client::DeliveryCommand),
     #[command(flatten)]
     Limits(client::LimitsCommand),
+    #[command(flatten)]
+    Usage(client::UsageCommand),
     /// Create tokens, for installations without an identity provider.
     #[command(subcommand)]
     Token(token::Command),
@@ -174,11 +176,14 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Some(Command::Client(command)) => return Ok(client::run(&command)),
         Some(Command::Delivery(command)) => return Ok(command.run()),
         Some(Command::Limits(command)) => return Ok(command.run()),
+        Some(Command::Usage(command)) => return Ok(command.run()),
         Some(Command::Examine(command)) => {
             return Ok(examine::run(&command, &command_settings(&flags)?));
         }
         Some(Command::Restore(args)) => return Ok(restore::run(&args, &command_settings(&flags)?)),
-        Some(Command::MarkRestored(args)) => return Ok(mark_restored::run(&args)),
+        Some(Command::MarkRestored(args)) => {
+            return Ok(mark_restored::run_with(&args, &command_settings(&flags)?));
+        }
         Some(Command::PromoteDir(args)) => {
             return Ok(promote::run(&args, &command_settings(&flags)?, node::checkpoint));
         }

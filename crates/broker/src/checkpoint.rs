@@ -4,6 +4,7 @@
 //! and only then call its entry durable. A point is written without new entries when reclaim wants its plans recorded.
 //! Every applied entry is synced already, so the store is never ahead of the logs.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering;
@@ -11,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
 use parking_lot::RwLock;
+use queen_io::Disk;
 use queen_qlog::DurablePoint;
 use queen_qlog::Qlog;
 use queen_state::State;
@@ -35,6 +37,9 @@ pub(crate) use scrub::whole as scrub_whole;
 /// Rows encoded under one hold of the state's lock: about a tenth of a millisecond.
 const ROWS_PER_HOLD: usize = 256;
 
+/// The time between two checks whether the store is worth compacting.
+const COMPACT_EVERY: Duration = Duration::from_secs(5);
+
 /// What this job uses of the node.
 pub(crate) struct Handles {
     pub(crate) state: Arc<RwLock<State>>,
@@ -44,6 +49,7 @@ pub(crate) struct Handles {
     pub(crate) durable: Arc<AtomicU64>,
     pub(crate) apply_us: Arc<AtomicU64>,
     pub(crate) disk_gate: Arc<DiskGate>,
+    pub(crate) store_bytes: Arc<AtomicU64>,
 }
 
 /// Writes durable points when they are due until the sender of `asked` is gone, then a last one. Between them the store
@@ -60,7 +66,7 @@ pub(crate) fn run(
     let (mut pace, mut scrub) = (Pace::new(goals), StoreScrub::new(scrub));
     let place = (&*stager.disk, &*stager.dir);
     let has_burst_room = || room_for_copy(&handles.disk_gate, place, 2 * goals.burst_bytes).is_ok();
-    let mut told_of_room = None;
+    let (mut told_of_room, mut compacts_at) = (None, COMPACT_EVERY);
     loop {
         let now = started.elapsed();
         let (is_last, backup) = crossbeam_channel::select! {
@@ -84,6 +90,7 @@ pub(crate) fn run(
         let store = &mut **store.lock();
         let load = replay_load(handles);
         let copy = store.map_bytes().map_or(0, |map| map.used);
+        handles.store_bytes.store(copy, Ordering::Relaxed);
         let done = if let Some(request) = backup {
             if let Err(no_room) = room_for_copy(&handles.disk_gate, place, copy) {
                 request.refuse(no_room);
@@ -127,6 +134,17 @@ pub(crate) fn run(
         } else {
             scrub.tick(started.elapsed(), handles, &mut *store)
         };
+        let done = done.and_then(|()| {
+            if is_last || started.elapsed() < compacts_at {
+                return Ok(());
+            }
+            let begun = started.elapsed();
+            compact(handles, store, place)?;
+            // It takes at most a tenth of this thread's time.
+            compacts_at =
+                started.elapsed() + COMPACT_EVERY.max(started.elapsed().saturating_sub(begun) * 9);
+            Ok(())
+        });
         if let Err(error) = done {
             tracing::error!("the checkpoint failed: {error}");
             let mut reason = format!("the checkpoint failed: {error}");
@@ -148,6 +166,32 @@ pub(crate) fn run(
         }
         if queen_memory::release_if_requested() {
             store.release_memory();
+        }
+    }
+}
+
+fn compact(
+    handles: &Handles,
+    store: &mut dyn Checkpoint,
+    (disk, dir): (&dyn Disk, &Path),
+) -> Result<(), StoreError> {
+    // The disk gate reports a volume that cannot be measured.
+    let room = disk.space(dir).ok().flatten().map_or(u64::MAX, |space| space.available);
+    let bytes = store.compact(room, handles.disk_gate.is_closed())?;
+    if bytes > 0 {
+        tracing::info!(bytes, "store compacted");
+        show_map(&handles.metrics, store);
+    }
+    Ok(())
+}
+
+fn show_map(metrics: &BrokerMetrics, store: &dyn Checkpoint) {
+    if let Some(map) = store.map_bytes() {
+        let [used, capacity] = &metrics.store_map;
+        #[expect(clippy::cast_precision_loss, reason = "gauges are floating point")]
+        {
+            used.set(map.used as f64);
+            capacity.set(map.capacity as f64);
         }
     }
 }
@@ -226,14 +270,7 @@ fn write_point(
             dirty.set(state.dirty_rows() as f64);
         }
     }
-    if let Some(map) = store.map_bytes() {
-        let [used, capacity] = &metrics.store_map;
-        #[expect(clippy::cast_precision_loss, reason = "gauges are floating point")]
-        {
-            used.set(map.used as f64);
-            capacity.set(map.capacity as f64);
-        }
-    }
+    show_map(metrics, store);
     metrics.checkpoint_bytes.increment(written.bytes);
     metrics.durable_point_seconds.record(started.elapsed().as_secs_f64());
     tracing::debug!(index = index.0, rows = written.rows, bytes = written.bytes, "checkpoint");

@@ -235,6 +235,7 @@ impl Core {
         if let Some(mark) =
             self.restored.take_if(|_| !self.machine.cycle().is_skipping_key_versions())
         {
+            self.shared.lifecycle.is_restoring.store(false, Ordering::Release);
             mark.remove(self.shared.state.read().kv_version_next());
         }
         if round.role_changed {
@@ -358,6 +359,9 @@ impl Core {
         metrics.filter_evaluated.absolute(filters.evaluated);
         metrics.filter_matched.absolute(filters.matched);
         metrics.filter_scans.set(filters.scanning as f64);
+        self.shared
+            .filter_bytes
+            .store(self.machine.cycle().filter_bytes() as u64, Ordering::Relaxed);
         metrics.filter_bytes.set(self.machine.cycle().filter_bytes() as f64);
         let parked = self.machine.cycle().parked() + self.shared.arrivals.waiting();
         metrics.parked.set(parked as f64);

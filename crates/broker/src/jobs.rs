@@ -167,7 +167,8 @@ impl Jobs<'_> {
         let Self { shared, options, .. } = *self;
         let qlog = shared.reader.qlog().clone();
         let view = StateView::new(shared.state.clone(), qlog.layout());
-        let reclaimer = Reclaimer::new(qlog.clone(), Box::new(view), clock, options.reclaim);
+        let reclaimer = Reclaimer::new(qlog.clone(), Box::new(view), clock, options.reclaim)
+            .reporting_to(shared.id_bytes.clone());
         let (damage, lifecycle) = (shared.damage.clone(), shared.lifecycle.clone());
         self.start("qlog-background", move |stopped| {
             background(&qlog, &damage, &lifecycle, stopped);
@@ -190,6 +191,7 @@ impl Jobs<'_> {
 
 pub(crate) fn checkpoint_handles(shared: &Shared) -> checkpoint::Handles {
     checkpoint::Handles {
+        store_bytes: shared.store_bytes.clone(),
         state: shared.state.clone(),
         qlog: shared.reader.qlog().clone(),
         metrics: shared.metrics.clone(),

@@ -1,6 +1,7 @@
 //! Deletes the oldest dead letters of queues that exceed the configured count, size or age. Runs on the leader.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
@@ -56,15 +57,20 @@ impl LetterLimits {
     pub(crate) fn run(&self, handles: &Handles, stopped: &Receiver<()>) {
         let mut logged: Option<Instant> = None;
         while stopped.recv_timeout(PASS_EVERY) == Err(RecvTimeoutError::Timeout) {
-            if !handles.lifecycle.is_planning() {
+            if !handles.lifecycle.is_planning()
+                || handles.lifecycle.is_restoring.load(Ordering::Acquire)
+            {
                 continue;
             }
             let now = handles.clock.own();
+            let state = handles.state.read();
             let excess = |queue: &Queue| {
-                let ids = self.excess(queue, now);
+                let ages = queue.dead_letter_count() > 0 && !state.is_expiry_suspended(queue);
+                let ids = self.excess(queue, ages.then_some(now));
                 (!ids.is_empty()).then(|| (queue.tenant, queue.name.clone(), ids))
             };
-            let due: Vec<_> = handles.state.read().all_queues().filter_map(excess).collect();
+            let due: Vec<_> = state.all_queues().filter_map(excess).collect();
+            drop(state);
             for (tenant, queue, ids) in due {
                 let (reply, response) = oneshot::channel();
                 let command = DeleteLettersCommand { tenant, queue: queue.to_string(), ids, reply };
@@ -86,10 +92,12 @@ impl LetterLimits {
         }
     }
 
-    fn excess(&self, queue: &Queue, now: Micros) -> Vec<Uuid> {
+    /// Without `now`, no dead letter is too old.
+    fn excess(&self, queue: &Queue, now: Option<Micros>) -> Vec<Uuid> {
         let (mut rows, mut bytes) = (queue.dead_letter_count(), queue.dead_letter_bytes());
         let is_excess = |entry: &&LetterEntry| {
-            let age_s = u64::try_from((now.0 - entry.header().failed.0) / 1_000_000).unwrap_or(0);
+            let age_us = now.map_or(0, |now| now.0 - entry.header().failed.0);
+            let age_s = u64::try_from(age_us / 1_000_000).unwrap_or(0);
             let is_excess = rows > self.rows || bytes > self.bytes || age_s >= self.age_s;
             (rows, bytes) = (rows - 1, bytes - entry.payload_bytes() as u64);
             is_excess

@@ -38,6 +38,8 @@ pub(crate) struct Lifecycle {
     pub(crate) kafka: OnceLock<crate::kafka_relay::Listener>,
     /// Whether the core proposes entries.
     pub(crate) leads: AtomicBool,
+    /// Whether the first entry after a restore, which may suspend expiry, is yet to be applied.
+    pub(crate) is_restoring: AtomicBool,
     /// Why the node stopped, once it has.
     pub(crate) failed: Mutex<Option<String>>,
     /// Why the process must end, once it must.
@@ -62,6 +64,7 @@ impl Lifecycle {
             standby: OnceLock::new(),
             kafka: OnceLock::new(),
             leads: leads.into(),
+            is_restoring: false.into(),
             failed: Mutex::new(None),
             end: watch::Sender::new(None),
             storage_failure: watch::Sender::new(None),

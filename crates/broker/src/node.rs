@@ -9,10 +9,11 @@ use metrics::Recorder;
 use parking_lot::{Mutex, RwLock};
 use queen_cipher::{Vault, VaultCounters, fingerprint};
 use queen_clock::{ClockMonitor, LeaderClock};
-use queen_cycle::{Command, Cycle, hash_window_s};
+use queen_cycle::{Command, Cycle};
 use queen_io::Disk;
 use queen_lookup::Reader;
 use queen_model::KINDS_VERSION;
+use queen_planner::filter::DuplicateFilter;
 use queen_raft::{
     ClusterError, ClusterOptions, ClusterParts, LocalReplicator, Replicator, SecurityOptions,
     Skips, SnapshotNeed,
@@ -108,7 +109,6 @@ impl Node {
         }
         let encryption = crate::encryption::EncryptionWatch::new(&opened.state);
         let (last, term) = (opened.state.applied(), opened.state.term());
-        let window_s = hash_window_s(&opened.state, options.cycle.hash_window_min_s);
         let series = EphemeralMetrics::new(recorder);
         let ephemeral = Arc::new(Ephemeral::new(clock.clone(), options.ephemeral, series));
         if options.cluster.is_none() {
@@ -175,6 +175,9 @@ impl Node {
             disk_gate: Arc::new(disk_gate),
             memory: Memory::new(storage.memory_limit_bytes),
             encryption,
+            id_bytes: queen_reclaim::IdBytes::default(),
+            filter_bytes: 0.into(),
+            store_bytes: Arc::default(),
             slow,
         });
         if options.store_scrub.at_start {
@@ -183,10 +186,12 @@ impl Node {
         let last_time = shared.state.read().last_time();
         shared.clock.begin_after(last_time);
         let ids = ids.unwrap_or_else(|| Arc::new(ClockIds::new(shared.clock.clone(), last_time)));
-        let since = shared.clock.now().plus_seconds(-window_s);
         let budgets = shared.memory.budgets();
         shared.reader.unpacked().resize(budgets.unpacked);
-        let filter = recover::warm_filter_within(&opened.qlog, since, budgets.filter_table)?;
+        let filter = DuplicateFilter::with_table_limit(budgets.filter_table);
+        let (least_s, now) = (options.cycle.hash_window_min_s, shared.clock.now());
+        let filter =
+            recover::fill_filter(filter, (&shared.state.read(), &opened.qlog), least_s, now)?;
         let unverified =
             verify::sealed_files(&opened.qlog, storage.verify_bytes, &options.damage_accepted)?;
         let cycle = Cycle::new(&shared.state.read(), filter, options.cycle);
@@ -198,6 +203,10 @@ impl Node {
         })?;
         if restored.is_some() {
             cycle.skip_key_versions();
+        }
+        if restored.as_ref().is_some_and(|mark| mark.is_copy) {
+            cycle.suspend_overdue_expiry(now, storage.dlq_max_age_s);
+            shared.lifecycle.is_restoring.store(true, std::sync::atomic::Ordering::Release);
         }
         let (lookups, questions) = unbounded();
         let (filter_reads, filter_questions) = unbounded();

@@ -1,14 +1,15 @@
 //! From a directory to a state: load the store, open the logs, replay what is above the checkpoint, cut the rest.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use queen_io::Disk;
 use queen_model::KINDS_VERSION;
-use queen_planner::filter::{Band, DuplicateFilter};
+use queen_planner::filter::{Band, DuplicateFilter, Owner, window_s};
 use queen_qlog::{Cut, DurablePoint, Qlog, ReadError};
 use queen_raft::{Examined, Refused, Skips, examine, replay};
-use queen_record::ids::{EntryIndex, Micros, PartitionId, QueueId};
+use queen_record::ids::{EntryIndex, LogId, Micros, PartitionId, QueueId};
 use queen_state::State;
 use queen_store::Checkpoint;
 
@@ -196,20 +197,45 @@ fn check_reapplicable(disk: &Arc<dyn Disk>, qlog: &Path) -> Result<(), StartErro
 /// # Errors
 /// A damaged log.
 pub fn warm_filter(qlog: &Qlog, since: Micros) -> Result<DuplicateFilter, ReadError> {
-    warm_filter_within(qlog, since, usize::MAX)
-}
-
-/// Like [`warm_filter`], with tables of at most `table_bytes`.
-pub(crate) fn warm_filter_within(
-    qlog: &Qlog,
-    since: Micros,
-    table_bytes: usize,
-) -> Result<DuplicateFilter, ReadError> {
-    let mut filter = DuplicateFilter::with_table_limit(table_bytes);
+    let mut filter = DuplicateFilter::default();
     qlog.hashes_since(since, &mut |_, range, partition, hashes, created| {
         let band = Band { from: range.from, to: range.to };
         for hash in hashes {
             filter.insert(partition, *hash, band, created);
+        }
+    })?;
+    Ok(filter)
+}
+
+/// Adds the hashes that are within their queue's window to a filter. `least_s` is the shortest window.
+///
+/// # Errors
+/// A damaged log.
+pub fn fill_filter(
+    mut filter: DuplicateFilter,
+    (state, qlog): (&State, &Qlog),
+    least_s: i64,
+    now: Micros,
+) -> Result<DuplicateFilter, ReadError> {
+    let mut windows: BTreeMap<LogId, i64> = BTreeMap::new();
+    for queue in state.all_queues() {
+        for log in qlog.layout().message_logs(queue.route) {
+            let longest = windows.entry(log).or_default();
+            *longest = window_s(&queue.options, least_s).max(*longest);
+        }
+    }
+    // On a member, a log may belong to a queue that is not applied yet.
+    let longest = windows.values().copied().max().unwrap_or(least_s);
+    let since = |log| now.plus_seconds(-windows.get(&log).copied().unwrap_or(longest));
+    qlog.recent_hashes(&since, &mut |_, range, partition, hashes, created| {
+        let Some(owner) =
+            Owner::of(state, partition, least_s).filter(|owner| owner.keeps(created, now))
+        else {
+            return;
+        };
+        let band = Band { from: range.from, to: range.to };
+        for hash in hashes {
+            filter.insert_for(owner, (partition, *hash), band, created);
         }
     })?;
     Ok(filter)

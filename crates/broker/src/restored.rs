@@ -1,6 +1,6 @@
 //! `RESTORED` in a data directory says that the directory may lack writes that clients have seen.
 //!
-//! The node then skips key versions in the first entry that it plans, and removes the file once that entry is applied. A crash in
+//! The node then skips key versions and suspends overdue expiry in the first entry that it plans, and removes the file once that entry is applied. A crash in
 //! between repeats the skip, which is harmless.
 
 use std::io;
@@ -27,6 +27,8 @@ pub fn mark(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
 pub(crate) struct Mark {
     disk: Arc<dyn Disk>,
     path: PathBuf,
+    /// False if only a forced recovery has marked the directory.
+    pub(crate) is_copy: bool,
 }
 
 impl Mark {
@@ -36,11 +38,12 @@ impl Mark {
         dir: &Path,
         is_forced: bool,
     ) -> io::Result<Option<Self>> {
+        let path = dir.join(NAME);
+        let is_copy = disk.exists(&path)?;
         if is_forced {
             mark(&**disk, dir)?;
         }
-        let path = dir.join(NAME);
-        Ok(disk.exists(&path)?.then(|| Self { disk: disk.clone(), path }))
+        Ok((is_copy || is_forced).then(|| Self { disk: disk.clone(), path, is_copy }))
     }
 
     pub(crate) fn remove(self, next_version: u64) {

@@ -19,6 +19,7 @@ mod tenants;
 mod timers;
 mod traces;
 mod transactions;
+mod usage;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -420,6 +421,29 @@ impl Api for Broker {
         group: String,
     ) -> Result<Option<queen_api::Demand>, CallError> {
         self.read(move |shared| queen_views::demand(&shared.views, tenant, &queue, &group)).await
+    }
+
+    async fn usage(&self) -> Result<queen_api::usage::Usage, CallError> {
+        let laggard = self.laggard();
+        self.read(move |shared| usage::of_node(shared, laggard)).await
+    }
+
+    fn suspended_expiry(&self) -> Vec<(Tenant, String)> {
+        self.shared
+            .state
+            .read()
+            .suspended_queues()
+            .map(|queue| (queue.tenant, queue.name.to_string()))
+            .collect()
+    }
+
+    async fn resume_expiry(
+        &self,
+        tenant: Tenant,
+        queue: Option<String>,
+        deadline: Duration,
+    ) -> Result<Vec<String>, CallError> {
+        self.end_suspensions(tenant, queue, deadline).await
     }
 
     async fn demands(&self) -> Result<Vec<queen_api::GroupDemand>, CallError> {

@@ -72,6 +72,10 @@ pub(crate) struct Shared {
     pub(crate) backups: Arc<Backups>,
     /// What the core did for each queue.
     pub(crate) tallies: Arc<Tallies>,
+    /// For the usage report: what deduplication keeps on disk and in memory, and the size of the store.
+    pub(crate) id_bytes: queen_reclaim::IdBytes,
+    pub(crate) filter_bytes: AtomicU64,
+    pub(crate) store_bytes: Arc<AtomicU64>,
     /// Commands that took long.
     pub(crate) slow: SlowCommands,
 }

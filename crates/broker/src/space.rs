@@ -10,14 +10,16 @@
 //! The ballast is room that the node keeps for itself: when a volume was filled to the last byte, by whomever, giving it up
 //! lets the node start, checkpoint and reclaim. It is taken back once the gate is open.
 
+use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use metrics::Gauge;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
+use queen_api::usage::Volume;
 use queen_io::{Disk, OpenMode, Space};
 use queen_state::State;
 
@@ -63,6 +65,8 @@ pub(crate) struct DiskGate {
     limits: SpaceLimits,
     shown: Gauge,
     used: Gauge,
+    /// The last measurement, and the bytes in use once a minute for a day.
+    measured: Mutex<(Option<Space>, VecDeque<(Instant, u64)>)>,
 }
 
 impl DiskGate {
@@ -70,7 +74,14 @@ impl DiskGate {
     pub(crate) fn new(limits: SpaceLimits, (shown, used): (Gauge, Gauge)) -> Self {
         shown.set(0.0);
         let room = AtomicU64::new(u64::MAX);
-        Self { is_closed: AtomicBool::new(false), room, limits, shown, used }
+        Self {
+            is_closed: AtomicBool::new(false),
+            room,
+            limits,
+            shown,
+            used,
+            measured: Mutex::default(),
+        }
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -82,6 +93,29 @@ impl DiskGate {
         let take = |room: u64| room.checked_sub(bytes);
         !self.is_closed()
             && self.room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+    }
+
+    pub(crate) fn volume(&self) -> Option<Volume> {
+        let (space, history) = &*self.measured.lock();
+        let (space, (since, used_then)) = ((*space)?, history.front()?);
+        let mut volume = Volume::default();
+        (volume.used_bytes, volume.size_bytes) =
+            (space.used, space.used.saturating_add(space.available));
+        volume.limit_bytes = volume.size_bytes / 100 * u64::from(self.limits.high_percent.min(100));
+        (volume.grown_bytes, volume.observed) =
+            (space.used.wrapping_sub(*used_then).cast_signed(), since.elapsed());
+        volume.is_full = self.is_closed();
+        Some(volume)
+    }
+
+    fn record(&self, space: Space) {
+        const MINUTES: usize = 24 * 60;
+        let (last, history) = &mut *self.measured.lock();
+        *last = Some(space);
+        if history.back().is_none_or(|(at, _)| at.elapsed() >= Duration::from_mins(1)) {
+            history.push_back((Instant::now(), space.used));
+            history.drain(..history.len().saturating_sub(MINUTES));
+        }
     }
 
     /// Looks at the volume, of which `owed` bytes more are to be written to the store.
@@ -219,7 +253,7 @@ pub(crate) fn run(
     stopped: &Receiver<()>,
 ) {
     let ballast = Ballast::of(dir);
-    let mut complained = false;
+    let (mut complained, mut is_settled) = (false, false);
     let mut is_taken = !has_ballast;
     loop {
         match disk.space(dir) {
@@ -232,6 +266,10 @@ pub(crate) fn run(
                     if let Err(error) = ballast.take(disk, space) {
                         tracing::warn!("cannot reserve space for the ballast file: {error}");
                     }
+                }
+                // The ballast is no growth.
+                if std::mem::replace(&mut is_settled, true) {
+                    gate.record(space);
                 }
                 complained = false;
             }

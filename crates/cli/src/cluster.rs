@@ -169,7 +169,16 @@ fn status(node: &Node, json: bool) -> Result<(), Failure> {
     // An older node reports why it does not serve only in its `/health`.
     let problem = match view.problems(|_| true) {
         Some(problems) => Some(problems),
-        None => node.health()?.reason.map(|reason| format!("the node at --url reports: {reason}")),
+        None => {
+            let health = node.health()?;
+            if health.expiry_suspended > 0 {
+                let queues = crate::counted(health.expiry_suspended, "queue");
+                note(&format!(
+                    "expiry is suspended for {queues} after a restore: see `queen usage`"
+                ));
+            }
+            health.reason.map(|reason| format!("the node at --url reports: {reason}"))
+        }
     };
     problem
         .map_or(Ok(()), |problem| Err(Failure::said(format!("the cluster is degraded: {problem}"))))

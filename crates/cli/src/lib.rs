@@ -45,6 +45,7 @@ pub mod table;
 mod tail;
 mod time;
 mod timer;
+mod usage;
 pub mod watch;
 mod work;
 
@@ -55,6 +56,7 @@ use clap::Subcommand;
 pub use delivery::DeliveryCommand;
 pub use limits::LimitsCommand;
 pub use time::positive_seconds;
+pub use usage::UsageCommand;
 
 use failure::Failure;
 

@@ -302,7 +302,7 @@ settings! {
         Advanced store_verify: bool = ["QUEEN_STORE_VERIFY"], "false", ANY, "",
             "Also compare memory with the store file at startup. The file itself is always verified";
         Advanced compact_min_dead_pct: Percent = ["QUEEN_QLOG_COMPACT_MIN_DEAD_PCT"], "auto", (0, 100), "%",
-            "Percentage of a log file's message bytes that must be dead before the file is compacted; auto is any dead message in a per-queue log and 50 in a shared log. A file is also compacted when dead messages and obsolete entry records together reach this percentage of its size (50 for auto and 0)";
+            "Percentage of a log file's message bytes that must be dead before the file is compacted; auto compacts when that frees at least as much as it copies. With a number, a file is also compacted when dead messages and obsolete entry records together reach this percentage of its size (50 for 0)";
         Advanced seal_age_s: u64 = ["QUEEN_QLOG_SEAL_AGE_S"], "600", (1, 31_536_000), "s",
             "Age after which an active log file is sealed early if it holds a dead message, holds only entry records, or is at least one eighth full";
     }
@@ -346,7 +346,7 @@ settings! {
         Advanced promote_max_lag: u64 = ["QUEEN_RAFT_PROMOTE_MAX_LAG"], "1000", (0, 1 << 40), "entries",
             "Maximum lag at which a learner can be promoted to voter";
         Advanced log_cache_mb: u64 = ["QUEEN_RAFT_LOG_CACHE_MB"], "512", (1, 1 << 20), "MiB",
-            "Size of the in-memory cache of entries for lagging members; older entries are read from the logs";
+            "Largest size of the in-memory cache of entries that a member or standby still needs; older entries are read from the logs";
         Advanced log_keep: u64 = ["QUEEN_RAFT_LOG_KEEP"], "4096", (0, 1 << 40), "entries",
             "Entries to retain after all reachable members have them; a member that needs older entries receives a snapshot";
         Advanced log_keep_bytes: u64 = ["QUEEN_RAFT_LOG_KEEP_BYTES"], "16777216", (0, 1 << 50), "bytes",

@@ -84,7 +84,7 @@ impl Context {
 
     /// Forgets the plans in flight, which may not have committed.
     pub(super) fn after_role_change(&mut self, state: &State) -> Self {
-        let hashes = self.hashes.after_role_change(&mut self.overlay, self.plans.applied());
+        let hashes = self.hashes.after_role_change(state, &mut self.overlay, self.plans.applied());
         self.requests.begin_anew();
         Self {
             budgets: self.budgets,
@@ -128,7 +128,7 @@ impl Context {
         self.marked_copies.applied(plan);
         self.open_transactions.applied(state, plan);
         self.requests.applied(entry);
-        self.hashes.retire(&mut self.overlay, plan);
+        self.hashes.retire(state, &mut self.overlay, plan);
         self.scans.applied(state, entry);
         for effect in &entry.effects {
             match effect {
@@ -180,10 +180,10 @@ impl Context {
         }
     }
 
-    /// A push is decided: hashes that were kept for its question may leave the overlay.
+    /// A push is decided: hashes that were kept for its question may leave the overlay with the next entry.
     pub(super) fn decided(&mut self, asked_at: Option<u64>) {
         if let Some(asked_at) = asked_at {
-            self.hashes.answered(asked_at, &mut self.overlay, self.plans.applied());
+            self.hashes.answered(asked_at);
         }
     }
 }

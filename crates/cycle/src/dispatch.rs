@@ -121,7 +121,7 @@ impl Cycle {
                 return self.pops.claims_read(&mut self.cx, state, reader, draft, pop, reads);
             }
             Found::Originals { push, of, facts } => {
-                (push, Fact::Push(of.unless_overtaken(state, facts)))
+                (push, Fact::Push(of.unless_forgotten(state, facts)))
             }
             Found::Offsets { ack, of, offsets } => {
                 (ack, Fact::Ack(AckFact::Offsets(of.unless_overtaken(state, offsets))))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use queen_model::{Effect, Entry};
-use queen_planner::filter::{Band, DuplicateFilter};
+use queen_planner::filter::{Band, DuplicateFilter, Owner, longest_window_s};
 use queen_planner::overlay::Overlay;
 use queen_record::ids::{EntryIndex, Micros};
 use queen_state::State;
@@ -11,6 +11,8 @@ use queen_state::State;
 #[derive(Default)]
 pub(super) struct Hashes {
     filter: DuplicateFilter,
+    /// The least number of seconds for which a hash is kept.
+    window_min_s: i64,
     /// When old hashes are dropped next.
     expires: Micros,
     /// Plans up to which the log was complete when the questions now under way were asked.
@@ -18,8 +20,8 @@ pub(super) struct Hashes {
 }
 
 impl Hashes {
-    pub(super) fn new(filter: DuplicateFilter) -> Self {
-        Self { filter, ..Self::default() }
+    pub(super) fn new(filter: DuplicateFilter, window_min_s: i64) -> Self {
+        Self { filter, window_min_s, ..Self::default() }
     }
 
     pub(super) fn filter(&self) -> &DuplicateFilter {
@@ -32,59 +34,62 @@ impl Hashes {
         applied
     }
 
-    pub(super) fn answered(&mut self, asked_at: u64, overlay: &mut Overlay, applied: u64) {
+    pub(super) fn answered(&mut self, asked_at: u64) {
         if let Some(count) = self.asked.get_mut(&asked_at) {
             *count -= 1;
             if *count == 0 {
                 self.asked.remove(&asked_at);
-                self.retire(overlay, applied);
             }
         }
     }
 
     /// Moves hashes that can be read from the log, and that no question under way could miss, to the filter.
-    pub(super) fn retire(&mut self, overlay: &mut Overlay, applied: u64) {
+    pub(super) fn retire(&mut self, state: &State, overlay: &mut Overlay, applied: u64) {
         let last = applied.min(self.asked.first_key_value().map_or(u64::MAX, |(plan, _)| *plan));
         self.filter.warm_for_insert(overlay.hashes_up_to(last));
         overlay.retire_hashes(last, |plan, id, hash, created| {
             let at = EntryIndex(plan);
-            self.filter.insert(id, hash, Band { from: at, to: at }, created);
+            if let Some(owner) = Owner::of(state, id, self.window_min_s) {
+                self.filter.insert_for(owner, (id, hash), Band { from: at, to: at }, created);
+            }
         });
     }
 
     /// Nobody waits for the log any more: what is applied moves to the filter, or it would be forgotten.
-    pub(super) fn after_role_change(&mut self, overlay: &mut Overlay, applied: u64) -> Self {
+    pub(super) fn after_role_change(
+        &mut self,
+        state: &State,
+        overlay: &mut Overlay,
+        applied: u64,
+    ) -> Self {
         self.asked.clear();
-        self.retire(overlay, applied);
-        Self::new(std::mem::take(&mut self.filter))
+        self.retire(state, overlay, applied);
+        Self::new(std::mem::take(&mut self.filter), self.window_min_s)
     }
 
     /// Adds the hashes of another node's entry.
-    pub(super) fn followed(&mut self, index: EntryIndex, entry: &Entry) {
+    pub(super) fn followed(&mut self, state: &State, index: EntryIndex, entry: &Entry) {
         let band = Band { from: index, to: index };
         for effect in &entry.effects {
             let Effect::Append(append) = effect else { continue };
+            let Some(owner) = Owner::of(state, append.id, self.window_min_s) else { continue };
             for hash in &append.hashes {
-                self.filter.insert(append.id, *hash, band, append.created);
+                self.filter.insert_for(owner, (append.id, *hash), band, append.created);
             }
         }
     }
 
-    pub(super) fn expire(&mut self, state: &State, window_min_s: i64, now: Micros) {
+    pub(super) fn expire(&mut self, state: &State, now: Micros) {
         const EVERY_US: i64 = 10_000_000;
         if now < self.expires {
             return;
         }
         self.expires = Micros(now.0 + EVERY_US);
-        let window_s = hash_window_s(state, window_min_s);
-        self.filter.expire(now.plus_seconds(-window_s), now.plus_seconds(-window_s / 4));
+        self.filter.expire_by_queue(state, self.window_min_s, now);
     }
 }
 
 /// Seconds for which a hash may be asked for: the longest window of any queue.
 pub fn hash_window_s(state: &State, least: i64) -> i64 {
-    let of = |options: &queen_model::QueueOptions| {
-        i64::from(options.dedup_window_seconds.max(options.completed_retention_seconds))
-    };
-    state.all_queues().map(|queue| of(&queue.options)).max().unwrap_or(0).max(least)
+    longest_window_s(state, least)
 }

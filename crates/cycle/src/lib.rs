@@ -28,7 +28,6 @@ mod filters;
 mod flags;
 mod hashes;
 mod idempotency;
-mod key_versions;
 mod kv;
 mod last;
 mod limits;
@@ -40,6 +39,7 @@ mod pops;
 mod pushes;
 mod replay;
 mod requests;
+mod restore;
 mod retries;
 mod spare_parts;
 mod starts;
@@ -140,13 +140,16 @@ pub struct Cycle {
     retries: retries::Retries,
     upkeep: upkeep::Upkeep,
     timeline: clock::Timeline,
-    skip: key_versions::Skip,
+    restore: restore::Restore,
 }
 
 impl Cycle {
     /// The cycle of a node that starts on this state. The filter is fed from the logs before.
     pub fn new(state: &State, filter: DuplicateFilter, limits: CycleLimits) -> Self {
-        Self::with_context(state, Context::new(state, hashes::Hashes::new(filter), limits))
+        Self::with_context(
+            state,
+            Context::new(state, hashes::Hashes::new(filter, limits.hash_window_min_s), limits),
+        )
     }
 
     fn with_context(state: &State, cx: Context) -> Self {
@@ -160,7 +163,7 @@ impl Cycle {
             starts,
             retries,
             timeline,
-            skip,
+            restore,
         ) = Default::default();
         let upkeep = upkeep::Upkeep::new(state);
         Self {
@@ -175,7 +178,7 @@ impl Cycle {
             retries,
             upkeep,
             timeline,
-            skip,
+            restore,
         }
     }
 
@@ -237,12 +240,12 @@ impl Cycle {
         let mut draft = self.cx.plans.new_draft(state, stamp);
         self.cx.features = Features::of(self.cluster_version(state));
         self.left_over.extend(inputs);
-        if self.skip.plan_skip(&mut self.cx, state, &mut draft) {
+        if self.restore.plan(&mut self.cx, (state, reader), &mut draft) {
             return Planned { entry: self.cx.plans.finish(draft), ..Planned::default() };
         }
         self.timeline.compensate_clock(&mut self.cx, &mut self.pops, state, &mut draft);
         self.cx.engine.fire_due(now);
-        self.cx.hashes.expire(state, self.cx.limits.hash_window_min_s, now);
+        self.cx.hashes.expire(state, now);
         self.retries.apply_defaults(&mut self.cx, state);
         self.pops.revoke_undelivered(&mut self.cx, state);
         self.upkeep.collect_groups(&mut self.cx, &self.pops, now);
@@ -270,7 +273,8 @@ impl Cycle {
         throttle::store_key_delays(&mut self.cx, state, &mut draft);
         filters::evaluate_appended(&mut self.cx, state, reader, &mut draft);
         self.cx.engine.flush(self.cx.plans.current(), &mut draft);
-        let retention = self.upkeep.judge_retention(&mut self.cx, state, &mut draft);
+        let is_held = self.restore.holds_retention(self.cx.plans.applied());
+        let retention = self.upkeep.judge_retention(&mut self.cx, state, &mut draft, is_held);
         self.upkeep.judge_cleanups(&mut self.cx, state, &mut draft);
         Planned { entry: self.finish(state, draft), lookups: self.cx.lookups.take(), retention }
     }
@@ -305,9 +309,10 @@ impl Cycle {
     /// An entry of another node is applied: its hashes and its outcomes are of use here.
     pub fn followed(&mut self, state: &State, index: EntryIndex, entry: &Entry) {
         self.passed(index);
+        self.restore.followed(entry.now);
         self.timeline.applied(entry.now);
-        self.cx.hashes.expire(state, self.cx.limits.hash_window_min_s, entry.now);
-        self.cx.hashes.followed(index, entry);
+        self.cx.hashes.expire(state, entry.now);
+        self.cx.hashes.followed(state, index, entry);
         self.cx.requests.applied(entry);
     }
 
@@ -321,7 +326,7 @@ impl Cycle {
     pub fn begin(&mut self, state: &State) {
         self.left_over.drain(..).for_each(Command::discard);
         *self = Self {
-            skip: self.skip.after_role_change(self.cx.plans.applied()),
+            restore: self.restore.after_role_change(self.cx.plans.applied()),
             pops: self.pops.after_role_change(),
             retries: self.retries.after_role_change(),
             timeline: std::mem::take(&mut self.timeline).after_role_change(),

@@ -175,7 +175,7 @@ fn plan_part(
             if asked.at.is_none() {
                 asked.at = Some(cx.hashes.keep_from(cx.plans.applied()));
             }
-            let of = Known::of(state, partition);
+            let of = Known::of_hashes(state, partition);
             cx.lookups.push(Lookup::Originals { push: (ticket, at), of, route, questions });
             push.waiting.insert(at, asked);
             return;

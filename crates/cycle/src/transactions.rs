@@ -505,7 +505,7 @@ fn judge_pushes(
             }
             PushJudged::NeedLog(partition, questions) => {
                 let route = queue_id(part.tenant, &part.queue);
-                let (push, of) = ((ticket, at), Known::of(state, partition));
+                let (push, of) = ((ticket, at), Known::of_hashes(state, partition));
                 lookups.push(Lookup::Originals { push, of, route, questions });
             }
         }

@@ -18,6 +18,7 @@ import * as queues from "./pages/queues.js";
 import * as system from "./pages/system.js";
 import * as timers from "./pages/timers.js";
 import * as traces from "./pages/traces.js";
+import * as usage from "./pages/usage.js";
 import * as workload from "./pages/workload.js";
 
 const PAGES = {
@@ -30,6 +31,7 @@ const PAGES = {
   timers,
   traces,
   workload,
+  usage,
   history,
   system,
 };

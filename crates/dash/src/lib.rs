@@ -108,6 +108,7 @@ static EMBEDDED: &[(&str, &[u8])] = embedded! {
     "pages/system.js"
     "pages/timers.js"
     "pages/traces.js"
+    "pages/usage.js"
     "pages/workload.js"
 };
 

@@ -46,8 +46,11 @@ pub fn describe_record(at: u64, record: &Record<'_>) -> Described {
             ("compressed", FieldValue::Flag(head.compressed)),
             ("payloadBytes", number(record.payload.len() as u64)),
         ]);
-        let kind =
-            if head.kind == Kind::Message { "messages" } else { "messages of a transaction" };
+        let kind = match head.kind {
+            _ if record.is_stripped() => "IDs of expired messages",
+            Kind::Message => "messages",
+            _ => "messages of a transaction",
+        };
         return Described { kind, fields };
     };
     fields.extend([

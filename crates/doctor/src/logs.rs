@@ -193,6 +193,10 @@ impl<'a> Reading<'a> {
             }
             return Ok(());
         }
+        if record.is_stripped() {
+            // It counts as absent, so it is reported as missing if its messages are still retained.
+            return Ok(());
+        }
         self.messages(record)?;
         let end = record.head.end().ok_or("the offsets overflow")?;
         let is_known = self.opened.is_none_or(|opened| seq <= opened.state.applied());

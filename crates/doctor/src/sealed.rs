@@ -19,21 +19,7 @@ pub(crate) struct Sides {
 
 impl Sides {
     pub(crate) fn add(&mut self, at: u64, record: &Record<'_>) {
-        let head = &record.head;
-        let (Some(end), Ok(len)) = (head.end(), u32::try_from(record.total_len())) else { return };
-        if !head.kind.is_message() {
-            return;
-        }
-        let place = QidxRecord {
-            partition: head.partition,
-            base: head.base,
-            end,
-            created: head.created,
-            at,
-            count: head.count,
-            len,
-        };
-        self.records.push((place, record.hashes.to_vec()));
+        self.records.extend(QidxRecord::of(at, record).map(|it| (it, record.hashes.to_vec())));
     }
 
     /// Compares both files, which may be missing, with what they should be.
@@ -55,7 +41,8 @@ impl Sides {
         let hashes = path.with_extension("qhsh");
         if disk.exists(&hashes)? {
             let records = self.records.iter().map(|(place, hashes)| {
-                let QidxRecord { partition, base, created, count, .. } = *place;
+                let (QidxRecord { partition, base, created, .. }, count) =
+                    (*place, place.hash_count());
                 QhshRecord { head: QhshHead { partition, base, created, count }, hashes }
             });
             let right = qhsh::encode(number, len, records);

@@ -13,6 +13,7 @@ mod backup;
 pub mod configure;
 mod control;
 mod dead_letters;
+mod expiry;
 mod groups;
 mod limits;
 pub mod link;
@@ -24,5 +25,5 @@ mod schemas;
 mod switches;
 
 queen_http_core::routes_of! {
-    pub mod backup, configure, control, dead_letters, dead_letters::bulk, groups, limits, link, members, queues, raft, retries, switches,
+    pub mod backup, configure, control, dead_letters, dead_letters::bulk, expiry, groups, limits, link, members, queues, raft, retries, switches,
 }

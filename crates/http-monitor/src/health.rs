@@ -27,6 +27,7 @@ routes! {
 /// | `lag` | Age of the node's state in milliseconds, once it is more than 1,000 entries behind. Above 2,000 ms the node is not ready. Both thresholds are configurable. |
 /// | `quorumAckMs` | Time since the last contact with a majority of voters. Absent on a single node. |
 /// | `damage` | The most recent corruption found by a log read. It is also the `reason` of a 503, unless `QUEEN_DAMAGE_ACCEPTED` names the file. |
+/// | `expirySuspended` | The number of queues whose expiry is [suspended after a restore](../retention.md#after-a-restore), if any. |
 ///
 /// A leader whose entries have stopped committing returns 503, even while a majority responds to its heartbeats. So does a node
 /// whose disk is blocked, and a follower that cannot connect to the leader.
@@ -42,6 +43,8 @@ fn health<A: Api>(call: &Call<'_, A>) -> Handled {
     let placement = call.gate.placement();
     let apis = call.gate.all().ok().filter(|_| placement.is_some()).unwrap_or_default();
     let each: Vec<Health> = apis.iter().map(|api| api.health()).collect();
+    let suspended =
+        call.gate.all().unwrap_or_default().iter().map(|api| api.suspended_expiry().len()).sum();
     let status = if health.serving { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let response = HealthResponse {
         status: if health.serving { HealthStatus::Healthy } else { HealthStatus::Settling },
@@ -49,6 +52,7 @@ fn health<A: Api>(call: &Call<'_, A>) -> Handled {
         version: call.options.version,
         reason: health.reason.as_deref(),
         damage: health.damage.as_deref(),
+        expiry_suspended: (suspended > 0).then_some(suspended),
         raft: RaftHealth {
             node_state: node(&health),
             cluster_version: health.catalogue,
@@ -68,6 +72,7 @@ fn health<A: Api>(call: &Call<'_, A>) -> Handled {
 }
 
 #[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct HealthResponse<'a> {
     status: HealthStatus,
     engine: &'static str,
@@ -76,6 +81,8 @@ pub(crate) struct HealthResponse<'a> {
     reason: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     damage: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expiry_suspended: Option<usize>,
     raft: RaftHealth<'a>,
 }
 

@@ -14,7 +14,8 @@ mod history;
 mod metrics;
 mod overview;
 mod status;
+mod usage;
 
 queen_http_core::routes_of! {
-    pub mod activity, analytics, analytics::backlog, analytics::findings, analytics::queues, analytics::workload, depth, group_reads, health, history, metrics, overview, status,
+    pub mod activity, analytics, analytics::backlog, analytics::findings, analytics::queues, analytics::workload, depth, group_reads, health, history, metrics, overview, status, usage,
 }

@@ -8,6 +8,7 @@ mod decrypt;
 mod evaluate;
 mod filtered;
 mod message;
+mod overdue;
 mod record_cache;
 
 #[expect(deprecated, reason = "released paths")]
@@ -15,6 +16,7 @@ pub use compat::message_of;
 pub use evaluate::{Scan, ScanRange, Scanned, ScannedRange};
 pub use filtered::{FilterAnswer, FilterRead};
 pub use message::stored_message;
+pub use overdue::{Overdue, overdue};
 pub use record_cache::Unpacked;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -89,7 +91,7 @@ impl From<LookupError> for Damage {
 pub struct Known {
     /// The partition.
     pub partition: PartitionId,
-    /// Its `txns_start`.
+    /// Its `txns_start`, or for a question about originals its `hashes_start`.
     pub from: Offset,
 }
 
@@ -98,6 +100,29 @@ impl Known {
     pub fn of(state: &State, partition: PartitionId) -> Self {
         let from = state.partition(partition).map_or(Offset(0), Partition::txns_start);
         Self { partition, from }
+    }
+
+    /// The same for a question about originals, which needs no payload.
+    pub fn of_hashes(state: &State, partition: PartitionId) -> Self {
+        Self { partition, from: state.reclaimable(partition).unwrap_or(Offset(0)) }
+    }
+
+    /// Like [`Known::unless_overtaken`], for a question about originals.
+    ///
+    /// # Errors
+    /// The error of a read of hashes that deduplication still needs.
+    pub fn unless_forgotten(
+        &self,
+        state: &State,
+        answer: Result<PushFacts, LookupError>,
+    ) -> Result<PushFacts, LookupError> {
+        let is_reclaimed = |error: &LookupError| {
+            state.reclaimable(self.partition).is_none_or(|from| from > self.from)
+                || matches!(error, LookupError::Missing { partition, offset } if state.is_released(*partition, *offset))
+        };
+        answer.or_else(
+            |error| if is_reclaimed(&error) { Ok(PushFacts::default()) } else { Err(error) },
+        )
     }
 
     /// Whether records that the question was about may have been reclaimed since: that they were not found, or could
@@ -290,11 +315,7 @@ impl Reader {
         let known = from..Offset(u64::MAX);
         let hits = self.qlog.find_hashes(log, partition, is_asked, &within, known)?;
         let offsets: BTreeSet<Offset> = hits.iter().map(|hit| hit.offset).collect();
-        let mut ids: Table<Offset, Uuid> = Table::default();
-        self.read_frames(log, partition, &Vec::from_iter(offsets), |offset, frame| {
-            ids.insert(offset, frame.id);
-            true
-        })?;
+        let mut ids = self.ids(log, partition, &offsets)?;
         for hit in hits {
             let (Some(originals), Some(id)) = (found.get_mut(&hit.hash), ids.remove(&hit.offset))
             else {
@@ -308,6 +329,29 @@ impl Reader {
             facts.put(hash, originals);
         }
         Ok(facts)
+    }
+
+    /// The IDs of these messages, whose payloads may have been reclaimed. Each record is read once.
+    fn ids(
+        &self,
+        log: LogId,
+        partition: PartitionId,
+        offsets: &BTreeSet<Offset>,
+    ) -> Result<Table<Offset, Uuid>, LookupError> {
+        let mut ids = Table::default();
+        for &offset in offsets {
+            if ids.contains_key(&offset) {
+                continue;
+            }
+            if let Some(record) = self.qlog.record_at(log, partition, offset)? {
+                let all = (record.base.0..).map(Offset).zip(ids_of(&record).unwrap_or_default());
+                ids.extend(all.filter(|(at, _)| offsets.contains(at)));
+            }
+            if !ids.contains_key(&offset) {
+                return Err(missing(partition, offset));
+            }
+        }
+        Ok(ids)
     }
 
     fn offsets(
@@ -398,6 +442,13 @@ impl Reader {
         }
         Ok(())
     }
+}
+
+fn ids_of(record: &StoredRecord) -> Option<Vec<Uuid>> {
+    if let Some(ids) = queen_record::stripped::ids(&record.payload) {
+        return Some(ids.collect());
+    }
+    Some(FrameReader::new(&frames_of(record)?).map_while(|frame| Some(frame.ok()?.id)).collect())
 }
 
 fn missing(partition: PartitionId, offset: Offset) -> LookupError {

@@ -171,7 +171,7 @@ pub struct Watermark {
     pub id: PartitionId,
     /// Messages below are gone for readers.
     pub log_start: Offset,
-    /// Below, the bytes may be reclaimed; never above `log_start`.
+    /// Below, the payloads may be reclaimed; never above `log_start`.
     pub txns_start: Offset,
     /// Below, the hashes are gone.
     pub rows_start: Offset,

@@ -62,6 +62,8 @@ pub enum Feature {
     Refiltering,
     /// Cron expressions with a step after a single number.
     OpenSteps,
+    /// Payloads that leave before their hashes, and merged log files.
+    StrippedRecords,
 }
 
 impl Feature {
@@ -91,7 +93,11 @@ impl Feature {
             | Self::EncryptionMarks
             | Self::RequestFields
             | Self::KafkaState => 8,
-            Self::Lookahead | Self::SupersededCopies | Self::Refiltering | Self::OpenSteps => 9,
+            Self::Lookahead
+            | Self::SupersededCopies
+            | Self::Refiltering
+            | Self::OpenSteps
+            | Self::StrippedRecords => 9,
         }
     }
 }

@@ -2,15 +2,18 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use queen_cli::backup::said;
-use queen_cli::ended;
 use queen_cli::failure::Failure;
 use queen_cli::output::Output;
+use queen_cli::{counted, ended, escape, note};
+use queen_config::{Environment, NodeSettings};
 use queen_groups::layout;
-use queen_io::RealDisk;
+use queen_io::{Disk, RealDisk, ScratchDisk};
+use queen_record::ids::Tenant;
 
-use crate::examine::lock;
+use crate::examine::{doctor, lock};
 use crate::groups;
 
 /// The arguments of `queen mark-restored`.
@@ -20,7 +23,8 @@ use crate::groups;
 
 Run it before you start a node on a copy of its directory, such as a volume snapshot. In a cluster, run it for every
 node. New key versions and fencing tokens then exceed those that were issued after the copy was taken. `queen restore`
-and QUEEN_RAFT_FORCE_RECOVER do this themselves.")]
+and QUEEN_RAFT_FORCE_RECOVER do this themselves. Unconsumed messages that have expired since are listed, and kept until
+`queen resume-expiry`.")]
 pub struct Args {
     /// The data directory of a stopped node.
     #[arg(value_name = "DIR")]
@@ -29,10 +33,15 @@ pub struct Args {
 
 /// Runs the command.
 pub fn run(args: &Args) -> ExitCode {
-    ended(mark_stopped(&lock::resolved(&args.dir)))
+    run_with(args, &Environment::default())
 }
 
-fn mark_stopped(dir: &Path) -> Result<ExitCode, Failure> {
+/// The same with the settings that the node will have.
+pub fn run_with(args: &Args, environment: &Environment) -> ExitCode {
+    ended(mark_stopped(&lock::resolved(&args.dir), environment))
+}
+
+fn mark_stopped(dir: &Path, environment: &Environment) -> Result<ExitCode, Failure> {
     let _lock = lock::take(dir)?;
     if !dir.join("qlog").is_dir() {
         return Err(Failure::said(format!("{} contains no node data", dir.display())));
@@ -43,8 +52,58 @@ fn mark_stopped(dir: &Path) -> Result<ExitCode, Failure> {
         "{} is marked as restored: key versions and fencing tokens jump before its first write",
         dir.display()
     ))?;
+    print_overdue(dir, environment, &mut output)?;
     output.flush()?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Says what has expired since the copy was taken. The node finds the same when it starts.
+pub(crate) fn print_overdue(
+    root: &Path,
+    environment: &Environment,
+    output: &mut Output,
+) -> Result<(), Failure> {
+    let mut lines = Vec::new();
+    for group in 0..groups::count(root)? {
+        match overdue_lines(
+            &doctor::target(&layout::group_dir(root, group), environment)?,
+            environment,
+        ) {
+            Ok(found) => lines.extend(found),
+            Err(error) => {
+                note(&format!("cannot tell what has expired since the copy was taken: {error}"))
+            }
+        }
+    }
+    if !lines.is_empty() {
+        output.line("this data is past its age limit, and would expire at the start:")?;
+        lines.iter().try_for_each(|line| output.line(line))?;
+        output.line(
+            "expiry by age is suspended for these queues until you run `queen resume-expiry`",
+        )?;
+    }
+    Ok(())
+}
+
+fn overdue_lines(
+    target: &queen_doctor::Target,
+    environment: &Environment,
+) -> anyhow::Result<Vec<String>> {
+    let disk: Arc<dyn Disk> = Arc::new(ScratchDisk::new(Arc::new(RealDisk), &target.dir));
+    let opened = queen_doctor::start(&disk, target)?;
+    let letter_age_s = NodeSettings::read(environment)?.dlq_max_age_s;
+    let found = queen_lookup::overdue(&opened.state, &opened.qlog, target.now, letter_age_s)?;
+    let line = |it: &queen_lookup::Overdue<'_>| {
+        let tenant = if it.queue.tenant == Tenant::DEFAULT {
+            String::new()
+        } else {
+            format!(" of tenant {}", it.queue.tenant)
+        };
+        let (messages, letters) =
+            (counted(it.messages, "unconsumed message"), counted(it.dead_letters, "dead letter"));
+        format!("  queue {}{tenant}: {messages}, {letters}", escape::text(&it.queue.name))
+    };
+    Ok(found.iter().map(line).collect())
 }
 
 /// Marks every Raft group of a data directory.

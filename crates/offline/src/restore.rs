@@ -75,6 +75,7 @@ fn restore(args: &Args, environment: &Environment) -> Result<ExitCode, Failure> 
     let (scope, bytes) = (scope(&manifest), manifest.bytes());
     output.line(&format!("restored {scope}: {files}, {bytes} bytes, in {}", to.display()))?;
     groups::print(&reports, &growing, &mut output)?;
+    crate::mark_restored::print_overdue(to, environment, &mut output)?;
     output.flush()?;
     Ok(groups::exit_code(&reports))
 }

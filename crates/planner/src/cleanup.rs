@@ -164,8 +164,9 @@ impl<'a> RetentionContext<'a> {
         if !is_current {
             return None;
         }
-        let rows_start = Offset(row.marks.as_ref().map_or(0, |marks| marks.rows_start));
-        let (txns_start, oldest, freed) = (row.txns_start(), trim.oldest, trim.freed);
+        let (txns_start, rows_start) =
+            self.reclaimable((queue, id, row), (log_start, None), draft.now());
+        let (oldest, freed) = (trim.oldest, trim.freed);
         let mark = Watermark { id, log_start, txns_start, rows_start, oldest, freed };
         draft.add(Effect::Watermark(mark), Route::Partition(queue.route, id), 70);
         self.overlay.note_retention(self.plan, id);

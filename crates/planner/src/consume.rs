@@ -212,9 +212,13 @@ impl Engine {
 
     /// Ends leases and delays that are over at `now`.
     pub fn fire_due(&mut self, now: Micros) {
+        /// The rest is left to the next plan.
+        const ENDED_MAX: usize = 8192;
+        self.groups.begin_plan();
         self.polls.turn(now);
         self.throttles.fire(now);
-        while let Some((at, key)) = self.first_due().filter(|(at, _)| *at <= now) {
+        for _ in 0..ENDED_MAX {
+            let Some((at, key)) = self.first_due().filter(|(at, _)| *at <= now) else { break };
             if self.waits.first() == Some((at, key)) {
                 self.waits.remove(key);
             } else {
@@ -403,18 +407,24 @@ impl Engine {
         self.parts.unload_if_idle(key);
     }
 
-    /// Fills a group's ready list from the applied state when that has not been done.
+    /// Brings a group's ready list up to date. Filling it from the state may take several plans.
     fn load_group(&mut self, state: &State, overlay: &Overlay, group: EngineGroup) {
         self.load_throttle(state, group);
         if self.groups.get(group).is_loaded() {
-            return self.groups.catch_up(group, |key| is_free(&self.waits, &self.parts, key));
+            self.groups.catch_up(group, |key| is_free(&self.waits, &self.parts, key));
+        } else {
+            self.groups.begin_list(group);
         }
-        self.groups.begin_list(group);
+        let Some(from) = self.groups.get_mut(group).filling.take() else { return };
         let (tenant, queue, name) = self.names(group);
         let Some(queue) = state.queue(tenant, &queue) else { return };
         let subscription = overlay.subscription(state, tenant, &queue.name, &name);
         let number = queue.group(&name).map(|group| group.number);
-        for id in queue.partitions() {
+        for id in queue.partitions_from(from) {
+            if !self.groups.spend(1) {
+                self.groups.get_mut(group).filling = Some(id);
+                return self.groups.wake((ANY, group));
+            }
             let Some(row) = state.partition(id).filter(|_| !overlay.is_partition_gone(id)) else {
                 continue;
             };

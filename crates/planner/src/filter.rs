@@ -1,15 +1,19 @@
 //! The duplicate filter: says "never seen" for certain, or where in the log to look.
 //!
-//! One filter serves all partitions. It is a chain of generations, each a table of 32-bit slots in buckets of
+//! Queues with similar windows share a chain of generations, each a table of 32-bit slots in buckets of
 //! sixteen: a 20-bit fingerprint and the number of a *band*, a run of entries in whose records the hash stands. A hit
 //! names the band, so the log is asked about a few thousand records at most. A hash costs 4 bytes in a table filled
 //! to at most three quarters and sized by what came before: 5 to 11 bytes, plus up to 6 MiB in all, and nothing
-//! per partition or push. Generations leave whole once their newest hash has left every window.
+//! per partition or push. A generation leaves whole once its newest hash has left the window of every queue that wrote to it.
 //!
 //! A false hit needs an equal fingerprint in one of sixteen slots: 1 in 65,536 a generation, and costs one look at the
 //! log. There is no false miss: a full bucket spills into the next one, and a search ends only at a free slot.
 
+use std::collections::BTreeMap;
+
+use queen_model::QueueOptions;
 use queen_record::ids::{EntryIndex, Micros, PartitionId, TxHash};
+use queen_state::{QueueNumber, State};
 use smallvec::SmallVec;
 
 /// Entries between two indexes, both included.
@@ -40,6 +44,8 @@ struct Generation {
     in_band: usize,
     newest: Micros,
     opened: Micros,
+    /// It takes no more hashes, although it has room.
+    is_closed: bool,
 }
 
 impl Generation {
@@ -51,11 +57,12 @@ impl Generation {
             in_band: 0,
             newest: opened,
             opened,
+            is_closed: false,
         }
     }
 
     fn is_full(&self) -> bool {
-        self.held >= self.slots.len() / 4 * 3
+        self.is_closed || self.held >= self.slots.len() / 4 * 3
     }
 
     /// Hashes that share a band: a table's bands must be enough for all of it.
@@ -81,7 +88,7 @@ impl Generation {
             band.from = band.from.min(index.from);
             band.to = band.to.max(index.to);
         }
-        self.newest = self.newest.max(created);
+        (self.opened, self.newest) = (self.opened.min(created), self.newest.max(created));
         let band = u32::try_from(self.bands.len() - 1).unwrap_or(0);
         let slot = fingerprint(key) << BAND_BITS | band;
         let mut bucket = self.home(key);
@@ -138,9 +145,84 @@ fn fingerprint(key: u64) -> u32 {
     u32::try_from(key >> 44).unwrap_or(0).max(1)
 }
 
+/// The seconds for which a queue's hashes are kept; `least` is the node's minimum.
+pub fn window_s(options: &QueueOptions, least: i64) -> i64 {
+    i64::from(options.dedup_window_seconds).max(least)
+}
+
+/// The longest [`window_s`] of any queue.
+pub fn longest_window_s(state: &State, least: i64) -> i64 {
+    state.all_queues().map(|queue| window_s(&queue.options, least)).max().unwrap_or(least)
+}
+
+/// The queue that a hash is kept for.
+#[derive(Clone, Copy, Debug)]
+pub struct Owner {
+    /// `None` if it is not known, which counts as the queue with the longest window.
+    queue: Option<QueueNumber>,
+    window_s: i64,
+}
+
+impl Owner {
+    const UNKNOWN: Self = Self { queue: None, window_s: i64::MAX };
+
+    /// The owner of a partition's hashes; `None` if the partition is deleted. `least` is as for [`window_s`].
+    pub fn of(state: &State, id: PartitionId, least: i64) -> Option<Self> {
+        let Some(row) = state.partition(id) else {
+            return (id >= state.next_partition()).then_some(Self::UNKNOWN);
+        };
+        let queue = state.queue_by_number(row.queue)?;
+        Some(Self { queue: Some(row.queue), window_s: window_s(&queue.options, least) })
+    }
+
+    /// Whether a push may still repeat a message of that time.
+    pub fn keeps(self, created: Micros, now: Micros) -> bool {
+        self.queue.is_none() || created >= now.plus_seconds(-self.window_s)
+    }
+}
+
+/// The generations of queues whose windows differ by less than a factor of two.
+#[derive(Default)]
+struct Chain {
+    generations: Vec<Generation>,
+    /// The newest hash of each owner.
+    owners: BTreeMap<Option<QueueNumber>, Micros>,
+}
+
+impl Chain {
+    fn open_generation(&mut self, slots_max: usize, now: Micros) {
+        let slots = match self.generations.last() {
+            // As large as what came in meanwhile: a quiet time makes the next one small again.
+            Some(last) if last.is_closed => (last.held * 2).next_power_of_two(),
+            Some(last) => (last.slots.len() * 4).min(SLOTS_SMALL).max(last.slots.len() * 2),
+            None => 0,
+        };
+        self.generations.push(Generation::new(slots.clamp(SLOTS_MIN, slots_max), now));
+    }
+
+    /// `times` gives the two arguments of [`DuplicateFilter::expire`] for an owner; `None` if it is deleted.
+    fn expire(&mut self, times: &dyn Fn(Option<QueueNumber>) -> Option<(Micros, Micros)>) {
+        let mut kept = Vec::with_capacity(self.owners.len());
+        self.owners.retain(|owner, newest| {
+            let times = times(*owner).filter(|(keep_since, _)| *newest >= *keep_since);
+            kept.extend(times.map(|times| (*newest, times)));
+            times.is_some()
+        });
+        self.generations.retain(|generation| {
+            kept.iter().any(|(newest, (keep_since, _))| {
+                *newest >= generation.opened && generation.newest >= *keep_since
+            })
+        });
+        if let Some(last) = self.generations.last_mut() {
+            last.is_closed |= kept.iter().any(|(_, (_, close_before))| last.opened < *close_before);
+        }
+    }
+}
+
 /// Which hashes may have been stored lately, over all partitions.
 pub struct DuplicateFilter {
-    generations: Vec<Generation>,
+    /// Each with the binary logarithm of its windows.
+    chains: Vec<(u32, Chain)>,
     slots_max: usize,
 }
 
@@ -154,19 +236,40 @@ impl DuplicateFilter {
     /// An empty filter that grows by at most `bytes` at a time.
     pub fn with_table_limit(bytes: usize) -> Self {
         let slots = (bytes / size_of::<u32>()).clamp(SLOTS_MIN, SLOTS_MAX);
-        Self { generations: Vec::new(), slots_max: 1 << slots.ilog2() }
+        Self { chains: Vec::new(), slots_max: 1 << slots.ilog2() }
     }
 
     /// Notes a stored hash; `band` is the entry that stored it, or the run of entries it stands in.
     pub fn insert(&mut self, partition: PartitionId, hash: TxHash, band: Band, created: Micros) {
-        if self.generations.last().is_none_or(Generation::is_full) {
-            let last = self.generations.last().map_or(0, |last| last.slots.len());
-            let slots = (last * 4).min(SLOTS_SMALL).max(last * 2).clamp(SLOTS_MIN, self.slots_max);
-            self.generations.push(Generation::new(slots, created));
+        self.insert_for(Owner::UNKNOWN, (partition, hash), band, created);
+    }
+
+    /// Like [`DuplicateFilter::insert`], but the hash stays only for its owner's window.
+    pub fn insert_for(
+        &mut self,
+        owner: Owner,
+        (partition, hash): (PartitionId, TxHash),
+        band: Band,
+        created: Micros,
+    ) {
+        let class = owner.window_s.max(1).ilog2();
+        let place = self.chains.iter().position(|(of, _)| *of == class).unwrap_or_else(|| {
+            self.chains.push((class, Chain::default()));
+            self.chains.len() - 1
+        });
+        let Some((_, chain)) = self.chains.get_mut(place) else { return };
+        let newest = chain.owners.entry(owner.queue).or_insert(created);
+        *newest = created.max(*newest);
+        if chain.generations.last().is_none_or(Generation::is_full) {
+            chain.open_generation(self.slots_max, created);
         }
-        if let Some(generation) = self.generations.last_mut() {
+        if let Some(generation) = chain.generations.last_mut() {
             generation.insert(key(partition, hash), band, created);
         }
+    }
+
+    fn generations(&self) -> impl Iterator<Item = &Generation> {
+        self.chains.iter().flat_map(|(_, chain)| &chain.generations)
     }
 
     /// Fetches the buckets that [`DuplicateFilter::probe`] will look into. A large filter's are in memory, not in the
@@ -177,38 +280,47 @@ impl DuplicateFilter {
 
     /// As [`DuplicateFilter::warm`], for the hashes of several partitions.
     pub(crate) fn warm_for_probe(&self, hashes: impl Iterator<Item = (PartitionId, TxHash)>) {
-        warm(&self.generations, hashes);
+        warm(self.generations(), hashes);
     }
 
     /// As [`DuplicateFilter::warm`], for the buckets that inserting these hashes will change.
     pub fn warm_for_insert(&self, hashes: impl Iterator<Item = (PartitionId, TxHash)>) {
-        warm(self.generations.last(), hashes);
+        warm(self.chains.iter().filter_map(|(_, chain)| chain.generations.last()), hashes);
     }
 
     /// Appends every band in which the hash may stand to `found`; none means it was never stored.
     pub fn probe(&self, partition: PartitionId, hash: TxHash, found: &mut Vec<Band>) {
         let key = key(partition, hash);
-        for generation in &self.generations {
-            generation.probe(key, found);
-        }
+        self.generations().for_each(|generation| generation.probe(key, found));
     }
 
     /// Drops generations whose newest hash is older than `keep_since`, and closes one that has been open since before
     /// `close_before`, so that a quiet node's filter shrinks too.
     pub fn expire(&mut self, keep_since: Micros, close_before: Micros) {
-        self.generations.retain(|generation| generation.newest >= keep_since);
-        if let Some(last) = self.generations.last()
-            && last.opened < close_before
-        {
-            // As large as what came in meanwhile: a quiet time makes the next one small again.
-            let slots = (last.held * 2).next_power_of_two().clamp(SLOTS_MIN, self.slots_max);
-            self.generations.push(Generation::new(slots, last.newest));
-        }
+        self.expire_with(&|_| Some((keep_since, close_before)));
+    }
+
+    /// Like [`DuplicateFilter::expire`], by the current window of each queue.
+    pub fn expire_by_queue(&mut self, state: &State, least: i64, now: Micros) {
+        self.expire_with(&|owner| {
+            let window_s = match owner {
+                Some(number) => window_s(&state.queue_by_number(number)?.options, least),
+                None => longest_window_s(state, least),
+            };
+            Some((now.plus_seconds(-window_s), now.plus_seconds(-window_s / 4)))
+        });
+    }
+
+    fn expire_with(&mut self, times: &dyn Fn(Option<QueueNumber>) -> Option<(Micros, Micros)>) {
+        self.chains.retain_mut(|(_, chain)| {
+            chain.expire(times);
+            !chain.generations.is_empty()
+        });
     }
 
     /// Bytes of the tables.
     pub fn bytes(&self) -> usize {
-        self.generations.iter().map(|g| g.slots.len() * 4 + g.bands.len() * size_of::<Band>()).sum()
+        self.generations().map(|g| g.slots.len() * 4 + g.bands.len() * size_of::<Band>()).sum()
     }
 }
 
@@ -245,6 +357,43 @@ mod tests {
         let mut found = Vec::new();
         filter.probe(PartitionId(partition), hash, &mut found);
         found
+    }
+
+    #[test]
+    fn each_queue_pays_for_its_own_window_and_a_quiet_filter_does_not_grow() {
+        let owner = |number: u32, window_s| Owner {
+            queue: number.try_into().ok().map(QueueNumber),
+            window_s,
+        };
+        let (busy, slow) = (owner(1, 900), owner(2, 30 * 86_400));
+        let mut filter = DuplicateFilter::default();
+        let expire = |filter: &mut DuplicateFilter, now: Micros| {
+            filter.expire_with(&|queue| {
+                let window_s = if queue == busy.queue { busy.window_s } else { slow.window_s };
+                Some((now.plus_seconds(-window_s), now.plus_seconds(-window_s / 4)))
+            });
+        };
+        filter.insert_for(slow, (PartitionId(2), tx_hash("kept")), at(1), Micros(0));
+        let mut most = 0;
+        for second in 0..20_000_u64 {
+            let now = Micros(0).plus_seconds(second.cast_signed());
+            for n in (0..20).filter(|_| second < 10_000) {
+                filter.insert_for(
+                    busy,
+                    (PartitionId(1), tx_hash(&format!("{second} {n}"))),
+                    at(second),
+                    now,
+                );
+            }
+            expire(&mut filter, now);
+            most = most.max(filter.bytes());
+            assert!(
+                !(900..10_000).contains(&second)
+                    || !probe(&filter, 1, tx_hash(&format!("{} 0", second - 900))).is_empty()
+            );
+        }
+        assert!(most < 1 << 20 && filter.generations().count() == 1, "{most}");
+        assert_eq!(probe(&filter, 2, tx_hash("kept")), [at(1)]);
     }
 
     #[test]
@@ -294,7 +443,7 @@ mod tests {
         for n in 0..200_000u64 {
             filter.insert(PartitionId(1), tx_hash("same"), at(n), Micros(5));
         }
-        for table in &filter.generations {
+        for table in filter.generations() {
             let used = table.slots.iter().filter(|slot| **slot != 0).count();
             assert!(used <= table.bands.len(), "{used} slots of {} bands", table.bands.len());
         }

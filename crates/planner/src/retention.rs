@@ -5,17 +5,18 @@
 //!
 //! T1. Marks never go back. They move over whole appends, but for a lease that begins within one (T4).
 //! T2. By completed-retention nothing goes that a group of the partition has yet to do.
-//! T3. A message that a push may repeat is not reclaimed: its hash and its id are in its record.
+//! T3. The hash and the ID of a message stay while a push may repeat it. From cluster version 9 on, its payload need not.
 //! T4. What somebody holds under a live lease keeps its bytes, though readers do not see it any more: it can be
 //!     acknowledged and filed.
 //! T5. One effect of retention per partition is in flight; a partition goes only when nothing that touches it is.
 
-use queen_model::{Effect, QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT, Watermark};
+use queen_model::{Effect, Feature, QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT, Watermark};
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Partition, Queue, State};
 
 use crate::consume::Engine;
 use crate::draft::{Draft, Route};
+use crate::filter::window_s;
 use crate::kafka;
 use crate::overlay::Overlay;
 
@@ -55,13 +56,18 @@ impl Cutoffs {
     /// that it may be.
     pub fn of(options: &QueueOptions, now: Micros, terms: &RetentionTerms) -> Self {
         let all = kept_since(options, options.retention_seconds, now);
-        let windows = options.dedup_window_seconds.max(options.completed_retention_seconds);
-        let hashes_s = i64::from(windows).max(terms.hash_window_min_s);
+        let hashes_s = window_s(options, terms.hash_window_min_s);
         Self {
             any: all.max(before(options.max_wait_time_seconds, now)),
             completed: kept_since(options, options.completed_retention_seconds, now),
             rows: now.plus_seconds(-hashes_s),
         }
+    }
+
+    /// The same without expiry by age, while that is suspended for the queue.
+    #[must_use]
+    pub fn unless_suspended(self, state: &State, queue: &Queue) -> Self {
+        Self { any: self.any.filter(|_| !state.is_expiry_suspended(queue)), ..self }
     }
 
     /// The latest time before which a message may be too old; `None` when none ever is.
@@ -241,17 +247,15 @@ impl<'a> RetentionContext<'a> {
     fn expire(&mut self, draft: &mut Draft<'_>, expiry: &Expiry) -> Result<Judged, Dropped> {
         let id = expiry.partition;
         let (queue, row, options) = self.live(id)?;
-        let cutoffs = Cutoffs::of(&options, draft.now(), self.terms);
+        let cutoffs =
+            Cutoffs::of(&options, draft.now(), self.terms).unless_suspended(self.state, queue);
         let start = row.log_start();
         let chosen = self.choose(queue, row, expiry, &cutoffs)?;
         let log_start = chosen.map_or(start, |boundary| boundary.at);
-        let due =
-            |(at, newest): &(Offset, Micros)| *newest < cutoffs.rows && *at > row.txns_start();
-        let rows = expiry.rows.filter(due).map(|(at, _)| at.min(log_start));
-        let leased = self.engine.lowest_leased((queue, id), draft.now());
-        let rows = rows.map(|at| leased.map_or(at, |leased| at.min(leased)));
-        let txns_start = rows.map_or(row.txns_start(), |at| at.max(row.txns_start()));
-        if log_start == start && txns_start == row.txns_start() {
+        let due = expiry.rows.filter(|(_, newest)| *newest < cutoffs.rows).map(|(at, _)| at);
+        let (txns_start, rows_start) =
+            self.reclaimable((queue, id, row), (log_start, due), draft.now());
+        if (log_start, txns_start, rows_start) == (start, row.txns_start(), row.hashes_start()) {
             return Err(Dropped::NotDue);
         }
         let freed = match chosen {
@@ -266,8 +270,7 @@ impl<'a> RetentionContext<'a> {
             id,
             log_start,
             txns_start,
-            // Hashes stand in the records, so they leave with them.
-            rows_start: txns_start.max(Offset(stored.rows_start)),
+            rows_start,
             oldest: chosen.map_or(stored.oldest, |boundary| boundary.next),
             freed,
         };
@@ -276,6 +279,22 @@ impl<'a> RetentionContext<'a> {
         self.overlay.note_retention(self.plan, id);
         let cause = chosen.map(|boundary| cause(&options, &cutoffs, boundary.newest, draft.now()));
         Ok(Judged::Moved { messages: log_start.0 - start.0, bytes: freed, cause })
+    }
+
+    /// The new `txns_start` and `rows_start` of a partition that starts at `log_start`, and whose hashes have expired up to
+    /// `expired` (T3, T4).
+    pub(crate) fn reclaimable(
+        &self,
+        (queue, id, row): (&Queue, PartitionId, &Partition),
+        (log_start, expired): (Offset, Option<Offset>),
+        now: Micros,
+    ) -> (Offset, Offset) {
+        let unused =
+            self.engine.lowest_leased((queue, id), now).map_or(log_start, |at| at.min(log_start));
+        let hashes = expired.map_or(Offset(0), |at| at.min(unused)).max(row.hashes_start());
+        let payloads =
+            if self.state.features().has(Feature::StrippedRecords) { unused } else { hashes };
+        (payloads.max(row.txns_start()), hashes)
     }
 
     /// The furthest boundary up to which everything is due.
@@ -377,7 +396,7 @@ pub fn is_disused(
     // With its last row goes what deduplication knows (T3).
     row.created < cutoff
         && row.last_created < cutoff
-        && row.txns_start() >= row.next_offset()
+        && row.hashes_start() >= row.next_offset()
         && queue.dead_letters_at(id, i64::MIN..=i64::MAX).next().is_none()
         && queue.groups().filter_map(|group| state.cursor(id, group.number)).all(|cursor| {
             cursor.created < cutoff && cursor.lease().is_none_or(|lease| lease.expires < cutoff)
@@ -435,7 +454,7 @@ mod tests {
             on(options);
             options.completed_retention_seconds = 9000;
         };
-        check(long, Some(60), Some(9000), 9000);
+        check(long, Some(60), Some(9000), 3600);
     }
 
     #[test]

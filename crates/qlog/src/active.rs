@@ -5,11 +5,11 @@ use std::sync::Arc;
 use queen_io::DiskFile;
 use queen_record::header::{FIRST_SEQ_UNUSED, FileHeader, HEADER_LEN};
 use queen_record::ids::{EntryIndex, Micros};
+use queen_record::qidx::QidxRecord;
 
 use crate::file::RamIndex;
 use crate::points::Points;
 use crate::scan::{CHUNK_WHOLE, FileScan, Step, all_zero, read_exact_at};
-use crate::side::index_record;
 
 /// What a walk over the active file saw.
 pub(crate) struct ActiveScan {
@@ -68,7 +68,7 @@ pub(crate) fn scan_file(
                 last = seq;
                 lowest = seq;
                 first.get_or_insert((seq, record.head.created));
-                if let Some(entry) = index_record(at, &record) {
+                if let Some(entry) = QidxRecord::of(at, &record) {
                     index.insert(&entry);
                 } else {
                     points.add(seq, at + record.total_len() as u64);

@@ -4,7 +4,6 @@
 //! its record knows: of that the head and the first bytes of the payload are read, never all of it.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use queen_record::compress::{STATED_SIZE_IN, stated_size};
 use queen_record::ids::{LogId, Micros, Offset, PartitionId};
@@ -17,6 +16,7 @@ use crate::names::Ext;
 use crate::places::Place;
 use crate::read::{LOOK_UP, Wait, damage, verify};
 use crate::shared::{Qlog, Shared};
+use crate::view::View;
 
 /// Heads with fewer bytes than this between them are read by one call.
 const GAP_MAX: u64 = 4 * 1024;
@@ -43,9 +43,9 @@ impl Qlog {
         until: Micros,
         max: usize,
     ) -> Result<Vec<Place>, ReadError> {
-        let found = self.shared.with_files(log, Wait::Yes, |files| {
+        let found = self.shared.with_view(log, Wait::Yes, |view| {
             let mut appends = Vec::new();
-            self.shared.each_append(files, partition, from, &mut |_, records| {
+            self.shared.each_append(view, partition, from, &mut |_, records| {
                 for record in records {
                     appends.push(Place::of(record));
                     if record.created >= until || appends.len() > max {
@@ -69,9 +69,9 @@ impl Qlog {
         partition: PartitionId,
         offsets: Range<Offset>,
     ) -> Result<u64, ReadError> {
-        let found = self.shared.with_files(log, Wait::Yes, |files| {
+        let found = self.shared.with_view(log, Wait::Yes, |view| {
             let mut sum = 0;
-            self.shared.each_append(files, partition, offsets.start, &mut |file, records| {
+            self.shared.each_append(view, partition, offsets.start, &mut |file, records| {
                 let inside = records.iter().take_while(|record| record.base < offsets.end).count();
                 let wanted = records.get(..inside).unwrap_or_default();
                 sum += self.shared.retained_of(file, wanted)?;
@@ -84,26 +84,26 @@ impl Qlog {
 }
 
 impl Shared {
-    /// Hands over the appends that end after `from`, a few at a time, until `take` says no. The oldest file is looked at
-    /// first: what retention asks for lies there.
+    /// Hands over the appends that end after `from`, a few at a time, until `take` says no.
     fn each_append(
         &self,
-        files: &[Arc<LogFile>],
+        view: &View<'_>,
         partition: PartitionId,
         from: Offset,
         take: &mut TakeAppends<'_>,
     ) -> Result<(), ReadError> {
-        let mut next = from;
-        for file in files {
+        let (mut next, mut holder) = (from, view.first(partition, from));
+        while let Some((place, file)) = holder {
             loop {
                 let found = self.records(file, partition, next, LOOK_UP, Wait::Yes)?;
-                let (records, _) = found.unwrap_or_default();
+                let records = found.unwrap_or_default();
                 let Some(last) = records.last() else { break };
                 next = last.end;
                 if !take(file, &records)? {
                     return Ok(());
                 }
             }
+            holder = view.next(partition, next, place + 1);
         }
         Ok(())
     }
@@ -144,7 +144,7 @@ impl Shared {
         let wrong = |what: String| damage(&file.path, wanted.at, what);
         let head = Head::decode(start).map_err(|error| wrong(error.to_string()))?;
         let same = (head.partition, head.base, head.count, head.total_len())
-            == (wanted.partition, wanted.base, wanted.count, wanted.len as usize);
+            == (wanted.partition, wanted.base, wanted.hash_count(), wanted.len as usize);
         if !same || !head.kind.is_message() {
             return Err(wrong("the record does not match its index".to_owned()));
         }
@@ -175,6 +175,6 @@ impl Shared {
 
 /// Bytes of a record up to the stated size of its payload.
 fn head_len(record: &QidxRecord) -> u64 {
-    let hashes = HASH_LEN as u64 * u64::from(record.count);
+    let hashes = HASH_LEN as u64 * u64::from(record.hash_count());
     (HEAD_LEN as u64 + hashes + STATED_SIZE_IN as u64).min(record.len.into())
 }

@@ -133,7 +133,7 @@ impl Shared {
         if log.is_gone() {
             return Ok(false);
         }
-        let bare = log.tail.lock().sealed.iter().find(|file| file.bare).copied();
+        let bare = log.tail.lock().sealed.iter().rev().take_while(|it| it.bare).last().copied();
         let Some(sealed) = bare else { return Ok(false) };
         let files = log.files();
         let place = files.iter().position(|file| file.number == sealed.number);
@@ -159,7 +159,7 @@ impl Shared {
             FileIndex::Ram(index) => job.build_indexed(index),
             FileIndex::Side(_) => job.build().map(|index| (index, Vec::new())),
         };
-        let (index, holes) = built.map_err(|error| match error {
+        let (mut index, holes) = built.map_err(|error| match error {
             BuildError::Fault(fault) => fault,
             BuildError::Flaw(Flaw { at, reason }) => {
                 Fault::Damage { file: file.path.clone(), offset: at, reason }
@@ -182,13 +182,12 @@ impl Shared {
         for ext in [Ext::Index, Ext::Hashes] {
             self.handles.forget(file.key(ext));
         }
+        log.locate(file.number, &std::mem::take(&mut index.ends));
         let index = FileIndex::Side(index);
         let (number, first_seq) = (file.number, file.first_seq);
         let done = LogFile::new(log.id, number, first_seq, file.path.clone(), index, file.epoch);
-        log.replace(&done);
-        if let Some(entry) =
-            log.tail.lock().sealed.iter_mut().find(|file| file.number == sealed.number)
-        {
+        log.replace(&done, number);
+        if let Some(entry) = log.tail.lock().sealed_mut(number) {
             entry.bare = false;
         }
         Ok(true)
@@ -271,24 +270,23 @@ impl Shared {
                 Some((tail.number, from, active - from))
             } else {
                 let mut found = None;
-                for sealed in tail.sealed.iter_mut().rev() {
-                    if behind >= keep && !sealed.dropped && !sealed.bare {
-                        sealed.dropped = true;
-                        found = Some((sealed.number, 0, sealed.len));
-                        break;
-                    }
+                // Older files were dropped when they fell behind.
+                for sealed in tail.sealed.iter_mut().rev().take_while(|it| !it.dropped) {
                     behind += sealed.len;
+                    if behind - sealed.len >= keep && !sealed.bare {
+                        found = Some(sealed);
+                    }
                 }
-                found
+                found.map(|oldest| {
+                    oldest.dropped = true;
+                    (oldest.number, 0, oldest.len)
+                })
             }
         };
         let Some((number, from, len)) = job else { return Ok(false) };
         // Reclaim may have taken the file away in the meantime; while this is held it does not.
         let _swap = log.swap.lock();
-        let files = log.files();
-        let Some(file) = files.iter().find(|file| file.number == number && !log.is_gone()) else {
-            return Ok(true);
-        };
+        let Some(file) = log.file(number).filter(|_| !log.is_gone()) else { return Ok(true) };
         let handle = self
             .handles
             .open(&*self.disk, file.key(Ext::Log), &file.path)

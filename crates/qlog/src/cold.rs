@@ -118,9 +118,7 @@ impl Qlog {
 
 impl Shared {
     fn sealed_file(&self, log: LogId, number: u64) -> Option<Arc<LogFile>> {
-        let files = self.log(log)?.files();
-        let place = files.binary_search_by_key(&number, |file| file.number).ok()?;
-        files.get(place).cloned()
+        self.log(log)?.file(number)
     }
 
     pub(crate) fn seal_early(&self, log: LogId, number: u64) -> Result<bool, Fault> {

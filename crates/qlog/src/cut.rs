@@ -18,6 +18,7 @@ use crate::names::{Ext, file_path};
 use crate::open::remove_sides;
 use crate::scan::{CHUNK_WHOLE, read_exact_at};
 use crate::shared::Shared;
+use crate::side::Ends;
 
 /// What is to be cut from one log. Nobody appends meanwhile.
 pub(crate) struct LogCutting<'a> {
@@ -106,6 +107,9 @@ impl LogCutting<'_> {
                 files.iter().filter(|file| file.number < number).cloned().collect();
             list.push(active);
             log.set_files(list);
+            if matches!(kept.index, FileIndex::Side(_)) {
+                log.relocate_blindly(&(number..=u64::MAX), &Ends::default());
+            }
         }
         let mut tail = log.tail.lock();
         tail.sealed.retain(|file| file.number < number);

@@ -13,6 +13,11 @@
 //! ```
 //! Numbers without a width are varints. The store seals the bytes, so they carry no checksum. Version 1, still read,
 //! ends each log with its files.
+//!
+//! A number among both `files` and `doomed` records a merge, which needs cluster version 9. That file's records are also in the
+//! replacement of the last file before it that is not doomed. It stays if that file has its old length, and goes if it has the new one.
+
+use std::ops::RangeInclusive;
 
 use queen_record::ids::{EntryIndex, LogId};
 use queen_record::le::{Reader, put_varint};
@@ -43,10 +48,26 @@ pub struct LogTail {
     pub files: Vec<FileTail>,
     /// Numbers of files that are being removed, ascending: they may be there, and go.
     pub doomed: Vec<u64>,
-    /// Files, all among `files`, that are being replaced by a shorter one, ascending.
+    /// Files, all among `files`, that are being replaced by one of another length, ascending.
     pub rewriting: Vec<Rewriting>,
     /// Whether the whole log is being removed: without a record above `tail_index` it goes.
     pub retired: bool,
+}
+
+impl LogTail {
+    pub(crate) fn file(&self, number: u64) -> Option<&FileTail> {
+        self.files.get(self.files.binary_search_by_key(&number, |file| file.number).ok()?)
+    }
+
+    /// Each replacement that takes in other files, with their numbers.
+    pub(crate) fn merges(&self) -> impl Iterator<Item = (Rewriting, RangeInclusive<u64>)> {
+        self.rewriting.iter().filter_map(|new| {
+            let after = self.files.partition_point(|file| file.number <= new.number);
+            let numbers = self.files.iter().skip(after).map(|file| file.number);
+            let last = numbers.take_while(|number| self.doomed.contains(number)).last()?;
+            Some((*new, new.number + 1..=last))
+        })
+    }
 }
 
 /// A file that is being replaced by one that holds its live messages: either may be there.
@@ -54,7 +75,7 @@ pub struct LogTail {
 pub struct Rewriting {
     /// Its number.
     pub number: u64,
-    /// Bytes of the new one; less than those of the old one.
+    /// Bytes of the new one; never as many as those of the old one.
     pub len: u64,
 }
 

@@ -18,9 +18,32 @@ use crate::side::SideIndex;
 #[derive(Clone, Copy)]
 pub(crate) struct Slot {
     pub(crate) at: u64,
-    pub(crate) created: Micros,
-    pub(crate) count: u32,
-    pub(crate) len: u32,
+    created: Micros,
+    hash_count: u32,
+    /// With [`STRIPPED`].
+    len: u32,
+}
+
+/// A bit that the length of no record has.
+const STRIPPED: u32 = 1 << 31;
+
+impl Slot {
+    pub(crate) fn of(record: &QidxRecord) -> Self {
+        let len = record.len | if record.is_stripped() { STRIPPED } else { 0 };
+        Self { at: record.at, created: record.created, hash_count: record.hash_count(), len }
+    }
+
+    pub(crate) fn record(&self, (partition, base): (PartitionId, Offset)) -> QidxRecord {
+        QidxRecord {
+            partition,
+            base,
+            end: Offset(base.0.saturating_add(self.hash_count.into())),
+            created: self.created,
+            at: self.at,
+            count: if self.len & STRIPPED == 0 { self.hash_count } else { 0 },
+            len: self.len & !STRIPPED,
+        }
+    }
 }
 
 const _: () = assert!(size_of::<Slot>() == 24);
@@ -35,35 +58,28 @@ pub(crate) struct RamIndex {
 
 impl RamIndex {
     pub(crate) fn insert(&mut self, record: &QidxRecord) {
-        let slot =
-            Slot { at: record.at, created: record.created, count: record.count, len: record.len };
-        self.slots.insert(record.key(), slot);
+        self.slots.insert(record.key(), Slot::of(record));
         self.message_bytes += u64::from(record.len);
     }
 
-    /// Records of `partition` that end after `from`, ascending, at most `max`; and whether any record of the
-    /// partition starts at or below `from`.
+    /// The last record of `partition` that starts at or below `offset`.
+    pub(crate) fn floor(&self, partition: PartitionId, offset: Offset) -> Option<QidxRecord> {
+        let (key, slot) = self.slots.range(..=(partition, offset)).next_back()?;
+        (key.0 == partition).then(|| slot.record(*key))
+    }
+
+    /// Records of `partition` that end after `from`, ascending, at most `max`.
     pub(crate) fn records(
         &self,
         partition: PartitionId,
         from: Offset,
         max: usize,
-    ) -> (Vec<QidxRecord>, bool) {
-        let floor = self
-            .slots
-            .range((partition, Offset(0))..=(partition, from))
-            .next_back()
-            .map(|(key, slot)| to_record(*key, slot));
-        let above = from.0.checked_add(1).map(|next| {
-            self.slots.range((partition, Offset(next))..=(partition, Offset(u64::MAX)))
-        });
-        let found = floor
-            .filter(|record| record.end > from)
-            .into_iter()
-            .chain(above.into_iter().flatten().map(|(key, slot)| to_record(*key, slot)))
-            .take(max)
-            .collect();
-        (found, floor.is_some())
+    ) -> Vec<QidxRecord> {
+        let floor = self.floor(partition, from).filter(|record| record.end > from);
+        let above =
+            (Bound::Excluded((partition, from)), Bound::Included((partition, Offset(u64::MAX))));
+        let above = self.slots.range(above).map(|(key, slot)| slot.record(*key));
+        floor.into_iter().chain(above).take(max).collect()
     }
 
     /// Visits the records from the key `last` downwards, until `visit` returns false.
@@ -72,7 +88,7 @@ impl RamIndex {
         last: (PartitionId, Offset),
         visit: impl FnMut(QidxRecord) -> bool,
     ) {
-        self.slots.range(..=last).rev().map(|(key, slot)| to_record(*key, slot)).all(visit);
+        self.slots.range(..=last).rev().map(|(key, slot)| slot.record(*key)).all(visit);
     }
 
     /// Puts the first `max` records behind `key`, or of all, into `out`, ascending.
@@ -85,7 +101,7 @@ impl RamIndex {
         out.clear();
         let from = key.map_or(Bound::Unbounded, Bound::Excluded);
         let behind = self.slots.range((from, Bound::Unbounded));
-        out.extend(behind.take(max).map(|(key, slot)| to_record(*key, slot)));
+        out.extend(behind.take(max).map(|(key, slot)| slot.record(*key)));
     }
 
     /// Records of `partition` that overlap `offsets`, newest first, at most `max`.
@@ -97,7 +113,7 @@ impl RamIndex {
     ) -> Vec<QidxRecord> {
         let below = self.slots.range((partition, Offset(0))..(partition, offsets.end)).rev();
         below
-            .map(|(key, slot)| to_record(*key, slot))
+            .map(|(key, slot)| slot.record(*key))
             .take_while(|record| record.end > offsets.start)
             .take(max)
             .collect()
@@ -139,18 +155,6 @@ impl RamIndex {
             }
             low = above.0.0;
         }
-    }
-}
-
-fn to_record((partition, base): (PartitionId, Offset), slot: &Slot) -> QidxRecord {
-    QidxRecord {
-        partition,
-        base,
-        end: Offset(base.0.saturating_add(u64::from(slot.count))),
-        created: slot.created,
-        at: slot.at,
-        count: slot.count,
-        len: slot.len,
     }
 }
 

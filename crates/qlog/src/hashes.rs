@@ -22,6 +22,10 @@ use crate::read::{
 use crate::scan::{CHUNK_MERGE, FileScan, Step};
 use crate::shared::{Qlog, Shared};
 use crate::side::{SideIndex, WINDOW};
+use crate::view::View;
+
+/// If the entries of a search lie in so few files, the locator is not asked: it would list every file of a long partition.
+const FEW_FILES: usize = 4;
 
 /// Only records up to this size are read together, which bounds the buffer.
 const SMALL_RECORD_BYTES: u32 = 16 * 1024;
@@ -73,14 +77,10 @@ impl Qlog {
         offsets: Range<Offset>,
     ) -> Result<Vec<FoundHash>, ReadError> {
         let (is_wanted, within) = (&is_wanted, &Runs::new(within));
-        let found = self.shared.with_files(log, Wait::Yes, |files| {
+        let found = self.shared.with_view(log, Wait::Yes, |view| {
             let truncations = self.shared.truncations.load(Ordering::SeqCst);
             let mut found = Vec::new();
-            for (place, file) in files.iter().enumerate() {
-                let seqs = seq_range(files, place);
-                if !within.touch(seqs) {
-                    continue;
-                }
+            for file in within.files(view, partition, &offsets) {
                 let found = &mut found;
                 match &file.index {
                     FileIndex::Side(side) => {
@@ -108,9 +108,21 @@ impl Qlog {
     /// # Errors
     /// As `read`.
     pub fn hashes_since(&self, since: Micros, f: &mut HashSink<'_>) -> Result<(), ReadError> {
+        self.recent_hashes(&|_| since, f)
+    }
+
+    /// Like [`Qlog::hashes_since`], with a time for each log.
+    ///
+    /// # Errors
+    /// As `read`.
+    pub fn recent_hashes(
+        &self,
+        since: &dyn Fn(LogId) -> Micros,
+        f: &mut HashSink<'_>,
+    ) -> Result<(), ReadError> {
         let mut hashes = Vec::new();
         for log in self.shared.all_logs() {
-            let files = log.files();
+            let (files, since) = (log.files(), since(log.id));
             for (place, file) in files.iter().enumerate() {
                 match &file.index {
                     FileIndex::Side(side) if side.created.1 < since => {}
@@ -191,7 +203,7 @@ impl Shared {
     ) -> Result<(), ReadError> {
         let mut next = offsets.start;
         while next < offsets.end {
-            let (mut records, _) =
+            let mut records =
                 self.records(file, partition, next, LOOK_UP, Wait::Yes)?.unwrap_or_default();
             let Some(last) = records.last() else { break };
             next = last.end;
@@ -293,8 +305,7 @@ impl Shared {
     ) -> Result<(), ReadError> {
         let end = {
             let tail = log.tail.lock();
-            let sealed = tail.sealed.iter().find(|sealed| sealed.number == file.number);
-            sealed.map_or(tail.end, |sealed| sealed.len)
+            tail.sealed(file.number).map_or(tail.end, |sealed| sealed.len)
         };
         let handle = self.open_read(file, Ext::Log)?;
         let mut scan = FileScan::new(handle, HEADER_LEN as u64, end, CHUNK_MERGE);
@@ -325,6 +336,27 @@ impl Runs {
             }
         }
         Self(runs)
+    }
+
+    /// The files that may have records of these entries, for these offsets of a partition.
+    fn files<'a>(
+        &self,
+        view: &'a View<'_>,
+        partition: PartitionId,
+        offsets: &Range<Offset>,
+    ) -> impl Iterator<Item = &'a LogFile> {
+        let place_of = |index| view.files.partition_point(|file| file.first_seq <= index);
+        let touched =
+            self.0.iter().flat_map(|run| place_of(run.from).saturating_sub(1)..place_of(run.to));
+        let mut places: Vec<usize> = touched.take(FEW_FILES + 1).collect();
+        if places.len() > FEW_FILES {
+            places.clear();
+            view.each_located(partition, offsets, |place| places.push(place));
+            places.extend(view.located..view.files.len());
+            places.retain(|place| self.touch(seq_range(view.files, *place)));
+        }
+        places.dedup();
+        places.into_iter().filter_map(|place| view.files.get(place).map(|file| &**file))
     }
 
     /// The first entry of all.

@@ -1,20 +1,26 @@
 //! One log: the view readers take, and the writer's position.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use queen_record::header::HEADER_LEN;
-use queen_record::ids::{EntryIndex, LogId, Micros};
+use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId};
 
 use crate::durable::{FileTail, LogTail, Rewriting};
 use crate::file::LogFile;
 use crate::handles::Key;
+use crate::locator::{Locator, Span};
 use crate::names::Ext;
 use crate::points::Points;
 use crate::reclaim::Replacement;
+use crate::side::Ends;
+
+/// Spans that change under one hold of the locator's lock.
+const SPANS_PER_HOLD: usize = 256;
 
 /// Files ascending by number; the last one is active. Swapped as a whole.
 pub(crate) type Files = Arc<Vec<Arc<LogFile>>>;
@@ -57,6 +63,8 @@ pub(crate) enum Fate {
     Doomed,
     /// A file of this length takes its place.
     Rewriting(u64),
+    /// Its records are in the replacement of an earlier file, and it goes once that is in place.
+    Merging,
 }
 
 /// What is planned for a whole log. An append ends it.
@@ -151,6 +159,7 @@ impl Tail {
                 Fate::Rewriting(len) => {
                     tail.rewriting.push(Rewriting { number: file.number, len });
                 }
+                Fate::Merging => tail.doomed.push(file.number),
                 Fate::Stays => {}
             }
             tail.files.push(FileTail { number: file.number, len: file.len });
@@ -184,6 +193,15 @@ impl Tail {
         }
     }
 
+    pub(crate) fn sealed(&self, number: u64) -> Option<&SealedLen> {
+        self.sealed.get(self.sealed.binary_search_by_key(&number, |file| file.number).ok()?)
+    }
+
+    pub(crate) fn sealed_mut(&mut self, number: u64) -> Option<&mut SealedLen> {
+        let at = self.sealed.binary_search_by_key(&number, |file| file.number).ok()?;
+        self.sealed.get_mut(at)
+    }
+
     /// Bytes in all files.
     pub(crate) fn bytes(&self) -> u64 {
         let active = if self.number == 0 { 0 } else { self.end };
@@ -205,6 +223,10 @@ pub(crate) struct Log {
     pub(crate) id: LogId,
     pub(crate) dir: PathBuf,
     files: RwLock<Files>,
+    /// Has the spans of a file before that is listed with side files, and until after it has left the list.
+    pub(crate) locator: RwLock<Locator>,
+    /// Rises between a change of `files` and the change of spans that follows from it.
+    pub(crate) relocations: AtomicU64,
     pub(crate) tail: Mutex<Tail>,
     /// Held while a group is written, the active file is sealed early, or the directory is given its dead name.
     pub(crate) writer: Mutex<()>,
@@ -236,6 +258,8 @@ impl Log {
             id,
             dir,
             files: RwLock::new(Arc::new(files)),
+            locator: RwLock::default(),
+            relocations: AtomicU64::new(0),
             tail: Mutex::new(tail),
             writer: Mutex::default(),
             next: Mutex::default(),
@@ -277,25 +301,68 @@ impl Log {
         *files = Arc::new(list);
     }
 
-    /// Puts a file in the place of the one with its number.
-    pub(crate) fn replace(&self, file: &Arc<LogFile>) {
-        let mut files = self.files.write();
-        let mut list = files.as_ref().clone();
-        for slot in &mut list {
-            if slot.number == file.number {
-                *slot = file.clone();
-            }
-        }
-        *files = Arc::new(list);
+    /// The sealed or active file with this number.
+    pub(crate) fn file(&self, number: u64) -> Option<Arc<LogFile>> {
+        let files = self.files.read();
+        files.get(files.binary_search_by_key(&number, |file| file.number).ok()?).cloned()
     }
 
-    /// Takes files out of the view and returns them.
+    /// Puts a file in the place of the one with its number, and of the following ones up to `last`.
+    pub(crate) fn replace(&self, file: &Arc<LogFile>, last: u64) {
+        let mut files = self.files.write();
+        let kept = files.iter().filter(|old| old.number <= file.number || old.number > last);
+        *files = Arc::new(
+            kept.map(|old| if old.number == file.number { file } else { old }).cloned().collect(),
+        );
+    }
+
+    /// Takes files out of the list and returns them. `numbers` ascend.
     pub(crate) fn remove(&self, numbers: &[u64]) -> Vec<Arc<LogFile>> {
         let mut files = self.files.write();
-        let (gone, left) =
-            files.iter().cloned().partition(|file: &Arc<LogFile>| numbers.contains(&file.number));
+        let is_gone = |file: &Arc<LogFile>| numbers.binary_search(&file.number).is_ok();
+        let (gone, left) = files.iter().cloned().partition(is_gone);
         *files = Arc::new(left);
         gone
+    }
+
+    /// Adds the spans of a file that is about to be listed with its side files.
+    pub(crate) fn locate(&self, file: u64, ends: &Ends) {
+        for ends in ends.0.chunks(SPANS_PER_HOLD) {
+            let mut locator = self.locator.write();
+            for (partition, end) in ends {
+                locator.add(*partition, Span { end: *end, file });
+            }
+            RwLockWriteGuard::unlock_fair(locator);
+        }
+    }
+
+    /// Replaces the spans of files that have left the list by those of `file`. `old` has their lowest and highest end.
+    pub(crate) fn relocate(
+        &self,
+        old: &[(PartitionId, RangeInclusive<Offset>)],
+        file: u64,
+        new: &Ends,
+    ) {
+        self.relocations.fetch_add(1, Ordering::SeqCst);
+        for old in old.chunks(SPANS_PER_HOLD) {
+            let mut locator = self.locator.write();
+            for (partition, ends) in old {
+                let at = new.0.binary_search_by_key(partition, |(partition, _)| *partition).ok();
+                let span = at.and_then(|at| new.0.get(at)).map(|(_, end)| Span { end: *end, file });
+                locator.replace(*partition, ends, span);
+            }
+            RwLockWriteGuard::unlock_fair(locator);
+        }
+    }
+
+    /// The same without knowing the old spans, which takes a visit to all of them.
+    pub(crate) fn relocate_blindly(&self, files: &RangeInclusive<u64>, new: &Ends) {
+        self.relocations.fetch_add(1, Ordering::SeqCst);
+        let mut locator = self.locator.write();
+        locator.forget_files(files);
+        for (partition, end) in &new.0 {
+            locator.add(*partition, Span { end: *end, file: *files.start() });
+        }
     }
 
     pub(crate) fn set_files(&self, list: Vec<Arc<LogFile>>) {

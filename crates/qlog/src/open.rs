@@ -21,6 +21,7 @@ use crate::error::{Fault, OpenError};
 use crate::file::{FileIndex, LogFile};
 use crate::handles::{Handles, SparingDisk};
 use crate::inventory::{self, Inventory};
+use crate::locator::{Locator, Span};
 use crate::log::{Log, Mark, SealedLen, Tail};
 use crate::names::{Ext, file_path, is_dead_dir, is_leftover, log_dir, parse_file, parse_log_dir};
 use crate::options::Options;
@@ -63,6 +64,8 @@ pub(crate) fn open(
                 Retired::Anew => recorded = None,
             }
         }
+        let resolved = recorded.map(|tail| resolve_merges(&*disk, &dir, tail)).transpose()?;
+        let recorded = resolved.as_ref();
         let opener = Opener { disk: &*disk, id, dir: dir.clone(), recorded, durable, is_orphaned };
         let opened_log = opener.open()?;
         let last = opened_log.log.tail.lock().last;
@@ -111,6 +114,24 @@ pub(crate) fn open(
     });
     let recovery = Recovery::new(shared.clone(), (durable.index, is_orphaned), opened);
     Ok((Qlog { shared }, recovery))
+}
+
+/// Decides of each recorded merge whether it has happened: whether the first of its files has been replaced.
+fn resolve_merges(disk: &dyn Disk, dir: &Path, tail: &LogTail) -> Result<LogTail, Fault> {
+    let mut resolved = tail.clone();
+    for (new, merged) in tail.merges() {
+        let path = file_path(dir, new.number, Ext::Log);
+        let len = || disk.open(&path, OpenMode::Read)?.len();
+        let is_replaced = disk.exists(&path).and_then(|is_there| Ok(is_there && len()? == new.len));
+        if is_replaced.map_err(Fault::io(&path, "read"))? {
+            // The process may have ended before it synced the new name, and the others must not go without it.
+            disk.sync_dir(dir).map_err(Fault::io(dir, "sync"))?;
+            resolved.files.retain(|file| !merged.contains(&file.number));
+        } else {
+            resolved.doomed.retain(|number| !merged.contains(number));
+        }
+    }
+    Ok(resolved)
 }
 
 /// Makes the directory if need be, removes leftovers, and lists the logs, ascending.
@@ -195,11 +216,11 @@ impl Opener<'_> {
         };
         let mut files = Vec::with_capacity(found.len() + 1);
         let mut tail = Tail::empty();
-        let mut below = None;
+        let (mut below, mut locator) = (None, Locator::default());
         for (place, file) in found.iter().enumerate() {
             let next_first =
                 found.get(place + 1).map_or(active.header.first_seq, |next| next.header.first_seq);
-            files.push(self.open_sealed(file, next_first)?);
+            files.push(self.open_sealed(file, next_first, &mut locator)?);
             tail.sealed.push(SealedLen::new(file.number, file.len, false));
             below = Some(EntryIndex(next_first.0.saturating_sub(1)));
         }
@@ -250,6 +271,7 @@ impl Opener<'_> {
         };
         let recorded = self.recorded.is_some();
         let log = Log::new(self.id, self.dir, files, tail, 0);
+        *log.locator.write() = locator;
         Ok(Opened { log, from, recorded, torn_bytes, physical_len: active.len })
     }
 
@@ -297,7 +319,7 @@ impl Opener<'_> {
         let extra = numbers
             .iter()
             .take_while(|number| **number < newest)
-            .find(|number| !recorded.files.iter().any(|file| file.number == **number));
+            .find(|number| recorded.file(**number).is_none());
         match extra {
             Some(number) => Err(OpenError::FileUnexpected { file: self.path(*number) }),
             None => Ok(numbers),
@@ -397,15 +419,23 @@ impl Opener<'_> {
         Ok(())
     }
 
-    fn open_sealed(&self, file: &Found, next_first: EntryIndex) -> Result<Arc<LogFile>, OpenError> {
+    fn open_sealed(
+        &self,
+        file: &Found,
+        next_first: EntryIndex,
+        locator: &mut Locator,
+    ) -> Result<Arc<LogFile>, OpenError> {
         let recorded = self.recorded_len(file.number, file.len);
         if file.number < self.newest_recorded() && file.len > recorded {
             return Err(OpenError::FileLong { file: file.path.clone(), len: file.len, recorded });
         }
-        let index = match self.load_sides(file)? {
+        let mut index = match self.load_sides(file)? {
             Some(index) => index,
             None => self.rebuild_sides(file, next_first)?,
         };
+        for (partition, end) in std::mem::take(&mut index.ends).0 {
+            locator.add(partition, Span { end, file: file.number });
+        }
         let index = FileIndex::Side(index);
         let path = file.path.clone();
         Ok(LogFile::new(self.id, file.number, file.header.first_seq, path, index, 0))
@@ -517,6 +547,6 @@ impl Opener<'_> {
         if let Some(new) = recorded.rewriting.iter().find(rewritten) {
             return new.len;
         }
-        recorded.files.iter().find(|file| file.number == number).map_or(0, |file| file.len)
+        recorded.file(number).map_or(0, |file| file.len)
     }
 }

@@ -42,15 +42,9 @@ impl Qlog {
         partition: PartitionId,
         offset: Offset,
     ) -> Result<Option<Place>, ReadError> {
-        let place = self.shared.with_files(log, Wait::Yes, |files| {
-            let start = self.shared.start_file(files, partition, offset, Wait::Yes)?;
-            for file in start.and_then(|start| files.get(start..)).unwrap_or_default() {
-                let found = self.shared.records(file, partition, offset, 1, Wait::Yes)?;
-                if let Some(record) = found.as_ref().and_then(|(records, _)| records.first()) {
-                    return Ok(Some(Some(Place::of(record))));
-                }
-            }
-            Ok(Some(None))
+        let place = self.shared.with_view(log, Wait::Yes, |view| {
+            let found = self.shared.first_record(view, partition, offset)?;
+            Ok(Some(found.map(|(_, record)| Place::of(&record))))
         })?;
         Ok(place.flatten())
     }
@@ -66,13 +60,13 @@ impl Qlog {
         offsets: &Range<Offset>,
         max: usize,
     ) -> Result<Vec<Place>, ReadError> {
-        let found = self.shared.with_files(log, Wait::Yes, |files| {
+        let found = self.shared.with_view(log, Wait::Yes, |view| {
             let mut places: Vec<Place> = Vec::new();
-            for file in files.iter().rev() {
-                let reached = places.last().is_some_and(|place| place.base <= offsets.start);
-                if reached || places.len() >= max {
-                    break;
-                }
+            let (mut missing, mut before) = (offsets.clone(), view.files.len());
+            while places.len() < max
+                && (places.is_empty() || !missing.is_empty())
+                && let Some((place, file)) = view.previous(partition, &missing, before)
+            {
                 let left = max - places.len();
                 let found = match &file.index {
                     FileIndex::Ram(index) => index.read().back(partition, offsets, left),
@@ -81,6 +75,7 @@ impl Qlog {
                     }
                 };
                 places.extend(found.iter().map(Place::of));
+                (missing.end, before) = (found.last().map_or(missing.end, |it| it.base), place);
             }
             Ok(Some(places))
         })?;

@@ -15,12 +15,12 @@ use queen_record::record::{Record, decode};
 
 use crate::error::{Fault, ReadError};
 use crate::file::{FileIndex, LogFile};
-use crate::log::Log;
 use crate::names::{Ext, file_path};
 use crate::scan::read_exact_at;
 use crate::shared::{Qlog, Shared};
 use crate::side::SideIndex;
 use crate::stats::add;
+use crate::view::View;
 
 /// Records closer together than this are read by one call: a second call costs more than the bytes between.
 const GAP_MAX: u64 = 16 * 1024;
@@ -149,19 +149,28 @@ impl Qlog {
         partition: PartitionId,
         time: Micros,
     ) -> Result<Option<(Offset, Micros)>, ReadError> {
-        let found = self.shared.with_files(log, Wait::Yes, |files| {
-            for file in files {
-                let found = match &file.index {
-                    FileIndex::Ram(index) => index.read().first_at_or_after(partition, time),
-                    FileIndex::Side(side) => {
-                        self.shared.first_in_side(file, side, partition, time)?
-                    }
-                };
-                if found.is_some() {
-                    return Ok(Some(found));
-                }
+        let first =
+            |view: &View<'_>| self.shared.first_at_or_after(view, partition, time).map(Some);
+        Ok(self.shared.with_view(log, Wait::Yes, first)?.flatten())
+    }
+
+    /// The record that holds `offset`, even if it is [stripped](queen_record::stripped). The other reads pass those over.
+    ///
+    /// # Errors
+    /// As `read`.
+    pub fn record_at(
+        &self,
+        log: LogId,
+        partition: PartitionId,
+        offset: Offset,
+    ) -> Result<Option<StoredRecord>, ReadError> {
+        let shared = &self.shared;
+        let found = shared.with_view(log, Wait::Yes, |view| {
+            let mut read = Vec::new();
+            if let Some((file, record)) = shared.first_record(view, partition, offset)? {
+                ready!(shared.read_records(file, &[record], Wait::Yes, &mut read));
             }
-            Ok(Some(None))
+            Ok(Some(read.pop().filter(|record| record.base <= offset)))
         })?;
         Ok(found.flatten())
     }
@@ -175,41 +184,6 @@ pub(crate) fn seq_range(files: &[Arc<LogFile>], place: usize) -> SeqRange {
 }
 
 impl Shared {
-    /// What `f` finds in the files of a log; nothing without the log.
-    ///
-    /// Reclaim takes files away, and puts others in their place, while they are read. A reader that goes on with a file it
-    /// has open reads what it began with; one that must open it may meet no file or another one, and both end in an
-    /// error here. So an error counts only when the files are still those that were read.
-    pub(crate) fn with_files<T: Default>(
-        &self,
-        log: LogId,
-        wait: Wait,
-        f: impl Fn(&[Arc<LogFile>]) -> Maybe<T>,
-    ) -> Maybe<T> {
-        loop {
-            let Some(found) = self.log(log) else { return Ok(Some(T::default())) };
-            let files = found.files();
-            let error = match f(&files) {
-                Ok(done) => return Ok(done),
-                Err(error) => error,
-            };
-            // Whoever changes names has changed the view too when this is free.
-            match wait {
-                Wait::Yes => drop(found.swap.lock()),
-                Wait::No if found.swap.try_lock().is_none() => return Ok(None),
-                Wait::No => {}
-            }
-            let now = self.log(log);
-            let is_same = |now: &Arc<Log>| Arc::ptr_eq(&now.files(), &files);
-            if now.as_ref().is_some_and(is_same) {
-                return Err(error);
-            }
-            if wait == Wait::No {
-                return Ok(None);
-            }
-        }
-    }
-
     fn read(
         &self,
         log: LogId,
@@ -218,34 +192,38 @@ impl Shared {
         limit: ReadLimit,
         how: (Wait, Holes),
     ) -> Maybe<Vec<StoredRecord>> {
-        self.with_files(log, how.0, |files| self.read_files(files, partition, from, limit, how))
+        self.with_view(log, how.0, |view| self.read_files(view, partition, from, limit, how))
     }
 
     fn read_files(
         &self,
-        files: &[Arc<LogFile>],
+        view: &View<'_>,
         partition: PartitionId,
         from: Offset,
         limit: ReadLimit,
         (wait, holes): (Wait, Holes),
     ) -> Maybe<Vec<StoredRecord>> {
-        let start = ready!(self.start_file(files, partition, from, wait));
+        let mut holder = view.first(partition, from);
         let mut records = Vec::new();
         let mut next = from;
         let mut left = limit;
         let mut expected = None;
-        for file in files.get(start..).unwrap_or_default() {
+        while let Some((place, file)) = holder {
             let mut wanted = Vec::new();
             let mut full = false;
             while !full {
                 // One more than is wanted: the last one may only tell that the limit is reached.
                 let look_up = LOOK_UP.min(left.messages as usize + 1);
-                let (found, _) = ready!(self.records(file, partition, next, look_up, wait));
+                let found = ready!(self.records(file, partition, next, look_up, wait));
                 let Some(last) = found.last() else { break };
                 next = last.end;
                 for record in found {
                     let first = wanted.is_empty() && records.is_empty();
+                    if first && record.is_stripped() {
+                        continue;
+                    }
                     full = !first && (left.messages == 0 || u64::from(record.len) > left.bytes);
+                    full |= record.is_stripped();
                     if full {
                         break;
                     }
@@ -263,36 +241,31 @@ impl Shared {
                 full |= left.messages == 0 && !wanted.is_empty();
             }
             ready!(self.read_records(file, &wanted, wait, &mut records));
-            if full {
-                break;
-            }
+            holder = if full { None } else { view.next(partition, next, place + 1) };
         }
         Ok(Some(records))
     }
 
-    /// The file with which reading starts: the newest one with a record at or below `from`, else the oldest one with
-    /// a later record.
-    pub(crate) fn start_file(
+    /// The first record of the partition that ends after `from`, and its file.
+    pub(crate) fn first_record<'a>(
         &self,
-        files: &[Arc<LogFile>],
+        view: &'a View<'_>,
         partition: PartitionId,
         from: Offset,
-        wait: Wait,
-    ) -> Maybe<usize> {
-        let mut start = files.len();
-        for (place, file) in files.iter().enumerate().rev() {
-            let (found, floor) = ready!(self.records(file, partition, from, 1, wait));
-            if !found.is_empty() {
-                start = place;
+    ) -> Result<Option<(&'a LogFile, QidxRecord)>, ReadError> {
+        let mut holder = view.first(partition, from);
+        while let Some((place, file)) = holder {
+            if let Some(record) =
+                self.records(file, partition, from, 1, Wait::Yes)?.unwrap_or_default().pop()
+            {
+                return Ok(Some((file, record)));
             }
-            if floor {
-                break;
-            }
+            holder = view.next(partition, from, place + 1);
         }
-        Ok(Some(start))
+        Ok(None)
     }
 
-    /// Up to `max` records of the partition that end after `from`; and whether one starts at or below it.
+    /// Up to `max` records of the partition that end after `from`.
     pub(crate) fn records(
         &self,
         file: &LogFile,
@@ -300,7 +273,7 @@ impl Shared {
         from: Offset,
         max: usize,
         wait: Wait,
-    ) -> Maybe<(Vec<QidxRecord>, bool)> {
+    ) -> Maybe<Vec<QidxRecord>> {
         let side = match &file.index {
             FileIndex::Ram(index) => {
                 return Ok(Some(index.read().records(partition, from, max)));
@@ -309,9 +282,8 @@ impl Shared {
         };
         let mut found = Vec::new();
         if partition < side.partitions.0 || partition > side.partitions.1 {
-            return Ok(Some((found, false)));
+            return Ok(Some(found));
         }
-        let mut floor = false;
         let mut block = side.index_block_of((partition, from));
         while side.index_key(block).is_some_and(|key| key.0 <= partition) {
             let bytes = ready!(self.recent_index_block(file, side, block, wait));
@@ -323,20 +295,14 @@ impl Shared {
                     .is_some_and(|record| (record.partition, record.end) <= (partition, from))
             };
             let first = records.partition_point(is_before);
-            let (before, behind) = records.split_at(first);
-            let behind = behind.iter().filter_map(record);
+            let behind = records.split_at(first).1.iter().filter_map(record);
             found.extend(behind.take_while(|record| record.partition == partition).take(max));
-            let neighbours = [before.last().and_then(record), found.first().copied()];
-            floor |= neighbours
-                .iter()
-                .flatten()
-                .any(|record| record.partition == partition && record.base <= from);
             if !found.is_empty() {
                 break;
             }
             block += 1;
         }
-        Ok(Some((found, floor)))
+        Ok(Some(found))
     }
 
     pub(crate) fn index_block(
@@ -437,6 +403,44 @@ impl Shared {
             tail.damaged = Some((file.number, 0));
         }
         is_new
+    }
+
+    fn first_at_or_after(
+        &self,
+        view: &View<'_>,
+        partition: PartitionId,
+        time: Micros,
+    ) -> Result<Option<(Offset, Micros)>, ReadError> {
+        // Times ascend with offsets, so offsets are bisected. Only a file that has times on both sides of `time` is read.
+        let (mut low, mut high) = (0, view.located_end(partition).0);
+        let mut last_read = None;
+        while low < high {
+            let middle = low.midpoint(high);
+            let Some((place, file)) = view.next(partition, Offset(middle), 0) else { break };
+            let is_older = match (&file.index, last_read) {
+                (FileIndex::Ram(_), _) => false,
+                (FileIndex::Side(side), _) if side.created.0 >= time => false,
+                (_, Some((read, is_older))) if read == place => is_older,
+                (FileIndex::Side(side), _) => {
+                    last_read
+                        .insert((place, self.first_in_side(file, side, partition, time)?.is_none()))
+                        .1
+                }
+            };
+            (low, high) = if is_older { (middle + 1, high) } else { (low, middle) };
+        }
+        let mut holder = view.next(partition, Offset(low), 0);
+        while let Some((place, file)) = holder {
+            let found = match &file.index {
+                FileIndex::Ram(index) => index.read().first_at_or_after(partition, time),
+                FileIndex::Side(side) => self.first_in_side(file, side, partition, time)?,
+            };
+            if found.is_some() {
+                return Ok(found);
+            }
+            holder = view.next(partition, Offset(low), place + 1);
+        }
+        Ok(None)
     }
 
     fn first_in_side(
@@ -563,7 +567,8 @@ pub(crate) fn verify<'a>(
     let record = decode(bytes).map_err(|error| damage(&file.path, wanted.at, error.to_string()))?;
     let head = record.head;
     let same = head.kind.is_message()
-        && (head.partition, head.base, head.count) == (wanted.partition, wanted.base, wanted.count)
+        && (head.partition, head.base, head.count)
+            == (wanted.partition, wanted.base, wanted.hash_count())
         && record.total_len() == bytes.len();
     if same {
         Ok(record)

@@ -10,14 +10,16 @@
 //!   and of these only files that hold nothing above the floor, if one is set: others may still ask for its entries.
 //! - G3: a name that went is synced before a point forgets it.
 //! - G4: a log that is appended to before its directory went stays; behind that it starts anew.
+//! - G5: a merged file goes only after the name of the file that has its records is durable.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use queen_io::OpenMode;
 use queen_record::header::HEADER_LEN;
-use queen_record::ids::{EntryIndex, LogId};
+use queen_record::ids::{EntryIndex, LogId, Offset, PartitionId};
 
 use crate::durable::DurablePoint;
 use crate::error::Fault;
@@ -25,9 +27,12 @@ use crate::file::{FileIndex, LogFile};
 use crate::log::{Fate, Log, Retiring, SealedLen, Tail};
 use crate::names::{Ext, dead_dir, file_path, log_dir, rewrite_path};
 use crate::open::remove_sides;
+use crate::read::Wait;
 use crate::retired::remove_dir;
 use crate::shared::{Qlog, Shared};
-use crate::side::SideIndex;
+use crate::side::{Ends, SideIndex};
+
+type SpanEnds = Vec<(PartitionId, RangeInclusive<Offset>)>;
 
 /// Beside the logs once anything was reclaimed: without a store they cannot be applied again.
 pub(crate) const RECLAIMED: &str = "RECLAIMED";
@@ -36,6 +41,8 @@ pub(crate) const RECLAIMED: &str = "RECLAIMED";
 pub(crate) struct Replacement {
     pub(crate) index: SideIndex,
     pub(crate) len: u64,
+    /// The numbers of the files that it replaces, ascending. It takes the first.
+    pub(crate) numbers: Vec<u64>,
 }
 
 /// A sealed file that reclaim may look at.
@@ -52,7 +59,7 @@ pub struct ColdFile {
 pub struct Reclaimed {
     /// Files removed.
     pub files: u64,
-    /// Files replaced by a shorter one.
+    /// Files replaced by a rewrite or a merge.
     pub rewrites: u64,
     /// Logs removed.
     pub logs: u64,
@@ -79,12 +86,18 @@ impl Qlog {
     /// Files of a log that hold nothing above the last written point and the floor, and of which nothing is planned;
     /// ascending.
     pub fn cold_files(&self, log: LogId) -> Vec<ColdFile> {
+        self.cold_files_from(log, 0, usize::MAX)
+    }
+
+    /// The first `max` of those from the number `from` on.
+    pub fn cold_files_from(&self, log: LogId, from: u64, max: usize) -> Vec<ColdFile> {
         let Some(log) = self.shared.log(log) else { return Vec::new() };
         let files = log.files();
         let tail = log.tail.lock();
         let floor = self.shared.cold_below(&files, &tail);
-        let cold = tail.sealed.iter().take_while(|file| file.number < floor);
-        let idle = cold.filter(|file| file.fate == Fate::Stays && !file.bare);
+        let later = tail.sealed.iter().skip(tail.sealed.partition_point(|file| file.number < from));
+        let cold = later.take_while(|file| file.number < floor);
+        let idle = cold.filter(|file| file.fate == Fate::Stays && !file.bare).take(max);
         idle.map(|file| ColdFile { number: file.number, len: file.len }).collect()
     }
 
@@ -95,9 +108,10 @@ impl Qlog {
         let mut tail = log.tail.lock();
         let floor = self.shared.cold_below(&files, &tail);
         let mut planned = 0;
-        for file in &mut tail.sealed {
-            let idle = file.number < floor && file.fate == Fate::Stays && !file.bare;
-            if idle && numbers.contains(&file.number) {
+        for number in numbers.iter().filter(|number| **number < floor) {
+            if let Some(file) =
+                tail.sealed_mut(*number).filter(|it| it.fate == Fate::Stays && !it.bare)
+            {
                 file.fate = Fate::Doomed;
                 planned += 1;
             }
@@ -145,8 +159,11 @@ impl Qlog {
             for file in &mut tail.sealed {
                 let rewritten = |len| said.rewriting.iter().any(|new| (new.number, new.len) == len);
                 file.recorded |= match file.fate {
-                    Fate::Stays => false,
-                    Fate::Doomed => said.doomed.contains(&file.number),
+                    Fate::Stays | Fate::Merging => false,
+                    Fate::Doomed => {
+                        said.doomed.binary_search(&file.number).is_ok()
+                            && said.file(file.number).is_none()
+                    }
                     Fate::Rewriting(len) => rewritten((file.number, len)),
                 };
             }
@@ -173,13 +190,17 @@ impl Qlog {
 }
 
 impl Tail {
-    /// A rewritten file of this length has taken its place, durably.
-    fn settle(&mut self, number: u64, len: u64, done: &mut Reclaimed) {
-        if let Some(file) = self.sealed.iter_mut().find(|file| file.number == number) {
-            done.bytes += file.len.saturating_sub(len);
-            done.rewrites += 1;
-            file.len = len;
-            (file.fate, file.recorded, file.dropped) = (Fate::Stays, false, false);
+    /// A file of this length has taken the place of these, durably.
+    fn settle(&mut self, numbers: &[u64], len: u64, done: &mut Reclaimed) {
+        let Some((first, merged)) = numbers.split_first() else { return };
+        let before: u64 = numbers.iter().filter_map(|it| self.sealed(*it)).map(|it| it.len).sum();
+        done.bytes += before.saturating_sub(len);
+        done.rewrites += 1;
+        done.files += merged.len() as u64;
+        self.sealed.retain(|file| !merged.contains(&file.number));
+        self.leaving.extend(merged);
+        if let Some(file) = self.sealed_mut(*first) {
+            (file.len, file.fate, file.recorded) = (len, Fate::Stays, false);
         }
     }
 }
@@ -236,9 +257,15 @@ impl Shared {
         {
             let mut tail = log.tail.lock();
             tail.leaving = left;
-            for (number, len) in swapped {
-                tail.settle(number, len, done);
+            for (numbers, len) in &swapped {
+                tail.settle(numbers, *len, done);
             }
+        }
+        if swapped.iter().any(|(numbers, _)| numbers.len() > 1) {
+            let left = self.unlink_doomed(log, done);
+            let _site = queen_io::site("reclaim");
+            self.sync_dir(&log.dir)?;
+            log.tail.lock().leaving = left;
         }
         if retired {
             self.retire(log, done)?;
@@ -270,14 +297,18 @@ impl Shared {
             tail.leaving.extend(going.iter().map(|(number, _)| *number));
             done.bytes += going.iter().map(|(_, len)| len).sum::<u64>();
             done.files += going.len() as u64;
+            tail.leaving.sort_unstable();
             tail.leaving.clone()
         };
-        {
-            // A reader that meets a missing file sees another view from now on.
+        // A reader that meets a missing file sees another view from now on.
+        let removed = {
             let _swap = log.swap.lock();
-            for file in log.remove(&leaving) {
-                self.let_go(&file);
-            }
+            log.remove(&leaving)
+        };
+        for file in removed {
+            let old = self.span_ends(std::slice::from_ref(&file));
+            relocate(log, old, &(file.number..=file.number), &Ends::default());
+            self.let_go(&file);
         }
         let mut left = Vec::new();
         for number in leaving {
@@ -298,6 +329,23 @@ impl Shared {
         Ok(())
     }
 
+    /// The lowest and highest end of each partition's spans in these files; `None` if an index cannot be read.
+    fn span_ends(&self, files: &[Arc<LogFile>]) -> Option<SpanEnds> {
+        let mut ends = Vec::new();
+        for file in files {
+            let FileIndex::Side(side) = &file.index else { continue };
+            let mut own = Ends::default();
+            for block in 0..side.index_block_count() {
+                let records = self.index_block(file, side, block, Wait::Yes).ok()??;
+                records.iter().for_each(|record| own.add(record));
+            }
+            ends.append(&mut own.0);
+        }
+        ends.sort();
+        let partitions = ends.chunk_by(|a, b| a.0 == b.0);
+        partitions.map(|all| Some((all.first()?.0, all.first()?.1..=all.last()?.1))).collect()
+    }
+
     /// The file's name goes: nobody else closes its handles, and an open file holds its space.
     fn let_go(&self, file: &LogFile) {
         file.gone.store(true, Ordering::SeqCst);
@@ -306,24 +354,28 @@ impl Shared {
         }
     }
 
-    /// Gives a rewritten file its name, and returns number and length. The side files come first: on their own they do not
-    /// match and are made again. The directory is yet to be synced.
-    fn swap_rewritten(&self, log: &Log, number: u64) -> Result<Option<(u64, u64)>, Fault> {
-        let Some(new) = log.replacements.lock().remove(&number) else { return Ok(None) };
-        let _swap = log.swap.lock();
-        let files = log.files();
-        let Some(old) = files.iter().find(|file| file.number == number) else { return Ok(None) };
-        // Whoever opens the name from here on may meet the other file.
-        old.gone.store(true, Ordering::SeqCst);
-        for ext in [Ext::Index, Ext::Hashes, Ext::Log] {
-            let path = file_path(&log.dir, number, ext);
-            let from = rewrite_path(&log.dir, number, ext);
-            self.disk.rename(&from, &path).map_err(Fault::io(&path, "rename to"))?;
+    /// Gives a replacement its name, and returns the numbers of the files that it replaces and its length. The side files come
+    /// first: on their own they do not match and are made again. The directory is yet to be synced.
+    fn swap_rewritten(&self, log: &Log, number: u64) -> Result<Option<(Vec<u64>, u64)>, Fault> {
+        let Some(mut new) = log.replacements.lock().remove(&number) else { return Ok(None) };
+        let old: Vec<_> = new.numbers.iter().filter_map(|number| log.file(*number)).collect();
+        let (Some(first), Some(last)) = (old.first(), old.last()) else { return Ok(None) };
+        let (old_ends, new_ends) = (self.span_ends(&old), std::mem::take(&mut new.index.ends));
+        {
+            let _swap = log.swap.lock();
+            // Whoever opens the name from here on may meet the other file.
+            first.gone.store(true, Ordering::SeqCst);
+            for ext in [Ext::Index, Ext::Hashes, Ext::Log] {
+                let path = file_path(&log.dir, number, ext);
+                let from = rewrite_path(&log.dir, number, ext);
+                self.disk.rename(&from, &path).map_err(Fault::io(&path, "rename to"))?;
+            }
+            let index = FileIndex::Side(new.index);
+            log.replace(&first.replaced(index, self.next_epoch(), new.len), last.number);
         }
-        let index = FileIndex::Side(new.index);
-        log.replace(&old.replaced(index, self.next_epoch(), new.len));
-        self.let_go(old);
-        Ok(Some((number, new.len)))
+        relocate(log, old_ends, &(number..=last.number), &new_ends);
+        old.iter().for_each(|file| self.let_go(file));
+        Ok(Some((new.numbers, new.len)))
     }
 
     /// Takes a log's directory away, unless it was appended to.
@@ -383,5 +435,13 @@ impl Shared {
         }
         debug_assert!(path != log_dir(&self.options.dir, log), "a dead name is another name");
         Ok(path)
+    }
+}
+
+/// Replaces the spans of `files` by `new`, which are of the first of them.
+fn relocate(log: &Log, old: Option<SpanEnds>, files: &RangeInclusive<u64>, new: &Ends) {
+    match old {
+        Some(old) => log.relocate(&old, *files.start(), new),
+        None => log.relocate_blindly(files, new),
     }
 }

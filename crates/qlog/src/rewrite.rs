@@ -1,6 +1,6 @@
-//! Copying the live messages of a sealed file to a file that waits to take its place.
+//! Copying the live messages of adjacent sealed files to one file that waits to take their place.
 //!
-//! Records are copied as they are, checksums and seqs included, unless compaction has removed some of their messages (`split.rs`).
+//! Records are copied as they are, checksums and seqs included, unless they are split (`split.rs`) or stripped.
 //! Entry records and stubs are left out: they lie below the last written point, so no recovery reads them, and not above the
 //! floor, so nobody else does. No lock is held while copying.
 
@@ -15,26 +15,40 @@ use queen_record::ids::{EntryIndex, LogId, Offset};
 use queen_record::qidx::QidxRecord;
 
 use crate::error::{Fault, ReadError};
-use crate::file::{FileIndex, LogFile};
+use crate::file::LogFile;
 use crate::log::{Fate, Log};
 use crate::names::{Ext, rewrite_path};
 use crate::read::{damage, seq_range, unreadable};
 use crate::reclaim::Replacement;
-use crate::scan::{CHUNK_WHOLE, FileScan, Step, read_exact_at};
+use crate::scan::{CHUNK_WHOLE, FileScan, Step};
 use crate::shared::{Qlog, Shared};
-use crate::side::{BuildError, Flaw, SealedFile, SideIndex, SidePlace, index_record};
+use crate::side::{BuildError, Flaw, SealedFile, SideIndex, SidePlace};
 use crate::split::split;
 use crate::writeback;
 
 /// Returns the offsets of a record that are left out, ascending and within the record.
 type Removed<'a> = &'a mut dyn FnMut(&QidxRecord) -> Vec<Range<Offset>>;
 
+/// What a rewrite keeps of a message record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Keep {
+    /// The messages outside these offsets, which ascend and lie within the record.
+    Without(Vec<Range<Offset>>),
+    /// The hashes and IDs, as a [stripped](queen_record::stripped) record. Needs cluster version 9.
+    Ids,
+    /// Nothing.
+    Nothing,
+}
+
+type Choose<'a> = &'a mut dyn FnMut(&QidxRecord) -> Keep;
+
 /// What came of a rewrite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rewrite {
     /// A file of this length waits for its place.
     Planned(u64),
-    /// It would not be shorter, or would hold nothing.
+    /// It would be as long as the file whose number it takes, or would hold nothing.
     Pointless,
     /// The disk is full.
     NoRoom,
@@ -85,10 +99,26 @@ impl Qlog {
         number: u64,
         removed: Removed<'_>,
     ) -> Result<Rewrite, ReadError> {
+        self.merge(log, &[number], &mut |record| Keep::Without(removed(record)))
+    }
+
+    /// The same for adjacent cold files, of which one file remains. More than one needs cluster version 9.
+    ///
+    /// # Errors
+    /// As [`Qlog::rewrite`].
+    pub fn merge(
+        &self,
+        log: LogId,
+        numbers: &[u64],
+        keep: Choose<'_>,
+    ) -> Result<Rewrite, ReadError> {
         let shared = &self.shared;
         shared.check_poison()?;
-        let Some(log) = shared.log(log) else { return Ok(Rewrite::Pointless) };
-        let done = shared.rewrite(&log, number, removed);
+        let (Some(log), Some(&number)) = (shared.log(log), numbers.first()) else {
+            return Ok(Rewrite::Pointless);
+        };
+        let Some(sources) = shared.sources(&log, numbers) else { return Ok(Rewrite::Pointless) };
+        let done = shared.rewrite(&log, &sources, keep);
         let left = match &done {
             Ok(Rewrite::Planned(_)) => Ok(()),
             _ => shared.remove_waiting(&log, number),
@@ -106,82 +136,107 @@ impl Qlog {
     }
 }
 
+/// Adjacent cold files of which nothing is planned, each with its length.
+struct Sources {
+    files: Vec<(Arc<LogFile>, u64)>,
+    seqs: (EntryIndex, EntryIndex),
+}
+
 impl Shared {
-    fn rewrite(&self, log: &Log, number: u64, removed: Removed<'_>) -> Result<Rewrite, Failure> {
+    fn sources(&self, log: &Log, numbers: &[u64]) -> Option<Sources> {
         let files = log.files();
-        let place = files.iter().position(|file| file.number == number);
-        let Some((place, file)) = place.and_then(|at| Some((at, files.get(at)?))) else {
-            return Ok(Rewrite::Pointless);
+        let first = files.binary_search_by_key(numbers.first()?, |file| file.number).ok()?;
+        let last = first + numbers.len() - 1;
+        let tail = log.tail.lock();
+        let floor = self.cold_below(&files, &tail);
+        let source = |(file, number): (&Arc<LogFile>, &u64)| {
+            let sealed = tail.sealed(*number).filter(|it| it.fate == Fate::Stays && !it.bare)?;
+            (file.number == *number && *number < floor).then(|| (file.clone(), sealed.len))
         };
-        let is_side = matches!(file.index, FileIndex::Side(_));
-        let Some(len) = self.cold_len(log, number).filter(|_| is_side) else {
-            return Ok(Rewrite::Pointless);
-        };
+        Some(Sources {
+            files: files
+                .get(first..=last)?
+                .iter()
+                .zip(numbers)
+                .map(source)
+                .collect::<Option<_>>()?,
+            seqs: (seq_range(&files, first).from, seq_range(&files, last).to),
+        })
+    }
+
+    fn rewrite(&self, log: &Log, sources: &Sources, keep: Choose<'_>) -> Result<Rewrite, Failure> {
+        let Some((first, first_len)) = sources.files.first() else { return Ok(Rewrite::Pointless) };
+        let number = first.number;
         let path = rewrite_path(&log.dir, number, Ext::Log);
         let out = self.disk.open(&path, OpenMode::Truncate).map_err(Fault::io(&path, "create"))?;
-        let new_len = self.copy_kept(file, len, &*out, removed)?;
-        if new_len >= len || new_len <= HEADER_LEN as u64 {
+        // Not a copy of the old one, which may be damaged.
+        let header = FileHeader { number, first_seq: first.first_seq }.encode();
+        out.write_all_at(&header, 0).map_err(Fault::io(&first.path, "rewrite"))?;
+        let mut len = HEADER_LEN as u64;
+        for (file, file_len) in &sources.files {
+            len = self.copy_kept((file, *file_len), (&*out, len), keep)?;
+        }
+        // After a crash, the length tells which of the two files has the name.
+        if len == *first_len || len == HEADER_LEN as u64 {
             return Ok(Rewrite::Pointless);
         }
         {
             let _site = queen_io::site("rewrite");
             self.sync_file(&*out, &path)?;
         }
-        let seqs = seq_range(&files, place);
-        let index = self.waiting_sides(log, number, (out, new_len), (seqs.from, seqs.to))?;
-        log.replacements.lock().insert(number, Replacement { index, len: new_len });
+        let index = self.waiting_sides(log, number, (out.clone(), len), sources.seqs)?;
+        if self.options.drop_behind_bytes > 0 {
+            out.forget_range(0, len);
+        }
+        let numbers: Vec<u64> = sources.files.iter().map(|(file, _)| file.number).collect();
+        log.replacements
+            .lock()
+            .insert(number, Replacement { index, len, numbers: numbers.clone() });
         let mut tail = log.tail.lock();
-        if let Some(sealed) = tail.sealed.iter_mut().find(|sealed| sealed.number == number) {
-            sealed.fate = Fate::Rewriting(new_len);
+        for source in numbers {
+            if let Some(sealed) = tail.sealed_mut(source) {
+                sealed.fate = if source == number { Fate::Rewriting(len) } else { Fate::Merging };
+            }
         }
         self.unrecorded.store(true, Ordering::SeqCst);
-        Ok(Rewrite::Planned(new_len))
+        Ok(Rewrite::Planned(len))
     }
 
-    /// The length of a cold file of which nothing is planned.
-    fn cold_len(&self, log: &Log, number: u64) -> Option<u64> {
-        let files = log.files();
-        let tail = log.tail.lock();
-        let floor = self.cold_below(&files, &tail);
-        let mut sealed = tail.sealed.iter();
-        let found = sealed.find(|sealed| sealed.number == number)?;
-        (number < floor && found.fate == Fate::Stays && !found.bare).then_some(found.len)
-    }
-
-    /// Copies header and kept records; returns the length of what was written.
+    /// Appends the kept records of a file to `out` at `at`, and returns where they end.
     fn copy_kept(
         &self,
-        file: &LogFile,
-        len: u64,
-        out: &dyn DiskFile,
-        removed: Removed<'_>,
+        (file, len): (&LogFile, u64),
+        (out, at): (&dyn DiskFile, u64),
+        keep: Choose<'_>,
     ) -> Result<u64, Failure> {
         let input = self.open_read(file, Ext::Log)?;
-        // Not a copy of the old one, which may be damaged.
-        let header = FileHeader { number: file.number, first_seq: file.first_seq }.encode();
-        out.write_all_at(&header, 0).map_err(Fault::io(&file.path, "rewrite"))?;
-        let start = HEADER_LEN as u64;
-        let mut copy = Copy { file, input: input.clone(), out, run: (start, start), at: start };
+        let mut copy = Copy { file, out, waiting: Vec::new(), at };
         let mut scan = FileScan::new(input, HEADER_LEN as u64, len, CHUNK_WHOLE);
         let mut compressor = None;
         loop {
             let here = scan.at();
-            let kept = match scan.step().map_err(|error| unreadable(&file.path, here, &error))? {
+            match scan.step().map_err(|error| unreadable(&file.path, here, &error))? {
                 Step::Record(at, record) => {
-                    let end = at + record.total_len() as u64;
-                    let Some(entry) = index_record(at, &record) else { continue };
-                    let removed = removed(&entry);
-                    let count: u64 = removed.iter().map(|run| run.end.0 - run.start.0).sum();
-                    if count > 0 && count == u64::from(entry.count) {
-                        continue;
-                    }
-                    if count > 0 && compressor.is_none() {
-                        compressor = PayloadCompressor::new(1).ok();
-                    }
-                    let compressor = compressor.as_mut().filter(|_| count > 0);
-                    match compressor.and_then(|compressor| split(&record, &removed, compressor)) {
-                        Some(parts) => copy.write(&parts).map(|()| None)?,
-                        None => Some((at, end)),
+                    let Some(entry) = QidxRecord::of(at, &record) else { continue };
+                    let changed = match keep(&entry) {
+                        Keep::Nothing => continue,
+                        Keep::Ids => record.stripped(),
+                        Keep::Without(removed) if removed.is_empty() => None,
+                        Keep::Without(removed) => {
+                            let count: u64 =
+                                removed.iter().map(|run| run.end.0 - run.start.0).sum();
+                            if count == u64::from(entry.hash_count()) {
+                                continue;
+                            }
+                            if compressor.is_none() {
+                                compressor = PayloadCompressor::new(1).ok();
+                            }
+                            compressor.as_mut().and_then(|it| split(&record, &removed, it))
+                        }
+                    };
+                    match changed {
+                        Some(bytes) => copy.waiting.extend_from_slice(&bytes),
+                        None => record.encode(&mut copy.waiting),
                     }
                 }
                 Step::End if here == len => break,
@@ -189,13 +244,9 @@ impl Shared {
                 Step::Bad(error) => {
                     return Err(damage(&file.path, here, error.to_string()).into());
                 }
-            };
-            if let Some((at, end)) = kept {
-                if copy.run.1 != at {
-                    copy.flush()?;
-                    copy.run.0 = at;
-                }
-                copy.run.1 = end;
+            }
+            if copy.waiting.len() >= CHUNK_WHOLE {
+                copy.flush()?;
             }
         }
         copy.flush()?;
@@ -236,41 +287,23 @@ impl Shared {
     }
 }
 
-/// Bytes on their way from one file to another, run by run.
+/// Records on their way to the new file.
 struct Copy<'a> {
     file: &'a LogFile,
-    input: Arc<dyn DiskFile>,
     out: &'a dyn DiskFile,
-    /// Bytes that lie together and are still to be copied.
-    run: (u64, u64),
+    waiting: Vec<u8>,
     /// Where they go.
     at: u64,
 }
 
 impl Copy<'_> {
-    /// Appends bytes that the old file does not have.
-    fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        self.flush()?;
-        writeback::append(self.out, bytes, self.at)
-            .map_err(Fault::io(&self.file.path, "rewrite"))?;
-        self.at += bytes.len() as u64;
-        Ok(())
-    }
-
     fn flush(&mut self) -> Result<(), Failure> {
-        let (mut from, end) = self.run;
-        let mut buf = Vec::new();
-        while from < end {
-            let size = usize::try_from(end - from).unwrap_or(usize::MAX).min(CHUNK_WHOLE);
-            buf.resize(size, 0);
-            let path = &self.file.path;
-            let read = read_exact_at(&*self.input, &mut buf, from);
-            read.map_err(|error| unreadable(path, from, &error))?;
-            writeback::append(self.out, &buf, self.at).map_err(Fault::io(path, "rewrite"))?;
-            self.at += size as u64;
-            from += size as u64;
+        if !self.waiting.is_empty() {
+            writeback::append(self.out, &self.waiting, self.at)
+                .map_err(Fault::io(&self.file.path, "rewrite"))?;
+            self.at += self.waiting.len() as u64;
+            self.waiting.clear();
         }
-        self.run = (end, end);
         Ok(())
     }
 }

@@ -132,7 +132,8 @@ impl Scrub {
         let first_log = self.last.map_or(LogId(0), |(log, _)| log);
         logs.range(first_log..).find_map(|(id, log)| {
             let is_behind = |file: &&Arc<LogFile>| self.last.is_none_or(|l| (*id, file.number) > l);
-            log.files().iter().find(is_behind).cloned()
+            let files = log.files();
+            files.get(files.partition_point(|file| !is_behind(&file))).cloned()
         })
     }
 
@@ -168,9 +169,9 @@ impl Scrub {
         if tail.number == file.number {
             return Some((tail.end, true));
         }
-        let sealed = tail.sealed.iter().find(|sealed| sealed.number == file.number)?;
+        let sealed = tail.sealed(file.number)?;
         // The view of a rewritten file changes before its length in the tail does.
-        Some((sealed.len.min(file.rewritten.unwrap_or(u64::MAX)), false))
+        Some((file.rewritten.unwrap_or(sealed.len), false))
     }
 
     /// Whether what was read of a file is of the one that its log has now. One that was replaced, retired or cut meanwhile
@@ -180,11 +181,10 @@ impl Scrub {
         let Some(log) = shared.log(file.log) else { return false };
         // Whoever changes names has changed the view too when this is free.
         let _no_swap = log.swap.lock();
-        let is_listed = log.files().iter().any(|listed| Arc::ptr_eq(listed, file));
+        let is_listed = log.file(file.number).is_some_and(|listed| Arc::ptr_eq(&listed, file));
         let is_there = {
             let tail = log.tail.lock();
-            tail.number == file.number
-                || tail.sealed.iter().any(|sealed| sealed.number == file.number)
+            tail.number == file.number || tail.sealed(file.number).is_some()
         };
         is_listed && is_there && shared.truncations.load(Ordering::SeqCst) == truncations
     }

@@ -13,7 +13,6 @@ mod window;
 use queen_record::hash::Checksum;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_record::qidx::{QIDX_RECORD_LEN, QidxRecord};
-use queen_record::record::Record;
 use queen_record::side::SIDE_HEADER_LEN;
 
 pub(crate) use build::{BuildError, Flaw, Hole, SealedFile, SidePlace};
@@ -26,6 +25,18 @@ const BLOCK_RECORDS: usize = 85;
 const HASH_BLOCK_BYTES: usize = 4096;
 
 type Key = (PartitionId, Offset);
+
+/// The end of each partition's last record in a file, ascending.
+#[derive(Default, PartialEq, Eq)]
+pub(crate) struct Ends(pub(crate) Vec<(PartitionId, Offset)>);
+
+impl Ends {
+    /// Records must come in key order.
+    pub(crate) fn add(&mut self, record: &QidxRecord) {
+        self.0.pop_if(|(partition, _)| *partition == record.partition);
+        self.0.push((record.partition, record.end));
+    }
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Block {
@@ -43,6 +54,8 @@ pub(crate) struct SideIndex {
     index_end: u64,
     hashes: Vec<Block>,
     hashes_end: u64,
+    /// The end of each partition's last record, until the file joins its log, whose locator takes them.
+    pub(crate) ends: Ends,
 }
 
 impl SideIndex {
@@ -159,6 +172,7 @@ impl Blocks {
 struct Ranges {
     partitions: (PartitionId, PartitionId),
     created: (Micros, Micros),
+    ends: Ends,
 }
 
 impl Ranges {
@@ -166,6 +180,7 @@ impl Ranges {
         Self {
             partitions: (PartitionId(u64::MAX), PartitionId(0)),
             created: (Micros(i64::MAX), Micros(i64::MIN)),
+            ends: Ends::default(),
         }
     }
 
@@ -173,29 +188,13 @@ impl Ranges {
         let (partition, created) = (record.partition, record.created);
         self.partitions = (self.partitions.0.min(partition), self.partitions.1.max(partition));
         self.created = (self.created.0.min(created), self.created.1.max(created));
+        self.ends.add(record);
     }
 
     fn index(self, index: Blocks, hashes: Blocks) -> SideIndex {
         let (index, index_end) = index.finish();
         let (hashes, hashes_end) = hashes.finish();
-        let Self { partitions, created } = self;
-        SideIndex { partitions, created, index, index_end, hashes, hashes_end }
+        let Self { partitions, created, ends } = self;
+        SideIndex { partitions, created, index, index_end, hashes, hashes_end, ends }
     }
-}
-
-/// The index record of a message record that starts at `at`; `None` for other kinds.
-pub(crate) fn index_record(at: u64, record: &Record<'_>) -> Option<QidxRecord> {
-    let head = &record.head;
-    if !head.kind.is_message() {
-        return None;
-    }
-    Some(QidxRecord {
-        partition: head.partition,
-        base: head.base,
-        end: head.end()?,
-        created: head.created,
-        at,
-        count: head.count,
-        len: u32::try_from(record.total_len()).ok()?,
-    })
 }

@@ -75,7 +75,11 @@ impl Links<'_> {
         // The three files of a number change their names under this lock: those that are linked fit each other.
         let _swap = log.swap.lock();
         let newest = tail.files.last().map_or(0, |file| file.number);
+        let mut merged_up_to = 0;
         for file in &tail.files {
+            if file.number <= merged_up_to {
+                continue;
+            }
             let (number, name) = (file.number, |ext| name_of(log, file.number, ext));
             let path = file_path(&log.dir, number, Ext::Log);
             if number == newest {
@@ -85,6 +89,11 @@ impl Links<'_> {
             let len = self.link(&path, name(Ext::Log), None)?;
             let rewritten = tail.rewriting.iter().find(|new| new.number == number);
             let len = rewritten.filter(|new| new.len == len).map_or(file.len, |new| new.len);
+            if len != file.len
+                && let Some((_, merged)) = tail.merges().find(|(new, _)| new.number == number)
+            {
+                merged_up_to = *merged.end();
+            }
             if let Some(linked) = self.made.last_mut() {
                 linked.len = len;
             }

@@ -2,8 +2,8 @@
 //!
 //! Partitions that are consumed together were often pushed together, so their records are neighbors and one call reads many.
 
+use std::cmp::Reverse;
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use queen_record::ids::{LogId, Offset, PartitionId};
@@ -14,6 +14,7 @@ use crate::file::{FileIndex, LogFile};
 use crate::read::{Maybe, StoredRecord, Wait};
 use crate::shared::{Qlog, Shared};
 use crate::side::SideIndex;
+use crate::view::View;
 
 /// The most that is read of one partition here.
 const MESSAGES_MAX: u64 = 16;
@@ -56,7 +57,7 @@ impl Search {
         self.missing.end = record.base;
         self.records += 1;
         self.bytes += u64::from(record.len);
-        self.is_abandoned = !is_adjacent || self.bytes > BYTES_MAX;
+        self.is_abandoned = !is_adjacent || record.is_stripped() || self.bytes > BYTES_MAX;
         true
     }
 }
@@ -100,8 +101,7 @@ impl Qlog {
         wanted: &[(PartitionId, Range<Offset>)],
     ) -> Result<Vec<Vec<StoredRecord>>, ReadError> {
         let shared = &self.shared;
-        let read =
-            shared.with_files(log, Wait::Yes, |files| shared.read_together(files, wanted))?;
+        let read = shared.with_view(log, Wait::Yes, |view| shared.read_together(view, wanted))?;
         let mut read = read.unwrap_or_default();
         read.resize_with(wanted.len(), Vec::new);
         Ok(read)
@@ -111,15 +111,16 @@ impl Qlog {
 impl Shared {
     fn read_together(
         &self,
-        files: &[Arc<LogFile>],
+        view: &View<'_>,
         wanted: &[(PartitionId, Range<Offset>)],
     ) -> Maybe<Vec<Vec<StoredRecord>>> {
         let mut searches: Vec<Search> = wanted.iter().map(Search::new).collect();
         let mut places = Vec::with_capacity(2 * wanted.len());
-        for (position, file) in files.iter().enumerate().rev() {
-            let mut block = None;
-            let open = searches.iter_mut().enumerate().filter(|(_, search)| search.is_open());
-            for (owner, search) in open {
+        let mut search_file =
+            |position: usize, owner: usize, search: &mut Search, block: &mut _| {
+                let Some(file) = view.files.get(position).filter(|_| search.is_open()) else {
+                    return Ok(());
+                };
                 let last = (search.partition, Offset(search.missing.end.0 - 1));
                 let mut visit = |record: QidxRecord| {
                     let is_taken = search.take(&record);
@@ -128,13 +129,28 @@ impl Shared {
                 };
                 match &file.index {
                     FileIndex::Ram(index) => index.read().walk_back(last, visit),
-                    FileIndex::Side(side) => {
-                        self.walk_back(file, side, &mut block, last, &mut visit)?;
-                    }
+                    FileIndex::Side(side) => self.walk_back(file, side, block, last, &mut visit)?,
                 }
+                Ok::<(), ReadError>(())
+            };
+        let mut located = Vec::new();
+        for (owner, search) in searches.iter_mut().enumerate() {
+            for position in (view.located..view.files.len()).rev() {
+                search_file(position, owner, search, &mut None)?;
             }
-            if !searches.iter().any(Search::is_open) {
-                break;
+            if search.is_open() {
+                view.each_located(search.partition, &search.missing, |at| {
+                    located.push((Reverse(at), owner))
+                });
+            }
+        }
+        located.sort_unstable();
+        for in_file in located.chunk_by(|a, b| a.0 == b.0) {
+            let mut block = None;
+            for &(Reverse(position), owner) in in_file {
+                if let Some(search) = searches.get_mut(owner) {
+                    search_file(position, owner, search, &mut block)?;
+                }
             }
         }
         places.retain(|(.., owner)| searches.get(*owner).is_some_and(Search::is_complete));
@@ -146,7 +162,9 @@ impl Shared {
         for near in places.chunk_by(|(file, a, _), (next_file, b, _)| {
             file == next_file && b.at <= a.at + u64::from(a.len) + GAP_MAX
         }) {
-            let Some(file) = near.first().and_then(|(file, ..)| files.get(*file)) else { continue };
+            let Some(file) = near.first().and_then(|(file, ..)| view.files.get(*file)) else {
+                continue;
+            };
             run.clear();
             run.extend(near.iter().map(|(_, record, _)| *record));
             if self.read_records(file, &run, Wait::Yes, &mut found)?.is_none() {

@@ -53,6 +53,19 @@ impl Qlog {
         EntryIndex(0)
     }
 
+    /// The bytes of a log's files, and those of them that the floor keeps from reclaim.
+    pub fn log_bytes(&self, log: LogId) -> (u64, u64) {
+        let Some(log) = self.shared.log(log) else { return (0, 0) };
+        let (files, tail) = (log.files(), log.tail.lock());
+        if tail.last.0 <= self.shared.floor.load(Ordering::SeqCst) {
+            return (tail.bytes(), 0);
+        }
+        let cold = self.shared.cold_below(&files, &tail);
+        let free: u64 =
+            tail.sealed.iter().take_while(|file| file.number < cold).map(|file| file.len).sum();
+        (tail.bytes(), tail.bytes() - free)
+    }
+
     /// Bytes of entry records and stubs in a log's active file. Approximate while the log is being written.
     pub fn active_entry_bytes(&self, log: LogId) -> u64 {
         let Some(log) = self.shared.log(log) else { return 0 };
@@ -82,8 +95,7 @@ impl Qlog {
                 if last < from {
                     break;
                 }
-                let place = tail.sealed.binary_search_by_key(&file.number, |sealed| sealed.number);
-                if let Some(sealed) = place.ok().and_then(|place| tail.sealed.get(place)) {
+                if let Some(sealed) = tail.sealed(file.number) {
                     found.push(SealedLogFile { file: file.clone(), bytes: sealed.len, last });
                 }
             }

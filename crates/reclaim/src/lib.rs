@@ -1,8 +1,11 @@
 //! Giving space back: which log files hold nothing that anybody may still ask for, and at what pace they go.
 //!
 //! ```text
-//! policy     what is dead, and when a file goes, is rewritten or is sealed early: no I/O
 //! view       what the state says of a partition
+//! liveness   what is still needed of a record
+//! survey     what a file holds
+//! watch      when a file is surveyed again, removed or rewritten
+//! merge      which small files become one
 //! reclaimer  one pass: carry out what is recorded, look at some files, plan
 //! retention  finds expired messages and unused partitions
 //! cleanup    finds superseded messages, and partitions above their size limit
@@ -17,14 +20,21 @@
 #![forbid(unsafe_code)]
 
 pub mod cleanup;
+#[deprecated(note = "the reclaimer chooses its own samples")]
+pub mod compat;
+mod liveness;
+mod merge;
 pub mod policy;
 mod reclaimer;
 pub mod retention;
 mod seal;
+mod survey;
 mod view;
+mod watch;
 
+pub use liveness::{Lifetime, Partitions};
 pub use policy::{Fate, Options};
-pub use reclaimer::{Partitions, Pass, Reclaimer};
+pub use reclaimer::{IdBytes, Pass, Reclaimer};
 pub use view::StateView;
 
 #[cfg(test)]

@@ -1,18 +1,21 @@
 //! What is dead, and what is done about it. Pure: no clock, disk or thread.
 
-use queen_record::ids::{LogId, Micros, Offset, PartitionId};
+use queen_record::ids::{LogId, Micros, Offset};
 use queen_record::qidx::QidxRecord;
+
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{dying, is_worth_a_look};
 
 /// Settings of reclaim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Percent of a file's message bytes that must be dead before it is rewritten; `None` is the first dead message in
-    /// a queue's own log and half in a shared one. A file is also rewritten when dead messages and entry records
-    /// together are this share of its size, or half for `None` and 0.
+    /// Percent of a file's message bytes that must be dead before it is rewritten; 0 is the first dead message. A file is
+    /// also rewritten when dead messages and entry records together are this share of its size, or half for 0. With `None`,
+    /// a file is rewritten when that frees at least as much as it copies.
     pub dead_pct_min: Option<u32>,
     /// Age of an active file's oldest record from which it may be sealed early, µs.
     pub seal_age_us: i64,
-    /// A file that was looked at whole and kept is not looked at whole again for this long, unless its sample changed, µs.
+    /// The least time between two reads of a large index while its file is dying, µs.
     pub look_again_us: i64,
     /// Size at which files are sealed anyway.
     pub segment_bytes: u64,
@@ -28,28 +31,10 @@ impl Options {
             segment_bytes,
         }
     }
-
-    /// The share of dead bytes from which a file is rewritten, percent; 0 is the first dead message.
-    pub fn dead_pct(&self, is_shared: bool) -> u32 {
-        self.dead_pct_min.unwrap_or(if is_shared { SHARED_DEAD_PCT } else { 0 })
-    }
-
-    /// Whether a cold file of `len` bytes is rewritten when its entry records count as dead, beside its dead messages.
-    pub(crate) fn is_wasteful(&self, len: u64, entry_bytes: u64, dead_message_bytes: u64) -> bool {
-        let percent = self.dead_pct_min.filter(|percent| *percent > 0).unwrap_or(WASTE_PCT);
-        let dead = u128::from(entry_bytes) + u128::from(dead_message_bytes);
-        entry_bytes >= ENTRY_BYTES_MIN && dead * 100 >= u128::from(len) * u128::from(percent)
-    }
 }
 
-/// In a shared log a rewrite also copies the other queues' messages.
-const SHARED_DEAD_PCT: u32 = 50;
 /// Compaction makes gaps all the time, so a file is rewritten for them only once this share of it can be freed.
 pub(crate) const GAP_PCT: u32 = 20;
-/// Every file has entry records, so they cause a rewrite only if it frees at least as much as it copies.
-const WASTE_PCT: u32 = 50;
-/// Fewer bytes of entry records are not worth the syncs of a rewrite.
-const ENTRY_BYTES_MIN: u64 = 32 << 10;
 /// Records of a sample.
 pub const SAMPLE: usize = 32;
 
@@ -75,28 +60,6 @@ impl Fate {
             Self::Lives { log: other, from } => other != log || end <= from,
         }
     }
-
-    /// Whether a record that starts at `base` is dead at least in part: what a sample can tell.
-    fn is_dying(self, log: LogId, base: Offset) -> bool {
-        match self {
-            Self::Gone => true,
-            Self::Lives { log: other, from } => other != log || base < from,
-        }
-    }
-}
-
-/// Sampled records that are dead at least in part.
-pub fn dying(
-    sample: &[(PartitionId, Offset)],
-    log: LogId,
-    mut fate: impl FnMut(PartitionId) -> Fate,
-) -> usize {
-    sample.iter().filter(|(partition, base)| fate(*partition).is_dying(log, *base)).count()
-}
-
-/// Whether a sample is reason to look at the whole file: half of what is asked for, since a sample may be off.
-pub fn is_worth_a_look(dying: usize, sampled: usize, dead_pct: u32) -> bool {
-    dying > 0 && 200 * dying as u64 >= sampled as u64 * u64::from(dead_pct)
 }
 
 /// Bytes of a file's messages.
@@ -165,7 +128,7 @@ pub fn is_old(oldest: Option<Micros>, now: Micros, options: &Options) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
+    use queen_record::ids::PartitionId;
 
     use super::*;
 
@@ -207,10 +170,6 @@ mod tests {
         check(100, 0, 50, Verdict::Unlink);
         check(1, 0, 100, Verdict::Unlink);
         assert_eq!(Tally::default().verdict(50), Verdict::Unlink, "nothing but entry records");
-        let options = Options::new(800);
-        assert_eq!((options.dead_pct(false), options.dead_pct(true)), (0, 50));
-        let chosen = Options { dead_pct_min: Some(20), ..options };
-        assert_eq!((chosen.dead_pct(false), chosen.dead_pct(true)), (20, 20));
     }
 
     #[test]
@@ -224,21 +183,5 @@ mod tests {
         let age = |oldest, now| is_old(oldest, Micros(now), &options);
         assert!(age(Some(Micros(5)), 600_000_005) && !age(Some(Micros(6)), 600_000_005));
         assert!(!age(None, i64::MAX) && !age(Some(Micros(0)), i64::MAX));
-    }
-
-    proptest! {
-        /// What the whole file would have rewritten is looked at when the sample is the file.
-        #[test]
-        fn a_full_sample_never_hides_a_rewrite(
-            dead in 0usize..40, live in 0usize..40, pct in 0u32..=100,
-        ) {
-            let mut tally = Tally::default();
-            for at in 0..dead + live {
-                tally.add(&record(1 + at as u64, 10), at < dead);
-            }
-            if dead > 0 && tally.verdict(pct) != Verdict::Keep {
-                prop_assert!(is_worth_a_look(dead, dead + live, pct));
-            }
-        }
     }
 }

@@ -1,18 +1,21 @@
 //! One pass: what is recorded is carried out, then files are looked at from where the last pass stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use queen_io::Clock;
-use queen_qlog::{ColdFile, Damage, Fault, Qlog, ReadError, Reclaimed, Rewrite};
-use queen_record::header::HEADER_LEN;
-use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId};
+use queen_qlog::{ColdFile, Damage, Fault, Keep, Qlog, ReadError, Reclaimed, Rewrite};
+use queen_record::ids::{EntryIndex, LogId, Micros};
 use queen_record::layout::{SYSTEM_LOG, Shards};
 use queen_record::qidx::QidxRecord;
 
-use crate::policy::{Fate, GAP_PCT, Options, SAMPLE, Tally, Verdict, dying, is_worth_a_look};
+use crate::liveness::{Liveness, Need, Partitions};
+use crate::merge;
+use crate::policy::{Options, Verdict};
 use crate::seal::Sealer;
+use crate::survey::Survey;
+use crate::watch::Watch;
 
 /// Files that a pass looks at.
 const PASS_FILES: u64 = 256;
@@ -20,11 +23,11 @@ const PASS_FILES: u64 = 256;
 const PASS_LOOK_UPS: usize = 262_144;
 /// How long a pass looks at files.
 const PASS_US: i64 = 200_000;
-/// While work is left, files and time grow by this factor from pass to pass, up to the ceiling.
+/// While passes find work and leave some, files and time grow by this factor from pass to pass, up to the ceiling.
 const GROWTH: u32 = 4;
 const GROWTH_MAX: u32 = 64;
-/// Logs listed at once.
-const LOGS: usize = 256;
+/// Logs, or files of a log, listed at once.
+const LISTED: usize = 256;
 /// Bytes that a pass may copy of small files, and of how many while work is left.
 const COPY_BYTES_MIN: u64 = 4 << 20;
 const COPY_BYTES_GROWN: u64 = 64 << 20;
@@ -35,24 +38,8 @@ pub(crate) const BATCH: usize = 256;
 /// Free space that a rewrite leaves for appends and checkpoints.
 const REWRITE_RESERVE_BYTES: u64 = 2 << 20;
 
-/// What is known of partitions and queues.
-pub trait Partitions: Send {
-    /// What became of each, in order.
-    fn fates(&self, ids: &[PartitionId]) -> Vec<Fate>;
-
-    /// Those of `logs` that a live queue writes to.
-    fn in_use(&self, logs: &BTreeSet<LogId>) -> BTreeSet<LogId>;
-
-    /// Those of `ids` that have been compacted, each with the offset below which its gaps may be reclaimed.
-    fn released(&self, _ids: &[PartitionId]) -> Vec<(PartitionId, Offset)> {
-        Vec::new()
-    }
-
-    /// The gaps in a range, ascending, at most `max`.
-    fn gaps(&self, _id: PartitionId, _offsets: Range<Offset>, _max: usize) -> Vec<Range<Offset>> {
-        Vec::new()
-    }
-}
+/// From this disk usage on, in percent, a rewrite does not wait for more messages to expire.
+const SHORT_PCT: u32 = 75;
 
 /// What a pass did.
 #[derive(Debug, Default)]
@@ -73,48 +60,57 @@ pub struct Pass {
     pub damage: Option<Damage>,
 }
 
-/// When a file was last looked at whole, and what its sample said.
-#[derive(Clone, Copy)]
-struct Look {
-    at: Micros,
-    dying: usize,
-    /// For a small file, the sum of the `released` marks of the sampled partitions.
-    released: u64,
-    /// How long that stands.
-    stands_us: i64,
+/// The bytes that each log keeps only for deduplication, as of the last pass over it. Clones share the figures.
+#[derive(Clone, Debug, Default)]
+pub struct IdBytes(Arc<Mutex<BTreeMap<LogId, u64>>>);
+
+impl IdBytes {
+    /// The logs that have any.
+    pub fn by_log(&self) -> BTreeMap<LogId, u64> {
+        self.0.lock().clone()
+    }
+
+    fn set(&self, log: LogId, bytes: u64) {
+        let mut all = self.0.lock();
+        if bytes > 0 {
+            all.insert(log, bytes);
+        } else {
+            all.remove(&log);
+        }
+    }
 }
 
 /// Looks at a node's log files, a few at a time.
 pub struct Reclaimer {
     pub(crate) qlog: Qlog,
-    partitions: Box<dyn Partitions>,
+    pub(crate) liveness: Liveness,
     clock: Arc<dyn Clock>,
     pub(crate) options: Options,
     is_shared: bool,
+    /// Whether the disk is filling up.
+    pub(crate) is_short: bool,
     /// Where the next pass starts.
     place: (LogId, u64),
     scale: u32,
-    /// Fates that this pass has looked up.
-    known: BTreeMap<PartitionId, Fate>,
-    /// The `released` marks of those that have one.
-    released: BTreeMap<PartitionId, Offset>,
-    /// The estimate of gap bytes at which a rewrite of a file saved nothing.
-    futile: BTreeMap<(LogId, u64), u64>,
-    looks: BTreeMap<(LogId, u64), Look>,
-    /// Length and entry record bytes of cold files, so that each index is summed once.
-    entry_bytes: BTreeMap<(LogId, u64), (u64, u64)>,
+    watches: BTreeMap<(LogId, u64), Watch>,
+    /// The adjacent small files that end at `place`, each with its live bytes.
+    small: Vec<(u64, u64)>,
     damaged: BTreeSet<(LogId, u64)>,
     /// Logs without a live message that a queue writes to, and their last entry when that was seen.
     used: BTreeMap<LogId, EntryIndex>,
     pub(crate) sealer: Sealer,
+    id_bytes: IdBytes,
 }
 
-/// The ceilings of one pass.
-struct Budget {
-    files: u64,
+/// One pass under way.
+struct Work {
+    now: Micros,
+    pass: Pass,
+    files_max: u64,
     until_us: i64,
     /// Bytes that rewrites may still copy; the last one may pass it.
     copy_bytes: u64,
+    has_surveyed: bool,
 }
 
 impl Reclaimer {
@@ -128,21 +124,26 @@ impl Reclaimer {
         let is_shared = qlog.layout().shards() != Shards::None;
         Self {
             qlog,
-            partitions,
+            liveness: Liveness::new(partitions),
             clock,
             options,
             is_shared,
+            is_short: false,
             place: (LogId(0), 0),
             scale: 1,
-            known: BTreeMap::new(),
-            released: BTreeMap::new(),
-            futile: BTreeMap::new(),
-            looks: BTreeMap::new(),
-            entry_bytes: BTreeMap::new(),
+            watches: BTreeMap::new(),
+            small: Vec::new(),
             damaged: BTreeSet::new(),
             used: BTreeMap::new(),
             sealer: Sealer::default(),
+            id_bytes: IdBytes::default(),
         }
+    }
+
+    /// Publishes what it finds for a usage report.
+    #[must_use]
+    pub fn reporting_to(self, id_bytes: IdBytes) -> Self {
+        Self { id_bytes, ..self }
     }
 
     /// One pass at `now`, the time that entries go by.
@@ -150,16 +151,28 @@ impl Reclaimer {
     /// # Errors
     /// [`Fault`]: the node must stop.
     pub fn pass(&mut self, now: Micros) -> Result<Pass, Fault> {
-        let mut pass = Pass { reclaimed: self.qlog.carry_out()?, ..Pass::default() };
-        self.known.clear();
-        self.released.clear();
-        let mut budget = Budget {
-            files: PASS_FILES * u64::from(self.scale),
+        let mut work = Work {
+            now,
+            pass: Pass { reclaimed: self.qlog.carry_out()?, ..Pass::default() },
+            files_max: PASS_FILES * u64::from(self.scale),
             until_us: self.clock.monotonic_us() + PASS_US * i64::from(self.scale),
             copy_bytes: self.copy_bytes(),
+            has_surveyed: false,
         };
-        self.look_at_logs(now, &mut budget, &mut pass)?;
-        self.scale = if pass.is_work_left { (self.scale * GROWTH).min(GROWTH_MAX) } else { 1 };
+        self.liveness.begin_pass();
+        let is_short = self.qlog.space().is_some_and(|space| space.used_percent() >= SHORT_PCT);
+        if !std::mem::replace(&mut self.is_short, is_short) && is_short {
+            self.watches.values_mut().for_each(|watch| watch.end_waiting(now));
+        }
+        let mut idle = BTreeMap::new();
+        self.look_at_logs(&mut work, &mut idle)?;
+        let Work { mut pass, has_surveyed, .. } = work;
+        self.retire(&idle, &mut pass);
+        self.scale = if pass.is_work_left && has_surveyed {
+            (self.scale * GROWTH).min(GROWTH_MAX)
+        } else {
+            1
+        };
         self.seal_old(now, &mut pass)?;
         Ok(pass)
     }
@@ -172,245 +185,201 @@ impl Reclaimer {
 
     fn look_at_logs(
         &mut self,
-        now: Micros,
-        budget: &mut Budget,
-        pass: &mut Pass,
+        work: &mut Work,
+        idle: &mut BTreeMap<LogId, EntryIndex>,
     ) -> Result<(), Fault> {
-        let mut idle = BTreeMap::new();
         loop {
-            let logs = self.qlog.logs_from(self.place.0, LOGS);
-            let Some(last) = logs.last().copied() else { break };
-            for log in logs {
-                let from = if log == self.place.0 { self.place.1 } else { 0 };
-                if self.is_spent(budget, pass) {
-                    self.place = (log, from);
-                    self.retire(&idle, pass);
+            let logs = self.qlog.logs_from(self.place.0, LISTED);
+            for &log in &logs {
+                if log != self.place.0 {
+                    self.small.clear();
+                    self.place = (log, 0);
+                }
+                if self.is_spent(work) || !self.look_at_files(log, work)? {
                     return Ok(());
                 }
-                let cold = self.qlog.cold_files(log);
-                for file in cold.iter().filter(|file| file.number >= from) {
-                    if self.is_spent(budget, pass) {
-                        self.place = (log, file.number);
-                        self.retire(&idle, pass);
-                        return Ok(());
-                    }
-                    pass.looked += 1;
-                    self.look(log, *file, now, budget, pass)?;
-                }
-                if cold.is_empty() {
+                if self.place.1 == 0 {
                     idle.extend(self.last_of_dead_log(log));
                 }
             }
-            let Some(next) = last.0.checked_add(1) else { break };
-            self.place = (LogId(next), 0);
-        }
-        self.place = (LogId(0), 0);
-        self.retire(&idle, pass);
-        Ok(())
-    }
-
-    fn is_spent(&self, budget: &Budget, pass: &mut Pass) -> bool {
-        let spent = pass.looked >= budget.files
-            || self.known.len() >= PASS_LOOK_UPS
-            || self.clock.monotonic_us() > budget.until_us;
-        pass.is_work_left |= spent;
-        spent
-    }
-
-    fn look(
-        &mut self,
-        log: LogId,
-        file: ColdFile,
-        now: Micros,
-        budget: &mut Budget,
-        pass: &mut Pass,
-    ) -> Result<(), Fault> {
-        let name = (log, file.number);
-        if self.damaged.contains(&name) {
-            return Ok(());
-        }
-        match self.judge(log, file, now, budget, pass) {
-            Ok(()) => Ok(()),
-            Err(ReadError::Io(fault)) => Err(fault),
-            Err(damage) => {
-                self.damaged.insert(name);
-                pass.damage.get_or_insert(damage.into());
-                Ok(())
+            let next = logs.last().and_then(|last| last.0.checked_add(1));
+            self.place = (LogId(next.unwrap_or(0)), 0);
+            if next.is_none() {
+                return Ok(());
             }
         }
     }
 
+    /// Returns whether it has reached the last cold file of the log.
+    fn look_at_files(&mut self, log: LogId, work: &mut Work) -> Result<bool, Fault> {
+        loop {
+            let files = self.qlog.cold_files_from(log, self.place.1, LISTED);
+            for &file in &files {
+                if self.is_spent(work) {
+                    return Ok(false);
+                }
+                work.pass.looked += 1;
+                self.place.1 = file.number + 1;
+                let is_damaged = self.damaged.contains(&(log, file.number));
+                let judged = if is_damaged { Ok(None) } else { self.judge(log, file, work) };
+                let small = self.unless_damaged((log, file.number), judged, work)?;
+                self.small.extend(small.map(|bytes| (file.number, bytes)));
+                if small.is_none() || self.small.len() == merge::FILES_MAX {
+                    self.merge_small(log, work)?;
+                }
+            }
+            if files.len() < LISTED {
+                let watches = self.watches.range((log, 0)..=(log, u64::MAX));
+                self.id_bytes.set(log, watches.map(|(_, watch)| watch.survey.id_bytes).sum());
+                return self.merge_small(log, work).map(|()| true);
+            }
+        }
+    }
+
+    fn is_spent(&self, work: &mut Work) -> bool {
+        let spent = work.pass.looked >= work.files_max
+            || self.liveness.len() >= PASS_LOOK_UPS
+            || self.clock.monotonic_us() > work.until_us;
+        work.pass.is_work_left |= spent;
+        spent
+    }
+
+    /// A damaged file stays as it is, and is not looked at again.
+    fn unless_damaged<T: Default>(
+        &mut self,
+        name: (LogId, u64),
+        result: Result<T, ReadError>,
+        work: &mut Work,
+    ) -> Result<T, Fault> {
+        result.or_else(|error| {
+            if let ReadError::Io(fault) = error {
+                return Err(fault);
+            }
+            self.damaged.insert(name);
+            work.pass.damage.get_or_insert(error.into());
+            Ok(T::default())
+        })
+    }
+
+    /// Plans what is due for a file. Returns its live bytes if it is a candidate for a merge.
     fn judge(
         &mut self,
         log: LogId,
         file: ColdFile,
-        now: Micros,
-        budget: &mut Budget,
-        pass: &mut Pass,
-    ) -> Result<(), ReadError> {
-        let name = (log, file.number);
-        let dead_pct = self.options.dead_pct(self.is_shared && log != SYSTEM_LOG);
-        let (sample, is_small) = self.qlog.sample(log, file.number, SAMPLE);
-        self.look_up(sample.iter().map(|(partition, _)| *partition));
-        let starts_in_gap = |(id, base): &&(PartitionId, Offset)| {
-            !self.released_gaps(*id, *base..Offset(base.0 + 1), 1).is_empty()
-        };
-        let gaps = sample.iter().filter(starts_in_gap).count();
-        let dying =
-            (dying(&sample, log, |partition| self.fate(partition)) + gaps).min(sample.len());
-        // The sample of a small file may be a single message, which does not show new gaps beside it.
-        let marks = sample.iter().filter(|_| is_small).filter_map(|(id, _)| self.released.get(id));
-        let released = marks.fold(0, |sum: u64, mark| sum.wrapping_add(mark.0));
-        let stands = self.looks.get(&name).is_some_and(|look| {
-            (look.dying, look.released) == (dying, released)
-                && now.0.saturating_sub(look.at.0) < look.stands_us
+        work: &mut Work,
+    ) -> Result<Option<u64>, ReadError> {
+        let (name, now) = ((log, file.number), work.now);
+        let before = self.watches.get(&name);
+        let is_current = before.is_some_and(|watch| {
+            watch.survey.len == file.len
+                && !watch.is_due(&watch.survey.signs(&mut self.liveness, log), now, &self.options)
         });
-        // The sample of a small file says little: it may be all dead by now, and looking costs little too.
-        let is_free = is_small && dying == sample.len();
-        let entry_bytes = self.entry_bytes(log, file)?;
-        let estimate = (file.len - entry_bytes) / sample.len().max(1) as u64 * dying as u64;
-        let is_promising = is_worth_a_look(dying, sample.len(), dead_pct)
-            || self.options.is_wasteful(file.len, entry_bytes, 2 * estimate);
-        let is_due = !stands && (is_small || is_promising);
-        if !is_due && !is_free {
-            return Ok(());
+        if !is_current {
+            work.has_surveyed = true;
+            let survey = Survey::take(&self.qlog, &mut self.liveness, log, file)?;
+            let mut watch = Watch::new(survey, before, now, &self.options);
+            let is_planned = match watch.verdict(self.options.dead_pct_min, self.is_short, now) {
+                Verdict::Keep => false,
+                Verdict::Unlink => {
+                    work.pass.planned += self.qlog.plan_unlink(log, &[file.number]);
+                    self.watches.remove(&name);
+                    return Ok(None);
+                }
+                Verdict::Rewrite => {
+                    match self.copy(log, &[file.number], watch.survey.kept_bytes(), work)? {
+                        Some(Rewrite::Planned(_)) => {}
+                        Some(Rewrite::Pointless) => watch.note_futile_rewrite(),
+                        Some(Rewrite::NoRoom) => {
+                            watch.survey_by(Micros(now.0 + self.options.look_again_us))
+                        }
+                        None => watch.survey_by(now),
+                    }
+                    true
+                }
+            };
+            self.watches.insert(name, watch);
+            if is_planned {
+                return Ok(None);
+            }
         }
-        let mut stands_us = self.options.look_again_us;
-        let (tally, gap_bytes) = self.tally(log, file.number)?;
-        let free_bytes = tally.dead_bytes + gap_bytes;
-        let has_gaps = gap_bytes > self.futile.get(&name).copied().unwrap_or(0)
-            && free_bytes * 100 >= tally.bytes * u64::from(dead_pct.max(GAP_PCT));
-        let is_wasteful = self.options.is_wasteful(file.len, entry_bytes, tally.dead_bytes);
-        let verdict = match tally.verdict(dead_pct) {
-            _ if free_bytes == tally.bytes => Verdict::Unlink,
-            Verdict::Keep if is_wasteful || has_gaps => Verdict::Rewrite,
-            verdict => verdict,
-        };
-        match verdict {
-            Verdict::Keep | Verdict::Rewrite if stands => return Ok(()),
-            Verdict::Unlink => {
-                pass.planned += self.qlog.plan_unlink(log, &[file.number]);
-                self.looks.remove(&name);
-                self.entry_bytes.remove(&name);
-                self.futile.remove(&name);
-                return Ok(());
-            }
-            Verdict::Rewrite if budget.copy_bytes == 0 => {
-                pass.is_work_left = true;
-                return Ok(());
-            }
-            Verdict::Rewrite => {
-                // What has little left is cheap: a log of small files would otherwise fill faster than it is emptied.
-                let copied = (tally.bytes - tally.dead_bytes).max(REWRITE_COST_BYTES);
-                budget.copy_bytes = budget.copy_bytes.saturating_sub(copied);
-                let mut removed = |record: &QidxRecord| {
-                    let (id, all) = (record.partition, record.base..record.end);
-                    if self.known.get(&id).is_some_and(|fate| fate.is_dead(log, record.end)) {
-                        return vec![all];
-                    }
-                    self.released_gaps(id, all, usize::MAX)
-                };
-                // A copy that fills the volume would make a concurrent append fail, which stops the node.
-                let needed = copied + REWRITE_RESERVE_BYTES;
-                let outcome = if self.qlog.space().is_some_and(|space| space.available < needed) {
-                    Rewrite::NoRoom
-                } else {
-                    self.qlog.rewrite_without(log, file.number, &mut removed)?
-                };
-                match outcome {
-                    Rewrite::Planned(bytes) => {
-                        pass.planned += 1;
-                        pass.rewritten_bytes += bytes;
-                        self.futile.remove(&name);
-                        // Marks creep: the same file is not copied again for each message that dies.
-                        stands_us = stands_us.max(self.options.seal_age_us);
-                    }
-                    Rewrite::Pointless => {
-                        self.futile.extend((gap_bytes > 0).then_some((name, gap_bytes)));
-                    }
-                    Rewrite::NoRoom => {
-                        tracing::warn!(
-                            log = log.0,
-                            file = file.number,
-                            "the disk is too full to rewrite a log file"
-                        );
-                    }
+        let watch =
+            self.watches.get(&name).filter(|it| self.liveness.may_reshape && !it.ends_soon(now));
+        Ok(watch
+            .map(|it| it.survey.kept_bytes())
+            .filter(|bytes| *bytes < merge::small_bytes(self.options.segment_bytes)))
+    }
+
+    fn merge_small(&mut self, log: LogId, work: &mut Work) -> Result<(), Fault> {
+        let (numbers, sizes): (Vec<u64>, Vec<u64>) = self.small.drain(..).unzip();
+        for run in merge::runs(&sizes, self.options.segment_bytes) {
+            let (Some(numbers @ [first, merged @ ..]), Some(sizes)) =
+                (numbers.get(run.clone()), sizes.get(run))
+            else {
+                continue;
+            };
+            match self.copy(log, numbers, sizes.iter().sum(), work) {
+                Ok(Some(Rewrite::Planned(_))) => {
+                    merged.iter().for_each(|number| drop(self.watches.remove(&(log, *number))))
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    // The error names the damaged file, which the others must not wait for.
+                    let is_named = |number: &&u64| matches!(&error, ReadError::Damage { file, .. } if file.file_stem().is_some_and(|stem| *stem == *format!("r{number:08}")));
+                    let damaged = *numbers.iter().find(is_named).unwrap_or(first);
+                    self.unless_damaged::<()>((log, damaged), Err(error), work)?;
                 }
             }
-            Verdict::Keep => {}
         }
-        self.looks.insert(name, Look { at: now, dying, released, stands_us });
         Ok(())
     }
 
-    /// Bytes of entry records and stubs in a cold file. Neither recovery nor replication needs them any more.
-    fn entry_bytes(&mut self, log: LogId, file: ColdFile) -> Result<u64, ReadError> {
-        let name = (log, file.number);
-        if let Some((_, bytes)) = self.entry_bytes.get(&name).filter(|(len, _)| *len == file.len) {
-            return Ok(*bytes);
+    /// Copies what is needed of adjacent files, about `bytes`, to one file. `None` if this pass has copied enough.
+    fn copy(
+        &mut self,
+        log: LogId,
+        numbers: &[u64],
+        bytes: u64,
+        work: &mut Work,
+    ) -> Result<Option<Rewrite>, ReadError> {
+        if work.copy_bytes == 0 {
+            work.pass.is_work_left = true;
+            return Ok(None);
         }
-        let mut bytes = file.len.saturating_sub(HEADER_LEN as u64);
-        self.qlog.walk_index(log, file.number, &mut |records| {
-            bytes = bytes.saturating_sub(records.iter().map(|record| u64::from(record.len)).sum());
-            ControlFlow::Continue(())
-        })?;
-        self.entry_bytes.insert(name, (file.len, bytes));
-        Ok(bytes)
-    }
-
-    /// The message bytes of a file, the dead ones told apart; and the gap bytes of the others.
-    fn tally(&mut self, log: LogId, number: u64) -> Result<(Tally, u64), ReadError> {
-        let (mut tally, mut gap_bytes) = (Tally::default(), 0);
-        let qlog = self.qlog.clone();
-        qlog.walk_index(log, number, &mut |records| {
-            self.look_up(records.iter().map(|record| record.partition));
-            for record in records {
-                let is_dead = self.fate(record.partition).is_dead(log, record.end);
-                tally.add(record, is_dead);
-                gap_bytes += if is_dead { 0 } else { self.gap_bytes(record) };
+        // What has little left is cheap: a log of small files would otherwise fill faster than it is emptied.
+        let cost = bytes.max(REWRITE_COST_BYTES);
+        work.copy_bytes = work.copy_bytes.saturating_sub(cost);
+        let liveness = &mut self.liveness;
+        let mut keep = |record: &QidxRecord| {
+            liveness.look_up(std::iter::once(record.partition));
+            match liveness.need_of(log, record) {
+                Need::Nothing => Keep::Nothing,
+                Need::Ids if !record.is_stripped() => Keep::Ids,
+                Need::Ids => Keep::Without(Vec::new()),
+                Need::Payload => Keep::Without(liveness.released_gaps(
+                    record.partition,
+                    record.base..record.end,
+                    usize::MAX,
+                )),
             }
-            ControlFlow::Continue(())
-        })?;
-        Ok((tally, gap_bytes))
-    }
-
-    /// The gaps in a range whose bytes may be reclaimed, at most `max`. The partition must have been looked up.
-    pub(crate) fn released_gaps(
-        &self,
-        id: PartitionId,
-        offsets: Range<Offset>,
-        max: usize,
-    ) -> Vec<Range<Offset>> {
-        match self.released.get(&id) {
-            Some(end) if offsets.start < *end => {
-                self.partitions.gaps(id, offsets.start..offsets.end.min(*end), max)
+        };
+        // A copy that fills the volume would make a concurrent append fail, which stops the node.
+        let has_room =
+            self.qlog.space().is_none_or(|space| space.available >= cost + REWRITE_RESERVE_BYTES);
+        let outcome =
+            if has_room { self.qlog.merge(log, numbers, &mut keep)? } else { Rewrite::NoRoom };
+        match outcome {
+            Rewrite::Planned(bytes) => {
+                work.pass.planned += 1;
+                work.pass.rewritten_bytes += bytes;
             }
-            _ => Vec::new(),
+            Rewrite::NoRoom if numbers.len() == 1 => tracing::warn!(
+                log = log.0,
+                file = numbers.first(),
+                "the disk is too full to rewrite a log file"
+            ),
+            Rewrite::NoRoom | Rewrite::Pointless => {}
         }
-    }
-
-    /// The share of a record's bytes that such gaps have by their number. It is all of them only if no message remains.
-    pub(crate) fn gap_bytes(&self, record: &QidxRecord) -> u64 {
-        let gaps = self.released_gaps(record.partition, record.base..record.end, usize::MAX);
-        let count: u64 = gaps.iter().map(|gap| gap.end.0 - gap.start.0).sum();
-        u64::from(record.len) * count / u64::from(record.count.max(1))
-    }
-
-    /// Learns the fates of partitions that this pass does not know yet.
-    pub(crate) fn look_up(&mut self, ids: impl Iterator<Item = PartitionId>) {
-        let mut unknown: Vec<PartitionId> = ids.filter(|id| !self.known.contains_key(id)).collect();
-        unknown.sort_unstable();
-        unknown.dedup();
-        let fates = self.partitions.fates(&unknown);
-        self.released.extend(self.partitions.released(&unknown));
-        self.known.extend(unknown.into_iter().zip(fates));
-    }
-
-    /// The fate of a partition that was looked up.
-    pub(crate) fn fate(&self, partition: PartitionId) -> Fate {
-        let known = self.known.get(&partition).copied();
-        // Nothing is dead that was not asked for.
-        known.unwrap_or(Fate::Lives { log: LogId(u64::MAX), from: Offset(0) })
+        Ok(Some(outcome))
     }
 
     /// The last entry of a log of one queue's own that has a single file without a live message.
@@ -428,10 +397,8 @@ impl Reclaimer {
             let records = self.qlog.active_records(log, key, BATCH);
             let Some(last) = records.last() else { return Some((log, active.last)) };
             key = Some(last.key());
-            self.look_up(records.iter().map(|record| record.partition));
-            let is_dead =
-                |record: &QidxRecord| self.fate(record.partition).is_dead(log, record.end);
-            if !records.iter().all(is_dead) {
+            self.liveness.look_up(records.iter().map(|record| record.partition));
+            if records.iter().any(|record| self.liveness.need_of(log, record) > Need::Nothing) {
                 return None;
             }
         }
@@ -442,7 +409,7 @@ impl Reclaimer {
         if idle.is_empty() {
             return;
         }
-        let used = self.partitions.in_use(&idle.keys().copied().collect());
+        let used = self.liveness.partitions.in_use(&idle.keys().copied().collect());
         for (log, last) in idle {
             if used.contains(log) {
                 self.used.insert(*log, *last);

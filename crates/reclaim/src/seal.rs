@@ -4,6 +4,7 @@ use queen_qlog::{ActiveFile, Fault};
 use queen_record::ids::{LogId, Micros, Offset, PartitionId};
 use queen_record::layout::SYSTEM_LOG;
 
+use crate::liveness::Need;
 use crate::policy::{OldFile, is_old};
 use crate::reclaimer::{BATCH, Pass, Reclaimer};
 
@@ -12,10 +13,12 @@ const EVERY_US: i64 = 5_000_000;
 /// Logs that a look takes.
 const LOGS: usize = 64;
 /// Partitions of a file that a look takes; the next one goes on behind them.
-const PARTITIONS: usize = 32;
+const PARTITIONS: usize = 256;
 /// An active file of this size is sealed at any age if no more than one byte in [`LIVE_SHARE`] belongs to a live message.
 const MOSTLY_DEAD_BYTES_MIN: u64 = 8 << 20;
 const LIVE_SHARE: u64 = 8;
+/// The same while the disk is filling up.
+const LIVE_SHARE_SHORT: u64 = 2;
 
 /// Where the looks go on.
 #[derive(Default)]
@@ -64,8 +67,8 @@ impl Reclaimer {
         if active.len < MOSTLY_DEAD_BYTES_MIN {
             return false;
         }
-        let live_max = active.len / LIVE_SHARE;
-        if active.len.saturating_sub(self.qlog.active_entry_bytes(log)) <= live_max {
+        let live_max = active.len / if self.is_short { LIVE_SHARE_SHORT } else { LIVE_SHARE };
+        if active.len.saturating_sub(self.qlog.active_entry_bytes(log)) <= active.len / LIVE_SHARE {
             return true;
         }
         if !self.has_dead(log) {
@@ -76,11 +79,13 @@ impl Reclaimer {
             let records = self.qlog.active_records(log, key, BATCH);
             let Some(last) = records.last() else { return true };
             key = Some(last.key());
-            self.look_up(records.iter().map(|record| record.partition));
-            let kept = records
-                .iter()
-                .filter(|record| !self.fate(record.partition).is_dead(log, record.end));
-            live += kept.map(|record| u64::from(record.len) - self.gap_bytes(record)).sum::<u64>();
+            self.liveness.look_up(records.iter().map(|record| record.partition));
+            let kept = |record| {
+                self.liveness
+                    .kept_bytes(log, record)
+                    .saturating_sub(self.liveness.gap_bytes(record))
+            };
+            live += records.iter().map(kept).sum::<u64>();
         }
         false
     }
@@ -103,10 +108,11 @@ impl Reclaimer {
             // The next look starts over.
             None => self.sealer.behind.remove(&log),
         };
-        self.look_up(oldest.iter().map(|record| record.partition));
+        self.liveness.look_up(oldest.iter().map(|record| record.partition));
         oldest.iter().any(|record| {
-            self.fate(record.partition).is_dead(log, record.end)
+            self.liveness.need_of(log, record) < Need::Payload
                 || !self
+                    .liveness
                     .released_gaps(record.partition, record.base..Offset(u64::MAX), 1)
                     .is_empty()
         })

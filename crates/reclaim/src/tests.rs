@@ -12,7 +12,7 @@ use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId};
 use queen_record::layout::Shards;
 
-use crate::{Fate, Options, Partitions, Pass, Reclaimer};
+use crate::{Fate, Lifetime, Options, Partitions, Pass, Reclaimer};
 
 const ALL: ReadLimit = ReadLimit { messages: u32::MAX, bytes: u64::MAX };
 
@@ -24,6 +24,8 @@ struct Known {
     asked: usize,
     /// The released gaps of partition 1.
     gaps: Vec<Range<Offset>>,
+    lifetime: Lifetime,
+    may_reshape: bool,
 }
 
 #[derive(Clone, Default)]
@@ -42,6 +44,14 @@ impl Partitions for Fake {
 
     fn in_use(&self, logs: &BTreeSet<LogId>) -> BTreeSet<LogId> {
         logs.intersection(&self.0.lock().queues).copied().collect()
+    }
+
+    fn lifetimes(&self, ids: &[PartitionId]) -> Vec<Lifetime> {
+        vec![self.0.lock().lifetime; ids.len()]
+    }
+
+    fn may_reshape(&self) -> bool {
+        self.0.lock().may_reshape
     }
 
     fn released(&self, _ids: &[PartitionId]) -> Vec<(PartitionId, Offset)> {
@@ -160,7 +170,8 @@ fn messages_below_a_mark_leave_an_own_log() {
         rig.push(10_000, 1, 200);
     }
     assert_eq!(rig.settle(), (0, 0, 0));
-    // The first dead message is enough here, and a mark inside a file leaves the rest of it.
+    // With this setting the first dead message is enough, and a mark inside a file leaves the rest of it.
+    rig.reclaimer.options.dead_pct_min = Some(0);
     rig.mark(1, 1);
     assert_eq!(rig.settle(), (0, 1, 0));
     assert_eq!(rig.offsets(10_000, 1), (1..20).collect::<Vec<_>>());
@@ -321,4 +332,77 @@ fn a_deleted_queue_leaves_the_active_file_of_a_shared_log() {
     assert_eq!(rig.pass().sealed, 1);
     assert_eq!(rig.settle(), (0, 1, 0));
     assert_eq!((rig.offsets(2, 1), rig.offsets(2, 2)), (vec![0], vec![]));
+}
+
+const SECOND: i64 = 1_000_000;
+
+#[test]
+fn steady_expiry_copies_at_most_what_it_frees() {
+    // With a known age nothing is copied: each file is about to be wholly dead.
+    for (any_us, percent_max) in [(None, 100), (Some(100 * SECOND), 0)] {
+        let mut rig = Rig::new(Shards::None, 50_000);
+        rig.fake.0.lock().lifetime.any_us = any_us;
+        let (mut copied, mut freed) = (0, 0);
+        for second in 0..400_u64 {
+            rig.now += SECOND - 1000;
+            rig.push(10_000, 1, 1000);
+            rig.mark(1, second.saturating_sub(100));
+            rig.point();
+            let pass = rig.pass();
+            (copied, freed) = (copied + pass.rewritten_bytes, freed + pass.reclaimed.bytes);
+        }
+        assert!(freed > 250_000 && copied * 100 <= freed * percent_max, "{copied} for {freed}");
+    }
+}
+
+#[test]
+fn one_expired_message_leaves_within_a_day_also_if_the_node_restarts_often() {
+    for restarts in [false, true] {
+        let mut rig = Rig::new(Shards::None, 400_000);
+        for partition in 1..=5001 {
+            rig.push(10_000, partition, 10);
+        }
+        assert_eq!(rig.settle(), (0, 0, 0));
+        rig.mark(777, 1);
+        for hour in 0..23 {
+            rig.settle();
+            assert!(hour > 0 || rig.offsets(10_000, 777) == [0], "it is not worth a copy at once");
+            rig.now += 3600 * SECOND;
+            if restarts {
+                let (fake, clock) = (Box::new(rig.fake.clone()), Arc::new(ManualClock::new(0)));
+                rig.reclaimer =
+                    Reclaimer::new(rig.qlog.clone(), fake, clock, Options::new(400_000));
+            }
+        }
+        assert_eq!((rig.offsets(10_000, 777), rig.offsets(10_000, 778)), (vec![], vec![0]));
+    }
+}
+
+#[test]
+fn long_lived_messages_end_up_in_few_files_from_cluster_version_9_on() {
+    let mut rig = Rig::new(Shards::None, 20_000);
+    for _ in 0..60 {
+        rig.push(10_000, 1, 20_000);
+        rig.push(10_000, 2, 10);
+    }
+    rig.fake.0.lock().marks.remove(&PartitionId(1));
+    rig.settle();
+    assert!(rig.qlog.stats().files >= 59, "{:?}", rig.qlog.stats());
+    rig.fake.0.lock().may_reshape = true;
+    rig.settle();
+    assert!(rig.qlog.stats().files <= 3, "{:?}", rig.qlog.stats());
+    assert_eq!(rig.offsets(10_000, 2), (0..60).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_pass_over_unchanged_files_reads_nothing() {
+    let mut rig = Rig::new(Shards::None, 1000);
+    for _ in 0..100 {
+        rig.push(10_000, 1, 600);
+    }
+    rig.settle();
+    let before = rig.disk.reads();
+    rig.now += 3600 * SECOND;
+    assert!(rig.pass().looked >= 49);
+    assert_eq!(rig.disk.reads(), before);
 }

@@ -6,13 +6,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
+use queen_model::Feature;
+use queen_planner::retention::{Cutoffs, RetentionTerms};
 use queen_record::hash::queue_id;
-use queen_record::ids::{LogId, Offset, PartitionId};
+use queen_record::ids::{LogId, Micros, Offset, PartitionId};
 use queen_record::layout::Layout;
 use queen_state::{QueueNumber, State};
 
+use crate::liveness::{Lifetime, Partitions};
 use crate::policy::Fate;
-use crate::reclaimer::Partitions;
 
 /// Partitions looked up, or queues walked, under one hold of the lock.
 const PER_HOLD: usize = 256;
@@ -32,10 +34,21 @@ impl StateView {
     fn fate(&self, state: &State, id: PartitionId) -> Fate {
         let Some(row) = state.partition(id) else { return Fate::Gone };
         let Some(queue) = state.queue_by_number(row.queue) else { return Fate::Gone };
-        let log = self.layout.log_of(queue_id(queue.tenant, &queue.name), Some(id));
-        let from = Offset(row.marks.as_ref().map_or(0, |marks| marks.txns_start));
-        Fate::Lives { log, from }
+        Fate::Lives { log: self.layout.log_of(queue.route, Some(id)), from: row.hashes_start() }
     }
+}
+
+fn lifetime(state: &State, id: PartitionId) -> Option<Lifetime> {
+    let row = state.partition(id)?;
+    let terms = RetentionTerms { hash_window_min_s: 0, cleanup_s: None };
+    // At time 0, a cutoff is the negative of its age.
+    let cutoffs = Cutoffs::of(&state.queue_by_number(row.queue)?.options, Micros(0), &terms);
+    Some(Lifetime {
+        payloads_start: row.txns_start(),
+        any_us: cutoffs.any.map(|at| -at.0),
+        completed_us: cutoffs.completed.map(|at| -at.0),
+        hashes_us: -cutoffs.rows.0,
+    })
 }
 
 impl Partitions for StateView {
@@ -56,6 +69,19 @@ impl Partitions for StateView {
             found.extend(marks.filter(|(_, released)| released.0 > 0));
         }
         found
+    }
+
+    fn lifetimes(&self, ids: &[PartitionId]) -> Vec<Lifetime> {
+        let mut found = Vec::with_capacity(ids.len());
+        for ids in ids.chunks(PER_HOLD) {
+            let state = self.state.read();
+            found.extend(ids.iter().map(|id| lifetime(&state, *id).unwrap_or_default()));
+        }
+        found
+    }
+
+    fn may_reshape(&self) -> bool {
+        self.state.read().features().has(Feature::StrippedRecords)
     }
 
     fn gaps(&self, id: PartitionId, offsets: Range<Offset>, max: usize) -> Vec<Range<Offset>> {

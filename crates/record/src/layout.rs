@@ -88,6 +88,11 @@ impl Layout {
         }
     }
 
+    /// The logs that this queue's messages are written to, shared or not. One may be listed several times.
+    pub fn message_logs(self, queue: QueueId) -> impl Iterator<Item = LogId> {
+        (0..u64::from(self.lanes)).map(move |lane| self.log_of(queue, Some(PartitionId(lane))))
+    }
+
     /// The logs that hold this queue and nothing else; none when queues share their logs.
     pub fn logs_of(&self, queue: QueueId) -> impl Iterator<Item = LogId> + use<> {
         let own = matches!(self.shards, Shards::None);

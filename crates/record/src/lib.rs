@@ -28,6 +28,7 @@ pub mod record;
 pub mod scan;
 pub mod seal;
 pub mod side;
+pub mod stripped;
 
 #[cfg(test)]
 mod tests;

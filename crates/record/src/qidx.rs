@@ -1,11 +1,13 @@
 //! `.qidx`: where each message record of a sealed file lies, sorted by partition and base offset.
 //!
 //! A [`SideHeader`] with magic `QQIDX1\0\0` and record length 48, then per record: partition u64, base u64,
-//! end u64 (exclusive), created i64, byte offset u64, count u32, length u32 (the whole record).
+//! end u64 (exclusive), created i64, byte offset u64, count u32 (0 for a [stripped](crate::stripped) record), length
+//! u32 (the whole record).
 
 use crate::hash::checksum;
 use crate::ids::{Micros, Offset, PartitionId};
 use crate::le::Reader;
+use crate::record::Record;
 use crate::side::{SIDE_HEADER_LEN, SideError, SideHeader};
 
 /// Bytes of one record.
@@ -27,13 +29,40 @@ pub struct QidxRecord {
     pub created: Micros,
     /// Byte position in the log file.
     pub at: u64,
-    /// Messages.
+    /// Messages with a payload: all of them, or none if the record is stripped.
     pub count: u32,
     /// Bytes of the whole record.
     pub len: u32,
 }
 
 impl QidxRecord {
+    /// The index record of a message record that starts at `at`; `None` for other kinds.
+    #[must_use]
+    pub fn of(at: u64, record: &Record<'_>) -> Option<Self> {
+        let head = Some(&record.head).filter(|head| head.kind.is_message())?;
+        Some(Self {
+            partition: head.partition,
+            base: head.base,
+            end: head.end()?,
+            created: head.created,
+            at,
+            count: if record.is_stripped() { 0 } else { head.count },
+            len: u32::try_from(record.total_len()).ok()?,
+        })
+    }
+
+    /// The messages whose hashes the record has.
+    #[must_use]
+    pub fn hash_count(&self) -> u32 {
+        u32::try_from(self.end.0.saturating_sub(self.base.0)).unwrap_or(u32::MAX)
+    }
+
+    /// Whether the record has only the hashes and IDs of its messages.
+    #[must_use]
+    pub fn is_stripped(&self) -> bool {
+        self.count == 0
+    }
+
     /// What the file is sorted by.
     #[must_use]
     pub fn key(&self) -> (PartitionId, Offset) {

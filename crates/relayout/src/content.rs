@@ -85,7 +85,8 @@ impl Content {
         self.opened.qlog.each_place(&mut |log, place| {
             if self.fate(log, place.partition, place.end) == Fate::Live {
                 let index = (QIDX_RECORD_LEN + QHSH_HEAD_LEN) as u64;
-                bytes += u64::from(place.len) + index + HASH_LEN as u64 * u64::from(place.count);
+                bytes +=
+                    u64::from(place.len) + index + HASH_LEN as u64 * u64::from(place.hash_count());
             }
         })?;
         Ok(bytes)

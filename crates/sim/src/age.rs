@@ -4,6 +4,7 @@
 //! After each step, disk use is held against what a naive model says must still be there; at the end, and over every restart,
 //! the state against itself and all content against the model.
 
+mod costs;
 mod model;
 mod node;
 mod traffic;
@@ -14,6 +15,8 @@ use std::time::Instant;
 use queen_record::layout::Shards;
 
 use crate::rng::Rng;
+pub use costs::Costs;
+use costs::Meter;
 use model::Model;
 use node::Aging;
 use traffic::{QUEUES, Traffic};
@@ -26,7 +29,11 @@ const SEGMENT_BYTES: u64 = 32 << 10;
 /// Days between two restarts.
 const RESTART_DAYS: u32 = 10;
 /// Days after which the figures must be flat.
-const WARM_UP_DAYS: u32 = 15;
+const WARM_UP_DAYS: u32 = 20;
+/// The traffic repeats after so many days, so periods of this length can be compared.
+const PERIOD_DAYS: u32 = 10;
+/// Bytes on disk for each live byte, in hundredths. A file is rewritten once half of it is dead, and records have heads.
+const SHARE_MAX: u64 = 250;
 
 /// A directory for a node that ages: in memory where the system has such a place, because months of syncs take hours on a
 /// disk, and no power is cut here.
@@ -57,12 +64,6 @@ pub struct AgeOptions {
 impl AgeOptions {
     fn layout(&self) -> Shards {
         self.shards.map_or(Shards::None, Shards::Count)
-    }
-
-    /// Bytes on disk for each live byte, in hundredths: a queue's own log is rewritten at its first dead message, a
-    /// shared one at half.
-    fn share_max(&self) -> u64 {
-        if self.shards.is_some() { 200 } else { 130 }
     }
 }
 
@@ -102,6 +103,18 @@ pub struct AgeReport {
 /// # Errors
 /// Why the node stopped or refused.
 pub fn run(options: &AgeOptions, progress: &mut dyn FnMut(u32)) -> Result<AgeReport, String> {
+    run_with_costs(options, progress).map(|(report, _)| report)
+}
+
+/// Like [`run`], and also returns the costs of each period of ten days.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_with_costs(
+    options: &AgeOptions,
+    progress: &mut dyn FnMut(u32),
+) -> Result<(AgeReport, Vec<Costs>), String> {
+    let mut meter = Meter::start();
     let began = Instant::now();
     let mut report = AgeReport::default();
     let mut model = Model::default();
@@ -116,8 +129,9 @@ pub fn run(options: &AgeOptions, progress: &mut dyn FnMut(u32)) -> Result<AgeRep
             traffic.step(&mut node, &mut model)?;
             node.look_after_itself()?;
             model.forget(node.now());
+            meter.sample(&node);
             if day > WARM_UP_DAYS.min(options.days / 2) {
-                measure(options, &node, &model, &mut report);
+                measure(&node, &model, &mut report);
             }
         }
         if day == WARM_UP_DAYS.min(options.days / 2) {
@@ -129,11 +143,19 @@ pub fn run(options: &AgeOptions, progress: &mut dyn FnMut(u32)) -> Result<AgeRep
             report.store_bytes.1 = report.store_bytes.1.max(node.store_bytes()?);
             report.anon_bytes.1 = report.anon_bytes.1.max(anon_bytes());
         }
+        for wrong in model.check_erasure(&node)? {
+            violate(&mut report, wrong);
+        }
+        if day % PERIOD_DAYS == 0 {
+            meter.end_period(model.pushed, model.live_bytes());
+        }
         if day % RESTART_DAYS == 0 {
             let (digest, now) = (node.digest(), node.now());
             add(&mut report.reclaimed, node.reclaimed());
             drop(node);
             node = Aging::open(&options.dir, options.layout(), SEGMENT_BYTES, now)?;
+            // A start verifies what is live, whatever the traffic.
+            meter.skip();
             report.restarts += 1;
             if node.digest() != digest {
                 violate(&mut report, format!("day {day}: another state after a restart"));
@@ -145,6 +167,9 @@ pub fn run(options: &AgeOptions, progress: &mut dyn FnMut(u32)) -> Result<AgeRep
         violate(&mut report, wrong);
     }
     flat(&mut report);
+    for wrong in meter.growth() {
+        violate(&mut report, wrong);
+    }
     let stats = node.log_stats();
     report.pushed = model.pushed;
     report.live = model.live_messages();
@@ -152,7 +177,7 @@ pub fn run(options: &AgeOptions, progress: &mut dyn FnMut(u32)) -> Result<AgeRep
     report.log_bytes = stats.bytes;
     add(&mut report.reclaimed, node.reclaimed());
     report.seconds = began.elapsed().as_secs_f64();
-    Ok(report)
+    Ok((report, meter.periods))
 }
 
 fn add(sums: &mut [u64; 4], more: [u64; 4]) {
@@ -169,14 +194,14 @@ fn violate(report: &mut AgeReport, wrong: String) {
 }
 
 /// Holds the disk against the bound.
-fn measure(options: &AgeOptions, node: &Aging, model: &Model, report: &mut AgeReport) {
+fn measure(node: &Aging, model: &Model, report: &mut AgeReport) {
     let stats = node.log_stats();
     let spare = 2 * SEGMENT_BYTES * stats.logs;
     let live = model.live_bytes().max(1);
     let share = stats.bytes.saturating_sub(spare) * 100 / live;
     report.share_max = report.share_max.max(share);
     report.files_max = report.files_max.max(stats.files);
-    if share > options.share_max() {
+    if share > SHARE_MAX {
         let day = (node.now() - node::EPOCH) / (86_400 * 1_000_000);
         violate(
             report,

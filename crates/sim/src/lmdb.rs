@@ -2,7 +2,7 @@
 //!
 //! LMDB writes with its own system calls, so it works on a real copy of the file. Each transaction is then repeated on the
 //! simulated disk in the order of `mdb_txn_commit`: the changed pages, a sync, the first sector of a meta page, a sync. A power
-//! cut can thus fall within any transaction of a checkpoint or a merge. `cargo xtask flush` tests that order on a block device.
+//! cut can thus fall within any transaction of a checkpoint, a merge or a compaction. `cargo xtask flush` tests that order on a block device.
 
 use std::fs;
 use std::io;
@@ -18,6 +18,8 @@ use tempfile::TempDir;
 use crate::node::DATA;
 
 const FILE: &str = "data.mdb";
+/// The directory in which a compaction builds its file.
+const ASIDE: &str = "new";
 const SECTOR: usize = 512;
 /// The page size is at this offset of the file.
 const PAGE_LEN_AT: usize = 40;
@@ -53,6 +55,7 @@ pub(crate) struct Taken {
     /// Checkpoints between two transactions of one merge.
     pub(crate) writes_in_merges: AtomicU64,
     pub(crate) finished_merges: AtomicU64,
+    pub(crate) compactions: AtomicU64,
 }
 
 pub(crate) struct SimLmdb {
@@ -64,18 +67,45 @@ pub(crate) struct SimLmdb {
 
 impl SimLmdb {
     pub(crate) fn open(disk: &SimDisk, taken: Arc<Taken>) -> io::Result<Self> {
-        let (dir, file) = (crate::age::scratch()?, disk.open(&path(), OpenMode::Write)?);
+        remove_aside(disk)?;
+        let (dir, mut file) = (crate::age::scratch()?, disk.open(&path(), OpenMode::Write)?);
         let mut old = disk.contents(&path()).ok_or(io::ErrorKind::NotFound)?;
         fs::write(dir.path().join(FILE), &old)?;
         let counts = Arc::clone(&taken);
         let store = LmdbStore::open(dir.path(), OPTIONS).map_err(io::Error::other)?;
+        let (disk, mut is_compacting) = (disk.clone(), false);
         let store = store.in_small_steps(move |real| {
             counts.commits.fetch_add(1, Ordering::Relaxed);
+            let is_aside = real.parent().is_some_and(|dir| dir.ends_with(ASIDE));
+            let aside = path().with_file_name(ASIDE);
+            match (std::mem::replace(&mut is_compacting, is_aside), is_aside) {
+                (false, true) => {
+                    disk.create_dir(&aside)?;
+                    (file, old) = (disk.open(&aside.join(FILE), OpenMode::Truncate)?, Vec::new());
+                }
+                (true, false) => {
+                    disk.rename(&aside.join(FILE), &path())?;
+                    return remove_aside(&disk);
+                }
+                _ => {}
+            }
             let new = fs::read(real)?;
             repeat_commit(&*file, &std::mem::replace(&mut old, new), &old)
         });
         Ok(Self { store, taken, is_merging: false, _dir: dir })
     }
+}
+
+/// As the store does at a start, and after a compaction.
+fn remove_aside(disk: &SimDisk) -> io::Result<()> {
+    let aside = path().with_file_name(ASIDE);
+    if !disk.exists(&aside)? {
+        return Ok(());
+    }
+    disk.list(&aside)?.iter().try_for_each(|entry| disk.remove_file(&aside.join(&entry.name)))?;
+    disk.sync_dir(&aside)?;
+    disk.remove_dir(&aside)?;
+    disk.sync_dir(&path().with_file_name(""))
 }
 
 fn repeat_commit(file: &dyn DiskFile, old: &[u8], new: &[u8]) -> io::Result<()> {
@@ -115,6 +145,12 @@ impl Checkpoint for SimLmdb {
         let is_finished = merged.rows > 0 && !merged.more;
         self.taken.finished_merges.fetch_add(is_finished.into(), Ordering::Relaxed);
         Ok(merged)
+    }
+
+    fn compact(&mut self, room: u64, is_urgent: bool) -> Result<u64, StoreError> {
+        let freed = self.store.compact(room, is_urgent)?;
+        self.taken.compactions.fetch_add((freed > 0).into(), Ordering::Relaxed);
+        Ok(freed)
     }
 
     fn copy_image(&mut self, to: &Path) -> Result<&'static str, StoreError> {

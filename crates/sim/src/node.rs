@@ -14,7 +14,7 @@ use queen_archive::Pack;
 use queen_broker::backup;
 use queen_broker::cipher::Vault;
 use queen_broker::cleanup::{Cleaner, Task};
-use queen_broker::cycle::{Command, Cycle, CycleLimits, Reply, hash_window_s};
+use queen_broker::cycle::{Command, Cycle, CycleLimits, Reply};
 use queen_broker::lookup::Reader;
 use queen_broker::machine::Machine;
 use queen_broker::prepare::MintIds;
@@ -22,6 +22,7 @@ use queen_broker::recover::{self, Kind, Opened};
 use queen_broker::retention::{Scanner, ScannerOptions};
 use queen_io::{Disk, ManualClock, SimDisk};
 use queen_model::Entry;
+use queen_planner::filter::DuplicateFilter;
 use queen_qlog::{DurablePoint, Qlog};
 use queen_raft::{LocalReplicator, Replicator};
 use queen_reclaim::{Pass, Reclaimer, StateView};
@@ -169,8 +170,13 @@ pub(crate) fn machine(
     replicator: Box<dyn Replicator>,
 ) -> Result<Machine, String> {
     let Opened { state, qlog, .. } = opened;
-    let since = Micros(now_us).plus_seconds(-hash_window_s(&state, limits.hash_window_min_s));
-    let filter = recover::warm_filter(&qlog, since).map_err(|error| error.to_string())?;
+    let filter = recover::fill_filter(
+        DuplicateFilter::default(),
+        (&state, &qlog),
+        limits.hash_window_min_s,
+        Micros(now_us),
+    );
+    let filter = filter.map_err(|error| error.to_string())?;
     let cycle = Cycle::new(&state, filter, limits);
     let reader = Reader::new(qlog, Arc::new(Vault::without_key()));
     Ok(Machine::new(Arc::new(RwLock::new(state)), reader, cycle, replicator))
@@ -504,8 +510,14 @@ impl SimNode {
         let qlog = self.machine.reader().qlog();
         let point = cutting.write(&mut self.machine.state().write(), &mut *self.store, qlog)?;
         self.history.durable.push((self.disk.calls(), point.index.0));
+        // A compaction empties the delta, so it is rare enough for merges to happen.
+        let room = if self.history.durable.len() % 8 >= 6 { u64::MAX } else { 0 };
         // One transaction of a merge, so that the next checkpoint falls within it.
-        self.store.merge().map(drop).map_err(|error| error.to_string())
+        self.store
+            .merge()
+            .and_then(|_| self.store.compact(room, false))
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 
     /// A checkpoint with nothing between its cut and its write.

@@ -13,11 +13,12 @@
 
 use queen_broker::recover::warm_filter;
 use queen_io::SimDisk;
-use queen_qlog::{ReadLimit, StoredRecord};
+use queen_qlog::{ReadLimit, SeqRange, StoredRecord};
 use queen_record::compress::decompress;
 use queen_record::frame::FrameReader;
-use queen_record::hash::queue_id;
-use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
+use queen_record::hash::{queue_id, tx_hash};
+use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant, Uuid};
+use queen_record::stripped;
 
 use crate::compaction;
 use crate::history::{History, Stored};
@@ -167,6 +168,14 @@ fn check_messages(bare: &Bare, history: &History, applied: u64) -> Result<(), St
         let Some(part) = part else { continue };
         // Below, reclaim may have taken some files' records and not others'.
         let from = row.txns_start();
+        let hashed = (0..)
+            .map(Offset)
+            .zip(&part.messages)
+            .take(due)
+            .filter(|(at, _)| (row.hashes_start()..from).contains(at));
+        for (at, stored) in hashed.filter(|(at, _)| !state.is_released(id, *at)) {
+            check_original(bare, (&part.queue, id, at), stored)?;
+        }
         let mut found = read_from(bare, &part.queue, id, from)?.into_iter().peekable();
         let messages = (0..).map(Offset).zip(part.messages.iter().take(due));
         for (at, stored) in messages.clone().filter(|(at, _)| *at >= from) {
@@ -186,6 +195,31 @@ fn check_messages(bare: &Bare, history: &History, applied: u64) -> Result<(), St
         if part.queue == compaction::QUEUE && !compaction::keeps_values(messages) {
             return Err(format!("O8 partition {id} gives a key another value"));
         }
+    }
+    Ok(())
+}
+
+/// A push that repeats an expired message still finds its offset and ID.
+fn check_original(
+    bare: &Bare,
+    (queue, id, at): (&str, PartitionId, Offset),
+    stored: &Stored,
+) -> Result<(), String> {
+    let qlog = &bare.opened.qlog;
+    let log = qlog.log_of(queue_id(Tenant::DEFAULT, queue), Some(id));
+    let failed = |error| format!("O4 partition {id}: {error}");
+    let everywhere = SeqRange { from: EntryIndex(0), to: EntryIndex(u64::MAX) };
+    let hits = qlog
+        .find_hash(log, id, tx_hash(&stored.transaction_id), everywhere, at..Offset(at.0 + 1))
+        .map_err(failed)?;
+    let has_id = qlog.record_at(log, id, at).map_err(failed)?.is_some_and(|record| {
+        match stripped::ids(&record.payload) {
+            Some(ids) => (record.base.0..).zip(ids).any(|found| found == (at.0, stored.id)),
+            None => true,
+        }
+    });
+    if hits.is_empty() || !has_id {
+        return Err(format!("O4 the log of {id} lacks the hash or the ID of offset {at}"));
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ mod compaction;
 mod later;
 mod open_transactions;
 pub(crate) mod overlap;
+mod strip;
 
 use std::path::Path;
 
@@ -205,6 +206,7 @@ impl Script {
         self.checkpoint_between(node)?;
         self.give_back(node)?;
         self.compact(node)?;
+        self.strip(node)?;
         self.open_transactions(node)?;
         self.fill(node, 4)
     }

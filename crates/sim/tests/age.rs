@@ -19,10 +19,10 @@ fn days(days: u32, shards: Option<u32>) {
 
 #[test]
 fn space_comes_back_from_a_log_for_each_queue() {
-    days(10, None);
+    days(40, None);
 }
 
 #[test]
 fn space_comes_back_from_shared_logs() {
-    days(10, Some(2));
+    days(40, Some(2));
 }

@@ -5,6 +5,7 @@
 
 mod marks;
 
+use compact_str::CompactString;
 use queen_model::{
     Append, CursorSet, DlqInsert, Effect, Entry, GroupUpsert, LinkEffect, LogPosition,
     PartitionCreate, QueueOptions,
@@ -250,8 +251,7 @@ impl State {
         self.scalars.next_partition += 1;
         let row = Partition {
             queue,
-            name_at: 0,
-            name_len: 0,
+            name: CompactString::default(),
             uuid: create.uuid,
             last_offset: -1,
             created: create.created,
@@ -260,6 +260,7 @@ impl State {
             retained_bytes: 0,
             marks: None,
             cursor: None,
+            other_cursors: Box::default(),
         };
         self.put_partition(create.id, row, &create.partition);
         if let Some(queue) = self.queue_mut(queue) {
@@ -313,7 +314,7 @@ impl State {
         let inline = self.partitions.get(set.id).is_some_and(|row| {
             row.cursor
                 .as_ref()
-                .map_or(!self.cursors.contains_key(&(set.id, group)), |first| first.group == group)
+                .map_or(row.other_cursor(group).is_none(), |first| first.group == group)
         });
         let before = if inline {
             self.touch(&RowKey::Partition(set.id));
@@ -321,11 +322,10 @@ impl State {
             row.cursor.replace(cursor)
         } else {
             self.touch(&RowKey::Cursor(set.id, group));
-            let before = self.cursors.insert((set.id, group), cursor);
-            if before.is_none() {
-                self.cursor_keys.insert((set.id, group));
-            }
-            before
+            self.partitions
+                .get_mut(set.id)
+                .ok_or("the partition does not exist")?
+                .put_other_cursor(cursor)
         };
         if let Some(queue) = self.queue_mut(queue) {
             let consumed = before.as_ref().map_or(0, |before| before.consumed);
@@ -362,10 +362,11 @@ impl State {
             if let Some(row) = self.partitions.get_mut(id) {
                 row.cursor = None;
             }
-        } else if self.cursors.contains_key(&(id, group)) {
+        } else if self.other_cursor(id, group).is_some() {
             self.touch(&RowKey::Cursor(id, group));
-            self.cursors.remove(&(id, group));
-            self.cursor_keys.remove(&(id, group));
+            if let Some(row) = self.partitions.get_mut(id) {
+                row.remove_other_cursor(group);
+            }
         } else {
             return false;
         }

@@ -1,11 +1,8 @@
 //! Message counts of one partition, as listings show them.
 
-use std::num::NonZeroU32;
-
 use queen_model::{Lease, SubscriptionMode};
 use queen_record::ids::{Micros, Offset, PartitionId};
 
-use crate::cursor::GroupNumber;
 use crate::partition::Partition;
 use crate::queue::{Group, Queue};
 use crate::tables::State;
@@ -171,13 +168,8 @@ impl State {
         queue: &'s Queue,
         id: PartitionId,
     ) -> impl Iterator<Item = &'s Group> {
-        let first =
-            self.partition(id).and_then(|row| row.cursor.as_ref()).map(|cursor| cursor.group);
-        let others = self
-            .cursor_keys
-            .range((id, GroupNumber(NonZeroU32::MIN))..)
-            .take_while(move |(of, _)| *of == id);
-        let numbers = first.into_iter().chain(others.map(|(_, group)| *group));
+        let numbers =
+            self.partition(id).into_iter().flat_map(Partition::cursors).map(|cursor| cursor.group);
         numbers
             .filter_map(|number| queue.group_by_number(number))
             .filter(|group| group.sweep_from.is_none())

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use queen_model::{CursorSet, Failures, Lease, NIL, Released, RetryState};
-use queen_record::ids::{Micros, Offset, PartitionId};
+use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 
 /// Number of a group inside its queue: from 1, never reused; a deleted and re-made group gets a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -34,12 +34,32 @@ pub struct Cursor {
     pub consumed: u64,
     /// When the row was made.
     pub created: Micros,
-    /// Its worker is nil while no lease was settled: an `Option` would cost eight bytes a partition.
-    pub(crate) released: Released,
+    pub(crate) released: PackedRelease,
     pub(crate) busy: Option<Box<Busy>>,
 }
 
-const NOT_RELEASED: Released = Released { worker: NIL, low: Offset(0), high: Offset(0) };
+const _: () = assert!(size_of::<Cursor>() <= 64, "a caught-up cursor may take 80 bytes of heap");
+
+/// An `Option<Released>` in 28 bytes, so that it shares a word with the group's number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C, packed(4))]
+pub(crate) struct PackedRelease {
+    /// Nil for `None`.
+    worker: Uuid,
+    high: Offset,
+    /// `high - low`. Of a wider span, only a repeated ack of the last 2^31 offsets is recognized.
+    span: i32,
+}
+
+impl From<Option<Released>> for PackedRelease {
+    fn from(released: Option<Released>) -> Self {
+        let Some(Released { worker, low, high }) = released else {
+            return Self { worker: NIL, high: Offset(0), span: 0 };
+        };
+        let span = i32::try_from(high.0.wrapping_sub(low.0).cast_signed()).unwrap_or(i32::MAX);
+        Self { worker, high, span }
+    }
+}
 
 impl Cursor {
     /// The row that an effect describes.
@@ -58,7 +78,7 @@ impl Cursor {
             committed: set.committed,
             consumed: set.consumed,
             created: set.created,
-            released: set.released.unwrap_or(NOT_RELEASED),
+            released: set.released.into(),
             busy: (busy != Busy::default()).then(|| Box::new(busy)),
         }
     }
@@ -116,6 +136,11 @@ impl Cursor {
 
     /// The last lease that an ack settled to its batch end.
     pub fn released(&self) -> Option<Released> {
-        (self.released.worker != NIL).then_some(self.released)
+        let PackedRelease { worker, high, span } = self.released;
+        (worker != NIL).then(|| Released {
+            worker,
+            low: Offset(high.0.wrapping_add_signed(-i64::from(span))),
+            high,
+        })
     }
 }

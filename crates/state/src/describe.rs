@@ -337,11 +337,7 @@ mod tests {
             committed: -1,
             consumed: 7,
             created: queen_record::ids::Micros(1),
-            released: queen_model::Released {
-                worker: queen_model::NIL,
-                low: queen_record::ids::Offset(0),
-                high: queen_record::ids::Offset(0),
-            },
+            released: None.into(),
             busy: None,
         };
         let key = rows::key_partition(PartitionId(300), &[0, 0, 0, 1]);

@@ -1,4 +1,4 @@
-//! The names of a queue's partitions: their text in one arena, and a hash table of partition IDs.
+//! The names of a queue's partitions: a hash table of partition IDs. The text is in the rows.
 
 use std::hash::BuildHasher;
 
@@ -6,7 +6,7 @@ use foldhash::quality::FixedState;
 use hashbrown::HashTable;
 use queen_record::ids::PartitionId;
 
-use crate::partition::PartitionTable;
+use crate::partition_table::PartitionTable;
 
 /// The seed is constant. No table is iterated, so the state does not depend on it.
 const NAME_HASH: FixedState = FixedState::with_seed(0x7175_6575_656e);
@@ -16,7 +16,6 @@ const INSERTED_TOGETHER: usize = 32;
 
 #[derive(Default)]
 pub(crate) struct Names {
-    arena: Vec<u8>,
     table: HashTable<Slot>,
     /// Slots that are not in the table yet: all of them during a load, and otherwise the newest few of a large table.
     waiting: Vec<Slot>,
@@ -51,36 +50,10 @@ impl NameHash {
 }
 
 impl Names {
-    /// Stores a name and returns its position and length.
-    pub(crate) fn store(&mut self, name: &str) -> (u32, u16) {
-        let at = u32::try_from(self.arena.len())
-            .unwrap_or_else(|_| panic!("the partition names of one queue passed 4 GiB"));
-        let len = u16::try_from(name.len())
-            .unwrap_or_else(|_| panic!("a name of {} bytes passed the planner", name.len()));
-        self.arena.extend_from_slice(name.as_bytes());
-        (at, len)
-    }
-
-    pub(crate) fn text(&self, at: u32, len: u16) -> &str {
-        std::str::from_utf8(self.bytes(at, len)).unwrap_or_default()
-    }
-
-    fn bytes(&self, at: u32, len: u16) -> &[u8] {
-        let at = at as usize;
-        self.arena.get(at..at + usize::from(len)).unwrap_or_default()
-    }
-
-    pub(crate) fn byte_at(&self, at: u32) -> u8 {
-        self.arena.get(at as usize).copied().unwrap_or(0)
-    }
-
     pub(crate) fn find(&self, name: &str, partitions: &PartitionTable) -> Option<PartitionId> {
         let hash = NameHash::of(name);
         let is_same = |slot: &Slot| {
-            slot.hash == hash
-                && partitions
-                    .get(slot.id())
-                    .is_some_and(|row| self.bytes(row.name_at, row.name_len) == name.as_bytes())
+            slot.hash == hash && partitions.get(slot.id()).is_some_and(|row| row.name == name)
         };
         let found = self.table.find(hash.widened(), is_same);
         found.or_else(|| self.waiting.iter().find(|slot| is_same(slot))).map(|slot| slot.id())
@@ -140,36 +113,23 @@ impl Names {
             Ok(entry) => drop(entry.remove()),
             Err(_) => self.waiting.retain(|slot| slot.id() != id),
         }
+        if self.table.len() < self.table.capacity() / 8 {
+            self.table.shrink_to(2 * self.table.len(), |slot| slot.hash.widened());
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::num::NonZeroU32;
-
-    use queen_record::ids::{Micros, Uuid};
 
     use super::*;
-    use crate::partition::{Partition, QueueNumber};
+    use crate::partition_table::tests::row;
 
     fn indexed(all: &[String]) -> (Names, PartitionTable) {
         let (mut names, mut rows) = (Names::default(), PartitionTable::default());
         for (id, name) in (0..).map(PartitionId).zip(all) {
-            let (name_at, name_len) = names.store(name);
-            let row = Partition {
-                queue: QueueNumber(NonZeroU32::MIN),
-                name_at,
-                name_len,
-                uuid: Uuid([0; 16]),
-                last_offset: -1,
-                created: Micros(0),
-                last_created: Micros(0),
-                retained_bytes: 0,
-                marks: None,
-                cursor: None,
-            };
-            rows.insert(id, row);
+            rows.insert(id, row(name));
             names.index(id, name);
             assert_eq!(names.find(name, &rows), Some(id));
         }

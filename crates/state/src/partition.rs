@@ -1,13 +1,14 @@
-//! Partition rows and the dense table that finds one by its number.
+//! Partition rows.
 //!
-//! A million idle partitions must fit a small machine, so a row is one flat struct: the name lies in its queue's
-//! arena, what only retention sets is boxed, and the first cursor is inline.
+//! A million idle partitions must fit a small machine, so a row is one flat struct: a name of up to 24 bytes and
+//! the first cursor are inline, and what only retention sets is boxed.
 
 use std::num::NonZeroU32;
 
-use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
+use compact_str::CompactString;
+use queen_record::ids::{Micros, Offset, Uuid};
 
-use crate::cursor::Cursor;
+use crate::cursor::{Cursor, GroupNumber};
 
 /// Number of a queue inside the state: from 1, never reused, the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -18,7 +19,7 @@ pub struct QueueNumber(pub NonZeroU32);
 pub struct Marks {
     /// Messages below are gone for readers.
     pub log_start: u64,
-    /// Below, the bytes may be reclaimed.
+    /// Below, the payloads may be reclaimed.
     pub txns_start: u64,
     /// Below, the hashes are gone.
     pub rows_start: u64,
@@ -31,8 +32,7 @@ pub struct Marks {
 pub struct Partition {
     /// Its queue.
     pub queue: QueueNumber,
-    pub(crate) name_at: u32,
-    pub(crate) name_len: u16,
+    pub(crate) name: CompactString,
     /// Its UUID.
     pub uuid: Uuid,
     /// Offset of the newest message, -1 while there is none.
@@ -47,10 +47,11 @@ pub struct Partition {
     pub marks: Option<Box<Marks>>,
     /// The cursor that was made first.
     pub cursor: Option<Cursor>,
+    /// The other cursors, by group. Each is stored as a row of its own.
+    pub(crate) other_cursors: Box<[Cursor]>,
 }
 
-const _: () =
-    assert!(size_of::<Option<Partition>>() <= 160, "the budget is 300 bytes per idle partition");
+const _: () = assert!(size_of::<Partition>() <= 168, "the budget is 300 bytes per idle partition");
 
 impl Partition {
     /// Oldest offset that readers may see.
@@ -58,9 +59,60 @@ impl Partition {
         Offset(self.marks.as_ref().map_or(0, |marks| marks.log_start))
     }
 
-    /// Below, neither a message nor its hash is there: the bytes may be reclaimed. Never above `log_start`.
+    /// Payloads below this offset may be reclaimed. Never above `log_start`.
     pub fn txns_start(&self) -> Offset {
         Offset(self.marks.as_ref().map_or(0, |marks| marks.txns_start))
+    }
+
+    /// Records below this offset may be reclaimed whole: deduplication no longer needs their hashes and IDs. Below cluster
+    /// version 9 it equals `txns_start`.
+    pub fn hashes_start(&self) -> Offset {
+        Offset(self.marks.as_ref().map_or(0, |marks| marks.txns_start.min(marks.rows_start)))
+    }
+
+    /// All its cursors, the first one first.
+    pub(crate) fn cursors(&self) -> impl Iterator<Item = &Cursor> {
+        self.cursor.iter().chain(&self.other_cursors)
+    }
+
+    fn place_of(&self, group: GroupNumber) -> Result<usize, usize> {
+        self.other_cursors.binary_search_by_key(&group, |cursor| cursor.group)
+    }
+
+    pub(crate) fn other_cursor(&self, group: GroupNumber) -> Option<&Cursor> {
+        self.other_cursors.get(self.place_of(group).ok()?)
+    }
+
+    pub(crate) fn other_cursor_mut(&mut self, group: GroupNumber) -> Option<&mut Cursor> {
+        let place = self.place_of(group).ok()?;
+        self.other_cursors.get_mut(place)
+    }
+
+    /// Returns the cursor that it replaces.
+    pub(crate) fn put_other_cursor(&mut self, cursor: Cursor) -> Option<Cursor> {
+        match self.place_of(cursor.group) {
+            Ok(place) => {
+                self.other_cursors.get_mut(place).map(|old| std::mem::replace(old, cursor))
+            }
+            Err(place) => {
+                let mut all = std::mem::take(&mut self.other_cursors).into_vec();
+                all.reserve_exact(1);
+                all.insert(place, cursor);
+                self.other_cursors = all.into();
+                None
+            }
+        }
+    }
+
+    pub(crate) fn remove_other_cursor(&mut self, group: GroupNumber) {
+        // A new allocation packs the survivors together. Shrinking in place would leave holes too small to return to the system.
+        let mut kept = Vec::with_capacity(self.other_cursors.len().saturating_sub(1));
+        kept.extend(
+            std::mem::take(&mut self.other_cursors)
+                .into_iter()
+                .filter(|cursor| cursor.group != group),
+        );
+        self.other_cursors = kept.into();
     }
 
     /// The offset that the next message gets.
@@ -72,85 +124,4 @@ impl Partition {
     pub fn retained_count(&self) -> u64 {
         self.next_offset().0.saturating_sub(self.log_start().0)
     }
-}
-
-const CHUNK: usize = 128;
-
-struct Chunk {
-    rows: Vec<Option<Partition>>,
-    live: usize,
-}
-
-/// Partitions by number. Numbers are handed out in order, so a table indexed by them has few holes.
-#[derive(Default)]
-pub(crate) struct PartitionTable {
-    chunks: Vec<Option<Box<Chunk>>>,
-    live: u64,
-}
-
-impl PartitionTable {
-    pub(crate) fn insert(&mut self, id: PartitionId, row: Partition) {
-        let (chunk, at) = place(id);
-        if self.chunks.len() <= chunk {
-            self.chunks.resize_with(chunk + 1, || None);
-        }
-        let Some(slot) = self.chunks.get_mut(chunk) else { return };
-        let chunk = slot.get_or_insert_with(|| {
-            Box::new(Chunk { rows: (0..CHUNK).map(|_| None).collect(), live: 0 })
-        });
-        if let Some(place) = chunk.rows.get_mut(at) {
-            assert!(place.is_none(), "partition {id} is made twice");
-            *place = Some(row);
-            chunk.live += 1;
-            self.live += 1;
-        }
-    }
-
-    pub(crate) fn remove(&mut self, id: PartitionId) -> Option<Partition> {
-        let (chunk, at) = place(id);
-        let slot = self.chunks.get_mut(chunk)?;
-        let held = slot.as_mut()?;
-        let row = held.rows.get_mut(at)?.take()?;
-        held.live -= 1;
-        self.live -= 1;
-        if held.live == 0 {
-            *slot = None;
-        }
-        Some(row)
-    }
-
-    pub(crate) fn get(&self, id: PartitionId) -> Option<&Partition> {
-        let (chunk, at) = place(id);
-        self.chunks.get(chunk)?.as_ref()?.rows.get(at)?.as_ref()
-    }
-
-    pub(crate) fn get_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
-        let (chunk, at) = place(id);
-        self.chunks.get_mut(chunk)?.as_mut()?.rows.get_mut(at)?.as_mut()
-    }
-
-    pub(crate) fn len(&self) -> u64 {
-        self.live
-    }
-
-    pub(crate) fn iter_from(
-        &self,
-        from: PartitionId,
-    ) -> impl Iterator<Item = (PartitionId, &Partition)> {
-        let (first, at) = place(from);
-        let chunks = self.chunks.iter().enumerate().skip(first);
-        chunks.filter_map(|(chunk, held)| Some((chunk, held.as_ref()?))).flat_map(
-            move |(chunk, held)| {
-                let skipped = if chunk == first { at } else { 0 };
-                held.rows.iter().enumerate().skip(skipped).filter_map(move |(at, row)| {
-                    Some((PartitionId((chunk * CHUNK + at) as u64), row.as_ref()?))
-                })
-            },
-        )
-    }
-}
-
-fn place(id: PartitionId) -> (usize, usize) {
-    let id = usize::try_from(id.0).unwrap_or(usize::MAX);
-    (id / CHUNK, id % CHUNK)
 }

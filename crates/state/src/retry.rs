@@ -55,9 +55,9 @@ impl State {
     /// A cursor that is about to change.
     pub(crate) fn cursor_mut(&mut self, id: PartitionId, group: &str) -> Option<&mut Cursor> {
         let group = self.queue_by_number(self.partitions.get(id)?.queue)?.group(group)?.number;
-        if self.cursors.contains_key(&(id, group)) {
+        if self.other_cursor(id, group).is_some() {
             self.touch(&RowKey::Cursor(id, group));
-            self.cursors.get_mut(&(id, group))
+            self.partitions.get_mut(id)?.other_cursor_mut(group)
         } else {
             self.touch(&RowKey::Partition(id));
             self.partitions.get_mut(id)?.cursor.as_mut().filter(|cursor| cursor.group == group)

@@ -6,6 +6,7 @@
 use std::num::NonZeroU32;
 
 use bytes::Bytes;
+use compact_str::CompactString;
 use queen_model::{
     DlqInsert, KvPut, Lease, Released, dead_letter_from_bytes, dead_letter_to_bytes,
     encode_options, group_from_bytes, group_to_bytes, options_from_bytes,
@@ -345,7 +346,7 @@ pub(crate) fn partition_row(partition: &Partition, name: &str) -> Vec<u8> {
     row
 }
 
-/// Reads a partition row; returns it with its name, which the caller stores in the queue.
+/// Reads a partition row; returns it with its name, which the caller puts into it.
 pub(crate) fn partition_from_row(row: &[u8]) -> Result<(Partition, &str), RowError> {
     let mut take = TakeRow::versioned(row)?;
     let queue = QueueNumber(take.nonzero("queue number")?);
@@ -353,8 +354,7 @@ pub(crate) fn partition_from_row(row: &[u8]) -> Result<(Partition, &str), RowErr
     let name = take.text()?;
     let mut partition = Partition {
         queue,
-        name_at: 0,
-        name_len: 0,
+        name: CompactString::default(),
         uuid,
         last_offset: take.signed()?,
         created: Micros(take.signed()?),
@@ -362,6 +362,7 @@ pub(crate) fn partition_from_row(row: &[u8]) -> Result<(Partition, &str), RowErr
         retained_bytes: take.signed()?,
         marks: None,
         cursor: None,
+        other_cursors: Box::default(),
     };
     partition.marks = take_marks(&mut take)?.map(Box::new);
     if take.byte()? != 0 {
@@ -453,18 +454,18 @@ fn take_cursor(take: &mut TakeRow<'_>) -> Result<Cursor, RowError> {
     let consumed = take.number()?;
     let created = Micros(take.signed()?);
     let released = match take.byte()? {
-        0 => Released { worker: queen_model::NIL, low: Offset(0), high: Offset(0) },
-        _ => Released {
+        0 => None,
+        _ => Some(Released {
             worker: take.uuid()?,
             low: Offset(take.number()?),
             high: Offset(take.number()?),
-        },
+        }),
     };
     let busy = match take.byte()? {
         0 => None,
         kind => Some(Box::new(take_busy(take, kind == 2)?)),
     };
-    Ok(Cursor { group, committed, consumed, created, released, busy })
+    Ok(Cursor { group, committed, consumed, created, released: released.into(), busy })
 }
 
 fn take_busy(take: &mut TakeRow<'_>, leased: bool) -> Result<Busy, RowError> {

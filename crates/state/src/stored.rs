@@ -256,7 +256,7 @@ impl State {
         }
         let Some(queue) = self.queue_by_number(queue) else { return shown };
         for group in queue.groups.keys() {
-            if self.cursors.contains_key(&(id, *group)) {
+            if self.other_cursor(id, *group).is_some() {
                 shown = show(RowKey::Cursor(id, *group));
             }
             if self.passed.contains_key(&(id, *group)) {

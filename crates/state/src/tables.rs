@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use foldhash::fast::FixedState;
-use hashbrown::HashMap;
-use queen_model::{Ahead, Flags, KINDS_VERSION, PassedRange, SharedCopy};
+use queen_model::{Ahead, Features, Flags, KINDS_VERSION, PassedRange, SharedCopy};
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant};
 
 use crate::cursor::{Cursor, GroupNumber};
@@ -14,7 +12,8 @@ use crate::cut::{Cut, RowKey, RowSet, StoredRow};
 use crate::digest::{Tally, row_hash};
 use crate::ephemeral::{self, EphemeralTable};
 use crate::kv::{Keyed, KvTable};
-use crate::partition::{Partition, PartitionTable, QueueNumber};
+use crate::partition::{Partition, QueueNumber};
+use crate::partition_table::PartitionTable;
 use crate::queue::{Group, Queue};
 use crate::rows::{self, RowError, Scalars};
 use crate::streams::Streams;
@@ -44,9 +43,6 @@ pub struct State {
     pub(crate) queues: Vec<Option<Box<Queue>>>,
     pub(crate) names: BTreeMap<Tenant, BTreeMap<Arc<str>, QueueNumber>>,
     pub(crate) partitions: PartitionTable,
-    pub(crate) cursors: HashMap<(PartitionId, GroupNumber), Cursor, FixedState>,
-    /// The keys of `cursors`, in order.
-    pub(crate) cursor_keys: BTreeSet<(PartitionId, GroupNumber)>,
     /// Cursors whose retry state is stuck.
     pub(crate) stuck: BTreeSet<(PartitionId, GroupNumber)>,
     pub(crate) failing: crate::failures::FailureIndex,
@@ -110,8 +106,6 @@ impl State {
             queues: Vec::new(),
             names: BTreeMap::new(),
             partitions: PartitionTable::default(),
-            cursors: HashMap::with_hasher(FixedState::with_seed(0x6375_7273)),
-            cursor_keys: BTreeSet::new(),
             stuck: BTreeSet::new(),
             failing: crate::failures::FailureIndex::default(),
             addressed: BTreeMap::new(),
@@ -147,6 +141,11 @@ impl State {
     /// The catalogue of effects that entries may use.
     pub fn catalogue(&self) -> u32 {
         self.scalars.catalogue
+    }
+
+    /// What the applied entries allow every member to read.
+    pub fn features(&self) -> Features {
+        Features::of(self.catalogue())
     }
 
     /// The newest catalogue of effects that this build reads.
@@ -232,10 +231,10 @@ impl State {
     ) -> Vec<Option<PartitionId>> {
         let ids = queue.names.guess(names);
         let rows = || ids.iter().flatten().filter_map(|id| self.partitions.get(*id));
+        std::hint::black_box(rows().fold(0, |seen, row| seen | row.last_offset));
         std::hint::black_box(
-            rows().fold(0, |seen, row| seen | row.last_offset | i64::from(row.name_at)),
+            rows().fold(0, |seen, row| seen | row.name.bytes().next().unwrap_or(0)),
         );
-        std::hint::black_box(rows().fold(0, |seen, row| seen | queue.names.byte_at(row.name_at)));
         ids
     }
 
@@ -251,13 +250,12 @@ impl State {
     /// The caller must ask only about records of applied entries: a partition that is not made yet is not there either.
     /// The answer never goes back: numbers are not reused and marks only rise.
     pub fn reclaimable(&self, id: PartitionId) -> Option<Offset> {
-        self.partition(id).map(Partition::txns_start)
+        self.partition(id).map(Partition::hashes_start)
     }
 
     /// A partition's name.
-    pub fn partition_name(&self, partition: &Partition) -> &str {
-        self.queue_by_number(partition.queue)
-            .map_or("", |queue| queue.names.text(partition.name_at, partition.name_len))
+    pub fn partition_name<'a>(&'a self, partition: &'a Partition) -> &'a str {
+        &partition.name
     }
 
     /// Partitions in the tables, those of deleted queues included.
@@ -280,17 +278,20 @@ impl State {
 
     /// A group's cursor in one partition.
     pub fn cursor(&self, id: PartitionId, group: GroupNumber) -> Option<&Cursor> {
-        match self.partitions.get(id)?.cursor.as_ref() {
-            Some(first) if first.group == group => Some(first),
-            _ => self.cursors.get(&(id, group)),
-        }
+        let row = self.partitions.get(id)?;
+        row.cursor.as_ref().filter(|first| first.group == group).or_else(|| row.other_cursor(group))
+    }
+
+    /// A cursor that is stored as a row of its own.
+    pub(crate) fn other_cursor(&self, id: PartitionId, group: GroupNumber) -> Option<&Cursor> {
+        self.partitions.get(id)?.other_cursor(group)
     }
 
     /// The cursors that hold a lease, by partition and group.
     pub fn leased_cursors(&self) -> Vec<(PartitionId, GroupNumber)> {
-        let first = self.partitions().filter_map(|(id, row)| Some((id, row.cursor.as_ref()?)));
-        let others = self.cursors.iter().map(|((id, _), cursor)| (*id, cursor));
-        let leased = first.chain(others).filter(|(_, cursor)| cursor.lease().is_some());
+        let all =
+            self.partitions().flat_map(|(id, row)| row.cursors().map(move |cursor| (id, cursor)));
+        let leased = all.filter(|(_, cursor)| cursor.lease().is_some());
         let mut leased: Vec<_> = leased.map(|(id, cursor)| (id, cursor.group)).collect();
         leased.sort_unstable();
         leased
@@ -438,7 +439,7 @@ impl State {
             RowKey::Matches(block) => self.matches.get(&block).map(matches::row),
             RowKey::Uncommitted(id, first) => self.transactions.run_row(id, first),
             RowKey::Transaction(id) => self.transactions.row(id),
-            RowKey::Cursor(id, group) => self.cursors.get(&(id, group)).map(rows::cursor_row),
+            RowKey::Cursor(id, group) => self.other_cursor(id, group).map(rows::cursor_row),
             RowKey::Dead(id, letter) => {
                 let entry = self.letter_entry(id, letter)?;
                 assert!(
@@ -627,7 +628,7 @@ impl State {
         }
     }
 
-    /// Adds a partition to the tables; its name is stored in its queue.
+    /// Adds a partition to the tables under a name.
     pub(crate) fn put_partition(&mut self, id: PartitionId, row: Partition, name: &str) {
         if let Some(queue) = self.add_partition(id, row, name) {
             queue.names.index(id, name);
@@ -644,7 +645,7 @@ impl State {
         let number = row.queue;
         let cursor = row.cursor.as_ref().map(|cursor| cursor.group);
         let queue = self.queues.get_mut(number.0.get() as usize)?.as_deref_mut()?;
-        (row.name_at, row.name_len) = queue.names.store(name);
+        row.name = name.into();
         queue.retained_bytes += row.retained_bytes;
         queue.members.insert(id.0);
         self.partitions.insert(id, row);
@@ -665,8 +666,10 @@ impl State {
             group.cursor_count += 1;
         }
         self.index_cursor((queue, id), start, &cursor);
-        self.cursor_keys.insert((id, cursor.group));
-        self.cursors.insert((id, cursor.group), cursor);
+        self.partitions
+            .get_mut(id)
+            .ok_or_else(|| missing("partition", id.0))?
+            .put_other_cursor(cursor);
         Ok(())
     }
 

@@ -102,6 +102,15 @@ pub trait Checkpoint: Send {
         Ok(Merged::default())
     }
 
+    /// Replaces the image by a smaller copy of itself, if that frees enough, and returns the bytes freed. The copy may take
+    /// `room` bytes of the volume; `is_urgent` says that the volume is filling up. To be called now and then between writes.
+    ///
+    /// # Errors
+    /// As `write`.
+    fn compact(&mut self, _room: u64, _is_urgent: bool) -> Result<u64, StoreError> {
+        Ok(0)
+    }
+
     /// Frees the buffers that it keeps for later writes.
     fn release_memory(&mut self) {}
 

@@ -3,7 +3,7 @@
 //! ```text
 //! store/data.mdb   one table per keyspace
 //! store/lock.mdb   empty; locked while a process has the store open
-//! store/new/       a file in the making: removed at open
+//! store/new/       a new or compacted file in the making: removed at open
 //! ```
 //!
 //! The file is made aside, synced and renamed into place, so a `data.mdb` is never short or half made: one that
@@ -29,7 +29,7 @@ use queen_io::{Clock, Disk, DiskFile, OpenMode, RealDisk, SystemClock};
 use queen_state::{Keyspace, StoredRow};
 
 use crate::checkpoint::{Change, Checkpoint, IsSame, Loaded, MapBytes, Merged, OnRow, Written};
-use crate::directory::{MAKING, prepare};
+use crate::directory::{MAKING, prepare, remove_making};
 use crate::error::StoreError;
 use crate::image::{self, PAGE_LEN_MIN, ScrubPlace, page_len};
 use crate::lmdb::{Env, EnvOptions, LmdbError, Table, Txn};
@@ -39,6 +39,7 @@ use crate::table::TableName;
 use defer::{Deferred, Room, Tuning};
 use writer::Writer;
 
+mod compact;
 mod defer;
 mod read;
 mod writer;
@@ -161,10 +162,15 @@ impl LmdbStore {
 
     /// Makes the file aside and moves it into place. Two commits, so that both meta pages have a tree.
     fn make(&self) -> Result<(), StoreError> {
-        let disk = RealDisk;
+        drop(self.make_aside()?);
+        self.move_into_place()
+    }
+
+    /// An empty store in the directory `MAKING`.
+    fn make_aside(&self) -> Result<Env, StoreError> {
         let making = self.directory.join(MAKING);
         let fault = |operation| StoreError::fault(&making, operation);
-        disk.create_dir(&making).map_err(fault("create directory"))?;
+        RealDisk.create_dir(&making).map_err(fault("create directory"))?;
         let map_bytes = self.options.map_bytes;
         let options = EnvOptions { map_bytes, tables_max: TABLES_MAX };
         let failed = |error| lmdb_error(&making.join("data.mdb"), "make", None, error);
@@ -180,12 +186,15 @@ impl LmdbStore {
             put_sums(&mut txn, meta, &sums, &self.seals).map_err(failed)?;
             txn.commit().map_err(failed)?;
         }
-        drop(env);
+        Ok(env)
+    }
+
+    fn move_into_place(&self) -> Result<(), StoreError> {
+        let (disk, making) = (RealDisk, self.directory.join(MAKING));
         let moved = disk.rename(&making.join("data.mdb"), &self.file_path);
         moved.map_err(StoreError::fault(&self.file_path, "rename"))?;
         // The name must be durable before the first write is: a checkpoint that nobody finds is none.
-        disk.sync_dir(&self.directory).map_err(StoreError::fault(&self.directory, "sync"))?;
-        disk.remove_dir(&making).map_err(fault("remove"))
+        remove_making(&disk, &self.directory)
     }
 
     fn verify_file(&mut self, on_row: OnRow<'_>) -> Result<(u64, bool), StoreError> {
@@ -248,9 +257,7 @@ impl LmdbStore {
         let txn = writer.finish()?;
         let began_us = self.clock.monotonic_us();
         txn.commit().map_err(|error| lmdb_error(path, "commit", None, error))?;
-        if let Some(on_commit) = &mut self.on_commit {
-            on_commit(path).map_err(StoreError::fault(path, "commit"))?;
-        }
+        self.committed()?;
         self.format = FORMAT;
         let took_us = self.clock.monotonic_us() - began_us;
         self.dirty_pages_max = self.dirty_pages_max.max(dirty_pages);
@@ -258,6 +265,11 @@ impl LmdbStore {
             self.give_back_memory();
         }
         Ok((done, took_us))
+    }
+
+    fn committed(&mut self) -> Result<(), StoreError> {
+        let told = self.on_commit.as_mut().map_or(Ok(()), |tell| tell(&self.file_path));
+        told.map_err(StoreError::fault(&self.file_path, "commit"))
     }
 
     fn give_back_memory(&mut self) {
@@ -309,6 +321,14 @@ impl Checkpoint for LmdbStore {
         let mut copy = copy.map_err(StoreError::fault(to, "create"))?;
         std::io::copy(&mut from, &mut copy).map_err(StoreError::fault(to, "write"))?;
         Ok("data.mdb")
+    }
+
+    fn compact(&mut self, room: u64, is_urgent: bool) -> Result<u64, StoreError> {
+        if self.poisoned {
+            return Err(StoreError::Poisoned);
+        }
+        let result = self.compact_if_due(room, is_urgent);
+        self.settle(result)
     }
 
     fn release_memory(&mut self) {

@@ -32,6 +32,8 @@ pub struct Views {
     pub(crate) sampled: Sampled,
     pub(crate) recent: Recent,
     pub(crate) polls: Polls,
+    pub(crate) started: queen_record::ids::Micros,
+    pub(crate) last_lag: crate::lag_report::LastReport,
 }
 
 impl Views {
@@ -47,6 +49,8 @@ impl Views {
             state,
             reader,
             polls: Polls::new(clock.clone()),
+            started: clock.now(),
+            last_lag: crate::lag_report::LastReport::default(),
             clock,
             storage,
             sampled: Sampled::default(),

@@ -1,10 +1,13 @@
 //! The backlog of every queue and group of all tenants, for the metrics.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use queen_api::{CallError, LagReport, QueueLag};
-use queen_record::ids::Tenant;
+use queen_record::ids::{Micros, Tenant};
 use queen_state::{Queue, State};
 
 use super::oldest::seconds_since;
@@ -32,6 +35,53 @@ pub fn lag_report(views: &Arc<Views>) -> Result<LagReport, CallError> {
     report.exceeds_cursor_limit =
         views.sampled.lag_cursors_max.lock().is_some_and(|max| cursors > max);
     Ok(report)
+}
+
+/// The last report that was finished, so that a scrape has series while the next one takes long.
+#[derive(Default)]
+pub(crate) struct LastReport {
+    report: Mutex<Option<(Micros, LagReport)>>,
+    /// Held while a report is being made.
+    making: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// A new report if it is ready within `patience`, and otherwise the last one with the ages that it has by now. The new one is
+/// finished even if nobody waits for it.
+pub async fn recent_lag_report(
+    views: &Arc<Views>,
+    patience: Duration,
+) -> Result<LagReport, CallError> {
+    let mut new = pin!(async {
+        let (turn, views) = (views.last_lag.making.clone().lock_owned().await, views.clone());
+        let make = move || {
+            let (_turn, begun) = (turn, views.clock.now());
+            lag_report(&views)
+                .inspect(|report| *views.last_lag.report.lock() = Some((begun, report.clone())))
+        };
+        let made = tokio::task::spawn_blocking(queen_api::panic::inherit(make)).await;
+        made.map_err(|error| CallError::Internal(error.to_string()))?
+    });
+    let made = tokio::time::timeout(patience, &mut new).await.ok();
+    if let Some(Ok(report)) = made {
+        return Ok(report);
+    }
+    let last = views.last_lag.report.lock().clone();
+    match (last, made) {
+        (Some((begun, report)), _) => Ok(aged(report, seconds_since(begun, views.clock.now()))),
+        (None, Some(failure)) => failure,
+        (None, None) => new.await,
+    }
+}
+
+fn aged(mut report: LagReport, seconds: u64) -> LagReport {
+    report.age_seconds += seconds;
+    report.queues.iter_mut().filter(|it| it.pending > 0).for_each(|it| it.lag_seconds += seconds);
+    report
+        .groups
+        .iter_mut()
+        .filter(|(_, it)| it.lag > 0)
+        .for_each(|(_, it)| it.lag_seconds += seconds);
+    report
 }
 
 /// The queues of all tenants, except those of traces.

@@ -31,6 +31,17 @@ impl<A: Api> Scoped<'_, A> {
         Ok(self.api.pause(request, deadline).await?)
     }
 
+    /// Needs `manage` on the queue, or on all queues.
+    pub async fn resume_expiry(
+        self,
+        tenant: queen_record::ids::Tenant,
+        queue: Option<String>,
+        deadline: Duration,
+    ) -> Result<Vec<String>, Error> {
+        self.require(Manage, Resource::filtered(queue.as_deref(), None))?;
+        Ok(self.api.resume_expiry(tenant, queue, deadline).await?)
+    }
+
     /// Needs `manage` for the group on the partition.
     pub async fn unblock(self, request: Unblock, deadline: Duration) -> Result<Unblocked, Error> {
         self.require(Manage, of_cursor(&request.cursor))?;

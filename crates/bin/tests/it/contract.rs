@@ -26,6 +26,7 @@ mod retention;
 mod retries;
 mod search;
 mod settle;
+mod space;
 mod stream_claims;
 mod transactions;
 

@@ -45,7 +45,18 @@ impl Program {
 
     /// Stops a fresh node, and starts it with these settings.
     pub(crate) fn restarted(self, settings: &[(&str, &str)]) -> Self {
+        self.restarted_after(settings, |_| {})
+    }
+
+    /// The same, with a change of its data directory in between.
+    pub(crate) fn restarted_after(
+        self,
+        settings: &[(&str, &str)],
+        change: impl FnOnce(&Path),
+    ) -> Self {
+        let dir = self.data_dir();
         self.node.stop().unwrap();
+        change(&dir);
         Self::in_home(self.home, settings)
     }
 

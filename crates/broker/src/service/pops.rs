@@ -72,7 +72,23 @@ impl Broker {
             .await
     }
 
+    /// A new group adds a cursor to each partition, so it is refused like new data. Existing groups go on draining.
+    fn check_new_group(&self, pop: &PopRequest) -> Result<(), CallError> {
+        let Err(refusal) = self.shared.memory.check_growth() else { return Ok(()) };
+        let state = self.shared.state.read();
+        let has_group = |queue: &queen_state::Queue| queue.group(&pop.group).is_some();
+        let is_new = match &pop.target {
+            // The first cursor of a partition takes no further memory.
+            PopTarget::Queue(name) | PopTarget::Partition { queue: name, .. } => state
+                .queue(pop.tenant, name)
+                .is_some_and(|queue| !has_group(queue) && queue.groups().next().is_some()),
+            PopTarget::Labels { .. } => !state.queues(pop.tenant).any(has_group),
+        };
+        if is_new { Err(refusal) } else { Ok(()) }
+    }
+
     pub(super) async fn pop_guarded(&self, request: ConsumeRequest) -> Result<Consumed, CallError> {
+        self.check_new_group(&request.pop)?;
         let token = self.tokens.fetch_add(1, Ordering::Relaxed);
         let _poll = self.shared.views.poll(&request.pop);
         let (frames, waits, commits) =

@@ -422,7 +422,7 @@ impl Reads for Broker {
     }
 
     async fn lag_report(&self) -> Result<LagReport, CallError> {
-        self.read(|shared| views::lag_report(&shared.views)).await
+        views::recent_lag_report(&self.shared.views, std::time::Duration::from_millis(500)).await
     }
 
     async fn positions(

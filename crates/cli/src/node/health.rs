@@ -23,6 +23,9 @@ pub(crate) struct Health {
     /// Damage that it has met.
     #[serde(default)]
     pub(crate) damage: Option<String>,
+    /// The queues whose expiry is suspended after a restore.
+    #[serde(default, rename = "expirySuspended")]
+    pub(crate) expiry_suspended: u64,
     status: Option<String>,
     raft: Option<RaftHealth>,
 }

@@ -50,12 +50,13 @@ impl Upkeep {
         self.proposed_retention.extend(proposals);
     }
 
-    /// Judges what was proposed, as much as one plan may.
+    /// Judges what was proposed, as much as one plan may. While `is_held`, proposals are dropped; the next round repeats them.
     pub(crate) fn judge_retention(
         &mut self,
         cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
+        is_held: bool,
     ) -> RetentionDone {
         let mut done = RetentionDone::default();
         let terms = cx.limits.retention_terms();
@@ -70,7 +71,11 @@ impl Upkeep {
                 terms: &terms,
                 plan: cx.plans.current(),
             };
-            let judged = context.judge(draft, &proposal);
+            let judged = if is_held {
+                Judged::Dropped(Dropped::InFlight)
+            } else {
+                context.judge(draft, &proposal)
+            };
             if let (Judged::Moved { messages, cause: Some(cause), .. }, Proposal::Expire(expiry)) =
                 (judged, &proposal)
                 && let Some(row) = state.partition(expiry.partition)

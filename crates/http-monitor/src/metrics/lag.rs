@@ -7,15 +7,17 @@ use queen_api::{Api, Demand, GroupDemand, GroupSummary, LagReport, QueueLag};
 
 use super::queues::{One, SERIES_MAX, Series};
 
+/// Only the node's first report can take this long: after that, a slow one is replaced by the last.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A scrape does not wait longer for a busy node.
-const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
+const DEMAND_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) async fn add(series: &mut Series, api: &impl Api) {
     let report = tokio::time::timeout(REPORT_TIMEOUT, api.lag_report()).await;
     let mut is_complete = false;
     if let Ok(Ok(report)) = report {
         // It has its own timeout, so that a slow count does not cost the scrape its lag series.
-        if let Ok(Ok(demands)) = tokio::time::timeout(REPORT_TIMEOUT, api.demands()).await {
+        if let Ok(Ok(demands)) = tokio::time::timeout(DEMAND_TIMEOUT, api.demands()).await {
             demand(series, &demands);
         }
         queues(series, &report);

@@ -37,6 +37,15 @@ pub(super) fn add(series: &mut Series, api: &impl Api) {
         "Partitions that have stopped at a message that ran out of retries, for each group that has any",
         held.collect(),
     );
+    let suspended = api
+        .suspended_expiry()
+        .into_iter()
+        .map(|(tenant, queue)| (tenant, vec![("queue", queue)], 1));
+    series.gauge(
+        "queen_expiry_suspended",
+        "1 for each queue whose expiry by age is suspended after a restore",
+        suspended.collect(),
+    );
     query.limit = PAUSES_MAX;
     let mut pauses: BTreeMap<_, usize> = BTreeMap::new();
     for pause in api.pauses(&query) {

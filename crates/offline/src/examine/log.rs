@@ -100,7 +100,7 @@ impl Dump<'_> {
         let described = describe_record(at, record);
         let wrong = |error: &dyn std::fmt::Display| damage(path, at, &error.to_string());
         let Some(part) = record.entry_part() else {
-            if !self.args.frames {
+            if !self.args.frames || record.is_stripped() {
                 return self.print(&described, None);
             }
             let raw;

@@ -352,7 +352,7 @@ pub(super) fn judge(
     (now, letters_max): (Micros, usize),
 ) -> Judged {
     let (live, row) = (part.lease, view.row);
-    let known_from = row.txns_start();
+    let known_from = row.hashes_start();
     if let Some(presented) = call.lease
         && live.is_none_or(|lease| Some(lease.worker) != presented)
     {
@@ -395,7 +395,7 @@ pub(super) fn judge(
         // Nothing was ever delivered from here, and only the log knows where the group starts: it must not start earlier now.
         return Judged::Unchanged(vec![ItemResult::Unresolved; call.items.len()]);
     }
-    drop_removed(&mut decided.decision, &places, known_from);
+    drop_removed(&mut decided.decision, &places, row.txns_start());
     // Before more is read.
     if let Err(refusal) = check_letters(std::iter::once(facts), letters_max) {
         return Judged::Refused(refusal);
@@ -417,13 +417,13 @@ pub(super) fn judge(
 }
 
 /// Messages that may be reclaimed cannot be filed any more: they are done with.
-fn drop_removed(decision: &mut AckDecision, places: &[Place], known_from: Offset) {
-    if known_from == Offset(0) {
+fn drop_removed(decision: &mut AckDecision, places: &[Place], payloads_start: Offset) {
+    if payloads_start == Offset(0) {
         return;
     }
-    decision.dead.retain(|(offset, _)| *offset >= known_from);
+    decision.dead.retain(|(offset, _)| *offset >= payloads_start);
     for (verdict, place) in decision.items.iter_mut().zip(places) {
-        let removed = matches!(place, Place::InRange(offset) if *offset < known_from);
+        let removed = matches!(place, Place::InRange(offset) if *offset < payloads_start);
         if removed && *verdict == ItemVerdict::DeadLettered {
             *verdict = ItemVerdict::Done;
         }

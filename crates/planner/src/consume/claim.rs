@@ -129,10 +129,10 @@ impl Engine {
             return claims;
         }
         let start = self.start(state, overlay, group, request.pinned_start);
-        let (mut left, mut sorted, mut visited) = (request.messages_max, 0, 0);
+        let (mut left, mut visited) = (request.messages_max, 0);
         while left > 0
             && claims.len() < request.partitions_max as usize
-            && let Some(partition) = self.take_ready(state, group, &mut sorted)
+            && let Some(partition) = self.take_ready(state, group)
         {
             let (key, wanted) = ((partition, group), (start, left.min(per_partition)));
             let Some(claim) = self.reserve(state, overlay, key, request, wanted) else {

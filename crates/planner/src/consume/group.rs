@@ -22,6 +22,10 @@ pub(super) struct GroupState {
     pub(super) name: Arc<str>,
     /// Up to which number what arrived in the queue is in the list; `None` before it is filled from the state.
     pub(super) seen: Option<u64>,
+    /// The next partition of the walk that fills the list from the state, until that has ended.
+    pub(super) filling: Option<PartitionId>,
+    /// Partitions of the list that must reach their keys before a limited group is served again.
+    pub(super) unsorted: Option<usize>,
     /// Whether somebody waits for it.
     pub(super) waits: bool,
     /// Whether it was asked for since the last collection.
@@ -66,6 +70,8 @@ impl GroupState {
             queue,
             name,
             seen: None,
+            filling: None,
+            unsorted: None,
             waits: false,
             used: true,
             collected: false,
@@ -135,7 +141,7 @@ impl GroupState {
 
     /// Forgets the list: the next use fills it again.
     pub(super) fn unload(&mut self) {
-        (self.seen, self.is_cut_short) = (None, false);
+        (self.seen, self.filling, self.unsorted, self.is_cut_short) = (None, None, None, false);
         self.findings = super::Table::default();
         self.ready = VecDeque::new();
         self.queued = SparseBitmap::default();

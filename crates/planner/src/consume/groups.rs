@@ -13,6 +13,9 @@ use crate::names::{Name, Names};
 
 /// Groups on a queue whose places are compared each time one of them looks for work.
 const GROUPS_COMPARED_MAX: usize = 8;
+/// The work on ready lists that one plan may do, in visited partitions. It takes a few milliseconds.
+const PLAN_WORK: usize = 1 << 15;
+
 /// No partition has this number. It wakes a pop that takes any.
 pub(super) const ANY: PartitionId = PartitionId(0);
 
@@ -49,6 +52,8 @@ pub(super) struct Groups {
     index: Table<(Tenant, Arc<str>, Arc<str>), EngineGroup>,
     by_queue: Table<(Tenant, Arc<str>), QueueGroups>,
     woken: Vec<(EngineGroup, PartitionId)>,
+    /// The part of `PLAN_WORK` that this plan has done.
+    worked: usize,
 }
 
 impl Groups {
@@ -143,6 +148,16 @@ impl Groups {
         gone
     }
 
+    pub(super) fn begin_plan(&mut self) {
+        self.worked = 0;
+    }
+
+    /// Returns whether this plan may still do work of this cost.
+    pub(super) fn spend(&mut self, cost: usize) -> bool {
+        self.worked += cost;
+        self.worked <= PLAN_WORK
+    }
+
     pub(super) fn wake(&mut self, (partition, group): PartKey) {
         self.woken.push((group, partition));
     }
@@ -179,7 +194,7 @@ impl Groups {
     pub(super) fn begin_list(&mut self, group: EngineGroup) {
         let Some(state) = self.states.get_mut(group.0 as usize) else { return };
         let known = self.by_queue.entry((state.tenant, state.queue.clone())).or_default();
-        state.seen = Some(known.arrivals.see_all());
+        (state.seen, state.filling) = (Some(known.arrivals.see_all()), Some(PartitionId(0)));
     }
 
     /// Puts into a group's ready list what arrived since it looked last. What is not free comes back to the list when it is.

@@ -6,8 +6,8 @@ use queen_state::State;
 use super::groups::ANY;
 use super::{Engine, EngineGroup, KeyDelay, NextPop, PartKey, Throttle};
 
-/// Ready partitions that one claim moves to their keys. The order of service is exact unless more than this arrive at once.
-const SORTED_MAX: usize = 1 << 17;
+/// The cost of moving a ready partition to its key, in visited partitions.
+const SORT_COST: usize = 8;
 
 impl Engine {
     /// Whether a group has limits or delayed keys.
@@ -59,26 +59,36 @@ impl Engine {
         self.review_throttles();
     }
 
-    /// The next partition for a pop that takes any. `sorted` counts those that this claim has moved to their keys.
-    pub(super) fn take_ready(
-        &mut self,
-        state: &State,
-        group: EngineGroup,
-        sorted: &mut usize,
-    ) -> Option<PartitionId> {
+    /// The next partition for a pop that takes any.
+    pub(super) fn take_ready(&mut self, state: &State, group: EngineGroup) -> Option<PartitionId> {
+        let is_filling = self.groups.get(group).filling.is_some();
         if !self.is_limited(group) {
-            return self.groups.get_mut(group).take();
-        }
-        while *sorted < SORTED_MAX
-            && let Some(partition) = self.groups.get_mut(group).take()
-        {
-            *sorted += 1;
-            self.throttles.offer(state, (partition, group));
-            if *sorted == SORTED_MAX {
+            let next = self.groups.get_mut(group).take();
+            if next.is_none() && is_filling {
                 self.cut_short(group);
             }
+            return next;
         }
-        self.throttles.take(group)
+        let mut sorted = 0;
+        while self.groups.get(group).ready().len() > 0
+            && self.groups.spend(SORT_COST)
+            && let Some(partition) = self.groups.get_mut(group).take()
+        {
+            sorted += 1;
+            self.throttles.offer(state, (partition, group));
+        }
+        // The best key may be among those that are left, so the pop waits for them, but not for later arrivals.
+        let known = self.groups.get_mut(group);
+        let left = known.ready().len();
+        let awaited = known
+            .unsorted
+            .filter(|_| !is_filling)
+            .map_or(left, |count| count.saturating_sub(sorted).min(left));
+        known.unsorted = (awaited > 0).then_some(awaited);
+        if is_filling || left > 0 {
+            self.cut_short(group);
+        }
+        if is_filling || awaited > 0 { None } else { self.throttles.take(group) }
     }
 
     /// Returns the partition that [`Engine::take_ready`] has just given, so that the next pop gets it first.

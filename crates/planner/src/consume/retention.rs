@@ -70,14 +70,17 @@ impl Engine {
         }
     }
 
-    /// The first message that somebody holds under a live lease.
+    /// The first message that is under a live lease, or is being read for a pop.
     pub(crate) fn lowest_leased(
         &self,
         (queue, id): (&Queue, PartitionId),
         now: Micros,
     ) -> Option<Offset> {
         let parts = self.groups_of(queue).filter_map(|group| self.parts.get((id, group)));
-        parts.filter(|part| part.live_lease(now).is_some()).map(|part| part.lease_low).min()
+        let held = parts.filter_map(|part| {
+            part.live_lease(now).map(|_| part.lease_low).or(part.reserved.map(|_| part.wanted()))
+        });
+        held.min()
     }
 
     /// Whether a group that has its place in this partition only may come back to it.

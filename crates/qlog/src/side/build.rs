@@ -11,7 +11,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use queen_io::{Disk, DiskFile, OpenMode};
 use queen_record::header::HEADER_LEN;
-use queen_record::ids::{EntryIndex, Micros, Offset};
+use queen_record::ids::EntryIndex;
 use queen_record::qhsh::{self, QhshHead};
 use queen_record::qidx::{self, QIDX_RECORD_LEN, QidxRecord};
 use queen_record::record::{HASH_LEN, HEAD_LEN, Head, Kind, Record, decode};
@@ -19,9 +19,9 @@ use queen_record::side::{SIDE_HEADER_LEN, SideHeader};
 
 use super::seen::{Fingerprint, Seen, Singles, fingerprint};
 use super::window::{PIECE, WINDOW, Window};
-use super::{BLOCK_RECORDS, Blocks, Key, Ranges, SideIndex, index_record};
+use super::{BLOCK_RECORDS, Blocks, Key, Ranges, SideIndex};
 use crate::error::Fault;
-use crate::file::RamIndex;
+use crate::file::{RamIndex, Slot};
 use crate::names::{Ext, file_path, rewrite_path};
 use crate::scan::{CHUNK_MERGE, FileScan, Step, read_exact_at};
 use crate::writeback;
@@ -96,36 +96,6 @@ pub(crate) enum SidePlace {
     Waiting,
 }
 
-/// A [`QidxRecord`] without its end: 40 bytes.
-struct Place {
-    key: Key,
-    created: Micros,
-    at: u64,
-    count: u32,
-    len: u32,
-}
-
-const _: () = assert!(size_of::<Place>() == 40);
-
-impl Place {
-    fn new(record: &QidxRecord) -> Self {
-        let QidxRecord { at, count, len, created, .. } = *record;
-        Self { key: record.key(), created, at, count, len }
-    }
-
-    fn record(&self) -> QidxRecord {
-        QidxRecord {
-            partition: self.key.0,
-            base: self.key.1,
-            end: Offset(self.key.1.0.saturating_add(u64::from(self.count))),
-            created: self.created,
-            at: self.at,
-            count: self.count,
-            len: self.len,
-        }
-    }
-}
-
 /// What is damaged of a file whose index is in RAM: a record that does not verify ends where the next one is known to start.
 struct Holes<'a> {
     index: &'a RwLock<RamIndex>,
@@ -165,7 +135,7 @@ impl Holes<'_> {
 /// The message records by key.
 enum Order<'a> {
     Ram(&'a RwLock<RamIndex>),
-    List(&'a [Place]),
+    List(&'a [(Key, Slot)]),
 }
 
 impl Order<'_> {
@@ -183,7 +153,7 @@ impl Order<'_> {
             },
             Self::List(list) => list.chunks(BATCH).try_for_each(|places| {
                 batch.clear();
-                batch.extend(places.iter().map(Place::record));
+                batch.extend(places.iter().map(|(key, slot)| slot.record(*key)));
                 f(&batch)
             }),
         }
@@ -240,18 +210,18 @@ impl SealedFile<'_> {
             if batch.is_empty() {
                 break;
             }
-            places.extend(batch.iter().map(Place::new));
+            places.extend(batch.iter().map(|record| (record.key(), Slot::of(record))));
         }
-        places.sort_unstable_by_key(|place| place.at);
+        places.sort_unstable_by_key(|(_, slot)| slot.at);
         let (mut seen, mut holes) = (Seen::default(), Vec::new());
         let mut bytes = Vec::new();
-        for wanted in places.iter().map(Place::record) {
+        for wanted in places.iter().map(|(key, slot)| slot.record(*key)) {
             bytes.resize(wanted.len as usize, 0);
             let read = read_exact_at(&*self.file, &mut bytes, wanted.at);
             let found = read.map_err(|error| format!("cannot be read: {error}"));
             let found = found.and_then(|()| decode(&bytes).map_err(|error| error.to_string()));
             match found {
-                Ok(record) if index_record(wanted.at, &record) == Some(wanted) => {
+                Ok(record) if QidxRecord::of(wanted.at, &record) == Some(wanted) => {
                     let mut print = fingerprint(&wanted);
                     seen.place(&print);
                     print.update(record.hashes);
@@ -289,7 +259,7 @@ impl SealedFile<'_> {
                 for record in batch.iter().filter(|record| is_lost(holes, record.at)) {
                     let mut print = fingerprint(record);
                     seen.place(&print);
-                    (0..record.count).for_each(|_| print.update(&LOST_HASH));
+                    (0..record.hash_count()).for_each(|_| print.update(&LOST_HASH));
                     seen.hashes(&print, record);
                 }
                 Ok(())
@@ -311,12 +281,12 @@ impl SealedFile<'_> {
     }
 
     /// The places of the `seen` records, sorted; no two may be of the same offset.
-    fn list(&self, seen: &Seen) -> Result<Vec<Place>, BuildError> {
+    fn list(&self, seen: &Seen) -> Result<Vec<(Key, Slot)>, BuildError> {
         let mut list = Vec::with_capacity(seen.records);
-        self.scan(None, &mut |entry, _| list.push(Place::new(&entry)))?;
-        list.sort_unstable_by_key(|place| (place.key, place.at));
+        self.scan(None, &mut |entry, _| list.push((entry.key(), Slot::of(&entry))))?;
+        list.sort_unstable_by_key(|(key, slot)| (*key, slot.at));
         let twice = list.windows(2).find_map(|pair| match pair {
-            [a, b] if a.key == b.key => Some(b.at),
+            [a, b] if a.0 == b.0 => Some(b.1.at),
             _ => None,
         });
         match twice {
@@ -343,7 +313,7 @@ impl SealedFile<'_> {
                         return Err(flaw_at(at, format!("seq {seq} does not belong here")));
                     }
                     last = seq;
-                    if let Some(entry) = index_record(at, &record) {
+                    if let Some(entry) = QidxRecord::of(at, &record) {
                         f(entry, &record);
                     }
                     continue;
@@ -431,7 +401,7 @@ impl SealedFile<'_> {
         out.put(&hashes_head(record))?;
         let from = hashes_start(window, record.at, until).map_err(wrong)?;
         let mut at = from.unwrap_or(u64::MAX);
-        let end = at.saturating_add(HASH_LEN as u64 * u64::from(record.count));
+        let end = at.saturating_add(HASH_LEN as u64 * u64::from(record.hash_count()));
         while at < end {
             let len = (end - at).min(PIECE);
             let Some(bytes) = window.get(at, len, until.max(end)).map_err(wrong)? else { break };
@@ -445,8 +415,8 @@ impl SealedFile<'_> {
 }
 
 fn hashes_head(record: &QidxRecord) -> [u8; qhsh::QHSH_HEAD_LEN] {
-    let QidxRecord { partition, base, created, count, .. } = *record;
-    QhshHead { partition, base, created, count }.encode()
+    let QidxRecord { partition, base, created, .. } = *record;
+    QhshHead { partition, base, created, count: record.hash_count() }.encode()
 }
 
 /// Writes a record of one message, in one piece.
@@ -476,7 +446,7 @@ fn repeat_hash(
 ) -> Result<(), Fault> {
     out.blocks.begin(record.key());
     out.put(&hashes_head(record))?;
-    for _ in 0..record.count {
+    for _ in 0..record.hash_count() {
         print.update(hash);
         out.put(hash)?;
     }
@@ -499,7 +469,7 @@ fn hashes_start(window: &mut Window<'_>, at: u64, until: u64) -> io::Result<Opti
 
 /// Where a record's hashes end, unless it is part of a transaction.
 fn hashes_end(record: &QidxRecord) -> u64 {
-    record.at + HEAD_LEN as u64 + HASH_LEN as u64 * u64::from(record.count)
+    record.at + HEAD_LEN as u64 + HASH_LEN as u64 * u64::from(record.hash_count())
 }
 
 fn close(a: &QidxRecord, b: &QidxRecord) -> bool {

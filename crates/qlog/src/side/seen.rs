@@ -27,7 +27,7 @@ impl Seen {
     }
 
     pub(super) fn hashes(&mut self, print: &Fingerprint, record: &QidxRecord) {
-        self.hash_bytes += HASH_LEN as u64 * u64::from(record.count);
+        self.hash_bytes += HASH_LEN as u64 * u64::from(record.hash_count());
         self.hashes = self.hashes.wrapping_add(print.0);
     }
 }

@@ -11,7 +11,7 @@ use queen_record::qhsh::{self, QhshHead, QhshRecord};
 use queen_record::qidx::{self, QidxRecord};
 use queen_record::record::{Head, Kind, MessageRecord, Record, decode};
 
-use super::{BuildError, SealedFile, SideIndex, SidePlace, index_record};
+use super::{BuildError, SealedFile, SideIndex, SidePlace};
 use crate::file::RamIndex;
 
 const LOG: &str = "/r00000001.qlog";
@@ -64,7 +64,7 @@ fn fixture(messages: &[Vec<u8>]) -> Fixture {
     let mut records = Vec::new();
     for message in messages {
         let record = decode(message).unwrap();
-        let entry = index_record(bytes.len() as u64, &record).unwrap();
+        let entry = QidxRecord::of(bytes.len() as u64, &record).unwrap();
         records.push((entry, record.hashes.to_vec()));
         bytes.extend_from_slice(message);
     }

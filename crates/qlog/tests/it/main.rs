@@ -9,6 +9,7 @@ mod create;
 mod damage;
 mod entries;
 mod follow;
+mod many_files;
 mod model;
 mod reclaim;
 mod refuse;

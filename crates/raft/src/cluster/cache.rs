@@ -62,6 +62,16 @@ impl Cache {
         }
     }
 
+    /// Takes out the entries below `keep_from`, for the caller to drop without the lock.
+    pub(crate) fn release(&mut self, keep_from: u64) -> Vec<(LogEntry, usize)> {
+        let count = usize::try_from(keep_from.saturating_sub(self.first)).unwrap_or(usize::MAX);
+        let released: Vec<_> = self.entries.drain(..count.min(self.entries.len())).collect();
+        self.first += released.len() as u64;
+        self.bytes -= released.iter().map(|(_, bytes)| bytes).sum::<usize>();
+        self.entries.shrink_to(4 * self.entries.len().max(1024));
+        released
+    }
+
     /// Forgets everything from `end` on.
     pub(crate) fn truncate(&mut self, end: u64) {
         while self.end() > end {
@@ -116,4 +126,26 @@ pub(crate) fn planned_size(entry: &Entry) -> usize {
         .map(effect)
         .chain(outcomes.map(|outcome| outcome.body.len()))
         .sum::<usize>()
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::entry::RaftEntry;
+
+    use super::super::types::log_id;
+    use super::*;
+
+    #[test]
+    fn released_entries_leave_although_there_is_room() {
+        let mut cache = Cache::new(0, usize::MAX);
+        (0..10).for_each(|index| cache.push(LogEntry::new(log_id(1, index), Payload::Blank)));
+        assert_eq!(
+            (cache.release(7).len(), cache.first(), cache.range(7, 10, usize::MAX).len()),
+            (7, 7, 3)
+        );
+        assert_eq!(
+            (cache.release(99).len(), cache.first(), cache.end(), cache.bytes),
+            (3, 10, 10, 0)
+        );
+    }
 }

@@ -4,9 +4,11 @@
 //! - U2: the leader computes the *floor*, the last entry that no member needs (`policy.rs`), and sends it to its followers.
 //!   They purge no further, so the next leader can still serve a lagging member. The exception is a follower whose own disk
 //!   has reached the hold limit, unless the hold is short and small (`grace.rs`).
-//! - U3: below the floor each node keeps a tail, bounded in entries, in bytes and by its own free space.
+//! - U3: below the floor each node keeps a tail, bounded in entries, in bytes, in age and by its own free space.
 //! - U4: every node records since when a member is absent (`absences.rs`), so a restart or a new leader continues the hold.
 //! - U5: each node also keeps what the standbys that report to it still need (`remote/holds.rs`).
+//!
+//! The cache in memory keeps no tail: it has only what a member or a standby still needs.
 //!
 //! Only U1 matters for safety. A member that needs a purged entry receives a snapshot.
 
@@ -36,6 +38,8 @@ pub use policy::LogRetention;
 use policy::{Conditions, Follower, Tail};
 
 const EVERY: Duration = Duration::from_millis(500);
+/// The tail keeps files from reclaim, so on a quiet cluster it ends after one to two of these periods.
+const TAIL_AGE: Duration = Duration::from_hours(1);
 
 /// The purge task. Positions are counts of entries, as in `EntryIndex`: 0 is none.
 pub(crate) struct Purge {
@@ -50,6 +54,8 @@ pub(crate) struct Purge {
     absences: Absences,
     holds: Arc<Holds>,
     grace: Grace,
+    /// When the current period of `TAIL_AGE` began, and the floors at the start of the previous and the current one.
+    aging: (Instant, u64, u64),
     /// The other members by term and id, while this node leads.
     followers: BTreeMap<(u64, u64), Follower>,
 }
@@ -74,6 +80,7 @@ impl Purge {
             absences: Absences::load(files, now_ms),
             holds,
             grace: Grace::default(),
+            aging: (Instant::now(), 0, 0),
             followers: BTreeMap::new(),
         }
     }
@@ -124,8 +131,17 @@ impl Purge {
         };
         let floor = self.update_floor(&view, &conditions);
         let is_short = used_percent >= limits.keep_percent.min(limits.hold_percent);
-        let tail = Tail { entries: if is_short { 0 } else { self.keep }, byte_floor: byte_floor.0 };
+        if conditions.now - self.aging.0 >= TAIL_AGE {
+            self.aging = (conditions.now, self.aging.2, floor);
+        }
+        let tail = Tail {
+            entries: if is_short { 0 } else { self.keep },
+            byte_floor: byte_floor.0.max(self.aging.1),
+        };
         let held = self.holds.floor(used_percent).await;
+        let unneeded = floor.min(held).max(conditions.purged).min(self.store.flushed.borrow().0);
+        let released = self.store.cache.lock().release(unneeded);
+        drop(released);
         self.purge(tail, (floor, held), conditions.purged).await?;
         self.absences.save().await;
         Ok(())

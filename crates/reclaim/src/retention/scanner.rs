@@ -44,7 +44,7 @@ pub struct Scanner {
     again: BTreeSet<(Micros, PartitionId)>,
     /// The partitions of `again`: each is in it once.
     is_again: HashSet<PartitionId, FixedState>,
-    /// When the append at the `txns_start` of a partition was made, while it is too young to leave.
+    /// When the append at the `hashes_start` of a partition was made, while it is too young to leave.
     known: HashMap<PartitionId, (Offset, Micros), FixedState>,
 }
 
@@ -142,9 +142,16 @@ impl Scanner {
         // Neighbours are mostly of one queue.
         let cutoffs = match cutoffs {
             Some((of, cutoffs)) if *of == row.queue => *cutoffs,
-            _ => cutoffs.insert((row.queue, Cutoffs::of(&queue.options, now, terms))).1,
+            _ => {
+                cutoffs
+                    .insert((
+                        row.queue,
+                        Cutoffs::of(&queue.options, now, terms).unless_suspended(state, queue),
+                    ))
+                    .1
+            }
         };
-        let known = self.known.get(&id).filter(|(at, _)| *at == row.txns_start());
+        let known = self.known.get(&id).filter(|(at, _)| *at == row.hashes_start());
         let row_made = known.map(|(_, made)| *made);
         visit(state, (queue, id, row), (&cutoffs, terms, now), row_made)
     }
@@ -174,7 +181,7 @@ impl Scanner {
         let boundaries = boundaries(qlog, log, look, &appends, &steps)?;
         let furthest = boundaries.last().map_or(look.log_start, |boundary| boundary.at);
         let is_full = steps.contains(&max);
-        let (rows, rows_full) = if look.rows || look.txns_start == look.log_start {
+        let (rows, rows_full) = if look.rows || look.hashes_start == look.log_start {
             self.rows(qlog, log, look, (furthest, &appends))?
         } else {
             (None, false)
@@ -182,7 +189,7 @@ impl Scanner {
         if (is_full || rows_full) && self.is_again.insert(look.id) {
             self.again.insert((Micros(now.0 + AGAIN_US), look.id));
         }
-        if boundaries.is_empty() && rows.is_none() {
+        if boundaries.is_empty() && rows.is_none() && !look.payloads {
             return Ok(None);
         }
         let (partition, from) = (look.id, look.log_start);
@@ -199,10 +206,10 @@ impl Scanner {
     ) -> Result<(Option<(Offset, Micros)>, bool), ReadError> {
         let (max, cutoff) = (self.options.appends_max.max(1), look.cutoffs.rows);
         let asked;
-        let appends = if look.txns_start == look.log_start {
+        let appends = if look.hashes_start == look.log_start {
             appends
         } else {
-            asked = qlog.appends(log, look.id, look.txns_start, cutoff, max)?;
+            asked = qlog.appends(log, look.id, look.hashes_start, cutoff, max)?;
             &asked
         };
         let leaves = |place: &&Place| place.created < cutoff && place.end <= furthest;
@@ -211,7 +218,7 @@ impl Scanner {
             if self.known.len() >= KNOWN_MAX {
                 self.known.clear();
             }
-            let at = if count == 0 { look.txns_start } else { next.base };
+            let at = if count == 0 { look.hashes_start } else { next.base };
             self.known.insert(look.id, (at, next.created));
         } else {
             self.known.remove(&look.id);

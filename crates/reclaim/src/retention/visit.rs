@@ -1,5 +1,6 @@
 //! What the state alone says about a partition: whether anything of it may be due.
 
+use queen_model::Feature;
 use queen_planner::overlay::Overlay;
 use queen_planner::retention::{Cutoffs, Holds, RetentionTerms, holds, is_disused};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId};
@@ -20,7 +21,7 @@ pub struct Look {
     pub(super) id: PartitionId,
     pub(super) route: QueueId,
     pub(super) log_start: Offset,
-    pub(super) txns_start: Offset,
+    pub(super) hashes_start: Offset,
     pub(super) next: Offset,
     pub(super) cutoffs: Cutoffs,
     /// What the groups have yet to do; only where completed messages may go.
@@ -29,16 +30,18 @@ pub struct Look {
     pub(super) messages: bool,
     /// Whether hashes of messages that are gone may be due.
     pub(super) rows: bool,
+    /// Whether payloads of removed messages are still kept, as they are for a lease.
+    pub(super) payloads: bool,
 }
 
-/// Judges one partition by its row. `row_made` is when the append at its `txns_start` was made, if that is known.
+/// Judges one partition by its row. `row_made` is when the append at its `hashes_start` was made, if that is known.
 pub(super) fn visit(
     state: &State,
     (queue, id, row): (&Queue, PartitionId, &Partition),
     (cutoffs, terms, now): (&Cutoffs, &RetentionTerms, Micros),
     row_made: Option<Micros>,
 ) -> Option<Visit> {
-    let (log_start, txns_start, next) = (row.log_start(), row.txns_start(), row.next_offset());
+    let (log_start, hashes_start, next) = (row.log_start(), row.hashes_start(), row.next_offset());
     let oldest = oldest_at_least(row);
     let may_go =
         |cutoff: Option<Micros>| log_start < next && cutoff.is_some_and(|cutoff| oldest < cutoff);
@@ -46,20 +49,22 @@ pub(super) fn visit(
         .then(|| holds(state, &Overlay::default(), None, (queue, id)))
         .filter(|holds| holds.release(Offset(log_start.0 + 1), oldest));
     let messages = may_go(cutoffs.any) || holds.is_some();
-    let rows = txns_start < log_start && row_made.is_none_or(|made| made < cutoffs.rows);
-    if messages || rows {
+    let rows = hashes_start < log_start && row_made.is_none_or(|made| made < cutoffs.rows);
+    let payloads = row.txns_start() < log_start && state.features().has(Feature::StrippedRecords);
+    if messages || rows || payloads {
         let route = queue.route;
         let cutoffs = *cutoffs;
         return Some(Visit::Look(Look {
             id,
             route,
             log_start,
-            txns_start,
+            hashes_start,
             next,
             cutoffs,
             holds,
             messages,
             rows,
+            payloads,
         }));
     }
     let cutoff = terms.cleanup_before(now)?;

@@ -64,6 +64,8 @@ struct Part {
 pub(super) struct Model {
     pub(super) pushed: u64,
     parts: BTreeMap<PartitionId, Part>,
+    /// Expired messages whose payload may still be on disk, each with the time at which it expired.
+    expired: Vec<(i64, &'static str, PartitionId, u64)>,
 }
 
 impl Model {
@@ -103,10 +105,35 @@ impl Model {
 
     /// Forgets what must take no room any more.
     pub(super) fn forget(&mut self, now: i64) {
-        for part in self.parts.values_mut() {
-            part.messages.retain(|made| made.reclaimed_from().is_none_or(|from| now < from));
+        for (id, part) in &mut self.parts {
+            let gone = part
+                .messages
+                .extract_if(.., |made| made.reclaimed_from().is_some_and(|from| now >= from));
+            // A record that is partly consumed stays whole, so only expiry by age has an exact time.
+            let aged = gone.filter(|made| matches!(made.life, Life::Age(_)));
+            self.expired.extend(
+                aged.filter_map(|made| {
+                    Some((made.readable_until()?, part.queue, *id, made.offset))
+                }),
+            );
         }
-        self.parts.retain(|_, part| !part.messages.is_empty() || part.done.len() > 1);
+        self.parts.retain(|_, part| !part.messages.is_empty());
+    }
+
+    /// The payloads that are on disk a day after their expiry.
+    ///
+    /// # Errors
+    /// A read that failed.
+    pub(super) fn check_erasure(&mut self, node: &Aging) -> Result<Vec<String>, String> {
+        let mut wrong = Vec::new();
+        for (_, queue, id, offset) in
+            self.expired.extract_if(.., |(at, ..)| node.now() - *at >= 24 * STEP_US)
+        {
+            if node.has_payload(queue, id, offset)? {
+                wrong.push(format!("{queue} {id}/{offset} is on disk a day after its expiry"));
+            }
+        }
+        Ok(wrong)
     }
 
     pub(super) fn live_messages(&self) -> u64 {

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use queen_broker::api::{PopRequest, QueueChange};
+use queen_broker::api::{PauseChange, PopRequest, QueueChange};
 use queen_broker::cycle::{Command, CycleLimits, DeleteQueueCommand, PushCommand, Reply};
 use queen_broker::machine::Machine;
 use queen_broker::prepare::Prepared;
 use queen_broker::recover::{self, Kind};
 use queen_broker::retention::{Scanner, ScannerOptions};
 use queen_io::{Disk, ManualClock, RealDisk};
-use queen_model::OptionChanges;
+use queen_model::{OptionChanges, PauseScope};
 use queen_planner::push::PushVerdict;
 use queen_qlog::{Qlog, ReadLimit, Stats};
 use queen_raft::LocalReplicator;
@@ -20,7 +20,7 @@ use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_record::layout::Shards;
 use queen_state::State;
-use queen_store::{LmdbOptions, LmdbStore};
+use queen_store::{Checkpoint, LmdbOptions, LmdbStore};
 use tokio::sync::oneshot::channel;
 
 use super::model::Model;
@@ -148,6 +148,32 @@ impl Aging {
 
     pub(super) fn log_stats(&self) -> Stats {
         self.qlog().stats()
+    }
+
+    pub(super) fn filter_bytes(&self) -> u64 {
+        self.machine.cycle().filter_bytes() as u64
+    }
+
+    pub(super) fn has_payload(
+        &self,
+        queue: &str,
+        id: PartitionId,
+        offset: u64,
+    ) -> Result<bool, String> {
+        let log = self.qlog().log_of(queue_id(Tenant::DEFAULT, queue), Some(id));
+        let record = self.qlog().record_at(log, id, Offset(offset)).map_err(text)?;
+        Ok(record.is_some_and(|record| queen_record::stripped::ids(&record.payload).is_none()))
+    }
+
+    pub(super) fn pause(
+        &mut self,
+        queue: &str,
+        partition: &str,
+        is_paused: bool,
+    ) -> Result<(), String> {
+        let scope = PauseScope::new(None, Some(partition.to_owned()));
+        let change = PauseChange::new(Tenant::DEFAULT, queue.to_owned(), scope, is_paused);
+        self.ask(|reply| Command::Pause(change, reply)).map(drop)
     }
 
     pub(super) fn reclaimed(&self) -> [u64; 4] {
@@ -289,6 +315,7 @@ impl Aging {
         let qlog = self.machine.reader().qlog();
         let cutting = Cutting::begin(&mut self.machine.state().write(), qlog);
         cutting.write(&mut self.machine.state().write(), &mut self.store, qlog)?;
+        while self.store.merge().map_err(text)?.more {}
         Ok(())
     }
 

@@ -4,14 +4,14 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use queen_sim::age::{AgeOptions, AgeReport, run, scratch};
+use queen_sim::age::{AgeOptions, AgeReport, run_with_costs, scratch};
 
 /// Simulate months of steady traffic, and check disk usage, memory and content
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask age")]
 struct Options {
     /// Simulated days
-    #[arg(long, default_value_t = 90)]
+    #[arg(long, default_value_t = 180)]
     days: u32,
     /// Seed of the workload
     #[arg(long, default_value_t = 1)]
@@ -25,12 +25,20 @@ fn age(options: &Options) -> Result<bool, String> {
         let dir = scratch().map_err(|error| error.to_string())?;
         let dir_path = dir.path().to_owned();
         let one = AgeOptions { dir: dir_path, days: options.days, seed: options.seed, shards };
-        let report = run(&one, &mut |day| {
+        let (report, periods) = run_with_costs(&one, &mut |day| {
             if day % 10 == 0 {
                 println!("{name}: day {day}");
             }
         })?;
         print(name, options.days, &report);
+        for (period, costs) in (1..).zip(periods) {
+            let (read, written) = (costs.read_per_message, costs.written_per_message);
+            println!(
+                "  days to {:<3}      {read} bytes read and {written} written per message, {} files",
+                period * 10,
+                costs.files
+            );
+        }
         is_good &= report.violations.is_empty();
     }
     Ok(is_good)

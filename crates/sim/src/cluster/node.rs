@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use queen_broker::cipher::Vault;
-use queen_broker::cycle::{Command, Cycle, CycleLimits, hash_window_s};
+use queen_broker::cycle::{Command, Cycle, CycleLimits};
 use queen_broker::lookup::Reader;
 use queen_broker::machine::{Machine, Round};
 use queen_broker::prepare::ClockIds;
@@ -21,6 +21,7 @@ use queen_broker::recover::{self, Kind};
 use queen_broker::standby::{ClusterRole, Mirror, Standby};
 use queen_broker::{LeaderClock, StateOwners};
 use queen_io::{Clock, Disk};
+use queen_planner::filter::DuplicateFilter;
 use queen_qlog::Qlog;
 use queen_raft::{
     Cluster, ClusterOptions, ClusterParts, Member, Skips, Tasks, WINDOW_ENTRIES_MAX, load_staged,
@@ -302,9 +303,14 @@ pub(crate) async fn start(
     let last_time = opened.state.last_time();
     clock.begin_after(last_time);
     let limits = CycleLimits::default();
-    let window_s = hash_window_s(&opened.state, limits.hash_window_min_s);
-    let since = clock.now().plus_seconds(-window_s);
-    let filter = recover::warm_filter(&opened.qlog, since).map_err(|error| told(&error))?;
+    let found = (&opened.state, &opened.qlog);
+    let filter = recover::fill_filter(
+        DuplicateFilter::default(),
+        found,
+        limits.hash_window_min_s,
+        clock.now(),
+    );
+    let filter = filter.map_err(|error| told(&error))?;
     let cycle = Cycle::new(&opened.state, filter, limits);
     let (applied, term) = (opened.state.applied(), opened.state.term());
     watchers.trace.note(format_args!(

@@ -48,6 +48,7 @@ fn check_paths(node: &SimNode) -> Result<(), String> {
             ("wrote a checkpoint to the delta in several transactions", &node.taken.split_writes),
             ("wrote a checkpoint during a merge", &node.taken.writes_in_merges),
             ("finished a merge", &node.taken.finished_merges),
+            ("compacted the store", &node.taken.compactions),
         ];
         paths.extend(of_store.map(|(path, count)| (path, count.load(Ordering::Relaxed))));
     }

@@ -160,6 +160,24 @@ impl Txn<'_> {
         Ok(Table { handle })
     }
 
+    /// The rows and the pages of a table.
+    pub(crate) fn size(&self, table: Table) -> Result<(u64, u64), LmdbError> {
+        let mut stat = ffi::MDB_stat {
+            ms_psize: 0,
+            ms_depth: 0,
+            ms_branch_pages: 0,
+            ms_leaf_pages: 0,
+            ms_overflow_pages: 0,
+            ms_entries: 0,
+        };
+        // SAFETY: the transaction is open, LMDB checks the table, and `stat` receives the result.
+        check(unsafe { ffi::mdb_stat(self.raw.as_ptr(), table.handle, &raw mut stat) })?;
+        Ok((
+            stat.ms_entries as u64,
+            (stat.ms_branch_pages + stat.ms_leaf_pages + stat.ms_overflow_pages) as u64,
+        ))
+    }
+
     /// The stored bytes of a row; they end with the next change.
     pub(crate) fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, LmdbError> {
         let mut key = value_of(key);

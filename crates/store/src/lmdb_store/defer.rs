@@ -13,6 +13,7 @@
 //! A row that changes costs its own bytes in the delta, and a share of a page in a merge in which many rows share each
 //! page. Written into the tables at once, it costs a page.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use queen_io::Clock;
@@ -47,6 +48,8 @@ pub(super) struct Tuning {
     pub(super) merge_bytes: (u64, u64),
     /// Or after so many writes.
     pub(super) merge_writes: u64,
+    /// The least free space in the file that is worth a compaction: while the volume is filling up, and otherwise.
+    pub(super) compact_bytes: (u64, u64),
     /// The map is never grown.
     pub(super) is_map_fixed: bool,
 }
@@ -61,6 +64,7 @@ impl Default for Tuning {
             pages_at_once: 64,
             merge_bytes: (8 << 20, 256 << 20),
             merge_writes: 300,
+            compact_bytes: (4 << 20, 64 << 20),
             is_map_fixed: false,
         }
     }
@@ -107,13 +111,24 @@ pub(super) struct Deferred {
     keys: KeySet,
     merging: KeySet,
     merge: Option<Merge>,
+    /// The deletions among `keys`, by keyspace; `None` if the batches were found at a start.
+    deletions: Option<BTreeMap<Keyspace, u64>>,
 }
 
 impl Default for Deferred {
     fn default() -> Self {
         let (keys, merging) = (KeySet::default(), KeySet::default());
         let pending = Pending::NONE;
-        Self { pending, bytes: 0, batches_end: 1, writes: 0, keys, merging, merge: None }
+        Self {
+            pending,
+            bytes: 0,
+            batches_end: 1,
+            writes: 0,
+            keys,
+            merging,
+            merge: None,
+            deletions: Some(BTreeMap::new()),
+        }
     }
 }
 
@@ -124,6 +139,22 @@ impl Deferred {
         self.pending = found.pending;
         self.bytes = found.delta_bytes;
         self.batches_end = found.batches_end;
+        self.deletions = self.is_empty().then(BTreeMap::new);
+    }
+
+    /// The rows of a table that the next merge may delete.
+    pub(super) fn deletions(&self, keyspace: Keyspace) -> u64 {
+        self.deletions
+            .as_ref()
+            .map_or(u64::MAX, |counts| counts.get(&keyspace).copied().unwrap_or(0))
+    }
+
+    pub(super) fn is_merging(&self) -> bool {
+        self.merge.is_some()
+    }
+
+    pub(super) fn make_merge_due(&mut self) {
+        self.writes = u64::MAX;
     }
 
     /// Whether the table may have an older value of this row.
@@ -251,6 +282,10 @@ impl LmdbStore {
             }
             for batch in &slice {
                 batch.rows().for_each(|row| self.deferred.keys.insert(batch.keyspace, row.key));
+                if let Some(counts) = &mut self.deferred.deletions {
+                    *counts.entry(batch.keyspace).or_default() +=
+                        batch.rows().filter(|row| row.stored.is_none()).count() as u64;
+                }
             }
             let mut batches: Vec<Vec<u8>> = slice.into_iter().map(|batch| batch.bytes).collect();
             let mut number = next;
@@ -272,7 +307,7 @@ impl LmdbStore {
             commit_us += self.write_slice(number, batches)?;
             self.deferred.batches_end = self.deferred.batches_end.max(next);
         }
-        self.deferred.writes += 1;
+        self.deferred.writes = self.deferred.writes.saturating_add(1);
         let mut written = source.written;
         written.commit_us = commit_us;
         written.put_us = self.clock.monotonic_us() - began_us - commit_us;
@@ -371,7 +406,7 @@ impl LmdbStore {
             let batches = batches.collect::<Result<Vec<&[u8]>, StoreError>>()?;
             order(&batches).ok_or_else(|| unsealed(&path, TableName::Delta, &[]))
         })?;
-        self.deferred.writes = 0;
+        (self.deferred.writes, self.deferred.deletions) = (0, Some(BTreeMap::new()));
         self.deferred.merging = std::mem::take(&mut self.deferred.keys);
         tracing::debug!(
             rows = order.len(),
@@ -427,6 +462,7 @@ impl Tuning {
         pages_at_once: 0,
         merge_bytes: (30_000, 30_000),
         merge_writes: 2,
+        compact_bytes: (0, 0),
         is_map_fixed: false,
     };
 

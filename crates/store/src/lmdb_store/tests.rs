@@ -76,7 +76,7 @@ impl Eager {
             pages_at_once: 0,
             merge_bytes: (30_000, 30_000),
             merge_writes: 5,
-            is_map_fixed: false,
+            ..Tuning::default()
         };
         Self(store)
     }

@@ -90,6 +90,13 @@ impl<'w> Writer<'w> {
             .ok_or_else(|| unsealed(self.path, keyspace.into(), key))
     }
 
+    /// The rows and the pages of a table.
+    pub(super) fn size(&self, name: TableName) -> Result<(u64, u64), StoreError> {
+        self.txn
+            .size(self.table(name)?)
+            .map_err(|error| lmdb_error(self.path, "measure", Some((name, &[])), error))
+    }
+
     /// Says which batches count from this transaction on.
     pub(super) fn put_pending(&mut self, pending: Pending) -> Result<(), StoreError> {
         self.put_own(PENDING_KEY, pending.encode())

@@ -164,6 +164,7 @@ pub(super) enum Next {
 pub(super) struct Model {
     pub(super) now: i64,
     pub(super) version: u32,
+    pub(super) is_expiry_suspended: bool,
     pub(super) options: StoredOptions,
     pub(super) partitions: [Partition; 3],
     pub(super) groups: [Group; GROUPS.len()],

@@ -9,6 +9,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use queen_broker::api::{CallError, NewMessage, Pushes};
 use queen_broker::cipher::{EncryptionKey, Vault, VaultCounters};
 use queen_broker::cleanup::{Cleaner, Source, Task, key_of};
+use queen_broker::cycle::KvCommand;
 use queen_broker::cycle::{Command, Cycle, CycleLimits, Reply};
 use queen_broker::lookup::Reader;
 use queen_broker::machine::Machine;
@@ -18,6 +19,7 @@ use queen_broker::retention::{Scanner, ScannerOptions};
 use queen_broker::{LeaderClock, PageLimits};
 use queen_io::{Disk, ManualClock, SimDisk};
 use queen_model::KINDS_VERSION;
+use queen_planner::kv::{KvAction, KvOp};
 use queen_qlog::{Damage, Fault};
 use queen_raft::{LocalReplicator, Proposal, Replicator, Skips, Step};
 use queen_record::ids::{EntryIndex, Micros, Tenant};
@@ -98,10 +100,10 @@ fn limits() -> CycleLimits {
 
 impl Node {
     pub(super) fn new(version: u32, has_key: bool, now: i64) -> Self {
-        Self::open(new_disk(), version, has_key, now)
+        Self::open(new_disk(), version, has_key, now, false)
     }
 
-    fn open(disk: SimDisk, version: u32, has_key: bool, now: i64) -> Self {
+    fn open(disk: SimDisk, version: u32, has_key: bool, now: i64, is_restored: bool) -> Self {
         let (shared, dir): (Arc<dyn Disk>, _) = (Arc::new(disk.clone()), Path::new(DATA));
         let mut store = DiskStore::open(shared.clone(), &dir.join("store")).unwrap();
         let qlog = queen_qlog::Options {
@@ -114,7 +116,11 @@ impl Node {
         let how = (Kind::Local, version.min(KINDS_VERSION), &Skips::default());
         let opened = recover::open_as(&shared, dir, &qlog, &mut store, how).unwrap();
         let filter = recover::warm_filter(&opened.qlog, Micros(0)).unwrap();
-        let cycle = Cycle::new(&opened.state, filter, limits());
+        let mut cycle = Cycle::new(&opened.state, filter, limits());
+        if is_restored {
+            cycle.skip_key_versions();
+            cycle.suspend_overdue_expiry(Micros(now), 0);
+        }
         let key = has_key.then(|| EncryptionKey::parse(&"5a".repeat(32)).unwrap());
         let (sealed, failed) = (Counter::noop(), Counter::noop());
         let vault =
@@ -146,14 +152,19 @@ impl Node {
         }
     }
 
-    pub(super) fn restart(&mut self, version: u32, checkpoints: bool) -> Result<(), String> {
+    pub(super) fn restart(
+        &mut self,
+        version: u32,
+        checkpoints: bool,
+        is_restored: bool,
+    ) -> Result<(), String> {
         let (state, qlog) = (self.machine.state(), self.machine.reader().qlog());
         if checkpoints {
             let cutting = Cutting::begin(&mut state.write(), qlog);
             cutting.write(&mut state.write(), &mut self.store, qlog)?;
         }
         let (digest, has_key) = (self.state().digest(), self.machine.reader().vault().has_key());
-        *self = Self::open(self.disk.clone(), version, has_key, self.now);
+        *self = Self::open(self.disk.clone(), version, has_key, self.now, is_restored);
         check!(self.state().digest() == digest, "the state differs after a restart");
         self.send(Command::Progress);
         self.settle()
@@ -247,6 +258,46 @@ impl Node {
         let proposals = visits.iter().filter_map(look).collect();
         self.send(Command::Retention(proposals));
         self.settle()
+    }
+
+    /// Frees every byte that may go, so that a later read of a payload that went too early fails.
+    pub(super) fn reclaim(&mut self) -> Result<(), String> {
+        let (state, qlog) = (self.machine.state(), self.machine.reader().qlog());
+        let options = queen_reclaim::Options {
+            dead_pct_min: Some(0),
+            seal_age_us: 0,
+            ..queen_reclaim::Options::new(4096)
+        };
+        let view = Box::new(queen_reclaim::StateView::new(state.clone(), qlog.layout()));
+        let mut reclaimer =
+            queen_reclaim::Reclaimer::new(qlog.clone(), view, self.clock.clone(), options);
+        // The passes seal, plan and carry out.
+        for _ in 0..3 {
+            let pass = reclaimer.pass(self.now()).map_err(|fault| fault.to_string())?;
+            check!(pass.damage.is_none(), "reclaim met {:?}", pass.damage);
+            while qlog.background().map_err(|fault| fault.to_string())? {}
+            let cutting = Cutting::begin(&mut state.write(), qlog);
+            cutting.write(&mut state.write(), &mut self.store, qlog)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn resume_expiry(&mut self) -> Result<(), String> {
+        let delete = |queue: &queen_state::Queue| KvOp {
+            namespace: queen_state::SUSPENDED_EXPIRY_NAMESPACE.to_owned(),
+            action: KvAction::Delete { key: queue.suspension_key(), expect: None },
+            is_required: false,
+        };
+        let ops: Vec<_> = self.state().suspended_queues().map(delete).collect();
+        self.ask(|reply| {
+            Command::Kv(KvCommand {
+                tenant: queen_model::INTERNAL_TENANT,
+                ops,
+                request: None,
+                reply,
+            })
+        })
+        .map(drop)
     }
 
     /// Compacts, until a size limit removes something.

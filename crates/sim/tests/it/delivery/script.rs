@@ -156,6 +156,11 @@ pub(super) enum Step {
     },
     Purge(u64),
     Retention,
+    /// Retention, and then reclaim of the files.
+    Reclaim,
+    /// A start on a restored directory.
+    Restore,
+    ResumeExpiry,
     Cleanup,
     Restart {
         checkpoints: bool,
@@ -328,8 +333,11 @@ impl Dice {
             },
             20 => Step::Replay { pick: number, is_group_only: self.chance(2) },
             21 => Step::Purge(number),
+            22 if self.chance(8) => Step::ResumeExpiry,
+            22 if self.chance(2) => Step::Reclaim,
             22 => Step::Retention,
             23 => Step::Cleanup,
+            _ if self.chance(6) => Step::Restore,
             _ if self.chance(2) => Step::Restart { checkpoints: self.chance(2) },
             _ => Step::LeaderChange,
         }

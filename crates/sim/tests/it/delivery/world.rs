@@ -114,17 +114,27 @@ impl World {
             Step::Replay { pick, is_group_only } => self.replay(pick, is_group_only),
             Step::Purge(pick) => self.purge(pick),
             Step::Retention => self.node.retain().and_then(|()| self.note_removals()),
+            Step::Reclaim => self
+                .node
+                .retain()
+                .and_then(|()| self.note_removals())
+                .and_then(|()| self.node.reclaim()),
+            Step::ResumeExpiry => {
+                self.model.is_expiry_suspended = false;
+                self.node.resume_expiry()
+            }
+            Step::Restore => self.restore(),
             Step::Cleanup => self.node.clean().and_then(|()| self.note_removals()),
             Step::Restart { .. } | Step::Upgrade | Step::LeaderChange => {
                 self.polls.clear();
                 self.model.limits.forget();
                 match *step {
                     Step::Restart { checkpoints } => {
-                        self.node.restart(self.model.version, checkpoints)
+                        self.node.restart(self.model.version, checkpoints, false)
                     }
                     Step::Upgrade => {
                         self.model.version = 9;
-                        self.node.restart(self.model.version, false)
+                        self.node.restart(self.model.version, false, false)
                     }
                     _ => self.node.change_leader(),
                 }
@@ -288,12 +298,27 @@ impl World {
         self.configure(&[])
     }
 
+    /// The retention that follows a restore removes no pending message by its age.
+    fn restore(&mut self) -> Result<(), String> {
+        self.polls.clear();
+        self.model.limits.forget();
+        self.node.restart(self.model.version, false, true)?;
+        if self.model.version < 7 {
+            return Ok(());
+        }
+        self.model.is_expiry_suspended = true;
+        self.node.retain().and_then(|()| self.note_removals())?;
+        self.model.is_expiry_suspended = self.node.state().suspended_queues().next().is_some();
+        Ok(())
+    }
+
     /// Learns from the node what it has removed, and checks that an option allowed it.
     fn note_removals(&mut self) -> Result<(), String> {
         let StoredOptions { base, retry, .. } = self.model.options.clone();
-        let removes_pending = base.retention_enabled && base.retention_seconds > 0
-            || base.max_wait_time_seconds > 0
-            || retry.cleanup.retention_bytes > 0;
+        let ages =
+            base.retention_enabled && base.retention_seconds > 0 || base.max_wait_time_seconds > 0;
+        let removes_pending =
+            ages && !self.model.is_expiry_suspended || retry.cleanup.retention_bytes > 0;
         for partition in 0..PARTITIONS.len() {
             let Some(id) = self.id_of(partition) else { continue };
             let state = self.node.state();

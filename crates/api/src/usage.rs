@@ -1,0 +1,104 @@
+//! What a node's disk and memory hold, and why.
+
+use std::time::Duration;
+
+use queen_record::ids::Tenant;
+
+/// The usage of one Raft group on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Usage {
+    /// `None` if the volume reports no size.
+    pub volume: Option<Volume>,
+    /// The size of the store's file.
+    pub store_bytes: u64,
+    /// The bytes of all log files.
+    pub log_bytes: u64,
+    /// Every queue.
+    pub queues: Vec<QueueUsage>,
+}
+
+/// The volume of the data directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Volume {
+    /// Bytes in use.
+    pub used_bytes: u64,
+    /// The usage at which pushes are refused.
+    pub limit_bytes: u64,
+    /// Bytes in use and available.
+    pub size_bytes: u64,
+    /// Whether pushes are refused.
+    pub is_full: bool,
+    /// The growth during `observed`; negative if the usage fell.
+    pub grown_bytes: i64,
+    /// Up to a day, and at most the node's uptime.
+    pub observed: Duration,
+}
+
+/// The usage of one queue. The parts are estimates.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueUsage {
+    /// Its tenant.
+    pub tenant: Tenant,
+    /// Its name.
+    pub queue: String,
+    /// Whether its expiry by age is suspended after a restore.
+    pub is_expiry_suspended: bool,
+    /// What holds its data.
+    pub parts: Vec<UsagePart>,
+}
+
+/// Disk and memory that one cause holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UsagePart {
+    /// The cause.
+    pub held_by: HeldBy,
+    /// Bytes on disk.
+    pub disk_bytes: u64,
+    /// Bytes in memory.
+    pub memory_bytes: u64,
+}
+
+impl UsagePart {
+    /// The arguments are the fields of the same names.
+    pub fn new(held_by: HeldBy, disk_bytes: u64, memory_bytes: u64) -> Self {
+        Self { held_by, disk_bytes, memory_bytes }
+    }
+}
+
+/// Why data is kept.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum HeldBy {
+    /// Consumed messages that no option removes.
+    NoRetention,
+    /// Messages that no group reads, in a queue without expiry by age.
+    NoGroup,
+    /// Messages that are younger than so many seconds.
+    Retention(i32),
+    /// Consumed messages that are younger than so many seconds.
+    CompletedRetention(i32),
+    /// Messages within this size limit of a partition.
+    SizeLimit(i64),
+    /// Messages that wait for `queen resume-expiry`.
+    SuspendedExpiry,
+    /// The backlog of the slowest group, and a group's cursors.
+    Group(String),
+    /// The backlog behind a pause with this group and partition.
+    Pause(Option<String>, Option<String>),
+    /// Hashes and IDs, for a window of so many seconds.
+    Deduplication(i32),
+    /// Dead letters.
+    DeadLetters,
+    /// The rows of partitions.
+    Partitions,
+    /// Log files that an offline member has not received.
+    Member(u64),
+    /// Log files that a standby has not received.
+    Standby(String),
+    /// Expired messages and Raft entries, which the node frees by itself.
+    Reclaim,
+}

@@ -1,0 +1,77 @@
+//! The node's part of the usage report, and the end of suspended expiry.
+
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use queen_api::panic::fatal_future;
+use queen_api::usage::{HeldBy, Usage};
+use queen_api::{Api, CallError};
+use queen_cycle::{Command, KvCommand};
+use queen_model::INTERNAL_TENANT;
+use queen_planner::kv::{KvAction, KvOp};
+use queen_record::ids::Tenant;
+use queen_state::SUSPENDED_EXPIRY_NAMESPACE;
+use queen_views::NodeUsage;
+
+use super::Broker;
+use crate::shared::Shared;
+
+impl Broker {
+    /// The member or standby for which this node holds its log, if it knows one.
+    pub(super) fn laggard(&self) -> Option<HeldBy> {
+        let absent = self.members().and_then(|all| {
+            let others = all.members.iter().filter(|member| all.leads && member.node != all.node);
+            let absent =
+                others.filter(|member| member.answered.is_none_or(|age| age > all.live_within));
+            absent.min_by_key(|member| member.matched).map(|member| HeldBy::Member(member.node))
+        });
+        absent.or_else(|| {
+            let held = self
+                .link_status()
+                .readers
+                .into_iter()
+                .filter(|it| it.behind > 0 && it.missing.is_none());
+            held.max_by_key(|it| it.behind).map(|it| HeldBy::Standby(it.name))
+        })
+    }
+
+    pub(super) async fn end_suspensions(
+        &self,
+        tenant: Tenant,
+        queue: Option<String>,
+        deadline: Duration,
+    ) -> Result<Vec<String>, CallError> {
+        fatal_future(pin!(crate::cluster::ready_to_read(&self.shared, deadline))).await?;
+        let (names, ops): (Vec<String>, Vec<KvOp>) = {
+            let state = self.shared.state.read();
+            let chosen = state.suspended_queues().filter(|it| {
+                it.tenant == tenant && queue.as_deref().is_none_or(|name| *it.name == *name)
+            });
+            let delete = |key| KvOp {
+                namespace: SUSPENDED_EXPIRY_NAMESPACE.to_owned(),
+                action: KvAction::Delete { key, expect: None },
+                is_required: false,
+            };
+            chosen.map(|it| (it.name.to_string(), delete(it.suspension_key()))).unzip()
+        };
+        if !ops.is_empty() {
+            let command = |reply| {
+                Command::Kv(KvCommand { tenant: INTERNAL_TENANT, ops, request: None, reply })
+            };
+            self.shared.call(deadline, command).await?;
+        }
+        Ok(names)
+    }
+}
+
+pub(super) fn of_node(shared: &Shared, laggard: Option<HeldBy>) -> Result<Usage, CallError> {
+    let mut node = NodeUsage::default();
+    node.laggard = laggard;
+    node.id_bytes = shared.id_bytes.by_log();
+    node.filter_bytes = shared.filter_bytes.load(Ordering::Relaxed);
+    let mut usage = queen_views::usage(&shared.views, &node)?;
+    usage.volume = shared.disk_gate.volume();
+    usage.store_bytes = shared.store_bytes.load(Ordering::Relaxed);
+    Ok(usage)
+}

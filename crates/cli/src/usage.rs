@@ -1,0 +1,199 @@
+//! `queen usage` and `queen resume-expiry`.
+
+use std::process::ExitCode;
+
+use clap::builder::NonEmptyStringValueParser;
+use serde::Deserialize;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use crate::failure::Failure;
+use crate::node::{Call, Connection, Node};
+use crate::output::{Output, print_line};
+use crate::table::Column::{Number, Text};
+use crate::table::{Table, or_dash};
+use crate::time::span;
+use crate::{counted, ended, escape, note};
+
+/// Commands about disk space and memory.
+#[derive(Debug, clap::Subcommand)]
+#[non_exhaustive]
+pub enum UsageCommand {
+    /// Show a node's disk and memory by queue, what holds each part, and the command that frees it.
+    Usage(UsageArgs),
+    /// Let messages expire again that were kept after a restore although they are past their age limit.
+    ResumeExpiry(ResumeArgs),
+}
+
+/// The arguments of `queen usage`.
+#[derive(Debug, clap::Args)]
+pub struct UsageArgs {
+    /// The number of queues to show, largest first.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    limit: u32,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// The arguments of `queen resume-expiry`.
+#[derive(Debug, clap::Args)]
+pub struct ResumeArgs {
+    /// Queue name.
+    #[arg(value_parser = NonEmptyStringValueParser::new(), required_unless_present = "all")]
+    queue: Option<String>,
+    /// Every queue of the tenant.
+    #[arg(long, conflicts_with = "queue")]
+    all: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl UsageCommand {
+    /// Runs the command.
+    pub fn run(&self) -> ExitCode {
+        let done = match self {
+            Self::Usage(args) => usage(args),
+            Self::ResumeExpiry(args) => resume(args),
+        };
+        ended(done.map(|()| ExitCode::SUCCESS))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Report {
+    volume: Option<Volume>,
+    log_bytes: u64,
+    store_bytes: u64,
+    resident_bytes: u64,
+    queues: Vec<Queue>,
+    truncated: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Volume {
+    size_bytes: u64,
+    used_bytes: u64,
+    days_until_full: Option<f64>,
+    observed_seconds: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Queue {
+    #[serde(rename = "queue")]
+    name: String,
+    tenant: Option<String>,
+    #[serde(default)]
+    expiry_suspended: bool,
+    parts: Vec<Part>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Part {
+    held_by: String,
+    name: Option<String>,
+    disk_bytes: u64,
+    memory_bytes: u64,
+    command: Option<String>,
+}
+
+impl Part {
+    /// `heldBy` in words, and the name.
+    fn holder(&self) -> String {
+        let words = self
+            .held_by
+            .chars()
+            .flat_map(|it| [it.is_uppercase().then_some(' '), Some(it.to_ascii_lowercase())]);
+        let words: String = words.flatten().collect();
+        self.name.as_ref().map_or_else(|| words.clone(), |name| format!("{words} {name}"))
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "it is rounded anyway")]
+fn size(bytes: u64) -> String {
+    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
+    match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
+        Some((shift, unit)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << shift) as f64),
+        None => format!("{bytes} B"),
+    }
+}
+
+fn usage(args: &UsageArgs) -> Result<(), Failure> {
+    let node = Node::new(&args.connection)?;
+    let response =
+        node.call(&Call::get(&["api", "v1", "resources", "usage"]).query("limit", args.limit))?;
+    let mut output = Output::new();
+    if args.json {
+        output.json(response.read::<&RawValue>()?)?;
+        return output.flush();
+    }
+    let report: Report = response.read()?;
+    if let Some(volume) = &report.volume {
+        let observed = span(volume.observed_seconds);
+        let outlook = match volume.days_until_full {
+            Some(0.0) => "full: pushes are refused".to_owned(),
+            Some(days) if days < 1.0 => {
+                format!("full in {:.1} hours at the growth of the last {observed}", days * 24.0)
+            }
+            Some(days) => format!("full in {days:.1} days at the growth of the last {observed}"),
+            None => format!("no growth measured in the last {observed}"),
+        };
+        output.line(&format!(
+            "volume: {} of {} used; {outlook}",
+            size(volume.used_bytes),
+            size(volume.size_bytes)
+        ))?;
+    }
+    let (logs, store, memory) =
+        (size(report.log_bytes), size(report.store_bytes), size(report.resident_bytes));
+    output.line(&format!("node: {logs} of logs, {store} of store, {memory} of memory\n"))?;
+    let parts =
+        report.queues.iter().flat_map(|queue| queue.parts.iter().map(move |part| (queue, part)));
+    let table = Table::of(&parts.collect::<Vec<_>>(), |(queue, part)| {
+        let name = queue
+            .tenant
+            .as_ref()
+            .map_or_else(|| queue.name.clone(), |tenant| format!("{tenant}/{}", queue.name));
+        [
+            Text("QUEUE").with(name),
+            Text("HELD BY").with(part.holder()),
+            Number("DISK").with(size(part.disk_bytes)),
+            Number("MEMORY").with(size(part.memory_bytes)),
+            Text("TO FREE IT").with(or_dash(part.command.as_ref())),
+        ]
+    });
+    output.table(&table, "no queue holds data")?;
+    output.flush()?;
+    for queue in report.queues.iter().filter(|queue| queue.expiry_suspended) {
+        note(&format!(
+            "expiry of {} is suspended after a restore; end that with `queen resume-expiry`",
+            escape::text(&queue.name)
+        ));
+    }
+    if report.truncated {
+        note("smaller queues are not shown: raise --limit");
+    }
+    Ok(())
+}
+
+fn resume(args: &ResumeArgs) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct Response {
+        resumed: Vec<String>,
+    }
+    let node = Node::new(&args.connection)?;
+    let body =
+        args.queue.as_ref().map_or_else(|| json!({"all": true}), |queue| json!({"queue": queue}));
+    let call = Call::post(&["api", "v1", "expiry", "resume"], &body)?.repeatable();
+    let Response { resumed } = node.call(&call)?.read()?;
+    if resumed.is_empty() {
+        crate::names::warn_if_missing(&node, args.queue.as_deref(), None);
+    }
+    print_line(&format!("resumed the expiry of {}", counted(resumed.len() as u64, "queue")))
+}

@@ -1,0 +1,135 @@
+//! After a restore, the first entry skips the key versions that the lost history may have issued, and suspends the expiry
+//! that would delete the restored backlog.
+
+use queen_lookup::{Reader, overdue};
+use queen_model::{Effect, Feature, LinkEffect};
+use queen_planner::draft::{Draft, Route};
+use queen_planner::kv::{Expiry, KvAction};
+use queen_record::ids::Micros;
+use queen_state::{Queue, SUSPENDED_EXPIRY_NAMESPACE, State};
+
+use super::{Context, Cycle, kv};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Progress {
+    #[default]
+    Done,
+    Due,
+    /// The plan with this number has it.
+    Planned(u64),
+}
+
+/// What the first entry after a restore has to do.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Restore {
+    progress: Progress,
+    /// If it suspends expiry: when this node started, and the age limit of dead letters in seconds.
+    suspends: Option<(Micros, u64)>,
+}
+
+impl Cycle {
+    /// Makes the next plan skip key versions, before it serves any request.
+    pub fn skip_key_versions(&mut self) {
+        self.restore.progress = Progress::Due;
+    }
+
+    /// Makes the plan that skips key versions also suspend the expiry of queues with [`overdue`] data. That is not done if
+    /// another node has planned an entry since `started`.
+    pub fn suspend_overdue_expiry(&mut self, started: Micros, letter_age_s: u64) {
+        self.restore.suspends = Some((started, letter_age_s));
+    }
+
+    /// Whether a skip was asked for, and is not applied yet.
+    pub fn is_skipping_key_versions(&self) -> bool {
+        self.restore.is_pending(self.cx.plans.applied())
+    }
+}
+
+impl Restore {
+    /// Returns whether the draft has the skip. It must get nothing more, because an entry numbers its keys from its base.
+    pub(super) fn plan(
+        &mut self,
+        cx: &mut Context,
+        (state, reader): (&State, &Reader),
+        draft: &mut Draft<'_>,
+    ) -> bool {
+        if self.progress != Progress::Due || !cx.features.has(Feature::Standby) {
+            return false;
+        }
+        cx.plans.raise_version(state, draft, Route::System);
+        if let Some((_, letter_age_s)) = self.suspends {
+            let queues = endangered(state, reader, draft.now(), letter_age_s);
+            let put = |queue: &Queue| KvAction::Put {
+                key: queue.suspension_key(),
+                value: "true".into(),
+                expires: Expiry::Never,
+                expect: None,
+            };
+            kv::change_internal_rows(
+                cx,
+                state,
+                draft,
+                SUSPENDED_EXPIRY_NAMESPACE,
+                queues.into_iter().map(put).collect(),
+            );
+        }
+        let count = state.versions_lost_in_restore(draft.now());
+        draft.add(Effect::Link(LinkEffect::SkipKeyVersions { count }), Route::System, 16);
+        self.progress = Progress::Planned(cx.plans.current());
+        true
+    }
+
+    /// Whether retention must wait, because the applied state may lack a suspension.
+    pub(super) fn holds_retention(self, applied: u64) -> bool {
+        self.suspends.is_some()
+            && matches!(self.progress, Progress::Planned(plan) if plan > applied)
+    }
+
+    /// Another node's entry of this time is applied.
+    pub(super) fn followed(&mut self, time: Micros) {
+        self.suspends = self.suspends.filter(|(started, _)| time < *started);
+    }
+
+    fn is_pending(self, applied: u64) -> bool {
+        match self.progress {
+            Progress::Done => false,
+            Progress::Due => true,
+            Progress::Planned(plan) => plan > applied,
+        }
+    }
+
+    /// An entry in flight may be lost with the leadership.
+    pub(super) fn after_role_change(self, applied: u64) -> Self {
+        if self.is_pending(applied) {
+            Self { progress: Progress::Due, ..self }
+        } else {
+            Self::default()
+        }
+    }
+}
+
+fn endangered<'s>(
+    state: &'s State,
+    reader: &Reader,
+    now: Micros,
+    letter_age_s: u64,
+) -> Vec<&'s Queue> {
+    let found = match overdue(state, reader.qlog(), now, letter_age_s) {
+        Ok(found) => found,
+        Err(error) => {
+            tracing::error!(
+                "cannot tell what has expired since the backup, so expiry is suspended for every queue: {error}"
+            );
+            return state.all_queues().collect();
+        }
+    };
+    let named = found.into_iter().inspect(|it| {
+        tracing::warn!(
+            queue = &*it.queue.name,
+            messages = it.messages,
+            dead_letters = it.dead_letters,
+            "expiry is suspended after a restore; end that with `queen resume-expiry`"
+        );
+    });
+    named.map(|it| it.queue).collect()
+}

@@ -1,0 +1,72 @@
+// What this node's disk and memory hold, and what frees them.
+
+import { get } from "../api.js";
+import { h } from "../dom.js";
+import { UNKNOWN, about, bytes, group } from "../format.js";
+import { badge, bar, figure, figures, head, link, part, table } from "../parts.js";
+import { watch } from "../watch.js";
+
+export const title = () => "Usage";
+
+const HOLDERS = {
+  noRetention: "No retention",
+  noGroup: "No group",
+  retention: "Retention",
+  suspendedExpiry: "Suspended expiry",
+  group: "Group",
+  pause: "Pause",
+  deduplication: "Deduplication",
+  deadLetters: "Dead letters",
+  partitions: "Partitions",
+  member: "Offline member",
+  standby: "Standby",
+  reclaim: "Being reclaimed",
+};
+
+export function open(root, _, life) {
+  const list = h("div");
+  root.append(head("Usage", "Disk and memory of this node by queue, and what holds each part."), list);
+  const load = (signal) => get("api/v1/resources/usage", { signal });
+  watch(life, load, (state) => part(list, state, (data) => [totals(data), ...parts(data)]));
+}
+
+function outlook({ daysUntilFull, observedSeconds }) {
+  if (daysUntilFull === 0) return figure("Disk full in", "now", "pushes are refused");
+  if (daysUntilFull === null) return figure("Disk full in", UNKNOWN, `no growth in the last ${about(observedSeconds)}`);
+  return figure("Disk full in", about(daysUntilFull * 86_400), `at the growth of the last ${about(observedSeconds)}`);
+}
+
+const totals = ({ volume, logBytes, storeBytes, residentBytes }) =>
+  figures(
+    volume && figure("Volume", bytes(volume.usedBytes), `of ${bytes(volume.sizeBytes)}`),
+    volume && outlook(volume),
+    figure("Logs", bytes(logBytes)),
+    figure("Store", bytes(storeBytes)),
+    figure("Memory", bytes(residentBytes)),
+  );
+
+function parts({ queues, truncated }) {
+  const rows = queues.flatMap((queue) => queue.parts.map((held) => ({ ...queue, ...held })));
+  const most = Math.max(1, ...rows.map((row) => row.diskBytes));
+  const name = ({ queue, tenant, expirySuspended }) => [
+    tenant ? [queue, h("small", null, tenant)] : link(queue, "queues", queue),
+    expirySuspended && [" ", badge("expiry suspended", "fair")],
+  ];
+  return [
+    table({
+      label: "Usage",
+      rows,
+      key: (row) => JSON.stringify([row.tenant, row.queue, row.heldBy, row.name, row.command]),
+      empty: "No queue holds data.",
+      columns: [
+        { title: "Queue", cell: name },
+        { title: "Held by", cell: ({ heldBy, name }) => [HOLDERS[heldBy] ?? heldBy, name && h("small", null, group(name))] },
+        { title: "Disk", number: true, cell: ({ diskBytes }) => bar(bytes(diskBytes), diskBytes / most) },
+        { title: "Memory", number: true, cell: ({ memoryBytes }) => bytes(memoryBytes) },
+        { title: "To free it", more: true, cell: ({ command }) => (command ? h("code", null, command) : UNKNOWN) },
+      ],
+    }),
+    h("p", { class: "note" }, "The parts are estimates. Most of the commands delete data."),
+    truncated && h("p", { class: "note" }, "Smaller queues are not shown."),
+  ];
+}

@@ -1,0 +1,228 @@
+//! What a node's disk and memory hold, and the commands that free them.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::ops::Not;
+
+use queen_api::Api;
+use queen_api::usage::{HeldBy, QueueUsage, UsagePart, Volume};
+use queen_http_core::call::Call;
+use queen_http_core::error::Handled;
+use queen_http_core::{routes, truncation};
+use queen_record::ids::Tenant;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+const QUEUES_DEFAULT: usize = 100;
+/// The largest parts of a queue that are listed.
+const PARTS_MAX: usize = 32;
+/// Less time says nothing about the growth.
+const OBSERVED_S_MIN: u64 = 10;
+
+routes! {
+    usage().await {
+        access: ReadOnly, scope: Node, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
+    }
+}
+
+/// Get disk and memory usage by queue.
+///
+/// Describes the node that receives the request, also under memory pressure. [Retention](../retention.md#find-what-holds-the-space)
+/// explains each value of `heldBy`. Only the leader knows of an offline member.
+#[utoipa::path(
+    get, path = "/api/v1/resources/usage", tag = "monitoring", operation_id = "Usage",
+    params(("limit" = Option<i64>, Query, description = "Maximum number of queues, 1 to 10,000. Default: 100")),
+    responses((status = 200, body = UsageResponse, description = "The queues of all tenants, largest first")),
+)]
+async fn usage<A: Api>(call: &Call<'_, A>) -> Handled {
+    let limit = truncation::limit(call, QUEUES_DEFAULT)?;
+    let mut response = UsageResponse {
+        resident_bytes: (call.options.resident_bytes)(),
+        ..UsageResponse::default()
+    };
+    for api in call.groups()? {
+        let usage = api.usage().await?;
+        response.volume = usage.volume.map(VolumeUsage::of);
+        response.log_bytes += usage.log_bytes;
+        response.store_bytes += usage.store_bytes;
+        response.queues.extend(usage.queues.into_iter().map(UsageRow::of));
+    }
+    response
+        .queues
+        .sort_by_key(|row| Reverse((row.expiry_suspended, row.disk_bytes + row.memory_bytes)));
+    response.truncated = response.queues.len() > limit;
+    response.queues.truncate(limit);
+    call.respond(&response).await
+}
+
+#[derive(Default, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct UsageResponse {
+    /// Null if the volume reports no size.
+    volume: Option<VolumeUsage>,
+    log_bytes: u64,
+    store_bytes: u64,
+    resident_bytes: u64,
+    queues: Vec<UsageRow>,
+    truncated: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct VolumeUsage {
+    size_bytes: u64,
+    used_bytes: u64,
+    /// Until pushes are refused, at the growth of the last `observedSeconds`. Null if the usage does not grow.
+    days_until_full: Option<f64>,
+    observed_seconds: u64,
+}
+
+impl VolumeUsage {
+    #[expect(clippy::cast_precision_loss, reason = "an estimate")]
+    fn of(volume: Volume) -> Self {
+        let observed_seconds = volume.observed.as_secs();
+        let left = volume.limit_bytes.saturating_sub(volume.used_bytes) as f64;
+        let days = left / volume.grown_bytes as f64 * volume.observed.as_secs_f64() / 86_400.0;
+        let grows = volume.grown_bytes > 0 && observed_seconds >= OBSERVED_S_MIN;
+        let days_until_full =
+            if volume.is_full { Some(0.0) } else { grows.then(|| (days * 1000.0).ceil() / 1000.0) };
+        Self {
+            size_bytes: volume.size_bytes,
+            used_bytes: volume.used_bytes,
+            days_until_full,
+            observed_seconds,
+        }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct UsageRow {
+    queue: String,
+    /// Absent for the default tenant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tenant: Option<String>,
+    disk_bytes: u64,
+    memory_bytes: u64,
+    #[serde(skip_serializing_if = "Not::not")]
+    expiry_suspended: bool,
+    parts: Vec<UsagePartRow>,
+}
+
+impl UsageRow {
+    fn of(mut usage: QueueUsage) -> Self {
+        usage.parts.sort_by_key(|part| Reverse(part.disk_bytes + part.memory_bytes));
+        let tenant = (usage.tenant != Tenant::DEFAULT).then(|| usage.tenant.to_string());
+        let row = |part| UsagePartRow::of(part, &usage.queue, tenant.as_deref());
+        Self {
+            disk_bytes: usage.parts.iter().map(|part| part.disk_bytes).sum(),
+            memory_bytes: usage.parts.iter().map(|part| part.memory_bytes).sum(),
+            expiry_suspended: usage.is_expiry_suspended,
+            parts: usage.parts.iter().take(PARTS_MAX).map(row).collect(),
+            queue: usage.queue,
+            tenant,
+        }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct UsagePartRow {
+    held_by: &'static str,
+    /// The group, the paused partition, the member or the standby.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+    disk_bytes: u64,
+    memory_bytes: u64,
+    /// A shell command that frees the part. Most delete data, and their limits are only suggestions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    command: Option<String>,
+}
+
+impl UsagePartRow {
+    fn of(part: &UsagePart, queue: &str, tenant: Option<&str>) -> Self {
+        let on = |verb, options: &[(&str, Option<&str>)], operand: &str| {
+            Some(command(verb, options, tenant, operand))
+        };
+        let configure =
+            |option, value: &str| on("queue configure", &[(option, Some(value))], queue);
+        let (held_by, name, command) = match &part.held_by {
+            HeldBy::NoRetention => ("noRetention", None, configure("completed-retention", "1d")),
+            HeldBy::NoGroup => ("noGroup", None, configure("retention", "7d")),
+            HeldBy::Retention(seconds) => {
+                ("retention", None, configure("retention", &halved(*seconds)))
+            }
+            HeldBy::CompletedRetention(seconds) => {
+                ("retention", None, configure("completed-retention", &halved(*seconds)))
+            }
+            HeldBy::SizeLimit(bytes) => {
+                ("retention", None, configure("retention-bytes", &(bytes / 2).max(1).to_string()))
+            }
+            HeldBy::SuspendedExpiry => ("suspendedExpiry", None, on("resume-expiry", &[], queue)),
+            HeldBy::Group(group) => {
+                ("group", Some(group.clone()), on("group delete", &[("queue", Some(queue))], group))
+            }
+            HeldBy::Pause(group, partition) => {
+                let options = [("group", group.as_deref()), ("partition", partition.as_deref())];
+                (
+                    "pause",
+                    partition.clone().or_else(|| group.clone()),
+                    on("resume", &options, queue),
+                )
+            }
+            HeldBy::Deduplication(seconds) => (
+                "deduplication",
+                None,
+                configure("dedup-window", &halved(*seconds)).filter(|_| *seconds > 1),
+            ),
+            HeldBy::DeadLetters => ("deadLetters", None, on("dlq purge", &[], queue)),
+            HeldBy::Partitions => ("partitions", None, None),
+            HeldBy::Member(id) => {
+                ("member", Some(id.to_string()), Some(format!("queen cluster remove {id}")))
+            }
+            HeldBy::Standby(name) => {
+                ("standby", Some(name.clone()), Some(command("standby forget", &[], None, name)))
+            }
+            _ => ("reclaim", None, None),
+        };
+        Self {
+            held_by,
+            name,
+            disk_bytes: part.disk_bytes,
+            memory_bytes: part.memory_bytes,
+            command,
+        }
+    }
+}
+
+/// About half of a duration, in its largest unit. Never 0, which would disable the limit.
+fn halved(seconds: i32) -> String {
+    let half = (seconds / 2).max(1);
+    let (length, unit) = [(86_400, 'd'), (3600, 'h'), (60, 'm')]
+        .into_iter()
+        .find(|(length, _)| half >= *length)
+        .unwrap_or((1, 's'));
+    format!("{}{unit}", half / length)
+}
+
+/// A command line in which no name can be read as an option or as shell syntax.
+fn command(
+    verb: &str,
+    options: &[(&str, Option<&str>)],
+    tenant: Option<&str>,
+    operand: &str,
+) -> String {
+    let options = options.iter().copied().chain([("tenant", tenant)]);
+    let options: String =
+        options.filter_map(|(name, value)| Some(format!(" --{name}={}", quoted(value?)))).collect();
+    let end = if operand.starts_with('-') { " --" } else { "" };
+    format!("queen {verb}{options}{end} {}", quoted(operand))
+}
+
+fn quoted(text: &str) -> Cow<'_, str> {
+    if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/@".contains(&byte)) {
+        text.into()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''")).into()
+    }
+}
