@@ -42,6 +42,8 @@ pub(crate) const SCENARIOS: &[&str] = &[
     "reads-1m",
     "cold-read",
     "reclaim-load",
+    "deep-backlog",
+    "aging-cluster",
     "kv-put",
     "kv-incr-hot",
     "locks",

@@ -1,5 +1,6 @@
 //! The scenarios: a server on a fresh directory, a load, a line.
 
+mod aging;
 mod autopilot;
 mod backoff;
 mod binary;
@@ -149,6 +150,8 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> Result<Vec<Line>> {
         "kv-incr-hot" => state::incr(bed).await?,
         "locks" => state::locks(bed).await?,
         "timers-1m" => state::timers(bed, bed.sized(100_000, 1_000_000)).await?,
+        "deep-backlog" => aging::backlog(bed).await?,
+        "aging-cluster" => aging::cluster(bed).await?,
         "reclaim-load" => reclaim::reclaim(bed).await?,
         other => bail!("no scenario {other}"),
     };

@@ -108,6 +108,8 @@ const SHOWN: &[Shown] = &[
         &["with_push_msg_s", "without_push_msg_s", "with_push_p99_ms", "without_push_p99_ms"],
         &["with_"],
     ),
+    shown("deep-backlog", &["deep_msg_s", "deep_over_shallow", "files_over_deep"], &[]),
+    shown("aging-cluster", &["cpu_growth", "memory_growth", "disk_growth"], &[]),
     shown("kv-put", CALLS, &[""]),
     shown("kv-incr-hot", CALLS, &[""]),
     shown("locks", CALLS, &[""]),
