@@ -291,7 +291,7 @@ impl Engine {
     pub fn drop_queue(&mut self, plan: u64, tenant: Tenant, queue: &str) {
         let groups = self.groups.of_queue(tenant, queue).to_vec();
         for group in &groups {
-            self.drop_scheduler(*group);
+            self.throttles.forget(*group);
         }
         self.limits_change(plan, tenant, queue);
         self.drop_parts(plan, &groups);

@@ -38,12 +38,6 @@ impl Engine {
         }
     }
 
-    pub(super) fn drop_scheduler(&mut self, group: EngineGroup) {
-        for partition in self.throttles.drop_scheduler(group) {
-            self.offer((partition, group));
-        }
-    }
-
     /// This plan changes the limits of a queue. They apply from [`Engine::limits_applied`] on.
     pub fn limits_change(&mut self, plan: u64, tenant: Tenant, queue: &str) {
         self.throttles.note_change(plan, tenant, queue);

@@ -7,6 +7,7 @@
 mod gate;
 mod lines;
 mod scheduler;
+mod sharded;
 #[cfg(test)]
 mod tests;
 
@@ -171,16 +172,20 @@ impl Throttles {
     }
 
     /// Returns the partitions that it had.
-    pub(super) fn drop_scheduler(&mut self, group: EngineGroup) -> Vec<PartitionId> {
+    fn drop_scheduler(&mut self, group: EngineGroup) -> Vec<PartitionId> {
+        self.take_scheduler(group).map(|mut it| it.take_partitions()).unwrap_or_default()
+    }
+
+    fn take_scheduler(&mut self, group: EngineGroup) -> Option<Box<Scheduler>> {
         let throttle = self.groups.get_mut(group);
         self.keys -= std::mem::take(&mut throttle.keys);
         throttle.due.take().map(|at| self.due.remove(&(at, group)));
-        throttle.scheduler.take().map(|mut it| it.take_partitions()).unwrap_or_default()
+        throttle.scheduler.take()
     }
 
-    /// A group's number is free for another.
+    /// Drops all that is known of a group's limits, without returning its partitions.
     pub(super) fn forget(&mut self, group: EngineGroup) {
-        self.drop_scheduler(group);
+        self.take_scheduler(group);
         self.groups.get_mut(group).is_loaded = false;
     }
 

@@ -1,9 +1,8 @@
 //! Queues of partitions that share one table, so that a queue needs no allocation of its own.
 
-use hashbrown::hash_map::Entry;
 use queen_record::ids::PartitionId;
 
-use crate::consume::Table;
+use super::sharded::Sharded;
 
 /// The first and the last partition of a queue. No partition has the number 0.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +23,7 @@ impl Line {
 
 /// The successor of each partition. A partition is in at most one line, once.
 #[derive(Default)]
-pub(super) struct Lines(Table<PartitionId, PartitionId>);
+pub(super) struct Lines(Sharded<PartitionId, PartitionId>);
 
 impl Lines {
     /// The partitions in all lines.
@@ -33,13 +32,12 @@ impl Lines {
     }
 
     /// The same, in no order.
-    pub(super) fn into_partitions(self) -> impl Iterator<Item = PartitionId> {
-        self.0.into_keys()
+    pub(super) fn partitions(&self) -> impl Iterator<Item = PartitionId> {
+        self.0.iter().map(|(partition, _)| *partition)
     }
 
     pub(super) fn push_back(&mut self, line: &mut Line, partition: PartitionId) {
-        let Entry::Vacant(entry) = self.0.entry(partition) else { return };
-        entry.insert(NONE);
+        let (_, true) = self.0.get_or_insert_with(partition, || NONE) else { return };
         match self.0.get_mut(&line.last) {
             Some(next) => *next = partition,
             None => line.first = partition,
@@ -48,8 +46,7 @@ impl Lines {
     }
 
     pub(super) fn push_front(&mut self, line: &mut Line, partition: PartitionId) {
-        let Entry::Vacant(entry) = self.0.entry(partition) else { return };
-        entry.insert(line.first);
+        let (_, true) = self.0.get_or_insert_with(partition, || line.first) else { return };
         if line.is_empty() {
             line.last = partition;
         }
@@ -62,7 +59,6 @@ impl Lines {
         if line.is_empty() {
             line.last = NONE;
         }
-        super::shrink(&mut self.0);
         Some(first)
     }
 }

@@ -17,6 +17,7 @@ use queen_record::ids::{Micros, PartitionId, TxHash};
 
 use super::gate::Gate;
 use super::lines::{Line, Lines};
+use super::sharded::Sharded;
 use super::{Throttle, shrink};
 use crate::consume::Table;
 
@@ -115,7 +116,7 @@ pub(super) struct Scheduler {
     unnamed: KeyLimits,
     has_priorities: bool,
     total: Gate,
-    keys: Table<KeyId, Key>,
+    keys: Sharded<KeyId, Key>,
     lines: ByLane<Lines>,
     taken: Table<PartitionId, Taken>,
     turns: ByLane<BTreeSet<(Turn, KeyId)>>,
@@ -154,7 +155,7 @@ impl Scheduler {
         }
         // Until now, the buckets have refilled at the old rates.
         self.total.refill(&self.limits.total, now);
-        for (id, key) in &mut self.keys {
+        for (id, key) in self.keys.iter_mut() {
             key.gate.refill(&self.named.get(id).unwrap_or(&self.unnamed).limit, now);
         }
         let regroups = limits.separator != self.limits.separator;
@@ -180,7 +181,7 @@ impl Scheduler {
         let unsorted = regroups.then(|| self.take_partitions());
         if regroups {
             (self.taken, self.total.in_flight) = (Table::default(), 0);
-            for (id, key) in &mut self.keys {
+            for (id, key) in self.keys.iter_mut() {
                 key.lines = ByLane { any: Line::EMPTY, named: Line::EMPTY };
                 key.gate.in_flight = 0;
                 changed.push(*id);
@@ -197,7 +198,7 @@ impl Scheduler {
     /// Removes the queued partitions, oldest first. The lines of the keys are invalid afterwards.
     pub(super) fn take_partitions(&mut self) -> Vec<PartitionId> {
         let ByLane { any, named } = std::mem::take(&mut self.lines);
-        let mut partitions: Vec<_> = any.into_partitions().chain(named.into_partitions()).collect();
+        let mut partitions: Vec<_> = any.partitions().chain(named.partitions()).collect();
         partitions.sort_unstable();
         partitions
     }
@@ -210,7 +211,7 @@ impl Scheduler {
         change: impl FnOnce(&mut Key, &mut ByLane<Lines>),
     ) {
         let terms = self.terms(id);
-        let key = self.keys.entry(id).or_insert_with(|| Key {
+        let (key, _) = self.keys.get_or_insert_with(id, || Key {
             lines: ByLane { any: Line::EMPTY, named: Line::EMPTY },
             gate: Gate::default(),
             not_before: Micros(0),
@@ -428,7 +429,6 @@ impl Scheduler {
                 self.expire(id, now);
             }
         }
-        shrink(&mut self.keys);
     }
 
     fn expire(&mut self, id: KeyId, now: Micros) {
