@@ -4,7 +4,7 @@ mod cgroup;
 mod idle;
 
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use metrics::Recorder;
 use queen_api::MemoryPressure;
@@ -102,7 +102,7 @@ pub fn spawn_guard(
         );
     }
     let thresholds = Thresholds { limit_bytes, soft_pct, hard_pct };
-    let mut current = MemoryPressure::None;
+    let (mut current, mut requested) = (MemoryPressure::None, None);
     let mut sample = move || {
         let used_bytes = anonymous_bytes();
         let level = thresholds.level(current, used_bytes);
@@ -115,6 +115,11 @@ pub fn spawn_guard(
         }
         if current != MemoryPressure::None {
             queen_memory::release();
+            // Other threads hold free pages of their own, and the store holds its largest transaction.
+            if requested.is_none_or(|at: Instant| at.elapsed() >= queen_memory::RELEASE_POLL) {
+                requested = Some(Instant::now());
+                queen_memory::request_release();
+            }
         }
     };
     // Recovery has freed its buffers, and they must not count as pressure.
