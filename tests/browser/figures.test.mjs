@@ -194,6 +194,13 @@ test("charts open with the recorded history", async () => {
   await page.clock.resume();
 });
 
+test("usage shows what holds a queue's disk, and the command that frees it", async () => {
+  await dash.go("usage");
+  const rows = page.getByRole("table", { name: "Usage" }).getByRole("row").filter({ hasText: "flights" });
+  await rows.locator("code", { hasText: /^queen .*flights/ }).first().waitFor();
+  await page.getByText("Disk full in").waitFor();
+});
+
 test("what went through each queue is remembered", async () => {
   await dash.go("workload");
   const pushed = async () => Number((await cell(page, "Workload", "flights", "Pushed")).replaceAll(",", ""));

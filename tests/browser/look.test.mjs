@@ -29,6 +29,7 @@ const PAGES = {
   timers: ["timers", "reminders"],
   traces: ["traces"],
   workload: ["workload"],
+  usage: ["usage"],
   history: ["history"],
   system: ["system"],
 };

@@ -146,20 +146,7 @@ pub(crate) fn run(
             Ok(())
         });
         if let Err(error) = done {
-            tracing::error!("the checkpoint failed: {error}");
-            let mut reason = format!("the checkpoint failed: {error}");
-            // LMDB calls a write that came too short an I/O error.
-            if room_for_point(&handles.state, place, 0).is_err() {
-                reason.push_str(crate::lifecycle::DISK_FULL);
-            }
-            // What was loaded from a damaged file, or damaged since, must not be served any longer.
-            let is_damage = matches!(error, StoreError::Damage { .. });
-            if is_damage {
-                handles.lifecycle.fail_of_damage(&reason);
-            } else {
-                handles.lifecycle.fail_of_storage(&reason);
-            }
-            return;
+            return fail(handles, &error, place);
         }
         if is_last {
             return;
@@ -167,6 +154,22 @@ pub(crate) fn run(
         if queen_memory::release_if_requested() {
             store.release_memory();
         }
+    }
+}
+
+fn fail(handles: &Handles, error: &StoreError, place: (&dyn Disk, &Path)) {
+    tracing::error!("the checkpoint failed: {error}");
+    let mut reason = format!("the checkpoint failed: {error}");
+    // LMDB calls a write that came too short an I/O error.
+    if room_for_point(&handles.state, place, 0).is_err() {
+        reason.push_str(crate::lifecycle::DISK_FULL);
+    }
+    // What was loaded from a damaged file, or damaged since, must not be served any longer.
+    let is_damage = matches!(error, StoreError::Damage { .. });
+    if is_damage {
+        handles.lifecycle.fail_of_damage(&reason);
+    } else {
+        handles.lifecycle.fail_of_storage(&reason);
     }
 }
 

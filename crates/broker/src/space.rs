@@ -65,9 +65,11 @@ pub(crate) struct DiskGate {
     limits: SpaceLimits,
     shown: Gauge,
     used: Gauge,
-    /// The last measurement, and the bytes in use once a minute for a day.
-    measured: Mutex<(Option<Space>, VecDeque<(Instant, u64)>)>,
+    measured: Mutex<Measured>,
 }
+
+/// The last measurement, and the bytes in use once a minute for a day.
+type Measured = (Option<Space>, VecDeque<(Instant, u64)>);
 
 impl DiskGate {
     /// A gate that is open; shows whether it is closed, and how much of the volume is used.

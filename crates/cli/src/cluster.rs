@@ -166,19 +166,15 @@ fn status(node: &Node, json: bool) -> Result<(), Failure> {
     if !view.has_leader() && !is_cut_off {
         return Err(Failure::said(NO_LEADER));
     }
+    let health = node.health();
+    if let Some(count) = health.as_ref().ok().map(|it| it.expiry_suspended).filter(|it| *it > 0) {
+        let queues = crate::counted(count, "queue");
+        note(&format!("expiry is suspended for {queues} after a restore: see `queen usage`"));
+    }
     // An older node reports why it does not serve only in its `/health`.
     let problem = match view.problems(|_| true) {
         Some(problems) => Some(problems),
-        None => {
-            let health = node.health()?;
-            if health.expiry_suspended > 0 {
-                let queues = crate::counted(health.expiry_suspended, "queue");
-                note(&format!(
-                    "expiry is suspended for {queues} after a restore: see `queen usage`"
-                ));
-            }
-            health.reason.map(|reason| format!("the node at --url reports: {reason}"))
-        }
+        None => health?.reason.map(|reason| format!("the node at --url reports: {reason}")),
     };
     problem
         .map_or(Ok(()), |problem| Err(Failure::said(format!("the cluster is degraded: {problem}"))))

@@ -71,7 +71,7 @@ pub(crate) fn print_overdue(
         ) {
             Ok(found) => lines.extend(found),
             Err(error) => {
-                note(&format!("cannot tell what has expired since the copy was taken: {error}"))
+                note(&format!("cannot tell what has expired since the copy was taken: {error}"));
             }
         }
     }

@@ -140,8 +140,8 @@ impl Locator {
         let top = self.after(partition, Offset(end.0.saturating_sub(1))).next();
         let top = top.map_or(end, |span| span.end);
         let chunks = self.0.range((partition, Offset(0))..=(partition, top)).rev();
-        let spans =
-            chunks.flat_map(|(key, chunk)| Vec::from_iter(chunk.spans(key.1)).into_iter().rev());
+        let spans = chunks
+            .flat_map(|(key, chunk)| chunk.spans(key.1).collect::<Vec<_>>().into_iter().rev());
         spans.filter(move |span| span.end <= top)
     }
 }
@@ -179,12 +179,12 @@ mod tests {
             for (id, mut list) in (0..).map(PartitionId).zip(lists) {
                 list.retain(|span| !(900..=1200).contains(&span.file));
                 for (at, span) in list.iter().enumerate() {
-                    prop_assert_eq!(&Vec::from_iter(locator.after(id, span.end)), &list[at + 1..]);
-                    let mut before = Vec::from_iter(locator.before(id, span.end));
+                    prop_assert_eq!(&locator.after(id, span.end).collect::<Vec<_>>(), &list[at + 1..]);
+                    let mut before = locator.before(id, span.end).collect::<Vec<_>>();
                     before.reverse();
                     prop_assert_eq!(&before, &list[..=at]);
                 }
-                prop_assert_eq!(Vec::from_iter(locator.after(id, Offset(0))), list);
+                prop_assert_eq!(locator.after(id, Offset(0)).collect::<Vec<_>>(), list);
             }
         }
     }

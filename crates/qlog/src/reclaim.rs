@@ -337,7 +337,9 @@ impl Shared {
             let mut own = Ends::default();
             for block in 0..side.index_block_count() {
                 let records = self.index_block(file, side, block, Wait::Yes).ok()??;
-                records.iter().for_each(|record| own.add(record));
+                for record in &records {
+                    own.add(record);
+                }
             }
             ends.append(&mut own.0);
         }
@@ -374,7 +376,9 @@ impl Shared {
             log.replace(&first.replaced(index, self.next_epoch(), new.len), last.number);
         }
         relocate(log, old_ends, &(number..=last.number), &new_ends);
-        old.iter().for_each(|file| self.let_go(file));
+        for file in &old {
+            self.let_go(file);
+        }
         Ok(Some((new.numbers, new.len)))
     }
 

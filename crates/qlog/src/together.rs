@@ -140,7 +140,7 @@ impl Shared {
             }
             if search.is_open() {
                 view.each_located(search.partition, &search.missing, |at| {
-                    located.push((Reverse(at), owner))
+                    located.push((Reverse(at), owner));
                 });
             }
         }

@@ -290,7 +290,7 @@ impl Reclaimer {
                         Some(Rewrite::Planned(_)) => {}
                         Some(Rewrite::Pointless) => watch.note_futile_rewrite(),
                         Some(Rewrite::NoRoom) => {
-                            watch.survey_by(Micros(now.0 + self.options.look_again_us))
+                            watch.survey_by(Micros(now.0 + self.options.look_again_us));
                         }
                         None => watch.survey_by(now),
                     }
@@ -319,7 +319,9 @@ impl Reclaimer {
             };
             match self.copy(log, numbers, sizes.iter().sum(), work) {
                 Ok(Some(Rewrite::Planned(_))) => {
-                    merged.iter().for_each(|number| drop(self.watches.remove(&(log, *number))))
+                    for number in merged {
+                        self.watches.remove(&(log, *number));
+                    }
                 }
                 Ok(_) => {}
                 Err(error) => {

@@ -15,6 +15,7 @@ mod failing_store;
 mod framed;
 mod full;
 mod given_up;
+mod growth;
 mod lead_again;
 mod letters;
 mod member;

@@ -146,6 +146,10 @@ impl Rig {
         self.node.as_ref().unwrap().api()
     }
 
+    pub(crate) fn set_pressure(&self, pressure: queen_broker::api::MemoryPressure) {
+        self.node.as_ref().unwrap().memory_pressure_hook()(pressure);
+    }
+
     pub(crate) fn clock_now(&self) -> Micros {
         Micros(self.clock.wall_us())
     }

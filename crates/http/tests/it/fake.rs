@@ -159,6 +159,23 @@ pub(crate) use unscripted;
 impl Api for Fake {
     queen_api::forward_superseded!(Api);
 
+    async fn usage(&self) -> Result<queen_api::usage::Usage, CallError> {
+        Ok(queen_api::usage::Usage::default())
+    }
+
+    fn suspended_expiry(&self) -> Vec<(Tenant, String)> {
+        Vec::new()
+    }
+
+    async fn resume_expiry(
+        &self,
+        _: Tenant,
+        queue: Option<String>,
+        _: Duration,
+    ) -> Result<Vec<String>, CallError> {
+        Ok(queue.into_iter().collect())
+    }
+
     async fn place(&self, _: Duration) -> Place {
         self.places_asked.fetch_add(1, Ordering::Relaxed);
         self.place.lock().unwrap().clone().unwrap_or(Place::Here)

@@ -20,7 +20,7 @@ const G: &str = "consumerGroup=g&subscriptionMode=all&batch=1000&partitions=100&
 fn noise(seed: u64, bytes: usize) -> String {
     let words =
         (0..bytes as u64 / 32).map(|at| queen_record::hash::tx_hash(&format!("{seed} {at}")).0);
-    words.map(|word| format!("{:032x}", u128::from_le_bytes(word))).collect()
+    words.map(|word| format!("{:032x}", u128::from_le_bytes(word))).collect::<Vec<_>>().concat()
 }
 
 /// The files with this extension in the logs of a data directory.
