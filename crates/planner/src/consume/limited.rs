@@ -7,7 +7,7 @@ use super::groups::ANY;
 use super::{Engine, EngineGroup, KeyDelay, NextPop, PartKey, Throttle};
 
 /// The cost of moving a ready partition to its key, in visited partitions.
-const SORT_COST: usize = 8;
+const SORT_COST: usize = 24;
 
 impl Engine {
     /// Whether a group has limits or delayed keys.
