@@ -14,7 +14,7 @@ def read_token() -> str:
 
 
 async def produce(client: AsyncClient) -> None:
-    await client.configure("payments", {"preset": "recommended"})
+    await client.configure("payments", {"preset": "recommended", "retentionEnabled": True, "completedRetentionSeconds": 86400})
     pushed = await client.push(
         "payments", {"amount": 0}, partition="customer-0", transaction_id="payment-0", headers={"type": "card"}
     )

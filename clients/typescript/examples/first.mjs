@@ -1,7 +1,7 @@
 import { Client } from "queen-client";
 
 const client = new Client(process.env.QUEEN_URL ?? "http://localhost:6632");
-await client.configure("orders", { preset: "recommended" }); // Retry failures with backoff.
+await client.configure("orders", { preset: "recommended", retentionEnabled: true, completedRetentionSeconds: 86400 }); // Backoff, and a day of history.
 await client.push("orders", { id: 1 }, { partition: "customer-42" });
 
 const worker = client.worker("orders", "billing", async (job) => {

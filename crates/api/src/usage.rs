@@ -14,6 +14,12 @@ pub struct Usage {
     pub store_bytes: u64,
     /// The bytes of all log files.
     pub log_bytes: u64,
+    /// The bytes of all keys and their values. They are in the store and in memory.
+    pub key_bytes: u64,
+    /// The same of timers.
+    pub timer_bytes: u64,
+    /// A shorter deduplication window frees nothing.
+    pub window_min_s: i64,
     /// Every queue.
     pub queues: Vec<QueueUsage>,
 }
@@ -46,6 +52,10 @@ pub struct QueueUsage {
     pub queue: String,
     /// Whether its expiry by age is suspended after a restore.
     pub is_expiry_suspended: bool,
+    /// Whether it has a `retentionSeconds` that would take effect if retention were enabled.
+    pub has_dormant_limit: bool,
+    /// The age of its oldest message, from a sample of its partitions.
+    pub oldest_seconds: u64,
     /// What holds its data.
     pub parts: Vec<UsagePart>,
 }
@@ -83,6 +93,8 @@ pub enum HeldBy {
     CompletedRetention(i32),
     /// Messages within this size limit of a partition.
     SizeLimit(i64),
+    /// Messages that `retentionSinkHold` keeps.
+    SinkHold,
     /// Messages that wait for `queen resume-expiry`.
     SuspendedExpiry,
     /// The backlog of the slowest group, and a group's cursors.
@@ -99,6 +111,6 @@ pub enum HeldBy {
     Member(u64),
     /// Log files that a standby has not received.
     Standby(String),
-    /// Expired messages and Raft entries, which the node frees by itself.
+    /// Expired messages, also leased ones, and Raft entries. The node frees them by itself.
     Reclaim,
 }

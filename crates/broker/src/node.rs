@@ -177,6 +177,7 @@ impl Node {
             encryption,
             id_bytes: queen_reclaim::IdBytes::default(),
             filter_bytes: 0.into(),
+            hash_window_min_s: options.cycle.hash_window_min_s,
             store_bytes: Arc::default(),
             slow,
         });

@@ -75,6 +75,7 @@ pub(crate) struct Shared {
     /// For the usage report: what deduplication keeps on disk and in memory, and the size of the store.
     pub(crate) id_bytes: queen_reclaim::IdBytes,
     pub(crate) filter_bytes: AtomicU64,
+    pub(crate) hash_window_min_s: i64,
     pub(crate) store_bytes: Arc<AtomicU64>,
     /// Commands that took long.
     pub(crate) slow: SlowCommands,

@@ -69,6 +69,8 @@ struct Report {
     log_bytes: u64,
     store_bytes: u64,
     resident_bytes: u64,
+    key_bytes: u64,
+    timer_bytes: u64,
     queues: Vec<Queue>,
     truncated: bool,
 }
@@ -101,6 +103,14 @@ struct Part {
     disk_bytes: u64,
     memory_bytes: u64,
     command: Option<String>,
+}
+
+impl Queue {
+    fn shown(&self) -> String {
+        self.tenant
+            .as_ref()
+            .map_or_else(|| self.name.clone(), |tenant| format!("{tenant}/{}", self.name))
+    }
 }
 
 impl Part {
@@ -138,9 +148,10 @@ fn usage(args: &UsageArgs) -> Result<(), Failure> {
         let observed = span(volume.observed_seconds);
         let outlook = match volume.days_until_full {
             Some(0.0) => "full: pushes are refused".to_owned(),
-            Some(days) if days < 1.0 => {
-                format!("full in {:.1} hours at the growth of the last {observed}", days * 24.0)
-            }
+            Some(days) if days < 0.1 => format!(
+                "full in {:.0} minutes at the growth of the last {observed}",
+                (days * 1440.0).ceil()
+            ),
             Some(days) => format!("full in {days:.1} days at the growth of the last {observed}"),
             None => format!("no growth measured in the last {observed}"),
         };
@@ -152,16 +163,23 @@ fn usage(args: &UsageArgs) -> Result<(), Failure> {
     }
     let (logs, store, memory) =
         (size(report.log_bytes), size(report.store_bytes), size(report.resident_bytes));
-    output.line(&format!("node: {logs} of logs, {store} of store, {memory} of memory\n"))?;
+    output.line(&format!("node: {logs} of logs, {store} of store, {memory} of memory"))?;
+    for (what, bytes, list) in
+        [("keys", report.key_bytes, "kv"), ("timers", report.timer_bytes, "timer")]
+    {
+        if bytes > 0 {
+            output.line(&format!(
+                "{what}: {} in the store and in memory; see `queen {list} list`",
+                size(bytes)
+            ))?;
+        }
+    }
+    output.line("")?;
     let parts =
         report.queues.iter().flat_map(|queue| queue.parts.iter().map(move |part| (queue, part)));
     let table = Table::of(&parts.collect::<Vec<_>>(), |(queue, part)| {
-        let name = queue
-            .tenant
-            .as_ref()
-            .map_or_else(|| queue.name.clone(), |tenant| format!("{tenant}/{}", queue.name));
         [
-            Text("QUEUE").with(name),
+            Text("QUEUE").with(queue.shown()),
             Text("HELD BY").with(part.holder()),
             Number("DISK").with(size(part.disk_bytes)),
             Number("MEMORY").with(size(part.memory_bytes)),
@@ -173,8 +191,11 @@ fn usage(args: &UsageArgs) -> Result<(), Failure> {
     for queue in report.queues.iter().filter(|queue| queue.expiry_suspended) {
         note(&format!(
             "expiry of {} is suspended after a restore; end that with `queen resume-expiry`",
-            escape::text(&queue.name)
+            escape::text(&queue.shown())
         ));
+    }
+    if report.queues.iter().any(|queue| queue.tenant.is_some()) {
+        note("run the command for a tenant's queue with a token of that tenant");
     }
     if report.truncated {
         note("smaller queues are not shown: raise --limit");

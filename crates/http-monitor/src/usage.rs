@@ -1,6 +1,7 @@
 //! What a node's disk and memory hold, and the commands that free them.
 
-use std::borrow::Cow;
+mod advice;
+
 use std::cmp::Reverse;
 use std::ops::Not;
 
@@ -12,6 +13,8 @@ use queen_http_core::{routes, truncation};
 use queen_record::ids::Tenant;
 use serde::Serialize;
 use utoipa::ToSchema;
+
+use advice::Advice;
 
 const QUEUES_DEFAULT: usize = 100;
 /// The largest parts of a queue that are listed.
@@ -28,7 +31,7 @@ routes! {
 /// Get disk and memory usage by queue.
 ///
 /// Describes the node that receives the request, also under memory pressure. [Retention](../retention.md#find-what-holds-the-space)
-/// explains each value of `heldBy`. Only the leader knows of an offline member.
+/// explains each value of `heldBy`. Only the leader knows of an offline member. A token with grants or a tenant is refused.
 #[utoipa::path(
     get, path = "/api/v1/resources/usage", tag = "monitoring", operation_id = "Usage",
     params(("limit" = Option<i64>, Query, description = "Maximum number of queues, 1 to 10,000. Default: 100")),
@@ -45,7 +48,13 @@ async fn usage<A: Api>(call: &Call<'_, A>) -> Handled {
         response.volume = usage.volume.map(VolumeUsage::of);
         response.log_bytes += usage.log_bytes;
         response.store_bytes += usage.store_bytes;
-        response.queues.extend(usage.queues.into_iter().map(UsageRow::of));
+        response.key_bytes += usage.key_bytes;
+        response.timer_bytes += usage.timer_bytes;
+        let node = Advice {
+            is_full: usage.volume.is_some_and(|it| it.is_full),
+            window_min_s: usage.window_min_s,
+        };
+        response.queues.extend(usage.queues.into_iter().map(|queue| UsageRow::of(queue, node)));
     }
     response
         .queues
@@ -63,6 +72,10 @@ pub(crate) struct UsageResponse {
     log_bytes: u64,
     store_bytes: u64,
     resident_bytes: u64,
+    /// Keys and their values, which are in the store and in memory.
+    key_bytes: u64,
+    /// The same of timers.
+    timer_bytes: u64,
     queues: Vec<UsageRow>,
     truncated: bool,
 }
@@ -110,10 +123,20 @@ pub(crate) struct UsageRow {
 }
 
 impl UsageRow {
-    fn of(mut usage: QueueUsage) -> Self {
+    fn of(mut usage: QueueUsage, advice: Advice) -> Self {
         usage.parts.sort_by_key(|part| Reverse(part.disk_bytes + part.memory_bytes));
         let tenant = (usage.tenant != Tenant::DEFAULT).then(|| usage.tenant.to_string());
-        let row = |part| UsagePartRow::of(part, &usage.queue, tenant.as_deref());
+        let row = |part: &UsagePart| {
+            let (held_by, name) = describe(&part.held_by);
+            let command = advice.command(&part.held_by, &usage);
+            UsagePartRow {
+                held_by,
+                name,
+                disk_bytes: part.disk_bytes,
+                memory_bytes: part.memory_bytes,
+                command,
+            }
+        };
         Self {
             disk_bytes: usage.parts.iter().map(|part| part.disk_bytes).sum(),
             memory_bytes: usage.parts.iter().map(|part| part.memory_bytes).sum(),
@@ -134,95 +157,27 @@ pub(crate) struct UsagePartRow {
     name: Option<String>,
     disk_bytes: u64,
     memory_bytes: u64,
-    /// A shell command that frees the part. Most delete data, and their limits are only suggestions.
+    /// A shell command that frees the part, with a token of the queue's tenant. Most delete data, and their limits are only suggestions.
     #[serde(skip_serializing_if = "Option::is_none")]
     command: Option<String>,
 }
 
-impl UsagePartRow {
-    fn of(part: &UsagePart, queue: &str, tenant: Option<&str>) -> Self {
-        let on = |verb, options: &[(&str, Option<&str>)], operand: &str| {
-            Some(command(verb, options, tenant, operand))
-        };
-        let configure =
-            |option, value: &str| on("queue configure", &[(option, Some(value))], queue);
-        let (held_by, name, command) = match &part.held_by {
-            HeldBy::NoRetention => ("noRetention", None, configure("completed-retention", "1d")),
-            HeldBy::NoGroup => ("noGroup", None, configure("retention", "7d")),
-            HeldBy::Retention(seconds) => {
-                ("retention", None, configure("retention", &halved(*seconds)))
-            }
-            HeldBy::CompletedRetention(seconds) => {
-                ("retention", None, configure("completed-retention", &halved(*seconds)))
-            }
-            HeldBy::SizeLimit(bytes) => {
-                ("retention", None, configure("retention-bytes", &(bytes / 2).max(1).to_string()))
-            }
-            HeldBy::SuspendedExpiry => ("suspendedExpiry", None, on("resume-expiry", &[], queue)),
-            HeldBy::Group(group) => {
-                ("group", Some(group.clone()), on("group delete", &[("queue", Some(queue))], group))
-            }
-            HeldBy::Pause(group, partition) => {
-                let options = [("group", group.as_deref()), ("partition", partition.as_deref())];
-                (
-                    "pause",
-                    partition.clone().or_else(|| group.clone()),
-                    on("resume", &options, queue),
-                )
-            }
-            HeldBy::Deduplication(seconds) => (
-                "deduplication",
-                None,
-                configure("dedup-window", &halved(*seconds)).filter(|_| *seconds > 1),
-            ),
-            HeldBy::DeadLetters => ("deadLetters", None, on("dlq purge", &[], queue)),
-            HeldBy::Partitions => ("partitions", None, None),
-            HeldBy::Member(id) => {
-                ("member", Some(id.to_string()), Some(format!("queen cluster remove {id}")))
-            }
-            HeldBy::Standby(name) => {
-                ("standby", Some(name.clone()), Some(command("standby forget", &[], None, name)))
-            }
-            _ => ("reclaim", None, None),
-        };
-        Self {
-            held_by,
-            name,
-            disk_bytes: part.disk_bytes,
-            memory_bytes: part.memory_bytes,
-            command,
+fn describe(holder: &HeldBy) -> (&'static str, Option<String>) {
+    match holder {
+        HeldBy::NoRetention => ("noRetention", None),
+        HeldBy::NoGroup => ("noGroup", None),
+        HeldBy::Retention(_) | HeldBy::CompletedRetention(_) | HeldBy::SizeLimit(_) => {
+            ("retention", None)
         }
-    }
-}
-
-/// About half of a duration, in its largest unit. Never 0, which would disable the limit.
-fn halved(seconds: i32) -> String {
-    let half = (seconds / 2).max(1);
-    let (length, unit) = [(86_400, 'd'), (3600, 'h'), (60, 'm')]
-        .into_iter()
-        .find(|(length, _)| half >= *length)
-        .unwrap_or((1, 's'));
-    format!("{}{unit}", half / length)
-}
-
-/// A command line in which no name can be read as an option or as shell syntax.
-fn command(
-    verb: &str,
-    options: &[(&str, Option<&str>)],
-    tenant: Option<&str>,
-    operand: &str,
-) -> String {
-    let options = options.iter().copied().chain([("tenant", tenant)]);
-    let options: String =
-        options.filter_map(|(name, value)| Some(format!(" --{name}={}", quoted(value?)))).collect();
-    let end = if operand.starts_with('-') { " --" } else { "" };
-    format!("queen {verb}{options}{end} {}", quoted(operand))
-}
-
-fn quoted(text: &str) -> Cow<'_, str> {
-    if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/@".contains(&byte)) {
-        text.into()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''")).into()
+        HeldBy::SinkHold => ("sinkHold", None),
+        HeldBy::SuspendedExpiry => ("suspendedExpiry", None),
+        HeldBy::Group(group) => ("group", Some(group.clone())),
+        HeldBy::Pause(group, partition) => ("pause", partition.clone().or_else(|| group.clone())),
+        HeldBy::Deduplication(_) => ("deduplication", None),
+        HeldBy::DeadLetters => ("deadLetters", None),
+        HeldBy::Partitions => ("partitions", None),
+        HeldBy::Member(id) => ("member", Some(id.to_string())),
+        HeldBy::Standby(name) => ("standby", Some(name.clone())),
+        _ => ("reclaim", None),
     }
 }

@@ -87,6 +87,8 @@ pub struct LmdbStore {
     env: Option<Env>,
     verified: bool,
     poisoned: bool,
+    /// Whether the last check found a compaction due, but no room for it.
+    lacks_room: bool,
     /// As of the last commit.
     format: u32,
     deferred: Deferred,
@@ -122,6 +124,7 @@ impl LmdbStore {
             env: None,
             verified: false,
             poisoned: false,
+            lacks_room: false,
             format: FORMAT,
             deferred: Deferred::default(),
             used_bytes: 0,

@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::CallError;
 use queen_api::usage::{HeldBy, QueueUsage, Usage, UsagePart};
-use queen_record::ids::{LogId, Offset, PartitionId};
+use queen_record::ids::{LogId, Micros, Offset, PartitionId};
 use queen_state::Queue;
 
 use crate::Views;
 use crate::backlog::{self, Backlogs};
 use crate::lag_report::reported_queues;
+use crate::oldest::seconds_since;
 use crate::sampled::Extent;
 use crate::walk::{At, Target};
 
@@ -82,6 +83,13 @@ pub fn usage(views: &Views, node: &NodeUsage) -> Result<Usage, CallError> {
     let visits = (VISITS / queues.len().max(1) as u64).max(QUEUE_VISITS_MIN);
     let mut usage = Usage::default();
     usage.log_bytes = qlog.stats().bytes;
+    {
+        let state = views.state.read();
+        for tenant in state.tenants() {
+            usage.key_bytes += state.kv_totals(tenant).bytes;
+            usage.timer_bytes += state.timer_totals(tenant).bytes;
+        }
+    }
     for totals in &queues {
         let (mut bytes, mut held, mut ids) = (0, 0, 0);
         for (log, ((all, above_floor), weights)) in
@@ -95,7 +103,7 @@ pub fn usage(views: &Views, node: &NodeUsage) -> Result<Usage, CallError> {
         let rest = bytes - ids - live;
         let held = if node.laggard.is_some() { held.min(rest) } else { 0 };
         let mut parts = Parts::default();
-        let messages = message_holders(views, &totals.target, visits)?;
+        let (messages, oldest) = message_holders(views, &totals.target, visits)?;
         let sampled = messages.values().sum();
         for (holder, part) in messages {
             parts.add(holder, share(live, part, sampled), 0);
@@ -112,6 +120,9 @@ pub fn usage(views: &Views, node: &NodeUsage) -> Result<Usage, CallError> {
         parts.add_rows(queue);
         let mut row = QueueUsage::default();
         (row.tenant, row.queue) = (queue.tenant, queue.name.to_string());
+        row.has_dormant_limit =
+            !queue.options.retention_enabled && queue.options.retention_seconds > 0;
+        row.oldest_seconds = seconds_since(oldest, views.clock.now());
         row.is_expiry_suspended = state.is_expiry_suspended(queue);
         row.parts = parts
             .0
@@ -155,22 +166,29 @@ impl Parts {
     }
 }
 
-/// The retained bytes of at most `visits` partitions, by what holds them.
+/// The retained bytes of at most `visits` partitions, by what holds them, and the time of their oldest message.
 fn message_holders(
     views: &Views,
     target: &Target,
     visits: u64,
-) -> Result<BTreeMap<HeldBy, u64>, CallError> {
+) -> Result<(BTreeMap<HeldBy, u64>, Micros), CallError> {
     let ids: Vec<PartitionId> = target.queue(&views.state.read()).map_or_else(Vec::new, |queue| {
         let count = queue.partition_count();
         let visits = Extent::of(queue).afford(visits).min(count);
         (0..visits).filter_map(|turn| queue.partition_at(share(count, turn, visits))).collect()
     });
-    let mut holders = BTreeMap::new();
+    let (mut holders, mut oldest) = (BTreeMap::new(), Micros(i64::MAX));
     for ids in ids.chunks(256) {
-        backlog::some(views, target, ids, |backlogs| add_partition(backlogs, &mut holders))?;
+        backlog::some(views, target, ids, |backlogs| {
+            let row = backlogs.at.row;
+            oldest = row
+                .time_of(row.log_start())
+                .filter(|_| row.retained_count() > 0)
+                .map_or(oldest, |time| time.min(oldest));
+            add_partition(backlogs, &mut holders);
+        })?;
     }
-    Ok(holders)
+    Ok((holders, oldest))
 }
 
 fn add_partition(backlogs: Backlogs<'_>, holders: &mut BTreeMap<HeldBy, u64>) {
@@ -204,6 +222,9 @@ fn add_partition(backlogs: Backlogs<'_>, holders: &mut BTreeMap<HeldBy, u64>) {
     let when_consumed =
         options.retention_enabled && options.completed_retention_seconds > 0 && slowest.is_some();
     let holder = match slowest {
+        _ if options.retention_enabled && !options.retention_sink_hold.is_empty() => {
+            HeldBy::SinkHold
+        }
         _ if when_consumed => HeldBy::CompletedRetention(options.completed_retention_seconds),
         _ if queue.retry.cleanup.retention_bytes > 0 => {
             HeldBy::SizeLimit(queue.retry.cleanup.retention_bytes)

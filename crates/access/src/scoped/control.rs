@@ -31,14 +31,14 @@ impl<A: Api> Scoped<'_, A> {
         Ok(self.api.pause(request, deadline).await?)
     }
 
-    /// Needs `manage` on the queue, or on all queues.
+    /// Needs `manage` for all groups on the queue, or on all queues.
     pub async fn resume_expiry(
         self,
         tenant: queen_record::ids::Tenant,
         queue: Option<String>,
         deadline: Duration,
     ) -> Result<Vec<String>, Error> {
-        self.require(Manage, Resource::filtered(queue.as_deref(), None))?;
+        self.require(Manage, Resource::filtered(queue.as_deref(), None).groups(None))?;
         Ok(self.api.resume_expiry(tenant, queue, deadline).await?)
     }
 

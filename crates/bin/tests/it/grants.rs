@@ -177,6 +177,14 @@ fn a_device_reaches_only_its_own_partition() {
 }
 
 #[test]
+fn the_manager_of_one_group_cannot_resume_the_expiry_of_its_queue() {
+    let node = start(&[]);
+    let resume = r#"POST /api/v1/expiry/resume {"queue":"q"}"#;
+    Caller::granted(node.address(), "manage queue=q group=g").refused(resume);
+    Caller::granted(node.address(), "manage queue=q").ok(resume);
+}
+
+#[test]
 fn a_group_sees_no_errors_or_traces_of_another_group() {
     let node = start(&[]);
     let admin = Caller::admin(node.address());

@@ -71,6 +71,7 @@ pub(super) fn of_node(shared: &Shared, laggard: Option<HeldBy>) -> Result<Usage,
     node.id_bytes = shared.id_bytes.by_log();
     node.filter_bytes = shared.filter_bytes.load(Ordering::Relaxed);
     let mut usage = queen_views::usage(&shared.views, &node)?;
+    usage.window_min_s = shared.hash_window_min_s;
     usage.volume = shared.disk_gate.volume();
     usage.store_bytes = shared.store_bytes.load(Ordering::Relaxed);
     Ok(usage)

@@ -12,6 +12,7 @@ const HOLDERS = {
   noRetention: "No retention",
   noGroup: "No group",
   retention: "Retention",
+  sinkHold: "Sink hold",
   suspendedExpiry: "Suspended expiry",
   group: "Group",
   pause: "Pause",
@@ -36,12 +37,12 @@ function outlook({ daysUntilFull, observedSeconds }) {
   return figure("Disk full in", about(daysUntilFull * 86_400), `at the growth of the last ${about(observedSeconds)}`);
 }
 
-const totals = ({ volume, logBytes, storeBytes, residentBytes }) =>
+const totals = ({ volume, logBytes, storeBytes, keyBytes, timerBytes, residentBytes }) =>
   figures(
     volume && figure("Volume", bytes(volume.usedBytes), `of ${bytes(volume.sizeBytes)}`),
     volume && outlook(volume),
     figure("Logs", bytes(logBytes)),
-    figure("Store", bytes(storeBytes)),
+    figure("Store", bytes(storeBytes), `keys ${bytes(keyBytes)}, timers ${bytes(timerBytes)}`),
     figure("Memory", bytes(residentBytes)),
   );
 

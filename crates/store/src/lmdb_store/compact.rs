@@ -32,7 +32,16 @@ impl LmdbStore {
         let pays = |live: u64| {
             before.saturating_sub(live) >= least.max(if is_urgent { live / 4 } else { live })
         };
-        if !pays(live) || room < live + live / 8 + RESERVE_BYTES {
+        let needed = live + live / 8 + RESERVE_BYTES;
+        let lacks_room = is_urgent && pays(live) && room < needed;
+        if !std::mem::replace(&mut self.lacks_room, lacks_room) && lacks_room {
+            tracing::warn!(
+                "compacting the store would free {} MiB, but needs {} MiB more on the volume: enlarge it, or delete as many more keys, timers or dead letters",
+                (before - live) >> 20,
+                (needed - room).div_ceil(1 << 20)
+            );
+        }
+        if !pays(live) || room < needed {
             if after_merge < live && pays(after_merge) {
                 self.deferred.make_merge_due();
             }

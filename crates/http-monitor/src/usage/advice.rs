@@ -1,0 +1,125 @@
+//! The command that frees a part of a queue's usage.
+
+use std::fmt::Write;
+
+use queen_api::usage::{HeldBy, QueueUsage};
+
+const DAY_S: i64 = 86_400;
+
+/// What a suggestion depends on, besides the queue.
+#[derive(Clone, Copy)]
+pub(super) struct Advice {
+    /// Whether pushes are refused. A suggested age is then short enough to remove something now.
+    pub(super) is_full: bool,
+    pub(super) window_min_s: i64,
+}
+
+impl Advice {
+    pub(super) fn command(self, holder: &HeldBy, usage: &QueueUsage) -> Option<String> {
+        let queue = &*usage.queue;
+        let configure =
+            |option, value: &str| command("queue configure", &[(option, Some(value))], queue);
+        let age = |seconds: i64| {
+            let oldest = i64::try_from(usage.oldest_seconds).unwrap_or(i64::MAX);
+            duration(if self.is_full { seconds.min(oldest / 2) } else { seconds })
+        };
+        Some(match holder {
+            HeldBy::NoRetention => {
+                // The option enables retention, and that must not start to delete unconsumed messages.
+                let off = usage.has_dormant_limit.then_some("0");
+                command(
+                    "queue configure",
+                    &[("completed-retention", Some(&age(DAY_S))), ("retention", off)],
+                    queue,
+                )
+            }
+            HeldBy::NoGroup => configure("retention", &age(7 * DAY_S)),
+            HeldBy::Retention(seconds) => configure("retention", &age(i64::from(*seconds) / 2)),
+            HeldBy::CompletedRetention(seconds) => {
+                configure("completed-retention", &age(i64::from(*seconds) / 2))
+            }
+            HeldBy::SizeLimit(bytes) => {
+                configure("retention-bytes", &(bytes / 2).max(1).to_string())
+            }
+            HeldBy::SinkHold => configure("reset", "retentionSinkHold"),
+            HeldBy::SuspendedExpiry => command("resume-expiry", &[], queue),
+            HeldBy::Group(group) => command("group delete", &[("queue", Some(queue))], group),
+            HeldBy::Pause(group, partition) => command(
+                "resume",
+                &[("group", group.as_deref()), ("partition", partition.as_deref())],
+                queue,
+            ),
+            HeldBy::Deduplication(seconds) if i64::from(*seconds) > self.window_min_s.max(1) => {
+                configure(
+                    "dedup-window",
+                    &duration((i64::from(*seconds) / 2).max(self.window_min_s)),
+                )
+            }
+            HeldBy::DeadLetters => command("dlq purge", &[], queue),
+            HeldBy::Member(id) => format!("queen cluster remove {id}"),
+            HeldBy::Standby(name) => command("standby forget", &[], name),
+            _ => return None,
+        })
+    }
+}
+
+/// Rounded down to its largest unit. Never 0, which would disable a limit.
+fn duration(seconds: i64) -> String {
+    let units = [(DAY_S, 'd'), (3600, 'h'), (60, 'm')];
+    let (length, unit) =
+        units.into_iter().find(|(length, _)| seconds >= *length).unwrap_or((1, 's'));
+    format!("{}{unit}", (seconds / length).max(1))
+}
+
+/// A command line in which no name can be read as an option or as shell syntax.
+fn command(verb: &str, options: &[(&str, Option<&str>)], operand: &str) -> String {
+    let options: String = options
+        .iter()
+        .filter_map(|(name, value)| Some(format!(" --{name}={}", quoted((*value)?))))
+        .collect();
+    let end = if operand.starts_with('-') { " --" } else { "" };
+    format!("queen {verb}{options}{end} {}", quoted(operand))
+}
+
+fn quoted(text: &str) -> String {
+    if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/@".contains(&byte)) {
+        return text.to_owned();
+    }
+    // A terminal would act on other characters, or not show them.
+    if text.chars().all(|it| it == '\'' || it == '"' || it == '\\' || it.escape_debug().len() == 1)
+    {
+        return format!("'{}'", text.replace('\'', r"'\''"));
+    }
+    let escaped = text.bytes().fold(String::new(), |mut all, byte| {
+        if byte.is_ascii_alphanumeric() {
+            all.push(byte.into());
+        } else {
+            write!(all, r"\{byte:03o}").unwrap_or_default();
+        }
+        all
+    });
+    format!("$'{escaped}'")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suggestion_frees_something_and_no_more_than_its_part() {
+        let mut usage = QueueUsage::default();
+        (usage.queue, usage.oldest_seconds, usage.has_dormant_limit) = ("a\nb".into(), 50, true);
+        let ask = |is_full, holder| Advice { is_full, window_min_s: 900 }.command(&holder, &usage);
+        let configure = |options| Some(format!(r"queen queue configure {options} $'a\012b'"));
+        assert_eq!(
+            ask(false, HeldBy::NoRetention),
+            configure("--completed-retention=1d --retention=0")
+        );
+        assert_eq!(
+            ask(true, HeldBy::CompletedRetention(604_800)),
+            configure("--completed-retention=25s")
+        );
+        assert_eq!(ask(true, HeldBy::Deduplication(1000)), configure("--dedup-window=15m"));
+        assert_eq!(ask(true, HeldBy::Deduplication(600)), None);
+    }
+}
