@@ -14,7 +14,8 @@ def read_token() -> str:
 
 
 async def produce(client: AsyncClient) -> None:
-    await client.configure("payments", {"preset": "recommended", "retentionEnabled": True, "completedRetentionSeconds": 86400})
+    retention = {"retentionEnabled": True, "completedRetentionSeconds": 86400}
+    await client.configure("payments", {"preset": "recommended"} | retention)
     pushed = await client.push(
         "payments", {"amount": 0}, partition="customer-0", transaction_id="payment-0", headers={"type": "card"}
     )

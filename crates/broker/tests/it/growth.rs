@@ -38,7 +38,9 @@ async fn a_lag_report_that_cannot_be_made_is_replaced_by_the_last_with_its_age()
     let before = rig.api().lag_report().await.unwrap();
     // The time of the second message is only in an index.
     rig.ack("g", &popped, &[(&ids(&popped)[0], AckStatus::Completed)]).await;
-    indexes(&rig).iter().for_each(|(path, len)| rig.disk.set_unreadable(path, 0..*len));
+    for (path, len) in indexes(&rig) {
+        rig.disk.set_unreadable(&path, 0..len);
+    }
     rig.advance_seconds(1000);
     let after = rig.api().lag_report().await.unwrap();
     let (before_group, group) = (&before.groups[0].1, &after.groups[0].1);
