@@ -19,11 +19,13 @@ use queen_http_core::wire::{self, ErrorResponse};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::result_fields;
 use crate::kv::show::{KvOperationResult, KvPrecondition};
 use crate::schemas::{KvCondition, KvPutRequest, KvRequest};
 pub use read::{KvOps, riders};
 pub(crate) use read::{check_key, check_namespace};
-pub use show::{ops_json_max, precondition, result_fields};
+pub use show::{operation_result, ops_json_max, precondition};
 
 routes! {
     call(body).await {
@@ -88,7 +90,7 @@ async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let results = results.iter().zip(names.iter().zip(&keys)).enumerate().map(
         |(index, (found, (name, (namespace, key))))| {
             metrics.key(name, found, asked.elapsed());
-            KvIndexedResult { index, result: result_fields(call, name, (namespace, key), found) }
+            KvIndexedResult { index, result: operation_result(call, name, (namespace, key), found) }
         },
     );
     let json = Json::of(&KvResponse::Done(KvResults { results: results.collect() }))?;
@@ -197,7 +199,7 @@ async fn one<A: Api>(
             call.options.metrics.key(name, &result, asked.elapsed());
             let done = KvIndexedResult {
                 index: 0,
-                result: result_fields(call, name, (&namespace, &key), &result),
+                result: operation_result(call, name, (&namespace, &key), &result),
             };
             let json = Json::of(&KeyResponse::Done(done))?;
             (result, json)

@@ -6,8 +6,12 @@ use queen_api::{
 use queen_http_core::call::Call;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::{Payload, TimeOffset};
+use queen_record::ids::Micros;
 use serde::Serialize;
 use utoipa::ToSchema;
+
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::result_fields;
 
 /// Bytes of an element's names and numbers at most.
 const ELEMENT_BYTES: u64 = 256;
@@ -81,13 +85,21 @@ pub struct KvPrecondition<'a> {
 }
 
 /// The fields of one result, behind its index.
-pub fn result_fields<'a, A: Api>(
+pub fn operation_result<'a, A: Api>(
     call: &Call<'_, A>,
     op: &'a str,
     (namespace, key): (&str, &'a str),
     result: &'a KvResult,
 ) -> KvOperationResult<'a> {
     let expiry = |version| call.api().ok()?.kv_expiry(call.tenant, namespace, key, version);
+    with_expiry((op, key), result, &expiry)
+}
+
+pub(crate) fn with_expiry<'a>(
+    (op, key): (&'a str, &'a str),
+    result: &'a KvResult,
+    expiry: &dyn Fn(u64) -> Option<Micros>,
+) -> KvOperationResult<'a> {
     match result {
         KvResult::Judged { done, value, version } => KvOperationResult::Written(KvWritten {
             op,

@@ -327,7 +327,7 @@ impl Results {
             self.json.next().raw("{").field("index").u64(wide(self.index));
             self.index += 1;
             self.json.field("type").string("kv").field("opIndex").u64(wide(at));
-            self.json.fields(&kv::result_fields(call, name, (namespace, key), result));
+            self.json.fields(&kv::operation_result(call, name, (namespace, key), result));
             self.json.raw("}");
         }
     }
