@@ -130,20 +130,32 @@ async def test_an_unknown_outcome_fails_the_pushes_behind_it(client, proxy, queu
     assert payloads(proxy) == [[1]]
 
 
-async def test_each_push_has_its_own_deadline(proxy, queue, clock):
+async def test_a_push_that_gives_up_fails_only_those_behind_it(proxy, queue, clock):
     async def overloaded(seen, forward):
         clock.advance(21)
         return httpx.Response(429, json={"error": "overloaded"})
 
     proxy.once("push", overloaded)
     async with AsyncClient(proxy.url, timeout=PATIENCE) as client:
-        old = await client.submit(queue, 1)
+        created = await client.submit(queue, "created")
         clock.advance(40)
-        young = await client.submit(queue, 2)
-        with pytest.raises(Unavailable) as failed:
-            await old
-        assert not failed.value.may_have_taken_effect and (await young).offset == 0
-    assert payloads(proxy) == [[1, 2], [2]]
+        paid, other = await client.submit(queue, "paid"), await client.submit(queue, "other", partition="b")
+        errors = await asyncio.gather(created, paid, return_exceptions=True)
+        assert [(type(it), it.may_have_taken_effect) for it in errors] == [(Unavailable, False)] * 2
+        assert [it.transaction_id for it in errors] == [it["transactionId"] for it in proxy.seen[0].json["items"][:2]]
+        assert (await other).offset == 0
+    assert payloads(proxy) == [["created", "paid", "other"], ["other"]]
+
+
+async def test_a_cancelled_push_is_not_repeated_if_no_attempt_can_have_stored_it(client, proxy, queue):
+    async def overloaded(seen, forward):
+        calls[0].cancel()
+        return httpx.Response(429, json={"error": "overloaded"})
+
+    proxy.once("push", overloaded)
+    calls = [asyncio.create_task(client.push(queue, data)) for data in ("cancelled", "kept")]
+    await calls[1]
+    assert await stored(client, queue) == {"Default": ["kept"]}
 
 
 async def test_the_deadline_includes_the_wait_for_room(proxy, queue, clock):

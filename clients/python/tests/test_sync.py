@@ -1,6 +1,5 @@
 """The blocking client, and keys, locks and timers through it."""
 
-import os
 import signal
 import sys
 import threading
@@ -39,20 +38,6 @@ def test_close_waits_for_submitted_pushes(client, queue):
     assert [future.result(timeout=0).offset for future in futures] == list(range(50))
     with pytest.raises(Closed):
         client.push(queue, 50)
-
-
-def test_submit_does_not_wait_for_a_busy_event_loop(client, queue):
-    submitted = threading.Event()
-
-    async def block():
-        return submitted.wait(PATIENCE)
-
-    blocked = client._loop.submit(block())
-    futures = [client.submit(queue, n) for n in range(50)]
-    submitted.set()
-    assert blocked.result()
-    assert client.push(queue, 50).offset == 50
-    assert [future.result(PATIENCE).offset for future in futures] == list(range(50))
 
 
 def test_submit_keeps_order_and_waits_while_the_buffer_is_full(url, queue):
@@ -116,13 +101,6 @@ def test_an_async_handler_is_refused(client, queue):
 
     with pytest.raises(Invalid):
         client.worker(queue, "g", handle)
-
-
-def test_use_after_a_fork_is_refused(client, queue, monkeypatch):
-    client.push(queue, 1)
-    with monkeypatch.context() as patch, pytest.raises(RuntimeError, match="fork"):
-        patch.setattr(os, "getpid", lambda: -1)
-        client.push(queue, 2)
 
 
 def test_the_context_crosses_both_threads(client, queue):

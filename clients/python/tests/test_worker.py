@@ -153,9 +153,9 @@ async def test_a_renewal_covers_the_partitions_that_are_left(client, queue):
     async def act(job):
         if job.data == 0:
             # No renewal is due for minutes, so the test starts one.
-            await until(lambda: len(worker._claims) == 2)
-            [lease] = {claim.lease for claim, _ in worker._claims.values()}
-            await lease._renew()
+            await until(lambda: len(worker._consumer._claims) == 2)
+            [lease] = worker._consumer.leases
+            await lease.renew(client._transport)
             renewed.set()
         if job.data < 2:
             await renewed.wait()

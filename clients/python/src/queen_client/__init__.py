@@ -1,13 +1,28 @@
 """Client for the Queen message broker. `AsyncClient` is for asyncio, and `Client` for threads."""
 
-from ._client import AsyncClient, ClientOptions
-from ._errors import Closed, Conflict, Forbidden, Invalid, NotFound, QueenError, Unauthorized, Unavailable
-from ._job import Cancelled, DeadLetter, Job, Retry
+from ._async_worker import AsyncWorker
+from ._client import AsyncClient
+from ._decoding import Unreadable
+from ._errors import (
+    Closed,
+    Conflict,
+    Forbidden,
+    Invalid,
+    JobFailed,
+    NoResult,
+    NotFound,
+    QueenError,
+    Unauthorized,
+    Unavailable,
+)
+from ._job import Cancelled, DeadLetter, Job, Retry, TimeLimitExceeded
+from ._message import Message, Middleware
+from ._options import ClientOptions, WorkerOptions
 from ._pushes import Pushed
 from ._state import AsyncDeadLetters, AsyncKv, AsyncLock, AsyncLocks, AsyncTimers, Entry, FailedMessage
-from ._sync import Client, DeadLetters, Kv, Lock, Locks, Timers, Worker
+from ._sync import Client, DeadLetters, Kv, Lock, Locks, Timers
+from ._sync_worker import Worker
 from ._transaction import Transaction
-from ._worker import AsyncWorker, WorkerOptions
 
 __all__ = [
     "AsyncClient",
@@ -29,17 +44,23 @@ __all__ = [
     "Forbidden",
     "Invalid",
     "Job",
+    "JobFailed",
     "Kv",
     "Lock",
     "Locks",
+    "Message",
+    "Middleware",
+    "NoResult",
     "NotFound",
     "Pushed",
     "QueenError",
     "Retry",
+    "TimeLimitExceeded",
     "Timers",
     "Transaction",
     "Unauthorized",
     "Unavailable",
+    "Unreadable",
     "Worker",
     "WorkerOptions",
 ]

@@ -1,67 +1,38 @@
 """The client for asyncio."""
 
 import asyncio
-import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any, Self, TypedDict, Unpack
+from typing import Self, Unpack
 
-from . import _state, _transaction
-from ._encoding import DEFAULT_PARTITION, Query, count, encode, name, route, seconds, with_query
-from ._errors import Invalid
+from . import _state
+from ._async_worker import AsyncWorker
+from ._calls import CLOSE_IN_HANDLER, Calls
+from ._encoding import DEFAULT_PARTITION
+from ._handlers import Handler
 from ._job import Job
-from ._pushes import Pushed, Pushes, new_push
-from ._transaction import Transaction
-from ._transport import Request, Token, Transport
-from ._worker import AsyncWorker, WorkerOptions
-
-CLOSE_IN_HANDLER = "a handler cannot close its client, which waits for the handler: call the worker's stop()"
-
-
-class ClientOptions(TypedDict, total=False):
-    """Options of a client, with their defaults."""
-
-    timeout: float
-    """Seconds for one attempt (10)."""
-    deadline: float
-    """Seconds for a call, with its repetitions and its time in the buffer (60)."""
-    batch_size: int
-    """Pushes or acks in one request (1,000). 1 turns batching off."""
-    buffer_size: int
-    """Pushes without a result, beyond which callers wait (10,000)."""
-    buffer_bytes: int
-    """The same limit in bytes (16 MiB)."""
-    tls: ssl.SSLContext | None
-    """For a private certificate authority or a client certificate."""
+from ._loops import Loops
+from ._message import chosen_id, new_message
+from ._options import ClientOptions, ClientSettings, WorkerOptions, WorkerSettings
+from ._pushes import Push, Pushed
+from ._tokens import Token
+from ._transaction import Transaction, with_hooks
 
 
-class AsyncClient:
-    """A client of the nodes at `urls`, for one event loop. `ClientOptions` describes the options.
+class AsyncClient(Calls):
+    """A client of the nodes at `urls`. `ClientOptions` describes the options.
 
     `token` is a string, or a function that returns one and may be async. It is called again after a 401.
     """
 
-    def __init__(
-        self,
-        urls: str | Sequence[str],
-        token: Token | None = None,
-        *,
-        timeout: float = 10,
-        deadline: float = 60,
-        batch_size: int = 1000,
-        buffer_size: int = 10_000,
-        buffer_bytes: int = 16 << 20,
-        tls: ssl.SSLContext | None = None,
-    ) -> None:
-        urls = [url.strip() for url in urls.split(",")] if isinstance(urls, str) else urls
-        self._batch_size = count("batch_size", batch_size, 131_072)
-        limits = count("buffer_size", buffer_size), count("buffer_bytes", buffer_bytes, 2**53)
-        self._transport = Transport(urls, token, seconds("timeout", timeout), seconds("deadline", deadline), tls)
-        self._pushes = Pushes(self._transport, batch_size, *limits)
+    def __init__(self, urls: str | Sequence[str], token: Token | None = None, **options: Unpack[ClientOptions]) -> None:
+        self._settings = ClientSettings(urls, token, **options)
+        self._loops = Loops(self._settings)
         self._workers: set[AsyncWorker] = set()
-        self.kv = _state.AsyncKv(self._transport)
-        self.locks = _state.AsyncLocks(self._transport)
-        self.timers = _state.AsyncTimers(self._transport)
-        self.dead_letters = _state.AsyncDeadLetters(self._transport)
+        super().__init__(self._loops.current)
+        self.kv = _state.AsyncKv(self._cores)
+        self.locks = _state.AsyncLocks(self._cores)
+        self.timers = _state.AsyncTimers(self._cores)
+        self.dead_letters = _state.AsyncDeadLetters(self._cores)
 
     async def push(
         self,
@@ -71,11 +42,16 @@ class AsyncClient:
         partition: str = DEFAULT_PARTITION,
         transaction_id: str | None = None,
         headers: Mapping[str, str] | None = None,
+        spread: bool = False,
     ) -> Pushed:
-        """Stores a message, and returns when it is durable. Concurrent calls share requests and keep their order."""
-        return await (
-            await self.submit(queue, data, partition=partition, transaction_id=transaction_id, headers=headers)
-        )
+        """Stores a message, and returns when it is durable. Concurrent calls share requests and keep their order.
+
+        With `spread`, the client chooses one of many partitions, for a job that needs no order.
+        """
+        hooks, chosen = self._settings.hooks, chosen_id(transaction_id)
+        message = new_message(queue, data, partition, chosen, headers, spread)
+        with hooks.pushing(message):
+            return await (await self._add(Push(hooks, message, chosen, transaction_id is None)))
 
     async def submit(
         self,
@@ -85,41 +61,26 @@ class AsyncClient:
         partition: str = DEFAULT_PARTITION,
         transaction_id: str | None = None,
         headers: Mapping[str, str] | None = None,
+        spread: bool = False,
     ) -> asyncio.Future[Pushed]:
-        """Like `push`, but waits only for room in the buffer. The future has the result."""
-        return await self._pushes.add(new_push(queue, data, partition, transaction_id, headers))
+        """Like `push`, but waits only for room in the buffer. The future has the result, and a failure is logged."""
+        hooks, chosen = self._settings.hooks, chosen_id(transaction_id)
+        message = new_message(queue, data, partition, chosen, headers, spread)
+        with hooks.pushing(message):
+            push = Push(hooks, message, chosen, transaction_id is None)
+            push.is_submitted = True
+            return await self._add(push)
+
+    def transaction(self) -> Transaction:
+        """Creates a transaction that uses the client's encoder and middleware."""
+        return with_hooks(self._settings.hooks)
 
     def worker(
         self, queue: str, group: str, handler: Callable[[Job], Awaitable[object]], **options: Unpack[WorkerOptions]
     ) -> AsyncWorker:
         """Creates a worker, which does nothing before its `run`."""
-        return self._worker(queue, group, handler, options, is_interruptible=True)
-
-    async def commit(self, transaction: Transaction, *, idempotency_key: str | None = None) -> None:
-        """Applies all writes once, or none. Raises `Conflict` if a condition fails or a push is a duplicate."""
-        if isinstance(transaction, Job):
-            raise Invalid("a job is committed with its ack, when its handler returns")
-        if _transaction.has_writes(transaction):
-            await _state.commit(self._transport, transaction, idempotency_key)
-
-    async def configure(self, queue: str, options: Mapping[str, object] | None = None) -> dict[str, Any]:
-        """Creates a queue or changes its options, which have the names of the HTTP API. Returns all its options."""
-        body = encode({"queue": name("queue", queue), "options": dict(options or {})})
-        return await self._transport.call(Request("POST", route("configure"), body, lambda body: dict(body["options"])))
-
-    async def request(
-        self, method: str, path: str, *, json: object = None, query: Query | None = None, repeatable: bool | None = None
-    ) -> Any:
-        """Calls any JSON route, and returns its body, or None for 204.
-
-        After an attempt with an unknown outcome, it is sent again only if it is `repeatable`, as a GET is by default.
-        """
-        if not path.startswith("/") or not (method.isascii() and method.isalpha()):
-            raise Invalid(f"invalid request {method!r} {path!r}: expected one such as GET /api/v1/resources/queues")
-        body = None if json is None else encode(json)
-        repeatable = method.upper() == "GET" if repeatable is None else repeatable
-        request = Request(method, with_query(path, query), body, lambda body: body, is_repeatable=repeatable)
-        return await self._transport.call(request)
+        settings = WorkerSettings(queue, group, **options)
+        return AsyncWorker(self._cores, self._workers, settings, Handler(handler, settings, self._settings.hooks))
 
     async def close(self) -> None:
         """Stops the workers gracefully, waits for the buffered pushes, and closes the connections."""
@@ -129,9 +90,9 @@ class AsyncClient:
         for worker in workers:
             worker.stop()
         for worker in workers:
-            await worker._stopped.wait()
-        await self._pushes.close()
-        await self._transport.close()
+            if worker._is_on_this_loop():
+                await worker._ended.wait()
+        await self._loops.close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -139,22 +100,7 @@ class AsyncClient:
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    def _worker(
-        self,
-        queue: str,
-        group: str,
-        handler: Callable[[Job], Awaitable[object]],
-        options: WorkerOptions,
-        *,
-        is_interruptible: bool,
-    ) -> AsyncWorker:
-        return AsyncWorker(
-            self._transport,
-            self._workers,
-            queue,
-            group,
-            handler,
-            batch_size=self._batch_size,
-            is_interruptible=is_interruptible,
-            **options,
-        )
+    async def _add(self, push: Push) -> asyncio.Future[Pushed]:
+        result: asyncio.Future[Pushed] = asyncio.get_running_loop().create_future()
+        await self._cores().pushes.add(push, result, result.cancel)
+        return result

@@ -1,26 +1,55 @@
 """Validates arguments, and encodes bodies, paths and messages."""
 
+import dataclasses
 import json
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from datetime import date, time
+from decimal import Decimal
+from enum import Enum
 from typing import Any
 from urllib.parse import quote, urlencode
+from uuid import UUID
 
-from . import _tracing
 from ._errors import Invalid
 
 Query = Mapping[str, str | int | bool | None]
+Encoder = Callable[[Any], object]
 
 DEFAULT_PARTITION = "Default"
 
-_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+
+def _convert(value: object) -> object:
+    if isinstance(value, UUID | Decimal):
+        return str(value)
+    if isinstance(value, date | time):
+        return value.isoformat()
+    if isinstance(value, Enum):
+        return value.value
+    if dataclasses.is_dataclass(value) and not isinstance(value, type):
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    raise TypeError(f"the type {type(value).__name__} needs the client's `encoder` option")
 
 
-def encode(value: object) -> bytes:
-    try:
-        return _ENCODER.encode(value).encode()
-    except (TypeError, ValueError, RecursionError) as error:
-        raise Invalid(f"cannot encode the value as JSON: {error}") from error
+def encoding(encoder: Encoder | None) -> Callable[[object], bytes]:
+    """A function that encodes values. It asks `encoder` first about those that JSON has no type for."""
+
+    def convert(value: object) -> object:
+        converted = NotImplemented if encoder is None else encoder(value)
+        return _convert(value) if converted is NotImplemented else converted
+
+    to_text = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=convert).encode
+
+    def encode(value: object) -> bytes:
+        try:
+            return to_text(value).encode()
+        except (TypeError, ValueError, RecursionError) as error:
+            raise Invalid(f"cannot encode the value as JSON: {error}") from error
+
+    return encode
+
+
+encode = encoding(None)
 
 
 def array(items: list[bytes]) -> bytes:
@@ -56,18 +85,10 @@ def milliseconds(what: str, value: float) -> int:
 
 
 def route(*segments: str) -> str:
-    # Dots are escaped because httpx would remove the segments "." and "..".
+    # Dots are escaped because a proxy may remove the segments "." and "..".
     return "/api/v1/" + "/".join(quote(segment, safe="").replace(".", "%2E") for segment in segments)
 
 
 def with_query(path: str, query: Query | None) -> str:
     pairs = {key: str(it).lower() if isinstance(it, bool) else it for key, it in present(**(query or {})).items()}
     return f"{path}{'&' if '?' in path else '?'}{urlencode(pairs, quote_via=quote)}" if pairs else path
-
-
-def message(queue: str, data: object, partition: str, headers: Mapping[str, str] | None) -> dict[str, object]:
-    """The fields that a push and a timer share."""
-    fields = {"queue": name("queue", queue), "partition": name("partition", partition), "payload": data}
-    if all_headers := _tracing.inject(headers or {}):
-        fields["headers"] = all_headers
-    return fields

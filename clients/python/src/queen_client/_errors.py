@@ -5,7 +5,10 @@ class QueenError(Exception):
     """A call failed.
 
     `may_have_taken_effect` is true if an attempt reached the broker, or may have, and its outcome is unknown.
+    The error of a push has its `transaction_id`. Repeat the push with that ID, so that it is not stored twice.
     """
+
+    transaction_id: str | None = None
 
     def __init__(
         self, message: str, *, status: int | None = None, code: str | None = None, may_have_taken_effect: bool = False
@@ -42,6 +45,14 @@ class Unavailable(QueenError):
 
 class Closed(QueenError):
     """The client is closed."""
+
+
+class JobFailed(QueenError):
+    """The job whose result was awaited has become a dead letter."""
+
+
+class NoResult(QueenError, TimeoutError):
+    """The job's result did not arrive in time."""
 
 
 _BY_STATUS = {400: Invalid, 401: Unauthorized, 403: Forbidden, 404: NotFound, 409: Conflict, 413: Invalid}

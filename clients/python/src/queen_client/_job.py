@@ -33,7 +33,11 @@ class DeadLetter(Exception):
 
 
 class Cancelled(Exception):
-    """The job's lease is about to end, or has ended."""
+    """The job's lease is about to end or has ended, or the job has reached its time limit."""
+
+
+class TimeLimitExceeded(Exception):
+    """The failure of a job that has run for longer than its worker's `time_limit`."""
 
 
 class Job(Transaction):
@@ -45,16 +49,33 @@ class Job(Transaction):
         self.data: Any = message["data"]
         self.partition: str = message["partition"]
         self.transaction_id: str = message["transactionId"]
+        self.message_id: str = message.get("id", "")
         self.offset: int = message["offset"]
         self.attempt: int = message["deliveryAttempt"]
         self.headers: dict[str, str] = message.get("headers") or {}
-        # Set when another consumer may soon receive the partition. An async handler's task is cancelled as well.
-        self.cancelled = threading.Event()
+        self._is_cancelled = False
+
+    @property
+    def cancelled(self) -> threading.Event:
+        """Set when the handler must stop. An async handler's task is cancelled as well."""
+        # Created on demand, because that takes longer than the rest of a job.
+        event: threading.Event = vars(self).get("_event") or vars(self).setdefault("_event", threading.Event())
+        if self._is_cancelled:
+            event.set()
+        return event
+
+    @cancelled.setter
+    def cancelled(self, event: threading.Event) -> None:
+        vars(self)["_event"] = event
 
     def raise_if_cancelled(self) -> None:
         """Ends a cancelled handler. Returning instead would report the message as completed."""
         if self.cancelled.is_set():
-            raise Cancelled(f"the lease of {self} is ending")
+            raise Cancelled(f"{self} was cancelled")
+
+    def _cancel(self) -> None:
+        self._is_cancelled = True
+        self.cancelled.set()
 
     def __repr__(self) -> str:
         return f"<Job {self.transaction_id!r} of {self.queue!r}, partition {self.partition!r}, attempt {self.attempt}>"

@@ -4,17 +4,17 @@ The broker starts a lease at some time between a request and its response. The w
 sent the request, and compares no times with the broker.
 """
 
-import asyncio
 import math
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
 from time import monotonic
 
 from ._encoding import encode, route
 from ._errors import QueenError
 from ._job import Job
-from ._tasks import Tasks
-from ._transport import Backoff, Request, Transport, log
+from ._runtime import warn
+from ._transport import Backoff, Progress, Request, Transport
 
 _RENEW_AFTER = 1 / 3
 _CANCEL_AFTER = 0.8
@@ -22,100 +22,102 @@ _CANCEL_AFTER = 0.8
 
 @dataclass(slots=True, eq=False)
 class Claim:
-    """The messages of one partition under one lease."""
+    """The messages of one partition under one lease. It occupies one of the worker's slots."""
 
     partition_id: str
     lease: "Lease"
     jobs: deque[Job]
+    # The job whose handler is running, and since when.
     running: Job | None = None
-    # The task of an async handler. A thread cannot be interrupted.
-    handler: asyncio.Task[BaseException | None] | None = None
+    began: float = 0.0
+    # Cancels an async handler. A thread cannot be interrupted.
+    interrupt: Callable[[], object] | None = None
     is_acking: bool = False
     is_cancelled: bool = False
+    is_over_time: bool = False
+    # A later claim of the same partition, which waits for this one.
+    successor: "Claim | None" = None
 
     def cancel(self) -> None:
-        if self.is_cancelled:
-            return
-        self.is_cancelled = True
-        if self.running:
-            self.lease.has_cancelled_handler = True
-            self.running.cancelled.set()
-            if self.handler:
-                self.handler.cancel()
+        if not self.is_cancelled:
+            self.is_cancelled = True
+            self.lease.has_cancelled_handler |= self.running is not None
+            self.cancel_handler()
+
+    def cancel_handler(self) -> None:
+        if self.running and not self.running._is_cancelled:
+            self.running._cancel()
+            if self.interrupt:
+                self.interrupt()
 
 
 class Lease:
     """Covers all partitions of one pop."""
 
-    def __init__(self, transport: Transport, tasks: Tasks, lease_id: str, length: int, requested: float) -> None:
+    def __init__(self, lease_id: str, length: int, requested: float) -> None:
         self.id = lease_id
         self.claims: set[Claim] = set()
+        # Claims whose next handler waits for a renewal.
+        self.waiting: list[Claim] = []
         # Whether a claim ended with messages that the broker may still hold under this lease.
         self.has_leftovers = False
         self.has_cancelled_handler = False
-        self._transport = transport
+        self.is_renewing = False
+        self.is_ended = False
         self._length = length
         self._requested = requested
-        self._is_lost = False
-        self._changed = asyncio.Event()
+        self._renewal: Progress | None = None
         # A long poll can use up a lease. No handler starts before its renewal then, so none needs to be cancelled.
-        self._timer = self._cancel_later(monotonic() if self._is_due() else requested)
-        self._renewals = tasks.spawn(self._keep())
+        self._cancel_at = (monotonic() if self.is_due() else requested) + length * _CANCEL_AFTER
 
     def may_be_live(self) -> bool:
         return monotonic() < self._requested + self._length
 
-    async def confirm(self) -> bool:
-        """Returns whether a handler may start, after the renewal if one is due."""
-        if self._is_due() and not self._is_lost:
-            await self._changed.wait()
-        return not self._is_lost and monotonic() < self._requested + self._length * _CANCEL_AFTER
+    def is_due(self) -> bool:
+        return monotonic() >= self._requested + self._length * _RENEW_AFTER
+
+    def is_expiring(self) -> bool:
+        return monotonic() >= self._cancel_at
 
     def end(self) -> None:
         """Stops the renewals, and cancels the handlers."""
-        self._is_lost = True
-        self._timer.cancel()
-        self._renewals.cancel()
-        self._changed.set()
+        self.is_ended = True
+        if self._renewal and self._renewal.connection:
+            self._renewal.connection.abort()
         for claim in self.claims:
             claim.cancel()
 
-    async def release(self) -> None:
+    async def renew(self, transport: Transport) -> None:
+        """Ends the lease if the broker no longer has all of it."""
+        self._renewal = Progress(lambda: not self.is_ended)
+        try:
+            is_held = await self.extend(transport, math.inf, self._renewal)
+        except QueenError as error:
+            is_held = False
+            if not self.is_ended:
+                warn(transport.runtime, "cannot renew a lease: %s", error)
+        if not is_held:
+            self.end()
+
+    async def extend(self, transport: Transport, deadline: float, progress: Progress | None = None) -> bool:
+        """Only moves the lease's times, so another thread may call it too."""
+        path, body = route("lease", self.id, "extend"), encode({"seconds": self._length})
+        # Short enough for another attempt before the handlers are cancelled.
+        timeout = min(max(self._length / 5, 0.5), transport.timeout)
+        request = Request("POST", path, body, lambda body: int(body["renewed"]), timeout)
+        response = await transport.send(request, deadline, Backoff(longest=self._length / 10), progress)
+        # A seek ends the lease of single partitions, and the response does not say of which.
+        held = sum(not claim.is_acking and not claim.is_cancelled for claim in list(self.claims))
+        if response.value < max(held, 1):
+            return False
+        self._requested = max(self._requested, response.sent_at)
+        self._cancel_at = self._requested + self._length * _CANCEL_AFTER
+        return True
+
+    async def release(self, transport: Transport) -> None:
         request = Request("POST", route("lease", self.id, "release"), b"", lambda body: int(body["released"]))
         deadline = max(self._requested + self._length, monotonic() + 1)
         try:
-            await self._transport.send(request, min(deadline, monotonic() + self._transport.deadline))
+            await transport.send(request, min(deadline, monotonic() + transport.deadline))
         except QueenError as error:
-            log.warning("cannot release a lease, so its messages return when it expires: %s", error)
-
-    def _is_due(self) -> bool:
-        return monotonic() >= self._requested + self._length * _RENEW_AFTER
-
-    def _cancel_later(self, start: float) -> asyncio.TimerHandle:
-        return asyncio.get_running_loop().call_later(start + self._length * _CANCEL_AFTER - monotonic(), self.end)
-
-    async def _keep(self) -> None:
-        while not self._is_lost:
-            await asyncio.sleep(self._requested + self._length * _RENEW_AFTER - monotonic())
-            try:
-                await self._renew()
-            except QueenError as error:
-                log.warning("cannot renew a lease: %s", error)
-                self.end()
-
-    async def _renew(self) -> None:
-        path, body = route("lease", self.id, "extend"), encode({"seconds": self._length})
-        # Short enough for another attempt before the handlers are cancelled.
-        timeout = min(max(self._length / 5, 0.5), self._transport.timeout)
-        request = Request("POST", path, body, lambda body: int(body["renewed"]), timeout)
-        response = await self._transport.send(request, math.inf, Backoff(longest=self._length / 10))
-        # A seek ends the lease of single partitions, and the response does not say of which.
-        held = sum(not claim.is_acking and not claim.is_cancelled for claim in self.claims)
-        if self._is_lost or response.value < max(held, 1):
-            self.end()
-            return
-        self._requested = response.sent_at
-        self._timer.cancel()
-        self._timer = self._cancel_later(response.sent_at)
-        self._changed.set()
-        self._changed = asyncio.Event()
+            warn(transport.runtime, "cannot release a lease, so its messages return when it expires: %s", error)

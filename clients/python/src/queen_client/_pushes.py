@@ -1,24 +1,24 @@
-"""Buffers pushes, and sends them in shared requests (rules P1 to P6)."""
+"""Buffers pushes, and sends them in shared requests (rules P1 to P7)."""
 
-import asyncio
 import math
-import uuid
-from collections import deque
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections import Counter, deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
 from functools import partial
 from time import monotonic
-from typing import Any, NamedTuple
+from typing import Any, Protocol
 
-from ._encoding import array, encode, name, route
-from ._encoding import message as message_item
+from ._encoding import array, route
 from ._errors import Closed, Forbidden, Invalid, QueenError, Unavailable
-from ._tasks import Tasks
-from ._transport import Backoff, Request, Transport, log
+from ._message import Hooks, Message
+from ._runtime import Signal, log, warn
+from ._transport import Backoff, Progress, Request, Transport
 
 _REQUESTS_MAX = 2
 _REQUEST_BYTES = 1 << 20
 _PATH = route("push")
+# How often waiting messages are checked for their deadline.
+_EXPIRY_INTERVAL = 0.5
 
 # A queue and a partition.
 _Key = tuple[str, str]
@@ -31,40 +31,82 @@ class Pushed:
     transaction_id: str
     offset: int
     duplicate: bool
+    message_id: str = field(default="", compare=False)
+    partition: str = field(default="", compare=False)
 
 
-class NewPush(NamedTuple):
-    key: _Key
-    body: bytes
-    transaction_id: str
-    is_id_generated: bool
+class Result(Protocol):
+    """The part of a future that receives the outcome of a push."""
+
+    def done(self) -> bool: ...
+
+    def cancelled(self) -> bool: ...
+
+    def set_result(self, result: Pushed, /) -> None: ...
+
+    def set_exception(self, error: BaseException, /) -> None: ...
 
 
-def new_push(
-    queue: str, data: object, partition: str, transaction_id: str | None, headers: Mapping[str, str] | None
-) -> NewPush:
-    """Validates and encodes a message."""
-    item = message_item(queue, data, partition, headers)
-    chosen = uuid.uuid4().hex if transaction_id is None else name("transaction_id", transaction_id)
-    item["transactionId"] = chosen
-    return NewPush((queue, partition), encode(item), chosen, transaction_id is None)
+class Push:
+    """An encoded message until it has its result."""
+
+    __slots__ = (
+        *("key", "body", "transaction_id", "is_id_generated", "result", "is_submitted"),
+        *("deadline", "is_uncertain", "progress", "waiter"),
+    )
+
+    def __init__(self, hooks: Hooks, message: Message, transaction_id: str, is_id_generated: bool) -> None:
+        item = message.fields()
+        item["transactionId"] = self.transaction_id = transaction_id
+        self.key = message.queue, message.partition
+        self.body = hooks.encode(item)
+        self.is_id_generated = is_id_generated
+        self.result: Result
+        # Whether the caller may never look at the result.
+        self.is_submitted = False
+        self.deadline = math.inf
+        # Whether an attempt of an earlier request may have stored it.
+        self.is_uncertain = False
+        self.progress: Progress | None = None
+        # Wakes a caller that waits for room, or a thread that waits for the result.
+        self.waiter: Signal | None = None
+
+    def may_be_stored(self) -> bool:
+        return self.is_uncertain or (self.progress is not None and self.progress.is_uncertain)
+
+    def is_withdrawn(self) -> bool:
+        return self.result.cancelled() and not self.may_be_stored()
 
 
-@dataclass(slots=True, eq=False)
-class _Message:
-    key: _Key
-    body: bytes
-    transaction_id: str
-    is_id_generated: bool
-    deadline: float
-    result: asyncio.Future[Pushed]
-    # Whether an attempt may have stored it.
-    is_uncertain: bool = False
+class _Reply:
+    """The result of a thread that waits for it."""
+
+    __slots__ = ("outcome", "is_cancelled", "wakeup", "must_send")
+
+    def __init__(self, wakeup: Signal) -> None:
+        self.outcome: Pushed | BaseException | None = None
+        self.is_cancelled = False
+        self.wakeup = wakeup
+        # Whether the thread has been given one of the requests that may be in flight.
+        self.must_send = False
+
+    def done(self) -> bool:
+        return self.outcome is not None or self.is_cancelled
+
+    def cancelled(self) -> bool:
+        return self.is_cancelled
+
+    def set_result(self, outcome: Pushed | BaseException, /) -> None:
+        self.outcome = outcome
+        self.wakeup.set()
+
+    set_exception = set_result
 
 
 class Pushes:
     def __init__(self, transport: Transport, batch_size: int, buffer_size: int, buffer_bytes: int) -> None:
         self._transport = transport
+        self._runtime = transport.runtime
         self._batch_size = batch_size
         self._requests_max = _REQUESTS_MAX if batch_size > 1 else math.inf
         self._buffer_size = buffer_size
@@ -72,241 +114,327 @@ class Pushes:
         # Messages count against the limits until they have a result.
         self._count = 0
         self._bytes = 0
-        # Calls that wait for room, each with the future that ends its wait.
-        self._waiting: deque[tuple[_Message, asyncio.Future[None]]] = deque()
-        self._buffered: dict[_Key, deque[_Message]] = {}
+        self._without_room: dict[Push, None] = {}
+        self._buffered: dict[_Key, deque[Push]] = {}
         self._in_flight: set[_Key] = set()
         # Partitions that have buffered messages and are in no request, in order.
         self._ready: dict[_Key, None] = {}
         self._requests = 0
+        # The sender that has been chosen and has not taken its messages yet.
+        self._is_sender_due = False
         # Outlives a request, so that messages that expire one after the other do not restart it.
         self._backoff = Backoff()
-        self._tasks = Tasks(lambda error: log.error("a push request failed unexpectedly", exc_info=error))
-        self._is_dispatch_due = False
-        self._expiry: asyncio.TimerHandle | None = None
+        self._tasks = self._runtime.tasks(self._sender_ended, delays_exit=True)
+        self._started_tasks = 0
+        self._expire_at = 0.0
+        self._unreported: Counter[tuple[str, str]] = Counter()
+        self._flushers: list[Signal] = []
         self._is_closed = False
-        self._empty = asyncio.Event()
-        self._empty.set()
 
-    async def add(self, push: NewPush) -> asyncio.Future[Pushed]:
-        """Waits for room in the buffer, and returns the future result."""
-        result, admitted = self.enqueue(push)
-        if admitted is not None:
+    def pending(self) -> int:
+        return self._count + len(self._without_room)
+
+    async def add(self, push: Push, result: Result, cancel: Callable[[], object]) -> None:
+        """Waits for room in the buffer. A task or thread of the client sends the message."""
+        push.result = result
+        if not self._enter(push):
             try:
-                await admitted
-            except asyncio.CancelledError:
-                result.cancel()
-                self._wake()
+                await self._wait_for_room(push, self._runtime.signal())
+            except BaseException:
+                self._without_room.pop(push, None)
+                cancel()
                 raise
-        return result
+            finally:
+                self._dispatch()
+        self._dispatch()
 
-    def enqueue(self, push: NewPush) -> tuple[asyncio.Future[Pushed], asyncio.Future[None] | None]:
-        """Returns the future result and, if the buffer is full, a future that completes when the push has room."""
-        if self._is_closed:
-            raise Closed("the client is closed")
-        loop = asyncio.get_running_loop()
-        message = _Message(*push, monotonic() + self._transport.deadline, loop.create_future())
-        self._empty.clear()
-        self._watch_deadlines()
-        if not self._waiting and self._has_room(message):
-            self._admit(message)
-            return message.result, None
-        admitted = loop.create_future()
-        self._waiting.append((message, admitted))
-        return message.result, admitted
+    async def push_in_this_thread(self, push: Push) -> Pushed:
+        """Sends the message together with those of other threads, or waits while one of them does."""
+        reply = push.result = _Reply(self._runtime.signal())
+        try:
+            if not self._enter(push):
+                await self._wait_for_room(push, reply.wakeup)
+            while reply.outcome is None:
+                self._dispatch(reply if push.key in self._ready else None)
+                if not reply.must_send:
+                    await reply.wakeup.wait(_EXPIRY_INTERVAL)
+                if reply.must_send and push.key in self._ready and reply.outcome is None:
+                    reply.must_send = False
+                    await self._send_next()
+                self._decline(reply)
+                if reply.outcome is None:
+                    self._expire_if_due()
+        finally:
+            reply.is_cancelled = reply.outcome is None
+            self._without_room.pop(push, None)
+            self._decline(reply)
+            self._dispatch()
+        if isinstance(reply.outcome, BaseException):
+            raise reply.outcome
+        return reply.outcome
 
-    def would_admit(self, count: int, size: int) -> bool:
-        """Whether so many pushes and bytes have room now. Any thread may ask."""
-        fits = self._count + count <= self._buffer_size and self._bytes + size <= self._buffer_bytes
-        return fits and not self._waiting and not self._is_closed
+    async def flush(self) -> None:
+        wakeup = self._runtime.signal()
+        while self.pending() or self._requests:
+            self._flushers.append(wakeup)
+            self._dispatch()
+            await wakeup.wait(_EXPIRY_INTERVAL)
 
     async def close(self) -> None:
         self._is_closed = True
-        await self._empty.wait()
-        await self._tasks.join()
-        if self._expiry:
-            self._expiry.cancel()
+        await self.flush()
 
-    def _has_room(self, message: _Message) -> bool:
-        fits = self._count < self._buffer_size and self._bytes + len(message.body) <= self._buffer_bytes
+    def _enter(self, push: Push) -> bool:
+        """Returns whether the buffer had room."""
+        if self._is_closed:
+            raise Closed("the client is closed")
+        push.deadline = monotonic() + self._transport.deadline
+        if self._without_room or not self._has_room(push):
+            self._without_room[push] = None
+            return False
+        self._admit(push)
+        return True
+
+    async def _wait_for_room(self, push: Push, wakeup: Signal) -> None:
+        push.waiter = wakeup
+        while push in self._without_room:
+            await wakeup.wait(_EXPIRY_INTERVAL)
+            self._expire_if_due()
+
+    def _has_room(self, push: Push) -> bool:
+        fits = self._count < self._buffer_size and self._bytes + len(push.body) <= self._buffer_bytes
         return fits or self._count == 0
 
-    def _admit(self, message: _Message) -> None:
+    def _admit(self, push: Push) -> None:
         self._count += 1
-        self._bytes += len(message.body)
-        self._buffered.setdefault(message.key, deque()).append(message)
-        if message.key not in self._in_flight:
-            self._ready[message.key] = None
-        self._wake()
+        self._bytes += len(push.body)
+        self._buffered.setdefault(push.key, deque()).append(push)
+        if push.key not in self._in_flight:
+            self._ready[push.key] = None
 
-    def _wake(self) -> None:
-        """Dispatches after the tasks that are runnable now, so that their pushes share the request."""
-        if not self._is_dispatch_due:
-            self._is_dispatch_due = True
-            asyncio.get_running_loop().call_soon(self._dispatch)
+    def _dispatch(self, volunteer: _Reply | None = None) -> None:
+        """Chooses a sender. It takes its messages only when it runs, so that those of other callers can join them."""
+        while self._without_room and self._has_room(push := next(iter(self._without_room))):
+            self._leave_queue(push)
+            self._admit(push)
+        if self._ready and self._requests < self._requests_max and not self._is_sender_due:
+            self._requests += 1
+            self._is_sender_due = True
+            if sender := volunteer or self._first_caller():
+                sender.must_send = True
+                if sender is not volunteer:
+                    sender.wakeup.set()
+            else:
+                self._tasks.spawn(self._send_in_background())
+        if self._unreported:
+            self._report_failures()
+        while self._flushers and not (self.pending() or self._requests):
+            self._flushers.pop().set()
 
-    def _dispatch(self) -> None:
-        while self._waiting and (self._waiting[0][1].done() or self._has_room(self._waiting[0][0])):
-            message, admitted = self._waiting.popleft()
-            if not admitted.done():
-                admitted.set_result(None)
-                self._admit(message)
-        self._is_dispatch_due = False
-        while self._ready and self._requests < self._requests_max:
-            if batch := self._take():
-                self._requests += 1
-                self._tasks.spawn(self._send(batch))
-        if self._count == 0 and not self._waiting:
-            self._empty.set()
+    def _leave_queue(self, push: Push) -> None:
+        del self._without_room[push]
+        if push.waiter:
+            push.waiter.set()
 
-    def _take(self) -> list[_Message]:
-        batch: list[_Message] = []
+    def _decline(self, reply: _Reply) -> None:
+        if reply.must_send:
+            reply.must_send = self._is_sender_due = False
+            self._requests -= 1
+
+    async def _send_in_background(self) -> None:
+        self._started_tasks += 1
+        await self._send_next()
+        while self._ready and not self._is_sender_due and self._first_caller() is None:
+            self._requests += 1
+            await self._send_next()
+
+    def _first_caller(self) -> _Reply | None:
+        """The thread that waits for the message that is sent next."""
+        result = self._buffered[next(iter(self._ready))][0].result
+        return result if isinstance(result, _Reply) and not result.is_cancelled else None
+
+    def _sender_ended(self, error: BaseException | None) -> None:
+        if isinstance(error, Exception):
+            self._runtime.later(lambda: log.error("a push request failed unexpectedly", exc_info=error))
+        if self._started_tasks:
+            self._started_tasks -= 1
+        else:
+            # The end of `asyncio.run` has cancelled it before it began.
+            self._requests -= 1
+            self._is_sender_due = False
+        self._dispatch()
+
+    def _take(self) -> list[Push]:
+        batch: list[Push] = []
         size = 0
         while self._ready:
             key = next(iter(self._ready))
-            messages = self._buffered[key]
-            while messages:
-                if messages[0].result.cancelled() and not messages[0].is_uncertain:
-                    self._finish(messages.popleft(), None)
-                    continue
-                size += len(messages[0].body) + 1
+            pushes = self._buffered[key]
+            while pushes:
+                size += len(pushes[0].body) + 1
                 if batch and (len(batch) == self._batch_size or size > _REQUEST_BYTES):
                     if key in self._in_flight:
                         del self._ready[key]
                     return batch
-                batch.append(messages.popleft())
+                batch.append(pushes.popleft())
                 self._in_flight.add(key)
             del self._ready[key], self._buffered[key]
         return batch
 
-    async def _send(self, batch: list[_Message]) -> None:
+    async def _send_next(self) -> None:
+        self._is_sender_due = False
+        batch = self._take()
         # A stack: the last part is sent next.
         parts = [batch]
         try:
+            self._dispatch()
             while parts:
-                try:
-                    refused = await self._send_part(parts[-1])
-                except Unavailable as error:
-                    self._put_back([message for part in reversed(parts) for message in part])
-                    self._expire(error)
-                    return
+                parts[-1] = self._still_wanted(parts[-1])
+                refused = await self._send_part(parts[-1]) if parts[-1] else []
                 parts.pop()
                 for part in refused:
                     parts += [part[len(part) // 2 :], part[: len(part) // 2]]
-        except Exception as error:
-            for message in (message for part in parts for message in part):
-                message.is_uncertain = True
-                self._fail(message, QueenError(f"the push failed: {error!r}"))
+        except Unavailable as error:
+            self._put_back(parts)
+            self._expire(error)
+        except QueenError as error:
+            self._put_back(parts[:-1])
+            for push in parts[-1]:
+                self._fail(push, error)
+        except BaseException:
+            # Another sender continues after a KeyboardInterrupt or a cancellation.
+            self._put_back(parts)
             raise
         finally:
             self._requests -= 1
-            for message in batch:
-                self._in_flight.discard(message.key)
-                if message.key in self._buffered:
-                    self._ready[message.key] = None
-            self._wake()
+            for push in batch:
+                self._in_flight.discard(push.key)
+                if push.key in self._buffered:
+                    self._ready[push.key] = None
 
-    async def _send_part(self, part: list[_Message]) -> list[list[_Message]]:
-        """Returns the lists of messages that were refused together, and have to be split."""
-        body = b'{"items":' + array([message.body for message in part]) + b"}"
-        request = Request("POST", _PATH, body, partial(_parse, part))
-        deadline = min(message.deadline for message in part)
-        try:
-            response = await self._transport.send(request, deadline, self._backoff if self._batch_size > 1 else None)
-        except QueenError as error:
-            for message in part:
-                message.is_uncertain |= error.may_have_taken_effect
-            if isinstance(error, Unavailable):
-                raise
-            if isinstance(error, Invalid | Forbidden) and len(part) > 1:
-                return [part]
-            for message in part:
-                self._fail(message, error)
-            return []
-        refused: dict[_Key, list[tuple[_Message, QueenError]]] = {}
-        for message, result in zip(part, response.value, strict=True):
-            if isinstance(result, Pushed):
-                self._finish(message, result)
+    def _still_wanted(self, part: list[Push]) -> list[Push]:
+        wanted = []
+        for push in part:
+            if push.is_withdrawn():
+                self._finish(push, None)
             else:
-                refused.setdefault(message.key, []).append((message, result))
+                wanted.append(push)
+        return wanted
+
+    async def _send_part(self, part: list[Push]) -> list[list[Push]]:
+        """Returns the lists of messages that were refused together, and have to be split."""
+
+        def is_wanted() -> bool:
+            self._expire_if_due()
+            return not any(push.is_withdrawn() for push in part)
+
+        body = b'{"items":' + array([push.body for push in part]) + b"}"
+        request, progress = Request("POST", _PATH, body, partial(_parse, part)), Progress(is_wanted)
+        deadline = math.inf
+        for push in part:
+            push.progress, deadline = progress, min(deadline, push.deadline)
+        backoff = self._backoff if self._batch_size > 1 else None
+        try:
+            response = await self._transport.send(request, deadline, backoff, progress)
+            progress.is_uncertain = response.is_repetition
+        except (Invalid, Forbidden) as error:
+            if len(part) > 1:
+                return [part]
+            self._fail(part[0], error)
+            return []
+        finally:
+            for push in part:
+                push.is_uncertain, push.progress = push.may_be_stored(), None
+        refused: dict[_Key, list[tuple[Push, QueenError]]] = {}
+        for push, result in zip(part, response.value, strict=True):
+            if isinstance(result, Pushed):
+                self._finish(push, result)
+            else:
+                refused.setdefault(push.key, []).append((push, result))
         for together in refused.values():
             if len(together) == 1:
                 self._fail(*together[0])
-        return [[message for message, _ in together] for together in refused.values() if len(together) > 1]
+        return [[push for push, _ in together] for together in refused.values() if len(together) > 1]
 
-    def _put_back(self, messages: list[_Message]) -> None:
-        for message in reversed(messages):
-            self._buffered.setdefault(message.key, deque()).appendleft(message)
+    def _put_back(self, parts: list[list[Push]]) -> None:
+        for part in parts:
+            for push in reversed(part):
+                self._buffered.setdefault(push.key, deque()).appendleft(push)
 
-    def _watch_deadlines(self) -> None:
-        def check() -> None:
-            self._expiry = None
+    def _expire_if_due(self) -> None:
+        if monotonic() >= self._expire_at:
             self._expire(Unavailable("earlier pushes were still being sent"))
-            if not self._empty.is_set():
-                self._watch_deadlines()
-
-        if self._expiry is None:
-            self._expiry = asyncio.get_running_loop().call_later(min(self._transport.deadline / 4, 1.0), check)
 
     def _expire(self, cause: Unavailable) -> None:
         """Fails the messages that are in no request and whose deadline has passed."""
         now = monotonic()
+        self._expire_at = now + _EXPIRY_INTERVAL
         error = Unavailable(f"the push's deadline passed: {cause}", status=cause.status, code=cause.code)
-        for key, messages in list(self._buffered.items()):
-            while messages and messages[0].deadline <= now:
-                self._fail(messages.popleft(), error)
-            if not messages:
-                self._buffered.pop(key, None)
+        for key, pushes in list(self._buffered.items()):
+            while pushes and pushes[0].is_withdrawn():
+                self._finish(pushes.popleft(), None)
+            if pushes and pushes[0].deadline <= now:
+                self._fail(pushes.popleft(), error)
+            elif not pushes:
+                del self._buffered[key]
                 self._ready.pop(key, None)
-        self._fail_waiting([entry for entry in self._waiting if entry[0].deadline <= now], error)
-        self._wake()
+        while self._without_room and (push := next(iter(self._without_room))).deadline <= now:
+            self._leave_queue(push)
+            self._resolve(push, error)
+            self._fail_waiting(push.key, _behind(error))
 
-    def _fail(self, message: _Message, error: QueenError) -> None:
+    def _fail(self, push: Push, error: QueenError) -> None:
         # Every attempt of an invalid message is refused, also one whose response was lost.
-        message.is_uncertain &= not isinstance(error, Invalid)
-        self._finish(message, error)
-        if message.is_uncertain and not isinstance(error, Forbidden):
-            # The broker may still store it, and the messages behind it must not get there first.
-            behind = Unavailable("an earlier push to the partition has an unknown outcome")
-            messages = self._buffered.pop(message.key, deque())
-            self._ready.pop(message.key, None)
-            while messages:
-                self._finish(messages.popleft(), behind)
-            self._fail_waiting([entry for entry in self._waiting if entry[0].key == message.key], behind)
+        push.is_uncertain = push.may_be_stored() and not isinstance(error, Invalid)
+        self._finish(push, error)
+        if not isinstance(error, Invalid | Forbidden):
+            # The broker may still store it or the caller repeat it, and those behind it must not get there first.
+            pushes, behind = self._buffered.pop(push.key, deque()), _behind(error)
+            self._ready.pop(push.key, None)
+            while pushes:
+                self._finish(pushes.popleft(), behind)
+            self._fail_waiting(push.key, behind)
 
-    def _fail_waiting(self, entries: list[tuple[_Message, asyncio.Future[None]]], error: QueenError) -> None:
-        for message, admitted in entries:
-            if not admitted.done():
-                admitted.set_result(None)
-                _resolve(message, error)
+    def _fail_waiting(self, key: _Key, error: QueenError) -> None:
+        for push in [push for push in self._without_room if push.key == key]:
+            self._leave_queue(push)
+            self._resolve(push, error)
 
-    def _finish(self, message: _Message, result: Pushed | QueenError | None) -> None:
+    def _finish(self, push: Push, outcome: Pushed | QueenError | None) -> None:
         self._count -= 1
-        self._bytes -= len(message.body)
-        if result is not None:
-            _resolve(message, result)
-        if self._waiting and result is None:
-            self._wake()
+        self._bytes -= len(push.body)
+        if outcome is not None:
+            self._resolve(push, outcome)
 
-
-def _resolve(message: _Message, result: Pushed | QueenError) -> None:
-    if message.result.done():
-        return
-    if isinstance(result, Pushed):
-        message.result.set_result(result)
-    else:
+    def _resolve(self, push: Push, outcome: Pushed | QueenError) -> None:
+        if push.result.done():
+            return
+        if isinstance(outcome, Pushed):
+            push.result.set_result(outcome)
+            return
         # Each caller gets an error of its own, because outcomes and tracebacks differ.
-        error = type(result)(str(result), status=result.status, code=result.code)
-        error.may_have_taken_effect = message.is_uncertain
-        message.result.set_exception(error)
+        error = type(outcome)(str(outcome), status=outcome.status, code=outcome.code)
+        error.may_have_taken_effect, error.transaction_id = push.is_uncertain, push.transaction_id
+        push.result.set_exception(error)
+        if push.is_submitted:
+            self._unreported[push.key[0], str(outcome)] += 1
+
+    def _report_failures(self) -> None:
+        failures, self._unreported = self._unreported, Counter()
+        for (queue, reason), number in failures.items():
+            warn(self._runtime, "%d of the pushes submitted to %r failed: %s", number, queue, reason)
 
 
-def _parse(part: list[_Message], results: Any) -> list[Pushed | QueenError]:
-    def parse(message: _Message, result: Any) -> Pushed | QueenError:
+def _behind(error: QueenError) -> Unavailable:
+    return Unavailable(f"an earlier push to the partition has failed: {error}")
+
+
+def _parse(part: list[Push], results: Any) -> list[Pushed | QueenError]:
+    def parse(push: Push, result: Any) -> Pushed | QueenError:
         if result["status"] == "error":
             return Invalid(result["error"], code=result.get("code"))
         # Only a repetition of this call can have stored a generated ID.
-        is_duplicate = result["status"] == "duplicate" and not message.is_id_generated
-        return Pushed(message.transaction_id, result["offset"], is_duplicate)
+        is_duplicate = result["status"] == "duplicate" and not push.is_id_generated
+        return Pushed(push.transaction_id, result["offset"], is_duplicate, result.get("message_id", ""), push.key[1])
 
-    return [parse(message, result) for message, result in zip(part, results, strict=True)]
+    return [parse(push, result) for push, result in zip(part, results, strict=True)]

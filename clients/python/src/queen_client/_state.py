@@ -1,19 +1,21 @@
 """Keys, locks, timers and dead letters."""
 
-import asyncio
 import random
-import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from time import monotonic
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from . import _transaction
 from ._encoding import DEFAULT_PARTITION, count, encode, name, present, route, seconds, with_query
 from ._errors import NotFound, QueenError
+from ._message import new_id
 from ._transaction import Transaction
 from ._transport import Request, Response, Transport
+
+if TYPE_CHECKING:
+    from ._core import Cores
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,11 +53,20 @@ async def _operate(transport: Transport, path: str, **fields: object) -> Respons
     return await transport.send(Request("POST", route(path), body, lambda body: dict(body["results"][0])))
 
 
-class AsyncKv:
-    """The key-value store. Writes are transactions, because only those have an idempotency key."""
+class _Api:
+    def __init__(self, cores: "Cores") -> None:
+        self._cores = cores
 
-    def __init__(self, transport: Transport) -> None:
-        self._transport = transport
+    @property
+    def _transport(self) -> Transport:
+        return self._cores().transport
+
+    def _writes(self) -> Transaction:
+        return _transaction.with_hooks(self._cores().settings.hooks)
+
+
+class AsyncKv(_Api):
+    """The key-value store. Writes are transactions, because only those have an idempotency key."""
 
     async def get(self, namespace: str, key: str) -> Entry | None:
         row = (await _operate(self._transport, "kv", op="get", ns=namespace, key=key)).value
@@ -78,29 +89,29 @@ class AsyncKv:
 
         Raises `Conflict` if `expect` is not the key's version. 0 means that the key does not exist.
         """
-        writes = Transaction()
+        writes = self._writes()
         writes.put(namespace, key, value, ttl=ttl, expect=expect)
         return int((await commit(self._transport, writes))[0]["version"])
 
     async def incr(self, namespace: str, key: str, delta: float = 1, *, ttl: int | None) -> float:
         """Adds to a counter, and returns its new value."""
-        writes = Transaction()
+        writes = self._writes()
         writes.incr(namespace, key, delta, ttl=ttl)
         value: float = (await commit(self._transport, writes))[0]["value"]
         return value
 
     async def delete(self, namespace: str, key: str, *, expect: int | None = None) -> bool:
         """Returns whether the key existed."""
-        writes = Transaction()
+        writes = self._writes()
         writes.delete(namespace, key, expect=expect)
         return bool((await commit(self._transport, writes))[0]["applied"])
 
 
-class AsyncLock:
+class AsyncLock(_Api):
     """A held lock. It expires after its TTL unless it is renewed."""
 
-    def __init__(self, transport: Transport, name: str, owner: str, ttl: int, grant: dict[str, Any]) -> None:
-        self._transport = transport
+    def __init__(self, cores: "Cores", name: str, owner: str, ttl: int, grant: dict[str, Any]) -> None:
+        super().__init__(cores)
         self._name = name
         self._owner = owner
         self._ttl = ttl
@@ -138,29 +149,23 @@ class AsyncLock:
         return await _operate(self._transport, "locks", op=op, name=self._name, slot=slot, token=self.token, **fields)
 
 
-class AsyncLocks:
-    def __init__(self, transport: Transport) -> None:
-        self._transport = transport
-
+class AsyncLocks(_Api):
     async def acquire(self, name: str, *, ttl: int = 30, wait: float = 0, limit: int = 1) -> AsyncLock | None:
         """Takes a lock for `ttl` seconds. Returns None if it still has `limit` holders after `wait` seconds."""
         # With the same owner, a repetition gets the permit of the first attempt.
-        owner = uuid.uuid4().hex
+        owner = new_id()
         fields = {"name": name, "owner": owner, "ttlSeconds": count("ttl", ttl), "limit": count("limit", limit)}
         end = monotonic() + seconds("wait", wait, allow_zero=True)
         while True:
             result = (await _operate(self._transport, "locks", op="acquire", **fields)).value
             if result["acquired"]:
-                return AsyncLock(self._transport, name, owner, ttl, result)
+                return AsyncLock(self._cores, name, owner, ttl, result)
             if monotonic() >= end:
                 return None
-            await asyncio.sleep(min(random.uniform(0.05, 0.25), end - monotonic()))
+            await self._transport.runtime.sleep(min(random.uniform(0.05, 0.25), end - monotonic()))
 
 
-class AsyncTimers:
-    def __init__(self, transport: Transport) -> None:
-        self._transport = transport
-
+class AsyncTimers(_Api):
     async def schedule(
         self,
         queue: str,
@@ -175,7 +180,7 @@ class AsyncTimers:
         headers: Mapping[str, str] | None = None,
     ) -> datetime:
         """Sets or replaces a timer, like `Transaction.schedule`, and returns when it is due."""
-        writes = Transaction()
+        writes = self._writes()
         writes.schedule(
             queue, key, data, delay=delay, at=at, cron=cron, timezone=timezone, partition=partition, headers=headers
         )
@@ -183,15 +188,12 @@ class AsyncTimers:
 
     async def cancel(self, queue: str, key: str) -> bool:
         """Returns whether the timer was pending."""
-        writes = Transaction()
+        writes = self._writes()
         writes.cancel_timer(queue, key)
         return bool((await commit(self._transport, writes))[0]["status"] == "cancelled")
 
 
-class AsyncDeadLetters:
-    def __init__(self, transport: Transport) -> None:
-        self._transport = transport
-
+class AsyncDeadLetters(_Api):
     async def list(
         self, queue: str, *, group: str | None = None, limit: int = 100, offset: int = 0
     ) -> list[FailedMessage]:

@@ -1,23 +1,26 @@
-"""The client for threads. It runs an `AsyncClient` on an event loop in a thread of its own."""
+"""The client for threads."""
 
-import asyncio
-import contextvars
 import functools
 import inspect
+import os
+import threading
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from concurrent.futures import Future, wait
+from concurrent.futures import Future
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack
 
-from ._client import CLOSE_IN_HANDLER, AsyncClient, ClientOptions
+from ._calls import CLOSE_IN_HANDLER, Calls
 from ._encoding import DEFAULT_PARTITION
 from ._errors import Invalid
+from ._handlers import Handler
 from ._job import Job
-from ._loop import Loop
-from ._pushes import Pushed, new_push
+from ._message import chosen_id, new_message
+from ._options import ClientOptions, ClientSettings, WorkerOptions, WorkerSettings
+from ._processes import Processes
+from ._pushes import Push, Pushed
 from ._state import AsyncDeadLetters, AsyncKv, AsyncLock, AsyncLocks, AsyncTimers
-from ._submits import Submits
-from ._threads import Threads
-from ._worker import AsyncWorker, WorkerOptions
+from ._submitted import Submitted
+from ._sync_worker import Worker
+from ._transaction import Transaction, with_hooks
 
 A = TypeVar("A")
 P = ParamSpec("P")
@@ -25,8 +28,8 @@ T = TypeVar("T")
 
 
 class _Blocking(Generic[A]):
-    def __init__(self, loop: Loop, inner: A) -> None:
-        self._loop = loop
+    def __init__(self, cores: Processes, inner: A) -> None:
+        self._cores = cores
         self._inner = inner
 
 
@@ -36,7 +39,7 @@ def _blocking(
     """Makes a blocking method with the signature and the documentation of an async one."""
 
     def call(self: _Blocking[A], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return self._loop.run(method(self._inner, *args, **kwargs))
+        return self._cores.run(method(self._inner, *args, **kwargs))
 
     functools.update_wrapper(call, method)
     return call
@@ -87,53 +90,11 @@ class Lock(_Blocking[AsyncLock]):
 class Locks(_Blocking[AsyncLocks]):
     def acquire(self, name: str, *, ttl: int = 30, wait: float = 0, limit: int = 1) -> Lock | None:
         """Takes a lock for `ttl` seconds. Returns None if it still has `limit` holders after `wait` seconds."""
-        lock = self._loop.run(self._inner.acquire(name, ttl=ttl, wait=wait, limit=limit))
-        return None if lock is None else Lock(self._loop, lock)
+        lock = self._cores.run(self._inner.acquire(name, ttl=ttl, wait=wait, limit=limit))
+        return None if lock is None else Lock(self._cores, lock)
 
 
-class Worker(_Blocking[AsyncWorker]):
-    """Processes a queue for a consumer group, with a thread for each running handler. `Client.worker` creates it."""
-
-    def __init__(self, loop: Loop, inner: AsyncWorker, threads: Threads) -> None:
-        super().__init__(loop, inner)
-        self._threads = threads
-
-    def run(self) -> None:
-        """Works until `stop` is called. Raises an error only if the broker refuses the worker for good.
-
-        Ctrl-C stops the worker gracefully. A second one cancels the jobs, and does not wait for them.
-        """
-        running = self._loop.submit(self._run())
-        try:
-            _wait_interruptibly(running)
-        except (KeyboardInterrupt, SystemExit):
-            self.stop()
-            _wait_interruptibly(running)
-            raise
-        finally:
-            running.cancel()
-
-    def stop(self) -> None:
-        """Starts a graceful stop. Any thread and any signal handler may call it."""
-
-        async def stop() -> None:
-            self._inner.stop()
-
-        if not self._loop.is_closed:
-            self._loop.submit(stop())
-
-    async def _run(self) -> None:
-        inner = asyncio.create_task(self._inner.run())
-        try:
-            await asyncio.shield(inner)
-        finally:
-            # Repeated, because a first cancellation can be taken for a graceful stop.
-            while inner.cancel():
-                await asyncio.wait([inner], timeout=0.05)
-            self._threads.close()
-
-
-class Client(_Blocking[AsyncClient]):
+class Client(_Blocking[Calls]):
     """A client of the nodes at `urls`, which threads can share. `ClientOptions` describes the options.
 
     `token` is a string, or a function that returns one. It is called again after a 401.
@@ -142,18 +103,40 @@ class Client(_Blocking[AsyncClient]):
     def __init__(
         self, urls: str | Sequence[str], token: str | Callable[[], str] | None = None, **options: Unpack[ClientOptions]
     ) -> None:
-        source = functools.partial(asyncio.to_thread, token) if callable(token) else token
-        super().__init__(Loop(), AsyncClient(urls, source, **options))
-        self._submits = Submits(self._loop, self._inner._pushes)
-        self.kv = Kv(self._loop, self._inner.kv)
-        self.locks = Locks(self._loop, self._inner.locks)
-        self.timers = Timers(self._loop, self._inner.timers)
-        self.dead_letters = DeadLetters(self._loop, self._inner.dead_letters)
+        self._settings = ClientSettings(urls, token, **options)
+        self._workers: set[Worker] = set()
+        cores = Processes(self._settings)
+        super().__init__(cores, Calls(cores.entered))
+        self.kv = Kv(cores, AsyncKv(cores.entered))
+        self.locks = Locks(cores, AsyncLocks(cores.entered))
+        self.timers = Timers(cores, AsyncTimers(cores.entered))
+        self.dead_letters = DeadLetters(cores, AsyncDeadLetters(cores.entered))
 
-    push = _blocking(AsyncClient.push)
-    commit = _blocking(AsyncClient.commit)
-    configure = _blocking(AsyncClient.configure)
-    request = _blocking(AsyncClient.request)
+    push_later = _blocking(Calls.push_later)
+    result = _blocking(Calls.result)
+    commit = _blocking(Calls.commit)
+    configure = _blocking(Calls.configure)
+    request = _blocking(Calls.request)
+
+    def push(
+        self,
+        queue: str,
+        data: object,
+        *,
+        partition: str = DEFAULT_PARTITION,
+        transaction_id: str | None = None,
+        headers: Mapping[str, str] | None = None,
+        spread: bool = False,
+    ) -> Pushed:
+        """Stores a message, and returns when it is durable. Concurrent calls share requests and keep their order.
+
+        With `spread`, the client chooses one of many partitions, for a job that needs no order.
+        """
+        hooks, chosen = self._settings.hooks, chosen_id(transaction_id)
+        message = new_message(queue, data, partition, chosen, headers, spread)
+        with hooks.pushing(message):
+            push, core = Push(hooks, message, chosen, transaction_id is None), self._cores.available()
+            return core.runtime.run(core.pushes.push_in_this_thread(push))
 
     def submit(
         self,
@@ -163,9 +146,24 @@ class Client(_Blocking[AsyncClient]):
         partition: str = DEFAULT_PARTITION,
         transaction_id: str | None = None,
         headers: Mapping[str, str] | None = None,
+        spread: bool = False,
     ) -> Future[Pushed]:
-        """Like `push`, but waits only for room in the buffer. The future has the result, and cannot be cancelled."""
-        return self._submits.add(new_push(queue, data, partition, transaction_id, headers))
+        """Like `push`, but waits only for room in the buffer. The future has the result, and a failure is logged.
+
+        The process does not exit before the push has its result.
+        """
+        hooks, chosen = self._settings.hooks, chosen_id(transaction_id)
+        message = new_message(queue, data, partition, chosen, headers, spread)
+        with hooks.pushing(message):
+            push, core = Push(hooks, message, chosen, transaction_id is None), self._cores.available()
+            push.is_submitted = True
+            result = Submitted(core.runtime, push)
+            core.runtime.run(core.pushes.add(push, result, result.withdraw))
+            return result
+
+    def transaction(self) -> Transaction:
+        """Creates a transaction that uses the client's encoder and middleware."""
+        return with_hooks(self._settings.hooks)
 
     def worker(
         self, queue: str, group: str, handler: Callable[[Job], object], **options: Unpack[WorkerOptions]
@@ -173,43 +171,23 @@ class Client(_Blocking[AsyncClient]):
         """Creates a worker, which does nothing before its `run`."""
         if not callable(handler) or inspect.iscoroutinefunction(handler):
             raise Invalid(f"the handler must be a plain function, not {handler!r}: an async one needs AsyncClient")
-
-        async def in_thread(job: Job) -> object:
-            call = functools.partial(contextvars.copy_context().run, _call, handler, job)
-            return await threads.run(call)
-
-        inner = self._inner._worker(queue, group, in_thread, options, is_interruptible=False)
-        threads = Threads(self)
-        return Worker(self._loop, inner, threads)
+        settings = WorkerSettings(queue, group, **options)
+        return Worker(self._cores, self._workers, settings, Handler(handler, settings, self._settings.hooks))
 
     def close(self) -> None:
         """Stops the workers gracefully, waits for the buffered pushes, and closes the connections."""
-        if Threads.owner() is self:
+        workers = [worker for worker in list(self._workers) if worker._pid == os.getpid()]
+        if any(threading.get_ident() in worker._handling for worker in workers):
             raise RuntimeError(CLOSE_IN_HANDLER)
-        if not self._loop.is_closed:
-            self._loop.run(self._inner.close())
-            self._loop.close()
+        for worker in workers:
+            worker.stop()
+        for worker in workers:
+            if not worker._core.runtime.is_inside():
+                worker._wait()
+        self._cores.close()
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
-
-
-def _wait_interruptibly(future: Future[None]) -> None:
-    # In steps, because a signal that another thread receives does not end a wait for a lock.
-    while not future.done():
-        wait([future], timeout=0.25)
-    future.result()
-
-
-def _call(handler: Callable[[Job], object], job: Job) -> object:
-    try:
-        result = handler(job)
-    except (StopIteration, SystemExit, KeyboardInterrupt) as error:
-        # A future cannot carry the first, and the others would end the event loop.
-        raise RuntimeError(f"the handler raised {error!r}") from error
-    if inspect.isawaitable(result):
-        raise TypeError("the handler returned an awaitable: an async handler needs AsyncClient")
-    return result

@@ -6,25 +6,23 @@ from contextlib import contextmanager
 try:
     from opentelemetry import context, propagate, trace
 except ImportError:
-    _IS_INSTALLED = False
+    IS_INSTALLED = False
 else:
-    _IS_INSTALLED = True
+    IS_INSTALLED = True
     _TRACER = trace.get_tracer("queen_client")
 
 
-def inject(headers: Mapping[str, str]) -> dict[str, str]:
+def inject(headers: dict[str, str]) -> dict[str, str]:
     """Adds the current context, unless the caller passes on a context of its own."""
+    if not IS_INSTALLED or "traceparent" in headers:
+        return headers
     carrier: dict[str, str] = {}
-    if _IS_INSTALLED and "traceparent" not in headers:
-        propagate.inject(carrier)
+    propagate.inject(carrier)
     return {**{name.lower(): value for name, value in carrier.items()}, **headers}
 
 
 @contextmanager
 def consumer_span(queue: str, group: str, partition: str, message: str, headers: Mapping[str, str]) -> Iterator[None]:
-    if not _IS_INSTALLED:
-        yield
-        return
     attributes = {
         "messaging.system": "queen",
         "messaging.operation.type": "process",

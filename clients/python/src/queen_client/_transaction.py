@@ -1,12 +1,12 @@
 """Collects writes that are committed together."""
 
-import uuid
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any, Protocol
 
-from ._encoding import DEFAULT_PARTITION, array, count, encode, message, milliseconds, name, present
+from ._encoding import DEFAULT_PARTITION, array, count, encode, milliseconds, name, present
 from ._errors import Invalid, QueenError, rollback
+from ._message import NO_HOOKS, Hooks, Message, chosen_id, new_id, new_message
 
 
 class Guard(Protocol):
@@ -17,7 +17,12 @@ class Guard(Protocol):
 
 
 class Transaction:
-    """Writes that `commit` applies atomically. Each value is encoded when it is added."""
+    """Writes that `commit` applies atomically. Each value is encoded when it is added.
+
+    `client.transaction()` creates one that uses the client's encoder and middleware.
+    """
+
+    _hooks = NO_HOOKS
 
     def __init__(self) -> None:
         self._operations: list[bytes] = []
@@ -32,12 +37,38 @@ class Transaction:
         partition: str = DEFAULT_PARTITION,
         transaction_id: str | None = None,
         headers: Mapping[str, str] | None = None,
+        spread: bool = False,
     ) -> None:
         """Adds a message. If the partition already has its `transaction_id`, the transaction is rolled back."""
-        item = message(queue, data, partition, headers)
-        if transaction_id is not None:
-            item["transactionId"] = name("transaction_id", transaction_id)
-        self._operations.append(encode({"type": "push", "items": [item]}))
+        chosen = chosen_id(transaction_id)
+        message = new_message(queue, data, partition, chosen, headers, spread)
+        with self._hooks.pushing(message):
+            item = message.fields() | present(transactionId=transaction_id)
+            self._operations.append(self._hooks.encode({"type": "push", "items": [item]}))
+
+    def push_later(
+        self,
+        queue: str,
+        data: object,
+        *,
+        delay: float | None = None,
+        at: datetime | None = None,
+        debounce: str | None = None,
+        partition: str = DEFAULT_PARTITION,
+        headers: Mapping[str, str] | None = None,
+        spread: bool = False,
+    ) -> str:
+        """Adds a message that is pushed after `delay` seconds or `at` a time. Returns the key of its timer.
+
+        It replaces a pending message that has the same queue, partition and `debounce` name.
+        """
+        if (delay is None) == (at is None):
+            raise Invalid("give exactly one of delay and at")
+        identity = new_id() if debounce is None else name("debounce", debounce)
+        message = new_message(queue, data, partition, identity, headers, spread)
+        key = identity if debounce is None else f"debounce:{encode([message.partition, debounce]).decode()}"
+        self._schedule(key, message, delay, at, None, None)
+        return key
 
     def put(self, namespace: str, key: str, value: object, *, ttl: int | None, expect: int | None = None) -> None:
         """Sets a key for `ttl` seconds, or forever if that is None.
@@ -74,40 +105,52 @@ class Transaction:
         """Sets or replaces a timer, which pushes `data` after `delay` seconds, `at` a time, or on a `cron` schedule."""
         if [delay, at, cron].count(None) != 2:
             raise Invalid("a timer needs exactly one of delay, at and cron")
-        if at is not None and at.utcoffset() is None:
-            raise Invalid(f"the time {at} has no time zone")
-        when = present(
-            delayMs=None if delay is None else milliseconds("delay", delay),
-            deliverAt=at and at.isoformat(),
-            cron=cron,
-            timezone=timezone,
-            # A recurring timer derives its IDs from its key, so that scheduling it again changes nothing.
-            txn=uuid.uuid4().hex if cron is None else None,
-        )
-        timer = {"op": "schedule", "timerKey": name("key", key), "payloadEncoding": "json", **when}
-        self._timers.append(encode(timer | message(queue, data, partition, headers)))
+        self._schedule(key, Message(queue, data, partition, dict(headers or {})), delay, at, cron, timezone)
 
     def cancel_timer(self, queue: str, key: str) -> None:
         """Cancels a timer, if it is pending."""
         self._timers.append(encode({"op": "cancel", "queue": name("queue", queue), "timerKey": name("key", key)}))
 
+    def _schedule(
+        self, key: str, message: Message, delay: float | None, at: datetime | None, cron: str | None, zone: str | None
+    ) -> None:
+        if at is not None and not (isinstance(at, datetime) and at.utcoffset() is not None):
+            raise Invalid(f"at must be a datetime with a time zone, not {at!r}")
+        when = present(
+            delayMs=None if delay is None else milliseconds("delay", delay),
+            deliverAt=at and at.isoformat(),
+            cron=cron,
+            timezone=zone,
+            # A recurring timer derives its IDs from its key, so that scheduling it again changes nothing.
+            txn=new_id() if cron is None else None,
+        )
+        timer = {"op": "schedule", "timerKey": name("key", key), "payloadEncoding": "json", **when}
+        with self._hooks.pushing(message):
+            self._timers.append(self._hooks.encode(timer | message.fields()))
+
     def _write(self, op: str, namespace: str, key: str, **fields: object) -> None:
-        self._kv.append(encode({"op": op, "ns": namespace, "key": name("key", key), **fields}))
+        self._kv.append(self._hooks.encode({"op": op, "ns": namespace, "key": name("key", key), **fields}))
 
 
 def has_writes(transaction: Transaction) -> bool:
     return bool(transaction._operations or transaction._kv or transaction._timers)
 
 
+def with_hooks(hooks: Hooks) -> Transaction:
+    transaction = Transaction()
+    transaction._hooks = hooks
+    return transaction
+
+
 def body(
-    transaction: Transaction, idempotency_key: str | None = None, ack: Mapping[str, object] | None = None
+    transaction: Transaction, idempotency_key: str | None = None, ack: Sequence[Mapping[str, object]] = ()
 ) -> bytes:
-    acks = [encode({"type": "ack", **ack})] if ack else []
+    acks = [encode({"type": "ack", **fields}) for fields in ack]
     lists = {b"operations": acks + transaction._operations, b"kv": transaction._kv, b"timers": transaction._timers}
     fields = [b'"%s":%s' % (field, array(items)) for field, items in lists.items() if items]
     # An ack succeeds only once, so it needs no key, whose outcome the broker would have to keep.
     if not ack:
-        key = uuid.uuid4().hex if idempotency_key is None else name("idempotency_key", idempotency_key)
+        key = new_id() if idempotency_key is None else name("idempotency_key", idempotency_key)
         fields.append(b'"idempotencyKey":%s' % encode(key))
     return b"{%s}" % b",".join(fields)
 

@@ -1,40 +1,35 @@
 """Sends a request until a node carries it out: failover, backoff, tokens and warnings (rules R1 to R6)."""
 
-import asyncio
-import inspect
-import logging
 import random
 import re
-import ssl
 import time
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from email.utils import mktime_tz, parsedate_tz
 from time import monotonic
 from typing import Any, Generic, TypeVar
 
-import httpx
-
-from ._connections import Connections
-from ._errors import Closed, Invalid, QueenError, Unauthorized, Unavailable, refusal
+from ._decoding import decode
+from ._errors import Closed, Invalid, QueenError, Unavailable, refusal
+from ._http import ConnectError, Endpoint, HttpResponse, consumer_header
+from ._runtime import Connection, Runtime, warn
+from ._tokens import Token, Tokens
 
 T = TypeVar("T")
-Token = str | Callable[[], str | Awaitable[str]]
-
-log = logging.getLogger("queen_client")
 
 _PAUSE_MIN = 0.05
 _PAUSE_MAX = 5.0
 # An attempt that starts just before the deadline still gets a chance. Cutting it short would only hide its outcome.
 _ATTEMPT_MIN = 1.0
 _WARNINGS_MAX = 256
+_IDLE_CONNECTIONS_MAX = 256
 _IDEMPOTENCY_VERSION = 8
 _REPORT_INTERVAL = 60.0
 # Codes of 5xx responses with which the broker says that it has changed nothing.
 _NOT_APPLIED = ("standby", "storage_full")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Request(Generic[T]):
     method: str
     path: str
@@ -48,7 +43,7 @@ class Request(Generic[T]):
     then: "Request[T] | None" = None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Response(Generic[T]):
     value: T
     # When the successful attempt began.
@@ -74,56 +69,51 @@ class Backoff:
 
 
 @dataclass(slots=True)
+class Progress:
+    """Lets the sender of a request watch it, and withdraw it."""
+
+    # Asked before each attempt, and during pauses. A request that is no longer wanted raises `Unavailable`.
+    is_wanted: Callable[[], bool] = lambda: True
+    # Whether an attempt may have taken effect, including one that is running.
+    is_uncertain: bool = False
+    # The connection of the running attempt.
+    connection: Connection | None = None
+
+
+@dataclass(slots=True)
 class _Node:
-    url: str
+    endpoint: Endpoint
+    idle: list[Connection] = field(default_factory=list)
     not_before: float = 0.0
     report_at: float = 0.0
 
 
-class _Tokens:
-    """Caches the callback's token. Concurrent requests share one call."""
-
-    def __init__(self, source: Token) -> None:
-        self._source = source
-        self._current: asyncio.Task[str] | None = None
-
-    def current(self) -> asyncio.Task[str]:
-        if self._current is None:
-            self._current = asyncio.create_task(self._fetch())
-        return self._current
-
-    def discard(self, token: asyncio.Task[str] | None) -> None:
-        if self._current is token:
-            self._current = None
-
-    async def _fetch(self) -> str:
-        try:
-            token = self._source() if callable(self._source) else self._source
-            token = await token if inspect.isawaitable(token) else token
-        except Exception as error:
-            raise Unavailable(f"the token callback failed: {error!r}") from error
-        if not isinstance(token, str) or not re.fullmatch(r"[ -~]+", token.strip()):
-            raise Unauthorized("the token must be a non-empty string of printable ASCII characters")
-        return token.strip()
-
-
 class Transport:
     def __init__(
-        self, urls: Sequence[str], token: Token | None, timeout: float, deadline: float, tls: ssl.SSLContext | None
+        self, runtime: Runtime, endpoints: Sequence[Endpoint], token: Token | None, timeout: float, deadline: float
     ) -> None:
-        if not urls:
-            raise Invalid("at least one URL is required")
+        self.runtime = runtime
         self.timeout = timeout
         self.deadline = deadline
-        self._nodes = [_Node(_base_url(url)) for url in urls]
+        self.tokens = None if token is None else Tokens(runtime, token)
+        self._nodes = [_Node(endpoint) for endpoint in endpoints]
         self._current = 0
-        self._tokens = None if token is None else _Tokens(token)
+        self._consumer = consumer_header()
         self._warnings: dict[str, None] = {}
-        self._http = Connections(tls)
         self._has_idempotency = False
+        self._is_closed = False
 
-    async def close(self) -> None:
-        await self._http.close()
+    def close(self) -> None:
+        self._is_closed = True
+        if self.tokens:
+            self.tokens.close()
+        for node in self._nodes:
+            while node.idle:
+                node.idle.pop().close()
+
+    def endpoints(self) -> list[Endpoint]:
+        """In the order in which they would be tried."""
+        return [node.endpoint for node in self._nodes[self._current :] + self._nodes[: self._current]]
 
     async def call(self, request: Request[T]) -> T:
         return (await self.send(request)).value
@@ -142,26 +132,35 @@ class Transport:
         self._has_idempotency = True
 
     async def send(
-        self, request: Request[T], deadline: float | None = None, backoff: Backoff | None = None
+        self,
+        request: Request[T],
+        deadline: float | None = None,
+        backoff: Backoff | None = None,
+        progress: Progress | None = None,
     ) -> Response[T]:
         """Repeats the request after transient failures, until `deadline` on the monotonic clock."""
         deadline = monotonic() + self.deadline if deadline is None else deadline
-        backoff = backoff or Backoff()
+        backoff, progress = backoff or Backoff(), progress or Progress()
         last: QueenError | None = None
         is_uncertain = is_token_new = False
-        while node := await self._next_node(deadline, backoff):
+        untried = len(self._nodes)
+        while node := await self._next_node(deadline, backoff, progress):
             sent_at = monotonic()
-            timeout = min(request.timeout or self.timeout, max(deadline - sent_at, _ATTEMPT_MIN))
+            # A node that hangs leaves time for the others.
+            share = (deadline - sent_at) / untried if untried > 1 else max(deadline - sent_at, _ATTEMPT_MIN)
             try:
-                value = await self._attempt(node, request, timeout)
+                value = await self._attempt(node, request, min(request.timeout or self.timeout, share), progress)
             except Unavailable as error:
-                last, is_token_new = error, False
-                is_uncertain |= error.may_have_taken_effect
+                last, is_token_new, untried = error, False, untried - 1
+                is_uncertain = progress.is_uncertain = is_uncertain or error.may_have_taken_effect
+                if not progress.is_wanted():
+                    break
                 self._note_failure(node, error, backoff)
                 if is_uncertain and not request.is_repeatable:
                     break
             except QueenError as error:
-                if error.status != 401 or is_token_new or self._tokens is None:
+                progress.is_uncertain = is_uncertain
+                if error.status != 401 or is_token_new or self.tokens is None:
                     error.may_have_taken_effect = is_uncertain
                     raise
                 last, is_token_new = error, True
@@ -177,23 +176,23 @@ class Transport:
             may_have_taken_effect=is_uncertain,
         ) from last
 
-    async def _next_node(self, deadline: float, backoff: Backoff) -> _Node | None:
-        while (now := monotonic()) < deadline:
-            if self._http.is_closed:
+    async def _next_node(self, deadline: float, backoff: Backoff, progress: Progress) -> _Node | None:
+        while (now := monotonic()) < deadline and progress.is_wanted():
+            if self._is_closed:
                 return self._nodes[0]
             node = self._nodes[self._current]
             start = max(node.not_before, backoff.resume_at)
             if start <= now:
                 return node
             # In steps, because another call can select another node meanwhile.
-            await asyncio.sleep(min(start - now, deadline - now, 0.25))
+            await self.runtime.sleep(min(start - now, deadline - now, 0.25))
         return None
 
     def _note_failure(self, node: _Node, error: Unavailable, backoff: Backoff) -> None:
         now, total = monotonic(), len(self._nodes)
         if now >= node.report_at:
             node.report_at = now + _REPORT_INTERVAL
-            log.warning("request failed: %s", error)
+            warn(self.runtime, "request failed: %s", error)
         if error.status == 429:
             backoff.fail(1)
             return
@@ -202,84 +201,79 @@ class Transport:
             following = [(self._current + step) % total for step in range(1, total + 1)]
             self._current = min(following, key=lambda index: max(self._nodes[index].not_before, now))
 
-    async def _attempt(self, node: _Node, request: Request[T], timeout: float) -> T:
-        if self._http.is_closed:
+    async def _attempt(self, node: _Node, request: Request[T], timeout: float, progress: Progress) -> T:
+        if self._is_closed:
             raise Closed("the client is closed")
-        token = self._tokens.current() if self._tokens else None
-        keeps_token = False
-        try:
-            headers = {"authorization": f"Bearer {await _wait_for_token(token, self.timeout)}"} if token else None
-            keeps_token = True
-            response = await self._exchange(node, request, headers, timeout)
-            keeps_token = response.status_code != 401
-        finally:
-            if self._tokens and not keeps_token:
-                self._tokens.discard(token)
-        for warning in response.headers.get_list("queen-warning"):
+        fetch = await self.tokens.get(self.timeout) if self.tokens else None
+        headers = f"{self._consumer}authorization: Bearer {fetch.token}\r\n" if fetch else self._consumer
+        data = node.endpoint.request(request.method, request.path, headers, request.body)
+        response = await self._exchange(node, data, timeout, progress)
+        if self.tokens and fetch and response.status == 401:
+            self.tokens.discard(fetch)
+        for warning in response.values(b"queen-warning"):
             self._warn(warning)
-        if not response.is_success:
-            error = _failure(node.url, response)
+        url, text = node.endpoint.url, response.body().decode(errors="replace")
+        if not 200 <= response.status < 300:
+            error = _failure(url, response.status, text)
             if isinstance(error, Unavailable):
                 node.not_before = max(node.not_before, monotonic() + _retry_after(response))
             raise error
         try:
-            return request.parse(None if response.status_code == 204 else response.json())
-        except (LookupError, TypeError, ValueError) as cause:
-            message = f"{node.url} sent a response that is not the broker's: {response.text[:200]!r}"
-            raise Unavailable(message, status=response.status_code, may_have_taken_effect=True) from cause
+            return request.parse(None if response.status == 204 else decode(text))
+        except (LookupError, TypeError, ValueError, RecursionError) as cause:
+            message = f"{url} sent a response that is not the broker's: {text[:200]!r}"
+            raise Unavailable(message, status=response.status, may_have_taken_effect=True) from cause
 
-    async def _exchange(
-        self, node: _Node, request: Request[T], headers: dict[str, str] | None, timeout: float
-    ) -> httpx.Response:
-        # The timeouts of httpx apply to each read, so they do not limit a slow response. The one for connecting is
-        # shorter than the whole, because it proves that nothing was sent.
-        limits = httpx.Timeout(timeout, connect=min(timeout, self.timeout) * 0.9)
+    async def _exchange(self, node: _Node, data: bytes, timeout: float, progress: Progress) -> HttpResponse:
+        connection, is_kept = _take_idle(node), False
         try:
-            async with asyncio.timeout(timeout):
-                return await self._http.request(request.method, node.url + request.path, request.body, headers, limits)
-        except httpx.InvalidURL as error:
-            raise Invalid(f"invalid request: {error}") from error
-        except (httpx.RequestError, OSError) as error:
-            is_sent = not isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
-            raise Unavailable(f"no response from {node.url}: {error!r}", may_have_taken_effect=is_sent) from error
+            if connection is None:
+                began = monotonic()
+                try:
+                    connection = await self.runtime.connect(node.endpoint, min(timeout, self.timeout) * 0.9)
+                except OSError as error:
+                    raise ConnectError(str(error) or "timed out") from error
+                timeout = max(timeout - (monotonic() - began), timeout / 10)
+            if not progress.is_wanted():
+                raise Unavailable("the request was withdrawn")
+            progress.connection, progress.is_uncertain = connection, True
+            response = await connection.exchange(data, timeout)
+            is_kept = response.keeps_alive and len(node.idle) < _IDLE_CONNECTIONS_MAX and not self._is_closed
+            return response
+        except OSError as error:
+            message = f"no response from {node.endpoint.url}: {error!r}"
+            raise Unavailable(message, may_have_taken_effect=connection is not None) from error
+        finally:
+            progress.connection = None
+            if connection and is_kept:
+                node.idle.append(connection)
+            elif connection:
+                connection.close()
 
     def _warn(self, warning: str) -> None:
         if warning not in self._warnings:
             if len(self._warnings) == _WARNINGS_MAX:
                 del self._warnings[next(iter(self._warnings))]
             self._warnings[warning] = None
-            log.warning("the broker warns: %s", warning)
+            warn(self.runtime, "the broker warns: %s", warning)
 
 
-async def _wait_for_token(token: asyncio.Task[str], timeout: float) -> str:
-    if not token.done():
-        await asyncio.wait([token], timeout=timeout)
-    if not token.done() or token.cancelled():
-        token.cancel()
-        raise Unavailable(f"the token callback did not return within {timeout} s")
-    return token.result()
+def _take_idle(node: _Node) -> Connection | None:
+    while node.idle:
+        connection = node.idle.pop()
+        if connection.is_reusable():
+            return connection
+        connection.close()
+    return None
 
 
-def _base_url(text: str) -> str:
+def _failure(url: str, status: int, text: str) -> QueenError:
     try:
-        url = httpx.URL(text)
-    except (httpx.InvalidURL, TypeError) as error:
-        raise Invalid(f"invalid URL {text!r}: {error}") from error
-    if url.userinfo:
-        raise Invalid("a URL cannot contain credentials: pass a token instead")
-    if url.scheme not in ("http", "https") or not url.host or url.query or url.fragment or (url.port or 0) > 65535:
-        raise Invalid(f"invalid URL {text!r}: expected one such as http://localhost:6632")
-    return text.rstrip("/")
-
-
-def _failure(url: str, response: httpx.Response) -> QueenError:
-    status = response.status_code
-    try:
-        body = response.json()
-    except ValueError:
+        body = decode(text)
+    except (ValueError, RecursionError):
         body = None
     if not isinstance(body, dict) or not isinstance(body.get("error"), str):
-        message = f"{url} responded {status}: {response.text[:200]!r}"
+        message = f"{url} responded {status}: {text[:200]!r}"
         # The broker's own 413 is plain text too.
         if status == 413:
             return refusal(status, None, message)
@@ -294,9 +288,9 @@ def _failure(url: str, response: httpx.Response) -> QueenError:
     return refusal(status, code, message)
 
 
-def _retry_after(response: httpx.Response) -> float:
+def _retry_after(response: HttpResponse) -> float:
     """The header is a number of seconds or a date."""
-    text = response.headers.get("retry-after", "")
+    text = "".join(response.values(b"retry-after")[:1])
     if re.fullmatch(r"[0-9]{1,9}(\.[0-9]+)?", text):
         return float(text)
     try:

@@ -1,399 +1,365 @@
-"""Pops messages, runs a handler for each, and acknowledges them (rules W1 to W10)."""
+"""Pops messages into slots, and takes each from its handler to its ack (rules W1 to W15)."""
 
 import asyncio
-import inspect
 import math
-from collections import deque
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
-from datetime import datetime
+from collections.abc import Callable, Coroutine
 from time import monotonic
-from typing import Any, Literal, TypedDict, TypeVar
+from typing import Any
 
-from . import _tracing, _transaction
-from ._encoding import count, encode, milliseconds, name, present, route, with_query
-from ._errors import Conflict, Forbidden, Invalid, NotFound, QueenError, Unauthorized, Unavailable
-from ._job import DeadLetter, Job, Retry
+from ._acks import Ack, Acks
+from ._core import Core
+from ._errors import Conflict, Forbidden, Invalid, NotFound, QueenError, Unavailable
+from ._job import DeadLetter, Job, Retry, TimeLimitExceeded
 from ._lease import Claim, Lease
-from ._tasks import Tasks
-from ._transport import Backoff, Request, Response, Transport, log
+from ._options import WorkerSettings
+from ._pops import PARTITIONS_MAX, Popped, Pops
+from ._runtime import warn
+from ._transport import Progress, Request
 
-T = TypeVar("T")
-Start = Literal["earliest", "latest"] | datetime
+# Runs the handler, and returns what it raised.
+Invoke = Callable[[Job], Coroutine[Any, Any, BaseException | None]]
 
-_PARTITIONS_MAX = 64
-_BATCH_MAX = 10_000
-_ACK_REQUESTS_MAX = 2
-_ERROR_BYTES_MAX = 8192
-_ACK_REQUEST_BYTES = 1 << 20
 # A stop waits this long for the pop in flight. If the broker has already responded, closing the connection would leave
 # the messages leased.
 _POLL_GRACE = 0.25
 # The shortest time from one empty pop to the next. A node that is stopping responds at once.
 _POLL_INTERVAL = 0.1
+# How long a handler has to end after its time limit, at most.
+LIMIT_GRACE = 5.0
+# How long a handler waits for requests that other handlers have held up.
+_TURN_WAIT = 1.0
+# The token is at fault if it is refused in so many partitions, without a commit in between.
+_REFUSED_PARTITIONS = 3
+_REFUSAL_DELAY = 1.0
 
 
-class WorkerOptions(TypedDict, total=False):
-    """Options of a worker, with their defaults."""
+class Consumer:
+    """One run of a worker."""
 
-    concurrency: int
-    """Partitions that are processed at once (1)."""
-    prefetch: int
-    """Messages that a pop takes from each partition (1)."""
-    lease: int
-    """Length of a lease in seconds (30). It is renewed while a handler runs."""
-    where: str | None
-    """The group's filter."""
-    start: Start
-    """Where a new group starts ("earliest")."""
-
-
-@dataclass(frozen=True, slots=True)
-class _Popped:
-    lease_id: str
-    is_filtered: bool
-    partitions: dict[str, deque[Job]]
-
-
-@dataclass(frozen=True, slots=True)
-class _Ack:
-    fields: dict[str, object]
-    lease: Lease
-    frees_slot: bool
-    is_accepted: asyncio.Future[bool]
-
-
-class AsyncWorker:
-    """Processes a queue for a consumer group. `AsyncClient.worker` creates it."""
-
-    def __init__(
-        self,
-        transport: Transport,
-        running: set["AsyncWorker"],
-        queue: str,
-        group: str,
-        handler: Callable[[Job], Awaitable[object]],
-        *,
-        batch_size: int,
-        is_interruptible: bool,
-        concurrency: int = 1,
-        prefetch: int = 1,
-        lease: int = 30,
-        where: str | None = None,
-        start: Start = "earliest",
-    ) -> None:
-        if not callable(handler):
-            raise Invalid(f"the handler must be a function, not {handler!r}")
-        self._transport = transport
-        self._running = running
-        self._queue = name("queue", queue)
-        self._group = name("group", group)
-        self._handler = handler
-        self._batch_size = batch_size
-        self._is_interruptible = is_interruptible
-        self._prefetch = count("prefetch", prefetch, _BATCH_MAX)
-        self._lease = count("lease", lease)
-        self._query = {"consumerGroup": group, "leaseSeconds": lease, "perPartition": prefetch, **_start(start)}
-        self._query |= present(where=None if where is None else name("where", where))
-        self._is_filtered = where is not None
-        # Slots that have no claim, and for which no request is popping.
-        self._free = count("concurrency", concurrency)
-        self._changed = asyncio.Event()
-        # The newest claim of each partition, and its task.
-        self._claims: dict[str, tuple[Claim, asyncio.Task[None]]] = {}
-        self._acks: deque[_Ack] = deque()
-        self._ack_requests = 0
-        self._tasks = Tasks(self._fail)
+    def __init__(self, core: Core, settings: WorkerSettings, invoke: Invoke, *, is_replaced: bool) -> None:
+        """`is_replaced` means that the process ends after the run, which a handler that ignores its limit causes."""
+        self._core = core
+        self._runtime = core.runtime
+        self._settings = settings
+        self._invoke = invoke
+        self._is_replaced = is_replaced
+        self._pops = Pops(settings, core.settings.hooks)
+        self._tasks = self._runtime.tasks(self._task_ended)
+        self._tasks.threads_max = settings.concurrency
+        self._acks = Acks(core, settings, self._pops, self._tasks, self)
+        self._poller = self._runtime.tasks(self._task_ended)
+        self._polling: Progress | None = None
+        self.leases: set[Lease] = set()
+        # The newest claim of each partition.
+        self._claims: dict[str, Claim] = {}
+        # The slots that have a claim.
+        self._occupied = 0
+        self._suspect: Claim | None = None
+        self._is_suspect_started = False
+        # Handlers that are still running although their message has failed.
+        self.abandoned = 0
+        self._refused: set[str] = set()
+        self._has_committed = False
+        self._is_filtered = settings.where is not None
+        self._has_room = self._runtime.signal()
+        self._wakeup = self._runtime.signal()
+        self._stopped_at: float | None = None
+        self._is_aborted = False
         self._error: BaseException | None = None
-        self._has_started = False
-        self._stopping = asyncio.Event()
-        self._stopped = asyncio.Event()
 
     async def run(self) -> None:
-        """Works until `stop` is called. Raises an error only if the broker refuses the worker for good.
-
-        Cancelling this call, as `asyncio.run` does on Ctrl-C, stops the worker gracefully. Cancelling it again cancels
-        the handlers.
-        """
-        if self._has_started:
-            raise RuntimeError("a worker can run only once")
-        self._has_started = True
-        self._running.add(self)
-        poll = self._tasks.spawn(self._poll())
+        """Watches leases and time limits until the worker has stopped."""
+        tick = min(self._settings.lease / 20, (self._settings.time_limit or math.inf) / 10, 0.25)
+        self._poller.spawn(self._poll())
+        cancellation = None
         try:
-            await self._stopping.wait()
+            while not self._has_finished():
+                try:
+                    await self._wakeup.wait(max(tick, 0.005))
+                except asyncio.CancelledError as error:
+                    if cancellation or self.is_stopping():
+                        raise
+                    cancellation = error
+                    self.stop()
+                self._sweep()
+            # Only tasks that were cancelled from outside leave any.
+            for lease in [] if self._is_aborted else list(self.leases):
+                await lease.release(self._core.transport)
         finally:
-            self.stop()
-            try:
-                await asyncio.wait([poll], timeout=_POLL_GRACE)
-                while not poll.done():
-                    # Repeated, because httpx can lose a cancellation while it connects.
-                    poll.cancel()
-                    await asyncio.wait([poll], timeout=_POLL_GRACE)
-                await self._tasks.join()
-            finally:
-                for claim, _ in list(self._claims.values()):
-                    claim.lease.end()
-                self._tasks.cancel()
-                self._running.discard(self)
-                self._stopped.set()
-        if self._error:
-            raise self._error
+            self.abort()
+            self._abandon_poll()
+            for lease in self.leases:
+                lease.end()
+            self._tasks.close()
+            self._poller.close()
+        if error_to_raise := cancellation or self._error:
+            raise error_to_raise
 
     def stop(self) -> None:
-        """Starts a graceful stop: `run` returns when running handlers have finished and the rest is released."""
-        self._stopping.set()
-        self._changed.set()
+        """Any thread and any signal handler may call this and `abort`."""
+        self._stopped_at = self._stopped_at or monotonic()
+        self._has_room.set()
+        self._wakeup.set()
 
-    def _is_in_handler(self) -> bool:
-        return any(claim.handler is asyncio.current_task() for claim, _ in self._claims.values())
+    def abort(self) -> None:
+        """Cancels the handlers, and does not wait for them."""
+        self._is_aborted = True
+        self.stop()
 
-    def _fail(self, error: BaseException) -> None:
+    def fail(self, error: BaseException) -> None:
         self._error = self._error or error
         self.stop()
 
-    def _add_slots(self, slots: int) -> None:
-        self._free += slots
-        self._changed.set()
+    def is_stopping(self) -> bool:
+        return self._stopped_at is not None
 
-    def _pop_query(self, slots: int) -> dict[str, Any]:
-        return {**self._query, "partitions": slots, "batch": min(slots * self._prefetch, _BATCH_MAX)}
+    def may_pop(self) -> bool:
+        return self._stopped_at is None and self._suspect is None
 
-    def _parse_pop(self, body: Any) -> _Popped | None:
-        if body is None:
-            return None
-        partitions: dict[str, deque[Job]] = {}
-        for message in body["messages"]:
-            partitions.setdefault(message["partitionId"], deque()).append(Job(self._queue, message))
-        return _Popped(body["leaseId"] if partitions else "", bool(body.get("filtered")), partitions)
+    def is_hung(self, claim: Claim) -> bool:
+        limit = self._settings.time_limit
+        return bool(limit and claim.running and monotonic() >= claim.began + limit + min(limit, LIMIT_GRACE))
+
+    def _has_finished(self) -> bool:
+        if self._stopped_at is None or self._is_aborted:
+            return self._is_aborted
+        if self._poller.running and monotonic() < self._stopped_at + _POLL_GRACE:
+            return False
+        self._abandon_poll()
+        return self._tasks.running <= self.abandoned
+
+    def _task_ended(self, error: BaseException | None) -> None:
+        if isinstance(error, asyncio.CancelledError):
+            self.stop()
+        elif error:
+            self.fail(error)
+        elif not self.may_pop():
+            self._wakeup.set()
+
+    def _sweep(self) -> None:
+        for lease in list(self.leases):
+            if not lease.is_ended and lease.is_expiring():
+                lease.end()
+            elif lease.is_due():
+                self._renew(lease)
+            if lease.is_ended or self.is_stopping():
+                self._resume(lease)
+        if self._settings.time_limit:
+            self._enforce_time_limit(self._settings.time_limit)
+        suspect = self._suspect
+        if suspect and not self._is_suspect_started:
+            is_alone = self._occupied == 1 and self._tasks.running <= self.abandoned and self._polling is None
+            if is_alone or suspect.is_cancelled or self.is_stopping():
+                self._is_suspect_started = True
+                self._advance(suspect)
+
+    def _enforce_time_limit(self, limit: float) -> None:
+        claims = [claim for lease in self.leases for claim in lease.claims]
+        for claim in claims:
+            if claim.running and monotonic() >= claim.began + limit:
+                claim.is_over_time = True
+                claim.cancel_handler()
+        hung = [claim for claim in claims if self.is_hung(claim)]
+        if hung and self._is_replaced:
+            # Their messages fail last, so that the next delivery does not run beside them.
+            self.stop()
+            if len(hung) < len(claims):
+                return
+        for claim in hung:
+            warn(self._runtime, "the handler of %r ignores its cancellation, and is left running", claim.running)
+            self.abandoned += 1
+            self._tasks.threads_max += 1
+            self._handled(claim, TimeLimitExceeded())
 
     async def _poll(self) -> None:
         # The poll ends before a renewal is due, so that a message that arrives in it can start at once.
-        wait = min(max(self._lease * 0.3, 1.0), 20.0)
-        while not self._stopping.is_set():
-            if self._free <= 0:
-                self._changed.clear()
-                await self._changed.wait()
+        wait = min(max(self._settings.lease * 0.3, 1.0), 20.0)
+        slots_max = PARTITIONS_MAX if self._core.settings.batch_size > 1 else 1
+        while not self.is_stopping():
+            slots = min(self._settings.concurrency - self._occupied, slots_max)
+            if slots <= 0 or self._suspect:
+                await self._has_room.wait()
                 continue
-            slots = min(self._free, _PARTITIONS_MAX if self._batch_size > 1 else 1)
-            query = self._pop_query(slots) | {"wait": True, "timeout": int(wait * 1000)}
-            path = with_query(route("pop", "queue", self._queue), query)
-            self._free -= slots
-            request = Request("GET", path, None, self._parse_pop, self._transport.timeout + wait)
-            response = await self._transport.send(request, math.inf)
-            self._receive(response.value, response.sent_at)
-            self._add_slots(slots)
+            path = f"{self._pops.path('pop', slots)}&wait=true&timeout={int(wait * 1000)}"
+            request = Request("GET", path, None, self._pops.parse, self._core.transport.timeout + wait)
+            self._polling = Progress(self.may_pop)
+            try:
+                response = await self._core.transport.send(request, math.inf, progress=self._polling)
+            except Unavailable:
+                continue
+            finally:
+                self._polling = None
+            self._accept(response.value, response.sent_at)
             if not (response.value and response.value.partitions):
-                await asyncio.sleep(response.sent_at + _POLL_INTERVAL - monotonic())
+                await self._runtime.sleep(response.sent_at + _POLL_INTERVAL - monotonic())
 
-    def _receive(self, popped: _Popped | None, requested: float) -> None:
+    def _abandon_poll(self) -> None:
+        if self._polling and self._polling.connection:
+            self._polling.connection.abort()
+
+    def receive(self, popped: Popped | None, requested: float) -> None:
+        """Takes what an ack has popped. The long poll gets the slots that remain free."""
+        self._accept(popped, requested)
+        self._offer_slots()
+
+    def _offer_slots(self) -> None:
+        if self._occupied < self._settings.concurrency and self._polling is None:
+            self._has_room.set()
+
+    def _accept(self, popped: Popped | None, requested: float) -> None:
         if popped is None:
             return
         self._is_filtered |= popped.is_filtered
         if not popped.partitions:
             return
         if self._is_filtered and not popped.is_filtered:
-            message = f"the group {self._group!r} has lost its filter, or the broker does not support filters"
-            self._fail(Conflict(message, code="where_mismatch"))
-        lease = Lease(self._transport, self._tasks, popped.lease_id, self._lease, requested)
-        for partition_id, jobs in popped.partitions.items():
-            claim = Claim(partition_id, lease, jobs)
-            lease.claims.add(claim)
-            self._free -= 1
-            self._claims[partition_id] = claim, self._tasks.spawn(self._work(claim, self._claims.get(partition_id)))
-
-    async def _work(self, claim: Claim, previous: tuple[Claim, asyncio.Task[None]] | None) -> None:
-        lease = claim.lease
-        try:
+            message = f"the group {self._settings.group!r} has lost its filter, or the broker does not support filters"
+            self.fail(Conflict(message, code="where_mismatch"))
+        lease = Lease(popped.lease_id, self._settings.lease, requested)
+        claims = [Claim(partition_id, lease, jobs) for partition_id, jobs in popped.partitions.items()]
+        lease.claims.update(claims)
+        self.leases.add(lease)
+        self._occupied += len(claims)
+        if self._suspect:
+            # They are released, so that they do not share the suspect's fate.
+            lease.end()
+        elif popped.is_suspect:
+            self._suspect, self._is_suspect_started = claims[0], False
+            self._wakeup.set()
+        for claim in claims:
+            previous, self._claims[claim.partition_id] = self._claims.get(claim.partition_id), claim
             if previous:
                 # Its lease has ended, or the broker would not have delivered the partition again.
-                previous[0].cancel()
-                await asyncio.wait([previous[1]])
-            while claim.jobs and await lease.confirm() and not (claim.is_cancelled or self._stopping.is_set()):
-                outcome = await self._handle(claim)
-                if outcome is not None and claim.is_cancelled:
-                    log.warning("%r was cancelled because its lease is ending", claim.jobs[0])
-                    break
-                if not await self._settle(claim, outcome):
-                    break
-        finally:
-            if self._claims[claim.partition_id][0] is claim:
-                del self._claims[claim.partition_id]
-            self._add_slots(1)
-            lease.claims.discard(claim)
-            lease.has_leftovers |= bool(claim.jobs)
-            if not lease.claims:
-                lease.end()
-                # A cancelled handler's lease expires instead, so that its attempt counts towards `maxDeliveries`.
-                is_released = self._stopping.is_set() or not lease.has_cancelled_handler
-                if lease.has_leftovers and is_released and not self._stopped.is_set():
-                    self._tasks.spawn(lease.release())
+                previous.cancel()
+                previous.successor = claim
+            else:
+                self._advance(claim)
 
-    async def _handle(self, claim: Claim) -> BaseException | None:
-        """Runs the handler for the claim's first job, and returns what it raised."""
+    def _advance(self, claim: Claim) -> None:
+        if claim is self._suspect and not self._is_suspect_started:
+            return
+        if claim.jobs and not (claim.is_cancelled or self.is_stopping()):
+            self._tasks.queue(self._handle(claim))
+        else:
+            self._finish(claim)
+
+    async def _handle(self, claim: Claim) -> None:
+        """Runs the handler for the claim's first job."""
+        while self._runtime.is_overdue():
+            await self._let_acks_through()
+        if claim.is_cancelled or self.is_stopping():
+            self._finish(claim)
+            self._offer_slots()
+            return
+        if claim.lease.is_due():
+            claim.lease.waiting.append(claim)
+            self._renew(claim.lease)
+            return
         job = claim.running = claim.jobs[0]
-        task = asyncio.create_task(self._call_handler(job))
-        claim.handler = task if self._is_interruptible else None
-        try:
-            await asyncio.wait([task])
-        finally:
-            # It is still running only if the worker has been told to stop at once.
-            task.cancel()
-            claim.running = claim.handler = None
-        return asyncio.CancelledError() if task.cancelled() else task.result()
+        claim.began, claim.interrupt = monotonic(), self._runtime.interrupter()
+        outcome = await self._invoke(job)
+        if claim.running is not job:
+            self.abandoned -= 1
+            self._tasks.threads_max -= 1
+        elif not self._is_aborted:
+            self._handled(claim, outcome)
 
-    async def _call_handler(self, job: Job) -> BaseException | None:
-        try:
-            with _tracing.consumer_span(self._queue, self._group, job.partition, job.transaction_id, job.headers):
-                try:
-                    pending = self._handler(job)
-                    if not inspect.isawaitable(pending):
-                        self._fail(Invalid("the handler must be an async function: a plain one needs Client"))
-                    result = await pending
-                except Retry as retry:
-                    return retry
-                # Returning an outcome instead of raising it must not complete the message.
-                return result if isinstance(result, Retry | DeadLetter) else None
-        except (asyncio.CancelledError, GeneratorExit, KeyboardInterrupt, SystemExit):
-            raise
-        except BaseException as error:
-            return error
+    async def _let_acks_through(self) -> None:
+        end = monotonic() + _TURN_WAIT
+        await self._runtime.sleep(0)
+        while monotonic() < end and any(claim.is_acking for claim in self._claims.values()):
+            await self._runtime.sleep(0.002)
 
-    async def _settle(self, claim: Claim, outcome: BaseException | None) -> bool:
-        """Acknowledges the claim's first job. Returns whether the next one may start."""
-        job = claim.jobs[0]
-        fields: dict[str, object] = {
-            "transactionId": job.transaction_id,
-            "partitionId": claim.partition_id,
-            "leaseId": claim.lease.id,
-            "consumerGroup": self._group,
-        }
-        is_last = len(claim.jobs) == 1
-        is_accepted = None
-        claim.is_acking = True
-        if outcome is None and _transaction.has_writes(job):
-            try:
-                is_accepted = await self._commit(job, fields | _status(None), claim.lease, is_last)
-            except (Invalid, Forbidden, NotFound, Conflict) as error:
-                if error.code == "cluster_version":
-                    # No message is at fault, so none may use up its retries.
-                    self._fail(error)
-                    claim.is_acking = False
-                    return False
-                outcome = error
-        if is_accepted is None:
-            if isinstance(outcome, DeadLetter):
-                log.warning("%r becomes a dead letter: %s", job, outcome.reason)
-            elif outcome is not None and not isinstance(outcome, Retry):
-                log.warning("%r failed", job, exc_info=outcome)
-            future = asyncio.get_running_loop().create_future()
-            self._acks.append(_Ack(fields | _status(outcome), claim.lease, is_last or outcome is not None, future))
-            if self._ack_requests < _ACK_REQUESTS_MAX or self._batch_size == 1:
-                self._ack_requests += 1
-                self._tasks.spawn(self._send_acks())
-            is_accepted = await future
+    def _handled(self, claim: Claim, outcome: BaseException | None) -> None:
+        job, claim.running, claim.interrupt = claim.jobs[0], None, None
+        if outcome is not None and claim.is_cancelled:
+            warn(self._runtime, "%r was cancelled because its lease is ending", job)
+            self._finish(claim)
+            self._offer_slots()
+            return
+        if outcome is not None and claim.is_over_time:
+            cause, outcome = outcome, TimeLimitExceeded(f"the job has run for more than {self._settings.time_limit} s")
+            outcome.__context__ = None if isinstance(cause, TimeLimitExceeded) else cause
+        claim.is_over_time = False
+        self._settle(claim, outcome)
+
+    def _settle(self, claim: Claim, outcome: BaseException | None) -> None:
+        if isinstance(outcome, DeadLetter):
+            warn(self._runtime, "%r becomes a dead letter: %s", claim.jobs[0], outcome.reason)
+        elif outcome is not None and not isinstance(outcome, Retry):
+            warn(self._runtime, "%r failed", claim.jobs[0], error=outcome)
+        self._acks.settle(claim, outcome)
+
+    def settled(self, ack: Ack, is_accepted: bool) -> None:
+        claim = ack.claim
         claim.is_acking = False
         if not is_accepted:
-            log.warning("the ack of %r was not confirmed, so the message may be delivered again", job)
-        elif outcome is None:
+            message = "the ack of %r was not confirmed, so the message may be delivered again"
+            warn(self._runtime, message, claim.jobs[0])
+            self._finish(claim)
+            return
+        if ack.outcome is None:
             claim.jobs.popleft()
         else:
             claim.jobs.clear()
-        return is_accepted
+        self._advance(claim)
 
-    async def _commit(self, job: Job, ack: dict[str, object], lease: Lease, frees_slot: bool) -> bool:
-        body = _transaction.body(job, ack=ack)
-        request = Request("POST", route("transaction"), body, _transaction.parse)
-        result = await self._send_and_pop(request, "transaction", int(frees_slot), [lease])
-        if isinstance(result, QueenError) and result.code != "rejected_ack":
-            raise result
-        return isinstance(result, list)
+    def committed(self, ack: Ack) -> None:
+        self._has_committed = True
+        self._refused.clear()
+        self.settled(ack, True)
 
-    async def _send_acks(self) -> None:
-        try:
-            while self._acks:
-                batch: list[_Ack] = []
-                size = 0
-                while self._acks and len(batch) < self._batch_size and size < _ACK_REQUEST_BYTES:
-                    batch.append(self._acks.popleft())
-                    size += 256 + len(str(batch[-1].fields.get("error", "")))
-                results = None
-                try:
-                    results = await self._send_batch(batch)
-                except Exception as error:
-                    self._fail(error)
-                for ack, is_accepted in zip(batch, results or [False] * len(batch), strict=True):
-                    if not ack.is_accepted.done():
-                        ack.is_accepted.set_result(is_accepted)
-        finally:
-            self._ack_requests -= 1
+    def rolled_back(self, ack: Ack, error: QueenError) -> None:
+        claim = ack.claim
+        claim.is_acking = False
+        is_new = isinstance(error, Forbidden) and claim.partition_id not in self._refused
+        if is_new:
+            self._refused.add(claim.partition_id)
+        is_about_message = isinstance(error, Invalid | Forbidden | NotFound | Conflict)
+        if not is_about_message or error.code == "cluster_version" or len(self._refused) >= _REFUSED_PARTITIONS:
+            # No message is at fault, so none may use up its retries.
+            self.fail(error)
+            self._finish(claim)
+        elif is_new and not self._has_committed:
+            warn(self._runtime, "the writes of %r were refused, and it is tried again: %s", claim.jobs[0], error)
+            self._settle(claim, Retry(_REFUSAL_DELAY))
+        else:
+            self._settle(claim, error)
 
-    async def _send_batch(self, batch: list[_Ack]) -> list[bool] | None:
-        def parse(results: Any) -> list[bool]:
-            return [bool(result["success"]) for _, result in zip(batch, results, strict=True)]
-
-        body = encode({"consumerGroup": self._group, "acknowledgments": [ack.fields for ack in batch]})
-        request = Request("POST", route("ack", "batch"), body, parse)
-        slots = sum(ack.frees_slot for ack in batch)
-        return await self._send_and_pop(request, "ack", slots, [ack.lease for ack in batch])
-
-    async def _send_and_pop(self, request: Request[T], kind: str, slots: int, leases: list[Lease]) -> T | None:
-        """Sends acks, and pops for the slots that they free. Returns None if the leases ended without a response."""
-        slots = 0 if self._stopping.is_set() else min(slots, _PARTITIONS_MAX)
-        timeout = min(max(self._lease / 3, 1.0), self._transport.timeout)
-        plain: Request[tuple[T, _Popped | None]]
-        plain = Request("POST", request.path, request.body, lambda body: (request.parse(body), None), timeout)
-        attempt = plain
-        if slots:
-            # `nextError` is not read: the long poll reports an error that persists.
-            def parse(body: Any) -> tuple[T, _Popped | None]:
-                return request.parse(body["result"]), self._parse_pop(body["next"])
-
-            # Only the first attempt pops, because each repetition could lease more.
-            path = with_query(route(kind, "pop", self._queue), self._pop_query(slots))
-            attempt = Request("POST", path, request.body, parse, timeout, then=plain)
-        self._free -= slots
-        try:
-            response = await self._persist(attempt, plain, leases)
-            if response is None:
-                return None
-            self._receive(response.value[1], response.sent_at)
-            return response.value[0]
-        finally:
-            self._add_slots(slots)
-
-    async def _persist(self, request: Request[T], plain: Request[T], leases: list[Lease]) -> Response[T] | None:
-        while True:
+    def _renew(self, lease: Lease) -> None:
+        async def renew() -> None:
             try:
-                return await self._transport.send(request, monotonic() + self._lease, Backoff(min(self._lease / 4, 5)))
-            except Unavailable:
-                if self._stopping.is_set() or not any(lease.may_be_live() for lease in leases):
-                    return None
-            except QueenError as error:
-                # The refusal can concern only the pop.
-                if request is plain or isinstance(error, Unauthorized):
-                    raise
-            request = plain
+                await lease.renew(self._core.transport)
+            finally:
+                lease.is_renewing = False
+            self._resume(lease)
 
+        if not (lease.is_renewing or lease.is_ended):
+            lease.is_renewing = True
+            self._tasks.spawn(renew())
 
-def _start(start: Start) -> dict[str, str]:
-    if isinstance(start, datetime) and start.utcoffset() is not None:
-        return {"subscriptionFrom": start.isoformat()}
-    if start in ("earliest", "latest"):
-        return {"subscriptionMode": "all" if start == "earliest" else "new"}
-    raise Invalid(f'start must be "earliest", "latest" or a datetime with a time zone, not {start!r}')
+    def _resume(self, lease: Lease) -> None:
+        if lease.waiting:
+            waiting, lease.waiting = lease.waiting, []
+            for claim in waiting:
+                self._advance(claim)
+            self._offer_slots()
 
-
-def _status(outcome: BaseException | None) -> dict[str, object]:
-    if outcome is None:
-        return {"status": "completed"}
-    if isinstance(outcome, Retry):
-        delay = milliseconds("delay", outcome.delay)
-        return present(status="retry", delayMs=delay, delayKey=outcome.whole_key or None)
-    is_dead = isinstance(outcome, DeadLetter)
-    try:
-        text = str(outcome) if is_dead else f"{type(outcome).__name__}: {outcome}"
-    except Exception:
-        text = type(outcome).__name__
-    text = text.encode(errors="replace")[:_ERROR_BYTES_MAX].decode(errors="ignore")
-    return {"status": "dlq" if is_dead else "failed", "error": text}
+    def _finish(self, claim: Claim) -> None:
+        lease = claim.lease
+        self._occupied -= 1
+        if self._claims.get(claim.partition_id) is claim:
+            del self._claims[claim.partition_id]
+        if claim is self._suspect:
+            self._suspect = None
+            self._has_room.set()
+        lease.claims.discard(claim)
+        lease.has_leftovers |= bool(claim.jobs)
+        if not lease.claims:
+            lease.end()
+            self.leases.discard(lease)
+            # A cancelled handler's lease expires instead, so that its attempt counts towards `maxDeliveries`.
+            if lease.has_leftovers and (self.is_stopping() or not lease.has_cancelled_handler):
+                self._tasks.spawn(lease.release(self._core.transport))
+        if claim.successor:
+            self._advance(claim.successor)

@@ -1,0 +1,78 @@
+"""The calls that are the same in both clients."""
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any
+
+from . import _results, _state, _transaction
+from ._encoding import DEFAULT_PARTITION, Query, encode, name, route, seconds, with_query
+from ._errors import Invalid
+from ._http import escape
+from ._job import Job
+from ._pushes import Pushed
+from ._transaction import Transaction
+from ._transport import Request
+
+CLOSE_IN_HANDLER = "a handler cannot close its client, which waits for the handler: call the worker's stop()"
+
+
+class Calls(_state._Api):
+    async def push_later(
+        self,
+        queue: str,
+        data: object,
+        *,
+        delay: float | None = None,
+        at: datetime | None = None,
+        debounce: str | None = None,
+        partition: str = DEFAULT_PARTITION,
+        headers: Mapping[str, str] | None = None,
+        spread: bool = False,
+    ) -> str:
+        """Stores a message that is pushed after `delay` seconds or `at` a time. Returns the key of its timer.
+
+        It replaces a pending message that has the same queue, partition and `debounce` name.
+        """
+        writes = self._writes()
+        key = writes.push_later(
+            queue, data, delay=delay, at=at, debounce=debounce, partition=partition, headers=headers, spread=spread
+        )
+        await _state.commit(self._transport, writes)
+        return key
+
+    async def result(self, pushed: Pushed | str, group: str, *, timeout: float = 60) -> Any:
+        """Waits for what the group's handler returns for a message. `pushed` can also be its `message_id`.
+
+        The worker needs `result_ttl`. Raises `JobFailed` for a dead letter, and `NoResult` after `timeout` seconds.
+        """
+        message_id = name("the message ID", pushed.message_id if isinstance(pushed, Pushed) else pushed)
+        key = _results.key(name("group", group), message_id)
+        return await self._cores().results.wait(key, seconds("timeout", timeout, allow_zero=True))
+
+    async def commit(self, transaction: Transaction, *, idempotency_key: str | None = None) -> None:
+        """Applies all writes once, or none. Raises `Conflict` if a condition fails or a push is a duplicate."""
+        if isinstance(transaction, Job):
+            raise Invalid("a job is committed with its ack, when its handler returns")
+        if _transaction.has_writes(transaction):
+            await _state.commit(self._transport, transaction, idempotency_key)
+
+    async def configure(self, queue: str, options: Mapping[str, object] | None = None) -> dict[str, Any]:
+        """Creates a queue or changes its options, which have the names of the HTTP API. Returns all its options."""
+        body = encode({"queue": name("queue", queue), "options": dict(options or {})})
+        return await self._transport.call(Request("POST", route("configure"), body, lambda body: dict(body["options"])))
+
+    async def request(
+        self, method: str, path: str, *, json: object = None, query: Query | None = None, repeatable: bool | None = None
+    ) -> Any:
+        """Calls any JSON route, and returns its body, or None for 204.
+
+        After an attempt with an unknown outcome, it is sent again only if it is `repeatable`, as a GET is by default.
+        """
+        if not path.startswith("/") or not (method.isascii() and method.isalpha()):
+            raise Invalid(f"invalid request {method!r} {path!r}: expected one such as GET /api/v1/resources/queues")
+        body = None if json is None else encode(json)
+        repeatable = method.upper() == "GET" if repeatable is None else repeatable
+        request = Request(
+            method.upper(), with_query(escape(path), query), body, lambda body: body, is_repeatable=repeatable
+        )
+        return await self._transport.call(request)

@@ -1,0 +1,26 @@
+"""A client's connections and buffers in one process, for its threads or for one event loop."""
+
+from collections.abc import Callable
+
+from ._options import ClientSettings
+from ._pushes import Pushes
+from ._results import Results
+from ._runtime import Runtime
+from ._transport import Transport
+
+
+class Core:
+    def __init__(self, runtime: Runtime, settings: ClientSettings) -> None:
+        self.runtime = runtime
+        self.settings = settings
+        self.transport = Transport(runtime, settings.endpoints, settings.token, settings.timeout, settings.deadline)
+        self.pushes = Pushes(self.transport, settings.batch_size, settings.buffer_size, settings.buffer_bytes)
+        self.results = Results(self.transport)
+
+    async def close(self) -> None:
+        await self.pushes.close()
+        self.transport.close()
+
+
+# Returns the core of the calling process or event loop.
+Cores = Callable[[], Core]

@@ -1,0 +1,113 @@
+"""Calls the application's handler inside its trace and its middleware, and turns what it does into an outcome."""
+
+import inspect
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, ExitStack
+from typing import Any
+
+from . import _django, _results, _tracing
+from ._decoding import Unreadable
+from ._errors import Invalid
+from ._job import DeadLetter, Job, Retry
+from ._message import Hooks
+from ._options import WorkerSettings
+
+
+class WrongHandler(Invalid):
+    """The handler cannot work with this client."""
+
+
+class Handler:
+    def __init__(self, function: Callable[[Job], Any], settings: WorkerSettings, hooks: Hooks) -> None:
+        if not callable(function):
+            raise Invalid(f"the handler must be a function, not {function!r}")
+        self._function = function
+        self._settings = settings
+        self._middleware = hooks.middleware
+        self._has_failed = False
+
+    def call(self, job: Job) -> BaseException | None:
+        """Returns what the handler raised."""
+        try:
+            if not (self._middleware or _tracing.IS_INSTALLED or _django.is_used()):
+                return self._outcome(job, self._call_plain(job))
+            result = None
+            with ExitStack() as outer:
+                outer.enter_context(_django.recycled_connections())
+                self._enter_span(outer, job)
+                try:
+                    with ExitStack() as stack:
+                        for middleware in self._middleware:
+                            stack.enter_context(_synchronous(middleware.handle(job)))
+                        result = self._call_plain(job)
+                except Retry as retry:
+                    return retry
+            return self._outcome(job, result)
+        except (SystemExit, KeyboardInterrupt) as error:
+            failure = RuntimeError(f"the handler raised {error!r}")
+            failure.__context__ = error
+            return failure
+        except BaseException as error:
+            return error
+
+    async def call_async(self, job: Job) -> BaseException | None:
+        try:
+            if self._has_failed:
+                self._has_failed = False
+                await _django.recycle_async_connections()
+            result = None
+            with ExitStack() as outer:
+                self._enter_span(outer, job)
+                try:
+                    async with AsyncExitStack() as stack:
+                        for context in (middleware.handle(job) for middleware in self._middleware):
+                            if isinstance(context, AbstractAsyncContextManager):
+                                await stack.enter_async_context(context)
+                            else:
+                                stack.enter_context(context)
+                        pending = self._function(_readable(job))
+                        if not inspect.isawaitable(pending):
+                            raise WrongHandler("the handler must be an async function: a plain one needs Client")
+                        result = await pending
+                except Retry as retry:
+                    return retry
+            return self._outcome(job, result)
+        except (GeneratorExit, KeyboardInterrupt, SystemExit):
+            raise
+        except BaseException as error:
+            self._has_failed = True
+            return error
+
+    def _call_plain(self, job: Job) -> object:
+        result = self._function(_readable(job))
+        if result is not None and inspect.isawaitable(result):
+            raise TypeError("the handler returned an awaitable: an async handler needs AsyncClient")
+        return result
+
+    def _enter_span(self, stack: ExitStack, job: Job) -> None:
+        if _tracing.IS_INSTALLED:
+            group = self._settings.group
+            stack.enter_context(
+                _tracing.consumer_span(job.queue, group, job.partition, job.transaction_id, job.headers)
+            )
+
+    def _outcome(self, job: Job, result: object) -> BaseException | None:
+        # Returning an outcome instead of raising it must not complete the message.
+        if isinstance(result, Retry | DeadLetter):
+            return result
+        if ttl := self._settings.result_ttl:
+            key = _results.key(self._settings.group, job.message_id)
+            job.put(_results.NAMESPACE, key, {"value": result}, ttl=ttl)
+        return None
+
+
+def _readable(job: Job) -> Job:
+    if isinstance(job.data, Unreadable):
+        raise ValueError(f"the payload cannot be parsed: {job.data.reason}")
+    return job
+
+
+def _synchronous(context: object) -> AbstractContextManager[object]:
+    if not isinstance(context, AbstractContextManager):
+        raise TypeError(f"the middleware of a Client must return a plain context manager, not {context!r}")
+    return context

@@ -1,0 +1,172 @@
+"""HTTP/1.1 for both transports: `http.client` opens connections, and httptools parses responses."""
+
+import base64
+import functools
+import http.client
+import os
+import re
+import socket
+import ssl
+import threading
+import urllib.request
+from concurrent.futures import Future
+from urllib.parse import quote, unquote, urlsplit
+
+import certifi
+import httptools
+
+from ._errors import Invalid
+
+# A firewall or a load balancer can drop an idle connection without telling either side.
+IDLE_MAX = 5.0
+
+
+class ConnectError(OSError):
+    """No connection was opened, so nothing was sent."""
+
+
+class Endpoint:
+    """A node's URL, and the proxy that the environment names for it."""
+
+    def __init__(self, text: str, tls: ssl.SSLContext | None) -> None:
+        try:
+            url = urlsplit(text)
+            port, self.host = url.port, (url.hostname or "").encode("idna").decode()
+        except (ValueError, TypeError, AttributeError) as error:
+            raise Invalid(f"invalid URL {text!r}: {error}") from error
+        if "@" in url.netloc:
+            raise Invalid("a URL cannot contain credentials: pass a token instead")
+        if url.scheme not in ("http", "https") or not re.fullmatch("[!-~]+", self.host) or url.query or url.fragment:
+            raise Invalid(f"invalid URL {text!r}: expected one such as http://localhost:6632")
+        self.url = text.rstrip("/")
+        self.is_secure = url.scheme == "https"
+        self._port = port or (443 if self.is_secure else 80)
+        self._tls = tls
+        authority = (f"[{self.host}]" if ":" in self.host else self.host) + (f":{port}" if port else "")
+        self._prefix = escape(url.path.rstrip("/"))
+        self._proxy, self._proxy_headers = _proxy(url.scheme, authority)
+        self._headers = f"host: {authority}\r\ncontent-type: application/json\r\n"
+        if self._proxy and not self.is_secure:
+            self._prefix = f"http://{authority}{self._prefix}"
+            self._headers += "".join(f"{name}: {value}\r\n" for name, value in self._proxy_headers.items())
+
+    def tls(self) -> ssl.SSLContext:
+        return self._tls or _default_tls(os.environ.get("SSL_CERT_FILE"), os.environ.get("SSL_CERT_DIR"))
+
+    def request(self, method: str, path: str, headers: str, body: bytes | None) -> bytes:
+        length = "" if body is None and method == "GET" else f"content-length: {len(body or b'')}\r\n"
+        head = f"{method} {self._prefix}{path} HTTP/1.1\r\n{self._headers}{headers}{length}\r\n".encode()
+        return head + body if body else head
+
+    def dial(self, timeout: float) -> socket.socket:
+        """Opens a TCP connection, through the proxy if there is one."""
+        connection = http.client.HTTPConnection(*(self._proxy or (self.host, self._port)), timeout=timeout)
+        if self._proxy and self.is_secure:
+            connection.set_tunnel(self.host, self._port, self._proxy_headers)
+        try:
+            connection.connect()
+        except http.client.HTTPException as error:
+            connection.close()
+            raise OSError(f"the proxy's response is invalid: {error!r}") from error
+        opened: socket.socket = connection.sock
+        return opened
+
+    def dial_in_thread(self, timeout: float) -> Future[socket.socket]:
+        """A name lookup has no timeout, and the application can occupy every thread of a shared pool."""
+        result: Future[socket.socket] = Future()
+
+        def dial() -> None:
+            try:
+                opened = self.dial(timeout)
+            except Exception as error:
+                if result.set_running_or_notify_cancel():
+                    result.set_exception(error)
+            else:
+                if result.set_running_or_notify_cancel():
+                    result.set_result(opened)
+                else:
+                    opened.close()
+
+        try:
+            threading.Thread(target=dial, name="queen-connect", daemon=True).start()
+        except RuntimeError:
+            # The interpreter is shutting down.
+            dial()
+        return result
+
+
+class HttpResponse:
+    """Parses one response. The `on_` methods are the callbacks of httptools."""
+
+    def __init__(self, request: bytes) -> None:
+        self.status = 0
+        self.headers: list[tuple[bytes, bytes]] = []
+        self.is_complete = False
+        self.keeps_alive = False
+        self._chunks: list[bytes] = []
+        self._is_head = request.startswith(b"HEAD ")
+        self._parser = httptools.HttpResponseParser(self)
+
+    def feed(self, data: bytes) -> None:
+        """Empty data is the end of the stream."""
+        if not data:
+            is_delimited = self.values(b"content-length") or self.values(b"transfer-encoding")
+            if self.status < 200 or is_delimited:
+                raise ConnectionResetError("the connection was closed before the end of the response")
+            self.is_complete = True
+        try:
+            self._parser.feed_data(data)
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
+            raise OSError(f"the response is not HTTP: {error}") from error
+        if self.is_complete:
+            # The parser refers to this object, and only the cycle collector would free the two.
+            del self._parser
+
+    def body(self) -> bytes:
+        return b"".join(self._chunks)
+
+    def values(self, name: bytes) -> list[str]:
+        return [value.decode(errors="replace") for found, value in self.headers if found == name]
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        self.headers.append((name.lower(), value))
+
+    def on_headers_complete(self) -> None:
+        self.status = self._parser.get_status_code()
+        self.is_complete = self._is_head
+
+    def on_body(self, body: bytes) -> None:
+        self._chunks.append(body)
+
+    def on_message_complete(self) -> None:
+        self.is_complete = self.status >= 200
+        self.keeps_alive = self._parser.should_keep_alive()
+
+
+def escape(path: str) -> str:
+    """Percent-encodes what a request line cannot contain."""
+    return quote(path, safe="%/?&=:+,;@!$'()*[]")
+
+
+def consumer_header() -> str:
+    host = re.sub(r"[^!-~]", "_", socket.gethostname())[:112]
+    return f"x-queen-consumer: {host}:{os.getpid()}\r\n"
+
+
+@functools.cache
+def _default_tls(file: str | None, directory: str | None) -> ssl.SSLContext:
+    if directory and not file:
+        return ssl.create_default_context(capath=directory)
+    return ssl.create_default_context(cafile=file or certifi.where())
+
+
+def _proxy(scheme: str, authority: str) -> tuple[tuple[str, int] | None, dict[str, str]]:
+    proxies = urllib.request.getproxies()
+    text = proxies.get(scheme) or proxies.get("all")
+    if not text or urllib.request.proxy_bypass(authority):
+        return None, {}
+    url = urlsplit(text if "://" in text else f"http://{text}")
+    if url.scheme != "http" or not url.hostname:
+        raise Invalid(f"the environment's proxy for {authority} must have an http:// URL, or NO_PROXY must exempt it")
+    login = base64.b64encode(unquote(f"{url.username}:{url.password or ''}").encode()).decode()
+    return (url.hostname, url.port or 80), {"proxy-authorization": f"Basic {login}"} if url.username else {}

@@ -1,0 +1,122 @@
+"""A message on its way to the broker, and the middleware that sees it."""
+
+import itertools
+import os
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, ExitStack, contextmanager, nullcontext
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from . import _tracing
+from ._encoding import DEFAULT_PARTITION, Encoder, encoding, name
+from ._errors import Invalid
+
+if TYPE_CHECKING:
+    from ._job import Job
+
+_SPREAD_PARTITIONS = 1024
+
+
+@dataclass(slots=True)
+class Message:
+    """A message that is about to be pushed. Middleware may change it."""
+
+    queue: str
+    data: object
+    partition: str
+    headers: dict[str, str]
+
+    def fields(self) -> dict[str, object]:
+        """The fields that a push and a timer share."""
+        fields = {"queue": name("queue", self.queue), "partition": name("partition", self.partition)}
+        if headers := _tracing.inject(self.headers):
+            return {**fields, "payload": self.data, "headers": headers}
+        return {**fields, "payload": self.data}
+
+
+class Middleware:
+    """Code around each push and each handler. Override either method, usually with `@contextmanager`."""
+
+    def push(self, message: Message) -> AbstractContextManager[object]:
+        """Surrounds `push` until its message is durable, and other calls while they add their message."""
+        return nullcontext()
+
+    def handle(self, job: "Job") -> AbstractContextManager[object] | AbstractAsyncContextManager[object]:
+        """Surrounds the handler, in its thread or task. With `AsyncClient` it may be an async context manager."""
+        return nullcontext()
+
+
+class Hooks:
+    """The application's part in encoding and pushing."""
+
+    def __init__(self, encoder: Encoder | None = None, middleware: Sequence[Middleware] = ()) -> None:
+        if not (encoder is None or callable(encoder)):
+            raise Invalid(f"encoder must be a function, not {encoder!r}")
+        if not isinstance(middleware, Sequence) or not all(isinstance(it, Middleware) for it in middleware):
+            raise Invalid(f"middleware must be a list of Middleware objects, not {middleware!r}")
+        self.encode = encoding(encoder)
+        self.middleware = tuple(middleware)
+
+    def pushing(self, message: Message) -> "AbstractContextManager[None, None]":
+        return self._pushing(message) if self.middleware else _NOTHING  # type: ignore[return-value]
+
+    @contextmanager
+    def _pushing(self, message: Message) -> Iterator[None]:
+        failure = None
+        with ExitStack() as stack:
+            for middleware in self.middleware:
+                stack.enter_context(middleware.push(message))
+            try:
+                yield
+            except BaseException as error:
+                failure = error
+                raise
+        # Middleware cannot make a failed push look stored.
+        if failure:
+            raise failure
+
+
+_NOTHING = nullcontext()
+NO_HOOKS = Hooks()
+
+
+class _Ids:
+    """Unique IDs without a system call for each. The time keeps apart the clones of a virtual machine."""
+
+    def __init__(self) -> None:
+        self._count = itertools.count()
+        self.reseed()
+
+    def reseed(self) -> None:
+        self._prefix = os.urandom(7).hex()
+
+    def __call__(self) -> str:
+        return f"{self._prefix}{time.time_ns() >> 8:014x}{next(self._count) & 0xFFFF:04x}"
+
+
+new_id = _Ids()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=new_id.reseed)
+
+
+def new_message(
+    queue: str, data: object, partition: str, transaction_id: str, headers: Mapping[str, str] | None, spread: bool
+) -> Message:
+    if spread:
+        if partition != DEFAULT_PARTITION:
+            raise Invalid("give either partition or spread")
+        partition = _spread(transaction_id)
+    return Message(queue, data, partition, dict(headers) if headers else {})
+
+
+def chosen_id(transaction_id: str | None) -> str:
+    return new_id() if transaction_id is None else name("transaction_id", transaction_id)
+
+
+def _spread(transaction_id: str) -> str:
+    """FNV-1a, as in the other libraries, so that every push of an ID reaches the partition that deduplicates it."""
+    state = 0x811C9DC5
+    for byte in transaction_id.encode(errors="replace"):
+        state = (state ^ byte) * 0x01000193 & 0xFFFFFFFF
+    return f"spread-{(state ^ state >> 16) % _SPREAD_PARTITIONS}"

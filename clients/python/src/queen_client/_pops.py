@@ -1,0 +1,44 @@
+"""The requests and responses of a worker's pops."""
+
+from collections import deque
+from dataclasses import dataclass
+from typing import Any
+
+from ._encoding import route, with_query
+from ._job import Job
+from ._message import Hooks
+from ._options import MESSAGES_MAX, WorkerSettings
+
+PARTITIONS_MAX = 64
+
+
+@dataclass(slots=True)
+class Popped:
+    lease_id: str
+    is_filtered: bool
+    # Whether its only message may have ended the process of an earlier consumer.
+    is_suspect: bool
+    partitions: dict[str, deque[Job]]
+
+
+class Pops:
+    def __init__(self, settings: WorkerSettings, hooks: Hooks) -> None:
+        self._settings = settings
+        self._hooks = hooks
+        routes = {"pop": ("pop", "queue"), "ack": ("ack", "pop"), "transaction": ("transaction", "pop")}
+        self._paths = {kind: with_query(route(*it, settings.queue), settings.query()) for kind, it in routes.items()}
+
+    def path(self, kind: str, slots: int) -> str:
+        """`kind` is "pop", or the request that also pops."""
+        return f"{self._paths[kind]}&partitions={slots}&batch={min(slots * self._settings.prefetch, MESSAGES_MAX)}"
+
+    def parse(self, body: Any) -> Popped | None:
+        if body is None:
+            return None
+        partitions: dict[str, deque[Job]] = {}
+        for message in body["messages"]:
+            job = Job(self._settings.queue, message)
+            job._hooks = self._hooks
+            partitions.setdefault(message["partitionId"], deque()).append(job)
+        lease_id = body["leaseId"] if partitions else ""
+        return Popped(lease_id, bool(body.get("filtered")), bool(body.get("suspect")), partitions)

@@ -1,0 +1,58 @@
+"""Gives each process its own core for threads, so that a client can be used before and after a fork."""
+
+import os
+from collections.abc import Coroutine
+from typing import Any, TypeVar
+
+from ._blocking import BlockingRuntime
+from ._core import Core
+from ._errors import Closed
+from ._options import ClientSettings
+
+T = TypeVar("T")
+
+
+class ThreadCore(Core):
+    runtime: BlockingRuntime
+
+    def __init__(self, settings: ClientSettings) -> None:
+        super().__init__(BlockingRuntime(has_failover=len(settings.endpoints) > 1), settings)
+
+
+class Processes:
+    """A process has a second core for a call that interrupts another in the same thread, as a log handler can."""
+
+    def __init__(self, settings: ClientSettings) -> None:
+        self._settings = settings
+        self._cores: dict[tuple[int, int], ThreadCore] = {}
+        self._is_closed = False
+
+    def available(self) -> ThreadCore:
+        """The core for a new call of this thread."""
+        if self._is_closed:
+            raise Closed("the client is closed")
+        pid = os.getpid()
+        for key in (pid, 0), (pid, 1):
+            core = self._cores.get(key) or self._cores.setdefault(key, ThreadCore(self._settings))
+            if not core.runtime.is_inside():
+                return core
+        raise RuntimeError("a call of the client has interrupted two others in the same thread")
+
+    def entered(self) -> ThreadCore:
+        """The core that this thread is running."""
+        return next(core for core in self._own() if core.runtime.is_inside())
+
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        try:
+            return self.available().runtime.run(work)
+        finally:
+            work.close()
+
+    def close(self) -> None:
+        self._is_closed = True
+        for core in self._own():
+            if not core.runtime.is_inside():
+                core.runtime.run(core.close())
+
+    def _own(self) -> list[ThreadCore]:
+        return [core for depth in (1, 0) if (core := self._cores.get((os.getpid(), depth)))]

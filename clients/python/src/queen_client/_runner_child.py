@@ -1,0 +1,148 @@
+"""One process of `python -m queen_client`."""
+
+import asyncio
+import faulthandler
+import functools
+import importlib
+import logging
+import os
+import select
+import signal
+import sys
+import threading
+import time
+from collections.abc import Callable
+
+from ._async_worker import AsyncWorker
+from ._runtime import log
+from ._sync_worker import Worker
+from ._worker import LIMIT_GRACE
+
+# Exit codes. After any other, including a handler's own `os._exit`, the process is replaced.
+STOPPED = 73
+FAILED = 74
+_REPLACE = 75
+
+LOG_FORMAT = "%(asctime)s %(levelname)s [%(process)d] %(message)s"
+
+_BEAT = 0.25
+
+_Workers = list[Worker | AsyncWorker]
+
+
+def run(module: str, name: str, lifeline: int) -> int:
+    os.set_inheritable(lifeline, False)
+    try:
+        workers = _load(module, name)
+    except Exception:
+        log.exception("cannot load %s:%s", module, name)
+        return FAILED
+    logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)
+    return _Process(workers).run(lifeline)
+
+
+def _load(module: str, name: str) -> _Workers:
+    found = functools.reduce(getattr, name.split("."), importlib.import_module(module))
+    made: object = found() if callable(found) else found
+    items = list(made) if isinstance(made, list | tuple) else [made]
+    workers = [item for item in items if isinstance(item, Worker | AsyncWorker)]
+    if not workers or len(workers) < len(items):
+        raise TypeError(f"expected a worker, a list of them, or a function that returns one, not {made!r}")
+    return workers
+
+
+class _Process:
+    def __init__(self, workers: _Workers) -> None:
+        self._workers = workers
+        self._status = STOPPED
+        self._loop_beat: float | None = None
+        for worker in workers:
+            worker._is_replaced = True
+
+    def run(self, lifeline: int) -> int:
+        for number in signal.SIGTERM, signal.SIGINT:
+            signal.signal(number, lambda *_: self._stop(_REPLACE))
+        _start(lambda: self._stop_without_supervisor(lifeline))
+        _start(self._watch)
+        threads = [_start(functools.partial(self._run, it)) for it in self._workers if isinstance(it, Worker)]
+        if concurrent := [it for it in self._workers if isinstance(it, AsyncWorker)]:
+            asyncio.run(self._run_async(concurrent))
+        while threads := [thread for thread in threads if thread.is_alive()]:
+            threads[0].join(_BEAT)
+        self._end_if_hung()
+        return self._status
+
+    def _stop(self, status: int) -> None:
+        if self._status != FAILED and status != STOPPED:
+            self._status = status
+        for worker in self._workers:
+            worker.stop()
+
+    def _stop_without_supervisor(self, lifeline: int) -> None:
+        # Unlike a read, this also yields under gevent.
+        select.select([lifeline], [], [])
+        self._stop(STOPPED)
+
+    def _run(self, worker: Worker) -> None:
+        try:
+            worker.run()
+        except Exception as error:
+            log.error("a worker has failed: %r", error)
+            self._stop(FAILED)
+        self._stop(STOPPED)
+
+    async def _run_async(self, workers: list[AsyncWorker]) -> None:
+        async def run(worker: AsyncWorker) -> None:
+            try:
+                await worker.run()
+            except Exception as error:
+                log.error("a worker has failed: %r", error)
+                self._stop(FAILED)
+            self._stop(STOPPED)
+
+        running = asyncio.gather(*map(run, workers))
+        while not running.done():
+            self._loop_beat = time.monotonic()
+            await asyncio.wait([running], timeout=_BEAT)
+        self._loop_beat = None
+        if self._has_hung_handler():
+            # `asyncio.run` would wait for the handler.
+            for worker in workers:
+                await worker._cores().pushes.flush()
+            if len(workers) == len(self._workers):
+                self._end_if_hung()
+
+    def _has_hung_handler(self) -> bool:
+        return any(worker._consumer and worker._consumer.abandoned for worker in self._workers)
+
+    def _end_if_hung(self) -> None:
+        if not self._has_hung_handler():
+            return
+        for worker in self._workers:
+            if isinstance(worker, Worker) and worker._consumer:
+                worker._core.runtime.run(worker._core.pushes.flush())
+        sys.stdout.flush()
+        sys.stderr.flush()
+        os._exit(FAILED if self._status == FAILED else _REPLACE)
+
+    def _watch(self) -> None:
+        """Ends the process if a job keeps the interpreter or the event loop from enforcing its time limit."""
+        limits = [worker._settings.time_limit for worker in self._workers]
+        if not (longest := max(limit or 0 for limit in limits)):
+            return
+        while True:
+            unlimited = [it._consumer for it in self._workers if it._consumer and not it._settings.time_limit]
+            beat = self._loop_beat or time.monotonic()
+            if any(consumer.leases for consumer in unlimited):
+                faulthandler.cancel_dump_traceback_later()
+            else:
+                # This timer needs no interpreter lock.
+                left = beat + longest + LIMIT_GRACE - time.monotonic()
+                faulthandler.dump_traceback_later(max(left, 0.001), exit=True, file=2)
+            time.sleep(_BEAT)
+
+
+def _start(target: Callable[[], object]) -> threading.Thread:
+    thread = threading.Thread(target=target, name="queen-runner", daemon=True)
+    thread.start()
+    return thread

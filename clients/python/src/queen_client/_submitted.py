@@ -1,0 +1,48 @@
+"""The future that `Client.submit` returns."""
+
+from collections.abc import Callable
+from concurrent.futures import Future
+
+from ._blocking import BlockingRuntime
+from ._pushes import Push, Pushed
+
+
+class Submitted(Future[Pushed]):
+    """It changes only under the runtime's lock, and its callbacks run after that has been released."""
+
+    def __init__(self, runtime: BlockingRuntime, push: Push) -> None:
+        super().__init__()
+        self._runtime = runtime
+        self._push: Push | None = push
+
+    def cancel(self) -> bool:
+        """Succeeds if no attempt can have stored the message."""
+
+        async def withdraw() -> bool:
+            return self.withdraw()
+
+        return not self._runtime.is_inside() and self._runtime.run(withdraw())
+
+    def withdraw(self) -> bool:
+        if self._push and not self.done() and not self._push.may_be_stored():
+            self._push = None
+            super().cancel()
+            self.set_running_or_notify_cancel()
+        return self.cancelled()
+
+    def set_result(self, result: Pushed) -> None:
+        self._push = None
+        super().set_result(result)
+
+    def set_exception(self, exception: BaseException | None) -> None:
+        self._push = None
+        super().set_exception(exception)
+
+    def add_done_callback(self, fn: Callable[[Future[Pushed]], object]) -> None:
+        def call(future: Future[Pushed]) -> None:
+            if self._runtime.is_locked_here():
+                self._runtime.later(lambda: fn(future))
+            else:
+                fn(future)
+
+        super().add_done_callback(call)
