@@ -1,40 +1,31 @@
 // Sends a worker's acks. Concurrent acks share a request, which also pops for the slots that they free.
 
 import { describe, InvalidError, NotFoundError, type QueenError, UnauthorizedError, UnavailableError } from "./errors.js";
+import type { Outcome } from "./handler.js";
 import type { Message, Writes } from "./job.js";
-import type { Lease } from "./lease.js";
+import { keyWrite } from "./kv.js";
+import type { Lane } from "./lease.js";
 import { requestsMax } from "./producer.js";
+import { resultKey, RESULTS } from "./results.js";
 import { coalesced, now } from "./time.js";
-import { isTransactionResult, type TransactionResult } from "./transaction.js";
-import { type Call, isObject, listOf, type Reply, type Transport } from "./transport.js";
-
-/** The broker keeps no more of an error. */
-const ERROR_LENGTH_MAX = 8192;
+import { commit, isTransactionResult, type TransactionResult } from "./transaction.js";
+import { type Call, isObject, listOf, type Transport } from "./transport.js";
 
 export interface Popped {
   leaseId: string;
   messages: Message[];
   filtered?: boolean;
+  /** Whether its only message may have ended the process of an earlier consumer. */
+  suspect?: boolean;
 }
 
 export function isPopped(body: unknown): boolean {
   return isObject(body) && Array.isArray(body.messages) && "leaseId" in body;
 }
 
-export interface Outcome {
-  status: "completed" | "failed" | "retry" | "dlq";
-  error?: string;
-  delayMs?: number;
-  delayKey?: boolean;
-}
-
-export function failure(error: unknown, status: "failed" | "dlq" = "failed"): Outcome {
-  return { status, error: describe(error).slice(0, ERROR_LENGTH_MAX).toWellFormed() };
-}
-
 export interface Ack {
+  lane: Lane;
   message: Message;
-  lease: Lease;
   outcome: Outcome;
   /** Whether the partition's slot is free afterwards. */
   freesSlot: boolean;
@@ -44,118 +35,146 @@ export interface AckResult {
   success: boolean;
   error?: string | null;
   leaseReleased: boolean;
-  /** If true, a rejection may only mean that an earlier attempt has succeeded. */
-  isRepeated: boolean;
+  dlq?: boolean;
 }
 
-/** The worker's side of an ack that pops. */
-export interface Refill {
+/** The worker's side. Every ack gets one of the first three calls, and every request then a call of `receive`. */
+export interface Owner {
+  /** If `isRepeated`, a rejection may only mean that an earlier attempt has succeeded. */
+  settled(ack: Ack, result: AckResult, isRepeated: boolean, hasCommitted: boolean): void;
+  /** The job's writes were refused for another reason than the lease. */
+  rolledBack(ack: Ack, error: QueenError): void;
+  lost(ack: Ack, error: QueenError): void;
+  receive(next: Next | undefined): void;
   /** The queue and query of a pop for so many slots, or `undefined` if the worker takes no more messages. */
   target(slots: number): string | undefined;
-  accept(popped: Popped, requestedAt: number): void;
-  failed: (reason: string) => void;
+  attemptFailed: (reason: string) => void;
 }
 
-interface Entry extends Ack {
-  resolve(result: AckResult): void;
-  reject(error: unknown): void;
+/** The response to a pop, with its text. */
+export interface Next {
+  popped: Popped;
+  text: string;
+  requestedAt: number;
+}
+
+interface Answer<T> {
+  result: T;
+  isRepeated: boolean;
+  next?: Next;
 }
 
 export class Acks {
   readonly #transport: Transport;
   readonly #group: string;
-  readonly #refill: Refill;
-  readonly #queue: Entry[] = [];
+  readonly #resultTtlSeconds: number | undefined;
+  readonly #owner: Owner;
+  readonly #queue: Ack[] = [];
   readonly #dispatchSoon = coalesced(() => this.#dispatch());
   #requests = 0;
   #canPop = true;
 
-  constructor(transport: Transport, group: string, refill: Refill) {
+  constructor(transport: Transport, group: string, resultTtlSeconds: number | undefined, owner: Owner) {
     this.#transport = transport;
     this.#group = group;
-    this.#refill = refill;
+    this.#resultTtlSeconds = resultTtlSeconds;
+    this.#owner = owner;
   }
 
-  send(ack: Ack): Promise<AckResult> {
-    return new Promise((resolve, reject) => {
-      this.#queue.push({ ...ack, resolve, reject });
-      this.#dispatchSoon();
-    });
+  send(ack: Ack): void {
+    this.#queue.push(ack);
+    this.#dispatchSoon();
   }
 
-  /**
-   * Commits writes with an ack. Resolves to a failure if they were refused for another reason than the lease.
-   *
-   * The lease makes a repetition harmless. An idempotency key would also make the leader keep each outcome for an hour.
-   */
-  async commit(ack: Ack, { pushes, keys }: Writes): Promise<AckResult | Outcome> {
-    const operations = [JSON.stringify({ type: "ack", ...this.#fields(ack) })];
+  /** The lease makes a repetition harmless. An idempotency key would also make the leader keep each outcome for an hour. */
+  async commit(ack: Ack, { pushes, keys, timers }: Writes): Promise<void> {
+    const operations = [JSON.stringify({ type: "ack", ...this.#fields(ack), consumerGroup: this.#group })];
     if (pushes.length > 0) operations.push(`{"type":"push","items":[${pushes.join(",")}]}`);
-    const body = `{"operations":[${operations.join(",")}],"kv":[${keys.join(",")}]}`;
+    const lists = `"operations":[${operations.join(",")}],"kv":[${keys.join(",")}]`;
+    const body = timers.length > 0 ? `{${lists},"timers":[${timers.join(",")}]}` : `{${lists}}`;
+    let answer: Answer<TransactionResult>;
     try {
-      const call = { path: "/api/v1/transaction", body, accepts: isTransactionResult };
-      const { body: result, isRepeated } = await this.#sendAndPop<TransactionResult>("transaction", call, [ack]);
-      if (!result.success && result.reason !== "rejected_ack") return failure(result.error);
-      return { success: result.success, error: result.error, leaseReleased: result.success && ack.freesSlot, isRepeated };
-    } catch (error) {
-      if (error instanceof UnavailableError || error instanceof UnauthorizedError) throw error;
+      answer = await this.#sendAndPop("transaction", { path: "/api/v1/transaction", body, accepts: isTransactionResult }, [ack]);
+    } catch (thrown) {
+      const error = thrown as QueenError;
       // No message is at fault, so none may use up its retries.
-      if ((error as QueenError).code === "cluster_version") throw error;
-      return failure(error);
+      const isGeneral = error instanceof UnavailableError || error instanceof UnauthorizedError || error.code === "cluster_version";
+      if (isGeneral) this.#owner.lost(ack, error);
+      else this.#owner.rolledBack(ack, error);
+      return this.#owner.receive(undefined);
     }
+    const { success, reason: code, error = "the transaction was rolled back" } = answer.result;
+    if (!success && code !== "rejected_ack") this.#owner.rolledBack(ack, new InvalidError(error, { code }));
+    else this.#owner.settled(ack, { success, error, leaseReleased: success && ack.freesSlot }, answer.isRepeated, success);
+    this.#owner.receive(answer.next);
   }
 
-  #fields({ message: { transactionId, partitionId }, lease, outcome }: Ack): object {
-    return { transactionId, partitionId, leaseId: lease.id, consumerGroup: this.#group, ...outcome };
+  #fields({ message: { transactionId, partitionId }, lane, outcome: { status, error, delayMs, delayKey } }: Ack): object {
+    return { transactionId, partitionId, leaseId: lane.lease.id, status, error, delayMs, delayKey };
   }
 
   #dispatch(): void {
     const { batchSize } = this.#transport.settings;
     while (this.#queue.length > 0 && this.#requests < requestsMax(batchSize)) {
       this.#requests += 1;
-      void this.#settle(this.#queue.splice(0, batchSize)).finally(() => {
+      void this.#settle(this.#queue.splice(0, batchSize)).then(() => {
         this.#requests -= 1;
-        this.#dispatchSoon();
+        if (this.#queue.length > 0) this.#dispatchSoon();
       });
     }
   }
 
-  async #settle(entries: Entry[]): Promise<void> {
-    const body = JSON.stringify({ consumerGroup: this.#group, acknowledgments: entries.map((entry) => this.#fields(entry)) });
+  async #settle(acks: Ack[]): Promise<void> {
+    const body = JSON.stringify({ consumerGroup: this.#group, acknowledgments: acks.map((ack) => this.#fields(ack)) });
+    let answer: Answer<AckResult[]>;
     try {
-      const call = { path: "/api/v1/ack/batch", body, accepts: listOf(entries.length, "success") };
-      const { body: results, isRepeated } = await this.#sendAndPop<AckResult[]>("ack", call, entries);
-      entries.forEach((entry, index) => entry.resolve({ ...results[index]!, isRepeated }));
+      answer = await this.#sendAndPop("ack", { path: "/api/v1/ack/batch", body, accepts: listOf(acks.length, "success") }, acks);
     } catch (error) {
-      if (!(error instanceof InvalidError) || entries.length === 1) return entries.forEach((entry) => entry.reject(error));
-      await this.#settle(entries.slice(0, entries.length >> 1));
-      await this.#settle(entries.slice(entries.length >> 1));
+      if (error instanceof InvalidError && acks.length > 1) {
+        await this.#settle(acks.slice(0, acks.length >> 1));
+        return this.#settle(acks.slice(acks.length >> 1));
+      }
+      for (const ack of acks) this.#owner.lost(ack, error as QueenError);
+      return this.#owner.receive(undefined);
+    }
+    const { result, isRepeated, next } = answer;
+    if (this.#resultTtlSeconds) await Promise.all(acks.filter((_, index) => result[index]!.dlq).map((ack) => this.#storeFailure(ack)));
+    acks.forEach((ack, index) => this.#owner.settled(ack, result[index]!, isRepeated, false));
+    this.#owner.receive(next);
+  }
+
+  /** Tells those who wait for the job's result. */
+  async #storeFailure({ message, outcome: { error = "the message has reached maxDeliveries" } }: Ack): Promise<void> {
+    try {
+      const options = { ttlSeconds: this.#resultTtlSeconds! };
+      await commit(this.#transport, "kv", keyWrite("put", RESULTS, resultKey(this.#group, message.id), { error }, options));
+    } catch (cause) {
+      this.#transport.log(`cannot store the failure of message ${JSON.stringify(message.transactionId)} as its result: ${describe(cause)}`);
     }
   }
 
   /** Only the first attempt pops, because each repetition could lease more. */
-  async #sendAndPop<T>(route: "ack" | "transaction", plain: Call, acks: Ack[]): Promise<Reply<T>> {
+  async #sendAndPop<T>(route: "ack" | "transaction", plain: Call, acks: Ack[]): Promise<Answer<T>> {
     const end = now() + this.#transport.settings.timeoutMs;
-    const deadline = () => acks.reduce((latest, ack) => Math.max(latest, ack.lease.expiry), end);
-    const call = { ...plain, deadline, onFailure: this.#refill.failed };
-    const slots = acks.filter((ack) => ack.freesSlot).length;
-    const target = this.#canPop && slots > 0 ? this.#refill.target(slots) : undefined;
+    const deadline = () => acks.reduce((latest, ack) => Math.max(latest, ack.lane.lease.expiry), end);
+    const onFailure = this.#owner.attemptFailed;
+    const slots = acks.reduce((sum, ack) => sum + Number(ack.freesSlot), 0);
+    const target = this.#canPop && slots > 0 ? this.#owner.target(slots) : undefined;
     let isRepeated = false;
     if (target !== undefined) {
-      const accepts = (body: unknown) => isObject(body) && call.accepts(body.result) && (!body.next || isPopped(body.next));
-      const first = { ...call, path: `/api/v1/${route}/pop/${target}`, accepts, repeat: "never" } as const;
+      const accepts = (body: unknown) => isObject(body) && plain.accepts(body.result) && (!body.next || isPopped(body.next));
+      const first: Call = { path: `/api/v1/${route}/pop/${target}`, body: plain.body, accepts, repeat: "never", deadline, onFailure };
       try {
         // `nextError` is not read: the next long poll reports an error that persists.
-        const reply = await this.#transport.send<{ result: T; next: Popped | null }>(first);
-        if (reply.body.next) this.#refill.accept(reply.body.next, reply.sentAt);
-        return { ...reply, body: reply.body.result };
+        const { body, text, sentAt } = await this.#transport.send<{ result: T; next: Popped | null }>(first);
+        return { result: body.result, isRepeated, next: body.next ? { popped: body.next, text, requestedAt: sentAt } : undefined };
       } catch (error) {
         // A refusal can be about the pop alone. If it is not, the plain request is refused too.
         if (error instanceof NotFoundError && error.code === "no_such_route") this.#canPop = false;
         isRepeated = (error as QueenError).mayHaveTakenEffect;
       }
     }
-    const reply = await this.#transport.send<T>(call);
-    return { ...reply, isRepeated: isRepeated || reply.isRepeated };
+    const reply = await this.#transport.send<T>({ ...plain, deadline, onFailure });
+    return { result: reply.body, isRepeated: isRepeated || reply.isRepeated };
   }
 }

@@ -2,14 +2,19 @@
 
 import { DeadLetters } from "./dead-letters.js";
 import { InvalidError } from "./errors.js";
-import { json, pushItem, type PushOptions, type Query, text, withQuery } from "./input.js";
+import type { Handler } from "./handler.js";
+import { integer, json, type PushOptions, type Query, text, withQuery } from "./input.js";
 import { Kv } from "./kv.js";
 import { Locks } from "./locks.js";
 import { type ClientOptions, type QueueOptions, settingsOf } from "./options.js";
+import { pushing } from "./outgoing.js";
 import { Producer, type Pushed } from "./producer.js";
-import { Timers } from "./timers.js";
+import { resultKey, Results } from "./results.js";
+import { TIMER_MAX_MS } from "./time.js";
+import { type LaterOptions, pushingLater, Timers } from "./timers.js";
+import { commit } from "./transaction.js";
 import { having, Transport } from "./transport.js";
-import { type Handler, Worker, type WorkerOptions } from "./worker.js";
+import { Worker, type WorkerOptions } from "./worker.js";
 
 /** Longer than an idle worker needs to stop. */
 const CLOSE_HINT_MS = 5000;
@@ -26,6 +31,7 @@ export interface RequestOptions {
 export class Client {
   readonly #transport: Transport;
   readonly #producer: Producer;
+  readonly #results: Results;
   /** The running workers, each with a promise of its end that never rejects. */
   readonly #workers = new Map<{ stop(): void }, Promise<unknown>>();
   #isClosing = false;
@@ -39,6 +45,7 @@ export class Client {
   constructor(urls: string | readonly string[], options: ClientOptions = {}) {
     this.#transport = new Transport(urls, settingsOf(options));
     this.#producer = new Producer(this.#transport);
+    this.#results = new Results(this.#transport);
     this.kv = new Kv(this.#transport);
     this.locks = new Locks(this.#transport);
     this.timers = new Timers(this.#transport);
@@ -46,9 +53,30 @@ export class Client {
   }
 
   /** Resolves when the message is durable. A partition stores messages in the order of the calls, awaited or not. */
-  async push(queue: string, data: unknown, options: PushOptions = {}): Promise<Pushed> {
-    if (this.#isClosed) throw new InvalidError("the client is closed");
-    return this.#producer.push(pushItem(queue, data, options, this.#transport.settings.tracing));
+  push(queue: string, data: unknown, options: PushOptions = {}): Promise<Pushed> {
+    try {
+      return pushing(this.#transport.settings, queue, data, options, (item) => {
+        if (this.#isClosed) throw new InvalidError("the client is closed");
+        return this.#producer.push(item, options.signal);
+      });
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+
+  /** Stores a message that is pushed after a delay or at a time. Resolves to the key of its timer, for `timers.cancel`. */
+  async pushLater(queue: string, data: unknown, options: LaterOptions): Promise<string> {
+    const send = (timer: string, key: string) => commit(this.#transport, "timers", [timer]).then(() => key);
+    return pushingLater(this.#transport.settings, queue, data, options, send);
+  }
+
+  /**
+   * Waits for what the group's handler returns for a message. The worker needs `resultTtlSeconds`. It rejects with a
+   * `JobFailedError` for a dead letter, and with a `NoResultError` after `timeoutMs`, by default a minute.
+   */
+  async result<T = unknown>(pushed: { messageId: string }, group: string, options: { timeoutMs?: number } = {}): Promise<T> {
+    const key = resultKey(text("group", group), text("messageId", pushed?.messageId));
+    return (await this.#results.wait(key, integer("timeoutMs", options.timeoutMs ?? 60_000, 1, TIMER_MAX_MS))) as T;
   }
 
   /** Resolves when the push buffer has room. A producer that does not await each push awaits this, to bound its memory. */
@@ -58,11 +86,13 @@ export class Client {
 
   /** Creates a worker for a consumer group. It starts when `run` is called. */
   worker<T = unknown>(queue: string, group: string, handler: Handler<T>, options: WorkerOptions = {}): Worker<T> {
-    const worker: Worker<T> = new Worker(this.#transport, queue, group, handler, options, (finished) => {
+    const started = (finished: Promise<void>) => {
       if (this.#isClosing) worker.stop();
       const forget = () => this.#workers.delete(worker);
       this.#workers.set(worker, finished.then(forget, forget));
-    });
+    };
+    const host = { transport: this.#transport, started, drained: () => this.#producer.drained() };
+    const worker: Worker<T> = new Worker(host, queue, group, handler, options);
     return worker;
   }
 
@@ -86,7 +116,7 @@ export class Client {
     if (method === "GET" && options.body !== undefined) throw new InvalidError("a GET request cannot have a body");
     const body = options.body === undefined ? undefined : json("body", options.body);
     const repeat = idempotent ? "always" : "unsent";
-    return (await this.#transport.send<T>({ method, path: withQuery(path, query), body, accepts: () => true, repeat })).body;
+    return (await this.#transport.send<T>({ method, path: withQuery(path.replace(/[^!-~]+/g, encodeURIComponent), query), body, accepts: () => true, repeat })).body;
   }
 
   /** Stops the client's workers, and waits for them and for the buffered pushes. A handler must therefore not await it. */
@@ -102,5 +132,6 @@ export class Client {
     }
     this.#isClosed = true;
     await this.#producer.drained();
+    this.#transport.closeConnections();
   }
 }

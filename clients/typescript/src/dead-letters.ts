@@ -2,6 +2,7 @@
 
 import { NotFoundError } from "./errors.js";
 import { type MessageHeaders, type Query, segment, text, withQuery } from "./input.js";
+import { payloadTexts } from "./payloads.js";
 import { having, type Transport } from "./transport.js";
 
 export interface DeadLetterEntry<T = unknown> {
@@ -11,7 +12,10 @@ export interface DeadLetterEntry<T = unknown> {
   partition: string;
   consumerGroup: string;
   transactionId: string;
+  /** If the `decode` option refuses the payload, this is the result of `JSON.parse`. */
   data: T;
+  /** The payload's exact text. */
+  json?: string;
   headers?: MessageHeaders;
   errorMessage: string;
   retryCount: number;
@@ -51,7 +55,17 @@ export class DeadLetters {
   ): Promise<DeadLetterEntry<T>[]> {
     const path = withQuery("/api/v1/dlq", { ...queryOf(queue, options), limit: options.limit, offset: options.offset });
     const call = { method: "GET", path, accepts: having("messages") };
-    return (await this.#transport.send<{ messages: DeadLetterEntry<T>[] }>(call)).body.messages;
+    const { body, text: response } = await this.#transport.send<{ messages: DeadLetterEntry<T>[] }>(call);
+    const [texts, { decode }] = [payloadTexts(response), this.#transport.settings];
+    return body.messages.map((letter, index) => {
+      const json = texts[index]!;
+      try {
+        return { ...letter, json, data: decode ? (decode(json) as T) : letter.data };
+      } catch {
+        // That can be why it is a dead letter.
+        return { ...letter, json };
+      }
+    });
   }
 
   /** Appends a copy of the message to its partition, and deletes the dead letter. */

@@ -1,9 +1,16 @@
 // The errors of the library, and the two with which a handler chooses an outcome.
 
+import { types } from "node:util";
+
+const CAUSES_MAX = 8;
+/** The same in the ES module and the CommonJS build, which one application can load together. */
+const OUTCOME = Symbol.for("queen-client.outcome");
+
 export interface ErrorDetails {
   status?: number;
   code?: string;
   mayHaveTakenEffect?: boolean;
+  transactionId?: string;
   cause?: unknown;
 }
 
@@ -15,6 +22,8 @@ export class QueenError extends Error {
   readonly code: string | undefined;
   /** Whether an attempt of this call may have been carried out. If false, the call changed nothing. */
   readonly mayHaveTakenEffect: boolean;
+  /** The ID of a failed push. Repeat the push with it, so that the message is not stored twice. */
+  readonly transactionId: string | undefined;
 
   constructor(message: string, details: ErrorDetails = {}) {
     super(message, details.cause === undefined ? undefined : { cause: details.cause });
@@ -22,6 +31,7 @@ export class QueenError extends Error {
     this.status = details.status;
     this.code = details.code;
     this.mayHaveTakenEffect = details.mayHaveTakenEffect ?? false;
+    this.transactionId = details.transactionId;
   }
 }
 
@@ -37,6 +47,10 @@ export class NotFoundError extends QueenError {}
 export class ConflictError extends QueenError {}
 /** No attempt succeeded before the deadline. See `mayHaveTakenEffect`. */
 export class UnavailableError extends QueenError {}
+/** The job whose result was awaited has become a dead letter. */
+export class JobFailedError extends QueenError {}
+/** The job's result did not arrive in time. */
+export class NoResultError extends QueenError {}
 
 const TYPES: Record<number, typeof QueenError> = {
   401: UnauthorizedError,
@@ -51,19 +65,45 @@ export function refusal(status: number, message: string, details: ErrorDetails):
 }
 
 /** A copy of an error for one of the calls that shared a request. */
-export function copy(error: QueenError, mayHaveTakenEffect: boolean): QueenError {
+export function copy(error: QueenError, mayHaveTakenEffect: boolean, transactionId?: string): QueenError {
   const { status, code, cause } = error;
-  return new (error.constructor as typeof QueenError)(error.message, { status, code, cause, mayHaveTakenEffect });
+  return new (error.constructor as typeof QueenError)(error.message, { status, code, cause, mayHaveTakenEffect, transactionId });
 }
 
 /** The text of anything that can be thrown. */
 export function describe(error: unknown): string {
   try {
-    if (error instanceof Error) return String(error.message || error.name);
+    if (isError(error)) return String(error.message || error.name);
     return typeof error === "string" ? error : String(JSON.stringify(error));
   } catch {
     return "a value that cannot be converted to text";
   }
+}
+
+/** The text with the stack and the causes. */
+export function explain(error: unknown): string {
+  const parts: string[] = [];
+  try {
+    for (const pending = [error]; pending.length > 0 && parts.length <= CAUSES_MAX; ) {
+      const next = pending.shift();
+      const frames = isError(next) ? (String(next.stack).match(/\n {4}at .*/g) ?? []) : [];
+      parts.push(describe(next) + frames.join(""));
+      if (isError(next) && next.cause !== undefined) pending.push(next.cause);
+      if (isError(next) && next.name === "AggregateError") pending.push(...((next as AggregateError).errors as unknown[]).slice(0, CAUSES_MAX));
+    }
+  } catch {
+    parts.push(parts.length === 0 ? describe(error) : "a value that cannot be converted to text");
+  }
+  return parts.join("\ncaused by ");
+}
+
+/** Jest runs code in a realm with an `Error` of its own. */
+function isError(value: unknown): value is Error {
+  return value instanceof Error || types.isNativeError(value);
+}
+
+export function isOutcome<T>(value: unknown, type: { prototype: T }): value is T {
+  return typeof value === "object" && value !== null && Reflect.get(value, OUTCOME) === Reflect.get(type.prototype as object, OUTCOME);
 }
 
 /** Throw this from a handler to receive the message again after a delay. It does not count towards `retryLimit`. */
@@ -87,3 +127,6 @@ export class Retry extends Error {
 export class DeadLetter extends Error {
   override readonly name = "DeadLetter";
 }
+
+Object.defineProperty(Retry.prototype, OUTCOME, { value: "Retry" });
+Object.defineProperty(DeadLetter.prototype, OUTCOME, { value: "DeadLetter" });

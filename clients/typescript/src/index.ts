@@ -7,17 +7,21 @@ export {
   DeadLetter,
   ForbiddenError,
   InvalidError,
+  JobFailedError,
+  NoResultError,
   NotFoundError,
   QueenError,
   Retry,
   UnauthorizedError,
   UnavailableError,
 } from "./errors.js";
+export type { Handler } from "./handler.js";
 export type { MessageHeaders, PushOptions } from "./input.js";
 export type { Job } from "./job.js";
 export type { DeleteOptions, Expiry, IncrOptions, KeyValue, Kv, PutOptions, Written } from "./kv.js";
 export type { Lock, LockOptions, Locks } from "./locks.js";
-export type { ClientOptions, Logger, QueueOptions } from "./options.js";
+export type { ClientOptions, Logger, QueueOptions, TlsOptions } from "./options.js";
+export type { Middleware, OutgoingMessage } from "./outgoing.js";
 export type { Pushed } from "./producer.js";
-export type { Schedule, Scheduled, TimerOptions, Timers } from "./timers.js";
-export type { Handler, Worker, WorkerOptions } from "./worker.js";
+export type { LaterOptions, Schedule, Scheduled, TimerOptions, Timers } from "./timers.js";
+export type { Worker, WorkerOptions } from "./worker.js";

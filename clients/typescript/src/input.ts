@@ -12,6 +12,10 @@ export interface PushOptions {
   /** The partition stores one message for each ID within the queue's `dedupWindowSeconds`. Default: a random UUID. */
   transactionId?: string;
   headers?: MessageHeaders;
+  /** Instead of `partition`: chooses one of many partitions, for a job that needs no order. */
+  spread?: boolean;
+  /** Withdraws the message of `client.push`, unless it has been sent. */
+  signal?: AbortSignal;
 }
 
 export function text(name: string, value: unknown): string {
@@ -67,7 +71,7 @@ export function messageHeaders(headers: MessageHeaders | undefined, tracing: boo
   if (headers !== undefined && (typeof headers !== "object" || headers === null || Symbol.iterator in headers)) {
     throw new InvalidError("invalid headers: use a plain object with string values");
   }
-  for (const [name, value] of Object.entries(headers ?? {})) {
+  for (const [name, value] of headers ? Object.entries(headers) : []) {
     if (!/^(?!queen-)[a-z0-9._-]{1,64}$/.test(name)) {
       const rule = 'use 1 to 64 of a-z, 0-9, ".", "_" and "-", without the prefix "queen-"';
       throw new InvalidError(`invalid header name ${JSON.stringify(name)}: ${rule}`);
@@ -75,25 +79,4 @@ export function messageHeaders(headers: MessageHeaders | undefined, tracing: boo
     if (value !== "") text(`value of the header "${name}"`, value);
   }
   return tracing ? withTraceContext(headers) : headers;
-}
-
-/** An item of a push request. */
-export interface Item {
-  queue: string;
-  partition: string;
-  transactionId: string;
-  hasGeneratedId: boolean;
-  json: string;
-}
-
-export function pushItem(queue: string, data: unknown, options: PushOptions, tracing: boolean): Item {
-  if (typeof options !== "object") throw new InvalidError("invalid options: use an object, such as { partition }");
-  const { partition = "Default", transactionId = crypto.randomUUID() } = options;
-  const names = {
-    queue: text("queue", queue),
-    partition: text("partition", partition),
-    transactionId: text("transactionId", transactionId),
-  };
-  const encoded = objectWith({ ...names, headers: messageHeaders(options.headers, tracing) }, "payload", data);
-  return { ...names, hasGeneratedId: options.transactionId === undefined, json: encoded };
 }

@@ -1,10 +1,28 @@
 // A message as its handler sees it, and the writes that commit with its ack.
 
 import { InvalidError } from "./errors.js";
-import { type MessageHeaders, pushItem, type PushOptions } from "./input.js";
+import type { MessageHeaders, PushOptions } from "./input.js";
 import { type DeleteOptions, type IncrOptions, keyWrite, type PutOptions } from "./kv.js";
+import type { Settings } from "./options.js";
+import { pushing } from "./outgoing.js";
+import { payloadTexts } from "./payloads.js";
+import { type LaterOptions, pushingLater } from "./timers.js";
 
-/** A message in the response to a pop. */
+/** The payloads of one response, which are looked for only if a handler asks for their text. @internal */
+export class Payloads {
+  readonly #response: string;
+  #texts: string[] | undefined;
+
+  constructor(response: string) {
+    this.#response = response;
+  }
+
+  text(index: number): string {
+    return (this.#texts ??= payloadTexts(this.#response))[index]!;
+  }
+}
+
+/** A message in the response to a pop. @internal */
 export interface Message {
   id: string;
   transactionId: string;
@@ -15,30 +33,51 @@ export interface Message {
   deliveryAttempt: number;
   offset: number;
   createdAt: string;
+  source: { payloads: Payloads; index: number };
 }
 
-/** Encoded operations. */
+/** Encoded operations. @internal */
 export interface Writes {
   pushes: string[];
   keys: string[];
+  timers: string[];
+  /** Middleware that has not finished. */
+  pending: Promise<unknown>[];
   isClosed: boolean;
 }
 
-/** @internal */
-export interface JobContext {
-  queue: string;
-  group: string;
-  tracing: boolean;
-  controller: AbortController;
-  writes: Writes;
+/** The worker's side of a job. @internal */
+export class Delivery {
+  readonly writes: Writes = { pushes: [], keys: [], timers: [], pending: [], isClosed: false };
+  overTimeAt: number | undefined;
+  reason: unknown;
+  /** Created on demand, because that takes longer than the rest of a job. */
+  #controller: AbortController | undefined;
+
+  constructor(
+    readonly message: Message,
+    readonly queue: string,
+    readonly group: string,
+    readonly settings: Settings,
+    readonly beganAt: number,
+  ) {}
+
+  get signal(): AbortSignal {
+    return (this.#controller ??= new AbortController()).signal;
+  }
+
+  abort(reason: unknown): void {
+    this.reason ??= reason;
+    (this.#controller ??= new AbortController()).abort(reason);
+  }
 }
 
 /**
- * One delivery of a message. `push`, `put`, `incr` and `delete` send nothing: their writes are committed in one transaction
+ * One delivery of a message. `push`, `pushLater`, `put`, `incr` and `delete` send nothing: their writes are committed in one transaction
  * with the ack, if the handler returns. If one of them cannot be applied, none is, and the message fails.
  */
 export class Job<T = unknown> {
-  readonly #context: JobContext;
+  readonly #context: Delivery;
   /** The payload. The library does not check that it is a `T`. */
   readonly data: T;
   readonly headers: Readonly<MessageHeaders>;
@@ -53,9 +92,10 @@ export class Job<T = unknown> {
   readonly attempt: number;
 
   /** @internal */
-  constructor(message: Message, context: JobContext) {
+  constructor(context: Delivery) {
+    const { message, settings } = context;
     this.#context = context;
-    this.data = message.data as T;
+    this.data = (settings.decode ? settings.decode(this.json) : message.data) as T;
     this.headers = message.headers ?? {};
     this.queue = context.queue;
     this.group = context.group;
@@ -67,13 +107,26 @@ export class Job<T = unknown> {
     this.attempt = message.deliveryAttempt;
   }
 
-  /** Aborted when the lease is lost or about to expire. The handler should then throw, because returning reports success. */
+  /** The payload's exact text. `data` rounds integers above 2^53. */
+  get json(): string {
+    const { payloads, index } = this.#context.message.source;
+    return payloads.text(index);
+  }
+
+  /** Aborted when the lease is lost or about to expire, and at the time limit. The handler should then throw: returning reports success. */
   get signal(): AbortSignal {
-    return this.#context.controller.signal;
+    return this.#context.signal;
   }
 
   push(queue: string, data: unknown, options: PushOptions = {}): void {
-    this.#writes().pushes.push(pushItem(queue, data, options, this.#context.tracing).json);
+    const writes = this.#writes();
+    this.#track(pushing(this.#context.settings, queue, data, options, (item) => void writes.pushes.push(item.json)));
+  }
+
+  /** Like `client.pushLater`. */
+  pushLater(queue: string, data: unknown, options: LaterOptions): void {
+    const writes = this.#writes();
+    this.#track(pushingLater(this.#context.settings, queue, data, options, (timer) => void writes.timers.push(timer)));
   }
 
   put(namespace: string, key: string, value: unknown, options: PutOptions): void {
@@ -87,6 +140,12 @@ export class Job<T = unknown> {
   /** Without `expect`, the key need not exist. */
   delete(namespace: string, key: string, options: DeleteOptions = {}): void {
     this.#writes().keys.push(...keyWrite("delete", namespace, key, undefined, options, options.expect !== undefined));
+  }
+
+  #track(middleware: Promise<unknown> | undefined): void {
+    // The worker reads the outcome only after the handler has returned.
+    middleware?.catch(() => {});
+    if (middleware) this.#context.writes.pending.push(middleware);
   }
 
   #writes(): Writes {

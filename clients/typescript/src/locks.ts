@@ -1,5 +1,6 @@
 // Expiring locks and semaphores. Each acquisition has an owner, so that a repeated request finds its own permit.
 
+import { randomUUID } from "node:crypto";
 import { integer, text } from "./input.js";
 import { isObject, listOf, type Transport } from "./transport.js";
 
@@ -90,7 +91,7 @@ export class Locks {
   /** Does not wait: resolves to `undefined` if every permit is held. */
   async acquire(name: string, options: LockOptions): Promise<Lock | undefined> {
     const ttlSeconds = integer("ttlSeconds", options?.ttlSeconds, 1);
-    const [limit, owner] = [integer("limit", options.limit ?? 1, 1), text("owner", options.owner ?? crypto.randomUUID())];
+    const [limit, owner] = [integer("limit", options.limit ?? 1, 1), text("owner", options.owner ?? randomUUID())];
     const permit = await send(this.#transport, { op: "acquire", name: text("name", name), ttlSeconds, limit, owner });
     return permit.acquired ? new Lock(this.#transport, name, owner, ttlSeconds, permit) : undefined;
   }

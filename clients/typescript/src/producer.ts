@@ -1,12 +1,16 @@
 // The push buffer. Concurrent calls share requests, and each partition is in at most one request at a time.
 
 import { copy, ForbiddenError, InvalidError, type QueenError, UnavailableError } from "./errors.js";
-import type { Item } from "./input.js";
+import type { Item } from "./outgoing.js";
 import { coalesced, now } from "./time.js";
 import { detached } from "./tracing.js";
-import { listOf, type Transport } from "./transport.js";
+import { listOf, type Progress, type Transport } from "./transport.js";
 
 const REQUEST_BYTES_MAX = 1 << 20;
+
+/** Those that have pushes without a result. */
+const busy = new Set<Producer>();
+let isExitWatched = false;
 
 /** How many batches may be in flight. */
 export function requestsMax(batchSize: number): number {
@@ -29,9 +33,11 @@ interface Entry {
   bytes: number;
   deadline: number;
   mayBeStored: boolean;
+  /** Of the request that has it. */
+  progress: Progress | undefined;
   isSettled: boolean;
   resolve(pushed: Pushed): void;
-  reject(error: QueenError): void;
+  reject(error: unknown): void;
 }
 
 interface ItemResult {
@@ -59,14 +65,48 @@ export class Producer {
     this.#transport = transport;
   }
 
-  push(item: Item): Promise<Pushed> {
-    return new Promise((resolve, reject) => {
+  push(item: Item, signal: AbortSignal | undefined): Promise<Pushed> {
+    signal?.throwIfAborted();
+    let entry: Entry;
+    const pushed = new Promise<Pushed>((resolve, reject) => {
       const key = `${item.queue.length}:${item.queue}${item.partition}`;
       const bytes = Buffer.byteLength(item.json) + 1;
       const deadline = now() + this.#transport.settings.timeoutMs;
-      this.#queue.add({ item, key, bytes, deadline, mayBeStored: false, isSettled: false, resolve, reject });
+      entry = { item, key, bytes, deadline, mayBeStored: false, progress: undefined, isSettled: false, resolve, reject };
+      this.#queue.add(entry);
       this.#queuedBytes += bytes;
       this.#dispatchSoon();
+    });
+    if (this.#queue.size === 1) this.#watchExit();
+    if (!signal) return pushed;
+    const withdraw = () => this.#withdraw(entry, signal.reason);
+    signal.addEventListener("abort", withdraw);
+    return pushed.finally(() => signal.removeEventListener("abort", withdraw));
+  }
+
+  /** A message that may have been stored is still repeated, so that later ones cannot overtake it. */
+  #withdraw(entry: Entry, cause: unknown): void {
+    if (entry.mayBeStored || entry.progress?.isUncertain) {
+      const details = { cause, mayHaveTakenEffect: true, transactionId: entry.item.transactionId };
+      return entry.reject(new UnavailableError("the push was aborted after it had been sent", details));
+    }
+    entry.isSettled = true;
+    this.#dequeue(entry);
+    entry.reject(cause);
+    this.#dispatchSoon();
+  }
+
+  /** Pending pushes keep the process alive, but not through `process.exit`. */
+  #watchExit(): void {
+    busy.add(this);
+    if (isExitWatched) return;
+    isExitWatched = true;
+    process.on("exit", () => {
+      for (const producer of busy) {
+        const batches = [...new Set(producer.#holders.values())];
+        const count = producer.#queue.size + batches.flat().filter((entry) => !entry.isSettled).length;
+        if (count > 0) producer.#transport.log(`the process exits while ${count} pushes have no result: await client.close() first`);
+      }
     });
   }
 
@@ -107,7 +147,8 @@ export class Producer {
       batchBytes += entry.bytes;
     }
     if (batch.length > 0) void this.#run(batch, batchBytes);
-    this.#watchers = this.#watchers.filter((check) => !check());
+    if (this.#requests === 0 && this.#queue.size === 0) busy.delete(this);
+    if (this.#watchers.length > 0) this.#watchers = this.#watchers.filter((check) => !check());
   }
 
   #dequeue(entry: Entry): void {
@@ -132,18 +173,22 @@ export class Producer {
     if (entries.length === 0) return;
     // Calls whose deadlines are close give up together, so that an outage does not cause one request for each.
     const deadline = Math.min(entries.at(-1)!.deadline, entries[0]!.deadline + this.#transport.settings.timeoutMs / 20);
+    const progress = { isWanted: () => !entries.some((entry) => entry.isSettled), isUncertain: false };
+    for (const entry of entries) entry.progress = progress;
     let results: ItemResult[];
     try {
       const body = `{"items":[${entries.map((entry) => entry.item.json).join(",")}]}`;
       const accepts = listOf(entries.length, "status");
-      const reply = await this.#transport.send<ItemResult[]>({ path: "/api/v1/push", body, accepts, deadline: () => deadline });
+      const reply = await this.#transport.send<ItemResult[]>({ path: "/api/v1/push", body, accepts, progress, deadline: () => deadline });
+      progress.isUncertain = reply.isRepeated;
       for (const entry of entries) entry.mayBeStored ||= reply.isRepeated;
       results = reply.body;
     } catch (thrown) {
       const error = thrown as QueenError;
       for (const entry of entries) entry.mayBeStored ||= error.mayHaveTakenEffect;
       if (error instanceof InvalidError || error instanceof ForbiddenError) return this.#isolate(entries, error);
-      this.#fail(error instanceof UnavailableError ? entries.filter((entry) => entry.deadline <= deadline) : entries, error);
+      if (!(error instanceof UnavailableError)) this.#fail(entries, error);
+      else if (now() >= deadline) this.#fail(entries.filter((entry) => entry.deadline <= deadline), error);
       return this.#store(entries);
     }
     const refused = new Map<string, { entries: Entry[]; error: QueenError }>();
@@ -168,12 +213,13 @@ export class Producer {
     await this.#store(entries.slice(entries.length >> 1));
   }
 
-  /** If a failed message may still be stored, those behind it in its partition fail too, because they could overtake it. */
+  /** The broker may still store a failed message, or the caller repeat it. Those behind it must not get there first. */
   #fail(entries: Entry[], error: QueenError): void {
+    const isOwnFault = error instanceof InvalidError || error instanceof ForbiddenError;
+    const keys = new Set(entries.filter((entry) => !entry.isSettled && (entry.mayBeStored || !isOwnFault)).map((entry) => entry.key));
     for (const entry of entries) this.#reject(entry, error);
-    const keys = new Set(entries.filter((entry) => entry.mayBeStored).map((entry) => entry.key));
     if (keys.size === 0) return;
-    const behind = new UnavailableError("an earlier push to this partition has an unknown outcome", { cause: error });
+    const behind = new UnavailableError("an earlier push to this partition has failed", { cause: error });
     for (const entry of [...this.#holders.get(entries[0]!.key)!, ...this.#queue]) {
       if (keys.has(entry.key)) this.#reject(entry, behind);
     }
@@ -183,6 +229,6 @@ export class Producer {
     if (entry.isSettled) return;
     entry.isSettled = true;
     this.#dequeue(entry);
-    entry.reject(copy(error, entry.mayBeStored));
+    entry.reject(copy(error, entry.mayBeStored, entry.item.transactionId));
   }
 }

@@ -1,7 +1,21 @@
 // The monotonic clock, and waits that a signal can end.
 
+import { setImmediate } from "node:timers";
+
 /** The longest delay that `setTimeout` accepts. */
 export const TIMER_MAX_MS = 2 ** 31 - 1;
+
+/** How long handlers may keep the event loop from its next turn before the next one waits. */
+const TURN_MAX_MS = 20;
+
+let turnBeganAt: number | undefined;
+const endTurn = () => (turnBeganAt = undefined);
+
+/** Called before each handler. */
+export function isTurnOverdue(time: number): boolean {
+  if (turnBeganAt === undefined) setImmediate(endTurn);
+  return time - (turnBeganAt ??= time) > TURN_MAX_MS;
+}
 
 export function now(): number {
   return performance.now();
@@ -19,7 +33,7 @@ export async function sleepUntil(time: number, signal?: AbortSignal): Promise<vo
 }
 
 /** Settles as the promise does, or with `undefined` as soon as the signal is aborted. */
-export function untilAborted<T>(promise: Promise<T>, signal?: AbortSignal): Promise<T | undefined> {
+function untilAborted<T>(promise: Promise<T>, signal?: AbortSignal): Promise<T | undefined> {
   return new Promise((resolve, reject) => {
     const abort = () => resolve(undefined);
     if (signal?.aborted) abort();

@@ -1,13 +1,61 @@
 // Messages that the broker pushes later.
 
+import { randomUUID } from "node:crypto";
 import { InvalidError } from "./errors.js";
-import { integer, messageHeaders, objectWith, type PushOptions, text, time } from "./input.js";
+import { integer, type PushOptions, text, time } from "./input.js";
+import type { Settings } from "./options.js";
+import { around, messageFields, partitionOf } from "./outgoing.js";
 import { commit } from "./transaction.js";
 import type { Transport } from "./transport.js";
 
 /** After a delay, at a time, or at each occurrence of a cron schedule. */
 export type Schedule = { delayMs: number } | { at: Date } | { cron: string; timezone?: string };
 export type TimerOptions = Schedule & PushOptions;
+
+/** With `debounce`, the message replaces a pending one that has the same queue, partition and name. */
+export type LaterOptions = ({ delayMs: number } | { at: Date }) & { debounce?: string } & Omit<PushOptions, "signal">;
+
+type AnyOptions = PushOptions & { delayMs?: number; at?: Date; cron?: string; timezone?: string; debounce?: string };
+
+const ONCE = ["partition", "transactionId", "headers", "spread", "delayMs", "at"];
+const [LATER_OPTIONS, TIMER_OPTIONS] = [new Set([...ONCE, "debounce"]), new Set([...ONCE, "cron", "timezone"])];
+
+/** Calls `add` with the encoded timer and its key, inside the middleware. @internal */
+export function pushingLater<T>(
+  settings: Settings,
+  queue: string,
+  data: unknown,
+  options: LaterOptions,
+  add: (timer: string, key: string) => T,
+): T | Promise<Awaited<T>> {
+  settings.checkOptions("pushLater", options, LATER_OPTIONS);
+  const { delayMs, at, debounce, transactionId } = options as AnyOptions;
+  if ((delayMs === undefined) === (at === undefined)) throw new InvalidError("give exactly one of delayMs and at");
+  const partition = partitionOf(options, debounce === undefined ? (transactionId ?? randomUUID()) : text("debounce", debounce));
+  const key = debounce === undefined ? randomUUID() : `debounce:${JSON.stringify([partition, debounce])}`;
+  return scheduling(settings, queue, key, data, { ...options, partition, spread: false }, (timer) => add(timer, key));
+}
+
+function scheduling<T>(settings: Settings, queue: string, key: string, data: unknown, options: AnyOptions, add: (timer: string) => T) {
+  const { delayMs, at, cron, timezone, transactionId, headers } = options;
+  if ([delayMs, at, cron].filter((value) => value !== undefined).length !== 1) {
+    throw new InvalidError("a timer needs exactly one of delayMs, at and cron");
+  }
+  const isOnce = cron === undefined;
+  const fields = JSON.stringify({
+    op: "schedule",
+    timerKey: text("key", key),
+    delayMs: delayMs === undefined ? undefined : integer("delayMs", Math.ceil(delayMs), 0),
+    deliverAt: at === undefined ? undefined : time("at", at),
+    cron,
+    timezone,
+    txn: transactionId ?? (isOnce ? randomUUID() : undefined),
+    payloadEncoding: "json",
+  });
+  const message = { queue, data, partition: partitionOf(options, transactionId ?? key), headers: headers! };
+  // The occurrences of a schedule would all join one trace.
+  return around(settings, message, () => add(`${fields.slice(0, -1)},${messageFields(settings, message, isOnce && settings.tracing)}}`));
+}
 
 export interface Scheduled {
   /** When the timer fires next. */
@@ -26,28 +74,10 @@ export class Timers {
 
   /** Sets the timer `key` of a queue, or replaces it. */
   async schedule(queue: string, key: string, data: unknown, options: TimerOptions): Promise<Scheduled> {
-    const given: PushOptions & { delayMs?: number; at?: Date; cron?: string; timezone?: string } = options ?? {};
-    const { delayMs, at, cron, timezone, partition, transactionId, headers } = given;
-    if ([delayMs, at, cron].filter((value) => value !== undefined).length !== 1) {
-      throw new InvalidError("a timer needs exactly one of delayMs, at and cron");
-    }
-    const isOnce = cron === undefined;
-    const fields = {
-      op: "schedule",
-      queue: text("queue", queue),
-      timerKey: text("key", key),
-      partition,
-      delayMs: delayMs === undefined ? undefined : integer("delayMs", Math.ceil(delayMs), 0),
-      deliverAt: at === undefined ? undefined : time("at", at),
-      cron,
-      timezone,
-      txn: transactionId ?? (isOnce ? crypto.randomUUID() : undefined),
-      // The occurrences of a schedule would all join one trace.
-      headers: messageHeaders(headers, isOnce && this.#transport.settings.tracing),
-      payloadEncoding: "json",
-    };
-    const operation = objectWith(fields, "payload", data);
-    const result = await commit<{ status: string; deliverAt: string }>(this.#transport, "timers", [operation]);
+    const { settings } = this.#transport;
+    settings.checkOptions("timer", options, TIMER_OPTIONS);
+    const send = (timer: string) => commit<{ status: string; deliverAt: string }>(this.#transport, "timers", [timer]);
+    const result = await scheduling(settings, queue, key, data, options, send);
     return { at: new Date(result.deliverAt), replaced: result.status === "rescheduled" };
   }
 

@@ -1,20 +1,14 @@
 // Carries an OpenTelemetry context in message headers, if the application has installed `@opentelemetry/api`.
 
-import { createRequire } from "node:module";
-import type * as OpenTelemetry from "@opentelemetry/api";
-import { describe, Retry } from "./errors.js";
+import { describe, isOutcome, Retry } from "./errors.js";
+import modules from "./modules.cjs";
 
 /** Loaded synchronously, because a push takes its place in the buffer before it returns. */
-function load(): typeof OpenTelemetry | undefined {
-  try {
-    return createRequire(import.meta.url)("@opentelemetry/api") as typeof OpenTelemetry;
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === "MODULE_NOT_FOUND") return undefined;
-    throw error;
-  }
-}
+const api = modules.openTelemetry();
 
-const api = load();
+export function isTraced(tracing: boolean): boolean {
+  return tracing && api !== undefined;
+}
 
 /** Adds the current context to headers. Headers of the caller take precedence. */
 export function withTraceContext(headers: Record<string, string> | undefined): Record<string, string> | undefined {
@@ -35,7 +29,7 @@ interface Delivery {
 }
 
 /** Runs a handler in a consumer span whose parent is the context in the message's headers. */
-export function inConsumerSpan(job: Delivery, handle: () => Promise<void>): Promise<void> {
+export function inConsumerSpan(job: Delivery, handle: () => Promise<unknown>): Promise<unknown> {
   if (!api) return handle();
   const attributes = {
     "messaging.system": "queen",
@@ -49,9 +43,9 @@ export function inConsumerSpan(job: Delivery, handle: () => Promise<void>): Prom
   const options = { kind: api.SpanKind.CONSUMER, attributes };
   return api.trace.getTracer("queen-client").startActiveSpan(`process ${job.queue}`, options, parent, async (span) => {
     try {
-      await handle();
+      return await handle();
     } catch (error) {
-      if (!(error instanceof Retry)) {
+      if (!isOutcome(error, Retry)) {
         span.recordException(error instanceof Error ? error : describe(error));
         span.setStatus({ code: api.SpanStatusCode.ERROR, message: describe(error) });
       }

@@ -1,5 +1,6 @@
 // Commits writes of keys and timers under an idempotency key, so that a repetition changes nothing.
 
+import { randomUUID } from "node:crypto";
 import { ConflictError, InvalidError, NotFoundError, type QueenError } from "./errors.js";
 import { isObject, type Transport } from "./transport.js";
 
@@ -18,7 +19,7 @@ const ROLLBACKS: Record<string, typeof QueenError> = { kv_precondition: Conflict
 
 /** Returns the result of the last of the encoded operations. */
 export async function commit<T>(transport: Transport, list: "kv" | "timers", operations: string[]): Promise<T> {
-  const body = `{"idempotencyKey":"${crypto.randomUUID()}","${list}":[${operations.join(",")}]}`;
+  const body = `{"idempotencyKey":"${randomUUID()}","${list}":[${operations.join(",")}]}`;
   await transport.requireIdempotency();
   const reply = await transport.send<TransactionResult<T>>({ path: "/api/v1/transaction", body, accepts: isTransactionResult });
   const { success, results, reason: code = "", error = code } = reply.body;

@@ -2,18 +2,34 @@
 
 import { hostname } from "node:os";
 import { copy, describe, InvalidError, type QueenError, refusal, UnavailableError } from "./errors.js";
-import type { Settings } from "./options.js";
-import { now, sleepUntil, untilAborted } from "./time.js";
+import { type Connector, connectorFor, type Exchange, type HttpResponse, usesFetch } from "./http.js";
+import type { Settings, TlsOptions } from "./options.js";
+import { now, sleepUntil } from "./time.js";
 
 const PAUSE_MIN_MS = 50;
 const PAUSE_MAX_MS = 5000;
-const WARNINGS_MAX = 256;
 const IDEMPOTENCY_VERSION = 8;
-/** Failures that happen before a request is written. */
-const NOT_SENT = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
 /** A request that is too large stays so, whoever refuses it. These responses need not be JSON. */
 const TOO_LARGE = [413, 414, 431];
-const CONSUMER = `${hostname().replace(/[^!-~]/g, "_")}:${process.pid}`;
+const HEADERS = {
+  "content-type": "application/json",
+  "x-queen-consumer": `${hostname().replace(/[^!-~]/g, "_").slice(0, 112)}:${process.pid}`,
+};
+
+/** Lets the sender of a request watch it, and withdraw it. */
+export interface Progress {
+  /** Asked before each attempt. A request that is no longer wanted fails as unavailable. */
+  isWanted(): boolean;
+  /** Whether an attempt may have taken effect, including one that is running. */
+  isUncertain: boolean;
+}
+
+/** How the latest successful request was sent. Its URL is the first. */
+export interface Route {
+  urls: string[];
+  headers: Record<string, string>;
+  tls: TlsOptions | undefined;
+}
 
 export interface Call {
   /** Default: POST. */
@@ -33,11 +49,13 @@ export interface Call {
   stop?: AbortSignal;
   /** Aborts a running attempt. */
   signal?: AbortSignal;
+  progress?: Progress;
   onFailure?: (reason: string) => void;
 }
 
 export interface Reply<T> {
   body: T;
+  text: string;
   /** When the successful attempt began. */
   sentAt: number;
   /** Whether an earlier attempt may have taken effect too. */
@@ -46,6 +64,8 @@ export interface Reply<T> {
 
 interface Endpoint {
   url: string;
+  /** Created at the first request, after the application has set up `fetch`. */
+  connector?: Connector;
   /** The end of its `Retry-After`. */
   notBefore: number;
 }
@@ -54,6 +74,13 @@ interface Token {
   /** Counts the calls of the callback. */
   number: number;
   value: Promise<string>;
+  /** Set once the value has arrived. */
+  headers?: Record<string, string>;
+}
+
+interface Success {
+  body: unknown;
+  text: string;
 }
 
 interface Failure {
@@ -82,7 +109,7 @@ export function listOf(length: number, field: string): (body: unknown) => boolea
 export class Transport {
   readonly settings: Settings;
   readonly #endpoints: Endpoint[];
-  readonly #warnings = new Set<string>();
+  route: Route | undefined;
   #current = 0;
   #token: Token | undefined;
   #tokensFetched = 0;
@@ -91,15 +118,21 @@ export class Transport {
   constructor(urls: string | readonly string[], settings: Settings) {
     const list = typeof urls === "string" ? [urls] : urls;
     if (!list?.length) throw new InvalidError("a client needs at least one URL");
-    if (settings.token !== undefined && typeof settings.token !== "function") {
-      throw new InvalidError("invalid token option: use a function that returns the token");
-    }
     this.#endpoints = list.map((url) => ({ url: baseUrl(url), notBefore: 0 }));
     this.settings = settings;
   }
 
+  /** Whether another thread can reach the broker in the same way. */
+  get allowsReserve(): boolean {
+    return !usesFetch(this.#connector(this.#endpoints[0]!));
+  }
+
+  closeConnections(): void {
+    for (const { connector } of this.#endpoints) connector?.close();
+  }
+
   async send<T>(call: Call): Promise<Reply<T>> {
-    const { stop = call.signal, repeat = "always", pauseMaxMs = PAUSE_MAX_MS } = call;
+    const { stop = call.signal, progress, repeat = "always", pauseMaxMs = PAUSE_MAX_MS } = call;
     const end = now() + this.settings.timeoutMs;
     const deadline = call.deadline ?? (() => end);
     let failure: Failure = { reason: "it was not sent before its deadline", isUnknown: false };
@@ -109,23 +142,28 @@ export class Transport {
     for (;;) {
       const index = this.#choose(failure.status === 429);
       const endpoint = this.#endpoints[index]!;
-      if (!stop?.aborted && now() < deadline() && now() < Math.max(resumeAt, endpoint.notBefore)) {
+      if (now() < Math.max(resumeAt, endpoint.notBefore) && !stop?.aborted && now() < deadline()) {
         await sleepUntil(Math.min(Math.max(resumeAt, endpoint.notBefore), deadline()), stop);
         continue;
       }
-      if (stop?.aborted || now() >= deadline()) break;
-      const [token, sentAt] = [this.#currentToken(), now()];
-      const timeoutMs = Math.min(call.attemptTimeoutMs ?? this.settings.attemptTimeoutMs, deadline() - sentAt);
+      const sentAt = now();
+      const left = deadline() - sentAt;
+      if (stop?.aborted || left <= 0 || progress?.isWanted() === false) break;
+      const token = this.#currentToken();
+      // A node that hangs leaves time for the others.
+      const share = left / Math.max(this.#endpoints.length - failures, 1);
+      const timeoutMs = Math.min(call.attemptTimeoutMs ?? this.settings.attemptTimeoutMs, share);
       const outcome = await this.#attempt(call, endpoint, token, timeoutMs);
-      if ("body" in outcome) return { body: outcome.body as T, sentAt, isRepeated: mayHaveTakenEffect };
+      if ("body" in outcome) return { body: outcome.body as T, text: outcome.text, sentAt, isRepeated: mayHaveTakenEffect };
       failure = outcome;
       mayHaveTakenEffect ||= failure.isUnknown;
+      if (progress) progress.isUncertain = mayHaveTakenEffect;
       if (failure.status === 401) this.#discard(token);
       if (failure.isFinal) {
         if (failure.status === 401 && token && token.number <= staleTokens) continue;
         throw refusal(failure.status!, failure.reason, { code: failure.code, mayHaveTakenEffect });
       }
-      if (stop?.aborted) break;
+      if (stop?.aborted || progress?.isWanted() === false) break;
       call.onFailure?.(failure.reason);
       // A token can expire during an outage.
       staleTokens = this.#tokensFetched;
@@ -174,40 +212,49 @@ export class Transport {
     if (this.#token === token) this.#token = undefined;
   }
 
-  async #attempt(call: Call, endpoint: Endpoint, token: Token | undefined, timeoutMs: number): Promise<{ body: unknown } | Failure> {
-    const controller = new AbortController();
-    const abort = () => controller.abort(new Error(`no response within ${Math.ceil(timeoutMs)} ms`));
-    const timer = setTimeout(abort, Math.ceil(timeoutMs));
-    call.signal?.addEventListener("abort", abort);
+  #connector(endpoint: Endpoint): Connector {
+    return (endpoint.connector ??= connectorFor(endpoint.url, this.settings));
+  }
+
+  async #attempt(call: Call, endpoint: Endpoint, token: Token | undefined, timeoutMs: number): Promise<Success | Failure> {
+    const { method = "POST", path, body, progress, signal } = call;
+    const mayWrite = () => !progress || (progress.isWanted() && (progress.isUncertain = true));
+    const exchange: Exchange = { method, path, headers: token?.headers ?? HEADERS, body, mayWrite, isWritten: false };
+    const abort = () => exchange.abort?.(new Error(`no response within ${Math.ceil(timeoutMs)} ms`));
+    // After the event loop was blocked, timers run before the responses that have arrived are read.
+    const timer = setTimeout(() => setImmediate(abort), Math.ceil(timeoutMs));
+    signal?.addEventListener("abort", abort);
     try {
-      const headers: Record<string, string> = { "content-type": "application/json", "x-queen-consumer": CONSUMER };
       try {
-        if (token) headers.authorization = bearer(await untilAborted(token.value, controller.signal), controller.signal);
+        if (token && !token.headers) exchange.headers = token.headers = await authorized(token, exchange);
       } catch (cause) {
         this.#discard(token);
         return { reason: `the token callback failed: ${describe(cause)}`, isUnknown: false, cause };
       }
-      const { method = "POST", body } = call;
-      const init = { method, headers, body, redirect: "manual", signal: controller.signal } as const;
-      const response = await this.settings.fetch(endpoint.url + call.path, init);
-      return this.#read(call, endpoint, response, await response.text());
-    } catch (error) {
-      const cause = error instanceof TypeError && error.cause ? error.cause : error;
-      const code = isObject(cause) ? String(cause.code) : "";
-      const isUnknown = !NOT_SENT.includes(code);
-      return { reason: `${endpoint.url}: ${isUnknown ? describe(cause) : code}`, isUnknown, cause };
+      const outcome = this.#read(call, endpoint, await this.#connector(endpoint).send(exchange));
+      if ("body" in outcome) this.#noteRoute(endpoint.url, exchange.headers);
+      return outcome;
+    } catch (cause) {
+      const code = isObject(cause) && !exchange.isWritten && typeof cause.code === "string" ? cause.code : undefined;
+      return { reason: `${endpoint.url}: ${code ?? describe(cause)}`, isUnknown: exchange.isWritten, cause };
     } finally {
+      exchange.abort = undefined;
       clearTimeout(timer);
-      call.signal?.removeEventListener("abort", abort);
+      signal?.removeEventListener("abort", abort);
     }
   }
 
-  #read(call: Call, endpoint: Endpoint, response: Response, text: string): { body: unknown } | Failure {
-    const { status, headers } = response;
-    const body = parse(text);
-    this.#warn(headers.get("queen-warning"));
-    if (response.ok && (body !== undefined || status === 204) && call.accepts(body)) return { body };
-    endpoint.notBefore = Math.max(endpoint.notBefore, now() + retryAfterMs(headers.get("retry-after")));
+  #noteRoute(first: string, headers: Record<string, string>): void {
+    if (this.route?.urls[0] === first && this.route.headers === headers) return;
+    const others = this.#endpoints.map(({ url }) => url).filter((url) => url !== first);
+    this.route = { urls: [first, ...others], headers, tls: this.settings.tls };
+  }
+
+  #read(call: Call, endpoint: Endpoint, { status, text, warnings, retryAfter }: HttpResponse): Success | Failure {
+    const body = status === 204 ? undefined : parse(text);
+    warnings?.forEach((warning) => this.settings.warnOnce(warning.trim()));
+    if (status >= 200 && status < 300 && (body !== undefined || status === 204) && call.accepts(body)) return { body, text };
+    endpoint.notBefore = Math.max(endpoint.notBefore, now() + retryAfterMs(retryAfter));
     if (status < 400 || !isObject(body) || typeof body.error !== "string") {
       if (TOO_LARGE.includes(status)) return { reason: "the request is too large", isUnknown: false, isFinal: true, status };
       return { reason: `${endpoint.url}: the response with status ${status} is not the broker's`, isUnknown: true, status };
@@ -220,25 +267,8 @@ export class Transport {
     return { reason, isUnknown: status >= 500 || status === 408, isFinal, status, code };
   }
 
-  #warn(header: string | null): void {
-    if (header === null) return;
-    // `fetch` joins repeated headers with commas. A comma inside quotes or parentheses separates nothing.
-    for (const part of header.match(/(?:"(?:\\.|[^"\\])*"|\([^)]*\)|[^,]|,(?! ))+/g) ?? []) {
-      const warning = part.trim();
-      if (this.#warnings.has(warning)) continue;
-      if (this.#warnings.size === WARNINGS_MAX) this.#warnings.delete(this.#warnings.values().next().value!);
-      this.#warnings.add(warning);
-      this.log(warning);
-    }
-  }
-
   log(message: string): void {
-    try {
-      this.settings.logger.warn(`queen: ${message}`);
-    } catch (error) {
-      // A broken logger must not turn a stored message into a failed call.
-      process.emitWarning(`queen: ${message} (the logger failed: ${describe(error)})`);
-    }
+    this.settings.log(message);
   }
 }
 
@@ -252,9 +282,9 @@ function baseUrl(text: string): string {
 }
 
 /** The error does not quote the token. */
-function bearer(token: unknown, timeout: AbortSignal): string {
-  timeout.throwIfAborted();
-  if (typeof token === "string" && /^[ -~]+$/.test(token.trim())) return `Bearer ${token.trim()}`;
+async function authorized({ value }: Token, exchange: Exchange): Promise<Record<string, string>> {
+  const token: unknown = await Promise.race([value, new Promise((_, reject) => (exchange.abort = reject))]);
+  if (typeof token === "string" && /^[ -~]+$/.test(token.trim())) return { ...HEADERS, authorization: `Bearer ${token.trim()}` };
   throw new Error("it must return a non-empty string of printable ASCII");
 }
 
@@ -267,7 +297,7 @@ function parse(text: string): unknown {
 }
 
 /** The header has seconds or a date. */
-function retryAfterMs(header: string | null): number {
-  if (header === null) return 0;
+function retryAfterMs(header: string | undefined): number {
+  if (header === undefined) return 0;
   return (/^\d+(\.\d+)?$/.test(header) ? Number(header) * 1000 : Date.parse(header) - Date.now()) || 0;
 }

@@ -1,0 +1,343 @@
+// One run of a worker: pops messages into slots, and takes each from its handler to its ack.
+
+import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, type Popped } from "./acks.js";
+import { ConflictError, describe, ForbiddenError, type QueenError, UnavailableError } from "./errors.js";
+import { failure, type Handler, invoke, type Outcome } from "./handler.js";
+import { Delivery, type Message, Payloads } from "./job.js";
+import { Lane, Lease } from "./lease.js";
+import { Reserve } from "./reserve.js";
+import { isTurnOverdue, now, sleepUntil } from "./time.js";
+import type { Transport } from "./transport.js";
+
+/** Polls are short, so that a stop can wait for the response. Messages in an unread response stay leased until they expire. */
+const POLL_MS = 1000;
+const POLL_GRACE_MS = 3000;
+/** Empty polls are never more frequent than this. */
+const POLL_INTERVAL_MIN_MS = 100;
+const POP_PARTITIONS_MAX = 64;
+export const POP_MESSAGES_MAX = 10_000;
+const OUTAGE_LOG_INTERVAL_MS = 60_000;
+/** How long a handler has to end after its time limit, at most. */
+const LIMIT_GRACE_MS = 5000;
+/** How long a handler waits for requests that other handlers have held up. */
+const TURN_WAIT_MS = 1000;
+/** The token is at fault if it is refused in so many partitions, without a commit in between. */
+const REFUSED_PARTITIONS = 3;
+const REFUSAL_DELAY_MS = 1000;
+const RESERVE_LEASES_MAX = 10_000;
+
+export interface Plan {
+  queue: string;
+  group: string;
+  /** The queue, and the parameters that all pops have. */
+  target: string;
+  concurrency: number;
+  prefetch: number;
+  leaseMs: number;
+  isFiltered: boolean;
+  timeLimitMs: number | undefined;
+  resultTtlSeconds: number | undefined;
+}
+
+export class Consumer<T> implements Owner {
+  readonly #transport: Transport;
+  readonly #plan: Plan;
+  readonly #handler: Handler<T>;
+  readonly #acks: Acks;
+  readonly #leases = new Set<Lease>();
+  /** The newest lane of each partition. */
+  readonly #lanes = new Map<string, Lane>();
+  /** Lanes whose handlers wait until the event loop has had a turn. */
+  readonly #delayed: Lane[] = [];
+  readonly #refused = new Set<string>();
+  readonly #stop = new AbortController();
+  readonly #abandonPoll = new AbortController();
+  #reserve: Reserve | undefined;
+  /** The slots that have a lane. */
+  #occupied = 0;
+  #releases = 0;
+  #suspect: { lane: Lane; isStarted: boolean } | undefined;
+  #hasCommitted = false;
+  #isPolling = false;
+  #stoppedAt: number | undefined;
+  #wake: (() => void) | undefined;
+  #expectsFilter: boolean;
+  #error: Error | undefined;
+  #outageLoggedAt = -Infinity;
+
+  constructor(transport: Transport, plan: Plan, handler: Handler<T>) {
+    this.#transport = transport;
+    this.#plan = plan;
+    this.#handler = handler;
+    this.#expectsFilter = plan.isFiltered;
+    this.#acks = new Acks(transport, plan.group, plan.resultTtlSeconds, this);
+  }
+
+  async run(): Promise<void> {
+    // Lets the worker register with its client first.
+    await Promise.resolve();
+    const { concurrency, leaseMs, timeLimitMs = Infinity } = this.#plan;
+    if (this.#transport.allowsReserve && this.#stoppedAt === undefined) {
+      const leasesMax = Math.min(concurrency + POP_PARTITIONS_MAX, RESERVE_LEASES_MAX);
+      this.#reserve = new Reserve(this.#transport, leasesMax, leaseMs, timeLimitMs + LIMIT_GRACE_MS);
+    }
+    const sweeps = setInterval(() => this.#sweep(), Math.min(leaseMs / 20, timeLimitMs / 10, 250));
+    while (this.#stoppedAt === undefined || this.#occupied + this.#releases > 0) {
+      if (this.#mayPoll()) await this.#poll();
+      else await new Promise<void>((resolve) => (this.#wake = resolve));
+    }
+    clearInterval(sweeps);
+    this.#reserve?.close();
+    if (this.#error) throw this.#error;
+  }
+
+  stop(): void {
+    this.#stoppedAt ??= now();
+    this.#stop.abort();
+    this.#changed();
+  }
+
+  readonly attemptFailed = (reason: string): void => {
+    if (now() - this.#outageLoggedAt < OUTAGE_LOG_INTERVAL_MS) return;
+    this.#outageLoggedAt = now();
+    this.#transport.log(`the worker of queue ${JSON.stringify(this.#plan.queue)} is repeating a request: ${reason}`);
+  };
+
+  target(slots: number): string | undefined {
+    if (this.#stoppedAt !== undefined || this.#suspect) return undefined;
+    const partitions = Math.min(slots, POP_PARTITIONS_MAX);
+    return `${this.#plan.target}&partitions=${partitions}&batch=${Math.min(partitions * this.#plan.prefetch, POP_MESSAGES_MAX)}`;
+  }
+
+  #fail(error: Error): void {
+    this.#error ??= error;
+    this.stop();
+  }
+
+  #mayPoll(): boolean {
+    return this.#stoppedAt === undefined && !this.#suspect && this.#occupied < this.#plan.concurrency;
+  }
+
+  /** Starts whatever has been waiting for a free slot, or for the other jobs to end. */
+  #changed(): void {
+    const suspect = this.#suspect;
+    if (suspect && !suspect.isStarted) {
+      const isAlone = this.#occupied === 1 && this.#releases === 0 && !this.#isPolling;
+      suspect.isStarted = isAlone || !this.#mayStart(suspect.lane);
+      if (suspect.isStarted) this.#advance(suspect.lane);
+    }
+    if (this.#stoppedAt !== undefined || this.#mayPoll()) this.#wake?.();
+  }
+
+  #sweep(): void {
+    const time = now();
+    this.#reserve?.noteTurn();
+    this.#reserve?.collect();
+    if (time > (this.#stoppedAt ?? Infinity) + POLL_GRACE_MS) this.#abandonPoll.abort();
+    for (const lease of this.#leases) {
+      if (!lease.isEnded && lease.isExpiring(time)) lease.end("its lease could not be renewed");
+      else if (lease.isDue(time)) void this.#renew(lease);
+      if (lease.isEnded) this.#reserve?.remove(lease);
+      if (lease.isEnded || this.#stoppedAt !== undefined) this.#resume(lease);
+      if (this.#plan.timeLimitMs) for (const lane of lease.lanes) this.#enforceLimit(lane, this.#plan.timeLimitMs, time);
+    }
+    this.#changed();
+  }
+
+  #enforceLimit(lane: Lane, limitMs: number, time: number): void {
+    const delivery = lane.running;
+    if (!delivery || time < delivery.beganAt + limitMs) return;
+    const reason = `the job has run for more than ${limitMs} ms`;
+    delivery.abort(new DOMException(reason, "TimeoutError"));
+    delivery.overTimeAt ??= time;
+    if (time < delivery.overTimeAt + Math.min(limitMs, LIMIT_GRACE_MS)) return;
+    this.#report(delivery.message, "has a handler that ignores its signal, and is left running");
+    delivery.writes.isClosed = true;
+    this.#handled(lane, delivery, failure(reason));
+  }
+
+  /** No other request pops for these slots meanwhile: an ack pops only for the slot that its own lane occupies. */
+  async #poll(): Promise<void> {
+    this.#isPolling = true;
+    try {
+      const { body, text, sentAt } = await this.#transport.send<Popped | undefined>({
+        method: "GET",
+        path: `/api/v1/pop/queue/${this.target(this.#plan.concurrency - this.#occupied)}&wait=true&timeout=${POLL_MS}`,
+        accepts: (body) => body === undefined || isPopped(body),
+        attemptTimeoutMs: POLL_MS + this.#transport.settings.attemptTimeoutMs,
+        deadline: () => Infinity,
+        stop: this.#stop.signal,
+        signal: this.#abandonPoll.signal,
+        onFailure: this.attemptFailed,
+      });
+      this.#isPolling = false;
+      this.receive(body && { popped: body, text, requestedAt: sentAt });
+      if (!body?.messages.length) await sleepUntil(sentAt + POLL_INTERVAL_MIN_MS);
+    } catch (error) {
+      this.#isPolling = false;
+      // Only a stop ends the repetitions.
+      if (!(error instanceof UnavailableError)) this.#fail(error as Error);
+    }
+  }
+
+  receive(next: Next | undefined): void {
+    this.#expectsFilter ||= next?.popped.filtered ?? false;
+    if (next?.popped.messages.length) this.#accept(next);
+    this.#changed();
+  }
+
+  #accept({ popped: { leaseId, messages, filtered, suspect }, text, requestedAt }: Next): void {
+    if (this.#expectsFilter && !filtered) {
+      const advice = "delete the group, and create it with its filter";
+      this.#fail(new ConflictError(`the group has no filter, because it was deleted or the broker is too old: ${advice}`));
+    }
+    const [lease, payloads, lanes] = [new Lease(leaseId, this.#plan.leaseMs, requestedAt), new Payloads(text), new Map<string, Lane>()];
+    for (let index = 0; index < messages.length; index++) {
+      const message = messages[index]!;
+      let lane = lanes.get(message.partition);
+      if (!lane) {
+        lanes.set(message.partition, (lane = new Lane(lease, message.partition)));
+        lease.lanes.add(lane);
+      }
+      message.source = { payloads, index };
+      lane.messages.push(message);
+    }
+    this.#leases.add(lease);
+    this.#reserve?.add(lease);
+    this.#occupied += lanes.size;
+    // They are released, so that they do not share the suspect's fate.
+    if (this.#suspect) lease.end("a suspect runs alone");
+    else if (suspect) this.#suspect = { lane: [...lanes.values()][0]!, isStarted: false };
+    for (const lane of lanes.values()) {
+      const previous = this.#lanes.get(lane.partition);
+      this.#lanes.set(lane.partition, lane);
+      if (!previous) {
+        this.#advance(lane);
+        continue;
+      }
+      // The broker has leased the partition again, so the previous lane has lost it, whether or not it knows yet.
+      previous.successor = lane;
+      previous.cancel("its partition was leased again");
+    }
+  }
+
+  #mayStart(lane: Lane): boolean {
+    return lane.cancellation === undefined && this.#stoppedAt === undefined;
+  }
+
+  #advance(lane: Lane): void {
+    if (lane === this.#suspect?.lane && !this.#suspect.isStarted) return;
+    if (lane.next === lane.messages.length || !this.#mayStart(lane)) return this.#finish(lane);
+    const time = now();
+    if (isTurnOverdue(time)) {
+      if (this.#delayed.push(lane) === 1) void this.#letAcksThrough();
+    } else if (lane.lease.isDue(time)) {
+      lane.lease.waiting.push(lane);
+      void this.#renew(lane.lease);
+    } else {
+      const { queue, group, resultTtlSeconds } = this.#plan;
+      const delivery = (lane.running = new Delivery(lane.messages[lane.next]!, queue, group, this.#transport.settings, time));
+      void invoke(this.#handler, delivery, resultTtlSeconds).then((outcome) => this.#handled(lane, delivery, outcome));
+    }
+  }
+
+  async #letAcksThrough(): Promise<void> {
+    const end = now() + TURN_WAIT_MS;
+    do await sleepUntil(now() + 1);
+    while (now() < end && [...this.#lanes.values()].some((lane) => lane.isAcking));
+    for (const lane of this.#delayed.splice(0)) this.#advance(lane);
+    this.#changed();
+  }
+
+  #handled(lane: Lane, delivery: Delivery, outcome: Outcome): void {
+    if (lane.running !== delivery) return;
+    lane.running = undefined;
+    const { message, writes, overTimeAt } = delivery;
+    if (outcome.status !== "completed" && lane.cancellation !== undefined) {
+      this.#report(message, `will be redelivered: the job was cancelled, because ${lane.cancellation}`);
+      this.#finish(lane);
+      return this.#changed();
+    }
+    if (outcome.status !== "completed") return this.#reject(lane, overTimeAt ? failure(describe(delivery.reason)) : outcome);
+    const ack = { lane, message, outcome, freesSlot: lane.next === lane.messages.length - 1 };
+    lane.isAcking = true;
+    if (writes.pushes.length + writes.keys.length + writes.timers.length > 0) void this.#acks.commit(ack, writes);
+    else this.#acks.send(ack);
+  }
+
+  /** Acknowledges the lane's message as anything but completed. */
+  #reject(lane: Lane, outcome: Outcome): void {
+    const message = lane.messages[lane.next]!;
+    if (outcome.status === "failed") this.#report(message, `failed: ${outcome.error}`);
+    lane.isAcking = true;
+    this.#acks.send({ lane, message, outcome, freesSlot: true });
+  }
+
+  settled({ lane, message, freesSlot }: Ack, result: AckResult, isRepeated: boolean, hasCommitted: boolean): void {
+    lane.isAcking = false;
+    if (hasCommitted) this.#refused.clear();
+    this.#hasCommitted ||= hasCommitted;
+    if (!result.success && !isRepeated) this.#report(message, `was not acknowledged: ${result.error}`);
+    if (!result.success || (freesSlot && !result.leaseReleased)) return this.#finish(lane);
+    lane.next = freesSlot ? lane.messages.length : lane.next + 1;
+    this.#advance(lane);
+  }
+
+  rolledBack(ack: Ack, error: QueenError): void {
+    const { lane, message } = ack;
+    const isNew = error instanceof ForbiddenError && !this.#refused.has(lane.partition);
+    if (isNew) this.#refused.add(lane.partition);
+    if (this.#refused.size >= REFUSED_PARTITIONS) return this.lost(ack, error);
+    if (!isNew || this.#hasCommitted) return this.#reject(lane, failure(describe(error)));
+    this.#report(message, `is tried again, because its writes were refused: ${describe(error)}`);
+    this.#reject(lane, { status: "retry", delayMs: REFUSAL_DELAY_MS });
+  }
+
+  lost({ lane, message }: Ack, error: QueenError): void {
+    lane.isAcking = false;
+    if (error instanceof UnavailableError) this.#report(message, `was not acknowledged: ${error.message}`);
+    else this.#fail(error);
+    this.#finish(lane);
+  }
+
+  async #renew(lease: Lease): Promise<void> {
+    if (lease.isRenewing || lease.isEnded) return;
+    lease.isRenewing = true;
+    await lease.renew(this.#transport, this.attemptFailed);
+    lease.isRenewing = false;
+    this.#resume(lease);
+    this.#changed();
+  }
+
+  #resume(lease: Lease): void {
+    for (const lane of lease.waiting.splice(0)) this.#advance(lane);
+  }
+
+  #finish(lane: Lane): void {
+    const { lease } = lane;
+    this.#occupied -= 1;
+    if (this.#lanes.get(lane.partition) === lane) this.#lanes.delete(lane.partition);
+    if (this.#suspect?.lane === lane) this.#suspect = undefined;
+    lease.lanes.delete(lane);
+    lease.hasLeftovers ||= lane.next < lane.messages.length;
+    if (lease.lanes.size === 0) {
+      lease.end("its lease has ended");
+      this.#leases.delete(lease);
+      this.#reserve?.remove(lease);
+      if (lease.hasLeftovers) void this.#release(lease);
+    }
+    if (lane.successor) this.#advance(lane.successor);
+  }
+
+  async #release(lease: Lease): Promise<void> {
+    this.#releases += 1;
+    await lease.release(this.#transport, this.attemptFailed);
+    this.#releases -= 1;
+    this.#changed();
+  }
+
+  #report({ transactionId, partition }: Message, event: string): void {
+    const [id, queue, name] = [transactionId, this.#plan.queue, partition].map((name) => JSON.stringify(name));
+    this.#transport.log(`message ${id} of queue ${queue}, partition ${name}, ${event}`);
+  }
+}

@@ -1,0 +1,94 @@
+// Turns the arguments of a push or a timer into a request's item, through the application's middleware and encoder.
+
+import { randomUUID } from "node:crypto";
+import { describe, InvalidError } from "./errors.js";
+import { json, messageHeaders, type MessageHeaders, type PushOptions, text } from "./input.js";
+import type { Job } from "./job.js";
+import type { Settings } from "./options.js";
+
+const SPREAD_PARTITIONS = 1024;
+export const PUSH_OPTIONS = new Set(["partition", "transactionId", "headers", "spread", "signal"]);
+
+/** A message that is about to be pushed. Middleware may change it before it calls `next`. */
+export interface OutgoingMessage {
+  queue: string;
+  data: unknown;
+  partition: string;
+  headers: MessageHeaders;
+}
+
+/** Code around each push and each handler. Both functions must call `next`, and wait for it. */
+export interface Middleware {
+  /** For a job's push, `next` only adds the message to the job. A partition keeps the order of the calls of `next`. */
+  push?(message: OutgoingMessage, next: () => Promise<unknown>): unknown;
+  /** What it returns or throws counts as the handler's. */
+  handle?(job: Job, next: () => Promise<unknown>): unknown;
+}
+
+/** An item of a push request. */
+export interface Item {
+  queue: string;
+  partition: string;
+  transactionId: string;
+  hasGeneratedId: boolean;
+  json: string;
+}
+
+/** Calls `add` with the item, inside the middleware. Without middleware it does so at once. */
+export function pushing<T>(
+  settings: Settings,
+  queue: string,
+  data: unknown,
+  options: PushOptions,
+  add: (item: Item) => T,
+): T | Promise<Awaited<T>> {
+  settings.checkOptions("push", options, PUSH_OPTIONS);
+  const transactionId = options.transactionId === undefined ? randomUUID() : text("transactionId", options.transactionId);
+  const message = { queue, data, partition: partitionOf(options, transactionId), headers: options.headers! };
+  return around(settings, message, () => {
+    const encoded = `{"transactionId":${JSON.stringify(transactionId)},${messageFields(settings, message, settings.tracing)}}`;
+    const hasGeneratedId = options.transactionId === undefined;
+    return add({ queue: message.queue, partition: message.partition, transactionId, hasGeneratedId, json: encoded });
+  });
+}
+
+export function around<T>(settings: Settings, message: OutgoingMessage, send: () => T): T | Promise<Awaited<T>> {
+  if (settings.pushMiddleware.length === 0) return send();
+  message.headers = { ...messageHeaders(message.headers, false) };
+  let sent: Promise<Awaited<T>> | undefined;
+  const step = async (index: number): Promise<unknown> => {
+    const middleware = settings.pushMiddleware[index];
+    if (middleware) return middleware.push!(message, () => step(index + 1));
+    return (sent = new Promise((resolve) => resolve(send() as Awaited<T>)));
+  };
+  // Middleware cannot make a message that was not stored look stored.
+  return step(0).then(() => sent ?? Promise.reject(new InvalidError("a middleware did not call next, so nothing was pushed")));
+}
+
+/** The fields that a push and a timer share, without braces. */
+export function messageFields(settings: Settings, message: OutgoingMessage, tracing: boolean): string {
+  const [queue, partition] = [text("queue", message.queue), text("partition", message.partition)];
+  const headers = messageHeaders(message.headers, tracing);
+  const optional = headers && Object.keys(headers).length > 0 ? `"headers":${JSON.stringify(headers)},` : "";
+  return `"queue":${JSON.stringify(queue)},"partition":${JSON.stringify(partition)},${optional}"payload":${payload(settings, message.data)}`;
+}
+
+function payload({ encode }: Settings, data: unknown): string {
+  if (!encode) return json("payload", data);
+  try {
+    const encoded = encode(data);
+    JSON.parse(text("result", encoded));
+    return encoded;
+  } catch (cause) {
+    throw new InvalidError(`the encode option did not return JSON text: ${describe(cause)}`, { cause });
+  }
+}
+
+/** FNV-1a, as in the other libraries, so that every push of an ID reaches the partition that deduplicates it. */
+export function partitionOf({ partition, spread }: PushOptions, identity: string): string {
+  if (!spread) return partition === undefined ? "Default" : partition;
+  if (partition !== undefined) throw new InvalidError("give either partition or spread");
+  let state = 0x811c9dc5;
+  for (const byte of Buffer.from(identity)) state = Math.imul(state ^ byte, 0x01000193);
+  return `spread-${((state ^ (state >>> 16)) >>> 0) % SPREAD_PARTITIONS}`;
+}

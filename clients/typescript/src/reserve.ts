@@ -1,0 +1,132 @@
+// Renews leases from another thread while handlers block the event loop. All workers of the process share the thread.
+
+import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker as Thread } from "node:worker_threads";
+import { describe } from "./errors.js";
+import type { Lease } from "./lease.js";
+import { now } from "./time.js";
+import type { Route, Transport } from "./transport.js";
+
+/** A table has the time of the event loop's last turn, and then a lease's ID or a zero byte in each slot. */
+const HEADER_BYTES = 8;
+const ID_BYTES = 36;
+
+/** Text, because a bundler or a coverage tool would rewrite a function, and would not copy a file. */
+const PROGRAM = `
+const { workerData: { port, clockOffset } } = require("node:worker_threads");
+const now = () => Number(process.hrtime.bigint()) / 1e6 - clockOffset;
+const watches = new Map();
+port.on("message", ({ key, table, route, lengthMs, stallMaxMs }) => {
+  clearInterval(watches.get(key));
+  watches.delete(key);
+  if (!table) return;
+  const [turn, bytes] = [new Float64Array(table, 0, 1), Buffer.from(table)];
+  let [first, renewedAt] = [0, 0];
+  const renew = (id, index) => {
+    const [url, sentAt] = [route.urls[index % route.urls.length], now()];
+    const options = { method: "POST", headers: route.headers, signal: AbortSignal.timeout(Math.ceil(lengthMs / 5)), ...route.tls };
+    const failed = () => void ([first, renewedAt] = [index + 1, 0]);
+    const request = require(url.startsWith("https") ? "node:https" : "node:http").request(url + "/api/v1/lease/" + id + "/extend", options);
+    request.on("error", failed).on("response", (response) => {
+      let text = "";
+      response.on("error", failed).on("data", (chunk) => (text += chunk)).on("end", () => {
+        if (response.statusCode !== 200) failed();
+        else if (text.includes('"success":true')) port.postMessage({ id, sentAt });
+      });
+    });
+    request.end(JSON.stringify({ seconds: lengthMs / 1000 }));
+  };
+  watches.set(key, setInterval(() => {
+    const stall = now() - turn[0];
+    if (stall < lengthMs / 8 || stall > stallMaxMs || now() - renewedAt < lengthMs / 4) return;
+    renewedAt = now();
+    for (let at = ${HEADER_BYTES}; at < bytes.length; at += ${ID_BYTES}) {
+      if (bytes[at] !== 0) renew(encodeURIComponent(bytes.toString("latin1", at, at + ${ID_BYTES})), first);
+    }
+  }, lengthMs / 20));
+});
+`;
+
+const reserves = new Set<Reserve>();
+let shared: { thread: Thread; port: MessagePort } | undefined;
+let keys = 0;
+
+function start(log: (message: string) => void): typeof shared {
+  const failed = (error: unknown) => log(`leases are not renewed while the event loop is blocked: ${describe(error)}`);
+  try {
+    const { port1, port2 } = new MessageChannel();
+    const workerData = { port: port2, clockOffset: Number(process.hrtime.bigint()) / 1e6 - now() };
+    const thread = new Thread(PROGRAM, { eval: true, execArgv: [], env: {}, workerData, transferList: [port2] });
+    thread.on("error", failed).unref();
+    return { thread, port: port1 };
+  } catch (error) {
+    return void failed(error);
+  }
+}
+
+export class Reserve {
+  readonly #key = keys++;
+  readonly #transport: Transport;
+  readonly #limits: { lengthMs: number; stallMaxMs: number };
+  readonly #turn: Float64Array;
+  readonly #bytes: Buffer;
+  readonly #free: number[];
+  readonly #slots = new Map<Lease, number>();
+  #route: Route | undefined;
+
+  /** It gives up on an event loop that has been blocked for `stallMaxMs`. */
+  constructor(transport: Transport, leasesMax: number, lengthMs: number, stallMaxMs: number) {
+    const table = new SharedArrayBuffer(HEADER_BYTES + leasesMax * ID_BYTES);
+    this.#transport = transport;
+    this.#limits = { lengthMs, stallMaxMs };
+    this.#turn = new Float64Array(table, 0, 1);
+    this.#bytes = Buffer.from(table);
+    this.#free = Array.from({ length: leasesMax }, (_, index) => HEADER_BYTES + index * ID_BYTES);
+    shared ??= start((message) => transport.log(message));
+    reserves.add(this);
+  }
+
+  add(lease: Lease): void {
+    const at = lease.id.length === ID_BYTES ? this.#free.pop() : undefined;
+    if (at === undefined) return;
+    this.#slots.set(lease, at);
+    this.#bytes.write(lease.id, at, "latin1");
+    this.noteTurn();
+  }
+
+  remove(lease: Lease): void {
+    const at = this.#slots.get(lease);
+    if (at === undefined) return;
+    this.#slots.delete(lease);
+    this.#bytes[at] = 0;
+    this.#free.push(at);
+  }
+
+  /** Tells the thread that the event loop is running, and where to send its requests. */
+  noteTurn(): void {
+    this.#turn[0] = now();
+    const route = this.#transport.route;
+    if (route === this.#route) return;
+    this.#route = route;
+    shared?.port.postMessage({ key: this.#key, table: this.#bytes.buffer, route, ...this.#limits });
+  }
+
+  /** Applies the thread's renewals. */
+  collect(): void {
+    const renewals = new Map<string, number>();
+    for (let next; shared && (next = receiveMessageOnPort(shared.port)); ) {
+      const { id, sentAt } = next.message as { id: string; sentAt: number };
+      renewals.set(id, sentAt);
+    }
+    for (const reserve of renewals.size > 0 ? reserves : []) {
+      for (const lease of reserve.#slots.keys()) lease.renewed(renewals.get(lease.id) ?? -Infinity);
+    }
+  }
+
+  close(): void {
+    reserves.delete(this);
+    shared?.port.postMessage({ key: this.#key });
+    if (reserves.size > 0) return;
+    void shared?.thread.terminate();
+    shared = undefined;
+  }
+}

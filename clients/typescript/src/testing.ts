@@ -1,0 +1,107 @@
+// For an application's tests: a job without a broker, and a real broker that the test starts.
+
+import { spawn } from "node:child_process";
+import { randomUUID } from "node:crypto";
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { InvalidError } from "./errors.js";
+import { json, type MessageHeaders } from "./input.js";
+import { Delivery, Job, Payloads, type Writes } from "./job.js";
+import { settingsOf } from "./options.js";
+import type { OutgoingMessage } from "./outgoing.js";
+import { now } from "./time.js";
+
+const START_TIMEOUT_MS = 60_000;
+const LOG_LENGTH_MAX = 2000;
+
+export interface JobOptions {
+  queue?: string;
+  group?: string;
+  partition?: string;
+  attempt?: number;
+  headers?: MessageHeaders;
+  transactionId?: string;
+  /** Aborts the job's own signal. */
+  signal?: AbortSignal;
+}
+
+/** What would be committed with a job's ack. Keys and timers have the fields of the HTTP API. */
+export interface JobWrites {
+  pushes: OutgoingMessage[];
+  keys: Record<string, unknown>[];
+  timers: Record<string, unknown>[];
+}
+
+const made = new WeakMap<object, Writes>();
+
+/** A job to pass to a handler. Its `data` has been through JSON, as that of a delivered message has. */
+export function makeJob<T = unknown>(data: T, options: JobOptions = {}): Job<T> {
+  const { queue = "test", group = "test", partition = "Default", attempt = 1, headers, transactionId = randomUUID(), signal } = options;
+  const text = json("data", data);
+  const identity = { id: randomUUID(), transactionId, partition, partitionId: "0", offset: 0, createdAt: new Date().toISOString() };
+  const source = { payloads: new Payloads(`{"data":${text}}`), index: 0 };
+  const message = { ...identity, data: JSON.parse(text) as unknown, headers, deliveryAttempt: attempt, source };
+  const delivery = new Delivery(message, queue, group, settingsOf({ tracing: false }), now());
+  if (signal?.aborted) delivery.abort(signal.reason);
+  signal?.addEventListener("abort", () => delivery.abort(signal.reason));
+  const job = new Job<T>(delivery);
+  made.set(job, delivery.writes);
+  return job;
+}
+
+export function writesOf(job: Job): JobWrites {
+  const writes = made.get(job);
+  if (!writes) throw new InvalidError("writesOf needs a job from makeJob");
+  const parse = (texts: string[]) => texts.map((text) => JSON.parse(text) as Record<string, unknown>);
+  const pushes = parse(writes.pushes).map(({ queue, payload, partition, headers = {} }) => ({ queue, data: payload, partition, headers }));
+  return { pushes: pushes as OutgoingMessage[], keys: parse(writes.keys), timers: parse(writes.timers) };
+}
+
+export interface BrokerOptions {
+  /** Default: `QUEEN_BIN`, or else `queen` in the path. */
+  binary?: string;
+  /** Environment variables of the node. */
+  settings?: Record<string, string>;
+}
+
+export interface Broker {
+  url: string;
+  /** Ends the node, and deletes its data. */
+  stop(): Promise<void>;
+}
+
+/** Starts a node on a free loopback port, with an empty temporary directory. */
+export async function startBroker({ binary = process.env.QUEEN_BIN || "queen", settings }: BrokerOptions = {}): Promise<Broker> {
+  const directory = await mkdtemp(join(tmpdir(), "queen-"));
+  // The application's own variables, such as PORT, must not configure the node.
+  const own = { PORT: "0", QUEEN_BIND_ADDR: "127.0.0.1", QUEEN_RAFT_DIR: join(directory, "data"), QUEEN_RAFT_DISK_HIGH_PCT: "100" };
+  const node = spawn(binary, { env: { PATH: process.env.PATH, ...own, ...settings }, stdio: ["ignore", "pipe", "pipe"] });
+  const kill = () => void node.kill("SIGKILL");
+  const ended = new Promise<Error | void>((resolve) => node.on("error", resolve).on("close", () => resolve()));
+  process.on("exit", kill);
+  const stop = async () => {
+    process.off("exit", kill);
+    kill();
+    await ended;
+    await rm(directory, { recursive: true, force: true });
+  };
+  let log = "";
+  const serving = new Promise<string>((resolve) => {
+    const read = (chunk: Buffer) => {
+      log = log.slice(-LOG_LENGTH_MAX) + chunk.toString();
+      const address = /serving.{1,4}address.{1,3}(127\.0\.0\.1:\d+)\D/.exec(log)?.[1];
+      if (address) resolve(`http://${address}`);
+    };
+    node.stdout.on("data", read);
+    node.stderr.on("data", read);
+  });
+  const timer = setTimeout(kill, START_TIMEOUT_MS);
+  const outcome = await Promise.race([serving, ended]);
+  clearTimeout(timer);
+  if (typeof outcome === "string") return { url: outcome, stop };
+  await stop();
+  throw new Error(outcome ? `cannot start ${binary}: install the broker, or set QUEEN_BIN to its path` : `the broker did not start:\n${log}`, {
+    cause: outcome,
+  });
+}
