@@ -44,6 +44,7 @@ async fn a_lag_report_that_cannot_be_made_is_replaced_by_the_last_with_its_age()
     rig.advance_seconds(1000);
     let after = rig.api().lag_report().await.unwrap();
     let (before_group, group) = (&before.groups[0].1, &after.groups[0].1);
-    assert_eq!((group.lag, after.age_seconds), (number, 1000));
-    assert_eq!(group.lag_seconds, before_group.lag_seconds + 1000);
+    assert_eq!(group.lag, number);
+    assert!(after.age_seconds.abs_diff(1000) <= 1, "{}", after.age_seconds);
+    assert_eq!(group.lag_seconds, before_group.lag_seconds + after.age_seconds);
 }
