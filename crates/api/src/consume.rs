@@ -199,6 +199,8 @@ pub struct Consumed {
     pub is_filtered: bool,
     /// Whether it took nothing while messages awaited evaluation for that filter.
     pub is_scanning: bool,
+    /// Whether its message may have crashed earlier consumers, and should be processed alone.
+    pub is_suspect: bool,
 }
 
 /// The sizes of a pop as the broker chose them.

@@ -2,6 +2,7 @@
 
 use queen_api::{CursorName, CursorStatus, HeldGroup, Pause, StopQuery};
 use queen_model::PauseScope;
+use queen_record::ids::{Offset, PartitionId};
 use queen_state::{Group, Queue, State};
 
 use crate::Views;
@@ -27,6 +28,31 @@ pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
     status.expired_leases = progress.expired_leases(first, now);
     status.retry_at = progress.not_before(first).filter(|at| *at > now);
     Some(status)
+}
+
+/// Whether a message that was just leased should be processed alone, so that a crash counts against no other message.
+///
+/// One expired lease is usually a consumer that was stopped, and does not make its messages suspects before their last
+/// delivery.
+pub fn is_suspect(
+    views: &Views,
+    group: &str,
+    (id, offset): (PartitionId, Offset),
+    attempt: u32,
+) -> bool {
+    let expired_leases = || {
+        let (now, state) = (views.clock.now(), views.state.read());
+        let partition = state.partition(id)?;
+        let queue = state.queue_by_number(partition.queue)?;
+        let cursor = state.cursor(id, queue.group(group)?.number)?;
+        let progress =
+            state.group_log(group, (id, partition)).progress(Some(cursor), cursor.committed);
+        Some((progress.expired_leases(offset, now), queue.retry.max_deliveries))
+    };
+    attempt > 1
+        && expired_leases().is_some_and(|(expired, max)| {
+            max > 0 && (expired > 1 || expired == 1 && attempt >= max)
+        })
 }
 
 /// Every selected group that has held partitions. The groups share the limit evenly.

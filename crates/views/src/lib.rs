@@ -54,7 +54,7 @@ pub use changed::changed;
 #[expect(deprecated, reason = "exported at their old paths")]
 pub use compat::{dead_letters, message, messages, search, timer, timers};
 pub use context::{Storage, Views};
-pub use control::{cursor_status, held_partitions, pauses};
+pub use control::{cursor_status, held_partitions, is_suspect, pauses};
 pub use dead_letters::{list_dead_letters, listed_letters, oldest_letters};
 pub use demand::{demand, demands, limits, stored_limits};
 pub use depth::{busy, depth};

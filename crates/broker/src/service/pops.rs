@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use compact_str::CompactString;
 use queen_api::offload::offload;
 use queen_api::{
     Api, CallError, ConsumeRequest, Consumed, PopRequest, PopTarget, QUEUE_MODE, QuietClaim,
@@ -96,10 +97,18 @@ impl Broker {
         let deadline = request.pop.timeout + Duration::from_millis(500);
         let until = Instant::now() + request.pop.timeout;
         let filtered = self.filtered_group(&request);
+        let group = CompactString::new(&request.pop.group);
         let mut guard = PopGuard { shared: &self.shared, token, answered: false };
         let granted =
             self.shared.call(deadline, |reply| Command::Consume(token, request, reply)).await;
         guard.answered = !matches!(granted, Err(CallError::Timeout(_)));
+        let is_suspect = granted.as_ref().is_ok_and(|granted| match &granted.claims[..] {
+            [only] if granted.lease.is_some() => {
+                let message = (only.partition, only.first);
+                queen_views::is_suspect(&self.shared.views, &group, message, only.attempt)
+            }
+            _ => false,
+        });
         let mut consumed = match granted {
             Ok(granted) if frames && granted.can_be_framed() => Ok(framed_answer_of(granted)),
             Ok(granted) => {
@@ -120,7 +129,7 @@ impl Broker {
                 Err(error)
             }
         }?;
-        consumed.is_filtered = filtered.is_some();
+        (consumed.is_filtered, consumed.is_suspect) = (filtered.is_some(), is_suspect);
         if let Some(names) = filtered.filter(|_| consumed.claims.is_empty()) {
             let asked = self.shared.call(SCAN_QUERY, |reply| Command::IsScanning(names, reply));
             // Without an answer, the caller must not conclude that the group has nothing left.

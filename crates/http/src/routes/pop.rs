@@ -232,6 +232,9 @@ fn own_keys<'j>(json: &'j mut Json, answer: &Consumed, policy: Policy) -> &'j mu
     if answer.is_scanning {
         json.field("scanning").bool(true);
     }
+    if answer.is_suspect {
+        json.field("suspect").bool(true);
+    }
     if let Some(Chosen { batch, partitions }) = answer.chosen {
         json.field("autopilot").raw("{").field("partitions").u64(partitions.into());
         json.field("batch").u64(batch.into()).raw("}");

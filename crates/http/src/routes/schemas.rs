@@ -56,6 +56,8 @@ pub(crate) struct Popped {
     filtered: Option<bool>,
     /// True if a filtered group got no message, but its filter may not have seen every message yet.
     scanning: Option<bool>,
+    /// True if the message may have crashed earlier consumers, and should be [processed alone](retries.md).
+    suspect: Option<bool>,
     autopilot: Option<Autopilot>,
 }
 

@@ -36,6 +36,19 @@ fn the_delay_comes_from_the_ack_or_the_queue_or_the_node() {
 }
 
 #[test]
+fn a_message_is_a_suspect_after_two_expired_leases_or_before_its_last_delivery() {
+    for (max, expected) in [(5, &[false, false, true][..]), (2, &[false, true]), (0, &[false; 3])] {
+        let mut rig = Rig::with_queue("q", &json!({"leaseTime": 1, "maxDeliveries": max}));
+        rig.push("q", "p", 0..1);
+        for (attempt, is_suspect) in (1..).zip(expected) {
+            let popped = rig.client.get("/api/v1/pop/queue/q?wait=true");
+            assert_eq!(popped["messages"][0]["deliveryAttempt"], attempt);
+            assert_eq!(popped["suspect"] == true, *is_suspect, "{max}: {popped}");
+        }
+    }
+}
+
+#[test]
 fn a_stuck_partition_is_named() {
     let mut rig = Rig::with_queue("q", &json!({"leaseTime": 1, "retryLimit": 2}));
     rig.push("q", "p", 0..1);

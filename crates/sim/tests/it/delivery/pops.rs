@@ -230,6 +230,16 @@ impl World {
             let seconds = pop.lease_seconds.unwrap_or(self.model.options.base.lease_time);
             let is_last = total == 1
                 && (1..=claim.attempt).contains(&self.model.options.retry.max_deliveries);
+            let message = (claim.partition, claim.first);
+            let is_suspect = queen_views::is_suspect(
+                &self.node.views,
+                GROUPS[key.0].name,
+                message,
+                claim.attempt,
+            );
+            let may_be = self.model.is_isolated(key) && self.model.progress(key).has_expired;
+            let must_be = may_be && is_last && claim.attempt > 1;
+            check!(if is_suspect { may_be } else { !must_be }, "{key:?}: suspect is {is_suspect}");
             self.model.progress(key).last_chance = is_last.then_some((first, claim.attempt));
             self.lease(key, id, batch, seconds.into());
         }
