@@ -211,6 +211,7 @@ impl Authenticator {
         // The provider may have added the key, or replaced it under its old ID.
         let is_current = published.refresh(id, token.algorithm, known.as_ref()).await;
         let key = published.known(id, token.algorithm);
+        let is_unknown = key.is_none();
         let verified = if known.is_some() && key == known {
             Err(Denied::Signature)
         } else {
@@ -218,7 +219,10 @@ impl Authenticator {
         };
         verified.map_err(|denied| {
             let age_s = token.issued_at_s().filter(|_| !is_current).map(|at_s| now_s - at_s);
-            published.unavailable(age_s).map_or(denied.into(), Rejected::KeysUnavailable)
+            let may_be_new = is_unknown && !published.is_absent(id, is_current);
+            published
+                .unavailable(age_s, may_be_new)
+                .map_or(denied.into(), Rejected::KeysUnavailable)
         })
     }
 }

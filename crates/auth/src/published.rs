@@ -8,8 +8,10 @@
 //! Fetches belong to the task and never to a request: a caller that leaves stops none. Tokens with invented key
 //! ids or signatures cost one fetch per pause, whoever sends how many; the keys that are there stay until a fetch brings others.
 
+use std::collections::HashSet;
 use std::fmt;
-use std::sync::Arc;
+use std::hash::BuildHasher;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hyper::Uri;
@@ -26,6 +28,8 @@ use crate::signing::SigningAlgorithm;
 
 /// First wait after a failed fetch; it doubles up to the setting.
 const RETRY_FIRST: Duration = Duration::from_secs(5);
+/// How many absent key IDs are remembered.
+const ABSENT_MAX: usize = 256;
 
 /// What the task tells the requests.
 #[derive(Clone, Debug, Default)]
@@ -56,6 +60,8 @@ pub(super) struct PublishedKeys {
     pause: Duration,
     /// How long a request waits at most; longer than a fetch takes.
     wait_max: Duration,
+    /// Hashes of the key IDs that a fetch has looked for in vain.
+    absent: Mutex<HashSet<u64>>,
 }
 
 /// Keeps published keys current while [`Keeper::run`] runs.
@@ -93,6 +99,7 @@ pub(super) fn open(
         wanted: Arc::clone(&wanted),
         pause: options.unknown_key_pause,
         wait_max: options.timeout.saturating_mul(2),
+        absent: Mutex::default(),
     };
     Ok((keys, Keeper { fetcher, uri, issuer, options, state: sender, wanted }))
 }
@@ -120,18 +127,33 @@ impl PublishedKeys {
         fetched.unwrap_or(false)
     }
 
+    /// Whether a fetch has looked for this unknown key ID. `is_current` says that one has just done so.
+    pub(super) fn is_absent(&self, id: Option<&str>, is_current: bool) -> bool {
+        let is_proof = is_current && self.state.borrow().failure.is_none();
+        let mut absent = self.absent.lock().unwrap_or_else(PoisonError::into_inner);
+        let hash = absent.hasher().hash_one(id);
+        if is_proof && absent.insert(hash) && absent.len() > ABSENT_MAX {
+            absent.retain(|other| *other == hash);
+        }
+        absent.contains(&hash)
+    }
+
     /// Why the loaded keys do not prove a token invalid, if they do not. `age_s` is the time since the token was issued.
-    pub(super) fn unavailable(&self, age_s: Option<f64>) -> Option<String> {
+    pub(super) fn unavailable(&self, age_s: Option<f64>, may_be_new: bool) -> Option<String> {
         let state = self.state.borrow();
+        // `iat` is rounded down to a second.
         let is_newer = age_s
             .zip(state.began)
-            .is_some_and(|(age_s, began)| age_s < began.elapsed().as_secs_f64());
+            .is_some_and(|(age_s, began)| age_s - 1.0 < began.elapsed().as_secs_f64());
         let cause = match &state.failure {
             Some(failure) => failure.as_str(),
             None if state.rounds == 0 => "the first JWKS request has not finished",
             None if state.keys.len() == 0 => "the JWKS contains no usable key",
             None if is_newer => {
                 "the token is newer than the last JWKS request, and the next one is not due yet"
+            }
+            None if may_be_new => {
+                "the last JWKS request did not have the token's key, and the next one is not due yet"
             }
             None => return None,
         };

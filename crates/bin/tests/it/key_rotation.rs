@@ -93,6 +93,23 @@ fn a_new_key_gets_503_while_the_provider_is_down() {
 }
 
 #[test]
+fn a_new_key_gets_no_401_after_another_unknown_key_caused_a_fetch() {
+    let (node, provider) = start();
+    let retired = token(NEW, "retired", &json!(1));
+    assert_eq!(call(&node, &retired).0, 401);
+    let mut key = published(NEW);
+    key.common.key_id = Some("new".to_owned());
+    provider.lock().unwrap().key = Some(key);
+    let new = token(NEW, "new", &Value::Null);
+    assert_eq!(call(&node, &retired).0, 401);
+    crate::cluster::trio::eventually(|| {
+        let status = call(&node, &new).0;
+        assert!(status == 200 || status == 503, "{status}");
+        status == 200
+    });
+}
+
+#[test]
 fn a_key_that_is_replaced_under_its_id_is_fetched_at_a_limited_rate() {
     let ((node, provider), began) = (start(), Instant::now());
     provider.lock().unwrap().key = Some(published(NEW));
