@@ -12,6 +12,7 @@ mod post;
 mod program;
 mod protocol;
 mod signals;
+mod stderr;
 mod streams;
 mod supervision;
 mod supervisor;
@@ -41,7 +42,7 @@ const TICK: Duration = Duration::from_millis(10);
 /// The arguments of `queen work`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = r#"Examples:
-  queen work orders --group billing --from start -- ./charge.py
+  queen work orders --group billing --from start --capture-stderr -- ./charge.py
   queen work orders --group mail --concurrency 8 -- sh -c 'jq -r .email | ./send-receipt'
   queen work orders --group shop --post https://shop.example.com/hooks --secret-file hook.secret
 
@@ -91,6 +92,9 @@ pub struct Args {
     /// Pass a payload that is a JSON string as plain text.
     #[arg(long)]
     text: bool,
+    /// Add the last 2 KiB of the command's standard error to the error of a failed message.
+    #[arg(long, conflicts_with = "post")]
+    capture_stderr: bool,
     #[command(flatten)]
     endpoint: post::Flags,
     /// The program and its arguments. No shell interprets them.
@@ -151,7 +155,8 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let cannot_supervise = |error| Failure::said(format!("cannot supervise jobs: {error}"));
     if std::env::var_os(supervisor::VARIABLE).is_some() {
         let timeout = args.timeout.map(Duration::from_secs);
-        return supervisor::run(name, arguments, timeout).map_err(cannot_supervise);
+        return supervisor::run(name, arguments, timeout, args.capture_stderr)
+            .map_err(cannot_supervise);
     }
     program::check(name)?;
     let node = Node::new(&args.connection)?;

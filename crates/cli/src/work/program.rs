@@ -91,7 +91,13 @@ impl Program {
             .map_or_else(|| self.supervisors.start(), Ok)
             .map_err(|error| JobError::Fault(format!("cannot start a job supervisor: {error}")))?;
         match self.run(supervisor, job) {
-            Ok((end, is_signalled)) => self.outcome(job.control(), end, is_signalled),
+            Ok((end, is_signalled, stderr)) => match self.outcome(job.control(), end, is_signalled)
+            {
+                Err(JobError::Failed(error)) if !stderr.is_empty() => {
+                    Err(JobError::Failed(format!("{error}: {stderr}")))
+                }
+                outcome => outcome,
+            },
             Err(error) => Err(JobError::Fault(format!("the job supervisor failed: {error}"))),
         }
     }
@@ -102,15 +108,15 @@ impl Program {
 
     /// Passes the job and the changes of its lease to the supervisor. No process of the job is left afterwards: after an
     /// error the supervisor is dropped, which kills them.
-    fn run(&self, mut supervisor: Supervisor, job: &Job) -> io::Result<(End, bool)> {
+    fn run(&self, mut supervisor: Supervisor, job: &Job) -> io::Result<(End, bool, String)> {
         let current = || Limits { terminate_at: job.cancel_at(), kill_at: job.deadline() };
         let (mut limits, mut is_interrupted) = (current(), false);
         supervisor.send(&self.start(job, limits))?;
         loop {
             match supervisor.receive()? {
-                Some(Report::Finished { end, is_signalled }) => {
+                Some(Report::Finished { end, is_signalled, stderr }) => {
                     self.idle().push(supervisor);
-                    return Ok((end, is_signalled));
+                    return Ok((end, is_signalled, stderr));
                 }
                 Some(Report::Warning(text)) => note(&format!("warning: {}: {text}", job.message())),
                 Some(Report::Ready | Report::Started { .. }) | None => {}

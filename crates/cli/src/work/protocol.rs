@@ -39,6 +39,8 @@ pub(super) enum Report {
         end: End,
         /// The supervisor has received a stop signal, so it was probably sent to all processes of the service.
         is_signalled: bool,
+        /// The end of the job's standard error, if it is captured.
+        stderr: String,
     },
 }
 

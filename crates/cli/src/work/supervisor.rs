@@ -3,7 +3,7 @@
 //! It is a separate process so that it can end a job on time while `queen work` is stopped, and at once when `queen work`
 //! dies. On Linux it is a subreaper, so it has a child for as long as any process of the job exists, and the job is over
 //! exactly when wait(2) fails with `ECHILD`. Elsewhere it also waits for the program's process group to become empty.
-//! It never writes to standard output or error, which could block.
+//! Its main thread never writes to standard output or error, which could block.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -27,6 +27,7 @@ use signal_hook::iterator::Signals;
 
 use super::platform::{Native, Platform};
 use super::protocol::{self, End, KILL_AFTER, Limits, Order, Report};
+use super::stderr::Capture;
 
 /// Set in the environment of a supervisor, which has the same arguments as its `queen work`.
 pub(super) const VARIABLE: &str = "QUEEN_WORK_SUPERVISOR";
@@ -45,6 +46,7 @@ struct Supervisor<'a> {
     program: &'a OsStr,
     arguments: &'a [OsString],
     timeout: Option<Duration>,
+    captures_stderr: bool,
     socket: UnixStream,
     inputs: Receiver<Input>,
 }
@@ -54,6 +56,7 @@ pub(super) fn run(
     program: &OsStr,
     arguments: &[OsString],
     timeout: Option<Duration>,
+    captures_stderr: bool,
 ) -> io::Result<()> {
     Native::name_supervisor()?;
     Native::adopt_orphans()?;
@@ -64,16 +67,17 @@ pub(super) fn run(
     }
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let inputs = listen(socket.try_clone()?)?;
-    let supervisor = Supervisor { program, arguments, timeout, socket, inputs };
+    let supervisor = Supervisor { program, arguments, timeout, captures_stderr, socket, inputs };
     protocol::send(&supervisor.socket, &Report::Ready)?;
     loop {
         match supervisor.inputs.recv() {
             Ok(Input::Order(Order::Start { variables, input, limits })) => {
-                let Some(end) = supervisor.run_job::<Native>(variables, input, limits) else {
+                let Some((end, stderr)) = supervisor.run_job::<Native>(variables, input, limits)
+                else {
                     return Ok(());
                 };
-                supervisor
-                    .report(&Report::Finished { end, is_signalled: is_signalled.load(SeqCst) });
+                let is_signalled = is_signalled.load(SeqCst);
+                supervisor.report(&Report::Finished { end, is_signalled, stderr });
             }
             Ok(Input::Order(_) | Input::ChildEnded) => {}
             Ok(Input::WorkerGone) | Err(_) => return Ok(()),
@@ -96,20 +100,21 @@ fn listen(socket: UnixStream) -> io::Result<Receiver<Input>> {
 }
 
 impl Supervisor<'_> {
-    /// Returns when no process of the job is left. `None` means that the worker is gone.
+    /// Returns when no process of the job is left, with its captured standard error. `None` means that the worker is gone.
     fn run_job<P: Platform>(
         &self,
         variables: Vec<(String, String)>,
         input: String,
         mut limits: Limits,
-    ) -> Option<End> {
+    ) -> Option<(End, String)> {
         if limits.terminate_at.has_passed() {
-            return Some(End::Cancelled);
+            return Some((End::Cancelled, String::new()));
         }
-        let mut job = match self.spawn(variables, input) {
-            Ok(program) => Processes { program, is_reaped: false, end: None, has_warned: false },
-            Err(error) => return Some(not_started(&error)),
+        let (program, capture) = match self.spawn(variables, input) {
+            Ok(spawned) => spawned,
+            Err(error) => return Some((not_started(&error), String::new())),
         };
+        let mut job = Processes { program, is_reaped: false, end: None, has_warned: false };
         self.report(&Report::Started { group: job.program.as_raw_pid() });
         let timeout_at = self.timeout.map(|timeout| Moment::now().plus(timeout));
         let (mut linger_until, mut grace_until) = (None::<Moment>, None::<Moment>);
@@ -149,17 +154,28 @@ impl Supervisor<'_> {
                 }
             }
         }
-        job.end.filter(|_| !is_worker_gone)
+        let stderr = capture.map(Capture::finish).unwrap_or_default();
+        Some((job.end.filter(|_| !is_worker_gone)?, stderr))
     }
 
     /// Starts the program in its own process group, so that its `kill 0` reaches only the job.
-    fn spawn(&self, variables: Vec<(String, String)>, input: String) -> io::Result<Pid> {
+    fn spawn(
+        &self,
+        variables: Vec<(String, String)>,
+        input: String,
+    ) -> io::Result<(Pid, Option<Capture>)> {
         let (reader, mut writer) = io::pipe()?;
         // The write fails only if the program does not read its input, which is allowed.
         thread::Builder::new().spawn(move || writer.write_all(input.as_bytes()))?;
         let mut command = Command::new(self.program);
         command.args(self.arguments).env_remove(VARIABLE).envs(variables);
-        command.stdin(reader).process_group(0).spawn().map(|child| Pid::from_child(&child))
+        let capture = self.captures_stderr.then(Capture::start).transpose()?;
+        let capture = capture.map(|(capture, stream)| {
+            command.stderr(stream);
+            capture
+        });
+        let child = command.stdin(reader).process_group(0).spawn()?;
+        Ok((Pid::from_child(&child), capture))
     }
 
     /// Signals every process of the job once, and returns their names.
@@ -257,10 +273,11 @@ mod tests {
         let (socket, mut worker) = UnixStream::pair().unwrap();
         let (_orders, inputs) = channel();
         let (program, arguments) = ("/bin/sh".as_ref(), &["-c".into(), script.into()]);
-        let supervisor = Supervisor { program, arguments, timeout, socket, inputs };
+        let supervisor =
+            Supervisor { program, arguments, timeout, captures_stderr: false, socket, inputs };
         let later = Moment::now().plus(Duration::from_mins(1));
         let limits = Limits { terminate_at: later, kill_at: later };
-        let end = supervisor.run_job::<Portable>(Vec::new(), String::new(), limits);
+        let end = supervisor.run_job::<Portable>(Vec::new(), String::new(), limits).map(|it| it.0);
         assert!(!later.has_passed());
         drop(supervisor);
         let mut reports = String::new();

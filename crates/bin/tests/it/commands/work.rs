@@ -57,6 +57,21 @@ fn the_exit_code_decides_and_partitions_stay_in_order() {
 }
 
 #[test]
+fn the_end_of_standard_error_can_be_added_to_the_error() {
+    let fresh = Fresh::new(&[]);
+    fresh.cli("queue create q --retry-limit 0").printed();
+    fresh.push("q", "p", &["1", "2"]);
+    let script = r#"read n; test $n = 1 && seq 30000 >&2; echo "no card $n" >&2; exit 3"#;
+    let done = fresh.run(&arguments(&["--drain", "--capture-stderr"], script));
+    assert!(done.said.starts_with("1\n2\n") && done.said.contains("\n30000\nno card 1\n"));
+    let letters = fresh.cli("dlq q --json").json();
+    let mut errors = [0, 1].map(|at| letters[at]["errorMessage"].as_str().unwrap());
+    errors.sort_by_key(|error| error.len());
+    assert_eq!(errors[0], "the command exited with code 3: no card 2");
+    assert!(errors[1].ends_with("\n30000\nno card 1") && errors[1].len() < 2100, "{}", errors[1]);
+}
+
+#[test]
 fn a_command_that_cannot_start_fails_no_message() {
     let fresh = Fresh::new(&[]);
     fresh.cli("queue create q --retry-limit 0").printed();
