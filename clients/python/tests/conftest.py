@@ -5,10 +5,13 @@ import json
 import os
 import time
 import uuid
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 import httpx
 import pytest
+from both import PlainHandlerClient, ThreadedClient
+from programs import Programs
 
 from queen_client import AsyncClient, _lease, _pushes, _transport, _worker
 
@@ -127,6 +130,39 @@ async def client(proxy):
         yield client
 
 
+@pytest.fixture
+async def admin(url):
+    """A client that prepares and inspects queues without the proxy."""
+    async with AsyncClient(url, timeout=PATIENCE) as client:
+        yield client
+
+
+@pytest.fixture(params=["sync", "async"])
+def kind(request):
+    return request.param
+
+
+@pytest.fixture
+async def connect(kind, url):
+    """Creates clients of each kind in turn. Their calls are awaited, and their handlers are plain functions."""
+    clients = []
+
+    def connect(urls=url, token=None, **options):
+        clients.append((ThreadedClient if kind == "sync" else PlainHandlerClient)(urls, token, **options))
+        return clients[-1]
+
+    yield connect
+    for client in clients:
+        await asyncio.wait_for(client.close(), PATIENCE)
+
+
+@pytest.fixture
+def programs(tmp_path, url, queue):
+    programs = Programs(tmp_path, url, queue)
+    yield programs
+    programs.end()
+
+
 def answer(status, body=None, **headers):
     """A hook that responds in the node's place."""
 
@@ -170,3 +206,41 @@ async def stored(client, queue):
 
 async def run(worker):
     await asyncio.wait_for(worker.run(), PATIENCE)
+
+
+async def consume(client, queue, total, act=lambda job: None, **options):
+    """Runs a worker of a client from `connect` until `total` handlers have started, and returns their jobs."""
+    jobs = []
+
+    def handle(job):
+        jobs.append(job)
+        if len(jobs) >= total:
+            worker.stop()
+        return act(job)
+
+    worker = client.worker(queue, "g", handle, **{"lease": 600} | options)
+    await run(worker)
+    return jobs
+
+
+@asynccontextmanager
+async def working(worker):
+    task = asyncio.create_task(run(worker))
+    try:
+        yield
+    finally:
+        worker.stop()
+        await task
+
+
+async def dead_letters(client, queue, total):
+    """Waits until the queue has that many."""
+    async with asyncio.timeout(PATIENCE):
+        while len(letters := await client.dead_letters.list(queue)) < total:
+            await asyncio.sleep(0.02)
+    return letters
+
+
+async def exit_code(program):
+    await until(program.has_ended)
+    return program.process.returncode

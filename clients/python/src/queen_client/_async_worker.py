@@ -58,8 +58,7 @@ class AsyncWorker:
         self._is_stopped = True
         if self._consumer is None or self._ended.is_set() or self._loop.is_closed():
             return
-        if self._is_on_this_loop():
-            self._consumer.stop()
+        self._consumer.start_no_handler()
         # Also wakes a loop that a signal handler has interrupted.
         self._loop.call_soon_threadsafe(self._consumer.stop)
 

@@ -69,7 +69,10 @@ class AsyncClient(Calls):
         with hooks.pushing(message):
             push = Push(hooks, message, chosen, transaction_id is None)
             push.is_submitted = True
-            return await self._add(push)
+            binding = self._loops.binding()
+            result = await self._add(push)
+            binding.keep()
+            return result
 
     def transaction(self) -> Transaction:
         """Creates a transaction that uses the client's encoder and middleware."""

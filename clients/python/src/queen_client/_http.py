@@ -1,20 +1,18 @@
-"""HTTP/1.1 for both transports: `http.client` opens connections, and httptools parses responses."""
+"""HTTP/1.1 for both transports: opens connections, and parses responses with httptools."""
 
-import base64
 import functools
-import http.client
 import os
 import re
 import socket
 import ssl
 import threading
-import urllib.request
 from concurrent.futures import Future
-from urllib.parse import quote, unquote, urlsplit
+from urllib.parse import quote, urlsplit
 
 import certifi
 import httptools
 
+from . import _proxy
 from ._errors import Invalid
 
 # A firewall or a load balancer can drop an idle connection without telling either side.
@@ -42,16 +40,17 @@ class Endpoint:
         self.is_secure = url.scheme == "https"
         self._port = port or (443 if self.is_secure else 80)
         self._tls = tls
-        authority = (f"[{self.host}]" if ":" in self.host else self.host) + (f":{port}" if port else "")
+        self._bracketed_host = f"[{self.host}]" if ":" in self.host else self.host
+        authority = self._bracketed_host + (f":{port}" if port else "")
         self._prefix = escape(url.path.rstrip("/"))
-        self._proxy, self._proxy_headers = _proxy(url.scheme, authority)
-        self._headers = f"host: {authority}\r\ncontent-type: application/json\r\n"
+        self._proxy = _proxy.from_environment(url.scheme, self.host, authority)
+        self._headers = f"host: {authority}\r\nuser-agent: queen-client-python\r\ncontent-type: application/json\r\n"
         if self._proxy and not self.is_secure:
             self._prefix = f"http://{authority}{self._prefix}"
-            self._headers += "".join(f"{name}: {value}\r\n" for name, value in self._proxy_headers.items())
+            self._headers += self._proxy.headers
 
     def tls(self) -> ssl.SSLContext:
-        return self._tls or _default_tls(os.environ.get("SSL_CERT_FILE"), os.environ.get("SSL_CERT_DIR"))
+        return self._tls or _default_tls()
 
     def request(self, method: str, path: str, headers: str, body: bytes | None) -> bytes:
         length = "" if body is None and method == "GET" else f"content-length: {len(body or b'')}\r\n"
@@ -60,15 +59,17 @@ class Endpoint:
 
     def dial(self, timeout: float) -> socket.socket:
         """Opens a TCP connection, through the proxy if there is one."""
-        connection = http.client.HTTPConnection(*(self._proxy or (self.host, self._port)), timeout=timeout)
-        if self._proxy and self.is_secure:
-            connection.set_tunnel(self.host, self._port, self._proxy_headers)
+        proxy = self._proxy
+        opened = socket.create_connection((proxy.host, proxy.port) if proxy else (self.host, self._port), timeout)
         try:
-            connection.connect()
-        except http.client.HTTPException as error:
-            connection.close()
-            raise OSError(f"the proxy's response is invalid: {error!r}") from error
-        opened: socket.socket = connection.sock
+            opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if proxy and proxy.is_secure:
+                opened = proxy.secure(opened, _default_tls(), timeout)
+            if proxy and self.is_secure:
+                proxy.tunnel(opened, f"{self._bracketed_host}:{self._port}")
+        except BaseException:
+            opened.close()
+            raise
         return opened
 
     def dial_in_thread(self, timeout: float) -> Future[socket.socket]:
@@ -153,20 +154,13 @@ def consumer_header() -> str:
     return f"x-queen-consumer: {host}:{os.getpid()}\r\n"
 
 
+def _default_tls() -> ssl.SSLContext:
+    return _load_tls(os.environ.get("SSL_CERT_FILE"), os.environ.get("SSL_CERT_DIR"), ssl.SSLContext)
+
+
 @functools.cache
-def _default_tls(file: str | None, directory: str | None) -> ssl.SSLContext:
+def _load_tls(file: str | None, directory: str | None, _kind: object) -> ssl.SSLContext:
+    """`_kind` changes when gevent patches `ssl`. A context from before that would block every greenlet."""
     if directory and not file:
         return ssl.create_default_context(capath=directory)
     return ssl.create_default_context(cafile=file or certifi.where())
-
-
-def _proxy(scheme: str, authority: str) -> tuple[tuple[str, int] | None, dict[str, str]]:
-    proxies = urllib.request.getproxies()
-    text = proxies.get(scheme) or proxies.get("all")
-    if not text or urllib.request.proxy_bypass(authority):
-        return None, {}
-    url = urlsplit(text if "://" in text else f"http://{text}")
-    if url.scheme != "http" or not url.hostname:
-        raise Invalid(f"the environment's proxy for {authority} must have an http:// URL, or NO_PROXY must exempt it")
-    login = base64.b64encode(unquote(f"{url.username}:{url.password or ''}").encode()).decode()
-    return (url.hostname, url.port or 80), {"proxy-authorization": f"Basic {login}"} if url.username else {}

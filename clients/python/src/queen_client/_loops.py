@@ -3,7 +3,6 @@
 import asyncio
 import atexit
 import os
-import weakref
 from collections.abc import AsyncGenerator
 from contextlib import suppress
 
@@ -21,15 +20,30 @@ class _Binding:
         self.core = Core(AsyncioRuntime(), settings)
         self._loop = asyncio.get_running_loop()
         self._pid = os.getpid()
+        self._is_closed = False
         # A loop that shuts down closes the async generators that have started on it, and waits for them.
         self._finalizer = _close_at_shutdown(self.core, self._pid)
         with suppress(StopIteration):
             self._finalizer.asend(None).send(None)
-        _BINDINGS.add(self)
+
+    def keep(self) -> None:
+        """Lets submitted pushes outlive the application's last reference to the client."""
+        if self not in _KEPT:
+            for other in list(_KEPT):
+                if other._loop.is_closed() or (other._loop is self._loop and not other.core.pushes.pending()):
+                    other.finish()
+            _KEPT.add(self)
+
+    async def close(self) -> None:
+        await self.core.close()
+        # The loop would otherwise close it in a task, which a loop that ends at once reports as destroyed.
+        if not self._is_closed:
+            self._is_closed = True
+            await self._finalizer.aclose()
 
     def finish(self) -> None:
         """For a loop that was not shut down."""
-        _BINDINGS.discard(self)
+        _KEPT.discard(self)
         if self._pid != os.getpid() or not self.core.pushes.pending():
             return
         if self._loop.is_closed() or self._loop.is_running():
@@ -39,7 +53,7 @@ class _Binding:
             self._loop.run_until_complete(self.core.close())
 
 
-_BINDINGS: weakref.WeakSet[_Binding] = weakref.WeakSet()
+_KEPT: set[_Binding] = set()
 
 
 async def _close_at_shutdown(core: Core, pid: int) -> AsyncGenerator[None, None]:
@@ -52,7 +66,7 @@ async def _close_at_shutdown(core: Core, pid: int) -> AsyncGenerator[None, None]
 
 @atexit.register
 def _finish_all() -> None:
-    for binding in list(_BINDINGS):
+    for binding in list(_KEPT):
         binding.finish()
 
 
@@ -63,6 +77,9 @@ class Loops:
         self._is_closed = False
 
     def current(self) -> Core:
+        return self.binding().core
+
+    def binding(self) -> _Binding:
         key = os.getpid(), asyncio.get_running_loop()
         if self._is_closed:
             raise Closed("the client is closed")
@@ -71,10 +88,10 @@ class Loops:
                 if binding := self._bindings.pop(ended, None):
                     binding.finish()
             self._bindings[key] = _Binding(self._settings)
-        return self._bindings[key].core
+        return self._bindings[key]
 
     async def close(self) -> None:
         """The cores of other loops close when those shut down."""
         self._is_closed = True
         if binding := self._bindings.get((os.getpid(), asyncio.get_running_loop())):
-            await binding.core.close()
+            await binding.close()

@@ -1,5 +1,6 @@
 """Buffers pushes, and sends them in shared requests (rules P1 to P7)."""
 
+import asyncio
 import math
 from collections import Counter, deque
 from collections.abc import Callable
@@ -418,6 +419,9 @@ class Pushes:
         push.result.set_exception(error)
         if push.is_submitted:
             self._unreported[push.key[0], str(outcome)] += 1
+            if isinstance(push.result, asyncio.Future):
+                # Keeps asyncio from logging each failure once more.
+                push.result.exception()
 
     def _report_failures(self) -> None:
         failures, self._unreported = self._unreported, Counter()

@@ -55,7 +55,8 @@ class Consumer:
         # The slots that have a claim.
         self._occupied = 0
         self._suspect: Claim | None = None
-        self._is_suspect_started = False
+        # Whether only the other partitions keep it from starting, and whether they no longer do.
+        self._is_suspect_waiting = self._is_suspect_started = False
         # Handlers that are still running although their message has failed.
         self.abandoned = 0
         self._refused: set[str] = set()
@@ -96,10 +97,14 @@ class Consumer:
             raise error_to_raise
 
     def stop(self) -> None:
-        """Any thread and any signal handler may call this and `abort`."""
-        self._stopped_at = self._stopped_at or monotonic()
+        """With threads, any thread and any signal handler may call this and `abort`."""
+        self.start_no_handler()
         self._has_room.set()
         self._wakeup.set()
+
+    def start_no_handler(self) -> None:
+        """The part of `stop` that is safe in a signal handler that has interrupted an event loop."""
+        self._stopped_at = self._stopped_at or monotonic()
 
     def abort(self) -> None:
         """Cancels the handlers, and does not wait for them."""
@@ -147,10 +152,10 @@ class Consumer:
         if self._settings.time_limit:
             self._enforce_time_limit(self._settings.time_limit)
         suspect = self._suspect
-        if suspect and not self._is_suspect_started:
+        if suspect and self._is_suspect_waiting:
             is_alone = self._occupied == 1 and self._tasks.running <= self.abandoned and self._polling is None
             if is_alone or suspect.is_cancelled or self.is_stopping():
-                self._is_suspect_started = True
+                self._is_suspect_waiting, self._is_suspect_started = False, True
                 self._advance(suspect)
 
     def _enforce_time_limit(self, limit: float) -> None:
@@ -225,7 +230,6 @@ class Consumer:
             lease.end()
         elif popped.is_suspect:
             self._suspect, self._is_suspect_started = claims[0], False
-            self._wakeup.set()
         for claim in claims:
             previous, self._claims[claim.partition_id] = self._claims.get(claim.partition_id), claim
             if previous:
@@ -237,8 +241,9 @@ class Consumer:
 
     def _advance(self, claim: Claim) -> None:
         if claim is self._suspect and not self._is_suspect_started:
-            return
-        if claim.jobs and not (claim.is_cancelled or self.is_stopping()):
+            self._is_suspect_waiting = True
+            self._wakeup.set()
+        elif claim.jobs and not (claim.is_cancelled or self.is_stopping()):
             self._tasks.queue(self._handle(claim))
         else:
             self._finish(claim)

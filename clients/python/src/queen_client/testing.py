@@ -62,25 +62,25 @@ def running_broker(binary: str | None = None, **settings: str) -> Iterator[str]:
     if (program := shutil.which(name)) is None:
         raise FileNotFoundError(f"cannot find the broker {name!r}: install it, or set QUEEN_BIN to its path")
     with tempfile.TemporaryDirectory(prefix="queen-") as directory:
-        log = Path(directory, "log")
+        log, command = Path(directory, "log"), [os.path.abspath(program)]
         # The application's own variables, such as PORT, must not configure the node.
         own = {"PORT": "0", "QUEEN_BIND_ADDR": "127.0.0.1", "QUEEN_RAFT_DIR": f"{directory}/data"}
         own["QUEEN_RAFT_DISK_HIGH_PCT"] = "100"
+        # The log has the port, whatever level the caller has chosen.
+        variables = own | settings | {"RUST_LOG": f"{settings.get('RUST_LOG', 'info')},queen::start=info"}
         with log.open("wb") as output:
-            node = subprocess.Popen(
-                [os.path.abspath(program)], cwd=directory, env=own | settings, stdout=output, stderr=output
-            )
+            node = subprocess.Popen(command, cwd=directory, env=variables, stdout=output, stderr=output)
         try:
-            yield _wait_for_url(node, log)
+            yield f"{'https' if settings.get('QUEEN_TLS_CERT_FILE') else 'http'}://{_wait_for_address(node, log)}"
         finally:
             node.kill()
             node.wait()
 
 
-def _wait_for_url(node: subprocess.Popen[bytes], log: Path) -> str:
+def _wait_for_address(node: subprocess.Popen[bytes], log: Path) -> str:
     end = time.monotonic() + _START_TIMEOUT
     while node.poll() is None and time.monotonic() < end:
         if found := re.search(r"serving.{1,4}address.{1,3}(127\.0\.0\.1:\d+)\D", log.read_text(errors="replace")):
-            return f"http://{found[1]}"
+            return found[1]
         time.sleep(0.01)
     raise RuntimeError(f"the broker did not start:\n{log.read_text(errors='replace')[-2000:]}")

@@ -1,0 +1,62 @@
+"""Lets one async test drive either client."""
+
+import asyncio
+import inspect
+import threading
+from concurrent.futures import Future
+
+from queen_client import AsyncClient, Client
+
+
+async def in_thread(function, *arguments, **options):
+    """Unlike `asyncio.to_thread`, it has no limit, and a call that hangs does not keep the tests from ending."""
+    result = Future()
+    result.set_running_or_notify_cancel()
+
+    def call():
+        try:
+            result.set_result(function(*arguments, **options))
+        except BaseException as error:
+            result.set_exception(error)
+
+    threading.Thread(target=call, daemon=True).start()
+    return await asyncio.wrap_future(result)
+
+
+class Threaded:
+    """Makes the methods of a blocking object awaitable."""
+
+    def __init__(self, inner):
+        self.inner = inner
+
+    def __getattr__(self, name):
+        found = getattr(self.inner, name)
+        if not inspect.ismethod(found):
+            return Threaded(found)
+        if name in ("stop", "transaction"):
+            return found
+        return lambda *arguments, **options: in_thread(found, *arguments, **options)
+
+
+class ThreadedClient(Threaded):
+    """A `Client` with the interface of `PlainHandlerClient`."""
+
+    def __init__(self, *arguments, **options):
+        super().__init__(Client(*arguments, **options))
+
+    async def submit(self, *arguments, **options):
+        return asyncio.wrap_future(await in_thread(self.inner.submit, *arguments, **options))
+
+    def worker(self, *arguments, **options):
+        return Threaded(self.inner.worker(*arguments, **options))
+
+
+class PlainHandlerClient(AsyncClient):
+    """An `AsyncClient` that also takes plain handlers, and calls them on the event loop."""
+
+    def worker(self, queue, group, handler, **options):
+        async def handle(job):
+            result = handler(job)
+            return await result if inspect.isawaitable(result) else result
+
+        return super().worker(queue, group, handle, **options)

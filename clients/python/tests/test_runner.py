@@ -1,0 +1,168 @@
+"""`python -m queen_client`."""
+
+import os
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+from conftest import dead_letters, exit_code, until
+
+pytestmark = pytest.mark.anyio
+
+HEAD = """
+    import asyncio, json, os, re, time
+    from queen_client import AsyncClient, Client
+    url, queue = os.environ["QUEEN_URL"], os.environ["QUEUE"]
+    options = {"lease": 600} | json.loads(os.environ.get("OPTIONS", "{}"))
+
+    def report(event, job):
+        print(event, job.data, os.getpid(), flush=True)
+
+    def is_waiting(job):
+        if job.data == "hog":
+            re.fullmatch("(a+)+b", "a" * 100)
+        return job.data == "hang" or (job.data == "wait" and not os.path.exists("go"))
+"""
+APPS = {
+    "sync": """
+        def handle(job):
+            report("start", job)
+            while is_waiting(job):
+                time.sleep(0.01)
+            job.incr("test", queue, ttl=600)
+            report("end", job)
+
+        worker = Client(url).worker(queue, "g", handle, **options)
+    """,
+    "async": """
+        async def handle(job):
+            report("start", job)
+            while is_waiting(job):
+                try:
+                    await asyncio.sleep(0.01)
+                except asyncio.CancelledError:
+                    continue
+            job.incr("test", queue, ttl=600)
+            report("end", job)
+
+        worker = AsyncClient(url).worker(queue, "g", handle, **options)
+    """,
+}
+NAMESPACES = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child"]
+
+
+def start(programs, kind, *arguments, **options):
+    programs.write("app.py", HEAD, APPS[kind])
+    return programs.start("-m", "queen_client", "app:worker", *arguments, **options)
+
+
+def pids(runner, event):
+    return [int(line.split()[2]) for line in runner.lines() if line.startswith(event)]
+
+
+def is_running(pid):
+    state = subprocess.run(["ps", "-o", "stat=", "-p", str(pid)], capture_output=True, text=True).stdout.strip()
+    return bool(state) and not state.startswith("Z")
+
+
+async def stop_gracefully(programs, runner, pid):
+    os.kill(pid, signal.SIGTERM)
+    await until(lambda: "stopping" in runner.errors())
+    assert not runner.has_ended()
+    programs.write("go")
+    assert await exit_code(runner) == 0
+
+
+async def test_sigterm_lets_the_jobs_of_every_process_finish(programs, admin, queue, kind):
+    for n in range(2):
+        await admin.push(queue, "wait", partition=f"p{n}")
+    runner = start(programs, kind, "--processes", "2")
+    await until(lambda: len(set(pids(runner, "start"))) == 2)
+    await stop_gracefully(programs, runner, runner.process.pid)
+    assert (await admin.kv.get("test", queue)).value == 2
+    assert "WARNING" not in runner.errors()
+
+
+async def test_sigterm_as_process_1(programs, admin, queue):
+    try:
+        subprocess.run([*NAMESPACES, "true"], check=True)
+    except (OSError, subprocess.CalledProcessError) as error:
+        pytest.skip(f"cannot create a PID namespace: {error}")
+    await admin.push(queue, "wait")
+    runner = start(programs, "sync", prefix=NAMESPACES)
+    await until(lambda: pids(runner, "start"))
+    supervisor = int(subprocess.check_output(["pgrep", "-P", str(runner.process.pid)]))
+    assert f"NSpid:\t{supervisor}\t1\n" in Path(f"/proc/{supervisor}/status").read_text()
+    await stop_gracefully(programs, runner, supervisor)
+    assert (await admin.kv.get("test", queue)).value == 1
+
+
+async def test_a_second_signal_kills_the_jobs(programs, admin, queue):
+    await admin.push(queue, "hang")
+    runner = start(programs, "sync")
+    await until(lambda: pids(runner, "start"))
+    runner.process.terminate()
+    await until(lambda: "stopping" in runner.errors())
+    runner.process.terminate()
+    assert await exit_code(runner) == 128 + signal.SIGTERM
+    assert not is_running(pids(runner, "start")[0])
+
+
+async def test_the_processes_stop_when_the_supervisor_is_killed(programs, admin, queue):
+    await admin.push(queue, "wait")
+    runner = start(programs, "sync")
+    await until(lambda: pids(runner, "start"))
+    runner.process.kill()
+    programs.write("go")
+    await until(lambda: not is_running(pids(runner, "start")[0]))
+    assert (await admin.kv.get("test", queue)).value == 1
+
+
+async def test_a_process_over_its_time_limit_is_replaced(programs, admin, queue, kind):
+    await admin.configure(queue, {"retryLimit": 0})
+    for data in ("hang", "next"):
+        await admin.push(queue, data)
+    runner = start(programs, kind, OPTIONS='{"time_limit": 0.3}')
+    await until(lambda: pids(runner, "end"))
+    hung, replacement = pids(runner, "start")
+    assert hung != replacement and not is_running(hung)
+    [letter] = await dead_letters(admin, queue, 1)
+    assert (letter.data, letter.error.split(":")[0]) == ("hang", "TimeLimitExceeded")
+
+
+async def test_a_process_whose_job_holds_the_interpreter_lock_is_replaced(programs, admin, queue):
+    await admin.push(queue, "hog", partition="a")
+    runner = start(programs, "sync", OPTIONS='{"time_limit": 0.3}')
+    await until(lambda: pids(runner, "start"))
+    await admin.push(queue, "next", partition="b")
+    await until(lambda: pids(runner, "end"))
+    assert not is_running(pids(runner, "start")[0])
+    assert "in is_waiting" in runner.errors()
+
+
+async def test_a_function_that_returns_workers_of_both_kinds(programs, admin, queue):
+    both = "def both(): return [first, worker]"
+    programs.write("app.py", HEAD, APPS["sync"], "first = worker", APPS["async"].replace('"g"', '"h"'), both)
+    await admin.push(queue, "job")
+    runner = programs.start("-m", "queen_client", "app:both")
+    await until(lambda: len(pids(runner, "end")) == 2)
+    runner.process.terminate()
+    assert await exit_code(runner) == 0
+    assert (await admin.kv.get("test", queue)).value == 2
+
+
+async def test_a_worker_that_the_broker_refuses_ends_the_runner(programs, kind):
+    runner = start(programs, kind, OPTIONS='{"where": "not a ( filter"}')
+    assert await exit_code(runner) == 1
+    assert "a worker has failed: Invalid" in runner.errors()
+
+
+@pytest.mark.parametrize(
+    ("target", "code", "message"),
+    [("app", 2, "invalid target"), ("missing:worker", 1, "No module named"), ("os:sep", 1, "expected a worker")],
+)
+async def test_a_wrong_target(programs, target, code, message):
+    runner = programs.start("-m", "queen_client", target)
+    assert await exit_code(runner) == code
+    assert message in runner.errors()
