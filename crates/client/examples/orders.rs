@@ -6,7 +6,8 @@ use queen_client::{Client, Error, Job, JobError, Push};
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let client = Client::from_env()?;
-    client.push(Push::new("orders", &17).partition("customer-42")).await?;
+    // Without `spread()` or a partition, the jobs of a queue run one at a time.
+    client.push(Push::new("orders", &17).spread()).await?;
     let charge = async |job: Job| {
         if job.attempt() == 1 {
             return Err(JobError::retry(std::time::Duration::from_millis(100)));

@@ -9,8 +9,11 @@ use serde_json::{Value, json};
 
 use crate::connection::Connection;
 use crate::error::Error;
-use crate::producer::{Producer, Pushed, Receipt};
+use crate::middleware::{Chain, Middleware};
+use crate::producer::Producer;
+use crate::producer::receipt::{Pushed, Receipt};
 use crate::push::Push;
+use crate::results::Results;
 use crate::token::Callback;
 use crate::transport::{Request, Transport};
 
@@ -25,6 +28,7 @@ pub struct ClientOptions {
     pub(crate) batch_size: usize,
     pub(crate) buffer_messages: u32,
     pub(crate) buffer_bytes: u32,
+    pub(crate) middleware: Chain,
 }
 
 impl Default for ClientOptions {
@@ -37,6 +41,7 @@ impl Default for ClientOptions {
             batch_size: 1000,
             buffer_messages: 10_000,
             buffer_bytes: 16 << 20,
+            middleware: Chain::default(),
         }
     }
 }
@@ -80,6 +85,11 @@ impl ClientOptions {
         Self { buffer_messages: messages, buffer_bytes: bytes, ..self }
     }
 
+    /// Adds code around every push and handler. Middleware that was added earlier surrounds it.
+    pub fn middleware(self, middleware: impl Middleware) -> Self {
+        Self { middleware: self.middleware.with(Arc::new(middleware)), ..self }
+    }
+
     /// The limit for concurrent push requests, and for a worker's ack requests.
     pub(crate) fn requests_max(&self) -> usize {
         if self.batch_size == 1 { usize::MAX } else { 2 }
@@ -91,6 +101,7 @@ impl ClientOptions {
 pub struct Client {
     pub(crate) connection: Arc<Connection>,
     producer: Arc<Producer>,
+    pub(crate) results: Arc<Results>,
 }
 
 impl Client {
@@ -110,20 +121,26 @@ impl Client {
         }
         let urls = urls.into_iter().map(Into::into).collect();
         let connection = Arc::new(Connection::new(urls, options, Box::new(transport))?);
-        Ok(Self { producer: Arc::new(Producer::new(Arc::clone(&connection))), connection })
+        let producer = Arc::new(Producer::new(Arc::clone(&connection)));
+        Ok(Self { producer, results: Arc::new(Results::new(Arc::clone(&connection))), connection })
     }
 
     /// Stores a message, and returns when it is durable. Concurrent calls share requests.
     ///
-    /// Dropping the future does not withdraw a message that has entered the buffer.
+    /// Dropping the future withdraws the message, unless the broker may already have received it.
     pub async fn push(&self, message: Push) -> Result<Pushed, Error> {
-        self.enqueue(message).await?.await
+        let middleware = &self.connection.options.middleware;
+        if middleware.is_empty() {
+            return self.producer.push(message).await;
+        }
+        let message = middleware.prepare(message)?;
+        middleware.push(&message, Box::pin(self.producer.push(message.clone()))).await
     }
 
-    /// The first half of [`Client::push`]: waits only for room in the buffer. The receipt resolves when the message is
-    /// durable.
+    /// Waits only for room in the buffer. The message is then sent, whether or not the receipt is kept. The receipt
+    /// resolves when it is durable.
     pub async fn enqueue(&self, message: Push) -> Result<Receipt, Error> {
-        self.producer.enqueue(message).await
+        self.producer.enqueue(self.connection.options.middleware.prepare(message)?).await
     }
 
     /// Waits for the buffered pushes. Later pushes fail, also on clones.

@@ -1,11 +1,13 @@
 //! Chooses the URL of each attempt, and repeats requests after transient failures.
 
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
+use crate::background::Background;
 use crate::client::ClientOptions;
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
@@ -28,6 +30,7 @@ pub(crate) struct Connection {
     route: Mutex<Route>,
     /// Set once a node has shown that it knows idempotency keys.
     pub(crate) has_idempotency: tokio::sync::OnceCell<()>,
+    pub(crate) background: Background,
 }
 
 struct Route {
@@ -70,8 +73,8 @@ impl Connection {
             url.truncate(url.trim_end_matches('/').len());
         }
         let route = Mutex::new(Route { current: 0, open_at: vec![Moment::PAST; urls.len()] });
-        let (tokens, has_idempotency) = Default::default();
-        Ok(Self { options, urls, transport, tokens, route, has_idempotency })
+        let (tokens, has_idempotency, background) = Default::default();
+        Ok(Self { options, urls, transport, tokens, route, has_idempotency, background })
     }
 
     /// The deadline of a call that begins now.
@@ -104,14 +107,35 @@ impl Connection {
         request: &Request,
         is_expected: impl Fn(&T) -> bool,
     ) -> Result<T, Error> {
-        let mut backoff = Backoff::default();
+        self.call_while(deadline, request, is_expected, || true).await
+    }
+
+    /// As [`Connection::call_until`]. While no attempt may have taken effect, it also ends with a transient error if the
+    /// request is no longer wanted.
+    pub(crate) async fn call_while<T: DeserializeOwned>(
+        &self,
+        deadline: Moment,
+        request: &Request,
+        is_expected: impl Fn(&T) -> bool,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<T, Error> {
+        let (mut backoff, mut failed_urls) = (Backoff::default(), BTreeSet::new());
         let mut last = not_sent();
         while timeout(deadline.remaining(), self.ready()).await.is_ok() && !deadline.has_passed() {
-            let limit = self.options.timeout.min(deadline.remaining().max(LAST_ATTEMPT));
-            let error = match self.attempt(request, limit, &is_expected).await {
+            let limit = self.attempt_limit(deadline, &failed_urls);
+            let (mut chosen, mut is_withdrawn) = (None, false);
+            let choose = || {
+                is_withdrawn = !last.may_have_taken_effect && !is_wanted();
+                chosen = (!is_withdrawn).then(|| lock(&self.route).current);
+                chosen
+            };
+            let read = |body: Vec<u8>| parse(&body, &is_expected);
+            let error = match self.exchange(choose, (request, limit), read).await {
                 Ok(response) => return Ok(response),
+                Err(_) if is_withdrawn => break,
                 Err(error) => error,
             };
+            failed_urls.extend(chosen);
             let may_have_taken_effect = error.may_have_taken_effect || last.may_have_taken_effect;
             last = Error { may_have_taken_effect, ..error };
             if !last.is_transient() || (may_have_taken_effect && !request.is_repeatable) {
@@ -123,6 +147,14 @@ impl Connection {
         Err(last)
     }
 
+    /// Leaves an equal share of the remaining time to each URL that the call has yet to try, in case this one hangs.
+    fn attempt_limit(&self, deadline: Moment, tried: &BTreeSet<usize>) -> Duration {
+        let is_again = tried.contains(&lock(&self.route).current);
+        let shares = self.urls.len() - tried.len() + usize::from(is_again);
+        let share = deadline.remaining().max(LAST_ATTEMPT) / shares.try_into().unwrap_or(u32::MAX);
+        self.options.timeout.min(share)
+    }
+
     /// Sends a request to the current URL: once, or again with a new token. An empty body is read as `null`.
     pub(crate) async fn attempt<T: DeserializeOwned>(
         &self,
@@ -130,7 +162,7 @@ impl Connection {
         timeout: Duration,
         is_expected: impl Fn(&T) -> bool,
     ) -> Result<T, Error> {
-        let current = || lock(&self.route).current;
+        let current = || Some(lock(&self.route).current);
         self.exchange(current, (request, timeout), |body| parse(&body, &is_expected)).await
     }
 
@@ -143,7 +175,7 @@ impl Connection {
         let (first, count) = (lock(&self.route).current, self.urls.len());
         let mut failed: Option<Error> = None;
         for index in (first..count).chain(0..first) {
-            let error = match self.exchange(|| index, (request, timeout), Ok).await {
+            let error = match self.exchange(|| Some(index), (request, timeout), Ok).await {
                 Ok(body) => {
                     lock(&self.route).current = index;
                     return Ok(body);
@@ -164,10 +196,10 @@ impl Connection {
         Err(failed.unwrap_or_else(not_sent))
     }
 
-    /// `choose` gives the index of the URL, once the token is there.
+    /// `choose` gives the index of the URL, once the token is there, or `None` to send nothing.
     async fn exchange<T>(
         &self,
-        choose: impl Fn() -> usize,
+        mut choose: impl FnMut() -> Option<usize>,
         (request, timeout): (&Request, Duration),
         read: impl Fn(Vec<u8>) -> Result<T, Error>,
     ) -> Result<T, Error> {
@@ -177,7 +209,7 @@ impl Connection {
                 Some(callback) => Some(self.tokens.get(callback, timeout).await?),
                 None => None,
             };
-            let index = choose();
+            let index = choose().ok_or_else(not_sent)?;
             let url = self.urls.get(index).map_or("", String::as_str);
             let text = token.as_ref().map(|token| &*token.text);
             let body = self.transport.send(Attempt { url, token: text, request, timeout }).await;

@@ -20,6 +20,10 @@ pub enum ErrorKind {
     Unavailable,
     /// A worker cannot continue, for a reason that is not a response of the broker.
     Other,
+    /// The job whose result was awaited has become a dead letter. The message is its last error.
+    JobFailed,
+    /// No result of the job was found within the caller's limit.
+    NoResult,
 }
 
 /// A failed call.
@@ -43,6 +47,8 @@ pub struct Error {
     pub retry_after: Option<Duration>,
     /// The cause without the URL, if the transport reports it separately.
     pub cause: Option<Box<str>>,
+    /// The ID of a push's message, also a generated one. A repetition with this ID is stored at most once.
+    pub transaction_id: Option<Box<str>>,
 }
 
 impl Error {
@@ -57,6 +63,7 @@ impl Error {
             may_have_taken_effect: false,
             retry_after: None,
             cause: None,
+            transaction_id: None,
         }
     }
 
@@ -95,6 +102,10 @@ impl Error {
     /// A refusal inside a successful response.
     pub(crate) fn refusal(kind: ErrorKind, code: Option<String>, message: Option<String>) -> Self {
         Self { code, is_from_broker: true, ..Self::new(kind, message.unwrap_or_default()) }
+    }
+
+    pub(crate) fn of_push(self, transaction_id: &str) -> Self {
+        Self { transaction_id: Some(transaction_id.into()), ..self }
     }
 
     /// Combines this failure with one at another URL. A response says more than the lack of one.

@@ -12,8 +12,8 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::client::{Client, ClientOptions};
 use crate::error::{Error, describe};
-use crate::lock;
 use crate::transport::{Attempt, BoxFuture, Request, Transport, parse_retry_after};
+use crate::{background, lock};
 
 const DEFAULT_URL: &str = "http://127.0.0.1:6632";
 const NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
@@ -66,6 +66,9 @@ impl Client {
 #[derive(Debug)]
 pub struct HttpTransport {
     http: reqwest::Client,
+    /// The connections of workers. A connection is driven by the runtime that opened it, so they must not get one of the
+    /// application's.
+    background_http: reqwest::Client,
     /// The latest warnings that were logged.
     warnings: Mutex<VecDeque<String>>,
 }
@@ -81,20 +84,18 @@ impl HttpTransport {
 
     /// A transport with the caller's TLS settings, such as a client certificate.
     pub fn with_tls(tls: ClientConfig) -> Result<Self, Error> {
-        let http = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls)
-            .redirect(Policy::none())
-            .no_proxy()
-            .user_agent(concat!("queen-client-rust/", env!("CARGO_PKG_VERSION")))
-            .build()
-            .map_err(|error| Error::invalid(format!("cannot set up HTTP: {}", describe(&error))))?;
-        Ok(Self { http, warnings: Mutex::default() })
+        Ok(Self {
+            http: pool(tls.clone())?,
+            background_http: pool(tls)?,
+            warnings: Mutex::default(),
+        })
     }
 
     async fn exchange(&self, attempt: Attempt<'_>) -> Result<Vec<u8>, Error> {
         let Attempt { url, token, request, timeout } = attempt;
         let method = request.method.parse().map_err(|_| Error::invalid("invalid HTTP method"))?;
-        let mut builder = self.http.request(method, address(url, request)?).timeout(timeout);
+        let http = if background::is_current() { &self.background_http } else { &self.http };
+        let mut builder = http.request(method, address(url, request)?).timeout(timeout);
         for (name, value) in &request.headers {
             builder = builder.header(*name, value);
         }
@@ -134,6 +135,16 @@ impl Transport for HttpTransport {
     fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
         Box::pin(self.exchange(attempt))
     }
+}
+
+fn pool(tls: ClientConfig) -> Result<reqwest::Client, Error> {
+    reqwest::Client::builder()
+        .tls_backend_preconfigured(tls)
+        .redirect(Policy::none())
+        .no_proxy()
+        .user_agent(concat!("queen-client-rust/", env!("CARGO_PKG_VERSION")))
+        .build()
+        .map_err(|error| Error::invalid(format!("cannot set up HTTP: {}", describe(&error))))
 }
 
 fn address(url: &str, request: &Request) -> Result<String, Error> {

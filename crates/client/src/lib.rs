@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Client        pushes in batches; keys, locks, timers, transactions and dead letters
-//!   Worker        pops, renews leases, runs a handler for each Job, and acknowledges
+//!   Worker        pops, renews leases and acknowledges on a thread of the library, and runs a handler for each Job
 //!     Connection  failover, backoff and tokens
 //!       Transport   one HTTP exchange: reqwest, or the caller's own
 //! ```
@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::missing_errors_doc, reason = "`ErrorKind` describes the errors of all calls")]
 
+mod background;
 mod client;
 mod clock;
 mod connection;
@@ -20,9 +21,12 @@ mod error;
 mod http;
 mod kv;
 mod locks;
+mod middleware;
 mod platform;
 mod producer;
 mod push;
+mod results;
+pub mod testing;
 mod timers;
 mod token;
 #[cfg(feature = "opentelemetry")]
@@ -41,7 +45,8 @@ pub use error::{Error, ErrorKind};
 pub use http::HttpTransport;
 pub use kv::{Entry, Expiry, Kv, Written};
 pub use locks::{Lock, Locks};
-pub use producer::{Pushed, Receipt};
+pub use middleware::Middleware;
+pub use producer::receipt::{Pushed, Receipt};
 pub use push::Push;
 pub use timers::{Timers, When};
 #[cfg(feature = "reqwest")]

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::error::Error;
 
 const DEFAULT_PARTITION: &str = "Default";
+const SPREAD_PARTITIONS: u32 = 1024;
 /// Room for the field names and a generated ID.
 const OTHER_BYTES: usize = 112;
 
@@ -18,12 +19,16 @@ pub struct Push {
     pub(crate) queue: String,
     pub(crate) partition: String,
     pub(crate) transaction_id: Option<String>,
-    headers: BTreeMap<String, String>,
-    payload: Result<Box<RawValue>, Error>,
+    pub(crate) headers: BTreeMap<String, String>,
+    pub(crate) payload: Result<Box<RawValue>, Error>,
+    /// The partition has yet to be derived from an ID.
+    is_spread: bool,
 }
 
 impl Push {
-    /// A message for the partition `Default`. If `data` cannot be written as JSON, the call that gets it fails.
+    /// A message for the partition `Default`, whose jobs run one at a time: see [`Push::partition`] and [`Push::spread`].
+    ///
+    /// If `data` cannot be written as JSON, the call that gets it fails.
     pub fn new(queue: impl Into<String>, data: &(impl Serialize + ?Sized)) -> Self {
         #[cfg(feature = "opentelemetry")]
         let headers = crate::trace::current_headers();
@@ -35,12 +40,19 @@ impl Push {
             transaction_id: None,
             headers,
             payload: to_raw_value(data).map_err(|error| not_json(&error)),
+            is_spread: false,
         }
     }
 
     /// The partition. Its messages are delivered in order, to one handler at a time.
     pub fn partition(self, partition: impl Into<String>) -> Self {
         Self { partition: partition.into(), ..self }
+    }
+
+    /// Chooses one of 1,024 partitions by the transaction ID, for a job that needs no order. It excludes
+    /// [`Push::partition`].
+    pub fn spread(self) -> Self {
+        Self { is_spread: true, ..self }
     }
 
     /// The ID by which the broker detects a duplicate. By default the client generates one.
@@ -52,6 +64,42 @@ impl Push {
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.headers.insert(name.into(), value.into());
         self
+    }
+
+    /// Replaces the payload.
+    pub fn payload(self, data: &(impl Serialize + ?Sized)) -> Self {
+        Self { payload: to_raw_value(data).map_err(|error| not_json(&error)), ..self }
+    }
+
+    /// The name of the queue.
+    pub fn queue_name(&self) -> &str {
+        &self.queue
+    }
+
+    /// The name of the partition. With [`Push::spread`], it is `Default` until the message is encoded.
+    pub fn partition_name(&self) -> &str {
+        &self.partition
+    }
+
+    /// The headers by name.
+    pub fn headers(&self) -> &BTreeMap<String, String> {
+        &self.headers
+    }
+
+    /// Parses the payload.
+    pub fn data<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Error> {
+        parse_payload(self.payload.as_deref().map_err(Clone::clone)?)
+    }
+
+    /// Chooses the partition of a spread message by this ID.
+    pub(crate) fn placed(self, id: &str) -> Result<Self, Error> {
+        if !self.is_spread {
+            return Ok(self);
+        }
+        if self.partition != DEFAULT_PARTITION {
+            return Err(Error::invalid("give either a partition or spread"));
+        }
+        Ok(Self { partition: spread_partition(id), is_spread: false, ..self })
     }
 
     /// The item of a push or a transaction.
@@ -76,7 +124,7 @@ impl Push {
             #[serde(flatten)]
             other: &'a T,
         }
-        let Self { queue, partition, transaction_id, headers, payload } = self;
+        let Self { queue, partition, transaction_id, headers, payload, .. } = self;
         // The broker would replace an empty ID, and a repetition would be stored again.
         if queue.is_empty() || partition.is_empty() || transaction_id.as_deref() == Some("") {
             return Err(Error::invalid(
@@ -91,6 +139,18 @@ impl Push {
             .map_err(|error| not_json(&error))?;
         String::from_utf8(json).map_err(|error| Error::invalid(error.to_string()))
     }
+}
+
+/// FNV-1a, as in the other libraries, so that every push of an ID reaches the partition that deduplicates it.
+fn spread_partition(id: &str) -> String {
+    let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    let hash = id.bytes().fold(0x811C_9DC5, step);
+    format!("spread-{}", (hash ^ (hash >> 16)) % SPREAD_PARTITIONS)
+}
+
+pub(crate) fn parse_payload<'a, T: Deserialize<'a>>(payload: &'a RawValue) -> Result<T, Error> {
+    serde_json::from_str(payload.get())
+        .map_err(|error| Error::invalid(format!("invalid payload: {error}")))
 }
 
 pub(crate) fn not_json(error: &serde_json::Error) -> Error {

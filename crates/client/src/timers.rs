@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde_json::json;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::push::Push;
-use crate::transaction::Transaction;
+use crate::transaction::{Transaction, set};
+use crate::{clock, new_id};
 
 /// When a timer fires, by the broker's clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +37,21 @@ impl Client {
     pub fn timers(&self) -> Timers<'_> {
         Timers(self)
     }
+
+    /// Pushes a message after a delay or at a time. Returns the key of its timer, for [`Timers::cancel`].
+    pub async fn push_later(&self, when: &When, message: Push) -> Result<String, Error> {
+        self.schedule_once(when, (new_id(), message)).await
+    }
+
+    /// As [`Client::push_later`], and replaces a pending message with the same queue, partition and name.
+    pub async fn debounce(&self, name: &str, when: &When, message: Push) -> Result<String, Error> {
+        self.schedule_once(when, debounced(name, message)?).await
+    }
+
+    async fn schedule_once(&self, when: &When, timer: (String, Push)) -> Result<String, Error> {
+        let key = timer.0.clone();
+        self.commit(Transaction::new().schedule_once(when, Ok(timer))).await.map(|()| key)
+    }
 }
 
 impl Timers<'_> {
@@ -52,4 +69,29 @@ impl Timers<'_> {
         let Cancelled { ok } = self.0.commit_one(Transaction::new().cancel(queue, key)).await?;
         Ok(ok)
     }
+}
+
+/// The key and the message of a debounced push. A spread message is placed by its name, so that its key stays the same.
+pub(crate) fn debounced(name: &str, message: Push) -> Result<(String, Push), Error> {
+    if name.is_empty() {
+        return Err(Error::invalid("the name of a debounced push must not be empty"));
+    }
+    let message = message.placed(name)?;
+    Ok((format!("debounce:{}", json!([message.partition, name])), message))
+}
+
+/// The operation that sets a timer. `id` is used if the message has none.
+pub(crate) fn encode(key: &str, when: &When, message: Push, id: String) -> Result<String, Error> {
+    let id = message.transaction_id.clone().unwrap_or(id);
+    let message = message.placed(&id)?;
+    let mut fields = match when {
+        When::After(delay) => json!({"delayMs": clock::millis(*delay)}),
+        When::At(time) => json!({"deliverAt": time}),
+        When::Cron { cron, timezone } => json!({"cron": cron, "timezone": timezone}),
+    };
+    set(&mut fields, "op", "schedule");
+    set(&mut fields, "timerKey", key);
+    set(&mut fields, "txn", id);
+    set(&mut fields, "payloadEncoding", "json");
+    message.encode(&fields)
 }

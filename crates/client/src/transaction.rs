@@ -5,11 +5,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::client::Client;
+use crate::connection::Connection;
 use crate::error::{Error, ErrorKind};
 use crate::kv::Expiry;
 use crate::locks::Lock;
+use crate::middleware::Chain;
 use crate::push::{Push, not_json};
-use crate::timers::When;
+use crate::timers::{self, When};
 use crate::transport::Request;
 use crate::{clock, new_id};
 
@@ -20,11 +22,21 @@ const IDEMPOTENCY_VERSION: u64 = 8;
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct Transaction {
-    /// The elements of the request's three lists, as JSON.
-    operations: Vec<String>,
+    /// Each with the ID that it gets if it has none. Messages are encoded last, because middleware can change them.
+    pushes: Vec<(Push, String)>,
+    /// The operations on keys, as JSON.
     kv: Vec<String>,
-    timers: Vec<String>,
+    timers: Vec<Timer>,
     error: Option<Error>,
+}
+
+#[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "most timers are scheduled")]
+enum Timer {
+    /// `id` is used if the message has none.
+    Schedule { key: String, when: When, message: Push, id: String },
+    /// The operation as JSON.
+    Cancel(String),
 }
 
 #[derive(Deserialize)]
@@ -54,13 +66,19 @@ impl Transaction {
     }
 
     /// Pushes a message. If its partition already has its transaction ID, the commit fails with the code `duplicate`.
-    #[expect(clippy::needless_pass_by_value, reason = "as in `Client::push`")]
     pub fn push(mut self, message: Push) -> Self {
-        let item = message.to_item(&message.transaction_id.clone().unwrap_or_else(new_id));
-        if let Some(item) = self.check(item) {
-            self.operations.push(format!(r#"{{"type":"push","items":[{item}]}}"#));
-        }
+        self.pushes.push((message, new_id()));
         self
+    }
+
+    /// Pushes a message after a delay or at a time.
+    pub fn push_later(self, when: &When, message: Push) -> Self {
+        self.schedule_once(when, Ok((new_id(), message)))
+    }
+
+    /// Pushes a message after a delay or at a time. It replaces a pending one with the same queue, partition and name.
+    pub fn debounce(self, name: &str, when: &When, message: Push) -> Self {
+        self.schedule_once(when, timers::debounced(name, message))
     }
 
     /// Sets a key.
@@ -93,29 +111,54 @@ impl Transaction {
     }
 
     /// Sets a timer that pushes the message. It replaces the queue's timer with the same key.
-    #[expect(clippy::needless_pass_by_value, reason = "as in `Client::push`")]
     pub fn schedule(mut self, key: &str, when: &When, message: Push) -> Self {
-        let id = message.transaction_id.clone();
-        let mut fields = match when {
-            When::After(delay) => {
-                json!({"delayMs": clock::millis(*delay), "txn": id.unwrap_or_else(new_id)})
-            }
-            When::At(time) => json!({"deliverAt": time, "txn": id.unwrap_or_else(new_id)}),
-            When::Cron { cron, timezone } => {
-                json!({"cron": cron, "timezone": timezone, "txn": id.as_deref().unwrap_or(key)})
-            }
-        };
-        set(&mut fields, "op", "schedule");
-        set(&mut fields, "timerKey", key);
-        set(&mut fields, "payloadEncoding", "json");
-        let timer = self.check(message.encode(&fields));
-        self.timers.extend(timer);
+        // A recurring timer derives its IDs from its key, so that scheduling it again changes nothing.
+        let id = if matches!(when, When::Cron { .. }) { key.to_owned() } else { new_id() };
+        self.timers.push(Timer::Schedule { key: key.to_owned(), when: when.clone(), message, id });
         self
     }
 
     /// Cancels a timer, if it is pending.
     pub fn cancel(mut self, queue: &str, key: &str) -> Self {
-        self.timers.push(json!({"op": "cancel", "queue": queue, "timerKey": key}).to_string());
+        let operation = json!({"op": "cancel", "queue": queue, "timerKey": key});
+        self.timers.push(Timer::Cancel(operation.to_string()));
+        self
+    }
+
+    /// Sets the timer of a delayed or debounced push, given its key and message.
+    pub(crate) fn schedule_once(
+        mut self,
+        when: &When,
+        timer: Result<(String, Push), Error>,
+    ) -> Self {
+        let timer = match when {
+            When::Cron { .. } => Err(Error::invalid("a delayed push cannot recur: use `schedule`")),
+            _ => timer,
+        };
+        match self.check(timer) {
+            Some((key, message)) => self.schedule(&key, when, message),
+            None => self,
+        }
+    }
+
+    /// Passes every message through the middleware.
+    pub(crate) fn prepared(mut self, middleware: &Chain) -> Self {
+        if middleware.is_empty() {
+            return self;
+        }
+        for (message, id) in std::mem::take(&mut self.pushes) {
+            let message = self.check(middleware.prepare(message));
+            self.pushes.extend(message.map(|message| (message, id)));
+        }
+        for timer in std::mem::take(&mut self.timers) {
+            let timer = self.check(match timer {
+                Timer::Schedule { key, when, message, id } => middleware
+                    .prepare(message)
+                    .map(|message| Timer::Schedule { key, when, message, id }),
+                cancel @ Timer::Cancel(_) => Ok(cancel),
+            });
+            self.timers.extend(timer);
+        }
         self
     }
 
@@ -136,31 +179,51 @@ impl Transaction {
     }
 
     pub(crate) fn append(&mut self, other: Self) {
-        self.operations.extend(other.operations);
+        self.pushes.extend(other.pushes);
         self.kv.extend(other.kv);
         self.timers.extend(other.timers);
         self.error = self.error.take().or(other.error);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.operations.len() + self.kv.len() + self.timers.len() == 0 && self.error.is_none()
+        self.pushes.len() + self.kv.len() + self.timers.len() == 0 && self.error.is_none()
     }
 
     /// The request that commits it with an ack. That succeeds only once, so it needs no key, whose outcome the broker would
     /// have to keep.
-    pub(crate) fn with_ack(mut self, mut ack: Value, group: &str) -> Result<Request, Error> {
+    pub(crate) fn with_ack(self, mut ack: Value, group: &str) -> Result<Request, Error> {
         set(&mut ack, "type", "ack");
         set(&mut ack, "consumerGroup", group);
-        self.operations.insert(0, ack.to_string());
-        self.into_request(None)
+        self.into_request(Some(&ack), None)
     }
 
-    /// Every repetition sends these bytes, so the broker commits them once.
-    fn into_request(self, key: Option<String>) -> Result<Request, Error> {
+    /// The elements of the request's lists `operations`, `kv` and `timers`, as JSON.
+    pub(crate) fn encode(self) -> Result<[Vec<String>; 3], Error> {
         if let Some(error) = self.error {
             return Err(error);
         }
-        let lists = [("operations", self.operations), ("kv", self.kv), ("timers", self.timers)];
+        let pushes = self.pushes.into_iter().map(|(message, id)| {
+            let id = message.transaction_id.clone().unwrap_or(id);
+            let item = message.placed(&id)?.to_item(&id)?;
+            Ok(format!(r#"{{"type":"push","items":[{item}]}}"#))
+        });
+        let timers = self.timers.into_iter().map(|timer| match timer {
+            Timer::Schedule { key, when, message, id } => timers::encode(&key, &when, message, id),
+            Timer::Cancel(operation) => Ok(operation),
+        });
+        let pushes = pushes.collect::<Result<_, Error>>()?;
+        Ok([pushes, self.kv, timers.collect::<Result<_, _>>()?])
+    }
+
+    pub(crate) fn messages(&self) -> Vec<Push> {
+        self.pushes.iter().map(|(message, _)| message.clone()).collect()
+    }
+
+    /// Every repetition sends these bytes, so the broker commits them once.
+    fn into_request(self, ack: Option<&Value>, key: Option<String>) -> Result<Request, Error> {
+        let [pushes, kv, timers] = self.encode()?;
+        let operations = ack.map(Value::to_string).into_iter().chain(pushes).collect();
+        let lists = [("operations", operations), ("kv", kv), ("timers", timers)];
         let lists = lists.into_iter().filter(|(_, list)| !list.is_empty());
         let lists = lists.map(|(name, list)| format!(r#""{name}":[{}]"#, list.join(",")));
         let key = key.map(|key| format!(r#""idempotencyKey":"{key}""#));
@@ -185,7 +248,8 @@ impl Client {
         if transaction.is_empty() {
             return Ok(());
         }
-        self.commit_keyed::<Value>(transaction).await.map(drop)
+        let transaction = transaction.prepared(&self.connection.options.middleware);
+        self.connection.commit::<Value>(transaction).await.map(drop)
     }
 
     /// Commits a transaction of one operation, and returns that operation's result.
@@ -193,23 +257,26 @@ impl Client {
         &self,
         transaction: Transaction,
     ) -> Result<T, Error> {
-        let result = self.commit_keyed(transaction).await?.pop();
+        let result = self.connection.commit(transaction).await?.pop();
         result.ok_or_else(|| Error::no_response("the transaction's response has no result"))
     }
+}
 
-    async fn commit_keyed<T: DeserializeOwned>(
+impl Connection {
+    /// Commits a transaction with an idempotency key, and returns the results of its operations.
+    pub(crate) async fn commit<T: DeserializeOwned>(
         &self,
         transaction: Transaction,
     ) -> Result<Vec<T>, Error> {
-        let request = transaction.into_request(Some(new_id()))?;
-        self.connection.has_idempotency.get_or_try_init(|| self.require_idempotency()).await?;
-        self.connection.call::<Response<T>>(&request).await?.into_results()
+        let request = transaction.into_request(None, Some(new_id()))?;
+        self.has_idempotency.get_or_try_init(|| self.require_idempotency()).await?;
+        self.call::<Response<T>>(&request).await?.into_results()
     }
 
     /// Refuses a broker that would ignore an idempotency key, and so commit a repeated transaction twice.
     async fn require_idempotency(&self) -> Result<(), Error> {
         let request = Request { path: vec!["health".to_owned()], ..Request::get(&[]) };
-        let health = self.connection.call::<Value>(&request).await;
+        let health = self.call::<Value>(&request).await;
         let health = health.map_err(|error| Error { may_have_taken_effect: false, ..error })?;
         if health.pointer("/raft/kinds").and_then(Value::as_u64) >= Some(IDEMPOTENCY_VERSION) {
             return Ok(());

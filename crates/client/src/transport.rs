@@ -17,6 +17,9 @@ const HOST_BYTES_MAX: usize = 112;
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Sends requests to a broker.
+///
+/// A worker calls it on a runtime of the library. A connection that the application's runtime drives would delay the
+/// worker's renewals while that runtime is blocked, so keep separate connections for each runtime.
 pub trait Transport: Send + Sync + 'static {
     /// Sends a request once, and returns the body of a 2xx response. It follows no redirect, and logs the response's
     /// warnings.

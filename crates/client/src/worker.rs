@@ -6,15 +6,22 @@
 //!   lane     a task for each leased partition: holds a slot, and runs its messages in order
 //!   settle   sends the lanes' acks in batches, which also pop for the slots that they free
 //! ```
+//!
+//! These tasks run on the library's own runtime. Only `invoke` starts tasks on the application's, one for each handler.
 
+mod commit;
 pub(crate) mod control;
 mod drain;
 pub(crate) mod event;
+mod gate;
 pub(crate) mod handler;
+mod invoke;
 pub(crate) mod job;
 mod lane;
-mod lease;
+pub(crate) mod lease;
 mod poll;
+mod refusals;
+mod serve;
 mod settle;
 
 use std::pin::pin;
@@ -23,6 +30,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
 use crate::client::Client;
@@ -61,6 +69,8 @@ struct Options {
     concurrency: u16,
     prefetch: u16,
     lease: Duration,
+    time_limit: Option<Duration>,
+    result_ttl: Option<Duration>,
     drain: bool,
     strict_stop: bool,
     consumer_name: String,
@@ -96,6 +106,8 @@ impl Client {
                 concurrency: 1,
                 prefetch: 1,
                 lease: Duration::from_secs(30),
+                time_limit: None,
+                result_ttl: None,
                 drain: false,
                 strict_stop: false,
                 consumer_name: transport::consumer_name(),
@@ -124,6 +136,20 @@ impl Worker {
     /// The length of a lease, rounded up to seconds. It is renewed while its jobs run. The default is 30 seconds.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.options.lease = Duration::from_secs(clock::seconds(lease)).min(LEASE_MAX);
+        self
+    }
+
+    /// Cancels a handler after this time. It then has the same time again, but at most 5 seconds, before its future is
+    /// dropped. Unless it succeeds by then, its message fails. By default there is no limit.
+    pub fn time_limit(mut self, limit: Duration) -> Self {
+        self.options.time_limit = Some(limit);
+        self
+    }
+
+    /// Stores the result of each job for this time, for [`Client::result`]: the value of
+    /// [`Job::set_result`](job::Job::set_result), or the error of a dead letter.
+    pub fn result_ttl(mut self, ttl: Duration) -> Self {
+        self.options.result_ttl = Some(ttl);
         self
     }
 
@@ -164,7 +190,8 @@ impl Worker {
         self
     }
 
-    /// Calls `on_event` instead of logging with `tracing`. It must not block.
+    /// Calls `on_event` instead of logging with `tracing`. It runs on the thread that renews leases, so it must not
+    /// block.
     pub fn on_event(self, on_event: impl Fn(&Event<'_>) + Send + Sync + 'static) -> Self {
         Self { on_event: Box::new(on_event), ..self }
     }
@@ -182,12 +209,16 @@ impl Worker {
         if options.concurrency == 0 || options.prefetch == 0 || options.lease.is_zero() {
             return Err(Error::invalid("concurrency, prefetch and lease must be above 0"));
         }
+        if [options.time_limit, options.result_ttl].contains(&Some(Duration::ZERO)) {
+            return Err(Error::invalid("time_limit and result_ttl must be above 0"));
+        }
         if options.queue.is_empty() || options.group.is_empty() {
             return Err(Error::invalid("the queue and the group must not be empty"));
         }
+        let background = self.connection.background.handle()?;
         let _stop = StopOnDrop(self.control());
         let worker = Arc::new(Running::new(self));
-        if let Err(error) = tokio::spawn(poll::run(Arc::clone(&worker))).await {
+        if let Err(error) = background.spawn(poll::run(Arc::clone(&worker))).await {
             worker.fail(Error::new(ErrorKind::Other, error.to_string()));
         }
         wait_for(&worker.leases, |&count| count == 0).await;
@@ -221,7 +252,11 @@ struct Running {
     handler: Box<dyn Handler>,
     control: Control,
     on_event: OnEvent,
+    /// The runtime of the handlers.
+    application: Handle,
     outages: Outages,
+    gate: gate::Gate,
+    refusals: Mutex<refusals::Refusals>,
     /// One permit for each unit of concurrency.
     slots: Arc<Semaphore>,
     /// The number of leases that have a task.
@@ -248,7 +283,10 @@ impl Running {
             handler,
             control,
             on_event,
+            application: Handle::current(),
             outages: Outages::default(),
+            gate: gate::Gate::default(),
+            refusals: Mutex::default(),
             leases: watch::Sender::new(0),
             partitions: lane::Partitions::default(),
             acks: Mutex::default(),

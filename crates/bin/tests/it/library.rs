@@ -1,6 +1,10 @@
 //! The Rust client library against a real node. The scenarios of `xtask` cover failover.
 
+mod jobs;
 mod manual;
+mod process;
+mod pushes;
+mod workers;
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
@@ -12,10 +16,33 @@ use queen_client::{
     Attempt, BoxFuture, Client, ClientOptions, Error, ErrorKind, Expiry, HttpTransport, Job,
     JobError, Push, Transport,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::{Barrier, mpsc};
 
 use crate::program::Program;
+
+/// The limit for something that must happen.
+const PATIENCE: Duration = Duration::from_mins(1);
+
+async fn soon<T>(event: impl Future<Output = T>) -> T {
+    tokio::time::timeout(PATIENCE, event).await.unwrap()
+}
+
+fn http() -> HttpTransport {
+    HttpTransport::with_roots(RootCertStore::empty()).unwrap()
+}
+
+/// Pops everything in a queue for a new group.
+fn stored(node: &Program, queue: &str) -> Vec<Value> {
+    let query = "consumerGroup=reader&subscriptionMode=all&partitions=64&batch=1000";
+    let body = node.ask("GET", &format!("/api/v1/pop/queue/{queue}?{query}"), "");
+    let popped: Value = serde_json::from_str(&body).unwrap_or_default();
+    popped["messages"].as_array().cloned().unwrap_or_default()
+}
+
+fn payloads(node: &Program, queue: &str) -> Value {
+    stored(node, queue).iter().map(|message| message["data"].clone()).collect()
+}
 
 /// Records the routes of the requests, and loses the first responses.
 struct Lossy {
@@ -42,9 +69,8 @@ impl Transport for Lossy {
 }
 
 fn lossy(node: &Program, options: ClientOptions, losses: usize) -> (Client, Routes) {
-    let (http, routes) =
-        (HttpTransport::with_roots(RootCertStore::empty()).unwrap(), Routes::default());
-    let transport = Lossy { http, routes: Arc::clone(&routes), losses };
+    let routes = Routes::default();
+    let transport = Lossy { http: http(), routes: Arc::clone(&routes), losses };
     let options = options.timeout(Duration::from_mins(1));
     (Client::with_transport([node.url()], options, transport).unwrap(), routes)
 }
@@ -155,19 +181,30 @@ impl std::io::Write for Log {
     }
 }
 
+impl Log {
+    /// Collects the log of this thread until the guard is dropped.
+    fn capture() -> (Self, impl Sized) {
+        let log = Self::default();
+        let writer = log.clone();
+        let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone()).finish();
+        // With a single subscriber, a thread of another test could disable the event for all.
+        let second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+        (log, (second, tracing::subscriber::set_default(subscriber)))
+    }
+
+    fn count(&self, text: &str) -> usize {
+        crate::text(&self.0.lock().unwrap()).matches(text).count()
+    }
+}
+
 #[tokio::test]
 async fn a_warning_is_logged_once() {
-    let (node, log) = (Program::fresh(&[]), Log::default());
-    let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone()).finish();
-    // With a single subscriber, a thread of another test could disable the event for all.
-    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
-    let _default = tracing::subscriber::set_default(subscriber);
+    let (node, (log, _capturing)) = (Program::fresh(&[]), Log::capture());
     let client = Client::new([node.url()]).unwrap();
     for _ in 0..2 {
         client.configure("q", &json!({"leasetime": 5})).await.unwrap();
     }
-    assert_eq!(crate::text(&log.0.lock().unwrap()).matches("did you mean leaseTime").count(), 1);
+    assert_eq!(log.count("did you mean leaseTime"), 1);
 }
 
 #[tokio::test]

@@ -43,6 +43,15 @@ pub enum Event<'a> {
     /// A draining worker waits for messages that cannot be delivered yet. It is reported once.
     #[non_exhaustive]
     WaitingForBacklog { reason: &'a str },
+    /// A handler has not returned after its time limit, usually because it blocks its thread. It is left running.
+    #[non_exhaustive]
+    Abandoned { message: &'a Message },
+    /// The broker has refused a job's writes with 403. The message is retried without counting a failure.
+    #[non_exhaustive]
+    WritesRefused { message: &'a Message, error: &'a Error },
+    /// The error of a dead letter could not be stored as its result.
+    #[non_exhaustive]
+    ResultLost { message: &'a Message, reason: &'a str },
 }
 
 impl fmt::Display for Event<'_> {
@@ -71,6 +80,21 @@ impl fmt::Display for Event<'_> {
             }
             Self::WaitingForBacklog { reason } => {
                 write!(f, "waiting for the remaining messages: {reason}")
+            }
+            Self::Abandoned { message } => {
+                write!(
+                    f,
+                    "warning: the handler of {message} ignores its time limit, and is left running"
+                )
+            }
+            Self::WritesRefused { message, error } => {
+                write!(
+                    f,
+                    "warning: the writes of {message} were refused, and it is retried: {error}"
+                )
+            }
+            Self::ResultLost { message, reason } => {
+                write!(f, "warning: cannot store the failure of {message} as its result: {reason}")
             }
         }
     }

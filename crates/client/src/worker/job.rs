@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::control::Control;
@@ -15,8 +17,12 @@ use crate::clock::Moment;
 use crate::error::Error;
 use crate::kv::Expiry;
 use crate::lock;
-use crate::push::Push;
+use crate::middleware::Chain;
+use crate::push::{Push, not_json, parse_payload};
 use crate::transaction::Transaction;
+
+/// How long a handler has to return after its time limit, at most.
+const GRACE_MAX: Duration = Duration::from_secs(5);
 
 /// A delivered message. Its `Display` identifies it without showing the payload.
 #[derive(Debug, Deserialize)]
@@ -40,8 +46,8 @@ pub struct Message {
     /// The headers by name.
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
-    pub(super) partition_id: String,
-    pub(super) lease_id: String,
+    pub(crate) partition_id: String,
+    pub(crate) lease_id: String,
 }
 
 impl fmt::Display for Message {
@@ -62,13 +68,37 @@ struct Inner {
     control: Control,
     /// A late renewal must not undo a cancellation that the handler has seen.
     is_cancelled: AtomicBool,
+    /// Set when the handler starts, if the worker has a time limit.
+    time_limit: OnceLock<TimeLimit>,
+    middleware: Chain,
     writes: Mutex<Transaction>,
+    result: Mutex<Option<Result<Value, Error>>>,
+}
+
+#[derive(Debug)]
+struct TimeLimit {
+    cancel_at: Moment,
+    deadline: Moment,
 }
 
 impl Job {
-    pub(super) fn new(message: Message, lease: Arc<Lease>, control: Control) -> Self {
-        let (is_cancelled, writes) = Default::default();
-        Self(Arc::new(Inner { message, lease, control, is_cancelled, writes }))
+    pub(crate) fn new(
+        message: Message,
+        lease: Arc<Lease>,
+        control: Control,
+        middleware: Chain,
+    ) -> Self {
+        let (is_cancelled, time_limit, writes, result) = Default::default();
+        Self(Arc::new(Inner {
+            message,
+            lease,
+            control,
+            is_cancelled,
+            time_limit,
+            middleware,
+            writes,
+            result,
+        }))
     }
 
     /// The whole message.
@@ -78,8 +108,7 @@ impl Job {
 
     /// Parses the payload.
     pub fn data<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Error> {
-        serde_json::from_str(self.message().data.get())
-            .map_err(|error| Error::invalid(format!("invalid payload: {error}")))
+        parse_payload(&self.message().data)
     }
 
     /// The name of the partition.
@@ -104,14 +133,17 @@ impl Job {
 
     /// The time by which all work on the message must have stopped, because another consumer may then receive it.
     ///
-    /// Each renewal moves it later. It moves into the past if the broker has ended the lease.
+    /// Each renewal moves it later, but not beyond the worker's time limit and its grace period.
+    /// It moves into the past if the broker has ended the lease.
     pub fn deadline(&self) -> Moment {
-        self.0.lease.deadline(self.partition())
+        let deadline = self.0.lease.deadline(self.partition());
+        self.0.time_limit.get().map_or(deadline, |limit| limit.deadline.min(deadline))
     }
 
     /// The time at which to begin stopping, shortly before [`Job::deadline`].
     pub fn cancel_at(&self) -> Moment {
-        self.0.lease.cancel_at(self.partition())
+        let cancel_at = self.0.lease.cancel_at(self.partition());
+        self.0.time_limit.get().map_or(cancel_at, |limit| limit.cancel_at.min(cancel_at))
     }
 
     /// Whether the handler should stop: [`Job::cancel_at`] has passed, or the worker was aborted.
@@ -152,11 +184,38 @@ impl Job {
 
     /// Adds other operations, such as timers and conditions, to the ack's transaction.
     pub fn with_ack(&self, add: impl FnOnce(Transaction) -> Transaction) {
-        let added = add(Transaction::new());
+        let added = add(Transaction::new()).prepared(&self.0.middleware);
         lock(&self.0.writes).append(added);
     }
 
-    pub(super) fn take_writes(&self) -> Transaction {
+    /// Sets the value that [`Client::result`](crate::Client::result) returns if the handler succeeds. It is stored only
+    /// by a worker with [`result_ttl`](crate::Worker::result_ttl). The default is null.
+    pub fn set_result(&self, value: &impl Serialize) {
+        let value = serde_json::to_value(value).map_err(|error| not_json(&error));
+        *lock(&self.0.result) = Some(value);
+    }
+
+    pub(crate) fn take_result(&self) -> Result<Value, Error> {
+        lock(&self.0.result).take().unwrap_or(Ok(Value::Null))
+    }
+
+    /// Returns the end of the grace period.
+    pub(super) fn start_time_limit(&self, limit: Duration) -> Moment {
+        let cancel_at = Moment::now().plus(limit);
+        let deadline = cancel_at.plus(limit.min(GRACE_MAX));
+        self.0.time_limit.get_or_init(|| TimeLimit { cancel_at, deadline }).deadline
+    }
+
+    pub(super) fn is_over_time(&self) -> bool {
+        self.0.time_limit.get().is_some_and(|limit| limit.cancel_at.has_passed())
+    }
+
+    /// Whether the job is cancelled for another reason than its time limit.
+    pub(super) fn is_lease_ending(&self) -> bool {
+        self.control().is_aborted() || self.0.lease.cancel_at(self.partition()).has_passed()
+    }
+
+    pub(crate) fn take_writes(&self) -> Transaction {
         std::mem::take(&mut lock(&self.0.writes))
     }
 

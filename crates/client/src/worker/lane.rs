@@ -15,7 +15,7 @@ use super::job::{Job, Message};
 use super::lease::Lease;
 use super::poll::{Popped, Slot};
 use super::settle::{self, Settled};
-use super::{Running, wait_for};
+use super::{Running, invoke, wait_for};
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
 
@@ -42,16 +42,43 @@ pub(super) fn start(
     let names = partitions.keys().cloned().collect();
     let lease = Arc::new(Lease::new(id, (requested, worker.options.lease), names, lacks_filter));
     let lanes = partitions.into_iter().map(|lane| (lane, slots.next())).collect();
+    let is_admitted = worker.gate.admit(popped.suspect);
+    if !is_admitted {
+        lease.close();
+    }
+    let is_suspect = popped.suspect && is_admitted;
     worker.leases.send_modify(|count| *count += 1);
     let worker = Arc::clone(worker);
     tokio::spawn(async move {
-        // Only `Worker::on_event` and `Handler::check` can panic here.
-        if AssertUnwindSafe(run_lease(&worker, &lease, lanes)).catch_unwind().await.is_err() {
+        let run = async {
+            if is_suspect {
+                wait_until_alone(&worker, &lease).await;
+            }
+            run_lease(&worker, &lease, lanes).await;
+        };
+        // Only `Worker::on_event` and the transport can panic here.
+        if AssertUnwindSafe(run).catch_unwind().await.is_err() {
             worker.fail(Error::new(ErrorKind::Other, "a task of the worker panicked"));
             worker.control.abort();
         }
         worker.leases.send_modify(|count| *count -= 1);
+        if is_suspect {
+            worker.gate.open();
+        }
     });
+}
+
+/// Renews a suspect's lease until the worker has no other. It returns earlier only if the suspect will not start.
+async fn wait_until_alone(worker: &Running, lease: &Lease) {
+    let alone = async {
+        worker.gate.without_pops().await;
+        wait_for(&worker.leases, |&count| count == 1).await;
+    };
+    tokio::select! {
+        () = alone => {}
+        () = worker.control.stopping() => {}
+        () = lease.keep(worker) => {}
+    }
 }
 
 type Lane = ((String, Vec<Message>), Option<Slot>);
@@ -93,7 +120,9 @@ async fn run_lane(
     messages: Vec<Message>,
     mut slot: Option<Slot>,
 ) -> Option<Leftover> {
-    let new_job = |message| Job::new(message, Arc::clone(lease), worker.control.clone());
+    let middleware = &worker.connection.options.middleware;
+    let new_job =
+        |message| Job::new(message, Arc::clone(lease), worker.control.clone(), middleware.clone());
     let (mut messages, mut claim) = (messages.into_iter(), None);
     while let Some(job) = messages.next().map(new_job) {
         let result = match process(worker, &job, &mut claim).await {
@@ -114,6 +143,7 @@ async fn run_lane(
         match settle::settle(worker, &job, result, messages.len() == 0, &mut slot).await {
             Ok(Settled::Completed) => {}
             Ok(Settled::LeaseEnded) => break,
+            Ok(Settled::Unacknowledged) => return Some(Leftover { job, fault: None }),
             Ok(Settled::StillLeased) => {
                 return messages.next().map(|next| Leftover { job: new_job(next), fault: None });
             }
@@ -128,7 +158,7 @@ async fn run_lane(
 
 /// Runs the handler, if the job may start.
 async fn process<'a>(
-    worker: &'a Running,
+    worker: &'a Arc<Running>,
     job: &Job,
     claim: &mut Option<Claim<'a>>,
 ) -> Result<(), JobError> {
@@ -141,36 +171,12 @@ async fn process<'a>(
                       delete the group, and create it with its filter";
         return Err(JobError::Fault(reason.to_owned()));
     }
-    worker.handler.check().map_err(JobError::Fault)?;
     lease.confirm(job.partition()).await;
     if claim.is_none() && !job.is_cancelled() {
         *claim = worker.partitions.claim(job).await;
     }
-    // The renewal and the claim can have taken a while.
-    if job.is_cancelled() {
-        return Err(JobError::Cancelled);
-    }
-    if control.is_stopping() {
-        return Err(JobError::Released);
-    }
-    let handler = async {
-        let handler = AssertUnwindSafe(async { worker.handler.handle(job.clone()).await });
-        handler.catch_unwind().await.unwrap_or_else(|panic| {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or_default();
-            Err(JobError::Failed(format!("the handler panicked: {text}")))
-        })
-    };
-    #[cfg(feature = "opentelemetry")]
-    let handler = crate::trace::in_span(
-        (&worker.options.queue, &worker.options.group),
-        job.message(),
-        handler,
-    );
-    control.0.running.fetch_add(1, SeqCst);
-    let result = handler.await;
-    control.0.running.fetch_sub(1, SeqCst);
-    result
+    // Without a claim, the job is cancelled or the worker is stopping, and the handler is not called.
+    invoke::handle(worker, job).await
 }
 
 /// The partitions that have a lane in this worker, with their leases.

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::{Running, wait_for};
+use super::{LEASE_MAX, Running, wait_for};
 use crate::clock::Moment;
 use crate::connection::{Backoff, RETRY_AFTER_MIN};
 use crate::transport::Request;
@@ -29,7 +29,7 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 const TICK: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
-pub(super) struct Lease {
+pub(crate) struct Lease {
     pub(super) id: String,
     length: Duration,
     /// The group should have a filter, but the broker has applied none.
@@ -61,6 +61,11 @@ impl Lease {
         let state =
             State { requested, attempts: 0, held, lost: BTreeSet::new(), is_closing: false };
         Self { id, length, lacks_filter, state: watch::Sender::new(state) }
+    }
+
+    /// A lease that no broker has granted, for a test.
+    pub(crate) fn endless() -> Self {
+        Self::new(String::new(), (Moment::now(), LEASE_MAX), BTreeSet::new(), false)
     }
 
     /// The earliest time at which the broker can let the lease expire.

@@ -7,8 +7,9 @@ use serde::Deserialize;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
+use super::gate::Pass;
 use super::job::Message;
-use super::{Running, Start, drain, lane};
+use super::{Running, Start, drain, invoke, lane};
 use crate::clock::Moment;
 use crate::connection::Backoff;
 use crate::error::{Error, ErrorKind};
@@ -31,6 +32,9 @@ pub(super) struct Popped {
     pub(super) messages: Vec<Message>,
     #[serde(default)]
     pub(super) filtered: bool,
+    /// Its only partition starts with a message that may have ended the process of an earlier consumer.
+    #[serde(default)]
+    pub(super) suspect: bool,
     /// The group's filter has not seen every message, so its lag may be incomplete.
     #[serde(default)]
     scanning: bool,
@@ -40,15 +44,16 @@ pub(super) struct Popped {
 pub(super) async fn run(worker: Arc<Running>) {
     let mut backoff = Backoff::default();
     loop {
-        let slots = tokio::select! {
+        let ready = tokio::select! {
             biased;
             () = worker.control.stopping() => return,
-            slots = free_slots(&worker) => slots,
+            ready = ready(&worker) => ready,
         };
-        if let Err(reason) = worker.handler.check() {
-            return worker.fail(Error::new(ErrorKind::Other, reason));
-        }
-        let pause = match poll(&worker, slots).await {
+        let (slots, pass) = match ready {
+            Ok(ready) => ready,
+            Err(reason) => return worker.fail(Error::new(ErrorKind::Other, reason)),
+        };
+        let pause = match poll(&worker, slots, pass).await {
             Ok(None) => return,
             Ok(Some(pause)) => {
                 backoff = Backoff::default();
@@ -66,16 +71,23 @@ pub(super) async fn run(worker: Arc<Running>) {
     }
 }
 
-async fn free_slots(worker: &Running) -> Vec<Slot> {
+/// Waits until a pop may be sent, and takes the free slots. The error is that of the handler's check.
+async fn ready(worker: &Arc<Running>) -> Result<(Vec<Slot>, Pass<'_>), String> {
     // The semaphore is never closed.
     let first = Arc::clone(&worker.slots).acquire_owned().await.ok();
     worker.connection.ready().await;
+    invoke::check(worker).await?;
+    let pass = worker.gate.pass().await;
     let others = std::iter::from_fn(|| Arc::clone(&worker.slots).try_acquire_owned().ok());
-    first.into_iter().chain(others).take(partitions_max(worker)).collect()
+    Ok((first.into_iter().chain(others).take(partitions_max(worker)).collect(), pass))
 }
 
 /// Returns the pause before the next poll, or `None` if the backlog is drained.
-async fn poll(worker: &Arc<Running>, slots: Vec<Slot>) -> Result<Option<Duration>, Error> {
+async fn poll(
+    worker: &Arc<Running>,
+    slots: Vec<Slot>,
+    pass: Pass<'_>,
+) -> Result<Option<Duration>, Error> {
     let options = &worker.options;
     let mut path = vec!["pop", "queue", &options.queue];
     path.extend(options.partition.iter().flat_map(|name| ["partition", name.as_str()]));
@@ -88,6 +100,7 @@ async fn poll(worker: &Arc<Running>, slots: Vec<Slot>) -> Result<Option<Duration
     let popped = popped.inspect_err(|error| worker.note_failed_pop(error))?.unwrap_or_default();
     let (is_empty, is_scanning) = (popped.messages.is_empty(), popped.scanning);
     lane::start(worker, popped, requested, slots.into_iter());
+    drop(pass);
     if !is_empty {
         return Ok(Some(Duration::ZERO));
     }

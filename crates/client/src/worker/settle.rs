@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use serde::de::IgnoredAny;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::oneshot;
@@ -15,17 +14,16 @@ use super::event::Event;
 use super::handler::JobError;
 use super::job::Job;
 use super::poll::{self, Popped, Slot};
-use super::{Running, lane};
+use super::{Running, commit, lane};
 use crate::clock::{self, Moment};
 use crate::connection::Backoff;
 use crate::error::{Error, ErrorKind};
 use crate::lock;
 use crate::push::not_json;
-use crate::transaction::{self, Transaction};
 use crate::transport::Request;
 
 /// How long an ack is repeated, even if its lease seems to have expired. The job's work is lost without it.
-const ACK_PATIENCE: Duration = Duration::from_mins(2);
+pub(super) const ACK_PATIENCE: Duration = Duration::from_mins(2);
 /// One attempt may take half of the lease's length, within these limits.
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const TIMEOUT_MAX: Duration = Duration::from_secs(45);
@@ -41,6 +39,8 @@ pub(super) enum Settled {
     LeaseEnded,
     /// Its other messages must be released.
     StillLeased,
+    /// The message itself must be released too.
+    Unacknowledged,
 }
 
 #[derive(Debug, Deserialize)]
@@ -60,14 +60,18 @@ pub(super) async fn settle(
     is_last: bool,
     slot: &mut Option<Slot>,
 ) -> Result<Settled, Error> {
-    let (message, counts, writes) = (job.message(), &worker.control.0, job.take_writes());
+    let (message, counts) = (job.message(), &worker.control.0);
     if is_last {
         job.lease().leave(job.partition());
     }
-    if result.is_ok() && !writes.is_empty() {
-        // Boxed, because the future of every lane would otherwise have room for it.
-        match Box::pin(commit(worker, job, writes)).await? {
-            Ok(settled) => return Ok(settled),
+    if result.is_ok() {
+        match commit::writes(worker, job) {
+            Ok(writes) if writes.is_empty() => {}
+            // Boxed, because the future of every lane would otherwise have room for it.
+            Ok(writes) => match Box::pin(commit::complete(worker, job, writes)).await? {
+                Ok(settled) => return Ok(settled),
+                Err(outcome) => result = Err(outcome),
+            },
             Err(error) => result = Err(JobError::Failed(error.message)),
         }
     }
@@ -110,44 +114,10 @@ pub(super) async fn settle(
             return Ok(Settled::Completed);
         }
     }
+    if acked.dlq {
+        Box::pin(commit::store_failure(worker, job, ack.error.as_deref())).await;
+    }
     Ok(if acked.lease_released { Settled::LeaseEnded } else { Settled::StillLeased })
-}
-
-/// Completes a job in one transaction with its writes. The inner error fails the message, and the outer one the worker.
-async fn commit(
-    worker: &Running,
-    job: &Job,
-    writes: Transaction,
-) -> Result<Result<Settled, Error>, Error> {
-    let ack = serde_json::to_value(Ack::new(job, &Ok(()))).map_err(|error| not_json(&error));
-    let request = match ack.and_then(|ack| writes.with_ack(ack, &worker.options.group)) {
-        Ok(request) => request,
-        Err(error) => return Ok(Err(error)),
-    };
-    let mut retries = Retries::new(worker, job, ACK_PATIENCE);
-    let response: transaction::Response<IgnoredAny> = loop {
-        retries.ready().await;
-        match worker.attempt(&request, attempt_timeout(worker)).await {
-            Ok(response) => break response,
-            // No message is at fault, so none may use up its retries.
-            Err(error) if error.code.as_deref() == Some("cluster_version") => return Err(error),
-            Err(error) if error.is_about_content() => return Ok(Err(error)),
-            Err(error) if retries.again(&error).await? => {}
-            Err(_) => return Ok(Ok(Settled::LeaseEnded)),
-        }
-    };
-    Ok(match response.into_results() {
-        Ok(_) => {
-            worker.control.0.completed.fetch_add(1, SeqCst);
-            Ok(Settled::Completed)
-        }
-        Err(error) if error.code.as_deref() == Some("rejected_ack") => {
-            worker.emit(&Event::Unsettled { message: job.message(), reason: &error.message });
-            // An earlier attempt may have committed, and left the next messages leased.
-            Ok(Settled::StillLeased)
-        }
-        Err(error) => Err(error),
-    })
 }
 
 /// Ends the lease of these jobs without counting their delivery. Returns whether the broker has confirmed that.
@@ -194,7 +164,7 @@ async fn release_once(worker: &Running, lease: &str, jobs: &[&Job]) -> Result<u6
 
 /// Decides how long the ack or release of a job is repeated: while the lease may be live, and for at least `patience`
 /// unless the worker is stopping.
-struct Retries<'a> {
+pub(super) struct Retries<'a> {
     worker: &'a Running,
     job: &'a Job,
     began: Moment,
@@ -203,12 +173,12 @@ struct Retries<'a> {
 }
 
 impl<'a> Retries<'a> {
-    fn new(worker: &'a Running, job: &'a Job, patience: Duration) -> Self {
+    pub(super) fn new(worker: &'a Running, job: &'a Job, patience: Duration) -> Self {
         Self { worker, job, began: Moment::now(), patience, backoff: Backoff::default() }
     }
 
     /// Waits for a `Retry-After`, but not so long that the lease expires.
-    async fn ready(&self) {
+    pub(super) async fn ready(&self) {
         tokio::select! {
             biased;
             () = self.worker.connection.ready() => {}
@@ -218,7 +188,7 @@ impl<'a> Retries<'a> {
     }
 
     /// Pauses after a failure. Returns `false` if it gives up and the worker can continue.
-    async fn again(&mut self, error: &Error) -> Result<bool, Error> {
+    pub(super) async fn again(&mut self, error: &Error) -> Result<bool, Error> {
         let (worker, message) = (self.worker, self.job.message());
         let (control, length) = (&worker.control, worker.options.lease);
         // Other partitions can keep the lease alive, and must not delay a stop without a limit.
@@ -242,7 +212,7 @@ impl<'a> Retries<'a> {
     }
 }
 
-fn attempt_timeout(worker: &Running) -> Duration {
+pub(super) fn attempt_timeout(worker: &Running) -> Duration {
     (worker.options.lease / 2)
         .clamp(TIMEOUT_MIN, TIMEOUT_MAX)
         .min(worker.connection.options.timeout)
@@ -250,7 +220,7 @@ fn attempt_timeout(worker: &Running) -> Duration {
 
 /// One acknowledgment of a request.
 #[derive(Clone)]
-struct Ack {
+pub(super) struct Ack {
     job: Job,
     status: &'static str,
     error: Option<String>,
@@ -259,7 +229,7 @@ struct Ack {
 }
 
 impl Ack {
-    fn new(job: &Job, result: &Result<(), JobError>) -> Self {
+    pub(super) fn new(job: &Job, result: &Result<(), JobError>) -> Self {
         let plain = |status| Self {
             job: job.clone(),
             status,
@@ -352,13 +322,16 @@ fn next_batch(worker: &Running) -> Option<Vec<Waiting>> {
 async fn send(worker: &Arc<Running>, mut batch: Vec<Waiting>) {
     let acks: Vec<Ack> = batch.iter().map(|waiting| waiting.ack.clone()).collect();
     let has_route = lock(&worker.plain_acks_until).has_passed();
-    let pops =
+    let wants_pop =
         has_route && !worker.control.is_stopping() && batch.iter().any(|it| it.slot.is_some());
+    let pass = wants_pop.then(|| worker.gate.try_pass()).flatten();
+    let pops = pass.is_some();
     let mut response = if pops {
         ack_and_pop(worker, &acks, &mut batch).await
     } else {
         ack_alone(worker, &acks).await
     };
+    drop(pass);
     if pops && response.as_ref().is_err_and(Error::is_unknown_route) {
         *lock(&worker.plain_acks_until) = Moment::now().plus(PLAIN_ACKS_TIME);
         response = ack_alone(worker, &acks).await;

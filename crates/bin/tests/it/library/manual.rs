@@ -7,9 +7,11 @@ use opentelemetry::{Context, global};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use queen_client::{
-    Client, ClientOptions, Error, Expiry, Job, JobError, Push, Request, Transaction, When,
+    BoxFuture, Client, ClientOptions, Error, Expiry, Job, JobError, Middleware, Push, Request,
+    Transaction, When, testing,
 };
 use serde_json::json;
+use tracing::Instrument;
 
 use crate::program::Program;
 
@@ -18,8 +20,11 @@ const HOUR: Duration = Duration::from_hours(1);
 #[test]
 fn the_readme_quotes_only_tested_code() {
     let squeezed = |text: &str| text.split_whitespace().collect::<String>();
-    let sources =
-        [include_str!("manual.rs"), include_str!("../../../../client/examples/orders.rs")];
+    let sources = [
+        include_str!("manual.rs"),
+        include_str!("process.rs"),
+        include_str!("../../../../client/examples/orders.rs"),
+    ];
     let sources = squeezed(&sources.concat());
     let blocks: Vec<_> =
         include_str!("../../../../client/README.md").split("```rust\n").skip(1).collect();
@@ -60,6 +65,11 @@ async fn messages_are_filtered_committed_and_replayed() -> Result<(), Error> {
         Ok(())
     };
     let worker = client.worker("orders", "billing", invoice).filter("headers.type = 'sale'");
+
+    let job = testing::job(Push::new("orders", &120).partition("customer-42"), 1)?;
+    assert_eq!(invoice(job.clone()).await, Ok(()));
+    assert_eq!(testing::take_writes(&job)?.pushes[0].data::<i64>()?, 120);
+
     worker.drain().run().await?;
     assert_eq!(client.kv("shop").get::<i64>("revenue").await?.unwrap().value, 120);
     let invoices =
@@ -129,5 +139,41 @@ async fn a_trace_continues_in_the_handler() -> Result<(), Error> {
     let consumer = spans.try_recv().unwrap();
     assert!(producer.is_valid() && consumer.span_id() != producer.span_id());
     assert_eq!(consumer.trace_id(), producer.trace_id());
+    Ok(())
+}
+
+struct Audit;
+
+impl Middleware for Audit {
+    fn prepare(&self, message: Push) -> Result<Push, Error> {
+        Ok(message.header("service", "shop"))
+    }
+
+    fn handle<'a>(
+        &'a self,
+        job: &'a Job,
+        next: BoxFuture<'a, Result<(), JobError>>,
+    ) -> BoxFuture<'a, Result<(), JobError>> {
+        Box::pin(next.instrument(tracing::info_span!("job", partition = job.partition())))
+    }
+}
+
+#[tokio::test]
+async fn results_and_delayed_pushes_work() -> Result<(), Error> {
+    let node = Program::fresh(&[]);
+    let client = Client::with_options([node.url()], ClientOptions::default().middleware(Audit))?;
+    let double = async |job: Job| {
+        job.set_result(&(job.data::<u64>()? * 2));
+        Ok(())
+    };
+    let worker = client.worker("sums", "math", double).result_ttl(HOUR);
+    tokio::spawn(worker.run());
+    let pushed = client.push(Push::new("sums", &21).spread()).await?;
+    let doubled: u64 = client.result(&pushed.message_id, "math", Duration::from_mins(1)).await?;
+    assert_eq!(doubled, 42);
+
+    let key = client.push_later(&When::After(HOUR), Push::new("reminders", &17)).await?;
+    client.debounce("reindex", &When::After(HOUR), Push::new("search", &17)).await?;
+    assert!(client.timers().cancel("reminders", &key).await?);
     Ok(())
 }

@@ -1,0 +1,83 @@
+//! The application's code around pushes and handlers.
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::error::Error;
+use crate::producer::receipt::Pushed;
+use crate::push::Push;
+use crate::transport::BoxFuture;
+use crate::worker::handler::JobError;
+use crate::worker::job::Job;
+
+/// Code around each push and each handler of a client. By default a method does nothing.
+///
+/// `next` starts the push or the handler only when it is awaited.
+pub trait Middleware: Send + Sync + 'static {
+    /// Changes or refuses a message before it is encoded. It sees every message: those of `push` and `enqueue`, and
+    /// those in transactions, timers and jobs.
+    fn prepare(&self, message: Push) -> Result<Push, Error> {
+        Ok(message)
+    }
+
+    /// Surrounds [`Client::push`](crate::Client::push) until its message is durable.
+    fn push<'a>(
+        &'a self,
+        _message: &'a Push,
+        next: BoxFuture<'a, Result<Pushed, Error>>,
+    ) -> BoxFuture<'a, Result<Pushed, Error>> {
+        next
+    }
+
+    /// Surrounds a handler, in its task. The result replaces the handler's.
+    fn handle<'a>(
+        &'a self,
+        _job: &'a Job,
+        next: BoxFuture<'a, Result<(), JobError>>,
+    ) -> BoxFuture<'a, Result<(), JobError>> {
+        next
+    }
+}
+
+/// A client's middleware, outermost first.
+#[derive(Clone, Default)]
+pub(crate) struct Chain(Arc<[Arc<dyn Middleware>]>);
+
+impl Chain {
+    pub(crate) fn with(&self, middleware: Arc<dyn Middleware>) -> Self {
+        Self(self.0.iter().cloned().chain([middleware]).collect())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn prepare(&self, message: Push) -> Result<Push, Error> {
+        self.0.iter().try_fold(message, |message, middleware| middleware.prepare(message))
+    }
+
+    pub(crate) fn push<'a>(
+        &'a self,
+        message: &'a Push,
+        push: BoxFuture<'a, Result<Pushed, Error>>,
+    ) -> BoxFuture<'a, Result<Pushed, Error>> {
+        // The async block delays the call of an inner middleware until the outer one awaits it.
+        let layers = self.0.iter().rev();
+        layers.fold(push, |next, layer| Box::pin(async move { layer.push(message, next).await }))
+    }
+
+    pub(crate) fn handle<'a>(
+        &'a self,
+        job: &'a Job,
+        handler: BoxFuture<'a, Result<(), JobError>>,
+    ) -> BoxFuture<'a, Result<(), JobError>> {
+        let layers = self.0.iter().rev();
+        layers.fold(handler, |next, layer| Box::pin(async move { layer.handle(job, next).await }))
+    }
+}
+
+impl fmt::Debug for Chain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Chain").finish_non_exhaustive()
+    }
+}

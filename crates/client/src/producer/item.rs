@@ -1,0 +1,76 @@
+//! An encoded push, from the call to its result.
+
+use std::sync::Arc;
+
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::receipt::{Pushed, Receipt, Reply, Unread};
+use crate::clock::Moment;
+use crate::error::{Error, ErrorKind};
+use crate::push::Push;
+
+/// A queue and one of its partitions.
+pub(super) type Key = Arc<(String, String)>;
+
+pub(super) struct Item {
+    pub(super) key: Key,
+    pub(super) id: String,
+    pub(super) json: String,
+    pub(super) deadline: Moment,
+    pub(super) may_be_stored: bool,
+    /// Its position among all items that have entered the buffer.
+    pub(super) number: u64,
+    /// Its share of the buffer, which it holds until it has a result.
+    pub(super) room: Option<OwnedSemaphorePermit>,
+    is_id_generated: bool,
+    is_withdrawable: bool,
+    reply: Reply,
+}
+
+impl Item {
+    pub(super) fn new(push: Push, id: String, json: String, deadline: Moment) -> (Self, Receipt) {
+        let (reply, receipt) = Receipt::channel();
+        let item = Self {
+            is_id_generated: push.transaction_id.is_none(),
+            key: Arc::new((push.queue, push.partition)),
+            id,
+            json,
+            deadline,
+            may_be_stored: false,
+            number: 0,
+            room: None,
+            is_withdrawable: false,
+            reply,
+        };
+        (item, receipt)
+    }
+
+    /// Makes dropping the receipt withdraw the item.
+    pub(super) fn withdrawable(self) -> Self {
+        Self { is_withdrawable: true, ..self }
+    }
+
+    /// An item that may be stored is repeated until its outcome is known, or later ones could overtake it.
+    pub(super) fn is_withdrawn(&self) -> bool {
+        self.is_withdrawable && !self.may_be_stored && self.reply.is_closed()
+    }
+
+    pub(super) fn succeed(self, offset: u64, message_id: String, is_duplicate: bool) {
+        let is_duplicate = is_duplicate && !self.is_id_generated;
+        let pushed = Pushed { transaction_id: self.id, offset, is_duplicate, message_id };
+        // The caller may have dropped its receipt.
+        drop(self.reply.send(Ok(pushed)));
+    }
+
+    pub(super) fn fail(self, error: &Error) {
+        let error = Error { may_have_taken_effect: self.may_be_stored, ..error.clone() };
+        // Without a receipt, dropping the failure logs it.
+        drop(self.reply.send(Err(Unread::new(self.key.0.clone(), error.of_push(&self.id)))));
+    }
+}
+
+/// The error of the pushes behind one that has failed.
+pub(super) fn behind(error: &Error) -> Error {
+    let reason = format!("an earlier push to the partition has failed: {error}");
+    Error::new(ErrorKind::Unavailable, reason)
+}

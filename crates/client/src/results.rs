@@ -1,0 +1,214 @@
+//! The results of jobs. They are keys, and one task reads those of all waiting callers together.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+
+use crate::client::Client;
+use crate::clock;
+use crate::connection::Connection;
+use crate::error::{Error, ErrorKind};
+use crate::kv::Expiry;
+use crate::lock;
+use crate::transaction::Transaction;
+use crate::transport::Request;
+
+const NAMESPACE: &str = "queen-results";
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+const KEYS_MAX: usize = 200;
+/// How long a caller waits beyond its limit if its key has not been read once.
+const FIRST_READ: Duration = Duration::from_secs(1);
+
+impl Client {
+    /// Waits for the result of the group's handler for the message with this [`Pushed::message_id`](crate::Pushed).
+    ///
+    /// The worker needs [`Worker::result_ttl`](crate::Worker::result_ttl). The error is [`ErrorKind::JobFailed`] for a
+    /// dead letter, and [`ErrorKind::NoResult`] after `limit`.
+    pub async fn result<T: DeserializeOwned>(
+        &self,
+        message_id: &str,
+        group: &str,
+        limit: Duration,
+    ) -> Result<T, Error> {
+        #[derive(Deserialize)]
+        struct Stored<'a> {
+            #[serde(borrow)]
+            value: Option<&'a RawValue>,
+            error: Option<String>,
+        }
+        if message_id.is_empty() || group.is_empty() {
+            return Err(Error::invalid("the message ID and the group must not be empty"));
+        }
+        let text = self.results.wait(key(group, message_id), limit).await?;
+        let mismatch = |error| Error::invalid(format!("the result has another type: {error}"));
+        match serde_json::from_str(&text).map_err(mismatch)? {
+            Stored { error: Some(error), .. } => Err(Error::new(ErrorKind::JobFailed, error)),
+            Stored { value, .. } => {
+                serde_json::from_str(value.map_or("null", RawValue::get)).map_err(mismatch)
+            }
+        }
+    }
+}
+
+/// The write that stores a job's result, or the error of its dead letter.
+pub(crate) fn write(
+    (group, message_id): (&str, &str),
+    outcome: Result<Value, &str>,
+    ttl: Duration,
+) -> Transaction {
+    let value = match outcome {
+        Ok(value) => json!({"value": value}),
+        Err(error) => json!({"error": error}),
+    };
+    Transaction::new().put(NAMESPACE, &key(group, message_id), &value, Expiry::After(ttl))
+}
+
+fn key(group: &str, message_id: &str) -> String {
+    format!("{group}/{message_id}")
+}
+
+/// What a caller knows about its key.
+#[derive(Clone)]
+enum Reading {
+    Unread,
+    Missing,
+    Found(String),
+    Refused(Error),
+}
+
+struct Waiter {
+    key: String,
+    reading: watch::Sender<Reading>,
+}
+
+pub(crate) struct Results {
+    connection: Arc<Connection>,
+    state: Mutex<State>,
+    arrival: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    waiters: Vec<Arc<Waiter>>,
+    has_reader: bool,
+}
+
+impl Results {
+    pub(crate) fn new(connection: Arc<Connection>) -> Self {
+        Self { connection, state: Mutex::default(), arrival: Notify::new() }
+    }
+
+    /// Returns the key's value as JSON.
+    async fn wait(self: &Arc<Self>, key: String, limit: Duration) -> Result<String, Error> {
+        let (reading, mut seen) = watch::channel(Reading::Unread);
+        let has_reader = {
+            let mut state = lock(&self.state);
+            state.waiters.push(Arc::new(Waiter { key, reading }));
+            std::mem::replace(&mut state.has_reader, true)
+        };
+        if has_reader {
+            self.arrival.notify_one();
+        } else {
+            tokio::spawn(Reader { results: Arc::clone(self), has_ended: false }.run());
+        }
+        let is_final = |it: &Reading| matches!(it, Reading::Found(_) | Reading::Refused(_));
+        // A timeout shows as a reading that is not final.
+        drop(timeout(limit, seen.wait_for(is_final)).await);
+        drop(timeout(FIRST_READ, seen.wait_for(|it| !matches!(it, Reading::Unread))).await);
+        let reason = match seen.borrow().clone() {
+            Reading::Found(text) => return Ok(text),
+            Reading::Refused(error) => return Err(error),
+            Reading::Missing => "the job has not ended, or its worker has no result_ttl",
+            Reading::Unread => "the broker has not responded",
+        };
+        let message = format!("no result within {} ms: {reason}", clock::millis(limit));
+        Err(Error::new(ErrorKind::NoResult, message))
+    }
+
+    async fn read(&self, waiters: &[Arc<Waiter>]) {
+        #[derive(Deserialize)]
+        struct Response {
+            results: Vec<Row>,
+        }
+        #[derive(Deserialize)]
+        struct Row {
+            found: bool,
+            value: Option<Box<RawValue>>,
+        }
+        let get = |waiter: &Arc<Waiter>| json!({"op": "get", "ns": NAMESPACE, "key": waiter.key});
+        let request = Request::post(&["kv"]).json(&waiters.iter().map(get).collect());
+        let is_complete = |response: &Response| response.results.len() == waiters.len();
+        let is_wanted = || waiters.iter().any(|waiter| !waiter.reading.is_closed());
+        let deadline = self.connection.deadline();
+        let readings =
+            match self.connection.call_while(deadline, &request, is_complete, is_wanted).await {
+                Ok(Response { results }) => {
+                    let reading = |row: Row| match row.value.filter(|_| row.found) {
+                        Some(value) => Reading::Found(value.get().to_owned()),
+                        None => Reading::Missing,
+                    };
+                    results.into_iter().map(reading).collect()
+                }
+                Err(error) if error.is_transient() => {
+                    return tracing::debug!("cannot read results: {error}; retrying");
+                }
+                Err(error) => vec![Reading::Refused(error); waiters.len()],
+            };
+        for (waiter, reading) in waiters.iter().zip(readings) {
+            waiter.reading.send_replace(reading);
+        }
+    }
+}
+
+/// The task that polls while any caller waits.
+struct Reader {
+    results: Arc<Results>,
+    has_ended: bool,
+}
+
+impl Reader {
+    async fn run(mut self) {
+        let mut pause = PAUSE_MIN;
+        while let Some(waiters) = self.waiters() {
+            for some in waiters.chunks(KEYS_MAX) {
+                self.results.read(some).await;
+                // Stays below the broker's limit on reads of keys.
+                sleep(PAUSE_MIN).await;
+            }
+            let arrival = timeout(pause.saturating_sub(PAUSE_MIN), self.results.arrival.notified());
+            pause = if arrival.await.is_ok() { PAUSE_MIN } else { (pause * 3 / 2).min(PAUSE_MAX) };
+        }
+    }
+
+    /// The callers that still wait. Without any, the reader ends.
+    fn waiters(&mut self) -> Option<Vec<Arc<Waiter>>> {
+        let mut state = lock(&self.results.state);
+        state.waiters.retain(|waiter| {
+            let reading = &waiter.reading;
+            !reading.is_closed() && matches!(*reading.borrow(), Reading::Unread | Reading::Missing)
+        });
+        self.has_ended = state.waiters.is_empty();
+        state.has_reader = !self.has_ended;
+        state.has_reader.then(|| state.waiters.clone())
+    }
+}
+
+impl Drop for Reader {
+    /// A runtime drops its tasks when it shuts down. The client must still work on another one.
+    fn drop(&mut self) {
+        if !self.has_ended {
+            let reason = "the runtime that read the results has shut down";
+            for waiter in std::mem::take(&mut *lock(&self.results.state)).waiters {
+                let error = Error::new(ErrorKind::Unavailable, reason);
+                waiter.reading.send_replace(Reading::Refused(error));
+            }
+        }
+    }
+}

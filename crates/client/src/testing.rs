@@ -1,0 +1,62 @@
+//! For an application's tests: a job without a broker, and a real broker that the test starts.
+
+mod broker;
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use crate::error::Error;
+use crate::middleware::Chain;
+use crate::new_id;
+use crate::push::Push;
+use crate::worker::control::Control;
+use crate::worker::job::{Job, Message};
+use crate::worker::lease::Lease;
+pub use broker::Broker;
+
+/// A job to pass to a handler, as if `message` were delivered for this attempt, from 1.
+///
+/// Its lease does not end. `job.control().abort()` cancels it.
+pub fn job(message: Push, attempt: u64) -> Result<Job, Error> {
+    let transaction_id = message.transaction_id.clone().unwrap_or_else(new_id);
+    let Push { partition, headers, payload, .. } = message.placed(&transaction_id)?;
+    let message = Message {
+        id: new_id(),
+        transaction_id,
+        partition,
+        offset: 0,
+        delivery_attempt: attempt,
+        created_at: "1970-01-01T00:00:00Z".to_owned(),
+        data: payload?,
+        headers,
+        partition_id: String::new(),
+        lease_id: String::new(),
+    };
+    Ok(Job::new(message, Arc::new(Lease::endless()), Control::default(), Chain::default()))
+}
+
+/// What a handler has added to its job.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Writes {
+    /// The messages of [`Job::push`].
+    pub pushes: Vec<Push>,
+    /// The operations on keys, with the fields of the HTTP API.
+    pub keys: Vec<Value>,
+    /// The operations on timers, with the fields of the HTTP API.
+    pub timers: Vec<Value>,
+    /// The value of [`Job::set_result`], or null.
+    pub result: Value,
+}
+
+/// Takes what would be committed with the job's ack. An invalid write, which would fail the job, is an error.
+pub fn take_writes(job: &Job) -> Result<Writes, Error> {
+    let writes = job.take_writes();
+    let (pushes, [_, keys, timers]) = (writes.messages(), writes.encode()?);
+    let parse = |list: Vec<String>| {
+        let values = list.iter().map(|operation| serde_json::from_str(operation));
+        values.collect::<Result<_, _>>().map_err(|error| Error::invalid(error.to_string()))
+    };
+    Ok(Writes { pushes, keys: parse(keys)?, timers: parse(timers)?, result: job.take_result()? })
+}

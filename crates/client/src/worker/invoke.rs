@@ -1,0 +1,139 @@
+//! Runs the application's code on the application's runtime, and enforces the time limit from outside it.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::sync::oneshot;
+
+use super::Running;
+use super::control::Control;
+use super::event::Event;
+use super::handler::JobError;
+use super::job::Job;
+use crate::clock::Moment;
+
+/// How long after its deadline a handler's task may take to end. A runtime that is not blocked needs far less.
+const DROP_TIME: Duration = Duration::from_millis(250);
+
+/// Calls [`Handler::check`](super::Handler::check). A poll therefore waits while the application's runtime is blocked,
+/// and leases nothing that no handler could start.
+pub(super) async fn check(worker: &Arc<Running>) -> Result<(), String> {
+    let shared = Arc::clone(worker);
+    let checked = worker.application.spawn(async move { shared.handler.check() }).await;
+    checked.unwrap_or_else(|error| Err(format!("the handler's check did not return: {error}")))
+}
+
+/// Runs the handler in a task of its own.
+pub(super) async fn handle(worker: &Arc<Running>, job: &Job) -> Result<(), JobError> {
+    let (started, deadline) = oneshot::channel();
+    let mut task = worker.application.spawn(run(Arc::clone(worker), job.clone(), started));
+    let overdue = async {
+        let deadline: Moment = deadline.await.ok()?;
+        job.lease().wait_until(|| deadline.plus(DROP_TIME)).await;
+        Some(())
+    };
+    let result = tokio::select! {
+        biased;
+        result = &mut task => result,
+        Some(()) = overdue, if worker.options.time_limit.is_some() => {
+            // That takes effect when the handler next yields.
+            task.abort();
+            worker.emit(&Event::Abandoned { message: job.message() });
+            return limited(worker, job, Err(JobError::Cancelled));
+        }
+    };
+    result.unwrap_or_else(|error| match error.try_into_panic() {
+        // The handler's own panics are caught in its task, so this is one of its check.
+        Ok(panic) => Err(JobError::Fault(panicked(&*panic))),
+        Err(_) => Err(JobError::Fault("the application's runtime has shut down".to_owned())),
+    })
+}
+
+/// `started` receives the time by which the time limit requires the handler to have returned.
+async fn run(
+    worker: Arc<Running>,
+    job: Job,
+    started: oneshot::Sender<Moment>,
+) -> Result<(), JobError> {
+    worker.handler.check().map_err(JobError::Fault)?;
+    // The renewal, the claim and the wait for a thread can have taken a while.
+    if job.is_cancelled() {
+        return Err(JobError::Cancelled);
+    }
+    if worker.control.is_stopping() {
+        return Err(JobError::Released);
+    }
+    if let Some(limit) = worker.options.time_limit {
+        // The lane is gone only if the worker has panicked.
+        _ = started.send(job.start_time_limit(limit));
+    }
+    let handler = async {
+        let result = std::panic::AssertUnwindSafe(call(&worker, &job)).catch_unwind().await;
+        let result = result.unwrap_or_else(|panic| Err(JobError::Failed(panicked(&*panic))));
+        limited(&worker, &job, result)
+    };
+    #[cfg(feature = "opentelemetry")]
+    let handler = crate::trace::in_span(
+        (&worker.options.queue, &worker.options.group),
+        job.message(),
+        handler,
+    );
+    let _counted = Counted::new(&worker.control);
+    handler.await
+}
+
+async fn call(worker: &Running, job: &Job) -> Result<(), JobError> {
+    let middleware = &worker.connection.options.middleware;
+    if middleware.is_empty() {
+        return worker.handler.handle(job.clone()).await;
+    }
+    let handler = async {
+        // Middleware can wait for longer than the lease lasts.
+        if job.is_cancelled() {
+            return Err(JobError::Cancelled);
+        }
+        worker.handler.handle(job.clone()).await
+    };
+    middleware.handle(job, Box::pin(handler)).await
+}
+
+/// Turns an error after the time limit into the failure of the message.
+fn limited(worker: &Running, job: &Job, result: Result<(), JobError>) -> Result<(), JobError> {
+    match (result, worker.options.time_limit) {
+        (Err(error), Some(limit)) if job.is_over_time() && !matches!(error, JobError::Fault(_)) => {
+            if job.is_lease_ending() {
+                return Err(JobError::Cancelled);
+            }
+            Err(JobError::Failed(format!(
+                "the job has run for more than {} s",
+                limit.as_secs_f64()
+            )))
+        }
+        (result, _) => result,
+    }
+}
+
+fn panicked(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or_default();
+    format!("the handler panicked: {text}")
+}
+
+/// Counts a handler as running until it returns or is dropped.
+struct Counted<'a>(&'a Control);
+
+impl<'a> Counted<'a> {
+    fn new(control: &'a Control) -> Self {
+        control.0.running.fetch_add(1, SeqCst);
+        Self(control)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.0.running.fetch_sub(1, SeqCst);
+    }
+}
