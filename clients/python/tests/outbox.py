@@ -253,3 +253,19 @@ async def test_the_table_refuses_what_the_broker_would(rig, url):
     rig.start(url)
     await rig.drained()
     assert await rig.arrived() == {longest: [nested(99)]}
+
+
+async def test_a_large_commit_after_a_vacuum_reads_each_row_a_few_times(rig):
+    rows, insert = 3000, "INSERT INTO outbox (queue, key, payload) SELECT 'q', n, '1' FROM generate_series(1, %s) n"
+    rig.database.execute("VACUUM ANALYZE outbox")
+    with psycopg.connect(rig.dsn) as connection:
+        # A session keeps the plans that it has made for the small table.
+        for _ in range(10):
+            connection.execute(insert, [1])
+            connection.commit()
+        connection.execute(insert, [rows])
+        connection.execute("SET CONSTRAINTS ALL IMMEDIATE")
+        query = "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables WHERE relname = 'outbox'"
+        [(read,)] = connection.execute(query)
+    assert rows <= read <= 10 * rows
+    assert rig.value("SELECT count(position) FROM outbox") == rows + 10

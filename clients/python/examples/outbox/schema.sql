@@ -22,7 +22,9 @@ CREATE SEQUENCE outbox_position CACHE 1;
 
 -- Numbers the rows of a committing transaction. It holds the locks of their keys until the commit is visible, so the
 -- positions of one key are in commit order, and no reader sees a position before the smaller ones of that key.
-CREATE FUNCTION outbox_number() RETURNS trigger LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+-- The table is usually almost empty, so the planner would otherwise choose to scan all of it for each row.
+CREATE FUNCTION outbox_number() RETURNS trigger LANGUAGE plpgsql
+    SET search_path FROM CURRENT SET enable_seqscan = off AS $$
 DECLARE
     bucket integer;
     row_id bigint;
