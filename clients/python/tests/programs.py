@@ -31,7 +31,8 @@ class Programs:
     def __init__(self, directory, url, queue):
         self.directory = directory
         self._started = []
-        path = os.pathsep.join([str(Path(queen_client.__file__).parents[1]), str(directory)])
+        places = [str(Path(queen_client.__file__).parents[1]), str(directory), os.environ.get("PYTHONPATH")]
+        path = os.pathsep.join(filter(None, places))
         self._environment = os.environ | {"PYTHONPATH": path, "QUEEN_URL": url, "QUEUE": queue}
         # Processes that share a file then write whole lines.
         self._environment.pop("PYTHONUNBUFFERED", None)

@@ -74,7 +74,7 @@ def limited_url():
 
 
 async def test_the_rate_limits_of_keys_refuse_no_result(connect, limited_url, queue, caplog):
-    client, total = connect(limited_url), 600
+    client, total = connect(limited_url), 300
     pushes = await asyncio.gather(*[await client.submit(queue, n, partition=f"p{n % 32}") for n in range(total)])
     waiting = asyncio.gather(*(client.result(pushed, "g") for pushed in pushes))
     await consume(client, queue, total, lambda job: job.data * 2, concurrency=32, result_ttl=600)

@@ -24,6 +24,7 @@ class Handler:
         self._function = function
         self._settings = settings
         self._middleware = hooks.middleware
+        self._connections = _django.Connections()
         self._has_failed = False
 
     def call(self, job: Job) -> BaseException | None:
@@ -33,7 +34,7 @@ class Handler:
                 return self._outcome(job, self._call_plain(job))
             result = None
             with ExitStack() as outer:
-                outer.enter_context(_django.recycled_connections())
+                outer.enter_context(self._connections.recycled())
                 self._enter_span(outer, job)
                 try:
                     with ExitStack() as stack:
@@ -54,7 +55,7 @@ class Handler:
         try:
             if self._has_failed:
                 self._has_failed = False
-                await _django.recycle_async_connections()
+                await _django.close_broken_async()
             result = None
             with ExitStack() as outer:
                 self._enter_span(outer, job)
@@ -70,7 +71,9 @@ class Handler:
                             raise WrongHandler("the handler must be an async function: a plain one needs Client")
                         result = await pending
                 except Retry as retry:
+                    self._has_failed = True
                     return retry
+            self._has_failed |= isinstance(result, Retry | DeadLetter)
             return self._outcome(job, result)
         except (GeneratorExit, KeyboardInterrupt, SystemExit):
             raise

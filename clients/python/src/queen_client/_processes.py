@@ -1,6 +1,7 @@
 """Gives each process its own core for threads, so that a client can be used before and after a fork."""
 
 import os
+import threading
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
@@ -20,19 +21,22 @@ class ThreadCore(Core):
 
 
 class Processes:
-    """A process has a second core for a call that interrupts another in the same thread, as a log handler can."""
+    """A process has a second core for a call that interrupts another in the same thread, as a log handler can.
+
+    It also gets new cores when gevent patches it, because the locks and sockets of the old ones would block greenlets.
+    """
 
     def __init__(self, settings: ClientSettings) -> None:
         self._settings = settings
-        self._cores: dict[tuple[int, int], ThreadCore] = {}
+        self._cores: dict[tuple[int, object, int], ThreadCore] = {}
         self._is_closed = False
 
     def available(self) -> ThreadCore:
         """The core for a new call of this thread."""
         if self._is_closed:
             raise Closed("the client is closed")
-        pid = os.getpid()
-        for key in (pid, 0), (pid, 1):
+        pid, locks = os.getpid(), threading.Lock
+        for key in (pid, locks, 0), (pid, locks, 1):
             core = self._cores.get(key) or self._cores.setdefault(key, ThreadCore(self._settings))
             if not core.runtime.is_inside():
                 return core
@@ -55,4 +59,6 @@ class Processes:
                 core.runtime.run(core.close())
 
     def _own(self) -> list[ThreadCore]:
-        return [core for depth in (1, 0) if (core := self._cores.get((os.getpid(), depth)))]
+        """The newest first."""
+        pid = os.getpid()
+        return [core for key, core in reversed(list(self._cores.items())) if key[0] == pid]
