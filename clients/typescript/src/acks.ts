@@ -91,7 +91,7 @@ export class Acks {
     const operations = [JSON.stringify({ type: "ack", ...this.#fields(ack), consumerGroup: this.#group })];
     if (pushes.length > 0) operations.push(`{"type":"push","items":[${pushes.join(",")}]}`);
     const lists = `"operations":[${operations.join(",")}],"kv":[${keys.join(",")}]`;
-    const body = timers.length > 0 ? `{${lists},"timers":[${timers.join(",")}]}` : `{${lists}}`;
+    const body = timers ? `{${lists},"timers":[${[...timers.values()].join(",")}]}` : `{${lists}}`;
     let answer: Answer<TransactionResult>;
     try {
       answer = await this.#sendAndPop("transaction", { path: "/api/v1/transaction", body, accepts: isTransactionResult }, [ack]);

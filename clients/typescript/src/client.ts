@@ -34,6 +34,8 @@ export class Client {
   readonly #results: Results;
   /** The running workers, each with a promise of its end that never rejects. */
   readonly #workers = new Map<{ stop(): void }, Promise<unknown>>();
+  /** The ends of calls that are not in the push buffer, or not yet. They never reject. */
+  readonly #calls = new Set<Promise<void>>();
   #isClosing = false;
   #isClosed = false;
   readonly kv: Kv;
@@ -55,10 +57,10 @@ export class Client {
   /** Resolves when the message is durable. A partition stores messages in the order of the calls, awaited or not. */
   push(queue: string, data: unknown, options: PushOptions = {}): Promise<Pushed> {
     try {
-      return pushing(this.#transport.settings, queue, data, options, (item) => {
-        if (this.#isClosed) throw new InvalidError("the client is closed");
-        return this.#producer.push(item, options.signal);
-      });
+      if (this.#isClosed) throw new InvalidError("the client is closed");
+      const { settings } = this.#transport;
+      const pushed = pushing(settings, queue, data, options, (item) => this.#producer.push(item, options.signal));
+      return settings.pushMiddleware.length === 0 ? pushed : this.#track(pushed);
     } catch (error) {
       return Promise.reject(error as Error);
     }
@@ -67,7 +69,7 @@ export class Client {
   /** Stores a message that is pushed after a delay or at a time. Resolves to the key of its timer, for `timers.cancel`. */
   async pushLater(queue: string, data: unknown, options: LaterOptions): Promise<string> {
     const send = (timer: string, key: string) => commit(this.#transport, "timers", [timer]).then(() => key);
-    return pushingLater(this.#transport.settings, queue, data, options, send);
+    return this.#track(pushingLater(this.#transport.settings, queue, data, options, send));
   }
 
   /**
@@ -91,7 +93,7 @@ export class Client {
       const forget = () => this.#workers.delete(worker);
       this.#workers.set(worker, finished.then(forget, forget));
     };
-    const host = { transport: this.#transport, started, drained: () => this.#producer.drained() };
+    const host = { transport: this.#transport, started, drained: () => this.#drained() };
     const worker: Worker<T> = new Worker(host, queue, group, handler, options);
     return worker;
   }
@@ -131,7 +133,20 @@ export class Client {
       clearTimeout(timer);
     }
     this.#isClosed = true;
-    await this.#producer.drained();
+    await this.#drained();
     this.#transport.closeConnections();
+  }
+
+  /** Returns a promise of its own, so that a failure that the caller ignores is an unhandled rejection. */
+  #track<T>(call: Promise<T>): Promise<T> {
+    const forget = () => void this.#calls.delete(ended);
+    const ended: Promise<void> = call.then(forget, forget);
+    this.#calls.add(ended);
+    return call.then();
+  }
+
+  async #drained(): Promise<void> {
+    await Promise.all(this.#calls);
+    await this.#producer.drained();
   }
 }

@@ -39,6 +39,10 @@ export interface Plan {
   resultTtlSeconds: number | undefined;
 }
 
+function overTime(limitMs: number, cause?: string): string {
+  return `the job has run for more than ${limitMs} ms${cause === undefined ? "" : `\ncaused by ${cause}`}`;
+}
+
 export class Consumer<T> implements Owner {
   readonly #transport: Transport;
   readonly #plan: Plan;
@@ -147,13 +151,12 @@ export class Consumer<T> implements Owner {
   #enforceLimit(lane: Lane, limitMs: number, time: number): void {
     const delivery = lane.running;
     if (!delivery || time < delivery.beganAt + limitMs) return;
-    const reason = `the job has run for more than ${limitMs} ms`;
-    delivery.abort(new DOMException(reason, "TimeoutError"));
+    if (delivery.overTimeAt === undefined) delivery.abort(new DOMException(overTime(limitMs), "TimeoutError"));
     delivery.overTimeAt ??= time;
     if (time < delivery.overTimeAt + Math.min(limitMs, LIMIT_GRACE_MS)) return;
     this.#report(delivery.message, "has a handler that ignores its signal, and is left running");
     delivery.writes.isClosed = true;
-    this.#handled(lane, delivery, failure(reason));
+    this.#handled(lane, delivery, { status: "failed" });
   }
 
   /** No other request pops for these slots meanwhile: an ack pops only for the slot that its own lane occupies. */
@@ -249,19 +252,22 @@ export class Consumer<T> implements Owner {
     this.#changed();
   }
 
-  #handled(lane: Lane, delivery: Delivery, outcome: Outcome): void {
+  #handled(lane: Lane, delivery: Delivery, reported: Outcome): void {
     if (lane.running !== delivery) return;
     lane.running = undefined;
-    const { message, writes, overTimeAt } = delivery;
+    const { message, writes, beganAt } = delivery;
+    const { timeLimitMs } = this.#plan;
+    // A handler that blocks the event loop returns before its signal can be aborted.
+    const outcome = timeLimitMs && now() >= beganAt + timeLimitMs ? failure(overTime(timeLimitMs, reported.error)) : reported;
     if (outcome.status !== "completed" && lane.cancellation !== undefined) {
       this.#report(message, `will be redelivered: the job was cancelled, because ${lane.cancellation}`);
       this.#finish(lane);
       return this.#changed();
     }
-    if (outcome.status !== "completed") return this.#reject(lane, overTimeAt ? failure(describe(delivery.reason)) : outcome);
+    if (outcome.status !== "completed") return this.#reject(lane, outcome);
     const ack = { lane, message, outcome, freesSlot: lane.next === lane.messages.length - 1 };
     lane.isAcking = true;
-    if (writes.pushes.length + writes.keys.length + writes.timers.length > 0) void this.#acks.commit(ack, writes);
+    if (writes.pushes.length + writes.keys.length > 0 || writes.timers) void this.#acks.commit(ack, writes);
     else this.#acks.send(ack);
   }
 

@@ -1,14 +1,15 @@
-// One HTTP exchange: on undici's connections, or through a `fetch`.
+// One HTTP exchange: on undici's connections, on those of `node:http`, or through a `fetch`.
 
-import { lookup, type LookupAddress } from "node:dns";
-import type { LookupFunction } from "node:net";
+import http from "node:http";
+import https from "node:https";
 import type { Client, Dispatcher } from "undici";
+import { rememberingLookup } from "./lookup.js";
 import modules from "./modules.cjs";
 import type { Settings } from "./options.js";
 
 const IDLE_MAX = 256;
-/** How long a connection waits for a name that has been resolved before. */
-const LOOKUP_WAIT_MS = 50;
+/** As in undici. */
+const IDLE_MS = 4000;
 /** Failures of `fetch` that happen before a request is written. */
 const NOT_SENT = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
 
@@ -38,9 +39,9 @@ export interface Connector {
 }
 
 export function connectorFor(url: string, settings: Settings): Connector {
-  const Connection = settings.fetch || (!settings.tls && hasOwnDispatcher()) ? undefined : modules.undiciClient();
-  if (Connection) return new Connections(url, settings, Connection);
-  return new Fetcher(url, settings.fetch ?? ((url, init) => fetch(url, init)));
+  if (settings.fetch || (!settings.tls && hasOwnDispatcher())) return new Fetcher(url, settings.fetch ?? ((url, init) => fetch(url, init)));
+  const Connection = modules.undiciClient();
+  return Connection ? new Connections(url, settings, Connection) : new BuiltIn(url, settings);
 }
 
 export function usesFetch(connector: Connector): boolean {
@@ -49,10 +50,14 @@ export function usesFetch(connector: Connector): boolean {
 
 /** Whether the application has given the global `fetch` a proxy, a mock or certificates. */
 function hasOwnDispatcher(): boolean {
-  const dispatcher = (globalThis as Record<symbol, Record<symbol, unknown> | undefined>)[Symbol.for("undici.globalDispatcher.1")];
+  const globals = globalThis as Record<symbol, (Record<symbol, unknown> & { dispatch: unknown }) | undefined>;
+  // From version 8, undici keeps only a wrapper under the first name.
+  const dispatcher = globals[Symbol.for("undici.globalDispatcher.2")] ?? globals[Symbol.for("undici.globalDispatcher.1")];
   if (!dispatcher) return false;
   const options = Object.getOwnPropertySymbols(dispatcher).find((symbol) => symbol.description === "options");
-  return !options || dispatcher.constructor.name !== "Agent" || Boolean((dispatcher[options] as { connect?: unknown }).connect);
+  if (!options || dispatcher.constructor.name !== "Agent") return true;
+  const isComposed = dispatcher.dispatch !== (Object.getPrototypeOf(dispatcher) as typeof dispatcher).dispatch;
+  return isComposed || Boolean((dispatcher[options] as { connect?: unknown }).connect);
 }
 
 const withdrawn = () => new Error("the request was withdrawn");
@@ -65,7 +70,7 @@ class Connections implements Connector {
   constructor(url: string, settings: Settings, Connection: typeof Client) {
     const { origin, pathname } = new URL(url);
     // The transport has the only timer.
-    const connect = { ...(settings.tls as object), timeout: 0, lookup: rememberingLookup() };
+    const connect = { ...(settings.tls as object), timeout: 0, lookup: rememberingLookup };
     this.#prefix = pathname === "/" ? "" : pathname;
     this.#open = () => new Connection(origin, { connect, headersTimeout: 0, bodyTimeout: 0 });
   }
@@ -121,25 +126,46 @@ function readHeaders(response: HttpResponse, fields: Buffer[]): void {
   }
 }
 
-/** Lookups share libuv's thread pool with the application's file and crypto calls, which can occupy it for long. */
-function rememberingLookup(): LookupFunction {
-  let known: LookupAddress[] | undefined;
-  return (hostname, options, callback) => {
-    let isAnswered = false;
-    const answer = (error: Error | null) => {
-      if (isAnswered) return;
-      isAnswered = true;
-      clearTimeout(timer);
-      if (!known?.[0]) callback(error, []);
-      else if (options.all) callback(null, known);
-      else callback(null, known[0].address, known[0].family);
-    };
-    const timer = known && setTimeout(answer, LOOKUP_WAIT_MS, null);
-    lookup(hostname, { ...options, all: true }, (error, addresses) => {
-      if (!error) known = addresses;
-      answer(error);
+/** For a bundle in ES module format, which cannot load undici. */
+class BuiltIn implements Connector {
+  readonly #url: string;
+  readonly #module: typeof http | typeof https;
+  readonly #agent: http.Agent;
+
+  constructor(url: string, settings: Settings) {
+    this.#url = url;
+    this.#module = url.startsWith("https:") ? https : http;
+    this.#agent = new this.#module.Agent({ ...(settings.tls as object), keepAlive: true, timeout: IDLE_MS, lookup: rememberingLookup });
+  }
+
+  send(exchange: Exchange): Promise<HttpResponse> {
+    return new Promise((resolve, reject) => {
+      const { method, path, headers, body } = exchange;
+      const request = this.#module.request(this.#url + path, { method, headers, agent: this.#agent });
+      const fail = (exchange.abort = (error: Error) => {
+        reject(error);
+        request.destroy(error);
+      });
+      const write = () => ((exchange.isWritten = exchange.mayWrite()) ? request.end(body) : fail(withdrawn()));
+      request.on("error", fail).on("socket", (socket) => {
+        if (request.reusedSocket) write();
+        else socket.once(this.#module === https ? "secureConnect" : "connect", write);
+      });
+      request.on("response", (response) => {
+        const chunks: Buffer[] = [];
+        response.on("error", fail).on("data", (chunk: Buffer) => chunks.push(chunk));
+        response.on("end", () => {
+          const [warnings, retryAfter] = [response.headersDistinct["queen-warning"], response.headers["retry-after"]];
+          exchange.abort = undefined;
+          resolve({ status: response.statusCode!, text: Buffer.concat(chunks).toString(), warnings, retryAfter });
+        });
+      });
     });
-  };
+  }
+
+  close(): void {
+    for (const socket of Object.values(this.#agent.freeSockets).flat()) socket?.destroy();
+  }
 }
 
 class Fetcher implements Connector {

@@ -40,7 +40,8 @@ export interface Message {
 export interface Writes {
   pushes: string[];
   keys: string[];
-  timers: string[];
+  /** By queue and key, because a transaction may name a timer only once. */
+  timers?: Map<string, string>;
   /** Middleware that has not finished. */
   pending: Promise<unknown>[];
   isClosed: boolean;
@@ -48,9 +49,8 @@ export interface Writes {
 
 /** The worker's side of a job. @internal */
 export class Delivery {
-  readonly writes: Writes = { pushes: [], keys: [], timers: [], pending: [], isClosed: false };
+  readonly writes: Writes = { pushes: [], keys: [], pending: [], isClosed: false };
   overTimeAt: number | undefined;
-  reason: unknown;
   /** Created on demand, because that takes longer than the rest of a job. */
   #controller: AbortController | undefined;
 
@@ -67,7 +67,6 @@ export class Delivery {
   }
 
   abort(reason: unknown): void {
-    this.reason ??= reason;
     (this.#controller ??= new AbortController()).abort(reason);
   }
 }
@@ -113,7 +112,10 @@ export class Job<T = unknown> {
     return payloads.text(index);
   }
 
-  /** Aborted when the lease is lost or about to expire, and at the time limit. The handler should then throw: returning reports success. */
+  /**
+   * Aborted when the lease is lost or about to expire. The handler should then throw: returning reports success.
+   * It is also aborted at the time limit, after which the message fails either way.
+   */
   get signal(): AbortSignal {
     return this.#context.signal;
   }
@@ -126,7 +128,8 @@ export class Job<T = unknown> {
   /** Like `client.pushLater`. */
   pushLater(queue: string, data: unknown, options: LaterOptions): void {
     const writes = this.#writes();
-    this.#track(pushingLater(this.#context.settings, queue, data, options, (timer) => void writes.timers.push(timer)));
+    const add = (timer: string, key: string, target: string) => void (writes.timers ??= new Map()).set(JSON.stringify([target, key]), timer);
+    this.#track(pushingLater(this.#context.settings, queue, data, options, add));
   }
 
   put(namespace: string, key: string, value: unknown, options: PutOptions): void {

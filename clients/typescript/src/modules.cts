@@ -21,12 +21,17 @@ function openTelemetry(): typeof OpenTelemetry | undefined {
   }
 }
 
+let isUndiciMissing = false;
+
 /** The package's main module would replace the dispatcher of the application's `fetch`. */
 function undiciClient(): typeof Client | undefined {
+  // After a failure, a bundle can return the unfinished module.
+  if (isUndiciMissing) return undefined;
   try {
     return require("undici/lib/dispatcher/client.js") as typeof Client;
   } catch (error) {
-    if (isMissing(error)) return undefined;
+    isUndiciMissing = isMissing(error);
+    if (isUndiciMissing) return undefined;
     throw error;
   }
 }

@@ -77,6 +77,12 @@ const ADVICE = new Map([
   ["lockDuration", "leaseSeconds"],
 ]);
 
+function isMiddleware(value: unknown): boolean {
+  const { push, handle } = Object(value) as Record<string, unknown>;
+  const given = [push, handle].filter((it) => it !== undefined);
+  return !Array.isArray(value) && given.length > 0 && given.every((it) => typeof it === "function");
+}
+
 /** @internal */
 export function settingsOf(options: ClientOptions): Settings {
   const { token, fetch, tls, encode, decode, middleware = [] } = options;
@@ -85,7 +91,7 @@ export function settingsOf(options: ClientOptions): Settings {
     if (typeof (options[name] ?? Function) !== "function") throw new InvalidError(`invalid ${name} option: use a function`);
   }
   if (fetch && tls) throw new InvalidError("give either fetch or tls");
-  if (!Array.isArray(middleware) || !middleware.every((it: Middleware) => typeof (it?.push ?? it?.handle) === "function")) {
+  if (!Array.isArray(middleware) || !middleware.every(isMiddleware)) {
     throw new InvalidError("invalid middleware: use a list of objects that have a push or a handle function");
   }
   const settings: Settings = {

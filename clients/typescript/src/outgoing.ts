@@ -7,7 +7,7 @@ import type { Job } from "./job.js";
 import type { Settings } from "./options.js";
 
 const SPREAD_PARTITIONS = 1024;
-export const PUSH_OPTIONS = new Set(["partition", "transactionId", "headers", "spread", "signal"]);
+const PUSH_OPTIONS = new Set(["partition", "transactionId", "headers", "spread", "signal"]);
 
 /** A message that is about to be pushed. Middleware may change it before it calls `next`. */
 export interface OutgoingMessage {
@@ -34,7 +34,7 @@ export interface Item {
   json: string;
 }
 
-/** Calls `add` with the item, inside the middleware. Without middleware it does so at once. */
+/** Calls `add` with the item, inside the middleware. Without middleware it does so at once. @internal */
 export function pushing<T>(
   settings: Settings,
   queue: string,
@@ -52,6 +52,7 @@ export function pushing<T>(
   });
 }
 
+/** @internal */
 export function around<T>(settings: Settings, message: OutgoingMessage, send: () => T): T | Promise<Awaited<T>> {
   if (settings.pushMiddleware.length === 0) return send();
   message.headers = { ...messageHeaders(message.headers, false) };
@@ -65,7 +66,7 @@ export function around<T>(settings: Settings, message: OutgoingMessage, send: ()
   return step(0).then(() => sent ?? Promise.reject(new InvalidError("a middleware did not call next, so nothing was pushed")));
 }
 
-/** The fields that a push and a timer share, without braces. */
+/** The fields that a push and a timer share, without braces. @internal */
 export function messageFields(settings: Settings, message: OutgoingMessage, tracing: boolean): string {
   const [queue, partition] = [text("queue", message.queue), text("partition", message.partition)];
   const headers = messageHeaders(message.headers, tracing);

@@ -1,24 +1,31 @@
 // Finds the exact text of the payloads in a response, which `JSON.parse` does not keep.
 
-/** The values of the outermost `data` fields, in order. */
+/** Where a message is in the response to a pop, and to an ack that pops. An array has the empty key. */
+const PATHS = ['"messages"/', '"next"/"messages"/'];
+const DEPTH_MAX = 4;
+
+/** The `data` of each message, in order. */
 export function payloadTexts(response: string): string[] {
   const texts: string[] = [];
-  let [depth, level, start] = [0, -1, -1];
+  /** The current key of each open object, with its quotes. */
+  const keys: string[] = [];
+  let [level, start] = [0, -1];
   for (let at = 0; at < response.length; at++) {
     const char = response[at];
     if (char === '"') {
-      if (start < 0 && (level < 0 || depth === level) && response.startsWith('"data":', at)) {
-        [level, start] = [depth, at + '"data":'.length];
-      }
+      const from = at;
       for (at++; at < response.length && response[at] !== '"'; at++) if (response[at] === "\\") at++;
+      if (start >= 0 || keys.length > DEPTH_MAX || response[at + 1] !== ":") continue;
+      const key = (keys[keys.length - 1] = response.slice(from, at + 1));
+      if (key === '"data"' && PATHS.includes(keys.slice(0, -1).join("/"))) [level, start] = [keys.length, at + 2];
       continue;
     }
-    if (start >= 0 && depth === level && (char === "," || char === "}")) {
+    if (start >= 0 && keys.length === level && (char === "," || char === "}")) {
       texts.push(response.slice(start, at));
       start = -1;
     }
-    if (char === "{" || char === "[") depth++;
-    else if (char === "}" || char === "]") depth--;
+    if (char === "{" || char === "[") keys.push("");
+    else if (char === "}" || char === "]") keys.pop();
   }
   return texts;
 }

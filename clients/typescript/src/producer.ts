@@ -48,6 +48,7 @@ interface ItemResult {
   code?: string;
 }
 
+/** @internal */
 export class Producer {
   readonly #transport: Transport;
   /** Entries that are in no request, in call order. Those beyond the buffer's capacity wait for room. */

@@ -3,6 +3,7 @@
 import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker as Thread } from "node:worker_threads";
 import { describe } from "./errors.js";
 import type { Lease } from "./lease.js";
+import { type Addresses, knownAddresses } from "./lookup.js";
 import { now } from "./time.js";
 import type { Route, Transport } from "./transport.js";
 
@@ -15,15 +16,20 @@ const PROGRAM = `
 const { workerData: { port, clockOffset } } = require("node:worker_threads");
 const now = () => Number(process.hrtime.bigint()) / 1e6 - clockOffset;
 const watches = new Map();
-port.on("message", ({ key, table, route, lengthMs, stallMaxMs }) => {
+port.on("message", ({ key, table, route, addresses, lengthMs, stallMaxMs }) => {
   clearInterval(watches.get(key));
   watches.delete(key);
   if (!table) return;
   const [turn, bytes] = [new Float64Array(table, 0, 1), Buffer.from(table)];
   let [first, renewedAt] = [0, 0];
+  const lookup = (name, options, callback) => {
+    const known = addresses.get(name);
+    if (!known) require("node:dns").lookup(name, options, callback);
+    else process.nextTick(callback, null, options.all ? known : known[0].address, known[0].family);
+  };
   const renew = (id, index) => {
     const [url, sentAt] = [route.urls[index % route.urls.length], now()];
-    const options = { method: "POST", headers: route.headers, signal: AbortSignal.timeout(Math.ceil(lengthMs / 5)), ...route.tls };
+    const options = { method: "POST", headers: route.headers, lookup, signal: AbortSignal.timeout(Math.ceil(lengthMs / 5)), ...route.tls };
     const failed = () => void ([first, renewedAt] = [index + 1, 0]);
     const request = require(url.startsWith("https") ? "node:https" : "node:http").request(url + "/api/v1/lease/" + id + "/extend", options);
     request.on("error", failed).on("response", (response) => {
@@ -72,6 +78,7 @@ export class Reserve {
   readonly #free: number[];
   readonly #slots = new Map<Lease, number>();
   #route: Route | undefined;
+  #addresses: Addresses | undefined;
 
   /** It gives up on an event loop that has been blocked for `stallMaxMs`. */
   constructor(transport: Transport, leasesMax: number, lengthMs: number, stallMaxMs: number) {
@@ -104,10 +111,10 @@ export class Reserve {
   /** Tells the thread that the event loop is running, and where to send its requests. */
   noteTurn(): void {
     this.#turn[0] = now();
-    const route = this.#transport.route;
-    if (route === this.#route) return;
-    this.#route = route;
-    shared?.port.postMessage({ key: this.#key, table: this.#bytes.buffer, route, ...this.#limits });
+    const [route, addresses] = [this.#transport.route, knownAddresses()];
+    if (!route || (route === this.#route && addresses === this.#addresses)) return;
+    [this.#route, this.#addresses] = [route, addresses];
+    shared?.port.postMessage({ key: this.#key, table: this.#bytes.buffer, route, addresses, ...this.#limits });
   }
 
   /** Applies the thread's renewals. */

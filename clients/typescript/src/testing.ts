@@ -40,7 +40,7 @@ export function makeJob<T = unknown>(data: T, options: JobOptions = {}): Job<T> 
   const { queue = "test", group = "test", partition = "Default", attempt = 1, headers, transactionId = randomUUID(), signal } = options;
   const text = json("data", data);
   const identity = { id: randomUUID(), transactionId, partition, partitionId: "0", offset: 0, createdAt: new Date().toISOString() };
-  const source = { payloads: new Payloads(`{"data":${text}}`), index: 0 };
+  const source = { payloads: new Payloads(`{"messages":[{"data":${text}}]}`), index: 0 };
   const message = { ...identity, data: JSON.parse(text) as unknown, headers, deliveryAttempt: attempt, source };
   const delivery = new Delivery(message, queue, group, settingsOf({ tracing: false }), now());
   if (signal?.aborted) delivery.abort(signal.reason);
@@ -55,7 +55,7 @@ export function writesOf(job: Job): JobWrites {
   if (!writes) throw new InvalidError("writesOf needs a job from makeJob");
   const parse = (texts: string[]) => texts.map((text) => JSON.parse(text) as Record<string, unknown>);
   const pushes = parse(writes.pushes).map(({ queue, payload, partition, headers = {} }) => ({ queue, data: payload, partition, headers }));
-  return { pushes: pushes as OutgoingMessage[], keys: parse(writes.keys), timers: parse(writes.timers) };
+  return { pushes: pushes as OutgoingMessage[], keys: parse(writes.keys), timers: parse([...(writes.timers?.values() ?? [])]) };
 }
 
 export interface BrokerOptions {
@@ -76,7 +76,9 @@ export async function startBroker({ binary = process.env.QUEEN_BIN || "queen", s
   const directory = await mkdtemp(join(tmpdir(), "queen-"));
   // The application's own variables, such as PORT, must not configure the node.
   const own = { PORT: "0", QUEEN_BIND_ADDR: "127.0.0.1", QUEEN_RAFT_DIR: join(directory, "data"), QUEEN_RAFT_DISK_HIGH_PCT: "100" };
-  const node = spawn(binary, { env: { PATH: process.env.PATH, ...own, ...settings }, stdio: ["ignore", "pipe", "pipe"] });
+  // The node's address is read from its log.
+  const RUST_LOG = `${settings?.RUST_LOG ?? "info"},queen::start=info`;
+  const node = spawn(binary, { env: { PATH: process.env.PATH, ...own, ...settings, RUST_LOG }, stdio: ["ignore", "pipe", "pipe"] });
   const kill = () => void node.kill("SIGKILL");
   const ended = new Promise<Error | void>((resolve) => node.on("error", resolve).on("close", () => resolve()));
   process.on("exit", kill);
@@ -91,7 +93,7 @@ export async function startBroker({ binary = process.env.QUEEN_BIN || "queen", s
     const read = (chunk: Buffer) => {
       log = log.slice(-LOG_LENGTH_MAX) + chunk.toString();
       const address = /serving.{1,4}address.{1,3}(127\.0\.0\.1:\d+)\D/.exec(log)?.[1];
-      if (address) resolve(`http://${address}`);
+      if (address) resolve(`${settings?.QUEEN_TLS_CERT_FILE ? "https" : "http"}://${address}`);
     };
     node.stdout.on("data", read);
     node.stderr.on("data", read);

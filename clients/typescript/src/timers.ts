@@ -20,23 +20,30 @@ type AnyOptions = PushOptions & { delayMs?: number; at?: Date; cron?: string; ti
 const ONCE = ["partition", "transactionId", "headers", "spread", "delayMs", "at"];
 const [LATER_OPTIONS, TIMER_OPTIONS] = [new Set([...ONCE, "debounce"]), new Set([...ONCE, "cron", "timezone"])];
 
-/** Calls `add` with the encoded timer and its key, inside the middleware. @internal */
+/** Calls `add` with the encoded timer, its key and its queue, inside the middleware. @internal */
 export function pushingLater<T>(
   settings: Settings,
   queue: string,
   data: unknown,
   options: LaterOptions,
-  add: (timer: string, key: string) => T,
+  add: (timer: string, key: string, queue: string) => T,
 ): T | Promise<Awaited<T>> {
   settings.checkOptions("pushLater", options, LATER_OPTIONS);
   const { delayMs, at, debounce, transactionId } = options as AnyOptions;
   if ((delayMs === undefined) === (at === undefined)) throw new InvalidError("give exactly one of delayMs and at");
   const partition = partitionOf(options, debounce === undefined ? (transactionId ?? randomUUID()) : text("debounce", debounce));
   const key = debounce === undefined ? randomUUID() : `debounce:${JSON.stringify([partition, debounce])}`;
-  return scheduling(settings, queue, key, data, { ...options, partition, spread: false }, (timer) => add(timer, key));
+  return scheduling(settings, queue, key, data, { ...options, partition, spread: false }, (timer, target) => add(timer, key, target));
 }
 
-function scheduling<T>(settings: Settings, queue: string, key: string, data: unknown, options: AnyOptions, add: (timer: string) => T) {
+function scheduling<T>(
+  settings: Settings,
+  queue: string,
+  key: string,
+  data: unknown,
+  options: AnyOptions,
+  add: (timer: string, queue: string) => T,
+) {
   const { delayMs, at, cron, timezone, transactionId, headers } = options;
   if ([delayMs, at, cron].filter((value) => value !== undefined).length !== 1) {
     throw new InvalidError("a timer needs exactly one of delayMs, at and cron");
@@ -54,7 +61,8 @@ function scheduling<T>(settings: Settings, queue: string, key: string, data: unk
   });
   const message = { queue, data, partition: partitionOf(options, transactionId ?? key), headers: headers! };
   // The occurrences of a schedule would all join one trace.
-  return around(settings, message, () => add(`${fields.slice(0, -1)},${messageFields(settings, message, isOnce && settings.tracing)}}`));
+  const tracing = isOnce && settings.tracing;
+  return around(settings, message, () => add(`${fields.slice(0, -1)},${messageFields(settings, message, tracing)}}`, message.queue));
 }
 
 export interface Scheduled {

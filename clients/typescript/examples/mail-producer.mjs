@@ -1,0 +1,16 @@
+import { Client } from "queen-client";
+
+const client = new Client(process.env.QUEEN_URL ?? "http://localhost:6632");
+await client.configure("mail", {
+  preset: "recommended", retryLimit: 2, retryDelay: 200, retryBackoff: 2, // attempts: 3, with exponential backoff
+  retentionEnabled: true, completedRetentionSeconds: 3600, // removeOnComplete: { age: 3600 }
+});
+
+for (const to of ["ada@example.com", "nobody"]) {
+  const pushed = await client.push("mail", { to }, { spread: true, transactionId: `welcome-${to}`, headers: { name: "welcome" } });
+  console.log(await client.result(pushed, "senders").catch((error) => `${error.name}: ${error.message}`));
+}
+
+await client.pushLater("mail", { to: "ada@example.com" }, { delayMs: 86_400_000, debounce: "tips-ada", headers: { name: "tips" } });
+await client.timers.schedule("mail", "digest", { to: "all@example.com" }, { cron: "0 9 * * MON", headers: { name: "digest" } });
+await client.close();

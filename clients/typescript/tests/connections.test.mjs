@@ -1,0 +1,124 @@
+// How requests reach a node: failover, TLS, the `fetch` option and the global dispatcher.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { randomUUID } from "node:crypto";
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, before, describe, it } from "node:test";
+import { pathToFileURL } from "node:url";
+import { Client, InvalidError } from "queen-client";
+import { startBroker } from "queen-client/testing";
+import { direct, listen, start, work } from "./host.mjs";
+import { limits, payloads, until, url } from "./support.mjs";
+
+/** A copy of the package that cannot find undici, like a bundle in ES module format. */
+const copy = mkdtempSync(join(tmpdir(), "queen-copy-"));
+cpSync(new URL("../dist", import.meta.url), copy, { recursive: true });
+writeFileSync(join(copy, "package.json"), '{ "type": "module" }');
+const CLIENTS = { undici: Client, "node:http": (await import(pathToFileURL(join(copy, "index.js")).href)).Client };
+after(() => rmSync(copy, { recursive: true }));
+
+for (const [name, Client] of Object.entries(CLIENTS)) {
+  describe(`connections of ${name}`, limits, () => {
+    it("reach the second URL within a deadline of 8 s if the first hangs", async (t) => {
+      let received = "";
+      const [hanging, queue] = [await listen(t, (socket) => socket.on("data", (chunk) => (received += chunk))), randomUUID()];
+      await new Client([hanging, url], { timeoutMs: 8000 }).push(queue, 1);
+      assert.match(received, /^POST \/api\/v1\/push /);
+      assert.deepEqual(await payloads(queue), [1]);
+    });
+
+    it("move on after a response that breaks off", async (t) => {
+      const broken = await listen(t, (socket) => socket.once("data", () => socket.end("HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\n[")));
+      assert.equal((await new Client([broken, url]).push(randomUUID(), 1)).offset, 0);
+    });
+
+    it("are reused, and closed with the client", async (t) => {
+      const sockets = [];
+      const answer = (socket) => socket.on("data", () => socket.write('HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\n"é"'));
+      const client = new Client(await listen(t, (socket) => sockets.push(answer(socket))));
+      for (let n = 0; n < 3; n++) assert.equal(await client.request("GET", "/health"), "é");
+      assert.equal(sockets.length, 1);
+      await client.close();
+      await until(() => sockets[0].destroyed);
+    });
+
+    it("do not send a push that is cancelled while they connect", async () => {
+      const [client, queue, controller] = [new Client(url), randomUUID(), new AbortController()];
+      const pushes = Promise.allSettled([client.push(queue, 1, { signal: controller.signal }), client.push(queue, 2)]);
+      await null;
+      controller.abort();
+      assert.equal((await pushes)[0].reason, controller.signal.reason);
+      assert.deepEqual(await payloads(queue), [2]);
+    });
+
+    it("log each of the broker's warnings", async () => {
+      const logs = [];
+      await new Client(url, { logger: { warn: (line) => logs.push(line) } }).configure(randomUUID(), { "one, two": 1, three: 1 });
+      assert.equal(logs.length, 2, logs.join("\n"));
+    });
+  });
+}
+
+describe("the library's connections", limits, () => {
+  it("are replaced by the fetch option", async (t) => {
+    const targets = [];
+    const forward = (target, init) => (targets.push(target), fetch(target.replace("http://a.invalid", url), init));
+    const test = direct(t, { urls: "http://a.invalid", fetch: forward });
+    await test.client.push(test.queue, 1);
+    assert.equal((await work(test, 1))[0].data, 1);
+    assert.deepEqual(targets.map((target) => new URL(target).pathname.split("/")[3]), ["push", "pop", "ack"]);
+  });
+
+  const through = ["/api/v1/push", "fetch: true"];
+  const dispatchers = { default: ["fetch: false"], subclass: through, composed: through, connect: ["fetch: true"] };
+  for (const [kind, expected] of Object.entries(dispatchers)) {
+    it(`${kind === "default" ? "are kept beside" : "give way to"} the global dispatcher "${kind}"`, async (t) => {
+      const { queue } = direct(t);
+      const { lines, stderr } = await start(t, "dispatching", { queue, kind }).ended;
+      assert.deepEqual([lines, stderr], [expected, ""]);
+      assert.deepEqual(await payloads(queue), [kind]);
+    });
+  }
+});
+
+describe("the tls option", limits, () => {
+  let directory, broker, tls;
+
+  before(async () => {
+    directory = mkdtempSync(join(tmpdir(), "queen-tls-"));
+    const create = (name, ...options) => {
+      const key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", `${name}.key`];
+      execFileSync("openssl", ["req", "-x509", ...key, "-subj", `/CN=${name}`, "-out", `${name}.crt`, ...options], { cwd: directory, stdio: "pipe" });
+    };
+    create("ca");
+    create("leaf", "-CA", "ca.crt", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=IP:127.0.0.1");
+    const [ca, cert, key] = ["ca.crt", "leaf.crt", "leaf.key"].map((name) => join(directory, name));
+    tls = { ca: readFileSync(ca, "utf8"), cert: readFileSync(cert, "utf8"), key: readFileSync(key, "utf8") };
+    broker = await startBroker({ settings: { QUEEN_TLS_CERT_FILE: cert, QUEEN_TLS_KEY_FILE: key, QUEEN_TLS_CLIENT_CA_FILE: ca } });
+  });
+
+  after(async () => {
+    await broker?.stop();
+    rmSync(directory, { recursive: true });
+  });
+
+  it("trusts a private authority and presents a certificate, also while the event loop is blocked", async (t) => {
+    const { client, queue } = direct(t, { urls: broker.url, tls: { ...tls, ca: Buffer.from(tls.ca) } });
+    await client.push(queue, 0);
+    const input = { url: broker.url, tls, queue, jobs: 1, ms: 6000, leaseSeconds: 4, blocksLoop: true };
+    const { code, lines, stderr } = await start(t, "blocking", input).ended;
+    assert.deepEqual([code, lines, stderr], [0, ["0#1"], ""]);
+  });
+
+  for (const [name, Client] of Object.entries(CLIENTS)) {
+    it(`decides whether ${name} trusts the node`, async () => {
+      assert.equal((await new Client(broker.url, { tls }).push(randomUUID(), 1)).offset, 0);
+      await assert.rejects(new Client(broker.url, { timeoutMs: 1000 }).push("q", 1), { name: "UnavailableError", mayHaveTakenEffect: false });
+    });
+  }
+
+  it("cannot be combined with fetch", () => assert.throws(() => new Client(url, { tls, fetch }), InvalidError));
+});
