@@ -1,4 +1,4 @@
-//! Runs the tests of the transactional outbox example against a Postgres server that has only a private socket.
+//! Runs the Python tests that need Postgres, those of the outbox example and of Django, against a server that has only a private socket.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
@@ -17,10 +17,12 @@ use crate::test::Tally;
 
 const LIMIT: Duration = Duration::from_mins(2);
 const PROGRAMS: [&str; 3] = ["initdb", "postgres", "pg_isready"];
+/// In `clients/python`.
+const FILES: [&str; 2] = ["tests/outbox.py", "tests/frameworks.py"];
 /// The user and group `nobody`. Postgres refuses to run as root.
 const NOBODY: u32 = 65_534;
 
-/// Starts the server, runs `clients/python/tests/outbox.py`, and stops the server.
+/// Starts the server, runs `FILES`, and stops the server.
 pub(crate) fn run(binary: &Path) -> Result<Tally> {
     let environment = python::environment("outbox-requirements.txt", "outbox-venv")?;
     let (programs, scratch) = (programs()?, Scratch::new("outbox")?);
@@ -51,8 +53,7 @@ pub(crate) fn run(binary: &Path) -> Result<Tally> {
     until("PostgreSQL to start", is_ready)
         .with_context(|| fs::read_to_string(&log).unwrap_or_default())?;
 
-    let tally =
-        python::pytest(environment.command().env("DATABASE_URL", &url), "tests/outbox.py", binary);
+    let tally = python::pytest(environment.command().env("DATABASE_URL", &url), &FILES, binary);
     server.signal(Signal::INT)?;
     server.wait(LIMIT)?;
     tally

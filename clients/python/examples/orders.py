@@ -10,6 +10,6 @@ def bill(job: Job) -> None:
     worker.stop()  # Without this, the worker runs until Ctrl-C.
 
 with Client(os.environ.get("QUEEN_URL", "http://localhost:6632")) as client:
+    # Messages of one partition, or without a partition, run one at a time. Pass spread=True if they need no order.
     client.push("orders", {"id": 1}, partition="customer-42")
-    worker = client.worker("orders", "billing", bill, concurrency=8)
-    worker.run()
+    (worker := client.worker("orders", "billing", bill, concurrency=8)).run()

@@ -1,9 +1,9 @@
 //! The Python library in `clients/python`: its drivers, tests, package and lints.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
+use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 
@@ -14,12 +14,16 @@ use crate::suite::junit_tally;
 use crate::test::Tally;
 
 const LIMIT: Duration = Duration::from_mins(10);
+const PYTEST: [&str; 6] = ["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"];
 const FIRST_EXAMPLE_LINES_MAX: usize = 15;
 /// Each example and its output. The README starts with the first.
-const EXAMPLES: [(&str, &str); 2] = [
+const EXAMPLES: [(&str, &str); 3] = [
     ("orders.py", "customer-42: billed order 1 in attempt 2\n"),
     ("tour.py", "the cart has changed\npayment-0: nothing to charge\nreports exists: True\n"),
+    ("hooks.py", "acme: ['new', 'sale']\n"),
 ];
+/// The files in `examples/from_celery`, which `tests/test_from_celery.py` runs.
+const APPLICATION: [&str; 3] = ["tasks.py", "send.py", "test_tasks.py"];
 
 fn directory() -> PathBuf {
     shell::root().join("clients/python")
@@ -47,18 +51,18 @@ pub(super) fn driver() -> Result<Vec<(&'static str, Command)>> {
 }
 
 pub(super) fn tests(binary: &Path) -> Result<Tally> {
-    pytest(&mut test_environment()?.command(), "tests", binary)
+    pytest(&mut test_environment()?.command(), &["tests"], binary)
 }
 
-/// Runs the tests at `path`, relative to the library, against a new node.
-pub(crate) fn pytest(python: &mut Command, path: &str, binary: &Path) -> Result<Tally> {
+/// Runs the tests at `paths`, relative to the library, against a new node.
+pub(crate) fn pytest(python: &mut Command, paths: &[&str], binary: &Path) -> Result<Tally> {
     let scratch = Scratch::new("python-tests")?;
     let options = NodeOptions::below(scratch.path(), binary)?;
     let node = Node::start(&options)?;
     let report = scratch.path().join("report.xml");
     python.current_dir(directory()).env("QUEEN_URL", options.url());
-    python.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", path, "--junitxml"]);
-    let done = shell::capture(python.arg(&report), LIMIT)?;
+    python.env("QUEEN_BIN", path::absolute(binary)?).args(PYTEST).args(paths);
+    let done = shell::capture(python.arg("--junitxml").arg(&report), LIMIT)?;
     let output = shell::tail(&done.text, 120);
     let report = fs::read_to_string(&report);
     let tally = junit_tally(&report.with_context(|| format!("pytest left no report\n{output}"))?)?;
@@ -77,7 +81,10 @@ pub(super) fn package(binary: &Path) -> Result<Tally> {
     let python = test_environment()?;
     let mut pip = python.command();
     pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]);
-    shell::must(pip.arg("--target").arg(&packages).arg(directory()), LIMIT)?;
+    shell::must(pip.arg("--target").arg(&packages).arg(directory()).current_dir(&project), LIMIT)?;
+    let version = env!("CARGO_PKG_VERSION");
+    let metadata = packages.join(format!("queen_client-{version}.dist-info"));
+    ensure!(metadata.is_dir(), "the version in pyproject.toml must be the product's, {version}");
     ensure!(packages.join("queen_client/py.typed").is_file(), "the package has no py.typed");
 
     let options = NodeOptions::below(scratch.path(), binary)?;
@@ -95,23 +102,48 @@ pub(super) fn package(binary: &Path) -> Result<Tally> {
         ensure!(output.contains(expected), "{name} printed:\n{output}");
     }
     node.stop()?;
-    check_readme(&sources)?;
+
+    for name in APPLICATION {
+        let source = fs::read_to_string(directory().join("examples/from_celery").join(name))?;
+        fs::write(project.join(name), &source)?;
+        sources.push(source);
+    }
+    test_application(python.command(), &project, &packages, binary)?;
+    check_quotations(&sources)?;
     Ok(Tally::one(true))
 }
 
-fn check_readme(sources: &[String]) -> Result<()> {
+/// Its tests use the fixture `queen_url`, which pytest must find through the installed package.
+fn test_application(
+    mut python: Command,
+    project: &Path,
+    packages: &Path,
+    binary: &Path,
+) -> Result<()> {
+    let tools = python.get_envs().find(|(name, _)| *name == "PYTHONPATH").and_then(|(_, it)| it);
+    let search_path = env::join_paths([packages.as_os_str()].into_iter().chain(tools))?;
+    python.current_dir(project).env("PYTHONPATH", search_path);
+    shell::must(python.env("QUEEN_BIN", path::absolute(binary)?).args(PYTEST), LIMIT)?;
+    Ok(())
+}
+
+fn python_blocks(page: &str) -> impl Iterator<Item = &str> {
+    page.split("```python\n").skip(1).filter_map(|rest| rest.split("```").next())
+}
+
+/// The README and the guide may show only code that has been run.
+fn check_quotations(sources: &[String]) -> Result<()> {
     let unindented = |text: &str| -> String {
         text.lines().flat_map(|line| [line.trim_start(), "\n"]).collect()
     };
     let readme = fs::read_to_string(directory().join("README.md"))?;
-    let blocks = readme.split("```python\n").skip(1).filter_map(|rest| rest.split("```").next());
-    let blocks: Vec<&str> = blocks.collect();
-    let first = blocks.first().copied().context("the README has no example")?;
+    let guide = fs::read_to_string(shell::root().join("docs/from-celery.md"))?;
+    let first = python_blocks(&readme).next().context("the README has no example")?;
     ensure!(sources.first().is_some_and(|it| it == first), "the README must start with orders.py");
     ensure!(first.lines().count() <= FIRST_EXAMPLE_LINES_MAX, "orders.py is too long");
     let sources = unindented(&sources.concat());
-    for block in blocks {
-        ensure!(sources.contains(&unindented(block)), "the README quotes no example in:\n{block}");
+    for block in python_blocks(&readme).chain(python_blocks(&guide)) {
+        ensure!(sources.contains(&unindented(block)), "no example has the quoted code:\n{block}");
     }
     Ok(())
 }
