@@ -93,9 +93,15 @@ pub(crate) fn parts<'env>(parts: Parts<'_, 'env>, binary: &'env Path) {
     });
 }
 
-/// Adds the Rust package, which a new project compiles from cold.
+/// Adds the Rust package, which a new project compiles from cold, and the libraries inside other tools.
 pub(crate) fn slow_parts<'env>(parts: Parts<'_, 'env>, binary: &'env Path) {
     parts.add(Lane::Serial, format!("{PART}, Rust package"), move || rust::package(binary));
+    parts.add(Lane::Serial, format!("{PART}, Node.js tools"), move || typescript::tools(binary));
+}
+
+/// Builds the TypeScript library. Returns its directory, which has its dependencies.
+pub(crate) fn built_typescript() -> Result<PathBuf> {
+    Ok(typescript::built()?.0)
 }
 
 /// Lints and type-checks the libraries that clippy does not.

@@ -6,7 +6,20 @@ import { Client, DeadLetter, Retry, UnavailableError } from "queen-client";
 const urls = (process.env.QUEEN_URL ?? "http://localhost:6632").split(",");
 const fetchToken = async () => process.env.QUEEN_TOKEN ?? "none";
 
-const client = new Client(urls, { token: fetchToken, timeoutMs: 30_000 });
+/** @type {import("queen-client").Middleware} */
+const timing = {
+  push(message, next) {
+    message.headers["sent-at"] = String(Date.now());
+    return next();
+  },
+  async handle(job, next) {
+    const result = await next();
+    console.log(`${job.queue}: done after ${Date.now() - Number(job.headers["sent-at"])} ms`);
+    return result;
+  },
+};
+
+const client = new Client(urls, { token: fetchToken, timeoutMs: 30_000, middleware: [timing] });
 
 try {
   const options = { partition: "customer-7", transactionId: crypto.randomUUID(), headers: { type: "card" } };
@@ -38,13 +51,24 @@ async function handle(job) {
 }
 
 const worker = client.worker("payments", "cards", handle, { concurrency: 16, where: "headers.type = 'card'" });
-process.once("SIGTERM", () => worker.stop());
-const running = worker.run();
+const running = worker.serve();
 
 await client.push("payments", { amount: -1 }, { partition: "customer-7", headers: { type: "card" } });
 while ((await client.deadLetters.list("payments")).length === 0) await new Promise((resolve) => setTimeout(resolve, 20));
 worker.stop();
 await running;
+
+await client.pushLater("reminders", { order: 16 }, { delayMs: 60_000 });
+await client.pushLater("reindex", { user: 7 }, { delayMs: 5000, debounce: "user-7" });
+
+const squares = client.worker("squares", "math", (job) => Number(job.data) ** 2, { resultTtlSeconds: 3600 });
+const squaring = squares.run();
+const pushed = await client.push("squares", 12, { spread: true });
+console.log(`square: ${await client.result(pushed, "math")}`);
+
+assert.equal(await client.result(pushed, "math"), 144);
+squares.stop();
+await squaring;
 
 const cart = await client.kv.put("shop", "cart", { items: 1 }, { ttlSeconds: 3600 });
 const update = await client.kv.put("shop", "cart", { items: 2 }, { ttlSeconds: 3600, expect: cart.version });

@@ -146,7 +146,11 @@ class BuiltIn implements Connector {
         reject(error);
         request.destroy(error);
       });
-      const write = () => ((exchange.isWritten = exchange.mayWrite()) ? request.end(body) : fail(withdrawn()));
+      const write = () => {
+        exchange.isWritten = exchange.mayWrite();
+        if (exchange.isWritten) request.end(body);
+        else fail(withdrawn());
+      };
       request.on("error", fail).on("socket", (socket) => {
         if (request.reusedSocket) write();
         else socket.once(this.#module === https ? "secureConnect" : "connect", write);

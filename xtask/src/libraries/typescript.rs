@@ -1,5 +1,7 @@
 //! Builds, checks and tests `clients/typescript` in a copy below the target directory.
 
+mod tools;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,12 +13,20 @@ use anyhow::{Context, Result, ensure};
 use crate::node::{Node, NodeOptions};
 use crate::shell::{self, Scratch, capture, must, tail};
 use crate::test::Tally;
+pub(super) use tools::tools;
 
 const LIMIT: Duration = Duration::from_mins(10);
-const DIRECTORIES: [&str; 3] = ["src", "tests", "examples"];
+/// `npm pack` uses this name if package.json has the product's version.
+const ARCHIVE_NAME: &str = concat!("queen-client-", env!("CARGO_PKG_VERSION"), ".tgz");
+const DIRECTORIES: [&str; 5] = ["src", "tests", "tests/programs", "tests/tools", "examples"];
 /// Each example, and a line that it prints.
-const EXAMPLES: [(&str, &str); 2] =
-    [("first.mjs", "billed {\"id\":1} on attempt 2\n"), ("tour.mjs", "revenue: 120\n")];
+const EXAMPLES: [(&str, &str); 3] = [
+    ("first.mjs", "billed {\"id\":1} on attempt 2\n"),
+    ("tour.mjs", "revenue: 120\n"),
+    ("testing.mjs", "both tests passed\n"),
+];
+/// The application of `docs/from-bullmq.md`, which `tests/guide.test.mjs` runs.
+const GUIDE_EXAMPLES: [&str; 2] = ["mail-worker.mjs", "mail-producer.mjs"];
 
 fn source() -> PathBuf {
     shell::root().join("clients/typescript")
@@ -31,15 +41,12 @@ fn installed() -> Result<PathBuf> {
         return Ok(place);
     }
     shell::need(&[("node", "nodejs"), ("npm", "npm")])?;
-    copy_files(&source(), &place)?;
-    for name in DIRECTORIES {
-        remove(&place.join(name))?;
-        copy_files(&source().join(name), &place.join(name))?;
-    }
+    copy_package(&place)?;
     let wanted = fs::read_to_string(place.join("package-lock.json"))?;
     let stamp = place.join("packages.done");
     if !fs::read_to_string(&stamp).is_ok_and(|text| text == wanted) {
-        must(&mut npm(&place, &["ci"]), LIMIT)?;
+        // The `prepare` script would compile the package, as `npm pack` does later.
+        must(&mut npm(&place, &["ci", "--ignore-scripts"]), LIMIT)?;
         fs::write(&stamp, &wanted)?;
     }
     *is_done = true;
@@ -47,18 +54,30 @@ fn installed() -> Result<PathBuf> {
 }
 
 /// Compiles the package and packs it, once per run. Returns its directory and the archive.
-fn built() -> Result<(PathBuf, PathBuf)> {
+pub(super) fn built() -> Result<(PathBuf, PathBuf)> {
     static ARCHIVE: Mutex<Option<PathBuf>> = Mutex::new(None);
     let mut archive = ARCHIVE.lock().unwrap_or_else(PoisonError::into_inner);
     let place = installed()?;
     if let Some(archive) = &*archive {
         return Ok((place, archive.clone()));
     }
-    remove(&place.join("dist"))?;
+    let path = place.join(ARCHIVE_NAME);
+    if path.exists() {
+        fs::remove_file(&path)?;
+    }
     let output = must(&mut npm(&place, &["pack"]), LIMIT)?;
-    let name = output.lines().rfind(|line| line.starts_with("queen-client-"));
-    let path = place.join(name.with_context(|| format!("npm pack named no archive:\n{output}"))?);
+    ensure!(path.exists(), "package.json does not have the product's version:\n{output}");
     Ok((place, archive.insert(path).clone()))
+}
+
+/// Copies the sources, without `node_modules` and `dist`.
+fn copy_package(to: &Path) -> Result<()> {
+    copy_files(&source(), to)?;
+    for name in DIRECTORIES {
+        remove(&to.join(name))?;
+        copy_files(&source().join(name), &to.join(name))?;
+    }
+    Ok(())
 }
 
 fn copy_files(from: &Path, to: &Path) -> Result<()> {
@@ -98,7 +117,8 @@ pub(super) fn tests(binary: &Path) -> Result<Tally> {
     let options = NodeOptions::below(scratch.path(), binary)?;
     let node = Node::start(&options)?;
     let mut command = Command::new("node");
-    command.args(["--test", "--test-reporter=tap"]).env("QUEEN_URL", options.url());
+    command.args(["--test", "--test-reporter=tap", "--test-concurrency=3"]);
+    command.env("QUEEN_URL", options.url()).env("QUEEN_BIN", binary);
     for entry in fs::read_dir(place.join("tests"))? {
         command.args(Some(entry?.path()).filter(|it| it.to_string_lossy().ends_with(".test.mjs")));
     }
@@ -109,7 +129,10 @@ pub(super) fn tests(binary: &Path) -> Result<Tally> {
         count.with_context(|| format!("the tests left no summary:\n{}", tail(&done.text, 60)))
     };
     let passed = count("# pass ")?;
-    let failed = count("# tests ")?.saturating_sub(passed);
+    let failed = count("# tests ")?.saturating_sub(passed + count("# skipped ")?);
+    for line in done.text.lines().filter(|line| line.contains("# SKIP")) {
+        println!("TypeScript: {}", line.trim());
+    }
     if failed > 0 {
         println!("{}", done.text);
     }
@@ -131,23 +154,32 @@ pub(super) fn package(binary: &Path) -> Result<Tally> {
     for (name, line) in EXAMPLES {
         let mut command = Command::new("node");
         command.arg(name).current_dir(&project).env("QUEEN_URL", options.url());
-        let output = must(&mut command, Duration::from_mins(2))?;
+        let output = must(command.env("QUEEN_BIN", binary), Duration::from_mins(2))?;
         ensure!(output.contains(line), "{name} did not print {line:?}:\n{output}");
         examples.push_str(&fs::read_to_string(project.join(name))?);
         tally.add(Tally::one(true));
     }
     node.stop()?;
     let readme = fs::read_to_string(source().join("README.md"))?;
-    let blocks: Vec<&str> =
-        readme.split("```js\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    let blocks = js_blocks(&readme);
     let first = fs::read_to_string(project.join("first.mjs"))?;
     ensure!(blocks.first() == Some(&&*first), "the README does not start with examples/first.mjs");
     ensure!(first.lines().count() <= 15, "examples/first.mjs has more than 15 lines");
     for block in blocks {
         ensure!(examples.contains(block), "the README has code that no example has:\n{block}");
     }
+    ensure!(readme.contains(ARCHIVE_NAME), "the README does not name {ARCHIVE_NAME}");
+    let guide = fs::read_to_string(shell::root().join("docs/from-bullmq.md"))?;
+    for name in GUIDE_EXAMPLES {
+        let example = fs::read_to_string(project.join(name))?;
+        ensure!(js_blocks(&guide).contains(&&*example), "from-bullmq.md does not quote {name}");
+    }
     tally.add(Tally::one(true));
     Ok(tally)
+}
+
+fn js_blocks(page: &str) -> Vec<&str> {
+    page.split("```js\n").skip(1).filter_map(|rest| rest.split("```").next()).collect()
 }
 
 /// Type-checks the source and the examples, and lints every file.
