@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::oneshot;
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 use super::event::Event;
@@ -305,16 +306,24 @@ fn add(worker: &Arc<Running>, ack: Waiting) {
         acks.senders += 1;
         let worker = Arc::clone(worker);
         tokio::spawn(async move {
-            while let Some(batch) = next_batch(&worker) {
+            while let Some(batch) = next_batch(&worker).await {
                 send(&worker, batch).await;
             }
         });
     }
 }
 
-fn next_batch(worker: &Running) -> Option<Vec<Waiting>> {
+async fn next_batch(worker: &Running) -> Option<Vec<Waiting>> {
+    // Handlers end on other threads, so their acks arrive one by one. A request for the first few would make the others
+    // wait for its response.
+    let batch_size = worker.connection.options.batch_size;
+    let (waiting, mut before) = (|| lock(&worker.acks).waiting.len(), 0);
+    while (before + 1..batch_size).contains(&waiting()) {
+        before = waiting();
+        yield_now().await;
+    }
     let mut acks = lock(&worker.acks);
-    let count = acks.waiting.len().min(worker.connection.options.batch_size);
+    let count = acks.waiting.len().min(batch_size);
     acks.senders -= usize::from(count == 0);
     (count > 0).then(|| acks.waiting.drain(..count).collect())
 }
