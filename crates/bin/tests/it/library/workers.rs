@@ -110,8 +110,8 @@ async fn a_suspect_runs_alone() {
     client.configure("q", &json!({"maxDeliveries": 2})).await.unwrap();
     push_to(&client, &["poison"]).await;
     // A consumer that ends with the message. The next delivery is its last.
-    let pop = "/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=all&leaseSeconds=3";
-    assert_eq!(node.get(pop)["messages"][0]["data"], "poison");
+    let pop = "/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=all&leaseSeconds=600";
+    let lease = node.get(pop)["leaseId"].as_str().unwrap().to_owned();
     push_to(&client, &["slow"]).await;
 
     let (started, mut starts) = mpsc::unbounded_channel();
@@ -126,6 +126,7 @@ async fn a_suspect_runs_alone() {
         let (partition, handlers, finish) = soon(starts.recv()).await.unwrap();
         assert_eq!(handlers, 1, "{partition}");
         if turn == 0 {
+            node.post(&format!("/api/v1/lease/{lease}/extend"), &json!({"seconds": 1}));
             facts.until("suspect").await;
             push_to(&client, &["later"]).await;
         }
