@@ -184,6 +184,7 @@ pub struct FramedRecord {
 /// What a pop took; no claim means nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "each is a field of the response")]
 pub struct Consumed {
     /// `None` with commit at delivery, or when nothing was taken.
     pub lease: Option<Uuid>,

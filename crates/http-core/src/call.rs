@@ -57,6 +57,12 @@ pub struct Call<'a, A> {
 }
 
 impl<A> Call<'_, A> {
+    /// The context of a part of this request that has an outcome of its own.
+    #[must_use]
+    pub fn with_request(&self, request: RequestId) -> Self {
+        Self { request, query: self.query.clone(), ..*self }
+    }
+
     /// The broker, once it is open, limited to the caller's grants.
     pub fn api(&self) -> Result<Scoped<'_, A>, ApiError> {
         Ok(Scoped::new(self.gate.group(self.group)?, self.grants))

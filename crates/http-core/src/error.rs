@@ -235,9 +235,10 @@ impl ApiError {
 
     /// 404 of a path that is no route.
     pub fn no_such_route(path: &str) -> Self {
-        let pops_next = ["/api/v1/ack/pop", "/api/v1/transaction/pop"]
-            .iter()
-            .any(|start| path.starts_with(start));
+        let pops_next =
+            ["/api/v1/ack/pop", "/api/v1/transaction/pop", "/api/v1/transaction/batch/pop"]
+                .iter()
+                .any(|start| path.starts_with(start));
         let text = if pops_next {
             "not found: the path ends with /pop/{queue}, and a partition is the query parameter `partition`"
         } else {

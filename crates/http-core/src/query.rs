@@ -13,6 +13,7 @@ use crate::warning::quoted;
 pub struct BadQuery(pub String);
 
 /// The parameters of one request; names that nobody asks for are never decoded.
+#[derive(Clone)]
 pub struct Query<'a>(Vec<(Cow<'a, str>, &'a str)>);
 
 impl<'a> Query<'a> {

@@ -13,8 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::header::{
-    CONNECTION, CONTENT_LENGTH, EXPECT, HOST, HeaderName, ORIGIN, REFERER, TRANSFER_ENCODING,
-    UPGRADE,
+    CONNECTION, CONTENT_LENGTH, EXPECT, HOST, HeaderName, HeaderValue, ORIGIN, REFERER,
+    TRANSFER_ENCODING, UPGRADE,
 };
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Response, Uri};
@@ -25,6 +25,9 @@ use queen_http_core::peers::{Peers, Progress, cause};
 
 /// Bytes of an answer that is handed back at most; the largest that a node makes are well below.
 const ANSWER_BYTES_MAX: usize = 512 << 20;
+
+/// Tells a client that another node would serve it sooner.
+const FORWARDED: HeaderName = HeaderName::from_static("queen-forwarded");
 
 /// Asks the member at `host:port` the same, and gives up after `answer_max` without a byte sent or received.
 pub(crate) async fn forward(
@@ -83,6 +86,7 @@ pub(crate) async fn forward(
     let mut answer = Response::new(AnswerBody::from(body));
     *answer.status_mut() = answered.status;
     *answer.headers_mut() = end_to_end(&answered.headers);
+    answer.headers_mut().insert(FORWARDED, HeaderValue::from_static("true"));
     Ok(answer)
 }
 

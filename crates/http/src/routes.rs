@@ -20,9 +20,10 @@ use queen_http_admin as admin;
 use queen_http_monitor as monitor;
 use queen_http_state as state;
 
+use transaction::batch;
 pub(crate) use transaction::{Bundle, Shape, framed};
 
 queen_http_core::routes_of! {
-    pub(crate) mod push, pop, transaction, ack, next, lease, browse, search, messages, positions, fetch, changed,
+    pub(crate) mod push, pop, transaction, batch, ack, next, lease, browse, search, messages, positions, fetch, changed,
     state, admin, monitor, page,
 }

@@ -28,11 +28,14 @@ use std::io::Read;
 use std::net::TcpStream;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 
 use serde_json::Value;
 use trio::Trio;
 
-use crate::client::{rows, send_raw};
+use crate::client::{call_at, rows, send_raw};
 use crate::logs::assert_logged;
 use crate::program::Program;
 
@@ -105,6 +108,42 @@ fn a_message_goes_in_and_out_through_any_node() {
     let last = send("POST", "/api/v1/ack/pop/q", &ack_of(&done["next"], 4).to_string());
     assert!(last["result"][0]["success"] == true && last["next"].is_null(), "{last}");
     trio.stop();
+}
+
+#[test]
+fn a_forwarded_response_says_so() {
+    let trio = Trio::with_message(&[]);
+    let is_forwarded = |node: usize| {
+        let request =
+            b"GET /api/v1/pop/queue/q HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+        let mut response = String::new();
+        send_raw(trio.http(node), request).read_to_string(&mut response).unwrap();
+        response.contains("\r\nqueen-forwarded: true\r\n")
+    };
+    trio::eventually(|| trio.leader_first().map(is_forwarded) == [false, true, true]);
+}
+
+#[test]
+fn the_transactions_of_a_forwarded_batch_commit_once_through_a_failover() {
+    let mut trio = Trio::with_message(&[]);
+    let [leader, follower, _] = trio.leader_first();
+    let add = r#"{"kv":[{"op":"incr","ns":"n","key":"count","delta":1,"forever":true}]}"#;
+    let body = format!(r#"{{"transactions":[{}]}}"#, [add; 5].join(","));
+    let (address, unknown) = (trio.http(follower), Arc::new(AtomicU64::new(0)));
+    let counted = Arc::clone(&unknown);
+    let writer = trio::Writer::start(0, move |_| {
+        let (_, text) = call_at(&address, "", ("POST", "/api/v1/transaction/batch", &body));
+        let is_committed = text.matches(r#""status":200"#).count() == 5;
+        counted.fetch_add((!is_committed).into(), SeqCst);
+        is_committed
+    });
+    writer.advance();
+    trio.kill(leader);
+    writer.advance();
+    let committed = writer.finish();
+    let count = trio.json(follower, "GET", "/api/v1/kv/n/count", "")["value"].as_u64().unwrap();
+    let expected = committed * 5..=(committed + unknown.load(SeqCst)) * 5;
+    assert!(expected.contains(&count), "{count} is not in {expected:?}");
 }
 
 #[test]

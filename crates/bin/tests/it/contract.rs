@@ -28,6 +28,7 @@ mod search;
 mod settle;
 mod space;
 mod stream_claims;
+mod transaction_batches;
 mod transactions;
 
 use serde_json::{Value, json};

@@ -87,6 +87,28 @@ fn start(settings: &[(&str, &str)]) -> Program {
 const DEVICE: &str = "produce,consume,read queue=q partition={sub}; write kv=n key={sub}/*";
 
 #[test]
+fn each_transaction_of_a_batch_needs_its_own_grants() {
+    let node = start(&[]);
+    let (admin, device) = (Caller::admin(node.address()), Caller::granted(node.address(), DEVICE));
+    admin.ok(&push(&[("secret", "d1"), ("secret", "d1")]));
+    admin.pop("secret", "d1");
+    let to = |queue: &str| json!({"operations": [{"type": "push", "items": [{"queue": queue, "partition": "d1", "payload": 1}]}]});
+    let body = json!({"transactions": [to("secret"), to("q")]});
+    let outcomes = device.ok(&format!("POST /api/v1/transaction/batch {body}"));
+    assert_eq!(
+        (&outcomes[0]["status"], &outcomes[0]["body"]["code"]),
+        (&json!(403), &json!("forbidden"))
+    );
+    assert_eq!(outcomes[1]["body"]["success"], true, "{outcomes}");
+
+    let body = json!({"transactions": [to("q")]});
+    let done =
+        device.ok(&format!("POST /api/v1/transaction/batch/pop/secret?consumerGroup=g {body}"));
+    assert_eq!(done["result"][0]["body"]["success"], true, "{done}");
+    assert_eq!((&done["next"], &done["nextError"]["code"]), (&Value::Null, &json!("forbidden")));
+}
+
+#[test]
 fn a_forbidden_pop_does_not_undo_the_write_before_it() {
     let node = start(&[]);
     let (admin, device) = (Caller::admin(node.address()), Caller::granted(node.address(), DEVICE));

@@ -1,4 +1,4 @@
-//! `POST /api/v1/ack/pop/:queue` and `POST /api/v1/transaction/pop/:queue`: a write that also pops the next batch.
+//! The routes that end in `/pop/:queue`: acks or transactions that also pop the next batch.
 //!
 //! The write and the pop reach the core thread together, so they normally share one entry and one sync.
 #![expect(unused_qualifications, reason = "in the code that utoipa generates for `params`")]
@@ -21,6 +21,7 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::routes::schemas::{AckRequest, AckResponse, Popped, TransactionResponse};
+use crate::routes::transaction::batch::{self, TransactionBatch, TransactionOutcome};
 use crate::routes::transaction::{self, TransactionRequest};
 use crate::routes::{ack, pop};
 
@@ -78,12 +79,26 @@ struct CommittedAndPopped<'a> {
     next_error: Option<ErrorResponse>,
 }
 
+#[derive(ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[expect(dead_code, reason = "only its schema is used")]
+struct BatchCommittedAndPopped<'a> {
+    result: Vec<TransactionOutcome<'a>>,
+    #[schema(required)]
+    next: Option<Popped>,
+    next_error: Option<ErrorResponse>,
+}
+
 routes! {
     ack_and_pop(queue, body).await {
         access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Light,
         leases: true,
     }
     transaction_and_pop(queue, body).await {
+        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Batch,
+        leases: true,
+    }
+    transaction_batch_and_pop(queue, body).await {
         access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Batch,
         leases: true,
     }
@@ -140,6 +155,31 @@ async fn transaction_and_pop<A: Api>(call: &Call<'_, A>, queue: String, body: &B
     then_pop(call, transaction::run(call, body, Some(&group)), request)
         .await
         .map_err(ApiError::with_reason_as_code)
+}
+
+/// Commit several transactions and pop the next batch.
+///
+/// The body is that of `/api/v1/transaction/batch`, and the query is that of a pop. The rules are those of a single transaction with a pop, except:
+///
+/// - `result` has the outcome of each transaction. `next` is `null` unless all of them have committed.
+/// - A transaction whose ack names another consumer group than the query gets the `status` 400. The others are not affected.
+#[utoipa::path(
+    post, path = "/api/v1/transaction/batch/pop/{queue}", tag = "transactions", operation_id = "TransactionBatchAndPop",
+    params(NextParameters),
+    request_body = TransactionBatch<'static>,
+    responses(
+        (status = 200, body = BatchCommittedAndPopped<'static>, description = "The outcome of each transaction, and the next batch"),
+        (status = 400, body = ErrorResponse, description = "Invalid body or parameter"),
+    ),
+)]
+async fn transaction_batch_and_pop<A: Api>(
+    call: &Call<'_, A>,
+    queue: String,
+    body: &Bytes,
+) -> Handled {
+    let request = request(call, queue)?;
+    let group = request.group.clone();
+    then_pop(call, batch::run(call, body, Some(&group)), request).await
 }
 
 fn request<A>(call: &Call<'_, A>, queue: String) -> Result<PopRequest, ApiError> {
@@ -237,7 +277,7 @@ async fn pop_as_consumer<A: Api>(call: &Call<'_, A>, request: PopRequest) -> Han
     ))
 }
 
-async fn body_of(response: Answer) -> Result<Bytes, ApiError> {
+pub(super) async fn body_of(response: Answer) -> Result<Bytes, ApiError> {
     let collected = response.into_body().collect().await;
     Ok(collected.map_err(|error| queen_api::CallError::Internal(error.to_string()))?.to_bytes())
 }

@@ -1,5 +1,6 @@
 //! `POST /api/v1/transaction`: acknowledgments, pushes and positions that happen together or not at all.
 
+pub(crate) mod batch;
 mod body;
 pub(crate) mod framed;
 mod key;

@@ -25,6 +25,8 @@ POST /api/v1/lease/01a2ae70-7c32-77cb-b8b8-6b737764557d/extend {"seconds":5}
 POST /api/v1/transaction {"operations":[{"type":"push","items":[{"queue":"q","payload":1}]}]}
 POST /api/v1/ack/pop/q {"transactionId":"0","partitionId":"<id>"}
 POST /api/v1/transaction/pop/q {"operations":[{"type":"push","items":[{"queue":"q","payload":1}]}]}
+POST /api/v1/transaction/batch {"transactions":[{"operations":[{"type":"push","items":[{"queue":"q","payload":1}]}]}]}
+POST /api/v1/transaction/batch/pop/q {"transactions":[{"operations":[{"type":"push","items":[{"queue":"q","payload":1}]}]}]}
 POST /api/v1/configure {"queue":"q","options":{"retryLimit":9}}
 DELETE /api/v1/resources/queues/q
 DELETE /api/v1/consumer-groups/g

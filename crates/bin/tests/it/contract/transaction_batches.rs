@@ -1,0 +1,92 @@
+//! Independent transactions in one request.
+
+use serde_json::{Value, json};
+
+use super::{Rig, numbers};
+use crate::client::rows;
+
+const BATCH: &str = "/api/v1/transaction/batch";
+const POP: &str = "consumerGroup=g&subscriptionMode=all&leaseSeconds=600&perPartition=1";
+
+fn forward(message: &Value, id: &str) -> Value {
+    let ack = json!({"type": "ack", "transactionId": message["transactionId"], "leaseId": message["leaseId"],
+        "partitionId": message["partitionId"], "consumerGroup": "g"});
+    let push =
+        json!({"type": "push", "items": [{"queue": "out", "transactionId": id, "payload": id}]});
+    json!({"operations": [ack, push]})
+}
+
+fn summary(outcomes: &Value) -> Value {
+    let of = |it: &Value| json!([it["status"], it["body"]["success"], it["body"]["reason"]]);
+    rows(outcomes).map(of).collect()
+}
+
+#[test]
+fn each_transaction_has_its_own_outcome() {
+    let mut rig = Rig::new();
+    for partition in ["a", "b", "c"] {
+        rig.push("q", partition, 0..1);
+    }
+    rig.push("out", "Default", 0..1);
+    let popped = rig.pop("q", &format!("{POP}&partitions=3"));
+    let transactions = json!([
+        forward(&popped[0], "first"),
+        forward(&popped[1], "Default-0"),
+        {"operations": [{"type": "other"}]},
+        7,
+        forward(&popped[2], "last"),
+    ]);
+    let body = json!({"transactions": transactions});
+    let outcomes = summary(&rig.client.post(BATCH, &body));
+    assert_eq!(outcomes[1], json!([200, false, "duplicate"]));
+    assert_eq!((&outcomes[2][0], &outcomes[3][0]), (&json!(400), &json!(400)));
+    let committed = json!([200, true, null]);
+    assert_eq!((&outcomes[0], &outcomes[4]), (&committed, &committed));
+
+    let mut rig = rig.restarted(&[]);
+    let outcomes = summary(&rig.client.post(BATCH, &body));
+    let rejected = json!([200, false, "rejected_ack"]);
+    assert_eq!((&outcomes[0], &outcomes[4]), (&rejected, &rejected));
+    assert_eq!(rig.pop("out", "").len(), 3);
+    let body = json!({"transactions": [forward(&popped[1], "second")]});
+    assert_eq!(summary(&rig.client.post(BATCH, &body)), json!([committed]));
+}
+
+#[test]
+fn the_next_batch_comes_only_if_every_transaction_commits() {
+    let mut rig = Rig::new();
+    rig.push("q", "a", 0..3);
+    rig.push("q", "b", 0..3);
+    let path = format!("{BATCH}/pop/q?{POP}&partitions=2");
+    let popped = rig.pop("q", &format!("{POP}&partitions=2"));
+    let body = json!({"transactions": [forward(&popped[0], "1"), forward(&popped[1], "2")]});
+    let done = rig.client.post(&path, &body);
+    let popped = done["next"]["messages"].as_array().unwrap();
+    assert_eq!(numbers(popped), [1, 1]);
+
+    let body = json!({"transactions": [forward(&popped[0], "3"), forward(&popped[1], "1")]});
+    let done = rig.client.post(&path, &body);
+    assert_eq!(summary(&done["result"]), json!([[200, true, null], [200, false, "duplicate"]]));
+    assert_eq!(done["next"], Value::Null);
+    let next = rig.pop("q", &format!("{POP}&partitions=2&wait=true"));
+    assert_eq!((numbers(&next), &next[0]["deliveryAttempt"]), (vec![2], &json!(1)));
+}
+
+#[test]
+fn a_batch_has_at_most_256_transactions() {
+    let mut rig = Rig::new();
+    let put =
+        |n: u32| json!({"op": "put", "ns": "n", "key": n.to_string(), "value": n, "forever": true});
+    let writes = |n: u32| json!({"kv": Value::from_iter((n * 8..n * 8 + 8).map(put))});
+    let body = |count: u32| json!({"transactions": Value::from_iter((0..count).map(writes))});
+    assert_eq!(rig.client.send("POST", BATCH, &body(257).to_string()).0, 413);
+    assert_eq!(rig.client.send("GET", "/api/v1/kv/n/0", "").1["found"], false);
+    assert_eq!(
+        summary(&rig.client.post(BATCH, &body(256))),
+        json!(vec![json!([200, true, null]); 256])
+    );
+    assert_eq!(rig.client.post(BATCH, &body(0)), json!([]));
+    for body in ["{}", "[]", r#"{"transactions":{}}"#, r#"{"operations":[]}"#] {
+        assert_eq!(rig.client.send("POST", BATCH, body).0, 400, "{body}");
+    }
+}
