@@ -50,13 +50,23 @@ class ThreadedClient(Threaded):
     def worker(self, *arguments, **options):
         return Threaded(self.inner.worker(*arguments, **options))
 
+    def batch_worker(self, *arguments, **options):
+        return Threaded(self.inner.batch_worker(*arguments, **options))
+
 
 class PlainHandlerClient(AsyncClient):
     """An `AsyncClient` that also takes plain handlers, and calls them on the event loop."""
 
     def worker(self, queue, group, handler, **options):
-        async def handle(job):
-            result = handler(job)
-            return await result if inspect.isawaitable(result) else result
+        return super().worker(queue, group, awaiting(handler), **options)
 
-        return super().worker(queue, group, handle, **options)
+    def batch_worker(self, queue, group, handler, **options):
+        return super().batch_worker(queue, group, awaiting(handler), **options)
+
+
+def awaiting(handler):
+    async def handle(job):
+        result = handler(job)
+        return await result if inspect.isawaitable(result) else result
+
+    return handle

@@ -61,3 +61,11 @@ async def test_one_forbidden_target_fails_only_its_message(admin, limited, queue
     assert sorted(letter.data["n"] for letter in letters) == [0, 3, 5]
     assert all(letter.error.startswith("Forbidden") for letter in letters)
     assert await stored(admin, f"{queue}-allowed") == {"Default": [1, 2, 4]}
+
+
+async def test_a_token_for_one_partition_can_delay_and_debounce(connect, queue):
+    client = connect(token=token("--grant", f"produce queue={queue} partition=acme/7"))
+    await client.push_later(queue, 1, delay=3600, partition="acme/7")
+    key = await client.push_later(queue, 2, delay=3600, partition="acme/7", debounce="a/b%")
+    assert key == "acme/7/debounce:a%2Fb%25"
+    assert await client.timers.cancel(queue, key)

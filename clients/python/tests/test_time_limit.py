@@ -74,13 +74,13 @@ async def test_a_handler_that_ignores_its_limit_loses_its_message_and_its_slot(c
     assert "is left running" in caplog.text
 
 
-async def test_a_cancelled_handler_that_returns_in_time_completes_its_message(connect, kind, queue):
+async def test_a_cancelled_handler_that_returns_fails_too(connect, kind, queue):
     client = connect()
     await client.configure(queue, {"retryLimit": 0})
     await client.push(queue, 1)
     [job] = await consume(client, queue, 1, finish if kind == "sync" else finish_async, time_limit=1)
     assert job.cancelled.is_set()
-    assert await client.dead_letters.list(queue) == []
+    assert [letter.data for letter in await client.dead_letters.list(queue)] == [1]
 
 
 async def test_jobs_within_their_limit_are_completed(connect, queue):

@@ -1,6 +1,6 @@
-// Sends a worker's acks. Concurrent acks share a request, which also pops for the slots that they free.
+// Sends a worker's acks and commits. Concurrent ones share a request, which also pops for the slots that they free.
 
-import { describe, InvalidError, NotFoundError, type QueenError, UnauthorizedError, UnavailableError } from "./errors.js";
+import { describe, InvalidError, NotFoundError, type QueenError, refusal, UnauthorizedError, UnavailableError } from "./errors.js";
 import type { Outcome } from "./handler.js";
 import type { Message, Writes } from "./job.js";
 import { keyWrite } from "./kv.js";
@@ -10,6 +10,11 @@ import { resultKey, RESULTS } from "./results.js";
 import { coalesced, now } from "./time.js";
 import { commit, isTransactionResult, type TransactionResult } from "./transaction.js";
 import { type Call, isObject, listOf, type Transport } from "./transport.js";
+
+const TRANSACTIONS_MAX = 256;
+/** A longer transaction has a request of its own. */
+const SHARED_LENGTH_MAX = 64 << 10;
+const REQUEST_LENGTH_MAX = 1 << 20;
 
 export interface Popped {
   leaseId: string;
@@ -29,6 +34,8 @@ export interface Ack {
   outcome: Outcome;
   /** Whether the partition's slot is free afterwards. */
   freesSlot: boolean;
+  /** Whether it completes the messages before `message` too. */
+  isBatch?: boolean;
 }
 
 export interface AckResult {
@@ -64,14 +71,55 @@ interface Answer<T> {
   next?: Next;
 }
 
+interface Commit {
+  ack: Ack;
+  body: string;
+}
+
+/** What a transaction of a batch would have received alone. */
+interface Decision {
+  status: number;
+  body: TransactionResult & { code?: string };
+}
+
+/** Items that wait for room in a request. */
+class Line<T> {
+  readonly #waiting: T[] = [];
+  readonly #dispatchSoon = coalesced(() => this.#dispatch());
+  #requests = 0;
+
+  constructor(
+    readonly batchSize: number,
+    readonly send: (batch: T[]) => Promise<void>,
+    readonly lengthOf: (item: T) => number = () => 0,
+  ) {}
+
+  add(item: T): void {
+    this.#waiting.push(item);
+    this.#dispatchSoon();
+  }
+
+  #dispatch(): void {
+    while (this.#waiting.length > 0 && this.#requests < requestsMax(this.batchSize)) {
+      let [count, length] = [0, 0];
+      while (count < Math.min(this.#waiting.length, this.batchSize) && length < REQUEST_LENGTH_MAX) length += this.lengthOf(this.#waiting[count++]!);
+      this.#requests += 1;
+      void this.send(this.#waiting.splice(0, count)).then(() => {
+        this.#requests -= 1;
+        if (this.#waiting.length > 0) this.#dispatchSoon();
+      });
+    }
+  }
+}
+
 export class Acks {
   readonly #transport: Transport;
   readonly #group: string;
   readonly #resultTtlSeconds: number | undefined;
   readonly #owner: Owner;
-  readonly #queue: Ack[] = [];
-  readonly #dispatchSoon = coalesced(() => this.#dispatch());
-  #requests = 0;
+  readonly #acks: Line<Ack>;
+  readonly #commits: Line<Commit>;
+  #canShareCommits = true;
   #canPop = true;
 
   constructor(transport: Transport, group: string, resultTtlSeconds: number | undefined, owner: Owner) {
@@ -79,49 +127,79 @@ export class Acks {
     this.#group = group;
     this.#resultTtlSeconds = resultTtlSeconds;
     this.#owner = owner;
+    const { batchSize } = transport.settings;
+    this.#acks = new Line(batchSize, (acks) => this.#settle(acks));
+    this.#commits = new Line(Math.min(batchSize, TRANSACTIONS_MAX), (commits) => this.#commitTogether(commits), ({ body }) => body.length);
   }
 
   send(ack: Ack): void {
-    this.#queue.push(ack);
-    this.#dispatchSoon();
+    this.#acks.add(ack);
   }
 
   /** The lease makes a repetition harmless. An idempotency key would also make the leader keep each outcome for an hour. */
-  async commit(ack: Ack, { pushes, keys, timers }: Writes): Promise<void> {
+  commit(ack: Ack, { pushes, keys, timers }: Writes): void {
     const operations = [JSON.stringify({ type: "ack", ...this.#fields(ack), consumerGroup: this.#group })];
     if (pushes.length > 0) operations.push(`{"type":"push","items":[${pushes.join(",")}]}`);
     const lists = `"operations":[${operations.join(",")}],"kv":[${keys.join(",")}]`;
     const body = timers ? `{${lists},"timers":[${[...timers.values()].join(",")}]}` : `{${lists}}`;
+    if (this.#canShareCommits && body.length < SHARED_LENGTH_MAX) this.#commits.add({ ack, body });
+    else void this.#commitAlone({ ack, body }, false);
+  }
+
+  async #commitTogether(commits: Commit[]): Promise<void> {
+    if (commits.length === 1) return this.#commitAlone(commits[0]!, false);
+    const body = `{"transactions":[${commits.map((commit) => commit.body).join(",")}]}`;
+    const isDecision = ({ status, body }: Decision) => (status === 200 ? isTransactionResult(body) : isObject(body));
+    const accepts = (body: unknown) => listOf(commits.length, "status")(body) && (body as Decision[]).every(isDecision);
+    let answer: Answer<Decision[]>;
+    try {
+      answer = await this.#sendAndPop("transaction/batch", { path: "/api/v1/transaction/batch", body, accepts }, commits.map(({ ack }) => ack));
+    } catch (thrown) {
+      const error = thrown as QueenError;
+      if (error instanceof NotFoundError) this.#canShareCommits = false;
+      for (const commit of commits) {
+        // A refusal of the whole request says nothing about any one job.
+        if (error instanceof UnavailableError) this.#owner.lost(commit.ack, error);
+        else void this.#commitAlone(commit, error.mayHaveTakenEffect);
+      }
+      return this.#owner.receive(undefined);
+    }
+    const { result, isRepeated, next } = answer;
+    commits.forEach((commit, index) => {
+      const { status, body } = result[index]!;
+      if (status === 200) this.#decided(commit.ack, body, isRepeated);
+      else if (status >= 500 || status === 429 || status === 408) void this.#commitAlone(commit, true);
+      else this.#refused(commit.ack, refusal(status, String(body.error), { code: body.code }));
+    });
+    this.#owner.receive(next);
+  }
+
+  async #commitAlone({ ack, body }: Commit, isRepeated: boolean): Promise<void> {
     let answer: Answer<TransactionResult>;
     try {
       answer = await this.#sendAndPop("transaction", { path: "/api/v1/transaction", body, accepts: isTransactionResult }, [ack]);
-    } catch (thrown) {
-      const error = thrown as QueenError;
-      // No message is at fault, so none may use up its retries.
-      const isGeneral = error instanceof UnavailableError || error instanceof UnauthorizedError || error.code === "cluster_version";
-      if (isGeneral) this.#owner.lost(ack, error);
-      else this.#owner.rolledBack(ack, error);
+    } catch (error) {
+      this.#refused(ack, error as QueenError);
       return this.#owner.receive(undefined);
     }
-    const { success, reason: code, error = "the transaction was rolled back" } = answer.result;
-    if (!success && code !== "rejected_ack") this.#owner.rolledBack(ack, new InvalidError(error, { code }));
-    else this.#owner.settled(ack, { success, error, leaseReleased: success && ack.freesSlot }, answer.isRepeated, success);
+    this.#decided(ack, answer.result, isRepeated || answer.isRepeated);
     this.#owner.receive(answer.next);
+  }
+
+  #decided(ack: Ack, { success, reason: code, error = "the transaction was rolled back" }: TransactionResult, isRepeated: boolean): void {
+    if (!success && code !== "rejected_ack") this.#owner.rolledBack(ack, new InvalidError(error, { code }));
+    else this.#owner.settled(ack, { success, error, leaseReleased: success && ack.freesSlot }, isRepeated, success);
+  }
+
+  #refused(ack: Ack, error: QueenError): void {
+    // No message is at fault, so none may use up its retries.
+    const isGeneral = error instanceof UnavailableError || error instanceof UnauthorizedError || error.code === "cluster_version";
+    if (isGeneral) this.#owner.lost(ack, error);
+    else this.#owner.rolledBack(ack, error);
   }
 
   #fields({ message: { transactionId, partitionId }, lane, outcome: { status, error, delayMs, delayKey } }: Ack): object {
     return { transactionId, partitionId, leaseId: lane.lease.id, status, error, delayMs, delayKey };
-  }
-
-  #dispatch(): void {
-    const { batchSize } = this.#transport.settings;
-    while (this.#queue.length > 0 && this.#requests < requestsMax(batchSize)) {
-      this.#requests += 1;
-      void this.#settle(this.#queue.splice(0, batchSize)).then(() => {
-        this.#requests -= 1;
-        if (this.#queue.length > 0) this.#dispatchSoon();
-      });
-    }
   }
 
   async #settle(acks: Ack[]): Promise<void> {
@@ -154,7 +232,7 @@ export class Acks {
   }
 
   /** Only the first attempt pops, because each repetition could lease more. */
-  async #sendAndPop<T>(route: "ack" | "transaction", plain: Call, acks: Ack[]): Promise<Answer<T>> {
+  async #sendAndPop<T>(route: "ack" | "transaction" | "transaction/batch", plain: Call, acks: Ack[]): Promise<Answer<T>> {
     const end = now() + this.#transport.settings.timeoutMs;
     const deadline = () => acks.reduce((latest, ack) => Math.max(latest, ack.lane.lease.expiry), end);
     const onFailure = this.#owner.attemptFailed;
@@ -170,7 +248,7 @@ export class Acks {
         return { result: body.result, isRepeated, next: body.next ? { popped: body.next, text, requestedAt: sentAt } : undefined };
       } catch (error) {
         // A refusal can be about the pop alone. If it is not, the plain request is refused too.
-        if (error instanceof NotFoundError && error.code === "no_such_route") this.#canPop = false;
+        if (error instanceof NotFoundError && error.code === "no_such_route" && route !== "transaction/batch") this.#canPop = false;
         isRepeated = (error as QueenError).mayHaveTakenEffect;
       }
     }

@@ -2,7 +2,7 @@
 
 import { DeadLetters } from "./dead-letters.js";
 import { InvalidError } from "./errors.js";
-import type { Handler } from "./handler.js";
+import type { BatchHandler, Handler } from "./handler.js";
 import { integer, json, type PushOptions, type Query, text, withQuery } from "./input.js";
 import { Kv } from "./kv.js";
 import { Locks } from "./locks.js";
@@ -88,13 +88,22 @@ export class Client {
 
   /** Creates a worker for a consumer group. It starts when `run` is called. */
   worker<T = unknown>(queue: string, group: string, handler: Handler<T>, options: WorkerOptions = {}): Worker<T> {
+    return this.#worker(queue, group, handler, options, false);
+  }
+
+  /** Creates a worker whose handler takes up to `prefetch` consecutive jobs of one partition. */
+  batchWorker<T = unknown>(queue: string, group: string, handler: BatchHandler<T>, options: WorkerOptions = {}): Worker<T> {
+    return this.#worker(queue, group, handler, options, true);
+  }
+
+  #worker<T>(queue: string, group: string, handler: Handler<T> | BatchHandler<T>, options: WorkerOptions, isBatch: boolean): Worker<T> {
     const started = (finished: Promise<void>) => {
       if (this.#isClosing) worker.stop();
       const forget = () => this.#workers.delete(worker);
       this.#workers.set(worker, finished.then(forget, forget));
     };
     const host = { transport: this.#transport, started, drained: () => this.#drained() };
-    const worker: Worker<T> = new Worker(host, queue, group, handler, options);
+    const worker: Worker<T> = new Worker(host, queue, group, handler, options, isBatch);
     return worker;
   }
 

@@ -2,7 +2,7 @@
 
 import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, type Popped } from "./acks.js";
 import { ConflictError, describe, ForbiddenError, type QueenError, UnavailableError } from "./errors.js";
-import { failure, type Handler, invoke, type Outcome } from "./handler.js";
+import { type BatchHandler, COMPLETED, failure, type Handler, invoke, type Outcome } from "./handler.js";
 import { Delivery, type Message, Payloads } from "./job.js";
 import { Lane, Lease } from "./lease.js";
 import { Reserve } from "./reserve.js";
@@ -33,6 +33,8 @@ export interface Plan {
   target: string;
   concurrency: number;
   prefetch: number;
+  isBatch: boolean;
+  pipelineAcks: boolean;
   leaseMs: number;
   isFiltered: boolean;
   timeLimitMs: number | undefined;
@@ -46,7 +48,7 @@ function overTime(limitMs: number, cause?: string): string {
 export class Consumer<T> implements Owner {
   readonly #transport: Transport;
   readonly #plan: Plan;
-  readonly #handler: Handler<T>;
+  readonly #handler: Handler<T> | BatchHandler<T>;
   readonly #acks: Acks;
   readonly #leases = new Set<Lease>();
   /** The newest lane of each partition. */
@@ -69,7 +71,7 @@ export class Consumer<T> implements Owner {
   #error: Error | undefined;
   #outageLoggedAt = -Infinity;
 
-  constructor(transport: Transport, plan: Plan, handler: Handler<T>) {
+  constructor(transport: Transport, plan: Plan, handler: Handler<T> | BatchHandler<T>) {
     this.#transport = transport;
     this.#plan = plan;
     this.#handler = handler;
@@ -143,6 +145,7 @@ export class Consumer<T> implements Owner {
       else if (lease.isDue(time)) void this.#renew(lease);
       if (lease.isEnded) this.#reserve?.remove(lease);
       if (lease.isEnded || this.#stoppedAt !== undefined) this.#resume(lease);
+      if (this.#plan.pipelineAcks) for (const lane of lease.lanes) this.#flush(lane);
       if (this.#plan.timeLimitMs) for (const lane of lease.lanes) this.#enforceLimit(lane, this.#plan.timeLimitMs, time);
     }
     this.#changed();
@@ -238,8 +241,10 @@ export class Consumer<T> implements Owner {
       lane.lease.waiting.push(lane);
       void this.#renew(lane.lease);
     } else {
-      const { queue, group, resultTtlSeconds } = this.#plan;
-      const delivery = (lane.running = new Delivery(lane.messages[lane.next]!, queue, group, this.#transport.settings, time));
+      const [{ queue, group, resultTtlSeconds, isBatch }, message] = [this.#plan, lane.messages[lane.next]!];
+      // After a failure or a crash, batches of one show which message is at fault.
+      const followers = !isBatch ? undefined : message.deliveryAttempt > 1 ? [] : lane.messages.slice(lane.next + 1);
+      const delivery = (lane.running = new Delivery(message, queue, group, this.#transport.settings, time, followers));
       void invoke(this.#handler, delivery, resultTtlSeconds).then((outcome) => this.#handled(lane, delivery, outcome));
     }
   }
@@ -247,7 +252,7 @@ export class Consumer<T> implements Owner {
   async #letAcksThrough(): Promise<void> {
     const end = now() + TURN_WAIT_MS;
     do await sleepUntil(now() + 1);
-    while (now() < end && [...this.#lanes.values()].some((lane) => lane.isAcking));
+    while (now() < end && [...this.#lanes.values()].some((lane) => lane.isAcking || lane.isFlushing));
     for (const lane of this.#delayed.splice(0)) this.#advance(lane);
     this.#changed();
   }
@@ -255,7 +260,7 @@ export class Consumer<T> implements Owner {
   #handled(lane: Lane, delivery: Delivery, reported: Outcome): void {
     if (lane.running !== delivery) return;
     lane.running = undefined;
-    const { message, writes, beganAt } = delivery;
+    const { message, writes, beganAt, followers } = delivery;
     const { timeLimitMs } = this.#plan;
     // A handler that blocks the event loop returns before its signal can be aborted.
     const outcome = timeLimitMs && now() >= beganAt + timeLimitMs ? failure(overTime(timeLimitMs, reported.error)) : reported;
@@ -264,19 +269,50 @@ export class Consumer<T> implements Owner {
       this.#finish(lane);
       return this.#changed();
     }
-    if (outcome.status !== "completed") return this.#reject(lane, outcome);
-    const ack = { lane, message, outcome, freesSlot: lane.next === lane.messages.length - 1 };
-    lane.isAcking = true;
-    if (writes.pushes.length + writes.keys.length > 0 || writes.timers) void this.#acks.commit(ack, writes);
-    else this.#acks.send(ack);
+    if (outcome.status !== "completed") return this.#reject(lane, outcome, Boolean(followers?.length));
+    const hasWrites = writes.pushes.length + writes.keys.length > 0 || writes.timers !== undefined;
+    const last = followers?.at(-1) ?? message;
+    const ack = { lane, message: last, outcome, freesSlot: last === lane.messages.at(-1), isBatch: last !== message };
+    if (hasWrites) return this.#acknowledge(lane, () => this.#acks.commit(ack, writes));
+    if (this.#plan.pipelineAcks && !ack.freesSlot) {
+      lane.unacked = lane.messages[lane.next++];
+      this.#advance(lane);
+      return this.#changed();
+    }
+    // This ack is cumulative.
+    lane.unacked = undefined;
+    this.#acknowledge(lane, () => this.#acks.send(ack));
   }
 
   /** Acknowledges the lane's message as anything but completed. */
-  #reject(lane: Lane, outcome: Outcome): void {
+  #reject(lane: Lane, reported: Outcome, isBatch = false): void {
     const message = lane.messages[lane.next]!;
-    if (outcome.status === "failed") this.#report(message, `failed: ${outcome.error}`);
+    const isSplit = isBatch && reported.status !== "retry";
+    if (isSplit) this.#report(message, `began a batch that failed, and is tried one message at a time: ${reported.error}`);
+    else if (reported.status === "failed") this.#report(message, `failed: ${reported.error}`);
+    this.#acknowledge(lane, () => this.#acks.send({ lane, message, outcome: isSplit ? { status: "retry" } : reported, freesSlot: true }));
+  }
+
+  /** Earlier messages are acknowledged first, because neither a failure nor a rollback completes them. */
+  #acknowledge(lane: Lane, send: () => void): void {
+    if (this.#flush(lane)) return void (lane.afterFlush = () => this.#acknowledge(lane, send));
     lane.isAcking = true;
-    this.#acks.send({ lane, message, outcome, freesSlot: true });
+    send();
+  }
+
+  /** Acknowledges what `pipelineAcks` has completed. Returns whether such an ack is in flight. */
+  #flush(lane: Lane): boolean {
+    if (!lane.unacked || lane.isFlushing) return lane.isFlushing;
+    this.#acks.send({ lane, message: lane.unacked, outcome: COMPLETED, freesSlot: false });
+    lane.unacked = undefined;
+    return (lane.isFlushing = true);
+  }
+
+  #flushed(lane: Lane, isConfirmed: boolean): void {
+    const waiting = lane.afterFlush;
+    [lane.isFlushing, lane.afterFlush] = [false, undefined];
+    if (!isConfirmed) lane.cancel("an earlier message was not acknowledged");
+    waiting?.();
   }
 
   settled({ lane, message, freesSlot }: Ack, result: AckResult, isRepeated: boolean, hasCommitted: boolean): void {
@@ -284,6 +320,7 @@ export class Consumer<T> implements Owner {
     if (hasCommitted) this.#refused.clear();
     this.#hasCommitted ||= hasCommitted;
     if (!result.success && !isRepeated) this.#report(message, `was not acknowledged: ${result.error}`);
+    if (lane.isFlushing) return this.#flushed(lane, result.success);
     if (!result.success || (freesSlot && !result.leaseReleased)) return this.#finish(lane);
     lane.next = freesSlot ? lane.messages.length : lane.next + 1;
     this.#advance(lane);
@@ -294,7 +331,7 @@ export class Consumer<T> implements Owner {
     const isNew = error instanceof ForbiddenError && !this.#refused.has(lane.partition);
     if (isNew) this.#refused.add(lane.partition);
     if (this.#refused.size >= REFUSED_PARTITIONS) return this.lost(ack, error);
-    if (!isNew || this.#hasCommitted) return this.#reject(lane, failure(describe(error)));
+    if (!isNew || this.#hasCommitted) return this.#reject(lane, failure(describe(error)), ack.isBatch);
     this.#report(message, `is tried again, because its writes were refused: ${describe(error)}`);
     this.#reject(lane, { status: "retry", delayMs: REFUSAL_DELAY_MS });
   }
@@ -303,7 +340,8 @@ export class Consumer<T> implements Owner {
     lane.isAcking = false;
     if (error instanceof UnavailableError) this.#report(message, `was not acknowledged: ${error.message}`);
     else this.#fail(error);
-    this.#finish(lane);
+    if (lane.isFlushing) this.#flushed(lane, false);
+    else this.#finish(lane);
   }
 
   async #renew(lease: Lease): Promise<void> {
@@ -320,6 +358,7 @@ export class Consumer<T> implements Owner {
   }
 
   #finish(lane: Lane): void {
+    if (this.#flush(lane)) return void (lane.afterFlush = () => this.#finish(lane));
     const { lease } = lane;
     this.#occupied -= 1;
     if (this.#lanes.get(lane.partition) === lane) this.#lanes.delete(lane.partition);

@@ -12,6 +12,9 @@ const ERROR_LENGTH_MAX = 8192;
 /** Returning completes the message, and throwing fails it. See also `Retry` and `DeadLetter`. */
 export type Handler<T = unknown> = (job: Job<T>) => unknown;
 
+/** Takes consecutive jobs of one partition. They are completed together, or delivered again one at a time. */
+export type BatchHandler<T = unknown> = (jobs: Job<T>[]) => unknown;
+
 /** @internal */
 export interface Outcome {
   status: "completed" | "failed" | "retry" | "dlq";
@@ -29,10 +32,13 @@ export function failure(text: string, status: "failed" | "dlq" = "failed"): Outc
 }
 
 /** Never rejects. @internal */
-export async function invoke<T>(handler: Handler<T>, delivery: Delivery, resultTtlSeconds: number | undefined): Promise<Outcome> {
-  const { settings, group, message, writes } = delivery;
+export async function invoke<T>(given: Handler<T> | BatchHandler<T>, delivery: Delivery, resultTtlSeconds?: number): Promise<Outcome> {
+  const { settings, group, message, writes, followers } = delivery;
   try {
     const job = new Job<T>(delivery);
+    const handler: Handler<T> = followers
+      ? (first) => (given as BatchHandler<T>)([first, ...followers.map((follower) => new Job<T>(delivery, follower))])
+      : (given as Handler<T>);
     const isPlain = settings.handleMiddleware.length === 0 && !isTraced(settings.tracing);
     const value = orOutcome(await (isPlain ? handler(job) : surrounded(handler, job, delivery)));
     while (writes.pending.length > 0) await Promise.all(writes.pending.splice(0));

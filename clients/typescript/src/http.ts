@@ -18,6 +18,7 @@ export interface HttpResponse {
   text: string;
   warnings?: string[];
   retryAfter?: string;
+  isForwarded?: boolean;
 }
 
 export interface Exchange {
@@ -119,10 +120,11 @@ class Connections implements Connector {
 function readHeaders(response: HttpResponse, fields: Buffer[]): void {
   for (let index = 0; index < fields.length; index += 2) {
     const { length } = fields[index]!;
-    if (length !== "queen-warning".length && length !== "retry-after".length) continue;
+    if (length !== "queen-warning".length && length !== "retry-after".length && length !== "queen-forwarded".length) continue;
     const [name, value] = [fields[index]!.toString().toLowerCase(), fields[index + 1]!.toString()];
     if (name === "queen-warning") (response.warnings ??= []).push(value);
     else if (name === "retry-after") response.retryAfter = value;
+    else if (name === "queen-forwarded") response.isForwarded = true;
   }
 }
 
@@ -161,7 +163,8 @@ class BuiltIn implements Connector {
         response.on("end", () => {
           const [warnings, retryAfter] = [response.headersDistinct["queen-warning"], response.headers["retry-after"]];
           exchange.abort = undefined;
-          resolve({ status: response.statusCode!, text: Buffer.concat(chunks).toString(), warnings, retryAfter });
+          const isForwarded = "queen-forwarded" in response.headers;
+          resolve({ status: response.statusCode!, text: Buffer.concat(chunks).toString(), warnings, retryAfter, isForwarded });
         });
       });
     });
@@ -193,7 +196,8 @@ class Fetcher implements Connector {
       // `fetch` joins repeated headers with commas. A comma inside quotes or parentheses separates nothing.
       const warnings = response.headers.get("queen-warning")?.match(/(?:"(?:\\.|[^"\\])*"|\([^)]*\)|[^,]|,(?! ))+/g) ?? undefined;
       const retryAfter = response.headers.get("retry-after") ?? undefined;
-      return { status: response.status, text: await response.text(), warnings, retryAfter };
+      const isForwarded = response.headers.has("queen-forwarded");
+      return { status: response.status, text: await response.text(), warnings, retryAfter, isForwarded };
     } catch (error) {
       const { name, cause } = Object(error) as Error;
       const reason = name === "TypeError" && cause ? cause : error;

@@ -15,7 +15,7 @@ export {
   UnauthorizedError,
   UnavailableError,
 } from "./errors.js";
-export type { Handler } from "./handler.js";
+export type { BatchHandler, Handler } from "./handler.js";
 export type { MessageHeaders, PushOptions } from "./input.js";
 export type { Job } from "./job.js";
 export type { DeleteOptions, Expiry, IncrOptions, KeyValue, Kv, PutOptions, Written } from "./kv.js";

@@ -60,6 +60,8 @@ export class Delivery {
     readonly group: string,
     readonly settings: Settings,
     readonly beganAt: number,
+    /** For a batch handler: the rest of the batch. Its jobs share the signal and the writes. */
+    readonly followers?: Message[],
   ) {}
 
   get signal(): AbortSignal {
@@ -77,6 +79,7 @@ export class Delivery {
  */
 export class Job<T = unknown> {
   readonly #context: Delivery;
+  readonly #message: Message;
   /** The payload. The library does not check that it is a `T`. */
   readonly data: T;
   readonly headers: Readonly<MessageHeaders>;
@@ -91,9 +94,10 @@ export class Job<T = unknown> {
   readonly attempt: number;
 
   /** @internal */
-  constructor(context: Delivery) {
-    const { message, settings } = context;
+  constructor(context: Delivery, message = context.message) {
+    const { settings } = context;
     this.#context = context;
+    this.#message = message;
     this.data = (settings.decode ? settings.decode(this.json) : message.data) as T;
     this.headers = message.headers ?? {};
     this.queue = context.queue;
@@ -108,7 +112,7 @@ export class Job<T = unknown> {
 
   /** The payload's exact text. `data` rounds integers above 2^53. */
   get json(): string {
-    const { payloads, index } = this.#context.message.source;
+    const { payloads, index } = this.#message.source;
     return payloads.text(index);
   }
 

@@ -22,6 +22,11 @@ export class Lane {
   next = 0;
   running: Delivery | undefined;
   isAcking = false;
+  /** With `pipelineAcks`: the last completed message that no ack covers yet, and whether such an ack is in flight. */
+  unacked: Message | undefined;
+  isFlushing = false;
+  /** What waits until the broker has those acks. */
+  afterFlush: (() => void) | undefined;
   /** Why it may start no more messages. */
   cancellation: string | undefined;
   /** A later lane of the same partition, which waits for this one. */

@@ -32,7 +32,8 @@ export function pushingLater<T>(
   const { delayMs, at, debounce, transactionId } = options as AnyOptions;
   if ((delayMs === undefined) === (at === undefined)) throw new InvalidError("give exactly one of delayMs and at");
   const partition = partitionOf(options, debounce === undefined ? (transactionId ?? randomUUID()) : text("debounce", debounce));
-  const key = debounce === undefined ? randomUUID() : `debounce:${JSON.stringify([partition, debounce])}`;
+  // A token that is limited to some partitions needs a key of this form, without a further slash.
+  const key = `${partition}/${debounce === undefined ? randomUUID() : `debounce:${debounce.replace(/[%/]/g, encodeURIComponent)}`}`;
   return scheduling(settings, queue, key, data, { ...options, partition, spread: false }, (timer, target) => add(timer, key, target));
 }
 

@@ -3,11 +3,13 @@
 import { hostname } from "node:os";
 import { copy, describe, InvalidError, type QueenError, refusal, UnavailableError } from "./errors.js";
 import { type Connector, connectorFor, type Exchange, type HttpResponse, usesFetch } from "./http.js";
+import { findLeader } from "./leader.js";
 import type { Settings, TlsOptions } from "./options.js";
 import { now, sleepUntil } from "./time.js";
 
 const PAUSE_MIN_MS = 50;
 const PAUSE_MAX_MS = 5000;
+const SEARCH_INTERVAL_MS = 5000;
 const IDEMPOTENCY_VERSION = 8;
 /** A request that is too large stays so, whoever refuses it. These responses need not be JSON. */
 const TOO_LARGE = [413, 414, 431];
@@ -114,6 +116,8 @@ export class Transport {
   #token: Token | undefined;
   #tokensFetched = 0;
   #hasIdempotency = false;
+  #searchAt = 0;
+  #search: AbortController | undefined;
 
   constructor(urls: string | readonly string[], settings: Settings) {
     const list = typeof urls === "string" ? [urls] : urls;
@@ -128,6 +132,7 @@ export class Transport {
   }
 
   closeConnections(): void {
+    this.#search?.abort();
     for (const { connector } of this.#endpoints) connector?.close();
   }
 
@@ -231,7 +236,9 @@ export class Transport {
         this.#discard(token);
         return { reason: `the token callback failed: ${describe(cause)}`, isUnknown: false, cause };
       }
-      const outcome = this.#read(call, endpoint, await this.#connector(endpoint).send(exchange));
+      const response = await this.#connector(endpoint).send(exchange);
+      if (response.isForwarded && this.#endpoints.length > 1 && !this.#search && now() >= this.#searchAt) void this.#moveToLeader();
+      const outcome = this.#read(call, endpoint, response);
       if ("body" in outcome) this.#noteRoute(endpoint.url, exchange.headers);
       return outcome;
     } catch (cause) {
@@ -242,6 +249,15 @@ export class Transport {
       clearTimeout(timer);
       signal?.removeEventListener("abort", abort);
     }
+  }
+
+  /** It leaves the URL alone if a failure has changed that meanwhile. */
+  async #moveToLeader(): Promise<void> {
+    const [first, all] = [this.#current, this.#endpoints];
+    const nodes = [...all.slice(first), ...all.slice(0, first)].map((endpoint) => this.#connector(endpoint));
+    const steps = await findLeader(nodes, (this.#search = new AbortController()).signal);
+    if (steps !== undefined && this.#current === first) this.#current = (first + steps) % all.length;
+    [this.#search, this.#searchAt] = [undefined, now() + SEARCH_INTERVAL_MS];
   }
 
   #noteRoute(first: string, headers: Record<string, string>): void {

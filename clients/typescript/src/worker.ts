@@ -2,19 +2,22 @@
 
 import { Consumer, POP_MESSAGES_MAX } from "./consumer.js";
 import { InvalidError } from "./errors.js";
-import type { Handler } from "./handler.js";
+import type { BatchHandler, Handler } from "./handler.js";
 import { integer, segment, text, time, withQuery } from "./input.js";
 import { detached } from "./tracing.js";
 import type { Transport } from "./transport.js";
 
-const OPTIONS = new Set(["concurrency", "prefetch", "leaseSeconds", "from", "where", "timeLimitMs", "resultTtlSeconds"]);
+const OPTIONS = new Set(["concurrency", "prefetch", "leaseSeconds", "from", "where", "timeLimitMs", "resultTtlSeconds", "pipelineAcks"]);
+const BATCH_PREFETCH = 100;
 const EXIT_CODES = { SIGINT: 130, SIGTERM: 143 };
 
 export interface WorkerOptions {
   /** How many partitions are processed at once. Default: 1. */
   concurrency?: number;
-  /** How many messages of each partition are popped at once. Default: 1. */
+  /** How many messages of each partition are popped at once. Default: 1, or 100 with `pipelineAcks` and for a batch worker. */
   prefetch?: number;
+  /** Starts the next message of a partition before the previous one's ack. A crash then repeats more. Default: false. */
+  pipelineAcks?: boolean;
   /** The lease is renewed while handlers run. After a crash, other workers wait this long. Default: 30. */
   leaseSeconds?: number;
   /** Where a new group starts. Default: `earliest`. */
@@ -40,9 +43,12 @@ export class Worker<T = unknown> {
   #finished: Promise<void> | undefined;
 
   /** @internal */
-  constructor(host: Host, queue: string, group: string, handler: Handler<T>, options: WorkerOptions) {
+  constructor(host: Host, queue: string, group: string, handler: Handler<T> | BatchHandler<T>, options: WorkerOptions, isBatch: boolean) {
     host.transport.settings.checkOptions("worker", options, OPTIONS);
-    const { concurrency = 1, prefetch = 1, leaseSeconds = 30, from = "earliest", where, timeLimitMs, resultTtlSeconds } = options;
+    const { concurrency = 1, leaseSeconds = 30, from = "earliest", where, timeLimitMs, resultTtlSeconds, pipelineAcks = false } = options;
+    const { prefetch = isBatch || pipelineAcks ? BATCH_PREFETCH : 1 } = options;
+    if (typeof pipelineAcks !== "boolean") throw new InvalidError("invalid pipelineAcks: use true or false");
+    if (isBatch && resultTtlSeconds !== undefined) throw new InvalidError("a batch worker stores no results: remove resultTtlSeconds, or use a worker");
     if (typeof handler !== "function") throw new InvalidError("invalid handler: use a function");
     const query = {
       consumerGroup: text("group", group),
@@ -57,6 +63,8 @@ export class Worker<T = unknown> {
       target: withQuery(segment("queue", queue), query),
       concurrency: integer("concurrency", concurrency, 1),
       prefetch,
+      isBatch,
+      pipelineAcks,
       leaseMs: leaseSeconds * 1000,
       isFiltered: where !== undefined,
       timeLimitMs: timeLimitMs === undefined ? undefined : integer("timeLimitMs", timeLimitMs, 1),

@@ -120,7 +120,7 @@ impl Client {
             return Err(Error::invalid("timeout, deadline, batch_size and buffer must be above 0"));
         }
         let urls = urls.into_iter().map(Into::into).collect();
-        let connection = Arc::new(Connection::new(urls, options, Box::new(transport))?);
+        let connection = Connection::new(urls, options, Box::new(transport))?;
         let producer = Arc::new(Producer::new(Arc::clone(&connection)));
         Ok(Self { producer, results: Arc::new(Results::new(Arc::clone(&connection))), connection })
     }

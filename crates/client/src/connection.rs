@@ -1,7 +1,10 @@
 //! Chooses the URL of each attempt, and repeats requests after transient failures.
 
+mod leader;
+
 use std::collections::BTreeSet;
-use std::sync::Mutex;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -23,6 +26,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 const LAST_ATTEMPT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Connection {
+    this: Weak<Self>,
     pub(crate) options: ClientOptions,
     urls: Vec<String>,
     transport: Box<dyn Transport>,
@@ -38,6 +42,8 @@ struct Route {
     current: usize,
     /// When the `Retry-After` of each URL ends.
     open_at: Vec<Moment>,
+    /// The earliest time of the next search for the leader.
+    search_at: Moment,
 }
 
 impl Route {
@@ -63,7 +69,7 @@ impl Connection {
         mut urls: Vec<String>,
         options: ClientOptions,
         transport: Box<dyn Transport>,
-    ) -> Result<Self, Error> {
+    ) -> Result<Arc<Self>, Error> {
         if urls.is_empty() || !urls.iter().all(|url| is_base_url(url)) {
             return Err(Error::invalid(
                 "give at least one http or https URL, each without a user name or a query",
@@ -72,9 +78,13 @@ impl Connection {
         for url in &mut urls {
             url.truncate(url.trim_end_matches('/').len());
         }
-        let route = Mutex::new(Route { current: 0, open_at: vec![Moment::PAST; urls.len()] });
+        let open_at = vec![Moment::PAST; urls.len()];
+        let route = Mutex::new(Route { current: 0, open_at, search_at: Moment::PAST });
         let (tokens, has_idempotency, background) = Default::default();
-        Ok(Self { options, urls, transport, tokens, route, has_idempotency, background })
+        Ok(Arc::new_cyclic(|this| {
+            let this = this.clone();
+            Self { this, options, urls, transport, tokens, route, has_idempotency, background }
+        }))
     }
 
     /// The deadline of a call that begins now.
@@ -212,7 +222,13 @@ impl Connection {
             let index = choose().ok_or_else(not_sent)?;
             let url = self.urls.get(index).map_or("", String::as_str);
             let text = token.as_ref().map(|token| &*token.text);
-            let body = self.transport.send(Attempt { url, token: text, request, timeout }).await;
+            let is_forwarded = AtomicBool::new(false);
+            let attempt =
+                Attempt { url, token: text, request, timeout, is_forwarded: &is_forwarded };
+            let body = self.transport.send(attempt).await;
+            if is_forwarded.into_inner() {
+                self.look_for_leader();
+            }
             let error = match body.and_then(&read) {
                 Ok(response) => return Ok(response),
                 Err(error) => error,

@@ -92,7 +92,7 @@ impl HttpTransport {
     }
 
     async fn exchange(&self, attempt: Attempt<'_>) -> Result<Vec<u8>, Error> {
-        let Attempt { url, token, request, timeout } = attempt;
+        let Attempt { url, token, request, timeout, .. } = attempt;
         let method = request.method.parse().map_err(|_| Error::invalid("invalid HTTP method"))?;
         let http = if background::is_current() { &self.background_http } else { &self.http };
         let mut builder = http.request(method, address(url, request)?).timeout(timeout);
@@ -107,6 +107,9 @@ impl HttpTransport {
         }
         let response = builder.send().await.map_err(|error| no_response(url, error))?;
         self.log_warnings(response.headers());
+        if response.headers().contains_key("queen-forwarded") {
+            attempt.report_forwarded();
+        }
         let status = response.status();
         let retry_after = response.headers().get(RETRY_AFTER);
         let retry_after = retry_after.and_then(|value| parse_retry_after(value.to_str().ok()?));

@@ -33,7 +33,12 @@ pub fn job(message: Push, attempt: u64) -> Result<Job, Error> {
         partition_id: String::new(),
         lease_id: String::new(),
     };
-    Ok(Job::new(message, Arc::new(Lease::endless()), Control::default(), Chain::default()))
+    Ok(Job::new(
+        (message, Vec::new()),
+        Arc::new(Lease::endless()),
+        Control::default(),
+        Chain::default(),
+    ))
 }
 
 /// What a handler has added to its job.

@@ -40,7 +40,7 @@ impl Client {
 
     /// Pushes a message after a delay or at a time. Returns the key of its timer, for [`Timers::cancel`].
     pub async fn push_later(&self, when: &When, message: Push) -> Result<String, Error> {
-        self.schedule_once(when, (new_id(), message)).await
+        self.schedule_once(when, delayed(message)?).await
     }
 
     /// As [`Client::push_later`], and replaces a pending message with the same queue, partition and name.
@@ -71,13 +71,24 @@ impl Timers<'_> {
     }
 }
 
+/// The key and the message of a delayed push.
+pub(crate) fn delayed(message: Push) -> Result<(String, Push), Error> {
+    let name = new_id();
+    let id = message.transaction_id.clone().unwrap_or_else(|| name.clone());
+    Ok(keyed(&name, message.placed(&id)?))
+}
+
+/// A token that is limited to some partitions needs a key of this form, without a further slash.
+fn keyed(name: &str, message: Push) -> (String, Push) {
+    (format!("{}/{}", message.partition, name.replace('%', "%25").replace('/', "%2F")), message)
+}
+
 /// The key and the message of a debounced push. A spread message is placed by its name, so that its key stays the same.
 pub(crate) fn debounced(name: &str, message: Push) -> Result<(String, Push), Error> {
     if name.is_empty() {
         return Err(Error::invalid("the name of a debounced push must not be empty"));
     }
-    let message = message.placed(name)?;
-    Ok((format!("debounce:{}", json!([message.partition, name])), message))
+    Ok(keyed(&format!("debounce:{name}"), message.placed(name)?))
 }
 
 /// The operation that sets a timer. `id` is used if the message has none.

@@ -73,7 +73,7 @@ impl Transaction {
 
     /// Pushes a message after a delay or at a time.
     pub fn push_later(self, when: &When, message: Push) -> Self {
-        self.schedule_once(when, Ok((new_id(), message)))
+        self.schedule_once(when, timers::delayed(message))
     }
 
     /// Pushes a message after a delay or at a time. It replaces a pending one with the same queue, partition and name.
@@ -189,12 +189,12 @@ impl Transaction {
         self.pushes.len() + self.kv.len() + self.timers.len() == 0 && self.error.is_none()
     }
 
-    /// The request that commits it with an ack. That succeeds only once, so it needs no key, whose outcome the broker would
+    /// The body that commits it with an ack. That succeeds only once, so it needs no key, whose outcome the broker would
     /// have to keep.
-    pub(crate) fn with_ack(self, mut ack: Value, group: &str) -> Result<Request, Error> {
+    pub(crate) fn with_ack(self, mut ack: Value, group: &str) -> Result<String, Error> {
         set(&mut ack, "type", "ack");
         set(&mut ack, "consumerGroup", group);
-        self.into_request(Some(&ack), None)
+        self.into_body(Some(&ack), None)
     }
 
     /// The elements of the request's lists `operations`, `kv` and `timers`, as JSON.
@@ -220,7 +220,7 @@ impl Transaction {
     }
 
     /// Every repetition sends these bytes, so the broker commits them once.
-    fn into_request(self, ack: Option<&Value>, key: Option<String>) -> Result<Request, Error> {
+    fn into_body(self, ack: Option<&Value>, key: Option<String>) -> Result<String, Error> {
         let [pushes, kv, timers] = self.encode()?;
         let operations = ack.map(Value::to_string).into_iter().chain(pushes).collect();
         let lists = [("operations", operations), ("kv", kv), ("timers", timers)];
@@ -228,7 +228,7 @@ impl Transaction {
         let lists = lists.map(|(name, list)| format!(r#""{name}":[{}]"#, list.join(",")));
         let key = key.map(|key| format!(r#""idempotencyKey":"{key}""#));
         let fields: Vec<String> = key.into_iter().chain(lists).collect();
-        Ok(Request::post(&["transaction"]).text(format!("{{{}}}", fields.join(","))))
+        Ok(format!("{{{}}}", fields.join(",")))
     }
 
     fn key_operation(mut self, operation: &Value) -> Self {
@@ -268,15 +268,15 @@ impl Connection {
         &self,
         transaction: Transaction,
     ) -> Result<Vec<T>, Error> {
-        let request = transaction.into_request(None, Some(new_id()))?;
+        let request =
+            Request::post(&["transaction"]).text(transaction.into_body(None, Some(new_id()))?);
         self.has_idempotency.get_or_try_init(|| self.require_idempotency()).await?;
         self.call::<Response<T>>(&request).await?.into_results()
     }
 
     /// Refuses a broker that would ignore an idempotency key, and so commit a repeated transaction twice.
     async fn require_idempotency(&self) -> Result<(), Error> {
-        let request = Request { path: vec!["health".to_owned()], ..Request::get(&[]) };
-        let health = self.call::<Value>(&request).await;
+        let health = self.call::<Value>(&Request::health()).await;
         let health = health.map_err(|error| Error { may_have_taken_effect: false, ..error })?;
         if health.pointer("/raft/kinds").and_then(Value::as_u64) >= Some(IDEMPOTENCY_VERSION) {
             return Ok(());

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
@@ -38,6 +39,14 @@ pub struct Attempt<'a> {
     pub request: &'a Request,
     /// The limit for the whole exchange, which the transport must enforce.
     pub timeout: Duration,
+    pub(crate) is_forwarded: &'a AtomicBool,
+}
+
+impl Attempt<'_> {
+    /// Reports that the response has the header `Queen-Forwarded`. The client then looks for the leader among its URLs.
+    pub fn report_forwarded(&self) {
+        self.is_forwarded.store(true, Ordering::Relaxed);
+    }
 }
 
 /// A request to the HTTP API.
@@ -82,6 +91,10 @@ impl Request {
     /// Declares that carrying out the request twice does no harm, so that it is repeated after an unknown outcome too.
     pub fn repeatable(self) -> Self {
         Self { is_repeatable: true, ..self }
+    }
+
+    pub(crate) fn health() -> Self {
+        Self { path: vec!["health".to_owned()], ..Self::get(&[]) }
     }
 
     pub(crate) fn get(path: &[&str]) -> Self {

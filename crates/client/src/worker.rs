@@ -4,7 +4,7 @@
 //!   poll     one task: long-polls for the free slots
 //!   lease    a task for each pop: renews its lease, and releases what is left
 //!   lane     a task for each leased partition: holds a slot, and runs its messages in order
-//!   settle   sends the lanes' acks in batches, which also pop for the slots that they free
+//!   line     sends the lanes' acks or commits in shared requests, which also pop for the slots that they free
 //! ```
 //!
 //! These tasks run on the library's own runtime. Only `invoke` starts tasks on the application's, one for each handler.
@@ -19,6 +19,8 @@ mod invoke;
 pub(crate) mod job;
 mod lane;
 pub(crate) mod lease;
+mod line;
+mod pipeline;
 mod poll;
 mod refusals;
 mod serve;
@@ -41,10 +43,12 @@ use crate::lock;
 use crate::transport::{self, Request};
 use control::Control;
 use event::{Event, Outages};
-use handler::Handler;
+use handler::{Handler, JobError};
+use job::Job;
 
 /// The longest lease that the API grants.
 const LEASE_MAX: Duration = Duration::from_secs(i32::MAX as u64);
+const BATCH_PREFETCH: u16 = 100;
 
 /// The start position of a new consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,13 +71,28 @@ struct Options {
     start: Start,
     filter: Option<String>,
     concurrency: u16,
-    prefetch: u16,
+    prefetch: Option<u16>,
+    style: Style,
     lease: Duration,
     time_limit: Option<Duration>,
     result_ttl: Option<Duration>,
     drain: bool,
     strict_stop: bool,
     consumer_name: String,
+}
+
+/// How the messages of one partition follow each other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Style {
+    AfterAck,
+    Pipelined,
+    Batch,
+}
+
+impl Options {
+    fn prefetch(&self) -> u16 {
+        self.prefetch.unwrap_or(if self.style == Style::AfterAck { 1 } else { BATCH_PREFETCH })
+    }
 }
 
 type OnEvent = Box<dyn Fn(&Event<'_>) + Send + Sync>;
@@ -104,7 +123,8 @@ impl Client {
                 start: Start::Oldest,
                 filter: None,
                 concurrency: 1,
-                prefetch: 1,
+                prefetch: None,
+                style: Style::AfterAck,
                 lease: Duration::from_secs(30),
                 time_limit: None,
                 result_ttl: None,
@@ -118,6 +138,23 @@ impl Client {
             on_event: Box::new(event::log),
         }
     }
+
+    /// A worker whose handler takes up to [`Worker::prefetch`] consecutive jobs of one partition.
+    ///
+    /// They are completed together, with their writes. After a failure they are delivered again one at a time.
+    pub fn batch_worker<R>(
+        &self,
+        queue: impl Into<String>,
+        group: impl Into<String>,
+        handler: impl Fn(Vec<Job>) -> R + Send + Sync + 'static,
+    ) -> Worker
+    where
+        R: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        let mut worker = self.worker(queue, group, move |job: Job| handler(job.batch()));
+        worker.options.style = Style::Batch;
+        worker
+    }
 }
 
 impl Worker {
@@ -127,9 +164,19 @@ impl Worker {
         self
     }
 
-    /// How many messages of a partition one pop takes. The default is 1.
+    /// How many messages of a partition one pop takes. The default is 1, or 100 with [`Worker::pipeline_acks`] and for a batch
+    /// worker.
     pub fn prefetch(mut self, prefetch: u16) -> Self {
-        self.options.prefetch = prefetch;
+        self.options.prefetch = Some(prefetch);
+        self
+    }
+
+    /// Starts the next message of a partition before the previous one's ack. A crash then also repeats the messages that
+    /// were completed in about the last 250 ms. A batch worker has no acks to pipeline.
+    pub fn pipeline_acks(mut self) -> Self {
+        if self.options.style == Style::AfterAck {
+            self.options.style = Style::Pipelined;
+        }
         self
     }
 
@@ -140,7 +187,7 @@ impl Worker {
     }
 
     /// Cancels a handler after this time. It then has the same time again, but at most 5 seconds, before its future is
-    /// dropped. Unless it succeeds by then, its message fails. By default there is no limit.
+    /// dropped. Its message fails either way. By default there is no limit.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.options.time_limit = Some(limit);
         self
@@ -206,11 +253,14 @@ impl Worker {
     /// If the future is dropped, the worker stops gracefully in the background.
     pub async fn run(self) -> Result<(), Error> {
         let options = &self.options;
-        if options.concurrency == 0 || options.prefetch == 0 || options.lease.is_zero() {
+        if options.concurrency == 0 || options.prefetch() == 0 || options.lease.is_zero() {
             return Err(Error::invalid("concurrency, prefetch and lease must be above 0"));
         }
         if [options.time_limit, options.result_ttl].contains(&Some(Duration::ZERO)) {
             return Err(Error::invalid("time_limit and result_ttl must be above 0"));
+        }
+        if options.style == Style::Batch && options.result_ttl.is_some() {
+            return Err(Error::invalid("a batch worker stores no results: remove result_ttl"));
         }
         if options.queue.is_empty() || options.group.is_empty() {
             return Err(Error::invalid("the queue and the group must not be empty"));
@@ -262,7 +312,8 @@ struct Running {
     /// The number of leases that have a task.
     leases: watch::Sender<usize>,
     partitions: lane::Partitions,
-    acks: Mutex<settle::Acks>,
+    acks: line::Line<settle::Ack>,
+    commits: line::Line<commit::Commit>,
     has_reported_backlog: AtomicBool,
     /// The options have a filter, or the broker has said that the group has one.
     expects_filter: AtomicBool,
@@ -270,6 +321,8 @@ struct Running {
     lost_lease_until: Mutex<Moment>,
     /// Until then, acks do not pop, because the broker seems to lack that route.
     plain_acks_until: Mutex<Moment>,
+    /// Until then, each commit has a request of its own, for the same reason.
+    lone_commits_until: Mutex<Moment>,
     error: Mutex<Option<Error>>,
 }
 
@@ -289,7 +342,9 @@ impl Running {
             refusals: Mutex::default(),
             leases: watch::Sender::new(0),
             partitions: lane::Partitions::default(),
-            acks: Mutex::default(),
+            acks: line::Line::default(),
+            commits: line::Line::default(),
+            lone_commits_until: Mutex::new(Moment::PAST),
             has_reported_backlog: AtomicBool::new(false),
             lost_lease_until: Mutex::new(Moment::PAST),
             plain_acks_until: Mutex::new(Moment::PAST),

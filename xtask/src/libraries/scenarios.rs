@@ -23,13 +23,14 @@ use crate::test::Tally;
 
 pub(super) type Scenario = fn(&Stage<'_>) -> Result<()>;
 
-pub(super) const SCENARIOS: [(&str, Scenario); 6] = [
+pub(super) const SCENARIOS: [(&str, Scenario); 7] = [
     ("rolling restart", rolling_restart),
     ("leader kill", leader_kill),
     ("lost lease", lost_lease),
     ("faulty proxy", faulty_proxy),
     ("expired token", expired_token),
     ("switchover", switchover),
+    ("moved leader", moved_leader),
 ];
 
 /// The messages that each library must handle between two faults.
@@ -158,6 +159,26 @@ fn leader_kill(stage: &Stage<'_>) -> Result<()> {
         progress(&mut teams)?;
         cluster.launch(at)?;
         cluster.node(at)?.wait_serving()?;
+    }
+    finish(&mut teams, &mut leader(&mut cluster)?)
+}
+
+/// No request fails when the leadership is transferred, so a library learns of it only from forwarded responses.
+fn moved_leader(stage: &Stage<'_>) -> Result<()> {
+    let (mut cluster, mut teams) = stage.cluster()?;
+    let forwarded = |cluster: &Cluster| -> Result<f64> {
+        let series = r#"queen_raft_forward_total{kind="sent"}"#;
+        cluster.all().map(|at| cluster.options(at)?.metric(series)).sum()
+    };
+    for _ in 0..2 {
+        progress(&mut teams)?;
+        let next = (cluster.leader()? + 1) % MEMBERS;
+        cluster.transfer_leader(next)?;
+        until("the libraries to use the leader", || {
+            let before = forwarded(&cluster)?;
+            progress(&mut teams)?;
+            Ok(forwarded(&cluster)? <= before)
+        })?;
     }
     finish(&mut teams, &mut leader(&mut cluster)?)
 }

@@ -2,21 +2,21 @@
 
 import traceback
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from time import monotonic
 from typing import Any, Protocol, TypeVar
 
 from . import _results, _state, _transaction
 from ._core import Core
-from ._encoding import encode, milliseconds, present, route
-from ._errors import QueenError, Unauthorized, Unavailable
-from ._job import DeadLetter, Retry
+from ._encoding import array, encode, milliseconds, present, route
+from ._errors import NotFound, QueenError, Unauthorized, Unavailable
+from ._job import DeadLetter, Job, Retry
 from ._lease import Claim
 from ._options import WorkerSettings
 from ._pops import PARTITIONS_MAX, Popped, Pops
-from ._runtime import Tasks, warn
-from ._transport import Backoff, Request, Response
+from ._runtime import Tasks, Work, warn
+from ._transport import Backoff, Request, Response, failure
 
 T = TypeVar("T")
 
@@ -26,17 +26,24 @@ _ERROR_BYTES_MAX = 8192
 _CAUSES_MAX = 8
 _ACK_PATH = route("ack", "batch")
 _TRANSACTION_PATH = route("transaction")
+_BATCH_PATH = route("transaction", "batch")
+_TRANSACTIONS_MAX = 256
+# A larger transaction has a request of its own.
+_SHARED_BYTES_MAX = 64 << 10
+# The result of a commit that must be sent again.
+_UNDECIDED = object()
 
 
 @dataclass(slots=True)
 class Ack:
-    """Settles the claim's first job."""
-
     claim: Claim
+    # The claim's first job, or an earlier one that `pipeline_acks` has left without an ack.
+    job: Job
     # What the handler raised.
     outcome: BaseException | None
     fields: dict[str, object]
     frees_slot: bool
+    is_flush: bool = False
 
 
 class Owner(Protocol):
@@ -48,6 +55,8 @@ class Owner(Protocol):
 
     def settled(self, ack: Ack, is_accepted: bool) -> None: ...
 
+    def flushed(self, ack: Ack, is_accepted: bool) -> None: ...
+
     def committed(self, ack: Ack) -> None: ...
 
     def rolled_back(self, ack: Ack, error: QueenError) -> None: ...
@@ -57,6 +66,43 @@ class Owner(Protocol):
     def fail(self, error: BaseException) -> None: ...
 
 
+class _Line:
+    """Acks or commits that wait for room in a request."""
+
+    def __init__(self, tasks: Tasks, batch_size: int, send: Callable[[list[Ack]], Work]) -> None:
+        self._tasks = tasks
+        self._batch_size = batch_size
+        self._send = send
+        self._waiting: deque[tuple[Ack, int]] = deque()
+        self._requests = 0
+        self._is_sender_due = False
+
+    def add(self, ack: Ack, size: int) -> None:
+        self._waiting.append((ack, size))
+        self._add_sender()
+
+    def _add_sender(self) -> None:
+        if self._batch_size == 1 or (self._requests < _REQUESTS_MAX and not self._is_sender_due):
+            self._requests += 1
+            self._is_sender_due = True
+            self._tasks.queue(self._send_next())
+
+    async def _send_next(self) -> None:
+        self._is_sender_due = False
+        batch: list[Ack] = []
+        total = 0
+        while self._waiting and len(batch) < self._batch_size and total < _REQUEST_BYTES:
+            ack, size = self._waiting.popleft()
+            batch.append(ack)
+            total += size
+        try:
+            await self._send(batch)
+        finally:
+            self._requests -= 1
+        if self._waiting and self._batch_size > 1:
+            self._add_sender()
+
+
 class Acks:
     def __init__(self, core: Core, settings: WorkerSettings, pops: Pops, tasks: Tasks, owner: Owner) -> None:
         self._core = core
@@ -64,45 +110,41 @@ class Acks:
         self._pops = pops
         self._tasks = tasks
         self._owner = owner
-        self._waiting: deque[Ack] = deque()
-        self._requests = 0
-        self._is_sender_due = False
+        self._acks = _Line(tasks, core.settings.batch_size, self._send)
+        self._commits = _Line(tasks, min(core.settings.batch_size, _TRANSACTIONS_MAX), self._commit_together)
+        self._has_batch_route = True
 
     def settle(self, claim: Claim, outcome: BaseException | None) -> None:
         job = claim.jobs[0]
-        fields: dict[str, object] = {
+        is_batch = outcome is None and bool(job._followers)
+        fields = self._completion(claim, job._followers[-1] if is_batch else job)
+        if outcome is not None:
+            fields |= _failure(outcome, self._settings.tracebacks)
+        ack = Ack(claim, job, outcome, fields, is_batch or outcome is not None or len(claim.jobs) == 1)
+        claim.is_acking = True
+        if outcome is not None or not _transaction.has_writes(job):
+            self._acks.add(ack, 256 if outcome is None else _ERROR_BYTES_MAX)
+        elif self._has_batch_route and (size := _transaction.size(job)) < _SHARED_BYTES_MAX:
+            self._commits.add(ack, size)
+        else:
+            self._tasks.queue(self._commit(ack))
+
+    def complete_until(self, claim: Claim, job: Job) -> None:
+        self._acks.add(Ack(claim, job, None, self._completion(claim, job), frees_slot=False, is_flush=True), 256)
+
+    def _completion(self, claim: Claim, job: Job) -> dict[str, object]:
+        return {
             "transactionId": job.transaction_id,
             "partitionId": claim.partition_id,
             "leaseId": claim.lease.id,
             "consumerGroup": self._settings.group,
             "status": "completed",
         }
-        if outcome is not None:
-            fields |= _failure(outcome, self._settings.tracebacks)
-        ack = Ack(claim, outcome, fields, outcome is not None or len(claim.jobs) == 1)
-        claim.is_acking = True
-        if outcome is None and _transaction.has_writes(job):
-            self._tasks.queue(self._commit(ack))
-        else:
-            self._waiting.append(ack)
-            self._add_sender()
 
-    def _add_sender(self) -> None:
-        if self._core.settings.batch_size == 1 or (self._requests < _REQUESTS_MAX and not self._is_sender_due):
-            self._requests += 1
-            self._is_sender_due = True
-            self._tasks.queue(self._send())
-
-    async def _send(self) -> None:
+    async def _send(self, batch: list[Ack]) -> None:
         def parse(results: Any) -> list[tuple[bool, bool]]:
             return [(bool(it["success"]), bool(it.get("dlq"))) for _, it in zip(batch, results, strict=True)]
 
-        self._is_sender_due = False
-        batch: list[Ack] = []
-        size = 0
-        while self._waiting and len(batch) < self._core.settings.batch_size and size < _REQUEST_BYTES:
-            batch.append(self._waiting.popleft())
-            size += 256 if batch[-1].outcome is None else _ERROR_BYTES_MAX
         response = None
         try:
             body = encode({"consumerGroup": self._settings.group, "acknowledgments": [ack.fields for ack in batch]})
@@ -112,30 +154,52 @@ class Acks:
                 await self._store_failures(dead)
         except QueenError as error:
             self._owner.fail(error)
-        finally:
-            self._requests -= 1
-        if self._waiting and self._core.settings.batch_size > 1:
-            self._add_sender()
         for index, ack in enumerate(batch):
-            self._owner.settled(ack, response is not None and response.value[0][index][0])
+            is_accepted = response is not None and response.value[0][index][0]
+            (self._owner.flushed if ack.is_flush else self._owner.settled)(ack, is_accepted)
+        self._pass_on(response)
+
+    async def _commit_together(self, batch: list[Ack]) -> None:
+        def parse(outcomes: Any) -> list[object]:
+            return [_outcome(it["status"], it["body"]) for _, it in zip(batch, outcomes, strict=True)]
+
+        if len(batch) == 1:
+            await self._commit(batch[0])
+            return
+        body = b'{"transactions":%s}' % array([_transaction.body(ack.job, ack=[ack.fields]) for ack in batch])
+        results: Sequence[object]
+        try:
+            response = await self._send_and_pop(Request("POST", _BATCH_PATH, body, parse), "transaction/batch", batch)
+            results = response.value[0] if response else [None] * len(batch)
+        except QueenError as error:
+            # A refusal of the whole request says nothing about any one job.
+            self._has_batch_route &= not isinstance(error, NotFound)
+            response, results = None, [_UNDECIDED] * len(batch)
+        for ack, result in zip(batch, results, strict=True):
+            if result is _UNDECIDED:
+                self._tasks.queue(self._commit(ack))
+            else:
+                self._decide(ack, result)
         self._pass_on(response)
 
     async def _commit(self, ack: Ack) -> None:
-        body = _transaction.body(ack.claim.jobs[0], ack=[ack.fields])
-        request = Request("POST", _TRANSACTION_PATH, body, _transaction.parse)
+        request = Request("POST", _TRANSACTION_PATH, _transaction.body(ack.job, ack=[ack.fields]), _transaction.parse)
         result: object
         try:
             response = await self._send_and_pop(request, "transaction", [ack])
             result = response and response.value[0]
         except QueenError as error:
             response, result = None, error
+        self._decide(ack, result)
+        self._pass_on(response)
+
+    def _decide(self, ack: Ack, result: object) -> None:
         if isinstance(result, QueenError) and result.code != "rejected_ack":
             self._owner.rolled_back(ack, result)
         elif isinstance(result, list):
             self._owner.committed(ack)
         else:
             self._owner.settled(ack, False)
-        self._pass_on(response)
 
     def _pass_on(self, response: Response[tuple[Any, Popped | None]] | None) -> None:
         self._owner.receive(response.value[1] if response else None, response.sent_at if response else 0.0)
@@ -143,10 +207,10 @@ class Acks:
     async def _store_failures(self, dead: list[Ack]) -> None:
         """Tells those who wait for the results of these jobs."""
         for ack in dead:
-            job, writes = ack.claim.jobs[0], _transaction.Transaction()
-            failure = {"error": ack.fields.get("error", "the message has reached maxDeliveries")}
+            job, writes = ack.job, _transaction.Transaction()
+            value = {"error": ack.fields.get("error", "the message has reached maxDeliveries")}
             key = _results.key(self._settings.group, job.message_id)
-            writes.put(_results.NAMESPACE, key, failure, ttl=self._settings.result_ttl)
+            writes.put(_results.NAMESPACE, key, value, ttl=self._settings.result_ttl)
             try:
                 await _state.commit(self._core.transport, writes)
             except QueenError as error:
@@ -179,6 +243,13 @@ class Acks:
                 if attempt is plain or isinstance(error, Unauthorized):
                     raise
             attempt = plain
+
+
+def _outcome(status: int, body: Any) -> object:
+    if status == 200:
+        return _transaction.parse(body)
+    error = failure("the broker", status, body)
+    return _UNDECIDED if isinstance(error, Unavailable) else error
 
 
 def _failure(outcome: BaseException, has_traceback: bool) -> dict[str, object]:

@@ -82,7 +82,21 @@ class AsyncClient(Calls):
         self, queue: str, group: str, handler: Callable[[Job], Awaitable[object]], **options: Unpack[WorkerOptions]
     ) -> AsyncWorker:
         """Creates a worker, which does nothing before its `run`."""
-        settings = WorkerSettings(queue, group, **options)
+        settings = WorkerSettings.of(queue, group, options)
+        return AsyncWorker(self._cores, self._workers, settings, Handler(handler, settings, self._settings.hooks))
+
+    def batch_worker(
+        self,
+        queue: str,
+        group: str,
+        handler: Callable[[list[Job]], Awaitable[object]],
+        **options: Unpack[WorkerOptions],
+    ) -> AsyncWorker:
+        """Creates a worker whose handler takes up to `prefetch` consecutive jobs of one partition.
+
+        They are completed together, with their writes. After a failure they are delivered again one at a time.
+        """
+        settings = WorkerSettings.of(queue, group, options, is_batch=True)
         return AsyncWorker(self._cores, self._workers, settings, Handler(handler, settings, self._settings.hooks))
 
     async def close(self) -> None:

@@ -18,7 +18,7 @@ class WrongHandler(Invalid):
 
 
 class Handler:
-    def __init__(self, function: Callable[[Job], Any], settings: WorkerSettings, hooks: Hooks) -> None:
+    def __init__(self, function: Callable[[Any], Any], settings: WorkerSettings, hooks: Hooks) -> None:
         if not callable(function):
             raise Invalid(f"the handler must be a function, not {function!r}")
         self._function = function
@@ -66,7 +66,7 @@ class Handler:
                                 await stack.enter_async_context(context)
                             else:
                                 stack.enter_context(context)
-                        pending = self._function(_readable(job))
+                        pending = self._function(self._argument(job))
                         if not inspect.isawaitable(pending):
                             raise WrongHandler("the handler must be an async function: a plain one needs Client")
                         result = await pending
@@ -81,8 +81,13 @@ class Handler:
             self._has_failed = True
             return error
 
+    def _argument(self, job: Job) -> Job | list[Job]:
+        if self._settings.is_batch:
+            return [_readable(each) for each in (job, *job._followers)]
+        return _readable(job)
+
     def _call_plain(self, job: Job) -> object:
-        result = self._function(_readable(job))
+        result = self._function(self._argument(job))
         if result is not None and inspect.isawaitable(result):
             raise TypeError("the handler returned an awaitable: an async handler needs AsyncClient")
         return result

@@ -1,6 +1,7 @@
 """What a handler receives, and the exceptions with which it chooses an outcome."""
 
 import threading
+from collections.abc import Sequence
 from typing import Any
 
 from ._encoding import milliseconds
@@ -43,6 +44,9 @@ class TimeLimitExceeded(Exception):
 class Job(Transaction):
     """A delivered message. The writes that are added to it are committed with its ack, if the handler returns."""
 
+    # The rest of the batch that begins with this job.
+    _followers: Sequence["Job"] = ()
+
     def __init__(self, queue: str, message: Any) -> None:
         super().__init__()
         self.queue = queue
@@ -76,6 +80,14 @@ class Job(Transaction):
     def _cancel(self) -> None:
         self._is_cancelled = True
         self.cancelled.set()
+        for follower in self._followers:
+            follower._cancel()
+
+    def _lead(self, followers: Sequence["Job"]) -> None:
+        """The jobs of a batch share one list of writes, which keeps the order of the handler's calls."""
+        self._followers = followers
+        for job in followers:
+            job._operations, job._kv, job._timers = self._operations, self._kv, self._timers
 
     def __repr__(self) -> str:
         return f"<Job {self.transaction_id!r} of {self.queue!r}, partition {self.partition!r}, attempt {self.attempt}>"

@@ -33,8 +33,12 @@ class Claim:
     # Cancels an async handler. A thread cannot be interrupted.
     interrupt: Callable[[], object] | None = None
     is_acking: bool = False
+    # With `pipeline_acks`: the last completed job that no ack covers yet, and whether such an ack is in flight.
+    unacked: Job | None = None
+    is_flushing: bool = False
+    # What waits until the broker has those acks.
+    after_flush: Callable[[], None] | None = None
     is_cancelled: bool = False
-    is_over_time: bool = False
     # A later claim of the same partition, which waits for this one.
     successor: "Claim | None" = None
 

@@ -15,6 +15,7 @@ from ._tokens import Token
 Start = Literal["earliest", "latest"] | datetime
 
 MESSAGES_MAX = 10_000
+_BATCH_PREFETCH = 100
 
 
 class ClientOptions(TypedDict, total=False):
@@ -44,7 +45,9 @@ class WorkerOptions(TypedDict, total=False):
     concurrency: int
     """Partitions that are processed at once (1)."""
     prefetch: int
-    """Messages that a pop takes from each partition (1)."""
+    """Messages that a pop takes from each partition (1, or 100 with `pipeline_acks` and for a batch worker)."""
+    pipeline_acks: bool
+    """Whether the next message of a partition starts before the previous one's ack (False). A crash repeats more."""
     lease: int
     """Length of a lease in seconds (30). It is renewed while a handler runs."""
     where: str | None
@@ -99,6 +102,16 @@ class WorkerSettings:
     time_limit: float | None = None
     result_ttl: int | None = None
     tracebacks: bool = False
+    pipeline_acks: bool = False
+    is_batch: bool = False
+
+    @classmethod
+    def of(cls, queue: str, group: str, options: WorkerOptions, *, is_batch: bool = False) -> "WorkerSettings":
+        if is_batch and options.get("result_ttl") is not None:
+            raise Invalid("a batch worker stores no results: remove result_ttl, or use a worker")
+        if is_batch or options.get("pipeline_acks"):
+            options = {"prefetch": _BATCH_PREFETCH, **options}
+        return cls(queue, group, **options, is_batch=is_batch)
 
     def __post_init__(self) -> None:
         name("queue", self.queue)

@@ -10,6 +10,7 @@ from ._message import Hooks
 from ._options import MESSAGES_MAX, WorkerSettings
 
 PARTITIONS_MAX = 64
+_WRITES = ("ack", "transaction", "transaction/batch")
 
 
 @dataclass(slots=True)
@@ -25,7 +26,7 @@ class Pops:
     def __init__(self, settings: WorkerSettings, hooks: Hooks) -> None:
         self._settings = settings
         self._hooks = hooks
-        routes = {"pop": ("pop", "queue"), "ack": ("ack", "pop"), "transaction": ("transaction", "pop")}
+        routes = {"pop": ["pop", "queue"], **{kind: [*kind.split("/"), "pop"] for kind in _WRITES}}
         self._paths = {kind: with_query(route(*it, settings.queue), settings.query()) for kind, it in routes.items()}
 
     def path(self, kind: str, slots: int) -> str:

@@ -169,9 +169,19 @@ class Client(_Blocking[Calls]):
         self, queue: str, group: str, handler: Callable[[Job], object], **options: Unpack[WorkerOptions]
     ) -> Worker:
         """Creates a worker, which does nothing before its `run`."""
-        if not callable(handler) or inspect.iscoroutinefunction(handler):
-            raise Invalid(f"the handler must be a plain function, not {handler!r}: an async one needs AsyncClient")
-        settings = WorkerSettings(queue, group, **options)
+        _check_plain(handler)
+        settings = WorkerSettings.of(queue, group, options)
+        return Worker(self._cores, self._workers, settings, Handler(handler, settings, self._settings.hooks))
+
+    def batch_worker(
+        self, queue: str, group: str, handler: Callable[[list[Job]], object], **options: Unpack[WorkerOptions]
+    ) -> Worker:
+        """Creates a worker whose handler takes up to `prefetch` consecutive jobs of one partition.
+
+        They are completed together, with their writes. After a failure they are delivered again one at a time.
+        """
+        _check_plain(handler)
+        settings = WorkerSettings.of(queue, group, options, is_batch=True)
         return Worker(self._cores, self._workers, settings, Handler(handler, settings, self._settings.hooks))
 
     def close(self) -> None:
@@ -191,3 +201,8 @@ class Client(_Blocking[Calls]):
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+def _check_plain(handler: object) -> None:
+    if not callable(handler) or inspect.iscoroutinefunction(handler):
+        raise Invalid(f"the handler must be a plain function, not {handler!r}: an async one needs AsyncClient")

@@ -66,7 +66,9 @@ class Transaction:
             raise Invalid("give exactly one of delay and at")
         identity = new_id() if debounce is None else name("debounce", debounce)
         message = new_message(queue, data, partition, identity, headers, spread)
-        key = identity if debounce is None else f"debounce:{encode([message.partition, debounce]).decode()}"
+        # A token that is limited to some partitions needs a key of this form, without a further slash.
+        own = identity if debounce is None else "debounce:" + debounce.replace("%", "%25").replace("/", "%2F")
+        key = f"{message.partition}/{own}"
         self._schedule(key, message, delay, at, None, None)
         return key
 
@@ -134,6 +136,10 @@ class Transaction:
 
 def has_writes(transaction: Transaction) -> bool:
     return bool(transaction._operations or transaction._kv or transaction._timers)
+
+
+def size(transaction: Transaction) -> int:
+    return sum(map(len, transaction._operations + transaction._kv + transaction._timers))
 
 
 def with_hooks(hooks: Hooks) -> Transaction:

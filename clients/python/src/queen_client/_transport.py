@@ -1,5 +1,6 @@
-"""Sends a request until a node carries it out: failover, backoff, tokens and warnings (rules R1 to R6)."""
+"""Sends a request until a node carries it out: failover, backoff, tokens and warnings (rules R1 to R8)."""
 
+import math
 import random
 import re
 import time
@@ -25,6 +26,8 @@ _WARNINGS_MAX = 256
 _IDLE_CONNECTIONS_MAX = 256
 _IDEMPOTENCY_VERSION = 8
 _REPORT_INTERVAL = 60.0
+_SEARCH_INTERVAL = 5.0
+_SEARCH_TIMEOUT = 1.0
 # Codes of 5xx responses with which the broker says that it has changed nothing.
 _NOT_APPLIED = ("standby", "storage_full")
 
@@ -88,6 +91,13 @@ class _Node:
     report_at: float = 0.0
 
 
+@dataclass(slots=True)
+class _Status:
+    is_leader: bool
+    # Tells a cluster from its standby.
+    cluster: object
+
+
 class Transport:
     def __init__(
         self, runtime: Runtime, endpoints: Sequence[Endpoint], token: Token | None, timeout: float, deadline: float
@@ -101,10 +111,13 @@ class Transport:
         self._consumer = consumer_header()
         self._warnings: dict[str, None] = {}
         self._has_idempotency = False
+        self._searches = runtime.tasks(self._search_ended)
+        self._search_at = 0.0 if len(endpoints) > 1 else math.inf
         self._is_closed = False
 
     def close(self) -> None:
         self._is_closed = True
+        self._searches.close()
         if self.tokens:
             self.tokens.close()
         for node in self._nodes:
@@ -218,11 +231,38 @@ class Transport:
             if isinstance(error, Unavailable):
                 node.not_before = max(node.not_before, monotonic() + _retry_after(response))
             raise error
+        if monotonic() >= self._search_at and response.values(b"queen-forwarded") and not self._searches.running:
+            self._search_at = monotonic() + _SEARCH_INTERVAL
+            self._searches.spawn(self._find_leader(self._current))
         try:
             return request.parse(None if response.status == 204 else decode(text))
         except (LookupError, TypeError, ValueError, RecursionError) as cause:
             message = f"{url} sent a response that is not the broker's: {text[:200]!r}"
             raise Unavailable(message, status=response.status, may_have_taken_effect=True) from cause
+
+    async def _find_leader(self, first: int) -> None:
+        """Moves to the next URL that leads the same cluster, unless a failure has moved the client meanwhile."""
+        own = await self._status(self._nodes[first])
+        for index in [(first + step) % len(self._nodes) for step in range(1, len(self._nodes))] if own else ():
+            status = await self._status(self._nodes[index])
+            if own and status and status.is_leader and status.cluster == own.cluster:
+                self._current = index if self._current == first else self._current
+                return
+
+    async def _status(self, node: _Node) -> _Status | None:
+        """None for a node that does not serve. Calls report that, if they ever reach it."""
+        data = node.endpoint.request("GET", "/health", self._consumer, None)
+        try:
+            response = await self._exchange(node, data, _SEARCH_TIMEOUT, Progress(lambda: not self._is_closed))
+            raft = decode(response.body().decode())["raft"]
+            status = _Status("leader" in raft["role"], (raft["term"], raft.get("link", {}).get("role")))
+        except (Unavailable, LookupError, TypeError, ValueError, AttributeError, RecursionError):
+            return None
+        return status if response.status == 200 else None
+
+    def _search_ended(self, error: BaseException | None) -> None:
+        if isinstance(error, Exception):
+            warn(self.runtime, "cannot look for the leader", error=error)
 
     async def _exchange(self, node: _Node, data: bytes, timeout: float, progress: Progress) -> HttpResponse:
         connection, is_kept = _take_idle(node), False
@@ -272,6 +312,10 @@ def _failure(url: str, status: int, text: str) -> QueenError:
         body = decode(text)
     except (ValueError, RecursionError):
         body = None
+    return failure(url, status, body, text)
+
+
+def failure(url: str, status: int, body: object, text: str = "") -> QueenError:
     if not isinstance(body, dict) or not isinstance(body.get("error"), str):
         message = f"{url} responded {status}: {text[:200]!r}"
         # The broker's own 413 is plain text too.

@@ -1,6 +1,7 @@
-"""Pops messages into slots, and takes each from its handler to its ack (rules W1 to W15)."""
+"""Pops messages into slots, and takes each from its handler to its ack (rules W1 to W17)."""
 
 import asyncio
+import itertools
 import math
 from collections.abc import Callable, Coroutine
 from time import monotonic
@@ -14,6 +15,7 @@ from ._lease import Claim, Lease
 from ._options import WorkerSettings
 from ._pops import PARTITIONS_MAX, Popped, Pops
 from ._runtime import warn
+from ._transaction import has_writes
 from ._transport import Progress, Request
 
 # Runs the handler, and returns what it raised.
@@ -45,7 +47,7 @@ class Consumer:
         self._is_replaced = is_replaced
         self._pops = Pops(settings, core.settings.hooks)
         self._tasks = self._runtime.tasks(self._task_ended)
-        self._tasks.threads_max = settings.concurrency
+        self._tasks.threads_max = settings.concurrency * (2 if settings.pipeline_acks else 1)
         self._acks = Acks(core, settings, self._pops, self._tasks, self)
         self._poller = self._runtime.tasks(self._task_ended)
         self._polling: Progress | None = None
@@ -149,6 +151,8 @@ class Consumer:
                 self._renew(lease)
             if lease.is_ended or self.is_stopping():
                 self._resume(lease)
+            for claim in lease.claims if self._settings.pipeline_acks else ():
+                self._flush(claim)
         if self._settings.time_limit:
             self._enforce_time_limit(self._settings.time_limit)
         suspect = self._suspect
@@ -162,7 +166,6 @@ class Consumer:
         claims = [claim for lease in self.leases for claim in lease.claims]
         for claim in claims:
             if claim.running and monotonic() >= claim.began + limit:
-                claim.is_over_time = True
                 claim.cancel_handler()
         hung = [claim for claim in claims if self.is_hung(claim)]
         if hung and self._is_replaced:
@@ -261,6 +264,8 @@ class Consumer:
             self._renew(claim.lease)
             return
         job = claim.running = claim.jobs[0]
+        if self._settings.is_batch and job.attempt == 1:
+            job._lead(list(itertools.islice(claim.jobs, 1, None)))
         claim.began, claim.interrupt = monotonic(), self._runtime.interrupter()
         outcome = await self._invoke(job)
         if claim.running is not job:
@@ -272,28 +277,65 @@ class Consumer:
     async def _let_acks_through(self) -> None:
         end = monotonic() + _TURN_WAIT
         await self._runtime.sleep(0)
-        while monotonic() < end and any(claim.is_acking for claim in self._claims.values()):
+        while monotonic() < end and any(claim.is_acking or claim.is_flushing for claim in self._claims.values()):
             await self._runtime.sleep(0.002)
 
     def _handled(self, claim: Claim, outcome: BaseException | None) -> None:
         job, claim.running, claim.interrupt = claim.jobs[0], None, None
+        limit = self._settings.time_limit
+        # A handler may return early because it was cancelled, and one that blocks the event loop is never cancelled.
+        if limit and monotonic() >= claim.began + limit:
+            cause, outcome = outcome, TimeLimitExceeded(f"the job has run for more than {limit} s")
+            outcome.__context__ = None if isinstance(cause, TimeLimitExceeded) else cause
         if outcome is not None and claim.is_cancelled:
             warn(self._runtime, "%r was cancelled because its lease is ending", job)
             self._finish(claim)
             self._offer_slots()
             return
-        if outcome is not None and claim.is_over_time:
-            cause, outcome = outcome, TimeLimitExceeded(f"the job has run for more than {self._settings.time_limit} s")
-            outcome.__context__ = None if isinstance(cause, TimeLimitExceeded) else cause
-        claim.is_over_time = False
         self._settle(claim, outcome)
 
     def _settle(self, claim: Claim, outcome: BaseException | None) -> None:
-        if isinstance(outcome, DeadLetter):
-            warn(self._runtime, "%r becomes a dead letter: %s", claim.jobs[0], outcome.reason)
+        job = claim.jobs[0]
+        if outcome is not None and job._followers and not isinstance(outcome, Retry):
+            warn(self._runtime, "the batch from %r failed, and is tried one message at a time", job, error=outcome)
+            outcome = Retry(0)
+        elif isinstance(outcome, DeadLetter):
+            warn(self._runtime, "%r becomes a dead letter: %s", job, outcome.reason)
         elif outcome is not None and not isinstance(outcome, Retry):
-            warn(self._runtime, "%r failed", claim.jobs[0], error=outcome)
-        self._acks.settle(claim, outcome)
+            warn(self._runtime, "%r failed", job, error=outcome)
+        if not self._settings.pipeline_acks or job._followers:
+            self._acks.settle(claim, outcome)
+        elif outcome is not None or has_writes(job):
+            # Neither a failure nor a rollback completes the messages before it.
+            self._after_flush(claim, lambda: self._acks.settle(claim, outcome))
+        elif len(claim.jobs) > 1:
+            claim.unacked = claim.jobs.popleft()
+            self._advance(claim)
+        else:
+            claim.unacked = None
+            self._after_flush(claim, lambda: self._acks.settle(claim, None))
+
+    def _flush(self, claim: Claim) -> None:
+        if claim.unacked and not claim.is_flushing:
+            job, claim.unacked, claim.is_flushing = claim.unacked, None, True
+            self._acks.complete_until(claim, job)
+
+    def _after_flush(self, claim: Claim, action: Callable[[], None]) -> None:
+        self._flush(claim)
+        if claim.is_flushing:
+            claim.after_flush = action
+        else:
+            action()
+
+    def flushed(self, ack: Ack, is_accepted: bool) -> None:
+        claim = ack.claim
+        claim.is_flushing = False
+        if not is_accepted:
+            warn(self._runtime, "the ack of %r was not confirmed, so messages may be delivered again", ack.job)
+            claim.cancel()
+        action, claim.after_flush = claim.after_flush, None
+        if action:
+            self._after_flush(claim, action)
 
     def settled(self, ack: Ack, is_accepted: bool) -> None:
         claim = ack.claim
@@ -305,7 +347,7 @@ class Consumer:
             return
         if ack.outcome is None:
             claim.jobs.popleft()
-        else:
+        if ack.frees_slot:
             claim.jobs.clear()
         self._advance(claim)
 
@@ -351,6 +393,9 @@ class Consumer:
             self._offer_slots()
 
     def _finish(self, claim: Claim) -> None:
+        if claim.unacked or claim.is_flushing:
+            self._after_flush(claim, lambda: self._finish(claim))
+            return
         lease = claim.lease
         self._occupied -= 1
         if self._claims.get(claim.partition_id) is claim:

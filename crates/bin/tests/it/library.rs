@@ -1,5 +1,6 @@
 //! The Rust client library against a real node. The scenarios of `xtask` cover failover.
 
+mod busy;
 mod jobs;
 mod manual;
 mod process;

@@ -1,19 +1,27 @@
-//! Commits a job's writes and its result together with its ack.
+//! Commits a job's writes and its result together with its ack. Concurrent commits share a request.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
 
 use super::Running;
 use super::event::Event;
 use super::handler::JobError;
 use super::job::Job;
+use super::line::{self, Item, Line};
+use super::poll::Slot;
 use super::refusals::Verdict;
-use super::settle::{ACK_PATIENCE, Ack, Retries, Settled, attempt_timeout};
+use super::settle::{ACK_PATIENCE, Ack, MISSING_ROUTE_TIME, Retries, Settled, attempt_timeout};
+use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
 use crate::push::not_json;
 use crate::transaction::{self, Transaction};
+use crate::transport::Request;
 use crate::{lock, results};
 
 /// The delay of a message whose writes were refused before the worker's first commit.
@@ -31,19 +39,21 @@ pub(super) fn writes(worker: &Running, job: &Job) -> Result<Transaction, Error> 
 
 /// The inner error is the message's outcome instead of its completion. The outer one ends the worker.
 pub(super) async fn complete(
-    worker: &Running,
+    worker: &Arc<Running>,
     job: &Job,
     writes: Transaction,
+    (mut may_pop, slot): (bool, &mut Option<Slot>),
 ) -> Result<Result<Settled, JobError>, Error> {
     let ack = serde_json::to_value(Ack::new(job, &Ok(()))).map_err(|error| not_json(&error));
-    let request = match ack.and_then(|ack| writes.with_ack(ack, &worker.options.group)) {
-        Ok(request) => request,
+    let commit = match ack.and_then(|ack| writes.with_ack(ack, &worker.options.group)) {
+        Ok(body) => Commit(body.into()),
         Err(error) => return Ok(Err(JobError::Failed(error.message))),
     };
     let mut retries = Retries::new(worker, job, ACK_PATIENCE);
-    let response: transaction::Response<IgnoredAny> = loop {
+    let response = loop {
         retries.ready().await;
-        match worker.attempt(&request, attempt_timeout(worker)).await {
+        // Only the first attempt pops, because each repetition could lease more.
+        match line::submit(worker, commit.clone(), slot, std::mem::take(&mut may_pop)).await {
             Ok(response) => break response,
             // No message is at fault, so none may use up its retries.
             Err(error) if error.code.as_deref() == Some("cluster_version") => return Err(error),
@@ -70,6 +80,116 @@ pub(super) async fn complete(
         }
         Err(error) => Err(JobError::Failed(error.message)),
     })
+}
+
+/// The body of a transaction.
+#[derive(Clone)]
+pub(super) struct Commit(Arc<str>);
+
+type Decision = transaction::Response<IgnoredAny>;
+
+/// What a transaction of a batch would have received alone.
+#[derive(Deserialize)]
+struct Outcome {
+    status: u16,
+    body: Box<RawValue>,
+}
+
+impl Outcome {
+    fn into_decision(self) -> Result<Decision, Error> {
+        #[derive(Deserialize)]
+        struct Refusal {
+            error: String,
+            code: Option<String>,
+        }
+        let (status, body) = (self.status, self.body.get());
+        let decision = if status == 200 {
+            serde_json::from_str(body).map(Ok)
+        } else {
+            serde_json::from_str(body)
+                .map(|Refusal { error, code }| Err(Error::from_status(status, code, true, error)))
+        };
+        decision.unwrap_or_else(|error| {
+            Err(Error::from_status(status, None, false, format!("unexpected response: {error}")))
+        })
+    }
+}
+
+impl Commit {
+    async fn send_alone(&self, worker: &Running) -> Result<Decision, Error> {
+        let request = Request::post(&["transaction"]).text(self.0.to_string());
+        worker.attempt(&request, attempt_timeout(worker)).await
+    }
+
+    async fn send_shared(
+        worker: &Arc<Running>,
+        commits: &[Self],
+        slots: Option<&mut Vec<Slot>>,
+    ) -> Result<Vec<Result<Decision, Error>>, Error> {
+        const ROUTE: &[&str] = &["transaction", "batch"];
+        let bodies: Vec<&str> = commits.iter().map(|commit| &*commit.0).collect();
+        let body = format!(r#"{{"transactions":[{}]}}"#, bodies.join(","));
+        let is_complete = |outcomes: &Vec<Outcome>| outcomes.len() == commits.len();
+        let outcomes = if let Some(slots) = slots {
+            line::send_and_pop(worker, (ROUTE, body), slots, is_complete).await?
+        } else {
+            let request = Request::post(ROUTE).text(body);
+            worker.attempt_expecting(&request, attempt_timeout(worker), is_complete).await?
+        };
+        Ok(outcomes.into_iter().map(Outcome::into_decision).collect())
+    }
+}
+
+impl Item for Commit {
+    type Outcome = Decision;
+    const COUNT_MAX: usize = 256;
+
+    fn line(worker: &Running) -> &Line<Self> {
+        &worker.commits
+    }
+
+    fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    async fn send(
+        worker: &Arc<Running>,
+        commits: &[Self],
+        slots: &mut Vec<Slot>,
+    ) -> Vec<Result<Decision, Error>> {
+        let pass = line::pop_pass(worker, slots);
+        let response = match commits {
+            [only] if pass.is_some() => {
+                let request = (&["transaction"][..], only.0.to_string());
+                Some(
+                    line::send_and_pop(worker, request, slots, |_| true)
+                        .await
+                        .map(|it| vec![Ok(it)]),
+                )
+            }
+            [_, _, ..] if lock(&worker.lone_commits_until).has_passed() => {
+                Some(Self::send_shared(worker, commits, pass.as_ref().map(|_| slots)).await)
+            }
+            _ => None,
+        };
+        drop(pass);
+        match response {
+            Some(Ok(results)) => return results,
+            Some(Err(error)) if error.is_unknown_route() => {
+                let until = match commits {
+                    [_] => &worker.plain_acks_until,
+                    _ => &worker.lone_commits_until,
+                };
+                *lock(until) = Moment::now().plus(MISSING_ROUTE_TIME);
+            }
+            Some(Err(error)) if error.is_transient() => {
+                return commits.iter().map(|_| Err(error.clone())).collect();
+            }
+            // A refusal of the whole request can concern the pop, or any one job.
+            Some(Err(_)) | None => {}
+        }
+        join_all(commits.iter().map(|commit| commit.send_alone(worker))).await
+    }
 }
 
 fn forbidden(worker: &Running, job: &Job, error: Error) -> Result<Settled, JobError> {

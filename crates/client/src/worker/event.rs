@@ -49,6 +49,9 @@ pub enum Event<'a> {
     /// The broker has refused a job's writes with 403. The message is retried without counting a failure.
     #[non_exhaustive]
     WritesRefused { message: &'a Message, error: &'a Error },
+    /// The batch that begins with this message has failed. Its messages are delivered again one at a time.
+    #[non_exhaustive]
+    BatchFailed { message: &'a Message, error: &'a str },
     /// The error of a dead letter could not be stored as its result.
     #[non_exhaustive]
     ResultLost { message: &'a Message, reason: &'a str },
@@ -92,6 +95,9 @@ impl fmt::Display for Event<'_> {
                     f,
                     "warning: the writes of {message} were refused, and it is retried: {error}"
                 )
+            }
+            Self::BatchFailed { message, error } => {
+                write!(f, "the batch from {message} failed, and is tried one at a time: {error}")
             }
             Self::ResultLost { message, reason } => {
                 write!(f, "warning: cannot store the failure of {message} as its result: {reason}")

@@ -100,10 +100,12 @@ async fn call(worker: &Running, job: &Job) -> Result<(), JobError> {
     middleware.handle(job, Box::pin(handler)).await
 }
 
-/// Turns an error after the time limit into the failure of the message.
+/// Fails a message after its time limit. A handler may have returned early because it was cancelled.
 fn limited(worker: &Running, job: &Job, result: Result<(), JobError>) -> Result<(), JobError> {
     match (result, worker.options.time_limit) {
-        (Err(error), Some(limit)) if job.is_over_time() && !matches!(error, JobError::Fault(_)) => {
+        (result, Some(limit))
+            if job.is_over_time() && !matches!(result, Err(JobError::Fault(_))) =>
+        {
             if job.is_lease_ending() {
                 return Err(JobError::Cancelled);
             }

@@ -59,11 +59,13 @@ impl fmt::Display for Message {
 
 /// A message under a lease that the worker renews.
 #[derive(Clone, Debug)]
-pub struct Job(Arc<Inner>);
+pub struct Job(Arc<Inner>, usize);
 
+/// What the jobs of a batch share. Each has its position in the batch.
 #[derive(Debug)]
 struct Inner {
-    message: Message,
+    first: Message,
+    followers: Vec<Message>,
     lease: Arc<Lease>,
     control: Control,
     /// A late renewal must not undo a cancellation that the handler has seen.
@@ -83,14 +85,15 @@ struct TimeLimit {
 
 impl Job {
     pub(crate) fn new(
-        message: Message,
+        (first, followers): (Message, Vec<Message>),
         lease: Arc<Lease>,
         control: Control,
         middleware: Chain,
     ) -> Self {
         let (is_cancelled, time_limit, writes, result) = Default::default();
-        Self(Arc::new(Inner {
-            message,
+        let inner = Inner {
+            first,
+            followers,
             lease,
             control,
             is_cancelled,
@@ -98,12 +101,13 @@ impl Job {
             middleware,
             writes,
             result,
-        }))
+        };
+        Self(Arc::new(inner), 0)
     }
 
     /// The whole message.
     pub fn message(&self) -> &Message {
-        &self.0.message
+        self.1.checked_sub(1).and_then(|at| self.0.followers.get(at)).unwrap_or(&self.0.first)
     }
 
     /// Parses the payload.
@@ -193,6 +197,24 @@ impl Job {
     pub fn set_result(&self, value: &impl Serialize) {
         let value = serde_json::to_value(value).map_err(|error| not_json(&error));
         *lock(&self.0.result) = Some(value);
+    }
+
+    pub(super) fn batch(&self) -> Vec<Self> {
+        (0..=self.followers()).map(|at| Self(Arc::clone(&self.0), at)).collect()
+    }
+
+    /// The number of jobs in its batch after the first.
+    pub(super) fn followers(&self) -> usize {
+        self.0.followers.len()
+    }
+
+    /// The job whose ack completes the whole batch.
+    pub(super) fn last(&self) -> Self {
+        Self(Arc::clone(&self.0), self.followers())
+    }
+
+    pub(super) fn has_writes(&self) -> bool {
+        !lock(&self.0.writes).is_empty()
     }
 
     pub(crate) fn take_result(&self) -> Result<Value, Error> {

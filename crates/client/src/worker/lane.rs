@@ -13,9 +13,10 @@ use super::event::Event;
 use super::handler::JobError;
 use super::job::{Job, Message};
 use super::lease::Lease;
+use super::pipeline::Pipeline;
 use super::poll::{Popped, Slot};
 use super::settle::{self, Settled};
-use super::{Running, invoke, wait_for};
+use super::{Running, Style, invoke, wait_for};
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
 
@@ -122,10 +123,28 @@ async fn run_lane(
 ) -> Option<Leftover> {
     let middleware = &worker.connection.options.middleware;
     let new_job =
-        |message| Job::new(message, Arc::clone(lease), worker.control.clone(), middleware.clone());
+        |batch| Job::new(batch, Arc::clone(lease), worker.control.clone(), middleware.clone());
+    let (style, mut pipeline) = (worker.options.style, Pipeline::default());
     let (mut messages, mut claim) = (messages.into_iter(), None);
-    while let Some(job) = messages.next().map(new_job) {
-        let result = match process(worker, &job, &mut claim).await {
+    while let Some(first) = messages.next() {
+        // After a failure or a crash, batches of one show which message is at fault.
+        let is_batch = style == Style::Batch && first.delivery_attempt == 1;
+        let job = new_job((first, if is_batch { messages.by_ref().collect() } else { Vec::new() }));
+        let result = pipeline.beside(worker, process(worker, &job, &mut claim)).await;
+        let is_last = messages.len() == 0;
+        let mut covered = job.followers() as u64;
+        if style == Style::Pipelined {
+            if result.is_err() || job.has_writes() || worker.options.result_ttl.is_some() {
+                // Neither a failure nor a rollback completes the messages before it.
+                pipeline.flush(worker).await;
+            } else if is_last {
+                covered = pipeline.forget();
+            } else {
+                pipeline.add(job);
+                continue;
+            }
+        }
+        let result = match result {
             Err(JobError::Released) => return Some(Leftover { job, fault: None }),
             Err(JobError::Cancelled) => {
                 if !worker.control.is_aborted() {
@@ -140,12 +159,14 @@ async fn run_lane(
             }
             result => result,
         };
-        match settle::settle(worker, &job, result, messages.len() == 0, &mut slot).await {
-            Ok(Settled::Completed) => {}
+        match settle::settle(worker, &job, result, is_last, &mut slot).await {
+            Ok(Settled::Completed) => drop(worker.control.0.completed.fetch_add(covered, SeqCst)),
             Ok(Settled::LeaseEnded) => break,
             Ok(Settled::Unacknowledged) => return Some(Leftover { job, fault: None }),
             Ok(Settled::StillLeased) => {
-                return messages.next().map(|next| Leftover { job: new_job(next), fault: None });
+                let next = messages.next().map(|next| new_job((next, Vec::new())));
+                let next = next.or_else(|| (job.followers() > 0).then_some(job));
+                return next.map(|job| Leftover { job, fault: None });
             }
             Err(error) => {
                 worker.fail(error);

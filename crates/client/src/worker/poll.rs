@@ -127,12 +127,12 @@ pub(super) fn popping(worker: &Running, mut request: Request, slots: usize) -> R
     request.headers.push((CONSUMER_HEADER, options.consumer_name.clone()));
     let mut request = request
         .with("consumerGroup", &options.group)
-        .with("batch", (partitions * usize::from(options.prefetch)).min(MESSAGES_MAX))
+        .with("batch", (partitions * usize::from(options.prefetch())).min(MESSAGES_MAX))
         .with("leaseSeconds", options.lease.as_secs())
         .with_some("where", options.filter.as_ref());
     if partitions > 1 {
         request = request.with("partitions", partitions);
-        request = request.with("perPartition", usize::from(options.prefetch).min(MESSAGES_MAX));
+        request = request.with("perPartition", usize::from(options.prefetch()).min(MESSAGES_MAX));
     }
     match &options.start {
         Start::Oldest => request.with("subscriptionMode", "all"),

@@ -1,24 +1,22 @@
 //! Acknowledges and releases messages. Both name the lease, so they are safe to repeat.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
-use tokio::sync::oneshot;
-use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 use super::event::Event;
 use super::handler::JobError;
 use super::job::Job;
-use super::poll::{self, Popped, Slot};
-use super::{Running, commit, lane};
+use super::line::{self, Item, Line};
+use super::poll::Slot;
+use super::{Running, commit};
 use crate::clock::{self, Moment};
 use crate::connection::Backoff;
-use crate::error::{Error, ErrorKind};
+use crate::error::Error;
 use crate::lock;
 use crate::push::not_json;
 use crate::transport::Request;
@@ -28,8 +26,8 @@ pub(super) const ACK_PATIENCE: Duration = Duration::from_mins(2);
 /// One attempt may take half of the lease's length, within these limits.
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const TIMEOUT_MAX: Duration = Duration::from_secs(45);
-/// How long a broker without the ack-and-pop route is not asked again.
-const PLAIN_ACKS_TIME: Duration = Duration::from_mins(5);
+/// How long a broker that lacks a route is not asked for it again.
+pub(super) const MISSING_ROUTE_TIME: Duration = Duration::from_mins(5);
 /// The broker keeps this much of an error.
 const ERROR_BYTES_MAX: usize = 8192;
 
@@ -46,7 +44,7 @@ pub(super) enum Settled {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct AckResult {
+pub(super) struct AckResult {
     success: bool,
     error: Option<String>,
     dlq: bool,
@@ -69,12 +67,20 @@ pub(super) async fn settle(
         match commit::writes(worker, job) {
             Ok(writes) if writes.is_empty() => {}
             // Boxed, because the future of every lane would otherwise have room for it.
-            Ok(writes) => match Box::pin(commit::complete(worker, job, writes)).await? {
-                Ok(settled) => return Ok(settled),
-                Err(outcome) => result = Err(outcome),
-            },
+            Ok(writes) => {
+                match Box::pin(commit::complete(worker, job, writes, (is_last, slot))).await? {
+                    Ok(settled) => return Ok(settled),
+                    Err(outcome) => result = Err(outcome),
+                }
+            }
             Err(error) => result = Err(JobError::Failed(error.message)),
         }
+    }
+    if let Err(JobError::Failed(error) | JobError::DeadLetter(error)) = &result
+        && job.followers() > 0
+    {
+        worker.emit(&Event::BatchFailed { message, error });
+        result = Err(JobError::retry(Duration::ZERO));
     }
     if result.is_err() {
         job.lease().leave(job.partition());
@@ -84,10 +90,7 @@ pub(super) async fn settle(
     let mut may_pop = is_last || result.is_err();
     let acked = loop {
         retries.ready().await;
-        let offered = if std::mem::take(&mut may_pop) { slot.take() } else { None };
-        let (response, returned) = submit(worker, ack.clone(), offered).await;
-        *slot = slot.take().or(returned);
-        match response {
+        match line::submit(worker, ack.clone(), slot, std::mem::take(&mut may_pop)).await {
             Ok(acked) => break acked,
             Err(error) if retries.again(&error).await? => {}
             Err(_) => return Ok(Settled::LeaseEnded),
@@ -232,7 +235,7 @@ pub(super) struct Ack {
 impl Ack {
     pub(super) fn new(job: &Job, result: &Result<(), JobError>) -> Self {
         let plain = |status| Self {
-            job: job.clone(),
+            job: if result.is_ok() { job.last() } else { job.clone() },
             status,
             error: None,
             delay_ms: None,
@@ -275,90 +278,50 @@ impl Serialize for Ack {
     }
 }
 
-/// The acks that wait for a request.
-#[derive(Default)]
-pub(super) struct Acks {
-    waiting: VecDeque<Waiting>,
-    senders: usize,
-}
+impl Item for Ack {
+    type Outcome = AckResult;
+    const COUNT_MAX: usize = usize::MAX;
 
-/// The result of one attempt, and the slot if no new lane has taken it.
-type Reply = (Result<AckResult, Error>, Option<Slot>);
+    fn line(worker: &Running) -> &Line<Self> {
+        &worker.acks
+    }
 
-struct Waiting {
-    ack: Ack,
-    slot: Option<Slot>,
-    reply: oneshot::Sender<Reply>,
-}
+    fn bytes(&self) -> usize {
+        self.error.as_ref().map_or(0, String::len)
+    }
 
-/// Sends an ack once, in the next request.
-async fn submit(worker: &Arc<Running>, ack: Ack, slot: Option<Slot>) -> Reply {
-    let (reply, response) = oneshot::channel();
-    add(worker, Waiting { ack, slot, reply });
-    let ended = || Error::new(ErrorKind::Other, "the task that sends acks has ended");
-    response.await.unwrap_or_else(|_| (Err(ended()), None))
-}
-
-fn add(worker: &Arc<Running>, ack: Waiting) {
-    let mut acks = lock(&worker.acks);
-    acks.waiting.push_back(ack);
-    if acks.senders < worker.connection.options.requests_max() {
-        acks.senders += 1;
-        let worker = Arc::clone(worker);
-        tokio::spawn(async move {
-            while let Some(batch) = next_batch(&worker).await {
-                send(&worker, batch).await;
+    async fn send(
+        worker: &Arc<Running>,
+        acks: &[Self],
+        slots: &mut Vec<Slot>,
+    ) -> Vec<Result<AckResult, Error>> {
+        let pass = line::pop_pass(worker, slots);
+        let pops = pass.is_some();
+        let mut response = match body(worker, acks) {
+            Ok(body) if pops => {
+                let is_complete = |results: &Vec<AckResult>| results.len() == acks.len();
+                line::send_and_pop(worker, (&["ack"], body), slots, is_complete).await
             }
-        });
-    }
-}
-
-async fn next_batch(worker: &Running) -> Option<Vec<Waiting>> {
-    // Handlers end on other threads, so their acks arrive one by one. A request for the first few would make the others
-    // wait for its response.
-    let batch_size = worker.connection.options.batch_size;
-    let (waiting, mut before) = (|| lock(&worker.acks).waiting.len(), 0);
-    while (before + 1..batch_size).contains(&waiting()) {
-        before = waiting();
-        yield_now().await;
-    }
-    let mut acks = lock(&worker.acks);
-    let count = acks.waiting.len().min(batch_size);
-    acks.senders -= usize::from(count == 0);
-    (count > 0).then(|| acks.waiting.drain(..count).collect())
-}
-
-async fn send(worker: &Arc<Running>, mut batch: Vec<Waiting>) {
-    let acks: Vec<Ack> = batch.iter().map(|waiting| waiting.ack.clone()).collect();
-    let has_route = lock(&worker.plain_acks_until).has_passed();
-    let wants_pop =
-        has_route && !worker.control.is_stopping() && batch.iter().any(|it| it.slot.is_some());
-    let pass = wants_pop.then(|| worker.gate.try_pass()).flatten();
-    let pops = pass.is_some();
-    let mut response = if pops {
-        ack_and_pop(worker, &acks, &mut batch).await
-    } else {
-        ack_alone(worker, &acks).await
-    };
-    drop(pass);
-    if pops && response.as_ref().is_err_and(Error::is_unknown_route) {
-        *lock(&worker.plain_acks_until) = Moment::now().plus(PLAIN_ACKS_TIME);
-        response = ack_alone(worker, &acks).await;
-    }
-    let mut results = Vec::new();
-    match response {
-        Ok(all) => results.extend(all.into_iter().map(Ok)),
-        // The pop or one of the acks is at fault, and the others must not be lost with it.
-        Err(error) if error.is_about_content() && (pops || acks.len() > 1) => {
-            for ack in acks {
-                results.push(ack_alone(worker, &[ack]).await.map(|mut one| one.remove(0)));
-            }
+            Ok(body) => send_body(worker, body, acks.len()).await,
+            Err(error) => Err(error),
+        };
+        drop(pass);
+        if pops && response.as_ref().is_err_and(Error::is_unknown_route) {
+            *lock(&worker.plain_acks_until) = Moment::now().plus(MISSING_ROUTE_TIME);
+            response = ack_alone(worker, acks).await;
         }
-        Err(error) => results.resize_with(acks.len(), || Err(error.clone())),
-    }
-    for (Waiting { slot, reply, .. }, result) in batch.into_iter().zip(results) {
-        // The lane is gone only if the runtime shuts down.
-        drop(reply.send((result, slot)));
+        let mut results = Vec::new();
+        match response {
+            Ok(all) => results.extend(all.into_iter().map(Ok)),
+            // The pop or one of the acks is at fault, and the others must not be lost with it.
+            Err(error) if error.is_about_content() && (pops || acks.len() > 1) => {
+                for ack in acks.chunks(1) {
+                    results.push(ack_alone(worker, ack).await.map(|mut one| one.remove(0)));
+                }
+            }
+            Err(error) => results.resize_with(acks.len(), || Err(error.clone())),
+        }
+        results
     }
 }
 
@@ -375,33 +338,11 @@ fn body(worker: &Running, acks: &[Ack]) -> Result<String, Error> {
 
 /// Returns one result for each ack.
 async fn ack_alone(worker: &Running, acks: &[Ack]) -> Result<Vec<AckResult>, Error> {
-    let request = Request::post(&["ack", "batch"]).text(body(worker, acks)?);
-    let is_complete = |results: &Vec<AckResult>| results.len() == acks.len();
-    worker.attempt_expecting(&request, attempt_timeout(worker), is_complete).await
+    send_body(worker, body(worker, acks)?, acks.len()).await
 }
 
-async fn ack_and_pop(
-    worker: &Arc<Running>,
-    acks: &[Ack],
-    batch: &mut [Waiting],
-) -> Result<Vec<AckResult>, Error> {
-    /// `nextError` is not read: without a next message the worker sends a plain pop, which reports an error that persists.
-    #[derive(Deserialize)]
-    struct Response {
-        result: Vec<AckResult>,
-        next: Option<Popped>,
-    }
-    let options = &worker.options;
-    let request = Request::post(&["ack", "pop", &options.queue]).text(body(worker, acks)?);
-    let request = request.with_some("partition", options.partition.as_ref());
-    let request =
-        poll::popping(worker, request, batch.iter().filter(|it| it.slot.is_some()).count());
-    let requested = Moment::now();
-    let is_complete = |response: &Response| response.result.len() == acks.len();
-    let response = worker.attempt_expecting(&request, attempt_timeout(worker), is_complete).await;
-    let Response { result, next } = response.inspect_err(|error| worker.note_failed_pop(error))?;
-    if let Some(popped) = next {
-        lane::start(worker, popped, requested, batch.iter_mut().filter_map(|it| it.slot.take()));
-    }
-    Ok(result)
+async fn send_body(worker: &Running, body: String, count: usize) -> Result<Vec<AckResult>, Error> {
+    let request = Request::post(&["ack", "batch"]).text(body);
+    let is_complete = |results: &Vec<AckResult>| results.len() == count;
+    worker.attempt_expecting(&request, attempt_timeout(worker), is_complete).await
 }

@@ -204,7 +204,7 @@ async fn a_debounced_push_replaces_the_pending_one_of_its_partition() {
     let (now, message) = (When::After(Duration::ZERO), |n: u8| Push::new("q", &n));
     let other = client.debounce("né", &LATER, message(0).partition("b")).await.unwrap();
     let key = client.debounce("né", &LATER, message(1).partition("a")).await.unwrap();
-    assert_eq!(key, r#"debounce:["a","né"]"#);
+    assert_eq!(key, "a/debounce:né");
     let replace = Transaction::new().debounce("né", &now, message(2).partition("a"));
     client.commit(replace.push_later(&now, Push::new("later", &3).spread())).await.unwrap();
     for (queue, data) in [("q", 2), ("later", 3)] {
@@ -218,7 +218,7 @@ async fn a_debounced_push_replaces_the_pending_one_of_its_partition() {
     assert!(client.timers().cancel("q", &other).await.unwrap());
 
     let spread = client.debounce("order-é1", &LATER, message(4).spread()).await.unwrap();
-    assert_eq!(spread, r#"debounce:["spread-773","order-é1"]"#);
+    assert_eq!(spread, "spread-773/debounce:order-é1");
     let cron = When::Cron { cron: "@yearly".into(), timezone: "UTC".into() };
     for result in
         [client.push_later(&cron, message(5)).await, client.debounce("", &now, message(6)).await]

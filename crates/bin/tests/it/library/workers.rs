@@ -217,9 +217,9 @@ async fn a_job_fails_at_its_time_limit() {
                 "hangs" => std::future::pending().await,
                 "listens" => job.cancelled().await,
                 "blocks" => facts.block_until("failed blocks"),
-                _ => return Ok(()),
+                _ => {}
             }
-            Err(JobError::Cancelled)
+            Ok(())
         }
     };
     let worker = client.worker("q", "g", handler).time_limit(Duration::from_millis(250)).drain();
