@@ -1,7 +1,9 @@
 //! `cargo xtask bench`, `cargo xtask profile` and `cargo xtask soak`: builds the broker and the load driver, and runs them.
 
+mod apps;
+
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, ensure};
@@ -22,6 +24,9 @@ pub(crate) fn budget(args: Vec<String>) -> anyhow::Result<()> {
 
 /// The benchmarks, with the broker as it is shipped. The arguments go to the driver; `--help` lists them.
 pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
+    if args.first().is_some_and(|name| name == "apps") {
+        return apps::run(args);
+    }
     let has = |word: &str| args.iter().any(|arg| arg == word);
     let mut words: Vec<OsString> = args.iter().map(Into::into).collect();
     if has("--help") || has("-h") || has("table") || has("plots") {
@@ -35,9 +40,7 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
         _ => {}
     }
     if has("peers") && !has("--redis") {
-        let programs = shell::from_conda("redis", &["redis-server=8.8"], &["redis-server"]);
-        let programs = programs.context("cannot install Redis: name a server with --redis PATH")?;
-        words.extend(["--redis".into(), programs.join("redis-server").into()]);
+        words.extend(["--redis".into(), redis()?.into()]);
     }
     if has("peers") && !has("--baseline") {
         let last = baseline::binary_in(baseline::LAST, "dist", None)?;
@@ -47,6 +50,12 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
         words.extend(["--bin".into(), pgo::build(None)?.binary.into()]);
     }
     drive(&pgo::build_package("queen-bench", "dist")?, words)
+}
+
+fn redis() -> anyhow::Result<PathBuf> {
+    let programs = shell::from_conda("redis", &["redis-server=8.8"], &["redis-server"]);
+    let programs = programs.context("cannot install Redis: name a server with --redis PATH")?;
+    Ok(programs.join("redis-server"))
 }
 
 fn drive(driver: &Path, args: impl IntoIterator<Item = impl Into<OsString>>) -> anyhow::Result<()> {

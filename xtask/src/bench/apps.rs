@@ -1,0 +1,225 @@
+//! `cargo xtask bench apps`: jobs per second through our libraries, beside BullMQ, GroupMQ and Dramatiq on Redis.
+
+use std::fs;
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use clap::Parser;
+use queen_testkit::ports::Ports;
+use queen_testkit::wait::until;
+use serde_json::{Value, json};
+
+use crate::node::{self, Node, NodeOptions};
+use crate::python::Python;
+use crate::shell::{self, Running, Scratch};
+use crate::{libraries, npm};
+
+/// For the start of a program, beside its run.
+const SLACK: Duration = Duration::from_mins(1);
+/// The node's counters that are reported for each job.
+const COUNTERS: [(&str, &str); 4] = [
+    ("pushes", "queen_process_push_requests_total"),
+    ("pops", "queen_process_pop_requests_total"),
+    ("acks", "queen_process_ack_requests_total"),
+    ("syncs", "queen_raft_log_syncs_total"),
+];
+
+/// Compare our libraries with job queues on Redis, in one process that pushes and handles jobs
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask bench apps")]
+struct Args {
+    /// Measure this broker instead of a release build
+    #[arg(long, value_name = "PATH", value_parser = shell::existing_path)]
+    bin: Option<PathBuf>,
+    /// Use this Redis server instead of conda-forge's
+    #[arg(long, value_name = "PATH", value_parser = shell::existing_path)]
+    redis: Option<PathBuf>,
+    /// Run only these cases, such as node-16
+    #[arg(long, value_delimiter = ',', value_parser = CASES.map(|case| case.name))]
+    cases: Vec<String>,
+    /// Runs of each system, in turn
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..))]
+    runs: u8,
+    /// The measured time of a run
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
+    seconds: u16,
+    /// Seconds before that, for Node's compiler. Python gets a quarter of them.
+    #[arg(long, default_value_t = 8)]
+    warm_up: u16,
+}
+
+#[derive(Clone, Copy)]
+enum System {
+    /// With this style of worker.
+    Queen(&'static str),
+    /// A library, and the `appendfsync` of its server.
+    Redis(&'static str, &'static str),
+}
+
+#[derive(Clone, Copy)]
+struct Case {
+    name: &'static str,
+    /// Concurrent pushes, and as many handlers.
+    callers: u16,
+    partitions: u32,
+    systems: &'static [System],
+}
+
+const NODE: [System; 5] = [
+    System::Queen("plain"),
+    System::Redis("bullmq", "always"),
+    System::Redis("groupmq", "always"),
+    System::Redis("bullmq", "everysec"),
+    System::Queen("forward"),
+];
+const ONE_PARTITION: [System; 5] = [
+    System::Queen("plain"),
+    System::Queen("pipelined"),
+    System::Queen("batch"),
+    System::Redis("groupmq", "always"),
+    System::Redis("groupmq", "everysec"),
+];
+const PYTHON: [System; 3] = [
+    System::Queen("plain"),
+    System::Redis("dramatiq", "always"),
+    System::Redis("dramatiq", "everysec"),
+];
+const CASES: [Case; 6] = [
+    Case { name: "node-1", callers: 1, partitions: 10_000, systems: NODE.split_at(4).0 },
+    Case { name: "node-16", callers: 16, partitions: 10_000, systems: &NODE },
+    Case { name: "node-256", callers: 256, partitions: 10_000, systems: NODE.split_at(4).0 },
+    Case { name: "node-one-partition", callers: 16, partitions: 1, systems: &ONE_PARTITION },
+    Case { name: "python-1", callers: 1, partitions: 10_000, systems: &PYTHON },
+    Case { name: "python-16", callers: 16, partitions: 10_000, systems: &PYTHON },
+];
+
+struct Bench {
+    args: Args,
+    broker: PathBuf,
+    redis: PathBuf,
+    /// Has the programs and the npm packages.
+    home: PathBuf,
+    python: Python,
+}
+
+struct Run {
+    rate: f64,
+    cpu_us: f64,
+    /// [`COUNTERS`] per job, including the warm-up. Empty for Redis.
+    counts: Vec<f64>,
+}
+
+/// `words` begins with the name of the command.
+pub(super) fn run(words: &[String]) -> Result<()> {
+    let bench = Bench::install(Args::parse_from(words))?;
+    let is_wanted = |case: &Case| {
+        bench.args.cases.is_empty() || bench.args.cases.iter().any(|name| name == case.name)
+    };
+    let names = COUNTERS.map(|(name, _)| name).join(", ");
+    println!("| case | system | jobs per second | range | client CPU per job | {names} per job |");
+    for case in CASES.into_iter().filter(is_wanted) {
+        let mut all: Vec<Vec<Run>> = case.systems.iter().map(|_| Vec::new()).collect();
+        for _ in 0..bench.args.runs {
+            for (system, runs) in case.systems.iter().zip(&mut all) {
+                runs.push(bench.measure(case, *system)?);
+            }
+        }
+        for (system, runs) in case.systems.iter().zip(all) {
+            println!("| {} | {} |", case.name, row(*system, runs).context("there was no run")?);
+        }
+    }
+    Ok(())
+}
+
+/// The run with the median rate, and the range of all rates.
+fn row(system: System, mut runs: Vec<Run>) -> Option<String> {
+    runs.sort_by(|left, right| left.rate.total_cmp(&right.rate));
+    let Run { rate, cpu_us, counts } = runs.get(runs.len() / 2)?;
+    let (low, high) = (runs.first()?.rate, runs.last()?.rate);
+    let name = match system {
+        System::Queen(style) => format!("queen, {style}"),
+        System::Redis(library, sync) => format!("{library}, {sync}"),
+    };
+    let counts = Vec::from_iter(counts.iter().map(|count| format!("{count:.3}"))).join(", ");
+    Some(format!("{name} | {rate:.0} | {low:.0} to {high:.0} | {cpu_us:.0} µs | {counts}"))
+}
+
+impl Bench {
+    fn install(args: Args) -> Result<Self> {
+        let broker = args.bin.clone().map_or_else(node::build, Ok)?;
+        let redis = args.redis.clone().map_or_else(super::redis, Ok)?;
+        let home = npm::install("apps")?;
+        // A link finds the library's own dependencies.
+        let link = home.join("node_modules/queen-client");
+        if link.is_symlink() {
+            fs::remove_file(&link)?;
+        }
+        std::os::unix::fs::symlink(libraries::built_typescript()?, link)?;
+        let python = Python::from_list("../apps/requirements.txt", "apps-venv")?;
+        Ok(Self { args, broker, redis, home, python })
+    }
+
+    fn measure(&self, case: Case, system: System) -> Result<Run> {
+        let scratch = Scratch::new("apps")?;
+        let (result, counts) = match system {
+            System::Queen(style) => {
+                let options = NodeOptions::below(scratch.path(), &self.broker)?;
+                let node = Node::start(&options)?;
+                let result = self.application(case, ("queen", style), options.address)?;
+                let counts = COUNTERS.iter().map(|(_, series)| options.metric(series));
+                let counts = counts.collect::<Result<Vec<_>>>()?;
+                node.kill();
+                (result, counts)
+            }
+            System::Redis(library, sync) => {
+                let ports = Ports::reserve()?;
+                let _server = self.start_redis(ports.http(), sync, scratch.path())?;
+                (self.application(case, (library, "plain"), ports.http())?, Vec::new())
+            }
+        };
+        let number = |name: &str| {
+            let found = result.get(name).and_then(Value::as_f64);
+            found.with_context(|| format!("{} handled no job: {result}", case.name))
+        };
+        let jobs = number("jobs")?;
+        let counts = counts.into_iter().map(|count| count / jobs).collect();
+        Ok(Run { rate: number("rate")?, cpu_us: number("cpuUs")?, counts })
+    }
+
+    fn start_redis(&self, address: SocketAddr, sync: &str, directory: &Path) -> Result<Running> {
+        let mut command = Command::new(&self.redis);
+        command.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);
+        command.args(["--appendonly", "yes", "--appendfsync", sync, "--save", ""]);
+        command.args(["--auto-aof-rewrite-percentage", "0", "--dir"]).arg(directory);
+        let server = Running::logged(&mut command, &directory.join("redis.log"))?;
+        until("Redis to start", || Ok(TcpStream::connect(address).is_ok()))?;
+        Ok(server)
+    }
+
+    fn application(
+        &self,
+        case: Case,
+        (library, style): (&str, &str),
+        address: SocketAddr,
+    ) -> Result<Value> {
+        let Args { seconds, mut warm_up, .. } = self.args;
+        let mut command = Command::new("node");
+        command.arg("jobs.mjs").current_dir(&self.home);
+        if case.name.starts_with("python") {
+            command = self.python.command();
+            // Unlike a script, `-c` puts the current directory on the path.
+            command.current_dir(shell::root().join("clients/python/src"));
+            command.args(["-c", "import runpy; runpy.run_path('../../../tests/apps/jobs.py')"]);
+            warm_up /= 4;
+        }
+        let given = json!({"library": library, "style": style, "host": address.ip(), "port": address.port(),
+            "callers": case.callers, "partitions": case.partitions, "warmUp": warm_up, "seconds": seconds});
+        let limit = SLACK + Duration::from_secs(u64::from(warm_up) + u64::from(seconds));
+        let output = shell::must(command.arg(given.to_string()), limit)?;
+        let result = output.lines().rev().find_map(|line| serde_json::from_str(line).ok());
+        result.with_context(|| format!("{library} printed no result:\n{output}"))
+    }
+}
