@@ -99,9 +99,9 @@ pub(crate) fn slow_parts<'env>(parts: Parts<'_, 'env>, binary: &'env Path) {
     parts.add(Lane::Serial, format!("{PART}, Node.js tools"), move || typescript::tools(binary));
 }
 
-/// Builds the TypeScript library. Returns its directory, which has its dependencies.
+/// Builds the TypeScript library. Returns its archive.
 pub(crate) fn built_typescript() -> Result<PathBuf> {
-    Ok(typescript::built()?.0)
+    Ok(typescript::built()?.1)
 }
 
 /// Lints and type-checks the libraries that clippy does not.

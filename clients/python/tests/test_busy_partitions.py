@@ -6,7 +6,7 @@ import threading
 import pytest
 from conftest import PATIENCE, Gate, consume, dead_letters, run, stored, until, working
 
-from queen_client import DeadLetter, Invalid
+from queen_client import DeadLetter, Invalid, Middleware
 
 pytestmark = pytest.mark.anyio
 
@@ -123,3 +123,34 @@ async def test_an_ack_that_arrives_after_later_ones_changes_nothing(connect, kin
     await run(worker := connect(proxy.url).worker(queue, "g", handle, pipeline_acks=True))
     await late[0]()
     assert (started, await remaining(admin, queue)) == ([0, 1, 2, 3], [3, 4])
+
+
+async def test_the_jobs_of_a_batch_can_write_the_same_key_and_timer(connect, admin, queue):
+    def handle(jobs):
+        sizes.append(len(jobs))
+        for job in jobs:
+            job.incr("test", f"{queue}-sum", job.data, ttl=600)
+            job.put("test", f"{queue}-last", job.data, ttl=600)
+            job.put("test", f"{queue}-{job.data}", 1, ttl=600)
+            job.push_later(f"{queue}-out", job.data, delay=0, debounce="index")
+        worker.stop()
+
+    await fill(admin, queue, 100)
+    sizes, worker = [], connect().batch_worker(queue, "g", handle)
+    await run(worker)
+    values = [(await admin.kv.get("test", f"{queue}-{name}")).value for name in ("sum", "last", "99")]
+    assert (sizes, values) == ([100], [4950, 99, 1])
+    assert [job.data for job in await consume(connect(), f"{queue}-out", 1)] == [99]
+
+
+async def test_with_middleware_a_batch_has_equal_headers(connect, admin, queue):
+    def handle(jobs):
+        batches.append([job.data for job in jobs])
+        if jobs[-1].data == 4:
+            worker.stop()
+
+    for n, tenant in enumerate("aabaa"):
+        await admin.push(queue, n, headers={"tenant": tenant, "traceparent": str(n)})
+    batches, worker = [], connect(middleware=[Middleware()]).batch_worker(queue, "g", handle)
+    await run(worker)
+    assert (batches, await remaining(admin, queue)) == ([[0, 1], [2], [3, 4]], [])

@@ -69,3 +69,10 @@ async def test_a_token_for_one_partition_can_delay_and_debounce(connect, queue):
     key = await client.push_later(queue, 2, delay=3600, partition="acme/7", debounce="a/b%")
     assert key == "acme/7/debounce:a%2Fb%25"
     assert await client.timers.cancel(queue, key)
+
+
+async def test_a_missing_grant_for_results_stops_the_worker_in_one_partition(admin, limited, queue):
+    await admin.push(queue, 1)
+    with pytest.raises(Forbidden, match="queen-results"):
+        await run(limited.worker(queue, "g", lambda job: "done", result_ttl=600, lease=600))
+    assert [job.attempt for job in await consume(admin, queue, 1)] == [1]

@@ -80,3 +80,10 @@ async def test_the_rate_limits_of_keys_refuse_no_result(connect, limited_url, qu
     await consume(client, queue, total, lambda job: job.data * 2, concurrency=32, result_ttl=600)
     assert await waiting == [n * 2 for n in range(total)]
     assert caplog.messages == []
+
+
+async def test_a_result_without_a_value(connect, queue):
+    """The TypeScript library stores this for `undefined`."""
+    client = connect()
+    await client.kv.put("queen-results", f"g/{queue}", {}, ttl=600)
+    assert await client.result(queue, "g") is None

@@ -1,9 +1,10 @@
 // Sends a worker's acks and commits. Concurrent ones share a request, which also pops for the slots that they free.
 
+import type { Plan } from "./consumer.js";
 import { describe, InvalidError, NotFoundError, type QueenError, refusal, UnauthorizedError, UnavailableError } from "./errors.js";
 import type { Outcome } from "./handler.js";
 import type { Message, Writes } from "./job.js";
-import { keyWrite } from "./kv.js";
+import { keyWrite, merged } from "./kv.js";
 import type { Lane } from "./lease.js";
 import { requestsMax } from "./producer.js";
 import { resultKey, RESULTS } from "./results.js";
@@ -11,6 +12,7 @@ import { coalesced, now } from "./time.js";
 import { commit, isTransactionResult, type TransactionResult } from "./transaction.js";
 import { type Call, isObject, listOf, type Transport } from "./transport.js";
 
+export const POP_PARTITIONS_MAX = 64;
 const TRANSACTIONS_MAX = 256;
 /** A longer transaction has a request of its own. */
 const SHARED_LENGTH_MAX = 64 << 10;
@@ -34,8 +36,10 @@ export interface Ack {
   outcome: Outcome;
   /** Whether the partition's slot is free afterwards. */
   freesSlot: boolean;
-  /** Whether it completes the messages before `message` too. */
-  isBatch?: boolean;
+  /** The other messages of its batch, which precede `message`. */
+  others?: number;
+  /** Whether its only write is the job's result. */
+  isOnlyResult?: boolean;
 }
 
 export interface AckResult {
@@ -71,8 +75,7 @@ interface Answer<T> {
   next?: Next;
 }
 
-interface Commit {
-  ack: Ack;
+interface Commit extends Ack {
   body: string;
 }
 
@@ -82,16 +85,16 @@ interface Decision {
   body: TransactionResult & { code?: string };
 }
 
-/** Items that wait for room in a request. */
-class Line<T> {
+/** Acks or commits that wait for room in a request. One request frees no more slots than it can pop for. */
+class Line<T extends Ack> {
   readonly #waiting: T[] = [];
   readonly #dispatchSoon = coalesced(() => this.#dispatch());
   #requests = 0;
 
   constructor(
     readonly batchSize: number,
+    readonly requestsMax: number,
     readonly send: (batch: T[]) => Promise<void>,
-    readonly lengthOf: (item: T) => number = () => 0,
   ) {}
 
   add(item: T): void {
@@ -100,9 +103,12 @@ class Line<T> {
   }
 
   #dispatch(): void {
-    while (this.#waiting.length > 0 && this.#requests < requestsMax(this.batchSize)) {
-      let [count, length] = [0, 0];
-      while (count < Math.min(this.#waiting.length, this.batchSize) && length < REQUEST_LENGTH_MAX) length += this.lengthOf(this.#waiting[count++]!);
+    while (this.#waiting.length > 0 && this.#requests < this.requestsMax) {
+      let [count, slots, length] = [0, 0, 0];
+      while (count < Math.min(this.#waiting.length, this.batchSize) && slots < POP_PARTITIONS_MAX && length < REQUEST_LENGTH_MAX) {
+        const item: Ack & { body?: string } = this.#waiting[count++]!;
+        [slots, length] = [slots + Number(item.freesSlot), length + (item.body?.length ?? 0)];
+      }
       this.#requests += 1;
       void this.send(this.#waiting.splice(0, count)).then(() => {
         this.#requests -= 1;
@@ -122,14 +128,15 @@ export class Acks {
   #canShareCommits = true;
   #canPop = true;
 
-  constructor(transport: Transport, group: string, resultTtlSeconds: number | undefined, owner: Owner) {
+  constructor(transport: Transport, { group, concurrency, resultTtlSeconds }: Plan, owner: Owner) {
     this.#transport = transport;
     this.#group = group;
     this.#resultTtlSeconds = resultTtlSeconds;
     this.#owner = owner;
     const { batchSize } = transport.settings;
-    this.#acks = new Line(batchSize, (acks) => this.#settle(acks));
-    this.#commits = new Line(Math.min(batchSize, TRANSACTIONS_MAX), (commits) => this.#commitTogether(commits), ({ body }) => body.length);
+    const requests = Math.max(requestsMax(batchSize), Math.ceil(concurrency / POP_PARTITIONS_MAX));
+    this.#acks = new Line(batchSize, requests, (acks) => this.#settle(acks));
+    this.#commits = new Line(Math.min(batchSize, TRANSACTIONS_MAX), requests, (commits) => this.#commitTogether(commits));
   }
 
   send(ack: Ack): void {
@@ -140,10 +147,10 @@ export class Acks {
   commit(ack: Ack, { pushes, keys, timers }: Writes): void {
     const operations = [JSON.stringify({ type: "ack", ...this.#fields(ack), consumerGroup: this.#group })];
     if (pushes.length > 0) operations.push(`{"type":"push","items":[${pushes.join(",")}]}`);
-    const lists = `"operations":[${operations.join(",")}],"kv":[${keys.join(",")}]`;
+    const lists = `"operations":[${operations.join(",")}],"kv":[${merged(keys).join(",")}]`;
     const body = timers ? `{${lists},"timers":[${[...timers.values()].join(",")}]}` : `{${lists}}`;
-    if (this.#canShareCommits && body.length < SHARED_LENGTH_MAX) this.#commits.add({ ack, body });
-    else void this.#commitAlone({ ack, body }, false);
+    if (this.#canShareCommits && body.length < SHARED_LENGTH_MAX) this.#commits.add({ ...ack, body });
+    else void this.#commitAlone({ ...ack, body }, false);
   }
 
   async #commitTogether(commits: Commit[]): Promise<void> {
@@ -153,13 +160,13 @@ export class Acks {
     const accepts = (body: unknown) => listOf(commits.length, "status")(body) && (body as Decision[]).every(isDecision);
     let answer: Answer<Decision[]>;
     try {
-      answer = await this.#sendAndPop("transaction/batch", { path: "/api/v1/transaction/batch", body, accepts }, commits.map(({ ack }) => ack));
+      answer = await this.#sendAndPop("transaction/batch", { path: "/api/v1/transaction/batch", body, accepts }, commits);
     } catch (thrown) {
       const error = thrown as QueenError;
       if (error instanceof NotFoundError) this.#canShareCommits = false;
       for (const commit of commits) {
         // A refusal of the whole request says nothing about any one job.
-        if (error instanceof UnavailableError) this.#owner.lost(commit.ack, error);
+        if (error instanceof UnavailableError) this.#owner.lost(commit, error);
         else void this.#commitAlone(commit, error.mayHaveTakenEffect);
       }
       return this.#owner.receive(undefined);
@@ -167,14 +174,15 @@ export class Acks {
     const { result, isRepeated, next } = answer;
     commits.forEach((commit, index) => {
       const { status, body } = result[index]!;
-      if (status === 200) this.#decided(commit.ack, body, isRepeated);
+      if (status === 200) this.#decided(commit, body, isRepeated);
       else if (status >= 500 || status === 429 || status === 408) void this.#commitAlone(commit, true);
-      else this.#refused(commit.ack, refusal(status, String(body.error), { code: body.code }));
+      else this.#refused(commit, refusal(status, String(body.error), { code: body.code }));
     });
     this.#owner.receive(next);
   }
 
-  async #commitAlone({ ack, body }: Commit, isRepeated: boolean): Promise<void> {
+  async #commitAlone(ack: Commit, isRepeated: boolean): Promise<void> {
+    const { body } = ack;
     let answer: Answer<TransactionResult>;
     try {
       answer = await this.#sendAndPop("transaction", { path: "/api/v1/transaction", body, accepts: isTransactionResult }, [ack]);

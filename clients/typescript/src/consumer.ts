@@ -1,6 +1,7 @@
 // One run of a worker: pops messages into slots, and takes each from its handler to its ack.
 
-import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, type Popped } from "./acks.js";
+import { isDeepStrictEqual } from "node:util";
+import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, POP_PARTITIONS_MAX, type Popped } from "./acks.js";
 import { ConflictError, describe, ForbiddenError, type QueenError, UnavailableError } from "./errors.js";
 import { type BatchHandler, COMPLETED, failure, type Handler, invoke, type Outcome } from "./handler.js";
 import { Delivery, type Message, Payloads } from "./job.js";
@@ -14,7 +15,6 @@ const POLL_MS = 1000;
 const POLL_GRACE_MS = 3000;
 /** Empty polls are never more frequent than this. */
 const POLL_INTERVAL_MIN_MS = 100;
-const POP_PARTITIONS_MAX = 64;
 export const POP_MESSAGES_MAX = 10_000;
 const OUTAGE_LOG_INTERVAL_MS = 60_000;
 /** How long a handler has to end after its time limit, at most. */
@@ -76,7 +76,7 @@ export class Consumer<T> implements Owner {
     this.#plan = plan;
     this.#handler = handler;
     this.#expectsFilter = plan.isFiltered;
-    this.#acks = new Acks(transport, plan.group, plan.resultTtlSeconds, this);
+    this.#acks = new Acks(transport, plan, this);
   }
 
   async run(): Promise<void> {
@@ -242,11 +242,21 @@ export class Consumer<T> implements Owner {
       void this.#renew(lane.lease);
     } else {
       const [{ queue, group, resultTtlSeconds, isBatch }, message] = [this.#plan, lane.messages[lane.next]!];
-      // After a failure or a crash, batches of one show which message is at fault.
-      const followers = !isBatch ? undefined : message.deliveryAttempt > 1 ? [] : lane.messages.slice(lane.next + 1);
+      const followers = isBatch ? this.#followers(message, lane.messages.slice(lane.next + 1)) : undefined;
       const delivery = (lane.running = new Delivery(message, queue, group, this.#transport.settings, time, followers));
       void invoke(this.#handler, delivery, resultTtlSeconds).then((outcome) => this.#handled(lane, delivery, outcome));
     }
+  }
+
+  /** The rest of the batch that begins with `first`. */
+  #followers(first: Message, rest: Message[]): Message[] {
+    // After a failure or a crash, batches of one show which message is at fault.
+    if (first.deliveryAttempt > 1) return [];
+    if (this.#transport.settings.handleMiddleware.length === 0) return rest;
+    // Middleware sees only the first job, and may take its headers for those of the whole batch.
+    const context = ({ headers }: Message) => ({ ...headers, traceparent: "" });
+    const end = rest.findIndex((other) => !isDeepStrictEqual(context(other), context(first)));
+    return end < 0 ? rest : rest.slice(0, end);
   }
 
   async #letAcksThrough(): Promise<void> {
@@ -271,10 +281,11 @@ export class Consumer<T> implements Owner {
     }
     if (outcome.status !== "completed") return this.#reject(lane, outcome, Boolean(followers?.length));
     const hasWrites = writes.pushes.length + writes.keys.length > 0 || writes.timers !== undefined;
+    const isOnlyResult = Boolean(this.#plan.resultTtlSeconds) && writes.pushes.length + writes.keys.length === 1 && !writes.timers;
     const last = followers?.at(-1) ?? message;
-    const ack = { lane, message: last, outcome, freesSlot: last === lane.messages.at(-1), isBatch: last !== message };
+    const ack = { lane, message: last, outcome, freesSlot: last === lane.messages.at(-1), others: followers?.length, isOnlyResult };
     if (hasWrites) return this.#acknowledge(lane, () => this.#acks.commit(ack, writes));
-    if (this.#plan.pipelineAcks && !ack.freesSlot) {
+    if (this.#plan.pipelineAcks && !followers && !ack.freesSlot) {
       lane.unacked = lane.messages[lane.next++];
       this.#advance(lane);
       return this.#changed();
@@ -315,14 +326,14 @@ export class Consumer<T> implements Owner {
     waiting?.();
   }
 
-  settled({ lane, message, freesSlot }: Ack, result: AckResult, isRepeated: boolean, hasCommitted: boolean): void {
+  settled({ lane, message, freesSlot, others = 0 }: Ack, result: AckResult, isRepeated: boolean, hasCommitted: boolean): void {
     lane.isAcking = false;
     if (hasCommitted) this.#refused.clear();
     this.#hasCommitted ||= hasCommitted;
     if (!result.success && !isRepeated) this.#report(message, `was not acknowledged: ${result.error}`);
     if (lane.isFlushing) return this.#flushed(lane, result.success);
     if (!result.success || (freesSlot && !result.leaseReleased)) return this.#finish(lane);
-    lane.next = freesSlot ? lane.messages.length : lane.next + 1;
+    lane.next = freesSlot ? lane.messages.length : lane.next + others + 1;
     this.#advance(lane);
   }
 
@@ -330,8 +341,9 @@ export class Consumer<T> implements Owner {
     const { lane, message } = ack;
     const isNew = error instanceof ForbiddenError && !this.#refused.has(lane.partition);
     if (isNew) this.#refused.add(lane.partition);
-    if (this.#refused.size >= REFUSED_PARTITIONS) return this.lost(ack, error);
-    if (!isNew || this.#hasCommitted) return this.#reject(lane, failure(describe(error)), ack.isBatch);
+    // No message chooses the key of its result.
+    if (this.#refused.size >= REFUSED_PARTITIONS || (error instanceof ForbiddenError && ack.isOnlyResult)) return this.lost(ack, error);
+    if (!isNew || this.#hasCommitted) return this.#reject(lane, failure(describe(error)), Boolean(ack.others));
     this.#report(message, `is tried again, because its writes were refused: ${describe(error)}`);
     this.#reject(lane, { status: "retry", delayMs: REFUSAL_DELAY_MS });
   }

@@ -62,6 +62,41 @@ export function keyWrite(
   return guard ? [json("guard", guard.condition), write] : [write];
 }
 
+interface KeyWrite {
+  op: string;
+  ns: string;
+  key: string;
+  delta: number;
+}
+
+/**
+ * A transaction may write each key only once. Increments add up, and a put or a delete replaces an earlier write. The broker refuses
+ * any other pair.
+ * @internal
+ */
+export function merged(operations: string[]): string[] {
+  if (operations.length < 2) return operations;
+  const [result, latest] = [[] as string[], new Map<string, { at: number; write: KeyWrite }>()];
+  const withDelta = (write: KeyWrite, delta: number) => JSON.stringify({ ...write, delta });
+  for (let text of operations) {
+    const write = JSON.parse(text) as KeyWrite;
+    if (!["put", "delete", "incr"].includes(write.op) || "expect" in write || "min" in write || "max" in write) {
+      result.push(text);
+      continue;
+    }
+    const place = JSON.stringify([write.ns, write.key]);
+    let earlier = latest.get(place);
+    if (earlier && write.op === "incr") {
+      if (withDelta(earlier.write, 0) === withDelta(write, 0)) text = withDelta(write, (write.delta += earlier.write.delta));
+      else earlier = undefined;
+    }
+    const at = earlier?.at ?? result.length;
+    latest.set(place, { at, write });
+    result[at] = text;
+  }
+  return result;
+}
+
 export class Kv {
   readonly #transport: Transport;
 

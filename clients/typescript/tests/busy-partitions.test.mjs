@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { DeadLetter, InvalidError } from "queen-client";
+import { DeadLetter, ForbiddenError, InvalidError } from "queen-client";
 import { gate, limits, loseFirst, payloads, range, refuse, setup, stored, until } from "./support.mjs";
 
 const fill = (client, queue, count) => Promise.all(range(count).map((n) => client.push(queue, n, { transactionId: `m${n}` })));
@@ -48,6 +48,32 @@ describe("a batch handler", limits, () => {
       });
     }
   }
+
+  test("can write the same key for each job", async (t) => {
+    const { client, queue } = setup(t);
+    await fill(client, queue, 100);
+    const sizes = [];
+    const worker = client.batchWorker(queue, "g", (jobs) => {
+      sizes.push(jobs.length);
+      for (const job of jobs) {
+        job.incr("test", `${queue}-sum`, job.data, { ttlSeconds: 600 });
+        for (const name of ["last", job.data]) job.put("test", `${queue}-${name}`, job.data, { ttlSeconds: 600 });
+      }
+      worker.stop();
+    });
+    await worker.run();
+    const values = await Promise.all(["sum", "last", 7].map(async (name) => (await client.kv.get("test", `${queue}-${name}`))?.value));
+    assert.deepEqual([sizes, values], [[100], [4950, 99, 7]]);
+  });
+
+  test("gets jobs with equal headers if there is middleware", async (t) => {
+    const { client, queue } = setup(t, { middleware: [{ handle: (_, next) => next() }] });
+    await Promise.all([..."aabaa"].map((tenant, n) => client.push(queue, n, { headers: { tenant, traceparent: `${n}` } })));
+    const batches = [];
+    const worker = client.batchWorker(queue, "g", (jobs) => batches.push(jobs.map((job) => job.data)) && jobs.at(-1).data === 4 && worker.stop());
+    await worker.run();
+    assert.deepEqual([batches, await remaining(queue)], [[[0, 1], [2], [3, 4]], []]);
+  });
 
   test("stores no results", (t) => {
     assert.throws(() => setup(t).client.batchWorker("q", "g", () => {}, { resultTtlSeconds: 60 }), InvalidError);
@@ -112,6 +138,15 @@ describe("pipelined acks", limits, () => {
   });
 });
 
+test("a worker with a backlog needs no further long poll", limits, async (t) => {
+  const { client, queue, to } = setup(t);
+  await Promise.all(range(2000).map((n) => client.push(queue, n, { partition: `p${n}` })));
+  let count = 0;
+  const worker = client.worker(queue, "g", () => ++count === 1500 && worker.stop(), { concurrency: 256 });
+  await worker.run();
+  assert.ok(to("pop").length <= 5, `${to("pop").length} long polls`);
+});
+
 describe("concurrent commits", limits, () => {
   const JOBS = 16;
 
@@ -132,6 +167,13 @@ describe("concurrent commits", limits, () => {
     assert.deepEqual(await letters(client, queue), [7]);
     return to;
   }
+
+  test("stop the worker if a result is forbidden", async (t) => {
+    const { client, queue } = setup(t, { intercept: ({ path }) => (path.startsWith("transaction") ? refuse(403) : undefined) });
+    await fill(client, queue, 1);
+    await assert.rejects(client.worker(queue, "g", () => 1, { resultTtlSeconds: 60 }).run(), ForbiddenError);
+    assert.deepEqual(await remaining(queue), [0]);
+  });
 
   test("share a request, and each has its own outcome", async (t) => {
     assert.ok((await forwardAll(t))("transaction").length < JOBS / 2);

@@ -1,12 +1,15 @@
 //! Room for writes: bytes that are admitted and not answered, taken before a body is read.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use metrics::{Counter, Gauge};
 use queen_record::ids::Tenant;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 use crate::CallError;
 
@@ -14,7 +17,18 @@ use crate::CallError;
 const UNIT_BYTES: usize = 64;
 
 /// Writes that wait in the order of their arrival. Only the first one waits for room.
-type Line = tokio::sync::Mutex<()>;
+struct Line {
+    first: tokio::sync::Mutex<()>,
+    /// From this length, a new write is refused at once, because it would not be admitted within the hold. Waiting first would
+    /// cost the node more, and tell the client later. It shrinks when a write times out, and grows when one is admitted early.
+    length_max: AtomicUsize,
+}
+
+impl Default for Line {
+    fn default() -> Self {
+        Self { first: tokio::sync::Mutex::default(), length_max: usize::MAX.into() }
+    }
+}
 
 /// The room that a node has for writes.
 pub struct Admissions {
@@ -92,7 +106,7 @@ impl Admissions {
     /// admitted alone.
     ///
     /// # Errors
-    /// [`CallError::Overloaded`] if no room became free in time.
+    /// [`CallError::Overloaded`] if no room became free in time, or none is expected to.
     pub async fn take_for(&self, tenant: Tenant, bytes: usize) -> Result<Admission, CallError> {
         let Some(room) = &self.room else { return Ok(Admission::unlimited()) };
         let units = bytes.div_ceil(UNIT_BYTES).clamp(1, self.units_max);
@@ -100,14 +114,7 @@ impl Admissions {
         let permit = if let Ok(permit) = room.clone().try_acquire_many_owned(units) {
             permit
         } else {
-            let _waits = Waiting::new(&self.series.waiting);
-            let line = self.line(tenant, units);
-            let turn = Box::pin(async {
-                let _first = line.lock().await;
-                room.clone().acquire_many_owned(units).await
-            });
-            let waiting = tokio::time::timeout(self.hold, turn);
-            let Ok(Ok(permit)) = waiting.await else {
+            let Some(permit) = Box::pin(self.wait(room, tenant, units)).await else {
                 self.series.refused.increment(1);
                 return Err(CallError::Overloaded { retry_after_s: 1 });
             };
@@ -116,6 +123,32 @@ impl Admissions {
         let admitted = self.series.admitted.clone();
         admitted.increment(bytes_of(&permit));
         Ok(Admission(Some(Taken { permit, admitted })))
+    }
+
+    async fn wait(
+        &self,
+        room: &Arc<Semaphore>,
+        tenant: Tenant,
+        units: u32,
+    ) -> Option<OwnedSemaphorePermit> {
+        let line = self.line(tenant, units);
+        // Each write in the line holds a reference to it.
+        let ahead = Arc::strong_count(&line) - 1;
+        if ahead >= line.length_max.load(Relaxed) {
+            return None;
+        }
+        let (_waits, came) = (Waiting::new(&self.series.waiting), Instant::now());
+        let turn = async {
+            let _first = line.first.lock().await;
+            Arc::clone(room).acquire_many_owned(units).await
+        };
+        let permit = tokio::time::timeout(self.hold, turn).await.ok().and_then(Result::ok);
+        if permit.is_none() {
+            line.length_max.fetch_min((ahead / 2).max(1), Relaxed);
+        } else if came.elapsed() < self.hold / 4 {
+            line.length_max.fetch_max(ahead.saturating_mul(2).saturating_add(2), Relaxed);
+        }
+        permit
     }
 
     fn line(&self, tenant: Tenant, units: u32) -> Arc<Line> {
@@ -195,6 +228,37 @@ mod tests {
                 write.await.unwrap();
             }
             assert_eq!(order.lock().unwrap()[1], quiet);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_line_that_is_too_slow_refuses_at_once_until_it_moves_again() {
+        let hold = Duration::from_secs(10);
+        let room = Arc::new(Admissions { hold, ..room(6400) });
+        let write = |bytes| {
+            let room = room.clone();
+            tokio::spawn(async move { room.take_for(Tenant::DEFAULT, bytes).await.map(drop) })
+        };
+        let all = room.take_for(Tenant::DEFAULT, 6400).await.unwrap();
+        let first = write(6400);
+        tokio::time::sleep(hold / 2).await;
+        let second = write(6400);
+        assert!(first.await.unwrap().is_err());
+
+        let before = Instant::now();
+        assert!(write(6400).await.unwrap().is_err());
+        assert_eq!(before.elapsed(), Duration::ZERO);
+        let small = write(64);
+        tokio::task::yield_now().await;
+        drop(all);
+        assert!(second.await.unwrap().is_ok() && small.await.unwrap().is_ok());
+
+        let all = room.take_for(Tenant::DEFAULT, 6400).await.unwrap();
+        let later = [write(6400), write(6400), write(6400)];
+        tokio::time::sleep(hold / 2).await;
+        drop(all);
+        for write in later {
+            write.await.unwrap().unwrap();
         }
     }
 

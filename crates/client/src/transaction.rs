@@ -1,5 +1,7 @@
 //! Writes that commit together. Every write of a key or a timer is a transaction, because that has an idempotency key.
 
+mod merge;
+
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -185,8 +187,12 @@ impl Transaction {
         self.error = self.error.take().or(other.error);
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.pushes.len() + self.kv.len() + self.timers.len()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
-        self.pushes.len() + self.kv.len() + self.timers.len() == 0 && self.error.is_none()
+        self.len() == 0 && self.error.is_none()
     }
 
     /// The body that commits it with an ack. That succeeds only once, so it needs no key, whose outcome the broker would
@@ -221,7 +227,10 @@ impl Transaction {
 
     /// Every repetition sends these bytes, so the broker commits them once.
     fn into_body(self, ack: Option<&Value>, key: Option<String>) -> Result<String, Error> {
-        let [pushes, kv, timers] = self.encode()?;
+        let [pushes, mut kv, mut timers] = self.encode()?;
+        if ack.is_some() {
+            (kv, timers) = (merge::keys(kv), merge::timers(timers));
+        }
         let operations = ack.map(Value::to_string).into_iter().chain(pushes).collect();
         let lists = [("operations", operations), ("kv", kv), ("timers", timers)];
         let lists = lists.into_iter().filter(|(_, list)| !list.is_empty());

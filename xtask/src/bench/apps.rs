@@ -1,6 +1,5 @@
-//! `cargo xtask bench apps`: jobs per second through our libraries, beside BullMQ, GroupMQ and Dramatiq on Redis.
+//! `cargo xtask bench apps`: jobs per second through our libraries, beside job queues on Redis.
 
-use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -143,7 +142,7 @@ fn row(system: System, mut runs: Vec<Run>) -> Option<String> {
         System::Queen(style) => format!("queen, {style}"),
         System::Redis(library, sync) => format!("{library}, {sync}"),
     };
-    let counts = Vec::from_iter(counts.iter().map(|count| format!("{count:.3}"))).join(", ");
+    let counts = counts.iter().map(|count| format!("{count:.3}")).collect::<Vec<_>>().join(", ");
     Some(format!("{name} | {rate:.0} | {low:.0} to {high:.0} | {cpu_us:.0} µs | {counts}"))
 }
 
@@ -152,12 +151,9 @@ impl Bench {
         let broker = args.bin.clone().map_or_else(node::build, Ok)?;
         let redis = args.redis.clone().map_or_else(super::redis, Ok)?;
         let home = npm::install("apps")?;
-        // A link finds the library's own dependencies.
-        let link = home.join("node_modules/queen-client");
-        if link.is_symlink() {
-            fs::remove_file(&link)?;
-        }
-        std::os::unix::fs::symlink(libraries::built_typescript()?, link)?;
+        let mut install = Command::new("npm");
+        install.args(["install", "--no-save", "--no-audit", "--no-fund"]).current_dir(&home);
+        shell::must(install.arg(libraries::built_typescript()?), SLACK * 10)?;
         let python = Python::from_list("../apps/requirements.txt", "apps-venv")?;
         Ok(Self { args, broker, redis, home, python })
     }

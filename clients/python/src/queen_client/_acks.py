@@ -20,7 +20,7 @@ from ._transport import Backoff, Request, Response, failure
 
 T = TypeVar("T")
 
-_REQUESTS_MAX = 2
+_REQUESTS_MIN = 2
 _REQUEST_BYTES = 1 << 20
 _ERROR_BYTES_MAX = 8192
 _CAUSES_MAX = 8
@@ -67,11 +67,12 @@ class Owner(Protocol):
 
 
 class _Line:
-    """Acks or commits that wait for room in a request."""
+    """Acks or commits that wait for room in a request. One request frees no more slots than it can pop for."""
 
-    def __init__(self, tasks: Tasks, batch_size: int, send: Callable[[list[Ack]], Work]) -> None:
+    def __init__(self, tasks: Tasks, batch_size: int, concurrency: int, send: Callable[[list[Ack]], Work]) -> None:
         self._tasks = tasks
         self._batch_size = batch_size
+        self._requests_max = max(_REQUESTS_MIN, -(-concurrency // PARTITIONS_MAX))
         self._send = send
         self._waiting: deque[tuple[Ack, int]] = deque()
         self._requests = 0
@@ -81,20 +82,22 @@ class _Line:
         self._waiting.append((ack, size))
         self._add_sender()
 
-    def _add_sender(self) -> None:
-        if self._batch_size == 1 or (self._requests < _REQUESTS_MAX and not self._is_sender_due):
+    def _add_sender(self, *, is_beside: bool = False) -> None:
+        if self._batch_size == 1 or (self._requests < self._requests_max and not self._is_sender_due):
             self._requests += 1
             self._is_sender_due = True
-            self._tasks.queue(self._send_next())
+            (self._tasks.spawn if is_beside else self._tasks.queue)(self._send_next())
 
     async def _send_next(self) -> None:
         self._is_sender_due = False
         batch: list[Ack] = []
-        total = 0
-        while self._waiting and len(batch) < self._batch_size and total < _REQUEST_BYTES:
+        total = slots = 0
+        while self._waiting and len(batch) < self._batch_size and total < _REQUEST_BYTES and slots < PARTITIONS_MAX:
             ack, size = self._waiting.popleft()
             batch.append(ack)
-            total += size
+            total, slots = total + size, slots + ack.frees_slot
+        if self._waiting and self._batch_size > 1:
+            self._add_sender(is_beside=True)
         try:
             await self._send(batch)
         finally:
@@ -110,8 +113,10 @@ class Acks:
         self._pops = pops
         self._tasks = tasks
         self._owner = owner
-        self._acks = _Line(tasks, core.settings.batch_size, self._send)
-        self._commits = _Line(tasks, min(core.settings.batch_size, _TRANSACTIONS_MAX), self._commit_together)
+        self._acks = _Line(tasks, core.settings.batch_size, settings.concurrency, self._send)
+        self._commits = _Line(
+            tasks, min(core.settings.batch_size, _TRANSACTIONS_MAX), settings.concurrency, self._commit_together
+        )
         self._has_batch_route = True
 
     def settle(self, claim: Claim, outcome: BaseException | None) -> None:
@@ -120,7 +125,7 @@ class Acks:
         fields = self._completion(claim, job._followers[-1] if is_batch else job)
         if outcome is not None:
             fields |= _failure(outcome, self._settings.tracebacks)
-        ack = Ack(claim, job, outcome, fields, is_batch or outcome is not None or len(claim.jobs) == 1)
+        ack = Ack(claim, job, outcome, fields, outcome is not None or len(claim.jobs) == 1 + len(job._followers))
         claim.is_acking = True
         if outcome is not None or not _transaction.has_writes(job):
             self._acks.add(ack, 256 if outcome is None else _ERROR_BYTES_MAX)

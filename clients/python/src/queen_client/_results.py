@@ -55,7 +55,7 @@ class Results:
             raise waiter.outcome
         if "error" in waiter.outcome:
             raise JobFailed(waiter.outcome["error"])
-        return waiter.outcome["value"]
+        return waiter.outcome.get("value")
 
     def _reader_ended(self, error: BaseException | None) -> None:
         if error is None and self._waiters and not self._tasks.running:

@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any, Protocol
 
+from . import _merging
 from ._encoding import DEFAULT_PARTITION, array, count, encode, milliseconds, name, present
 from ._errors import Invalid, QueenError, rollback
 from ._message import NO_HOOKS, Hooks, Message, chosen_id, new_id, new_message
@@ -138,6 +139,10 @@ def has_writes(transaction: Transaction) -> bool:
     return bool(transaction._operations or transaction._kv or transaction._timers)
 
 
+def count_of_writes(transaction: Transaction) -> int:
+    return len(transaction._operations) + len(transaction._kv) + len(transaction._timers)
+
+
 def size(transaction: Transaction) -> int:
     return sum(map(len, transaction._operations + transaction._kv + transaction._timers))
 
@@ -152,7 +157,10 @@ def body(
     transaction: Transaction, idempotency_key: str | None = None, ack: Sequence[Mapping[str, object]] = ()
 ) -> bytes:
     acks = [encode({"type": "ack", **fields}) for fields in ack]
-    lists = {b"operations": acks + transaction._operations, b"kv": transaction._kv, b"timers": transaction._timers}
+    kv, timers = transaction._kv, transaction._timers
+    if ack:
+        kv, timers = _merging.keys(kv), _merging.timers(timers)
+    lists = {b"operations": acks + transaction._operations, b"kv": kv, b"timers": timers}
     fields = [b'"%s":%s' % (field, array(items)) for field, items in lists.items() if items]
     # An ack succeeds only once, so it needs no key, whose outcome the broker would have to keep.
     if not ack:

@@ -3,7 +3,7 @@
 import asyncio
 import itertools
 import math
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from time import monotonic
 from typing import Any
 
@@ -15,7 +15,7 @@ from ._lease import Claim, Lease
 from ._options import WorkerSettings
 from ._pops import PARTITIONS_MAX, Popped, Pops
 from ._runtime import warn
-from ._transaction import has_writes
+from ._transaction import count_of_writes, has_writes
 from ._transport import Progress, Request
 
 # Runs the handler, and returns what it raised.
@@ -265,7 +265,11 @@ class Consumer:
             return
         job = claim.running = claim.jobs[0]
         if self._settings.is_batch and job.attempt == 1:
-            job._lead(list(itertools.islice(claim.jobs, 1, None)))
+            followers: Iterable[Job] = itertools.islice(claim.jobs, 1, None)
+            if self._core.settings.hooks.middleware:
+                # Middleware sees only the first job, and may take its headers for those of the whole batch.
+                followers = itertools.takewhile(lambda other: _context(other) == _context(job), followers)
+            job._lead(list(followers))
         claim.began, claim.interrupt = monotonic(), self._runtime.interrupter()
         outcome = await self._invoke(job)
         if claim.running is not job:
@@ -303,7 +307,7 @@ class Consumer:
             warn(self._runtime, "%r becomes a dead letter: %s", job, outcome.reason)
         elif outcome is not None and not isinstance(outcome, Retry):
             warn(self._runtime, "%r failed", job, error=outcome)
-        if not self._settings.pipeline_acks or job._followers:
+        if not self._settings.pipeline_acks or self._settings.is_batch:
             self._acks.settle(claim, outcome)
         elif outcome is not None or has_writes(job):
             # Neither a failure nor a rollback completes the messages before it.
@@ -345,10 +349,11 @@ class Consumer:
             warn(self._runtime, message, claim.jobs[0])
             self._finish(claim)
             return
-        if ack.outcome is None:
-            claim.jobs.popleft()
         if ack.frees_slot:
             claim.jobs.clear()
+        else:
+            for _ in range(1 + len(ack.job._followers)):
+                claim.jobs.popleft()
         self._advance(claim)
 
     def committed(self, ack: Ack) -> None:
@@ -363,6 +368,9 @@ class Consumer:
         if is_new:
             self._refused.add(claim.partition_id)
         is_about_message = isinstance(error, Invalid | Forbidden | NotFound | Conflict)
+        # No message chooses the key of its result.
+        if isinstance(error, Forbidden) and self._settings.result_ttl and count_of_writes(ack.job) == 1:
+            is_about_message = False
         if not is_about_message or error.code == "cluster_version" or len(self._refused) >= _REFUSED_PARTITIONS:
             # No message is at fault, so none may use up its retries.
             self.fail(error)
@@ -413,3 +421,7 @@ class Consumer:
                 self._tasks.spawn(lease.release(self._core.transport))
         if claim.successor:
             self._advance(claim.successor)
+
+
+def _context(job: Job) -> dict[str, str]:
+    return job.headers | {"traceparent": ""}

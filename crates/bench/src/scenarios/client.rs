@@ -17,7 +17,7 @@ pub(super) const TASKS: u32 = 256;
 /// Messages that the worker takes of a partition at once.
 const PREFETCH: u16 = 16;
 
-pub(super) async fn tasks(bed: &Bed<'_>) -> anyhow::Result<Line> {
+pub(super) async fn tasks(bed: &Bed<'_>, is_pipelined: bool) -> anyhow::Result<Line> {
     let (_scratch, node) = bed.start_with_queue("work").await?;
     let client = Client::new([node.url()])?;
     produce(&client, "warm", &bed.pad, WARM_UP).await?;
@@ -28,6 +28,7 @@ pub(super) async fn tasks(bed: &Bed<'_>) -> anyhow::Result<Line> {
         std::future::ready(data.map(|data| seen.lock().unwrap().receive(data.lane, data.seq)))
     });
     let worker = worker.concurrency(TASKS as u16).prefetch(PREFETCH);
+    let worker = if is_pipelined { worker.pipeline_acks() } else { worker };
     let (control, window) = (worker.control(), Window::open(&node).await?);
     let (started, working) = (Instant::now(), tokio::spawn(worker.run()));
     let confirmed = produce(&client, "work", &bed.pad, bed.options.time).await?;

@@ -98,7 +98,7 @@ async fn measure(options: &Options, kind: Kind, side: Side) -> anyhow::Result<Li
         }
         Kind::Wide(count) if side == Side::Tenth => lanes::lanes(&bed, count / 10).await,
         Kind::Wide(count) => lanes::lanes(&bed, count).await,
-        Kind::Client => client::tasks(&bed).await,
+        Kind::Client => client::tasks(&bed, side == Side::Pipelined).await,
         Kind::Transactions => transactions::three_queues(&bed, 50_000, 64, false).await,
         Kind::Paced => consume::paced(&bed).await,
     }

@@ -44,6 +44,7 @@ pub(super) async fn complete(
     writes: Transaction,
     (mut may_pop, slot): (bool, &mut Option<Slot>),
 ) -> Result<Result<Settled, JobError>, Error> {
+    let is_only_result = worker.options.result_ttl.is_some() && writes.len() == 1;
     let ack = serde_json::to_value(Ack::new(job, &Ok(()))).map_err(|error| not_json(&error));
     let commit = match ack.and_then(|ack| writes.with_ack(ack, &worker.options.group)) {
         Ok(body) => Commit(body.into()),
@@ -58,7 +59,7 @@ pub(super) async fn complete(
             // No message is at fault, so none may use up its retries.
             Err(error) if error.code.as_deref() == Some("cluster_version") => return Err(error),
             Err(error) if error.kind == ErrorKind::Forbidden => {
-                return Ok(forbidden(worker, job, error));
+                return Ok(forbidden(worker, job, error, is_only_result));
             }
             Err(error) if error.is_about_content() => {
                 return Ok(Err(JobError::Failed(error.message)));
@@ -192,8 +193,18 @@ impl Item for Commit {
     }
 }
 
-fn forbidden(worker: &Running, job: &Job, error: Error) -> Result<Settled, JobError> {
-    let verdict = lock(&worker.refusals).refused(job.partition());
+fn forbidden(
+    worker: &Running,
+    job: &Job,
+    error: Error,
+    is_only_result: bool,
+) -> Result<Settled, JobError> {
+    // No message chooses the key of its result.
+    let verdict = if is_only_result {
+        Verdict::EndWorker
+    } else {
+        lock(&worker.refusals).refused(job.partition())
+    };
     match verdict {
         Verdict::FailMessage => Err(JobError::Failed(error.message)),
         Verdict::RetryMessage => {

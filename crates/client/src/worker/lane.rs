@@ -127,9 +127,8 @@ async fn run_lane(
     let (style, mut pipeline) = (worker.options.style, Pipeline::default());
     let (mut messages, mut claim) = (messages.into_iter(), None);
     while let Some(first) = messages.next() {
-        // After a failure or a crash, batches of one show which message is at fault.
-        let is_batch = style == Style::Batch && first.delivery_attempt == 1;
-        let job = new_job((first, if is_batch { messages.by_ref().collect() } else { Vec::new() }));
+        let count = followers(worker, &first, messages.as_slice());
+        let job = new_job((first, messages.by_ref().take(count).collect()));
         let result = pipeline.beside(worker, process(worker, &job, &mut claim)).await;
         let is_last = messages.len() == 0;
         let mut covered = job.followers() as u64;
@@ -175,6 +174,20 @@ async fn run_lane(
         }
     }
     None
+}
+
+/// How many of the next messages join the batch that begins with `first`.
+fn followers(worker: &Running, first: &Message, rest: &[Message]) -> usize {
+    fn context(message: &Message) -> impl Iterator<Item = (&String, &String)> {
+        message.headers.iter().filter(|(name, _)| *name != "traceparent")
+    }
+    // After a failure or a crash, batches of one show which message is at fault.
+    if worker.options.style != Style::Batch || first.delivery_attempt > 1 {
+        return 0;
+    }
+    // Middleware sees only the first job, and may take its headers for those of the whole batch.
+    let has_middleware = !worker.connection.options.middleware.is_empty();
+    rest.iter().take_while(|other| !has_middleware || context(other).eq(context(first))).count()
 }
 
 /// Runs the handler, if the job may start.

@@ -76,7 +76,8 @@ pub(super) async fn submit<I: Item>(
 fn add<I: Item>(worker: &Arc<Running>, waiting: Waiting<I>) {
     let mut line = lock(&I::line(worker).0);
     line.waiting.push_back(waiting);
-    if line.senders < worker.connection.options.requests_max() {
+    let pops = usize::from(worker.options.concurrency).div_ceil(poll::PARTITIONS_MAX);
+    if line.senders < worker.connection.options.requests_max().max(pops) {
         line.senders += 1;
         let worker = Arc::clone(worker);
         tokio::spawn(async move {
@@ -96,10 +97,11 @@ async fn next_batch<I: Item>(worker: &Running) -> Option<Vec<Waiting<I>>> {
         before = waiting();
         yield_now().await;
     }
-    let (mut line, mut bytes) = (lock(&I::line(worker).0), 0);
+    let (mut line, mut bytes, mut slots) = (lock(&I::line(worker).0), 0, 0);
+    // A request frees no more slots than it can pop for.
     let fits = |it: &&Waiting<I>| {
-        bytes += it.item.bytes();
-        bytes <= REQUEST_BYTES
+        (bytes, slots) = (bytes + it.item.bytes(), slots + usize::from(it.slot.is_some()));
+        bytes <= REQUEST_BYTES && slots <= poll::PARTITIONS_MAX
     };
     let count = line.waiting.iter().take(count_max).take_while(fits).count();
     let count = count.max(1).min(line.waiting.len());

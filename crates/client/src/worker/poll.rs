@@ -21,7 +21,7 @@ const POLL: Duration = Duration::from_secs(1);
 /// For a draining worker, an empty poll may be the last. Empty polls are never more frequent than this.
 const POLL_MIN: Duration = Duration::from_millis(100);
 /// The API's limits for one pop.
-const PARTITIONS_MAX: usize = 64;
+pub(super) const PARTITIONS_MAX: usize = 64;
 const MESSAGES_MAX: usize = 10_000;
 
 /// One unit of the worker's concurrency.

@@ -27,9 +27,9 @@ const PAGE_ROWS: i64 = 100;
 const PAGE_ROWS_MAX: i64 = 1000;
 /// Operations of one call whatever the setting says.
 pub(crate) const OPS_READ_MAX: usize = 65_536;
-/// Limits inside a transaction.
-const RIDER_OPS_MAX: usize = 64;
-const RIDER_KEYS_MAX: usize = 256;
+/// A transaction may have this much, even if the settings allow a KV request less.
+const RIDER_OPS_MIN: usize = 64;
+const RIDER_KEYS_MIN: usize = 256;
 
 /// What is wrong with an operation.
 #[derive(Debug, PartialEq, Eq)]
@@ -100,7 +100,9 @@ pub(crate) fn operations(body: &[u8]) -> Result<Ops<'_>, String> {
 pub fn riders(raw: &RawValue, limits: KvLimits) -> Result<KvOps, ApiError> {
     let ops = serde_json::from_str::<Option<Ops<'_>>>(raw.get())
         .map_err(|error| ApiError::bad_kv("kv_bad_body", format!("kv: {error}")))?;
-    let limits = KvLimits { ops_max: RIDER_OPS_MAX, keys_max: RIDER_KEYS_MAX, ..limits };
+    let (ops_max, keys_max) =
+        (limits.ops_max.max(RIDER_OPS_MIN), limits.keys_max.max(RIDER_KEYS_MIN));
+    let limits = KvLimits { ops_max, keys_max, ..limits };
     let none = List { items: Vec::new(), is_too_long: false };
     checked(ops.unwrap_or(none), limits, true)
 }

@@ -61,6 +61,7 @@ routes! {
 ///   lease on that partition. Its `metadata` is limited to 4,096 bytes.
 /// - A `link` [copies a stored message](transactions.md#links) with its IDs and headers. A duplicate link is skipped, and the rest commits.
 /// - `kv` and `timers` take the same operations as the [KV](api/kv.md) and [timer](api/timers.md) routes, and their results include the same fields.
+///   A transaction can write each key and timer once, and has up to `QUEEN_KV_MAX_OPS_PER_CALL` (256) key operations.
 /// - A transaction is limited to 131,072 acks and pushes, 16,384 positions and a 64 MiB response. A larger one is rejected with 413
 ///   or 400, and nothing is applied.
 /// - The binary format starts with `QTB1` and contains the JSON body without its pushes, followed by framed message groups.

@@ -1,13 +1,15 @@
 //! The loads of `peers`, and their goals.
 
 use Bound::{AtLeast, AtMost};
-use Side::{AckAndPop, Baseline, Current, Floor, Redis, Tenth};
+use Side::{AckAndPop, Baseline, Current, Floor, Pipelined, Redis, Tenth};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
     Current,
     /// This build, with consumers that ack and pop in one request.
     AckAndPop,
+    /// This build, with a worker that pipelines its acks.
+    Pipelined,
     /// This build, with a tenth of the partitions.
     Tenth,
     Baseline,
@@ -20,6 +22,7 @@ impl Side {
         match self {
             Current => "this build",
             AckAndPop => "this build with ack-and-pop",
+            Pipelined => "this build with pipelined acks",
             Tenth => "this build with a tenth of the partitions",
             Baseline => "the baseline",
             Floor => "the floor",
@@ -104,7 +107,14 @@ pub(crate) const WORKS: [Work; 9] = [
             goal("anon_bytes_per_idle_partition", AtMost(1.0), Tenth),
         ],
     },
-    Work { name: "client", kind: Kind::Client, goals: &[goal(RATE, AtLeast(2.0), Redis)] },
+    Work {
+        name: "client",
+        kind: Kind::Client,
+        goals: &[
+            goal(RATE, AtLeast(2.0), Redis),
+            Goal { ours: Pipelined, ..goal(RATE, AtLeast(2.0), Redis) },
+        ],
+    },
     Work {
         name: "push-1",
         kind: Kind::Push(64, 1),

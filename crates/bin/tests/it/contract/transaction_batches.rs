@@ -77,8 +77,8 @@ fn a_batch_has_at_most_256_transactions() {
     let mut rig = Rig::new();
     let put =
         |n: u32| json!({"op": "put", "ns": "n", "key": n.to_string(), "value": n, "forever": true});
-    let writes = |n: u32| json!({"kv": Value::from_iter((n * 8..n * 8 + 8).map(put))});
-    let body = |count: u32| json!({"transactions": Value::from_iter((0..count).map(writes))});
+    let writes = |n: u32| json!({"kv": (n * 8..n * 8 + 8).map(put).collect::<Value>()});
+    let body = |count: u32| json!({"transactions": (0..count).map(writes).collect::<Value>()});
     assert_eq!(rig.client.send("POST", BATCH, &body(257).to_string()).0, 413);
     assert_eq!(rig.client.send("GET", "/api/v1/kv/n/0", "").1["found"], false);
     assert_eq!(
@@ -86,7 +86,26 @@ fn a_batch_has_at_most_256_transactions() {
         json!(vec![json!([200, true, null]); 256])
     );
     assert_eq!(rig.client.post(BATCH, &body(0)), json!([]));
-    for body in ["{}", "[]", r#"{"transactions":{}}"#, r#"{"operations":[]}"#] {
+    for body in [
+        "{}",
+        "[]",
+        r#"{"transactions":{}}"#,
+        r#"{"operations":[]}"#,
+        r#"{"transactions":[],"idempotencyKey":"a"}"#,
+    ] {
         assert_eq!(rig.client.send("POST", BATCH, body).0, 400, "{body}");
     }
+}
+
+#[test]
+fn a_transaction_takes_as_many_key_operations_as_a_request() {
+    let mut rig = Rig::new();
+    let put =
+        |n: u32| json!({"op": "put", "ns": "n", "key": n.to_string(), "value": n, "forever": true});
+    let body =
+        |count: u32| json!({"idempotencyKey": "a", "kv": (0..count).map(put).collect::<Value>()});
+    assert_eq!(rig.client.send("POST", "/api/v1/transaction", &body(257).to_string()).0, 400);
+    let first = rig.client.post("/api/v1/transaction", &body(256));
+    assert_eq!(rows(&first["results"]).len(), 256);
+    assert_eq!(rig.restarted(&[]).client.post("/api/v1/transaction", &body(256)), first);
 }

@@ -73,6 +73,38 @@ async fn a_batch_is_committed_together_and_a_failure_is_traced_to_its_message() 
     }
 }
 
+struct Passive;
+
+impl queen_client::Middleware for Passive {}
+
+#[tokio::test]
+async fn a_batch_merges_its_writes_and_with_middleware_has_equal_headers() {
+    let node = Program::fresh(&[]);
+    let client =
+        Client::with_options([node.url()], ClientOptions::default().middleware(Passive)).unwrap();
+    for (n, tenant) in ["a", "a", "b", "a", "a"].into_iter().enumerate() {
+        let message =
+            Push::new("q", &n).header("tenant", tenant).header("traceparent", n.to_string());
+        client.push(message).await.unwrap();
+    }
+    let sizes = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&sizes);
+    let handler = move |jobs: Vec<Job>| {
+        seen.lock().unwrap().push(jobs.len());
+        for job in &jobs {
+            job.incr("n", "sum", number(job).into(), queen_client::Expiry::Never);
+            job.put("n", "last", &number(job), queen_client::Expiry::Never);
+            let later = queen_client::When::After(Duration::from_hours(1));
+            job.with_ack(|writes| writes.debounce("index", &later, Push::new("out", &0)));
+        }
+        ready(Ok(()))
+    };
+    soon(client.batch_worker("q", "g", handler).drain().run()).await.unwrap();
+    let values =
+        ["sum", "last"].map(|key| node.get(&format!("/api/v1/kv/n/{key}"))["value"].take());
+    assert_eq!((sizes.lock().unwrap().clone(), values), (vec![2, 1, 2], [json!(10), json!(4)]));
+}
+
 #[tokio::test]
 async fn pipelined_acks_are_cumulative_and_a_stop_sends_them() {
     let node = Program::fresh(&[]);

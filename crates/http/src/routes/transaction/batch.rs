@@ -27,10 +27,13 @@ const TRANSACTIONS_MAX: usize = 256;
 pub(crate) struct TransactionBatch<'a> {
     #[schema(value_type = Vec<TransactionRequest<'static>>, required, max_items = 256)]
     transactions: Option<List<&'a RawValue, TRANSACTIONS_MAX>>,
+    #[schema(ignore, value_type = Option<String>)]
+    key: Option<&'a RawValue>,
 }
 
 fields!(TransactionBatch<'de>, "an object with \"transactions\"", {
     "transactions" => transactions as Some,
+    "idempotencyKey" => key as Some,
 });
 
 /// What the transaction would have received in a request of its own.
@@ -81,6 +84,9 @@ pub(crate) async fn run<A: Api>(
     pop_group: Option<&str>,
 ) -> Handled {
     let batch = offload(body.len(), || read::body::<Object<TransactionBatch<'_>>>(body))?.0;
+    if batch.key.is_some() {
+        return Err(ApiError::bad_request("give each transaction an idempotencyKey of its own"));
+    }
     let list =
         batch.transactions.ok_or_else(|| ApiError::bad_request("transactions is required"))?;
     if list.is_too_long {
