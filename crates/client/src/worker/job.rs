@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -60,6 +61,10 @@ impl fmt::Display for Message {
 /// A message under a lease that the worker renews.
 #[derive(Clone, Debug)]
 pub struct Job(Arc<Inner>, usize);
+
+// Only the middleware keeps these from being derived, and the worker itself calls that again after a panic.
+impl UnwindSafe for Job {}
+impl RefUnwindSafe for Job {}
 
 /// What the jobs of a batch share. Each has its position in the batch.
 #[derive(Debug)]
