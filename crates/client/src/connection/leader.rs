@@ -1,4 +1,4 @@
-//! Finds the leader among a client's URLs. A request through a follower takes about twice the work.
+//! Finds the leader among a client's URLs. A follower must forward each request.
 
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
