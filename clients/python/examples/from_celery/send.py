@@ -7,7 +7,7 @@ from tasks import client
 from queen_client import JobFailed
 
 for queue in ("invoices", "emails"):
-    client.configure(queue, {"preset": "recommended"})
+    client.configure(queue, {"preset": "recommended", "retentionEnabled": True, "completedRetentionSeconds": 86400})
 
 pushed = client.push("invoices", {"customer": "ada", "net": Decimal("10.00")}, spread=True)
 print("gross:", client.result(pushed, "shop", timeout=30))
