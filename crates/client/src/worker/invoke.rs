@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::sync::oneshot;
+use tokio::task::JoinError;
 
 use super::Running;
 use super::control::Control;
@@ -28,22 +29,10 @@ pub(super) async fn check(worker: &Arc<Running>) -> Result<(), String> {
 
 /// Runs the handler in a task of its own.
 pub(super) async fn handle(worker: &Arc<Running>, job: &Job) -> Result<(), JobError> {
-    let (started, deadline) = oneshot::channel();
-    let mut task = worker.application.spawn(run(Arc::clone(worker), job.clone(), started));
-    let overdue = async {
-        let deadline: Moment = deadline.await.ok()?;
-        job.lease().wait_until(|| deadline.plus(DROP_TIME)).await;
-        Some(())
-    };
-    let result = tokio::select! {
-        biased;
-        result = &mut task => result,
-        Some(()) = overdue, if worker.options.time_limit.is_some() => {
-            // That takes effect when the handler next yields.
-            task.abort();
-            worker.emit(&Event::Abandoned { message: job.message() });
-            return limited(worker, job, Err(JobError::Cancelled));
-        }
+    let result = if worker.options.time_limit.is_some() {
+        Box::pin(run_with_limit(worker, job)).await
+    } else {
+        worker.application.spawn(run(Arc::clone(worker), job.clone(), None)).await
     };
     result.unwrap_or_else(|error| match error.try_into_panic() {
         // The handler's own panics are caught in its task, so this is one of its check.
@@ -52,11 +41,34 @@ pub(super) async fn handle(worker: &Arc<Running>, job: &Job) -> Result<(), JobEr
     })
 }
 
+async fn run_with_limit(
+    worker: &Arc<Running>,
+    job: &Job,
+) -> Result<Result<(), JobError>, JoinError> {
+    let (started, deadline) = oneshot::channel();
+    let mut task = worker.application.spawn(run(Arc::clone(worker), job.clone(), Some(started)));
+    let overdue = async {
+        let deadline: Moment = deadline.await.ok()?;
+        job.lease().wait_until(|| deadline.plus(DROP_TIME)).await;
+        Some(())
+    };
+    tokio::select! {
+        biased;
+        result = &mut task => result,
+        Some(()) = overdue => {
+            // That takes effect when the handler next yields.
+            task.abort();
+            worker.emit(&Event::Abandoned { message: job.message() });
+            Ok(limited(worker, job, Err(JobError::Cancelled)))
+        }
+    }
+}
+
 /// `started` receives the time by which the time limit requires the handler to have returned.
 async fn run(
     worker: Arc<Running>,
     job: Job,
-    started: oneshot::Sender<Moment>,
+    started: Option<oneshot::Sender<Moment>>,
 ) -> Result<(), JobError> {
     worker.handler.check().map_err(JobError::Fault)?;
     // The renewal, the claim and the wait for a thread can have taken a while.
@@ -66,7 +78,7 @@ async fn run(
     if worker.control.is_stopping() {
         return Err(JobError::Released);
     }
-    if let Some(limit) = worker.options.time_limit {
+    if let Some((limit, started)) = worker.options.time_limit.zip(started) {
         // The lane is gone only if the worker has panicked.
         _ = started.send(job.start_time_limit(limit));
     }

@@ -1,4 +1,6 @@
 //! Runs the messages of a pop: its partitions side by side, each in order.
+//!
+//! A lane's future is allocated and copied for every partition of every pop, so its rare waits are boxed.
 
 use std::collections::{BTreeMap, HashMap};
 use std::panic::AssertUnwindSafe;
@@ -53,7 +55,7 @@ pub(super) fn start(
     tokio::spawn(async move {
         let run = async {
             if is_suspect {
-                wait_until_alone(&worker, &lease).await;
+                Box::pin(wait_until_alone(&worker, &lease)).await;
             }
             run_lease(&worker, &lease, lanes).await;
         };
@@ -101,7 +103,7 @@ async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<Lane>) 
     };
     let leftovers: Vec<Leftover> = leftovers.into_iter().flatten().collect();
     let jobs: Vec<&Job> = leftovers.iter().map(|leftover| &leftover.job).collect();
-    let released = settle::release(worker, &jobs).await;
+    let released = Box::pin(settle::release(worker, &jobs)).await;
     let fault = leftovers.iter().find_map(|it| Some((it.fault.as_ref()?, it.job.message())));
     if let Some((reason, message)) = fault {
         let result = match released {
@@ -129,7 +131,7 @@ async fn run_lane(
     while let Some(first) = messages.next() {
         let count = followers(worker, &first, messages.as_slice());
         let job = new_job((first, messages.by_ref().take(count).collect()));
-        let result = pipeline.beside(worker, process(worker, &job, &mut claim)).await;
+        let result = pipeline.beside(worker, pin!(process(worker, &job, &mut claim))).await;
         let is_last = messages.len() == 0;
         let mut covered = job.followers() as u64;
         if style == Style::Pipelined {
@@ -240,11 +242,15 @@ impl Partitions {
             if is_claimed {
                 return Some(Claim { partitions: self, partition: partition.to_owned() });
             }
-            tokio::select! {
-                () = wait_for(&self.0, |holders| !holders.contains_key(partition)) => {}
-                () = job.cancelled() => return None,
-                () = job.control().stopping() => return None,
-            }
+            Box::pin(self.wait_until_free(job)).await?;
+        }
+    }
+
+    async fn wait_until_free(&self, job: &Job) -> Option<()> {
+        tokio::select! {
+            () = wait_for(&self.0, |holders| !holders.contains_key(job.partition())) => Some(()),
+            () = job.cancelled() => None,
+            () = job.control().stopping() => None,
         }
     }
 }

@@ -120,8 +120,8 @@ impl Lease {
     pub(super) async fn confirm(&self, partition: &str) {
         let attempts = self.state.borrow().attempts;
         if self.renew_at().has_passed() {
-            wait_for(&self.state, |now| now.attempts > attempts || !now.held.contains(partition))
-                .await;
+            let is_over = |now: &State| now.attempts > attempts || !now.held.contains(partition);
+            Box::pin(wait_for(&self.state, is_over)).await;
         }
     }
 
@@ -143,7 +143,7 @@ impl Lease {
             let body = json!({"seconds": self.length.as_secs()});
             let request = Request::post(&["lease", &self.id, "extend"]).json(&body);
             let requested = Moment::now();
-            let result = worker.attempt::<Response>(&request, timeout).await;
+            let result = Box::pin(worker.attempt::<Response>(&request, timeout)).await;
             self.state.send_modify(|state| {
                 state.attempts += 1;
                 match &result {

@@ -1,6 +1,6 @@
 //! Pipelined acks: one cumulative ack completes a lane's latest messages.
 
-use std::pin::pin;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -39,10 +39,9 @@ impl Pipeline {
     pub(super) async fn beside<T>(
         &mut self,
         worker: &Arc<Running>,
-        work: impl Future<Output = T>,
+        mut work: Pin<&mut impl Future<Output = T>>,
     ) -> T {
         let Some(Unacked { last, due, .. }) = &self.0 else { return work.await };
-        let mut work = pin!(work);
         tokio::select! {
             biased;
             () = last.lease().wait_until(|| *due) => {}

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::{sleep, timeout};
@@ -89,10 +90,12 @@ pub(super) async fn settle(
     // Only the first attempt pops, because each repetition could lease more.
     let mut may_pop = is_last || result.is_err();
     let acked = loop {
-        retries.ready().await;
+        if worker.connection.ready().now_or_never().is_none() {
+            Box::pin(retries.ready()).await;
+        }
         match line::submit(worker, ack.clone(), slot, std::mem::take(&mut may_pop)).await {
             Ok(acked) => break acked,
-            Err(error) if retries.again(&error).await? => {}
+            Err(error) if Box::pin(retries.again(&error)).await? => {}
             Err(_) => return Ok(Settled::LeaseEnded),
         }
     };
