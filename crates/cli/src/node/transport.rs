@@ -238,6 +238,9 @@ impl Transport for NodeTransport {
                 error = health::until_silent(http, url), if self.watches => return Err(error),
             };
             http.print_warnings(&response).await;
+            if response.headers().contains_key("queen-forwarded") {
+                attempt.report_forwarded();
+            }
             if response.status().is_success() {
                 return Ok(response.into_body());
             }
