@@ -262,6 +262,24 @@ mod tests {
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_line_may_grow_again_only_after_an_early_admission() {
+        let hold = Duration::from_secs(10);
+        let room = Arc::new(Admissions { hold, ..room(6400) });
+        // This reference counts as one write in the line.
+        let line = room.line(Tenant::DEFAULT, 100);
+        line.length_max.store(2, Relaxed);
+        for (wait, length_max) in [(hold / 2, 2), (hold / 8, 4)] {
+            let all = room.take_for(Tenant::DEFAULT, 6400).await.unwrap();
+            let free = async move {
+                tokio::time::sleep(wait).await;
+                drop(all);
+            };
+            tokio::join!(room.take_for(Tenant::DEFAULT, 6400), free).0.unwrap();
+            assert_eq!(line.length_max.load(Relaxed), length_max);
+        }
+    }
+
     #[tokio::test]
     async fn without_a_limit_everything_is_admitted() {
         let room = room(0);
