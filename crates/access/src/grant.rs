@@ -19,7 +19,7 @@ pub enum Action {
     Consume,
     /// Read without changing anything.
     Read,
-    /// Configure and delete queues and groups, and replay or delete dead letters. It includes `Read`.
+    /// Configure and delete queues and groups, replay or delete dead letters, and remove messages. It includes `Read`.
     Manage,
     /// Change keys. It includes reading them, because a conditional write returns the current value.
     Write,

@@ -15,6 +15,7 @@ mod messages;
 mod options;
 mod partition_ids;
 mod reads;
+mod removal;
 mod state;
 mod streams;
 mod traces;

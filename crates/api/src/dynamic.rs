@@ -100,6 +100,8 @@ forward! {
         fn group_filter(tenant: Tenant, queue: &str, group: &str) -> Option<Arc<Filter>>;
         fn consumed_end(tenant: Tenant, queue: &str, partition: &str) -> u64;
         fn suspended_expiry() -> Vec<(Tenant, String)>;
+        fn erasure(tenant: Tenant, id: Uuid) -> Option<ErasureStatus>;
+        fn quota(tenant: Tenant) -> QuotaUse;
         fn health() -> Health;
         fn memory_pressure() -> MemoryPressure;
         fn members() -> Option<Members>;
@@ -136,6 +138,16 @@ forward! {
         fn delete_records(
             tenant: Tenant, queue: String, ends: Vec<(String, Option<u64>)>, deadline: Duration
         ) -> Result<Vec<Option<u64>>, CallError>;
+        fn cancel(request: CancelRequest, deadline: Duration) -> Result<Option<Cancelled>, CallError>;
+        fn purge(request: PurgeRequest, deadline: Duration) -> Result<Option<Purged>, CallError>;
+        fn erase(selection: Selection, is_dry_run: bool, deadline: Duration)
+            -> Result<ErasureStatus, CallError>;
+        fn export(selection: Selection, cursor: Option<String>) -> Result<Option<Vec<u8>>, CallError>;
+        fn begin_import(request: ImportStart, deadline: Duration) -> Result<Imported, CallError>;
+        fn import(batch: ImportBatch, deadline: Duration) -> Result<Imported, CallError>;
+        fn set_quota(tenant: Tenant, quota: queen_model::Quota, deadline: Duration)
+            -> Result<(), CallError>;
+        fn renew_lease(request: LeaseExtension, deadline: Duration) -> Result<Renewed, CallError>;
         fn release_lease(request: LeaseRelease, deadline: Duration) -> Result<u32, CallError>;
         fn kv(tenant: Tenant, ops: Vec<KvOp>, request: RequestId, deadline: Duration)
             -> Result<KvOutcome, CallError>;

@@ -39,6 +39,7 @@ pub mod panic;
 mod push;
 mod queues;
 mod reads;
+mod removal;
 mod rendered;
 mod request_id;
 mod retries;
@@ -48,6 +49,7 @@ mod streams;
 mod timers;
 mod traces;
 mod transaction;
+mod transfer;
 pub mod usage;
 mod writes;
 
@@ -126,6 +128,9 @@ pub use queues::{
     QueueSummary, QueueTally, Stored,
 };
 pub use reads::Reads;
+pub use removal::{
+    CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Purged, QuotaUse, Renewed, Selection,
+};
 pub use rendered::{MESSAGE_JSON_MAX, escaped_len, headers_json_len};
 pub use request_id::RequestId;
 pub use retries::{StuckPartition, StuckPartitions};
@@ -143,6 +148,7 @@ pub use transaction::{
     CommitRequest, GroupAck, IdempotencyKey, PositionSet, Rollback, RollbackReason,
     TransactionAnswer,
 };
+pub use transfer::{ImportBatch, ImportStart, Imported};
 pub use writes::Api;
 
 /// The most connections that are open beyond the connection limit.

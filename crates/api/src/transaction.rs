@@ -176,7 +176,8 @@ impl Rollback {
     /// The stable code string. [`RollbackReason`] cannot grow, so the text has the newer codes.
     pub fn code(&self) -> &'static str {
         let mut codes = [Self::SOURCE_GONE, Self::SOURCE_MISMATCH].into_iter();
-        codes.find(|code| self.error.starts_with(code)).unwrap_or(self.reason.code())
+        let newer = codes.find(|code| self.error.starts_with(code));
+        newer.or_else(|| Refusal::cap_code(&self.error)).unwrap_or(self.reason.code())
     }
 
     /// The text for a response, with the prefix by which applications of Queen MQ tell rollbacks apart.

@@ -285,6 +285,90 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         0
     }
 
+    /// Cancels a message; `None` if the partition retains none with that transactionId.
+    fn cancel(
+        &self,
+        _request: crate::CancelRequest,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<Option<crate::Cancelled>, CallError>> + Send {
+        async { Err(fallback::unsupported("cancelling")) }
+    }
+
+    /// Purges partitions; `None` if the queue does not exist. It takes many entries, each with this deadline.
+    fn purge(
+        &self,
+        _request: crate::PurgeRequest,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<Option<crate::Purged>, CallError>> + Send {
+        async { Err(fallback::unsupported("purging")) }
+    }
+
+    /// Begins an erasure, or only counts. It waits for up to half of the deadline until the partitions are removed.
+    fn erase(
+        &self,
+        _selection: crate::Selection,
+        _is_dry_run: bool,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<crate::ErasureStatus, CallError>> + Send {
+        async { Err(fallback::unsupported("erasing")) }
+    }
+
+    /// An erasure of a tenant, from memory only. Only the leader knows what it waits for.
+    fn erasure(&self, _tenant: Tenant, _id: Uuid) -> Option<crate::ErasureStatus> {
+        None
+    }
+
+    /// A page of JSON Lines, whose last line has the cursor of the next one; `None` if the queue does not exist.
+    fn export(
+        &self,
+        _selection: crate::Selection,
+        _cursor: Option<String>,
+    ) -> impl Future<Output = Result<Option<Vec<u8>>, CallError>> + Send {
+        async { Err(fallback::unsupported("exports")) }
+    }
+
+    /// Begins an import, or finds how far it has come.
+    fn begin_import(
+        &self,
+        _request: crate::ImportStart,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<crate::Imported, CallError>> + Send {
+        async { Err(fallback::unsupported("imports")) }
+    }
+
+    /// Stores a batch if the import is at its first position.
+    fn import(
+        &self,
+        _batch: crate::ImportBatch,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<crate::Imported, CallError>> + Send {
+        async { Err(fallback::unsupported("imports")) }
+    }
+
+    /// Replaces the quota of a tenant. One without limits removes it.
+    fn set_quota(
+        &self,
+        _tenant: Tenant,
+        _quota: queen_model::Quota,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<(), CallError>> + Send {
+        async { Err(fallback::unsupported("quotas")) }
+    }
+
+    /// The quota of a tenant, from memory only.
+    fn quota(&self, _tenant: Tenant) -> crate::QuotaUse {
+        crate::QuotaUse::default()
+    }
+
+    /// [`Api::extend_lease`], which also reports the cancelled messages of the lease.
+    fn renew_lease(
+        &self,
+        request: LeaseExtension,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<crate::Renewed, CallError>> + Send {
+        async move { self.extend_lease(request, deadline).await.map(Into::into) }
+    }
+
     /// Ends a lease without counting its delivery; returns how many partitions it had.
     fn release_lease(
         &self,

@@ -9,7 +9,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use queen_cli as client;
 use queen_config::{Environment, Flags, NodeSettings, show};
-use queen_offline::{examine, mark_restored, promote, relayout, restore};
+use queen_offline::{examine, export, mark_restored, promote, relayout, restore};
 use queen_telemetry::logging;
 
 use crate::{node, start, token};
@@ -86,6 +86,9 @@ fn unused_flags(command: Option<&Command>, flags: &Flags) -> Option<&'static str
     let names_node = flags.port.is_some() || flags.data_dir.is_some();
     match command? {
         Command::Config { markdown: false, markdown_dir: None } => None,
+        Command::Export(args) if args.backup().is_some() => {
+            names_node.then_some("this command reads a backup, not --data-dir or --port")
+        }
         Command::Token(_) => names_node.then_some("this command does not use --data-dir or --port"),
         Command::Restore(_)
         | Command::Relayout(_)
@@ -146,6 +149,10 @@ enum Command {
     Limits(client::LimitsCommand),
     #[command(flatten)]
     Usage(client::UsageCommand),
+    #[command(flatten)]
+    Removal(client::RemovalCommand),
+    /// Write the messages and dead letters of some partitions as JSON Lines, from a node or from a backup.
+    Export(client::Export),
     /// Create tokens, for installations without an identity provider.
     #[command(subcommand)]
     Token(token::Command),
@@ -177,6 +184,14 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Some(Command::Delivery(command)) => return Ok(command.run()),
         Some(Command::Limits(command)) => return Ok(command.run()),
         Some(Command::Usage(command)) => return Ok(command.run()),
+        Some(Command::Removal(command)) => return Ok(command.run()),
+        Some(Command::Export(args)) => {
+            let done = match args.backup() {
+                Some(backup) => export::run(&args, backup, &command_settings(&flags)?),
+                None => args.run(),
+            };
+            return Ok(client::ended(done.map(|()| ExitCode::SUCCESS)));
+        }
         Some(Command::Examine(command)) => {
             return Ok(examine::run(&command, &command_settings(&flags)?));
         }

@@ -50,6 +50,7 @@ pub(crate) struct Handles {
     pub(crate) apply_us: Arc<AtomicU64>,
     pub(crate) disk_gate: Arc<DiskGate>,
     pub(crate) store_bytes: Arc<AtomicU64>,
+    pub(crate) erasures: Arc<crate::erasure::Erasures>,
 }
 
 /// Writes durable points when they are due until the sender of `asked` is gone, then a last one. Between them the store
@@ -135,8 +136,11 @@ pub(crate) fn run(
             scrub.tick(started.elapsed(), handles, &mut *store)
         };
         let done = done.and_then(|()| {
-            if is_last || started.elapsed() < compacts_at {
+            if is_last {
                 return Ok(());
+            }
+            if started.elapsed() < compacts_at {
+                return rewrite_for_erasure(handles, store, place);
             }
             let begun = started.elapsed();
             compact(handles, store, place)?;
@@ -176,16 +180,34 @@ fn fail(handles: &Handles, error: &StoreError, place: (&dyn Disk, &Path)) {
 fn compact(
     handles: &Handles,
     store: &mut dyn Checkpoint,
-    (disk, dir): (&dyn Disk, &Path),
+    place: (&dyn Disk, &Path),
 ) -> Result<(), StoreError> {
-    // The disk gate reports a volume that cannot be measured.
-    let room = disk.space(dir).ok().flatten().map_or(u64::MAX, |space| space.available);
-    let bytes = store.compact(room, handles.disk_gate.is_closed())?;
+    let bytes = store.compact(room(place), handles.disk_gate.is_closed())?;
     if bytes > 0 {
         tracing::info!(bytes, "store compacted");
         show_map(&handles.metrics, store);
     }
     Ok(())
+}
+
+fn rewrite_for_erasure(
+    handles: &Handles,
+    store: &mut dyn Checkpoint,
+    place: (&dyn Disk, &Path),
+) -> Result<(), StoreError> {
+    let (asked, durable) =
+        (*handles.erasures.store.lock(), handles.durable.load(Ordering::Acquire));
+    if asked.done < asked.wanted && asked.wanted <= durable {
+        let is_done = store.rewrite(room(place))?;
+        let mut shared = handles.erasures.store.lock();
+        (shared.done, shared.lacks_room) = (if is_done { durable } else { asked.done }, !is_done);
+    }
+    Ok(())
+}
+
+/// The disk gate reports a volume that cannot be measured.
+fn room((disk, dir): (&dyn Disk, &Path)) -> u64 {
+    disk.space(dir).ok().flatten().map_or(u64::MAX, |space| space.available)
 }
 
 fn show_map(metrics: &BrokerMetrics, store: &dyn Checkpoint) {

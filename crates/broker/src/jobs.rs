@@ -28,7 +28,7 @@ use crate::scrub::{self};
 use crate::shared::Shared;
 use crate::space::{self};
 use crate::storage::StorageOptions;
-use crate::{checkpoint, digest, reclaim};
+use crate::{checkpoint, digest, erasure, reclaim};
 
 /// The background threads of a starting node.
 pub(crate) struct Jobs<'a> {
@@ -124,7 +124,7 @@ impl Jobs<'_> {
         Ok(())
     }
 
-    /// Expires dead letters, messages and ephemeral leases.
+    /// Expires dead letters, messages and ephemeral leases, and carries out erasures.
     pub(crate) fn start_expiry(&mut self, recorder: &dyn Recorder) -> io::Result<()> {
         let Self { shared, options, storage, .. } = *self;
         if let Some(limits) = LetterLimits::new(storage, recorder) {
@@ -154,6 +154,19 @@ impl Jobs<'_> {
                 retention::run(&handles, scanner, cleaner, stopped);
             })?;
         }
+        let handles = erasure::Handles {
+            state: shared.state.clone(),
+            reader: shared.reader.clone(),
+            inbox: shared.inbox.clone(),
+            lifecycle: shared.lifecycle.clone(),
+            damage: shared.damage.clone(),
+            erasures: shared.erasures.clone(),
+            ids: crate::prepare::ClockIds::new(
+                shared.clock.clone(),
+                shared.state.read().last_time(),
+            ),
+        };
+        self.start("erasure", move |stopped| erasure::run(&handles, stopped))?;
         let ephemeral = shared.ephemeral.clone();
         self.start("ephemeral", move |_| ephemeral.tend())
     }
@@ -175,6 +188,11 @@ impl Jobs<'_> {
         })?;
         let (state, gate, dir) =
             (shared.state.clone(), shared.disk_gate.clone(), options.dir.clone());
+        let sweeper = erasure::files::Sweeper::new(
+            state.clone(),
+            shared.erasures.clone(),
+            (disk.clone(), dir.clone()),
+        );
         let has_ballast = self.storage.has_ballast;
         self.start("disk-space", move |stopped| {
             space::run(&state, &gate, &*disk, (&dir, has_ballast), stopped);
@@ -185,13 +203,14 @@ impl Jobs<'_> {
             lifecycle: shared.lifecycle.clone(),
             damage: shared.damage.clone(),
         };
-        self.start("reclaim", move |stopped| reclaim::run(&handles, reclaimer, stopped))
+        self.start("reclaim", move |stopped| reclaim::run(&handles, reclaimer, sweeper, stopped))
     }
 }
 
 pub(crate) fn checkpoint_handles(shared: &Shared) -> checkpoint::Handles {
     checkpoint::Handles {
         store_bytes: shared.store_bytes.clone(),
+        erasures: shared.erasures.clone(),
         state: shared.state.clone(),
         qlog: shared.reader.qlog().clone(),
         metrics: shared.metrics.clone(),

@@ -12,6 +12,7 @@ mod damage;
 mod digest;
 mod encryption;
 mod ephemeral;
+mod erasure;
 mod inbox;
 mod jobs;
 mod kafka_relay;

@@ -172,6 +172,7 @@ impl Node {
             ephemeral,
             tallies: Arc::default(),
             backups: Arc::new(backups),
+            erasures: Arc::default(),
             disk_gate: Arc::new(disk_gate),
             memory: Memory::new(storage.memory_limit_bytes),
             encryption,

@@ -8,11 +8,14 @@ use queen_clock::LeaderClock;
 use queen_reclaim::{Pass, Reclaimer};
 
 use crate::damage::DamageReporter;
+use crate::erasure::files::Sweeper;
 use crate::lifecycle::Lifecycle;
 use crate::metrics::BrokerMetrics;
 
 /// Time between two passes: what one plans, the checkpoint in between records.
 const EVERY: Duration = Duration::from_secs(1);
+/// The same during an erasure.
+const SWEEP_EVERY: Duration = Duration::from_millis(200);
 
 /// What this job uses of the node.
 pub(crate) struct Handles {
@@ -23,19 +26,26 @@ pub(crate) struct Handles {
 }
 
 /// Runs passes until the sender of `stopped` is gone or the node fails.
-pub(crate) fn run(handles: &Handles, mut reclaimer: Reclaimer, stopped: &Receiver<()>) {
-    while matches!(stopped.recv_timeout(EVERY), Err(RecvTimeoutError::Timeout)) {
+pub(crate) fn run(
+    handles: &Handles,
+    mut reclaimer: Reclaimer,
+    mut sweeper: Sweeper,
+    stopped: &Receiver<()>,
+) {
+    while stopped.recv_timeout(if sweeper.is_busy() { SWEEP_EVERY } else { EVERY })
+        == Err(RecvTimeoutError::Timeout)
+    {
         if handles.lifecycle.failed.lock().is_some() {
             return;
         }
         let started = Instant::now();
-        match reclaimer.pass(handles.clock.now()) {
-            Ok(pass) => report(handles, &pass, started.elapsed()),
-            Err(fault) => {
-                tracing::error!("reclaim failed: {fault}");
-                handles.lifecycle.fail_of_storage(&format!("reclaim failed: {fault}"));
-                return;
-            }
+        let passed = reclaimer
+            .pass(handles.clock.now())
+            .map(|pass| report(handles, &pass, started.elapsed()));
+        if let Err(fault) = passed.and_then(|()| sweeper.step(&mut reclaimer, &handles.lifecycle)) {
+            tracing::error!("reclaim failed: {fault}");
+            handles.lifecycle.fail_of_storage(&format!("reclaim failed: {fault}"));
+            return;
         }
     }
 }

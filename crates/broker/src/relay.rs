@@ -6,6 +6,7 @@
 //!        | frames blob
 //! answer = 0 (nothing was planned: prepare it again) | 1, answers u32, each: 0, verdicts | 1, refusal | 2, error
 //!        | 3 (nothing was planned: the leader encrypts the queue)
+//!        | 4, answers, duplicates u32, each: part u32 | item u32 | verdict (only where a cap has refused a part)
 //! ```
 //!
 //! - E1: what arrives is planned only if it is what a node prepares: the leader's core believes it.
@@ -23,10 +24,10 @@ use queen_cycle::codec::{
     Read, Unread, blob, flag, list, option, put_blob, put_list, put_option, put_verdict, text,
     uuid, verdict,
 };
-use queen_cycle::{Command, PartAnswer, PushCommand};
+use queen_cycle::{Command, Produced};
 use queen_model::Refusal;
 use queen_planner::limits::check_names;
-use queen_planner::push::{IdsOf, PushPart, PushPartItem};
+use queen_planner::push::{IdsOf, PushPart, PushPartItem, PushVerdict};
 use queen_raft::{Errands, NotRun};
 use queen_record::compress::{CONTENT_MAX, content_size, decompress};
 use queen_record::frame::FrameReader;
@@ -46,7 +47,7 @@ const UNPACKED_MAX: u64 = CONTENT_MAX;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Relayed {
     /// It was planned, or failed for good.
-    Planned(Result<Vec<PartAnswer>, CallError>),
+    Planned(Result<Produced, CallError>),
     /// Nothing was done: there is another leader.
     NotPlanned,
     /// Nothing was done: the leader encrypts the queue, and what came is not encrypted.
@@ -90,6 +91,10 @@ impl Errands for Planner {
             if let Some(request) = errand.strip_prefix(crate::kafka_relay::PREFIX) {
                 return crate::kafka_relay::respond(shared.as_deref(), request.to_vec()).await;
             }
+            if let Some(report) = errand.strip_prefix(crate::erasure::PREFIX) {
+                shared.inspect(|shared| shared.erasures.hear(report));
+                return Vec::new();
+            }
             let relayed = match shared {
                 Some(shared) => plan(&shared, errand).await,
                 None => Relayed::NotPlanned,
@@ -123,7 +128,7 @@ async fn plan(shared: &Arc<Shared>, errand: Bytes) -> Relayed {
     if !parts.iter().all(is_sealed) {
         return Relayed::Unsealed;
     }
-    let planned = shared.call(PLANNED_WITHIN, |reply| Command::Push(PushCommand { parts, reply }));
+    let planned = shared.call(PLANNED_WITHIN, |reply| Command::Produce(parts, reply));
     Relayed::Planned(planned.await)
 }
 
@@ -201,9 +206,9 @@ fn put_answer(out: &mut Vec<u8>, relayed: &Relayed) {
     match relayed {
         Relayed::NotPlanned => out.put_u8(0),
         Relayed::Unsealed => out.put_u8(3),
-        Relayed::Planned(Ok(answers)) => {
-            out.put_u8(1);
-            put_list(out, answers, |out, answer| match answer {
+        Relayed::Planned(Ok(Produced { parts, duplicates, .. })) => {
+            out.put_u8(if duplicates.is_empty() { 1 } else { 4 });
+            put_list(out, parts, |out, answer| match answer {
                 Ok(verdicts) => {
                     out.put_u8(0);
                     put_list(out, verdicts, put_verdict);
@@ -213,6 +218,13 @@ fn put_answer(out: &mut Vec<u8>, relayed: &Relayed) {
                     put_refusal(out, refusal);
                 }
             });
+            if !duplicates.is_empty() {
+                put_list(out, &Vec::from_iter(duplicates), |out, ((part, item), original)| {
+                    out.put_u32_le(*part);
+                    out.put_u32_le(*item);
+                    put_verdict(out, &PushVerdict::Duplicate(**original));
+                });
+            }
         }
         Relayed::Planned(Err(error)) => {
             out.put_u8(2);
@@ -225,9 +237,23 @@ fn read_answer(mut from: Bytes) -> Read<Relayed> {
     let from = &mut from;
     let relayed = match from.try_get_u8()? {
         0 => Relayed::NotPlanned,
-        1 => Relayed::Planned(Ok(list(from, |from| {
-            Ok(if flag(from)? { Err(refusal(from)?) } else { Ok(list(from, verdict)?) })
-        })?)),
+        kind @ (1 | 4) => {
+            let mut produced = Produced::default();
+            produced.parts = list(from, |from| {
+                Ok(if flag(from)? { Err(refusal(from)?) } else { Ok(list(from, verdict)?) })
+            })?;
+            if kind == 4 {
+                produced.duplicates.extend(list(from, |from| {
+                    match (from.try_get_u32_le()?, from.try_get_u32_le()?, verdict(from)?) {
+                        (part, item, PushVerdict::Duplicate(original)) => {
+                            Ok(((part, item), original))
+                        }
+                        _ => Err(Unread),
+                    }
+                })?);
+            }
+            Relayed::Planned(Ok(produced))
+        }
         2 => Relayed::Planned(Err(error(from)?)),
         3 => Relayed::Unsealed,
         _ => return Err(Unread),
@@ -306,7 +332,6 @@ fn error(from: &mut Bytes) -> Read<CallError> {
 mod tests {
     use queen_io::ManualClock;
     use queen_planner::overlay::Original;
-    use queen_planner::push::PushVerdict;
     use queen_record::ids::{Micros, Offset, Uuid};
 
     use super::*;
@@ -407,9 +432,17 @@ mod tests {
             Refusal::TooLarge { bytes: 9, max: 8 },
             Refusal::BadRequest("no".to_owned()),
         ];
-        let mut answers: Vec<PartAnswer> =
-            vec![Ok(vec![PushVerdict::Queued { offset, id }, PushVerdict::Duplicate(original)])];
-        answers.extend(refusals.iter().cloned().map(Err));
+        let produced = |duplicates: &[((u32, u32), Original)]| {
+            let mut produced = Produced::default();
+            produced.parts.push(Ok(vec![
+                PushVerdict::Queued { offset, id },
+                PushVerdict::Duplicate(original),
+            ]));
+            produced.parts.extend(refusals.iter().cloned().map(Err));
+            produced.duplicates.extend(duplicates.iter().copied());
+            Relayed::Planned(Ok(produced))
+        };
+        let (plain, capped) = (produced(&[]), produced(&[((1, 2), original)]));
         let errors = [
             CallError::Timeout(Duration::from_secs(3)),
             CallError::Overloaded { retry_after_s: 4 },
@@ -422,8 +455,7 @@ mod tests {
         ];
         let errors = errors.into_iter().chain(refusals.into_iter().map(CallError::Refused));
         let all = errors.map(|error| Relayed::Planned(Err(error)));
-        let all =
-            all.chain([Relayed::NotPlanned, Relayed::Unsealed, Relayed::Planned(Ok(answers))]);
+        let all = all.chain([Relayed::NotPlanned, Relayed::Unsealed, plain, capped]);
         for relayed in all {
             let mut out = Vec::new();
             put_answer(&mut out, &relayed);

@@ -4,6 +4,8 @@ mod delete_records;
 mod ephemeral;
 mod flags;
 mod handed;
+mod health;
+mod keys;
 mod letters;
 mod limits;
 mod link;
@@ -12,6 +14,7 @@ mod moves;
 mod pops;
 mod pushes;
 mod reads;
+mod removal;
 mod retries;
 mod storage_failure;
 mod streams;
@@ -19,11 +22,12 @@ mod tenants;
 mod timers;
 mod traces;
 mod transactions;
+mod transfer;
 mod usage;
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use queen_api::admission::{AdmissionSeries, Admissions};
@@ -32,16 +36,20 @@ use queen_api::panic::fatal_future;
 use queen_api::{
     AckAnswer, Acks, Admission, Api, Backup, CallError, ClusterStats, CommitRequest, Compared,
     Configured, ConsumeRequest, Consumed, CursorName, CursorStatus, CycleAnswer, DemotionToken,
-    Extended, GroupDeleted, Health, HeldGroup, KvAction, KvOp, KvOutcome, LeaseExtension,
-    LeaseRelease, LetterSelect, LinkChange, LinkError, LinkStatus, Members, MembersChange,
-    MembersError, Pause, PauseChange, PauseChanged, Place, PushAnswer, Pushes, QueryCycle,
-    QueueChange, Registered, Registration, Replay, ReplayRequest, RequestId, Seek, StopQuery,
-    TimerChange, TimerResult, Trace, TransactionAnswer, Unblock, Unblocked, WriteHold,
+    Extended, GroupDeleted, Health, HeldGroup, KvOp, KvOutcome, LeaseExtension, LeaseRelease,
+    LetterSelect, LinkChange, LinkError, LinkStatus, Members, MembersChange, MembersError, Pause,
+    PauseChange, PauseChanged, Place, PushAnswer, Pushes, QueryCycle, QueueChange, Registered,
+    Registration, Replay, ReplayRequest, RequestId, Seek, StopQuery, TimerChange, TimerResult,
+    Trace, TransactionAnswer, Unblock, Unblocked, WriteHold,
 };
+use queen_api::{
+    CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Purged, Renewed, Selection,
+};
+use queen_api::{ImportBatch, ImportStart, Imported};
 use queen_cycle::{
-    Command, DeleteGroupCommand, DeleteQueueCommand, KvCommand, ResubscribeCommand, TimerChanges,
+    Command, DeleteGroupCommand, DeleteQueueCommand, ResubscribeCommand, TimerChanges,
 };
-use queen_model::{Refusal, RetryPolicy};
+use queen_model::{Feature, Features, Quota, Refusal, RetryPolicy};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use tokio::sync::Semaphore;
 
@@ -50,6 +58,7 @@ use crate::cluster;
 use crate::prepare::{MintIds, Prepared, prepare_pushes};
 use crate::shared::Shared;
 use handed::{Handed, hand_over, push_answer};
+use keys::{ROW_COPIES, growth, sum_of};
 
 /// Settings of the front door.
 #[derive(Clone, Copy, Debug)]
@@ -119,19 +128,28 @@ impl Broker {
         })
     }
 
-    /// Refuses headers below cluster version 8. A follower first catches up, because its version may be behind.
+    /// Refuses headers below cluster version 8.
     async fn require_headers(&self, deadline: Duration) -> Result<(), CallError> {
-        let is_upgraded = || {
+        let features = self.features(Feature::Headers, deadline).await?;
+        if features.has(Feature::Headers) {
+            Ok(())
+        } else {
+            Err(Refusal::cluster_version("headers").into())
+        }
+    }
+
+    /// What the cluster may use. A follower without the wanted feature first catches up, because its version may be behind.
+    async fn features(&self, wanted: Feature, deadline: Duration) -> Result<Features, CallError> {
+        let features = || {
             let state = self.shared.state.read();
             // A single node raises its version with its next entry.
             let is_alone = self.shared.lifecycle.cluster.get().is_none();
-            queen_model::Features::of(if is_alone { state.reads() } else { state.catalogue() })
-                .has(queen_model::Feature::Headers)
+            Features::of(if is_alone { state.reads() } else { state.catalogue() })
         };
-        if !is_upgraded() {
+        if !features().has(wanted) {
             fatal_future(pin!(cluster::ready_to_read(&self.shared, deadline))).await?;
         }
-        if is_upgraded() { Ok(()) } else { Err(Refusal::cluster_version("headers").into()) }
+        Ok(features())
     }
 
     /// Refuses what makes storage grow while the disk has no room for it.
@@ -143,23 +161,6 @@ impl Broker {
     fn shared_request(&self, request: RequestId) -> Option<RequestId> {
         self.shared.lifecycle.cluster.get().is_some().then_some(request)
     }
-}
-
-/// How often a row is written: to the log, to the store, and once more when the store merges.
-const ROW_COPIES: usize = 3;
-
-/// By how much an operation on a key may make storage grow; `None` when it does not.
-fn growth(op: &KvOp) -> Option<usize> {
-    match &op.action {
-        KvAction::Put { value, .. } => Some(ROW_COPIES * value.len()),
-        KvAction::Incr { .. } => Some(0),
-        _ => None,
-    }
-}
-
-/// The sum of those that there are; `None` when there is none.
-fn sum_of(bytes: impl Iterator<Item = Option<usize>>) -> Option<usize> {
-    bytes.flatten().reduce(usize::saturating_add)
 }
 
 #[warn(
@@ -242,23 +243,7 @@ impl Api for Broker {
         request: RequestId,
         deadline: Duration,
     ) -> Result<KvOutcome, CallError> {
-        // Consumers may need their locks to keep working under memory pressure.
-        let is_lock = ops.iter().all(|op| op.namespace == queen_model::LOCK_NAMESPACE);
-        match sum_of(ops.iter().map(growth)) {
-            Some(bytes) if is_lock => self.shared.check_disk(bytes)?,
-            bytes => self.check_growth(bytes)?,
-        }
-        let mut request = self.shared_request(request);
-        if !ops.iter().any(KvOp::is_write) {
-            fatal_future(pin!(cluster::ready_to_read(&self.shared, deadline))).await?;
-            if self.shared.lifecycle.is_standby() {
-                return Box::pin(self.read_keys(tenant, ops)).await;
-            }
-            request = None;
-        }
-        self.shared
-            .call(deadline, |reply| Command::Kv(KvCommand { tenant, ops, request, reply }))
-            .await
+        self.call_keys(tenant, ops, request, deadline).await
     }
 
     async fn change_timers(
@@ -320,6 +305,80 @@ impl Api for Broker {
         deadline: Duration,
     ) -> Result<Extended, CallError> {
         self.shared.call(deadline, |reply| Command::ExtendLease(request, reply)).await
+    }
+
+    async fn renew_lease(
+        &self,
+        request: LeaseExtension,
+        deadline: Duration,
+    ) -> Result<Renewed, CallError> {
+        self.shared.call(deadline, |reply| Command::RenewLease(request, reply)).await
+    }
+
+    async fn cancel(
+        &self,
+        request: CancelRequest,
+        deadline: Duration,
+    ) -> Result<Option<Cancelled>, CallError> {
+        self.cancel_message(request, deadline).await
+    }
+
+    async fn purge(
+        &self,
+        request: PurgeRequest,
+        deadline: Duration,
+    ) -> Result<Option<Purged>, CallError> {
+        self.purge_partitions(request, deadline).await
+    }
+
+    async fn erase(
+        &self,
+        selection: Selection,
+        is_dry_run: bool,
+        deadline: Duration,
+    ) -> Result<ErasureStatus, CallError> {
+        self.begin_erasure(selection, is_dry_run, deadline).await
+    }
+
+    fn erasure(&self, tenant: Tenant, id: Uuid) -> Option<ErasureStatus> {
+        self.erasure_status(tenant, id)
+    }
+
+    async fn export(
+        &self,
+        selection: Selection,
+        cursor: Option<String>,
+    ) -> Result<Option<Vec<u8>>, CallError> {
+        let id = self.new_id();
+        self.read(move |shared| {
+            queen_views::export(&shared.views, &selection, id, cursor.as_deref())
+        })
+        .await
+    }
+
+    async fn begin_import(
+        &self,
+        request: ImportStart,
+        deadline: Duration,
+    ) -> Result<Imported, CallError> {
+        self.prepare_import(request, deadline).await
+    }
+
+    async fn import(&self, batch: ImportBatch, deadline: Duration) -> Result<Imported, CallError> {
+        self.import_batch(batch, deadline).await
+    }
+
+    async fn set_quota(
+        &self,
+        tenant: Tenant,
+        quota: Quota,
+        deadline: Duration,
+    ) -> Result<(), CallError> {
+        self.store_quota(tenant, quota, deadline).await
+    }
+
+    fn quota(&self, tenant: Tenant) -> queen_api::QuotaUse {
+        removal::quota_use(&self.shared.state.read(), tenant)
     }
 
     async fn release_lease(
@@ -604,30 +663,7 @@ impl Api for Broker {
     }
 
     fn health(&self) -> Health {
-        let _fatal = queen_api::panic::fatal();
-        let failed = self.shared.lifecycle.failed.lock().clone();
-        let damage = self.shared.damage.met.shown(self.shared.reader.qlog());
-        let unknown = damage.as_ref().filter(|damage| !damage.is_accepted);
-        let unknown = unknown.map(|damage| damage.text.clone());
-        let applied = self.shared.applied.load(Ordering::Relaxed);
-        let standing = cluster::standing(&self.shared, applied);
-        Health {
-            role: if failed.is_some() { "stopped" } else { standing.role },
-            term: standing.term,
-            serving: failed.is_none() && unknown.is_none() && standing.reason.is_none(),
-            applied,
-            committed: standing.committed,
-            is_clustered: self.shared.lifecycle.cluster.get().is_some(),
-            has_leader: standing.has_leader,
-            lag: standing.lag,
-            quorum_ack: standing.quorum_ack,
-            catalogue: self.shared.state.read().catalogue(),
-            storage_ready: failed.is_none(),
-            reason: failed.or(unknown).or(standing.reason),
-            damage: damage.filter(|damage| damage.is_lost).map(|damage| damage.text),
-            refused: self.shared.refused.get().cloned(),
-            skipped: self.shared.skipped.clone(),
-        }
+        self.own_health()
     }
 
     fn link_status(&self) -> LinkStatus {

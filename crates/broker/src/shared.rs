@@ -70,6 +70,7 @@ pub(crate) struct Shared {
     pub(crate) encryption: EncryptionWatch,
     /// Who wants a backup.
     pub(crate) backups: Arc<Backups>,
+    pub(crate) erasures: Arc<crate::erasure::Erasures>,
     /// What the core did for each queue.
     pub(crate) tallies: Arc<Tallies>,
     /// For the usage report: what deduplication keeps on disk and in memory, and the size of the store.

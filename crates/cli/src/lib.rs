@@ -37,6 +37,7 @@ mod pop;
 mod push;
 mod queue;
 mod queues;
+mod removal;
 mod retry;
 mod search;
 mod standby;
@@ -55,6 +56,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 pub use delivery::DeliveryCommand;
 pub use limits::LimitsCommand;
+pub use removal::{Export, RemovalCommand};
 pub use time::positive_seconds;
 pub use usage::UsageCommand;
 

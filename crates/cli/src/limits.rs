@@ -19,7 +19,7 @@ use crate::{ended, note};
 #[derive(Debug, clap::Subcommand)]
 #[non_exhaustive]
 pub enum LimitsCommand {
-    /// Limit the rate and the concurrency of deliveries, and share them between keys.
+    /// Limit the rate and the concurrency of deliveries, share them between keys, and cap backlogs.
     #[command(subcommand)]
     Limits(Action),
     /// Print how many workers of a group would have work: the partitions that can be delivered now.
@@ -79,6 +79,7 @@ pub struct Selection {
   queen limits set calls --rate 100 --max-in-flight 50
   queen limits set calls --per-key --separator / --rate 5 --max-in-flight 2
   queen limits set calls --key acme --rate 50 --weight 3 --priority 1
+  queen limits set calls --per-key --max-backlog 10000
 
 A group that gets limits of its own starts with a copy of the queue's.")]
 #[command(group(clap::ArgGroup::new("value").required(true).multiple(true)))]
@@ -97,6 +98,9 @@ pub struct Set {
     /// Leased partitions.
     #[arg(long, value_name = "N", group = "value")]
     max_in_flight: Option<NonZeroU32>,
+    /// Unconsumed messages beyond which pushes are refused.
+    #[arg(long, value_name = "N", group = "value", conflicts_with = "group")]
+    max_backlog: Option<u64>,
     /// A partition's key is its name up to this text.
     #[arg(long, value_name = "TEXT", group = "value")]
     separator: Option<String>,
@@ -194,6 +198,7 @@ fn set(args: &Set) -> Result<(), Failure> {
         ("ratePerSecond", json!(args.rate)),
         ("burst", json!(args.burst)),
         ("maxInFlight", json!(args.max_in_flight)),
+        ("maxBacklog", json!(args.max_backlog)),
         ("weight", json!(args.weight)),
         ("priority", json!(args.priority)),
     ];
@@ -266,6 +271,7 @@ fn list(args: &Listing) -> Result<(), Failure> {
             Text("IN FLIGHT").with(field("maxInFlight")),
             Text("WEIGHT").with(field("weight")),
             Text("PRIORITY").with(field("priority")),
+            Text("BACKLOG").with(field("maxBacklog")),
         ]
     });
     let mut output = Output::new();

@@ -235,6 +235,7 @@ impl<'a> Push<'a> {
 
     fn send(&self, items: &[Item<'_>]) -> Result<(), Failure> {
         let call = Call::post(&["api", "v1", "push"], &Body { items })?.repeatable();
+        let call = call.header("queen-item-errors", "true".to_owned());
         self.ledger.begin(items.first().and_then(|item| item.line));
         let reply = retry::patiently(|| self.node.call(&call)).map_err(|error| {
             Failure::said(match items.first().and_then(|item| item.line) {

@@ -24,6 +24,8 @@ pub enum ErrorKind {
     JobFailed,
     /// No result of the job was found within the caller's limit.
     NoResult,
+    /// A backlog is at its `maxBacklog`, or the tenant at its quota. The same call may succeed later.
+    Full,
 }
 
 /// A failed call.
@@ -101,6 +103,8 @@ impl Error {
 
     /// A refusal inside a successful response.
     pub(crate) fn refusal(kind: ErrorKind, code: Option<String>, message: Option<String>) -> Self {
+        let is_full = matches!(code.as_deref(), Some("backlog_full" | "quota_exceeded"));
+        let kind = if is_full { ErrorKind::Full } else { kind };
         Self { code, is_from_broker: true, ..Self::new(kind, message.unwrap_or_default()) }
     }
 

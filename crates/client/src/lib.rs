@@ -12,6 +12,7 @@
 #![allow(clippy::missing_errors_doc, reason = "`ErrorKind` describes the errors of all calls")]
 
 mod background;
+mod cancel;
 mod client;
 mod clock;
 mod connection;
@@ -37,6 +38,7 @@ mod worker;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+pub use cancel::Cancelled;
 pub use client::{Client, ClientOptions};
 pub use clock::Moment;
 pub use dead_letters::{DeadLetter, DeadLetters};

@@ -1,6 +1,6 @@
 //! Leases to extend, queues and groups to change, in the cycle.
 
-use queen_api::{Configured, Extended, GroupDeleted, LeaseExtension, QueueChange};
+use queen_api::{Configured, Extended, GroupDeleted, LeaseExtension, QueueChange, Renewed};
 use queen_model::PassReason;
 use queen_planner::catalog::Catalog;
 use queen_planner::consume::Place;
@@ -146,24 +146,27 @@ pub(super) fn seek(cx: &mut Context, state: &State, draft: &mut Draft<'_>, comma
     cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(moved))))));
 }
 
-pub(super) fn extend(
+pub(super) fn extend<T: Send + 'static>(
     cx: &mut Context,
     state: &State,
-    draft: &mut Draft<'_>,
-    request: LeaseExtension,
-    reply: Reply<Extended>,
+    draft: &Draft<'_>,
+    LeaseExtension { tenant, lease, seconds, filter, .. }: &LeaseExtension,
+    reply: Reply<T>,
+    shown: fn(Renewed) -> T,
 ) {
-    let LeaseExtension { tenant, lease, seconds, filter, .. } = request;
-    let times = (draft.now(), seconds);
     let is_allowed = |queue: &str, partition: &str, group: &str| {
         filter.as_ref().is_none_or(|filter| filter.may_consume(queue, Some(partition), group))
     };
-    let (renewed, expires) = match Uuid::parse(&lease) {
-        Some(lease) => cx.engine.extend_where(state, (tenant, lease), times, is_allowed),
-        None => (0, None),
-    };
-    let answer = Ok(Extended { renewed, expires });
-    cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(answer)))));
+    let (mut answer, now) = (Renewed::from(Extended { renewed: 0, expires: None }), draft.now());
+    if let Some(lease) = Uuid::parse(lease).map(|lease| (*tenant, lease)) {
+        let (renewed, expires) = cx.engine.extend_where(state, lease, (now, *seconds), is_allowed);
+        let cancelled = cx.engine.cancelled_under(state, lease, now, is_allowed).into_iter();
+        let named =
+            |(id, offset)| Some((id, state.partition_name(state.partition(id)?).into(), offset));
+        (answer.extended, answer.cancelled) =
+            (Extended { renewed, expires }, cancelled.filter_map(named).collect());
+    }
+    cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(shown(answer)))))));
 }
 
 pub(super) fn configure(

@@ -9,13 +9,14 @@ use queen_api::{
 };
 use queen_lookup::{Answer, Found};
 use queen_planner::cleanup::{Compacted, CompactionStep, Trim};
+use queen_planner::push::PushPart;
 use queen_planner::retention::Proposal;
-use queen_record::ids::{Tenant, Uuid};
+use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
 
 use super::{
     AckDoneItem, DeclareCommand, DeleteGroupCommand, DeleteLettersCommand, DeleteQueueCommand,
-    FlagsCommand, KvCommand, PopGranted, PreparedTransaction, PushCommand, RegisterCommand, Reply,
-    ResubscribeCommand, SeekCommand, TimerChanges, TransactionOutcome,
+    FlagsCommand, KvCommand, PopGranted, PreparedTransaction, Produced, PushCommand,
+    RegisterCommand, Reply, ResubscribeCommand, SeekCommand, TimerChanges, TransactionOutcome,
 };
 
 /// A request or event for the cycle. A new request is a variant with a type that can grow, and its reply.
@@ -25,6 +26,8 @@ use super::{
 pub enum Command {
     /// Stores messages.
     Push(PushCommand),
+    /// The same with a reply that has the duplicates among refused messages.
+    Produce(Vec<PushPart>, Reply<Produced>),
     /// A pop. Its token ascends with arrival, and names it in [`Command::Abandon`].
     Consume(u64, ConsumeRequest, Reply<PopGranted>),
     /// The caller of a pop is gone.
@@ -35,6 +38,12 @@ pub enum Command {
     Acknowledge(Acks, Reply<Vec<AckDoneItem>>),
     /// Extends a lease.
     ExtendLease(LeaseExtension, Reply<Extended>),
+    /// The same with a reply that has the lease's cancelled messages.
+    RenewLease(LeaseExtension, Reply<queen_api::Renewed>),
+    /// Cancels applied messages of a tenant's partition. The reply has the groups that hold one of them.
+    Cancel(Tenant, (PartitionId, Vec<Offset>), Reply<Vec<String>>),
+    /// Deletes partitions with all that they have, even while they are in use. Some may remain: the state shows which.
+    Erase(Vec<PartitionId>, Reply<()>),
     /// Ends a lease at its consumer's request, without counting an attempt.
     ReleaseLease(LeaseRelease, Reply<u32>),
     /// Pauses or resumes deliveries.
@@ -51,6 +60,8 @@ pub enum Command {
     FilterAnswer(queen_lookup::FilterAnswer),
     /// Retries or dead-letters the message that blocks a partition.
     Unblock(Unblock, Reply<Unblocked>),
+    /// A step of an import.
+    Import(Box<crate::ImportStep>, Reply<queen_api::Imported>),
     /// A transaction.
     Commit(Box<PreparedTransaction>, Reply<TransactionOutcome>),
     /// Leases partitions that a stream query has read to the end.
@@ -135,11 +146,11 @@ impl Command {
     /// The label of the command in metrics and log lines.
     pub fn kind(&self) -> &'static str {
         match self {
-            Self::Push(_) => "push",
+            Self::Push(_) | Self::Produce(..) => "push",
             Self::Consume(..) => "pop",
             Self::Acknowledge(..) | Self::ReleaseLease(..) => "ack",
-            Self::ExtendLease(..) => "extend",
-            Self::Commit(..) => "transaction",
+            Self::ExtendLease(..) | Self::RenewLease(..) => "extend",
+            Self::Commit(..) | Self::Import(..) => "transaction",
             Self::Claim(..) => "claim",
             Self::Kv(_) => "kv",
             Self::Timers(..) => "timers",
@@ -153,6 +164,8 @@ impl Command {
             Self::DeleteQueue(_)
             | Self::DeleteGroup(_)
             | Self::DeleteLetters(_)
+            | Self::Cancel(..)
+            | Self::Erase(..)
             | Self::Trim(..) => "delete",
             Self::Resubscribe(_) | Self::Seek(_) | Self::Unblock(..) => "seek",
             Self::Abandon(_)

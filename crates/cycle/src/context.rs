@@ -122,7 +122,8 @@ impl Context {
         self.engine.limits_applied(state, plan);
         self.overlay.retire(plan);
         self.kv.retire(plan);
-        self.timers.applied(state, plan);
+        self.overlay.caps_mut().applied(state, plan, entry);
+        self.timers.applied(state, plan, entry);
         self.queries.retire(plan);
         self.ephemeral.retire(plan);
         self.marked_copies.applied(plan);
@@ -139,6 +140,10 @@ impl Context {
                         self.engine.resumed(*tenant, queue);
                     }
                     ExtensionEffect::Compaction(step) => self.engine.appended(state, step.id),
+                    ExtensionEffect::Cancelled { id, .. } => {
+                        self.engine.messages_removed(state, *id);
+                        self.engine.appended(state, *id);
+                    }
                     ExtensionEffect::Evaluated(result) => self.engine.appended(state, result.id),
                     ExtensionEffect::Transaction(_, TransactionEffect::End { partitions, .. }) => {
                         for id in partitions {

@@ -1,4 +1,4 @@
-//! An operator's requests in the cycle: pause, resume and unblock. Also a consumer's release of its lease.
+//! An operator's requests in the cycle: pause, resume, unblock and cancel. Also a consumer's release of its lease.
 
 use queen_api::{CallError, LeaseRelease, PauseChange, PauseChanged, Unblock, Unblocked};
 use queen_lookup::{Known, Lookup, LookupError};
@@ -6,7 +6,7 @@ use queen_model::{ExtensionEffect, Feature, Refusal};
 use queen_planner::consume::{AckQuestion, DeadMessage, EngineGroup, NotUnblocked, UnblockAction};
 use queen_planner::draft::{Draft, Route};
 use queen_planner::limits::check_names;
-use queen_record::ids::{Offset, PartitionId, QueueId};
+use queen_record::ids::{Offset, PartitionId, QueueId, Tenant};
 use queen_state::State;
 
 use super::{Context, Ready, Reply, Table};
@@ -174,4 +174,26 @@ pub(super) fn release_lease(
     };
     let released = cx.engine.release_where(state, (request.tenant, request.lease), is_allowed);
     cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(released))))));
+}
+
+pub(super) fn cancel(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    (tenant, (id, mut offsets)): (Tenant, (PartitionId, Vec<Offset>)),
+    reply: Reply<Vec<String>>,
+) {
+    let result = cx.features.require(Feature::Removal, "cancel").map(|()| {
+        let row = cx.queue_of_partition(state, tenant, id).and_then(|_| state.partition(id));
+        offsets.retain(|offset| {
+            row.is_some_and(|row| (row.log_start()..row.next_offset()).contains(offset))
+        });
+        if offsets.is_empty() {
+            return Vec::new();
+        }
+        let holders = cx.engine.cancel(state, (cx.plans.current(), draft), id, &offsets);
+        holders.iter().map(ToString::to_string).collect()
+    });
+    cx.plans
+        .after_this(Ready::Done(Box::new(move || drop(reply.send(result.map_err(Into::into))))));
 }

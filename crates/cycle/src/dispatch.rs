@@ -5,11 +5,12 @@ use queen_planner::draft::Draft;
 use queen_state::State;
 
 use super::acks::AckFact;
+use super::pushes::PushReply;
 use super::transactions::Fact;
 use super::upkeep::Cleanup;
 use super::{
-    Command, Cycle, admin, command, control, ephemeral, filters, flags, kv, outcome, retries,
-    streams, throttle, timers,
+    Command, Cycle, PushCommand, admin, command, control, ephemeral, filters, flags, kv, outcome,
+    retries, streams, throttle, timers,
 };
 
 impl Cycle {
@@ -22,14 +23,28 @@ impl Cycle {
     ) {
         let cx = &mut self.cx;
         match command {
-            Command::Push(command) => self.pushes.push(cx, state, draft, command),
+            Command::Push(PushCommand { parts, reply }) => {
+                self.pushes.push(cx, state, draft, (parts, PushReply::Parts(reply)), Vec::new());
+            }
+            Command::Produce(parts, reply) => {
+                self.pushes.push(cx, state, draft, (parts, PushReply::Whole(reply)), Vec::new());
+            }
             Command::Consume(token, request, reply) => {
                 self.pops.pop(cx, state, reader, draft, (token, request), reply);
             }
             Command::Abandon(token) => self.pops.abandon(cx, state, token),
             Command::GiveBack(lease) => self.pops.give_back(lease),
             Command::Acknowledge(acks, reply) => self.acks.ack(cx, state, draft, acks, reply),
-            Command::ExtendLease(request, reply) => admin::extend(cx, state, draft, request, reply),
+            Command::ExtendLease(request, reply) => {
+                admin::extend(cx, state, draft, &request, reply, |it| it.extended);
+            }
+            Command::RenewLease(request, reply) => {
+                admin::extend(cx, state, draft, &request, reply, |it| it)
+            }
+            Command::Cancel(tenant, messages, reply) => {
+                control::cancel(cx, state, draft, (tenant, messages), reply)
+            }
+            Command::Erase(ids, reply) => self.upkeep.add_cleanup(Cleanup::Erase(ids, reply)),
             Command::ReleaseLease(request, reply) => {
                 control::release_lease(cx, state, &request, reply);
             }
@@ -58,6 +73,7 @@ impl Cycle {
             Command::Claim(request, reply) => {
                 streams::claim_quiet(cx, state, draft, &request, reply);
             }
+            Command::Import(step, reply) => crate::import::import(cx, state, draft, *step, reply),
             Command::Kv(command) => kv::kv(cx, state, draft, command),
             Command::Timers(request, reply) => timers::set_timers(cx, state, draft, request, reply),
             Command::Register(command) => streams::register_query(cx, state, draft, command),
@@ -116,6 +132,9 @@ impl Cycle {
                     self.take_command(state, reader, draft, command);
                 }
                 return;
+            }
+            Found::Claims { pop, reads } if self.starts.is_of_caps(pop) => {
+                return self.starts.found_for_caps(&mut self.cx, pop, reads);
             }
             Found::Claims { pop, reads } => {
                 return self.pops.claims_read(&mut self.cx, state, reader, draft, pop, reads);

@@ -7,7 +7,7 @@
 //! C2. A claim is granted only after its messages were read and verified, or with the entry that stores them.
 //! C3. A granted claim whose caller is gone is revoked in the next plan.
 //!
-//! A plan may be made while earlier entries are in flight. `pipeline.rs` has the rules for that (C4 to C6).
+//! A plan may be made while earlier entries are in flight. `pipeline.rs` has the rules for that (C4 to C7).
 #![forbid(unsafe_code)]
 
 mod acks;
@@ -28,6 +28,7 @@ mod filters;
 mod flags;
 mod hashes;
 mod idempotency;
+mod import;
 mod kv;
 mod last;
 mod limits;
@@ -85,12 +86,13 @@ pub use filters::FilterStats;
 pub use flags::FlagsCommand;
 pub use hashes::hash_window_s;
 pub use idempotency::IDEMPOTENCY_NAMESPACE;
+pub use import::ImportStep;
 pub use kv::KvCommand;
 pub use limits::CycleLimits;
 pub use outcome::wants_digest;
 pub use pops::{ClaimData, PopGranted};
 use pushes::PendingPush;
-pub use pushes::{PartAnswer, PushCommand};
+pub use pushes::{PartAnswer, Produced, PushCommand};
 pub use replay::ReplayedLetter;
 pub use requests::RequestId;
 pub use spare_parts::take_spare_parts;
@@ -220,10 +222,11 @@ impl Cycle {
         self.cx.plans.last_time(state)
     }
 
-    /// Whether the next command waits for the entries in flight (C5). No plan should be made meanwhile.
+    /// Whether the next command waits for the entries in flight (C5, C7). No plan should be made meanwhile.
     pub fn is_draining(&self) -> bool {
         self.cx.plans.proposed() > self.cx.plans.applied()
-            && self.left_over.front().is_some_and(pipeline::needs_applied_state)
+            && (self.cx.plans.is_barred()
+                || self.left_over.front().is_some_and(pipeline::needs_applied_state))
     }
 
     /// Plans what arrived. Call again, with nothing, while [`Cycle::has_work`] says so.
@@ -240,6 +243,9 @@ impl Cycle {
         let mut draft = self.cx.plans.new_draft(state, stamp);
         self.cx.features = Features::of(self.cluster_version(state));
         self.left_over.extend(inputs);
+        if self.cx.plans.is_barred() {
+            return Planned::default();
+        }
         if self.restore.plan(&mut self.cx, (state, reader), &mut draft) {
             return Planned { entry: self.cx.plans.finish(draft), ..Planned::default() };
         }
@@ -247,6 +253,7 @@ impl Cycle {
         self.cx.engine.fire_due(now);
         self.cx.hashes.expire(state, now);
         self.retries.apply_defaults(&mut self.cx, state);
+        self.starts.count_backlogs(&mut self.cx, state);
         self.pops.revoke_undelivered(&mut self.cx, state);
         self.upkeep.collect_groups(&mut self.cx, &self.pops, now);
         timers::fire_timers(&mut self.cx, &mut self.pushes, state, reader.vault(), &mut draft);
@@ -355,6 +362,7 @@ impl Cycle {
     pub fn has_work(&self, state: &State) -> bool {
         !self.left_over.is_empty()
             || self.upkeep.has_work()
+            || self.cx.overlay.caps().has_work()
             || self.cx.scans.next_group(self.cx.plans.applied()).is_some()
             || self.timeline.is_due()
             || self.pops.has_work(&self.cx)

@@ -6,6 +6,7 @@
 //!   planned only when no entry is in flight. Commands behind it wait with it.
 //! - C6: in a cluster, a write that changes nothing (a failed condition, a duplicate, a lost lease) is answered only after an
 //!   entry planned with it has committed. A deposed leader therefore cannot answer it from stale state.
+//! - C7: no plan is made while one that erases partitions is in flight, so no command has to expect their removal.
 
 use std::collections::VecDeque;
 
@@ -40,6 +41,8 @@ pub(super) struct Plans {
     confirms_leadership: bool,
     /// The last plan with such a write.
     confirming_plan: u64,
+    /// The last plan that erases partitions (C7).
+    barrier: u64,
     after: VecDeque<(u64, Vec<Ready>)>,
 }
 
@@ -65,6 +68,15 @@ impl Plans {
     /// The entries up to this one are applied, whoever has planned them.
     pub(super) fn set_applied(&mut self, index: u64) {
         (self.applied, self.proposed) = (index, self.proposed.max(index));
+    }
+
+    /// The plan that is being made must be applied before the next one.
+    pub(super) fn bar_next(&mut self) {
+        self.barrier = self.current();
+    }
+
+    pub(super) fn is_barred(&self) -> bool {
+        self.barrier > self.applied
     }
 
     pub(super) fn confirms_leadership(&self) -> bool {
@@ -194,6 +206,7 @@ pub(super) fn needs_applied_state(command: &Command) -> bool {
         | Command::DeleteGroup(_)
         | Command::Resubscribe(_)
         | Command::Seek(_) => true,
+        Command::Import(step, _) => !step.consumed.is_empty() || !step.groups.is_empty(),
         Command::Register(command) => command.registration.reset,
         _ => false,
     }

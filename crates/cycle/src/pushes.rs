@@ -6,7 +6,8 @@ use queen_api::CallError;
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::Refusal;
 use queen_planner::draft::Draft;
-use queen_planner::push::{PushFacts, PushPart, PushPlan, PushVerdict};
+use queen_planner::overlay::Original;
+use queen_planner::push::{PushFacts, PushJudged, PushPart, PushPlan, PushVerdict};
 use queen_state::State;
 
 use super::timers::Fired;
@@ -27,6 +28,22 @@ pub struct PushCommand {
     pub reply: Reply<Vec<PartAnswer>>,
 }
 
+/// The result of [`crate::Command::Produce`].
+#[derive(Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Produced {
+    /// One per part.
+    pub parts: Vec<PartAnswer>,
+    /// The items that are duplicates in the parts that a cap has refused, by part and item.
+    pub duplicates: BTreeMap<(u32, u32), Original>,
+}
+
+pub(super) enum PushReply {
+    Parts(Reply<Vec<PartAnswer>>),
+    Whole(Reply<Produced>),
+    Nobody,
+}
+
 /// The pushes that wait for the log, by ticket.
 #[derive(Default)]
 pub(super) struct Pushes(Table<u64, PendingPush>);
@@ -42,8 +59,9 @@ pub(super) struct PendingPush {
     /// The parts that are not decided, by position.
     waiting: BTreeMap<usize, Asked>,
     answers: Vec<Option<PartAnswer>>,
+    duplicates: BTreeMap<(u32, u32), Original>,
     failed: Option<CallError>,
-    reply: Reply<Vec<PartAnswer>>,
+    reply: PushReply,
 }
 
 /// What a part has learned from the log, and the last applied entry when it first asked.
@@ -60,7 +78,15 @@ impl PendingPush {
             None => Ok(self.answers.into_iter().flatten().collect()),
         };
         // A caller that is gone does not change that the messages are stored.
-        drop(self.reply.send(answer));
+        match self.reply {
+            PushReply::Parts(reply) => drop(reply.send(answer)),
+            PushReply::Whole(reply) => {
+                drop(
+                    reply.send(answer.map(|parts| Produced { parts, duplicates: self.duplicates })),
+                );
+            }
+            PushReply::Nobody => {}
+        }
     }
 }
 
@@ -74,22 +100,12 @@ impl Pushes {
         cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
-        command: PushCommand,
-    ) {
-        self.push_parts(cx, state, draft, command, Vec::new());
-    }
-
-    pub(super) fn push_parts(
-        &mut self,
-        cx: &mut Context,
-        state: &State,
-        draft: &mut Draft<'_>,
-        PushCommand { parts, reply }: PushCommand,
+        (parts, reply): (Vec<PushPart>, PushReply),
         timers: Vec<Vec<Fired>>,
     ) {
         let (count, ticket) = (parts.len(), cx.lookups.ticket());
-        let (answers, waiting) = (vec![None; count], BTreeMap::new());
-        let mut push = PendingPush { parts, timers, waiting, answers, failed: None, reply };
+        let (answers, (waiting, duplicates, failed)) = (vec![None; count], Default::default());
+        let mut push = PendingPush { parts, timers, waiting, answers, duplicates, failed, reply };
         draft.reserve(count);
         for at in 0..count {
             if at % WARMED_PARTS == 0 && count - at > 2 {
@@ -162,6 +178,20 @@ fn plan_part(
                 timers::timers_fired(cx, state, draft, part, timers);
             }
             Ok(verdicts)
+        }
+        PushPlan::Refused(refusal) if refusal.is_cap() => {
+            if let Some(timers) = timers {
+                timers::timers_refused(cx, timers);
+            } else if let PushJudged::Decided(stored) =
+                cx.push_context(state).judge(draft.now(), part, &asked.facts)
+            {
+                let duplicates = (0..).zip(&part.items).filter_map(|(item, it)| {
+                    let original = (*stored.get(it.leader.unwrap_or(item) as usize)?)?;
+                    Some(((u32::try_from(at).ok()?, item), original))
+                });
+                push.duplicates.extend(duplicates);
+            }
+            Err(refusal)
         }
         PushPlan::Refused(refusal) => {
             if timers.is_some() {

@@ -53,6 +53,10 @@ pub(super) struct CopyPlan {
 pub(super) struct MarkedCopies(BTreeMap<(PartitionId, Offset), u64>);
 
 impl MarkedCopies {
+    pub(super) fn add(&mut self, plan: u64, copy: (PartitionId, Offset)) {
+        self.0.insert(copy, plan);
+    }
+
     pub(super) fn applied(&mut self, plan: u64) {
         self.0.retain(|_, appended| *appended > plan);
     }
@@ -317,7 +321,7 @@ pub(super) fn move_letters(
             Route::Partition(route, id),
             24,
         );
-        cx.marked_copies.0.insert((id, offset), cx.plans.current());
+        cx.marked_copies.add(cx.plans.current(), (id, offset));
     }
     for ReplayedLetter { queue, id, only_for } in letters {
         if let Some((group, place)) = only_for
@@ -325,7 +329,7 @@ pub(super) fn move_letters(
             && let Some((route, partition)) = place_of(cx, state, tenant, part)
         {
             cx.engine.address(draft, cx.plans.current(), route, (partition, offset), &group);
-            cx.marked_copies.0.insert((partition, offset), cx.plans.current());
+            cx.marked_copies.add(cx.plans.current(), (partition, offset));
         }
         let reason = if plan.outdated.contains_key(&id) {
             PassReason::Conflated

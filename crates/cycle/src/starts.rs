@@ -1,11 +1,11 @@
 //! Commands that use a cursor without a lease. A group that starts at a time has no cursor in a partition that it has not read,
-//! and only the log knows the offset of that time. Such a command waits until the log has said it.
+//! and only the log knows the offset of that time. Such a command waits until the log has said it. The backlogs of capped queues need the same offsets.
 
 use std::collections::BTreeSet;
 
 use queen_api::Ack;
 use queen_lookup::{ClaimAnswer, ClaimLookup, ClaimRoom, Lookup, Weight};
-use queen_planner::consume::Claim;
+use queen_planner::consume::{Claim, ClaimFrom};
 use queen_record::ids::{PartitionId, Tenant};
 use queen_state::State;
 
@@ -17,9 +17,21 @@ const TICKET_BIT: u64 = 1 << 63;
 /// A read for the start of the named group.
 type Probe = (String, Claim);
 
-/// The commands that wait, by ticket.
+/// The reads that are under way, by ticket.
 #[derive(Default)]
-pub(super) struct Starts(Table<u64, (Command, Vec<Probe>)>);
+pub(super) struct Starts {
+    commands: Table<u64, (Command, Vec<Probe>)>,
+    of_caps: Table<u64, Vec<Claim>>,
+}
+
+/// Returns the ticket.
+fn read_starts(cx: &mut Context, probes: impl Iterator<Item = Claim>) -> u64 {
+    let lookup = |(at, claim)| ClaimLookup { at, claim, sealed: false, weight: Weight::Stored };
+    let claims: Vec<_> = probes.enumerate().map(lookup).collect();
+    let (ticket, room) = (cx.lookups.ticket() | TICKET_BIT, ClaimRoom::new(u64::MAX, claims.len()));
+    cx.lookups.push(Lookup::Claims { pop: ticket, claims, room });
+    ticket
+}
 
 fn without_lease<'a>(group: &'a str, ack: &Ack) -> Option<(PartitionId, &'a str)> {
     Some((ack.partition_id.filter(|_| ack.lease.is_none())?, group))
@@ -71,11 +83,41 @@ fn probes_of(cx: &mut Context, state: &State, command: &Command) -> Option<Vec<P
 
 impl Starts {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.commands.is_empty() && self.of_caps.is_empty()
     }
 
     pub(super) fn contains(&self, ticket: u64) -> bool {
-        self.0.contains_key(&ticket)
+        self.commands.contains_key(&ticket)
+    }
+
+    pub(super) fn is_of_caps(&self, ticket: u64) -> bool {
+        self.of_caps.contains_key(&ticket)
+    }
+
+    /// Brings the backlogs of capped queues up to date, and asks for the starts that they need.
+    pub(super) fn count_backlogs(&mut self, cx: &mut Context, state: &State) {
+        cx.overlay.count_backlogs(state);
+        let probes = cx.overlay.caps_mut().take_probes();
+        if !probes.is_empty() {
+            self.of_caps.insert(read_starts(cx, probes.iter().copied()), probes);
+        }
+    }
+
+    /// Where the log could not be read, the whole partition counts.
+    pub(super) fn found_for_caps(
+        &mut self,
+        cx: &mut Context,
+        ticket: u64,
+        reads: Vec<(usize, ClaimAnswer)>,
+    ) {
+        let mut reads: Table<usize, ClaimAnswer> = reads.into_iter().collect();
+        for (at, probe) in self.of_caps.remove(&ticket).into_iter().flatten().enumerate() {
+            let ClaimFrom::Time(time) = probe.from else { continue };
+            let read = reads.remove(&at).flatten();
+            let read = read.and_then(|read| read.map_err(|error| cx.lookups.failed(&error)).ok());
+            let first = read.map_or(probe.start, |read| read.delivered.first);
+            cx.overlay.caps_mut().start_found(probe.partition, time, first);
+        }
     }
 
     /// Returns the command if it need not wait.
@@ -88,20 +130,8 @@ impl Starts {
         let Some(probes) = probes_of(cx, state, &command).filter(|it| !it.is_empty()) else {
             return Some(command);
         };
-        let lookup = |(at, (_, claim)): (usize, &Probe)| ClaimLookup {
-            at,
-            claim: *claim,
-            sealed: false,
-            weight: Weight::Stored,
-        };
-        let (claims, ticket) =
-            (probes.iter().enumerate().map(lookup).collect(), cx.lookups.ticket() | TICKET_BIT);
-        cx.lookups.push(Lookup::Claims {
-            pop: ticket,
-            claims,
-            room: ClaimRoom::new(u64::MAX, probes.len()),
-        });
-        self.0.insert(ticket, (command, probes));
+        let ticket = read_starts(cx, probes.iter().map(|(_, claim)| *claim));
+        self.commands.insert(ticket, (command, probes));
         None
     }
 
@@ -113,7 +143,7 @@ impl Starts {
         ticket: u64,
         reads: Vec<(usize, ClaimAnswer)>,
     ) -> Option<Command> {
-        let (command, probes) = self.0.remove(&ticket)?;
+        let (command, probes) = self.commands.remove(&ticket)?;
         for (at, read) in reads {
             let Some(((name, probe), read)) = probes.get(at).zip(read) else { continue };
             let queue =

@@ -59,6 +59,14 @@ fn plan_limits(
         (None, Some(view)) => KvAction::Delete { key: limits_row(view.id, group), expect: None },
         (Some(limits), _) => {
             limits.check().map_err(Refusal::BadRequest)?;
+            if limits.has_caps() {
+                cx.features.require(Feature::Caps, "maxBacklog")?;
+                if !group.is_empty() {
+                    return refuse(
+                        "maxBacklog applies to all groups: set it without consumerGroup".to_owned(),
+                    );
+                }
+            }
             let value = limits.to_bytes(group);
             if value.len() > BYTES_MAX {
                 return refuse(format!("keys take more than {BYTES_MAX} bytes"));

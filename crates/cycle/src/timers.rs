@@ -5,12 +5,14 @@
 //! - F3: what was taken back, set anew or switched off while the log was asked about it is not pushed.
 //! - F4: their ids are older than those of other messages, so they wait for a millisecond in which their partition has none. They
 //!   come first in a plan, before it gets any. Giving them a later time instead would carry the clock ahead, and end leases early.
+//! - F5: a timer waits while a cap would refuse its message, and delays no other partition (`waiting.rs`).
 
 mod recurring;
+mod waiting;
 
 use queen_api::{CallError, RequestId};
 use queen_cipher::{QueueSealing, Vault, sealed_len_max};
-use queen_model::{Flag, Refusal};
+use queen_model::{Entry, Flag, Refusal};
 use queen_planner::draft::Draft;
 use queen_planner::push::{IdsOf, PushPart, PushPartItem};
 use queen_planner::timer::{self, TimerAction, TimerChange, TimerOverlay, TimerResult};
@@ -19,11 +21,10 @@ use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::{State, StoredTimer};
 use queen_time::Schedule;
-use tokio::sync::oneshot;
 
-use super::pushes::Pushes;
+use super::pushes::{PushReply, Pushes};
 use super::requests::Arrival;
-use super::{Context, Cycle, PushCommand, Ready, Reply, Table, flags, outcome};
+use super::{Context, Cycle, Ready, Reply, Table, flags, outcome};
 use crate::duplicates::note_leaders;
 use recurring::advance_timer;
 pub(super) use recurring::resolve_timers;
@@ -75,6 +76,7 @@ pub(super) struct Timers {
     not_before: Micros,
     /// The messages that are being pushed.
     firing: Table<Uuid, ()>,
+    waiting: waiting::Waiting,
 }
 
 impl Timers {
@@ -82,8 +84,9 @@ impl Timers {
         Self { first_due: state.first_timer(), ..Self::default() }
     }
 
-    pub(super) fn applied(&mut self, state: &State, plan: u64) {
+    pub(super) fn applied(&mut self, state: &State, plan: u64, entry: &Entry) {
         self.overlay.retire(plan);
+        self.waiting.applied(entry);
         self.first_due = state.first_timer();
     }
 }
@@ -177,7 +180,9 @@ pub(super) fn fire_timers(
     let mut places: Vec<(Tenant, &str, &str)> = Vec::new();
     let mut due: Table<(Tenant, &str, &str), Vec<StoredTimer<'_>>> = Table::default();
     let (mut count, mut bytes, mut held, mut runs_max) = (0, 0, 0, RUNS_MAX);
-    for (tenant, queue, stored) in state.stored_timers_due(now) {
+    let (admitted, has_more) = waiting::admit(cx, state, now);
+    let all = admitted.is_none().then(|| state.stored_timers_due(now));
+    for (tenant, queue, stored) in admitted.into_iter().flatten().chain(all.into_iter().flatten()) {
         let timer = stored.view;
         let is_pending = cx.timers.overlay.is_pending(state, (tenant, queue, timer.key), timer.id);
         if !is_pending || cx.timers.firing.contains_key(&timer.id) {
@@ -211,7 +216,8 @@ pub(super) fn fire_timers(
     }
     if count == 0 {
         let next_milli = (now.0.div_euclid(MILLI_US) + 1) * MILLI_US;
-        cx.timers.not_before = Micros(if held > 0 { next_milli } else { now.0 + PAUSE_US });
+        cx.timers.not_before =
+            Micros(if held > 0 || has_more { next_milli } else { now.0 + PAUSE_US });
         return;
     }
     let (mut parts, mut timers_of_parts) = (Vec::with_capacity(places.len()), Vec::new());
@@ -239,9 +245,7 @@ pub(super) fn fire_timers(
             timers_of_parts.push(fired);
         }
     }
-    // Nobody waits for the answer: what is pushed is what the queue has.
-    let (reply, _) = oneshot::channel();
-    pushes.push_parts(cx, state, draft, PushCommand { parts, reply }, timers_of_parts);
+    pushes.push(cx, state, draft, (parts, PushReply::Nobody), timers_of_parts);
 }
 
 /// Whether a partition has a message of this millisecond, or a later one.
@@ -319,11 +323,16 @@ pub(super) fn timers_fired(
     }
 }
 
-/// The messages of a part are not pushed now.
-pub(super) fn timers_failed(cx: &mut Context, now: Micros, fired: &[Fired]) {
+/// A cap has refused the messages of a part. The next plan finds that they have to wait.
+pub(super) fn timers_refused(cx: &mut Context, fired: &[Fired]) {
     for timer in fired {
         cx.timers.firing.remove(&timer.id);
     }
+}
+
+/// The messages of a part are not pushed now.
+pub(super) fn timers_failed(cx: &mut Context, now: Micros, fired: &[Fired]) {
+    timers_refused(cx, fired);
     if !fired.is_empty() {
         cx.timers.not_before = Micros(now.0 + FAILED_PAUSE_US);
     }

@@ -45,6 +45,11 @@ pub enum Missing {
 }
 
 pub(super) fn of_refusal(refusal: &Refusal) -> Rollback {
-    let error = format!("transaction rolled back: {refusal}");
+    // The code of a cap is the start of the text.
+    let error = if refusal.is_cap() {
+        refusal.to_string()
+    } else {
+        format!("transaction rolled back: {refusal}")
+    };
     Rollback { reason: RollbackReason::of(refusal), error }
 }

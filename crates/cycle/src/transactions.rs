@@ -3,12 +3,14 @@
 //! What the log must be asked for is collected over the whole transaction; with the facts it is judged anew from the
 //! start, since other commands were planned in between.
 
+mod pushes;
+
 use queen_api::{
     AckDone, CallError, GroupAck, IdempotencyKey, PositionSet, QueryCycle, Rollback,
     RollbackReason, TransactionStep,
 };
 use queen_lookup::{Known, Lookup, LookupError};
-use queen_model::{OpenTransactionId, Refusal};
+use queen_model::OpenTransactionId;
 use queen_planner::catalog::{Catalog, GroupTerms};
 use queen_planner::consume::{
     AckFacts, BundleStep, BundleVerdict, GroupAcks, ItemResult, Place, QUEUE_MODE,
@@ -17,9 +19,8 @@ use queen_planner::draft::Draft;
 use queen_planner::kv::{self, KvOp};
 use queen_planner::limits::{check_names, check_note};
 use queen_planner::overlay::Original;
-use queen_planner::push::{PushFacts, PushJudged, PushPart};
+use queen_planner::push::{PushFacts, PushPart};
 use queen_planner::timer::TimerChange;
-use queen_record::hash::queue_id;
 use queen_record::ids::{PartitionId, Tenant};
 use queen_state::State;
 
@@ -419,7 +420,7 @@ fn judge_transaction(
     // While the log is asked about acks, these only ask too: whatever is wrong with the acks is said first.
     let are_acks_open = !lookups.is_empty();
     let mut duplicates = Duplicates::new();
-    let pushes = judge_pushes(cx, state, draft, ticket, pending, (&mut lookups, &mut duplicates));
+    let pushes = pushes::judge(cx, state, draft, ticket, pending, (&mut lookups, &mut duplicates));
     if let Err(outcome) = pushes
         .and_then(|()| judge_positions(cx, state, pending).map_err(TransactionOutcome::RolledBack))
         && !are_acks_open
@@ -461,56 +462,6 @@ fn bundle_acks(
         acks.push((ack, facts.clone()));
     }
     Ok(acks)
-}
-
-fn judge_pushes(
-    cx: &mut Context,
-    state: &State,
-    draft: &Draft<'_>,
-    ticket: u64,
-    pending: &PendingTransaction,
-    (lookups, duplicates): (&mut Vec<Lookup>, &mut Duplicates),
-) -> Result<(), TransactionOutcome> {
-    let pushed: usize = pending.parts.iter().map(|(part, _)| part.bytes()).sum();
-    let kept = streams::bytes_of(pending.cycle.as_ref());
-    let bytes = pushed + kept + timers::bytes_of(&pending.timers);
-    let max = cx.limits.planning.command_bytes_max;
-    if bytes > max {
-        let rollback = of_refusal(&Refusal::TooLarge { bytes, max });
-        return Err(TransactionOutcome::RolledBack(rollback));
-    }
-    if !pending.copies.is_empty() {
-        return Ok(());
-    }
-    let context = cx.push_context(state);
-    for (at, (part, facts)) in pending.parts.iter().enumerate() {
-        match context.judge(draft.now(), part, facts) {
-            PushJudged::Decided(stored) if pending.adds_to().is_some() => {
-                duplicates.push(stored);
-            }
-            PushJudged::Decided(stored) => {
-                let is_link = |item| {
-                    u32::try_from(at)
-                        .is_ok_and(|at| pending.links.binary_search(&(at, item)).is_ok())
-                };
-                let mut repeated =
-                    (0..).zip(&stored).filter(|(item, it)| it.is_some() && !is_link(*item));
-                if let Some((_, Some(original))) = repeated.next() {
-                    return Err(duplicate(part, *original));
-                }
-                duplicates.extend((!pending.links.is_empty()).then_some(stored));
-            }
-            PushJudged::Refused(refusal) => {
-                return Err(TransactionOutcome::RolledBack(of_refusal(&refusal)));
-            }
-            PushJudged::NeedLog(partition, questions) => {
-                let route = queue_id(part.tenant, &part.queue);
-                let (push, of) = ((ticket, at), Known::of_hashes(state, partition));
-                lookups.push(Lookup::Originals { push, of, route, questions });
-            }
-        }
-    }
-    Ok(())
 }
 
 fn judge_positions(
@@ -672,12 +623,4 @@ fn rejected_ack(partition: PartitionId, results: &[ItemResult]) -> Rollback {
         results.len()
     );
     Rollback { reason: RollbackReason::RejectedAck, error }
-}
-
-fn duplicate(part: &PushPart, original: Original) -> TransactionOutcome {
-    let error = format!(
-        "transaction rolled back: a pushed transactionId is already in queue {:?}, partition {:?}, at offset {}",
-        part.queue, part.partition, original.offset
-    );
-    TransactionOutcome::Duplicate(Rollback { reason: RollbackReason::Duplicate, error }, original)
 }

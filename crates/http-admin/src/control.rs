@@ -192,7 +192,7 @@ fn refusal(reason: NotUnblocked) -> ApiError {
     ApiError::coded(StatusCode::CONFLICT, code, text)
 }
 
-fn required(field: &str, name: Option<Name<'_>>) -> Result<String, ApiError> {
+pub(crate) fn required(field: &str, name: Option<Name<'_>>) -> Result<String, ApiError> {
     let name = name.map(|name| name.0.into_owned()).filter(|name| !name.is_empty());
     name.ok_or_else(|| ApiError::bad_request(format!("{field} is required")))
 }

@@ -19,11 +19,14 @@ mod limits;
 pub mod link;
 pub mod members;
 pub mod queues;
+mod quota;
 mod raft;
+mod removal;
 mod retries;
 mod schemas;
 mod switches;
+mod transfer;
 
 queen_http_core::routes_of! {
-    pub mod backup, configure, control, dead_letters, dead_letters::bulk, expiry, groups, limits, link, members, queues, raft, retries, switches,
+    pub mod backup, configure, control, dead_letters, dead_letters::bulk, expiry, groups, limits, link, members, queues, quota, raft, removal, retries, switches, transfer,
 }

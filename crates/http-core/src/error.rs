@@ -526,6 +526,7 @@ impl From<BadQuery> for ApiError {
 impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> Self {
         let status = match refusal {
+            _ if refusal.is_cap() => StatusCode::TOO_MANY_REQUESTS,
             Refusal::NameTooLong { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             Refusal::TooLarge { .. } | Refusal::BadRequest(_) => StatusCode::BAD_REQUEST,
         };

@@ -152,7 +152,7 @@ pub fn status_named(name: &str) -> Result<DeliveryStatus, ApiError> {
     })
 }
 
-const STATUSES: [(&str, DeliveryStatus, MessageState); 9] = [
+const STATUSES: [(&str, DeliveryStatus, MessageState); 10] = [
     ("pending", DeliveryStatus::Pending, MessageState::Pending),
     ("processing", DeliveryStatus::Processing, MessageState::Processing),
     ("completed", DeliveryStatus::Completed, MessageState::Completed),
@@ -162,6 +162,7 @@ const STATUSES: [(&str, DeliveryStatus, MessageState); 9] = [
     ("dropped", DeliveryStatus::Dropped, MessageState::Dropped),
     ("skipped", DeliveryStatus::Skipped, MessageState::Skipped),
     ("unknown", DeliveryStatus::Unknown, MessageState::Unknown),
+    ("cancelled", DeliveryStatus::Cancelled, MessageState::Cancelled),
 ];
 
 /// A number of rows asked for; below 0 it is 0, beyond the machine's width the largest.
@@ -229,6 +230,7 @@ pub enum MessageState {
     Dropped,
     Skipped,
     Unknown,
+    Cancelled,
 }
 
 pub fn pagination(limit: usize, offset: usize) -> Pagination {

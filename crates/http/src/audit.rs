@@ -11,6 +11,8 @@ use queen_record::ids::Tenant;
 
 /// Bytes of a path or body that a line shows.
 const SHOWN_BYTES_MAX: usize = 1024;
+/// The operations that change nothing, but hand out data in bulk.
+const AUDITED_READS: [&str; 1] = ["Export"];
 
 /// Writes its line when it is dropped, so a client that disconnects before the response is recorded too.
 #[derive(Debug)]
@@ -31,7 +33,7 @@ fn shown(bytes: &[u8]) -> String {
 impl Audit {
     /// `None` if the route is not audited.
     pub(crate) fn begin(route: &Route, parts: &Parts, subject: Option<&str>) -> Option<Arc<Self>> {
-        route.rules.is_audited().then(|| {
+        (route.rules.is_audited() || AUDITED_READS.contains(&route.id)).then(|| {
             let path = parts.uri.path_and_query().map_or("", |path| path.as_str());
             Arc::new(Self {
                 method: route.method,

@@ -67,6 +67,8 @@ impl From<CallError> for Failure {
             CallError::StorageFull | CallError::NoRoom(_) | CallError::Internal(_) => {
                 Code::KafkaStorageError
             }
+            // Clients retry it, like a full disk.
+            CallError::Refused(refusal) if refusal.is_cap() => Code::KafkaStorageError,
             CallError::Refused(Refusal::TooLarge { .. }) => Code::MessageTooLarge,
             CallError::Refused(_) | CallError::Disabled(_) => Code::InvalidRequest,
         };

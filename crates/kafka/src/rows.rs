@@ -82,6 +82,11 @@ impl<A: Api> Rows<'_, A> {
         match self.api.commit(request, self.timeout).await? {
             TransactionAnswer::Committed { pushes, .. } => Ok(pushes),
             TransactionAnswer::KeyRefused(_) => Err(Failure::new(Code::RequestTimedOut, CONFLICT)),
+            TransactionAnswer::RolledBack(it)
+                if queen_model::Refusal::cap_code(&it.error).is_some() =>
+            {
+                Err(Failure::new(Code::KafkaStorageError, it.error))
+            }
             // It timed out, or a newer producer has aborted it.
             TransactionAnswer::RolledBack(it)
                 if adds && !self.api.is_transaction_open(self.tenant, id) =>

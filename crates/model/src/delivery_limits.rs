@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! version u8 | limit | opt separator | limit | keys: name, limit, opt u32 weight, opt i32 priority
-//! limit: opt f64 rate, opt u32 burst, opt u32 maxInFlight
+//! limit: opt f64 rate, opt u32 burst, opt u32 maxInFlight; in version 2 also opt u64 maxBacklog
 //! ```
 
 use std::collections::BTreeMap;
@@ -11,6 +11,8 @@ use std::ops::RangeInclusive;
 use crate::codec::{DecodeError, Put, Take, length};
 
 const VERSION: u8 = 1;
+/// Of limits with a `maxBacklog`, which need cluster version 9.
+const VERSION_CAPPED: u8 = 2;
 const RATES: RangeInclusive<f64> = 1e-6..=1e9;
 const WEIGHTS: RangeInclusive<u32> = 1..=10_000;
 const SEPARATOR_BYTES_MAX: usize = 16;
@@ -18,7 +20,7 @@ const KEYS_MAX: usize = 10_000;
 /// The encoded size of a key without a name or any limit.
 const KEY_LEN_MIN: usize = 9;
 
-/// A rate and a concurrency. What is `None` is not limited.
+/// A rate, a concurrency and a backlog. What is `None` is not limited.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Limit {
@@ -28,16 +30,18 @@ pub struct Limit {
     pub burst: Option<u32>,
     /// Leased partitions.
     pub max_in_flight: Option<u32>,
+    /// Messages that the slowest group has not consumed. Only the limits of a queue have it, not those of a group.
+    pub max_backlog: Option<u64>,
 }
 
 impl Limit {
-    /// The arguments are the fields of the same names.
+    /// One without a `max_backlog`.
     pub fn new(
         rate_per_second: Option<f64>,
         burst: Option<u32>,
         max_in_flight: Option<u32>,
     ) -> Self {
-        Self { rate_per_second, burst, max_in_flight }
+        Self { rate_per_second, burst, max_in_flight, max_backlog: None }
     }
 
     /// The capacity of the token bucket, if there is a rate. It holds at least one message.
@@ -51,6 +55,7 @@ impl Limit {
             rate_per_second: self.rate_per_second.or(other.rate_per_second),
             burst: self.burst.or(other.burst.filter(|_| self.rate_per_second.is_none())),
             max_in_flight: self.max_in_flight.or(other.max_in_flight),
+            max_backlog: self.max_backlog.or(other.max_backlog),
         }
     }
 
@@ -69,17 +74,24 @@ impl Limit {
         Err(format!("{path}{problem}"))
     }
 
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, out: &mut Vec<u8>, version: u8) {
         out.put_opt_u64(self.rate_per_second.map(f64::to_bits));
         put_opt_u32(out, self.burst);
         put_opt_u32(out, self.max_in_flight);
+        if version == VERSION_CAPPED {
+            out.put_opt_u64(self.max_backlog);
+        }
     }
 
-    fn take(body: &mut Take<'_>) -> Result<Self, DecodeError> {
+    fn take(body: &mut Take<'_>, version: u8) -> Result<Self, DecodeError> {
         Ok(Self {
             rate_per_second: body.option("rate", |body| body.u64("rate"))?.map(f64::from_bits),
             burst: body.option("burst", |body| body.u32("burst"))?,
             max_in_flight: body.option("maxInFlight", |body| body.u32("maxInFlight"))?,
+            max_backlog: match version {
+                VERSION_CAPPED => body.option("maxBacklog", |body| body.u64("maxBacklog"))?,
+                _ => None,
+            },
         })
     }
 }
@@ -130,6 +142,29 @@ impl DeliveryLimits {
         KeyLimits { limit: own.limit.or(self.per_key), ..own }
     }
 
+    /// Whether anything has a `max_backlog`.
+    pub fn has_caps(&self) -> bool {
+        self.total.max_backlog.is_some() || self.caps_keys()
+    }
+
+    /// Whether any key has one.
+    pub fn caps_keys(&self) -> bool {
+        self.per_key.max_backlog.is_some()
+            || self.keys.values().any(|key| key.limit.max_backlog.is_some())
+    }
+
+    /// The part that limits deliveries; `None` if there are only caps.
+    pub fn without_caps(mut self) -> Option<Self> {
+        if !self.has_caps() {
+            return Some(self);
+        }
+        (self.total.max_backlog, self.per_key.max_backlog) = (None, None);
+        self.keys.retain(|_, key| {
+            key.limit.max_backlog.take().is_none() || *key != KeyLimits::default()
+        });
+        Some(self).filter(|rest| *rest != Self::default())
+    }
+
     /// Checks the ranges.
     ///
     /// # Errors
@@ -160,15 +195,16 @@ impl DeliveryLimits {
 
     /// The stored form, which also names the group. An empty name stands for every group.
     pub fn to_bytes(&self, group: &str) -> Vec<u8> {
-        let mut out = vec![VERSION];
+        let version = if self.has_caps() { VERSION_CAPPED } else { VERSION };
+        let mut out = vec![version];
         out.put_text(group);
-        self.total.put(&mut out);
+        self.total.put(&mut out, version);
         out.put_opt_text(self.separator.as_deref());
-        self.per_key.put(&mut out);
+        self.per_key.put(&mut out, version);
         out.put_u32(length(self.keys.len()));
         for (name, key) in &self.keys {
             out.put_text(name);
-            key.limit.put(&mut out);
+            key.limit.put(&mut out, version);
             put_opt_u32(&mut out, key.weight);
             put_opt_u32(&mut out, key.priority.map(i32::cast_unsigned));
         }
@@ -182,15 +218,15 @@ impl DeliveryLimits {
     pub fn from_bytes(bytes: &[u8]) -> Result<(&str, Self), DecodeError> {
         let mut body = Take::new(bytes);
         let version = body.u8("version")?;
-        if version != VERSION {
+        if !(VERSION..=VERSION_CAPPED).contains(&version) {
             return Err(DecodeError::Unknown { what: "version of limits", found: version.into() });
         }
-        let (group, total) = (body.text("group")?, Limit::take(&mut body)?);
+        let (group, total) = (body.text("group")?, Limit::take(&mut body, version)?);
         let separator =
             body.option("separator", |body| body.text("separator").map(str::to_owned))?;
-        let per_key = Limit::take(&mut body)?;
+        let per_key = Limit::take(&mut body, version)?;
         let keys = body.list("keys", KEY_LEN_MIN, |body| {
-            let (name, limit) = (body.text("key")?.to_owned(), Limit::take(body)?);
+            let (name, limit) = (body.text("key")?.to_owned(), Limit::take(body, version)?);
             let weight = body.option("weight", |body| body.u32("weight"))?;
             let priority = body.option("priority", |body| body.i32("priority"))?;
             Ok((name, KeyLimits { limit, weight, priority }))
@@ -227,6 +263,21 @@ mod tests {
         let bytes = sample().to_bytes("g");
         assert_eq!(DeliveryLimits::from_bytes(&bytes), Ok(("g", sample())));
         assert!((0..bytes.len()).all(|end| DeliveryLimits::from_bytes(&bytes[..end]).is_err()));
+    }
+
+    #[test]
+    fn only_limits_with_a_cap_have_the_second_version() {
+        let (mut capped, mut key) = (sample(), KeyLimits::default());
+        key.limit.max_backlog = Some(7);
+        capped.keys.insert("c".to_owned(), key);
+        let bytes = capped.to_bytes("");
+        assert_eq!((sample().to_bytes("")[0], bytes[0]), (VERSION, VERSION_CAPPED));
+        assert_eq!(DeliveryLimits::from_bytes(&bytes), Ok(("", capped.clone())));
+        assert_eq!(capped.without_caps(), Some(sample()));
+        assert_eq!(
+            DeliveryLimits { total: key.limit, ..DeliveryLimits::default() }.without_caps(),
+            None
+        );
     }
 
     #[test]

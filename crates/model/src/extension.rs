@@ -15,6 +15,7 @@
 //! | 0x8180 | partition u64, group, settled messages (first u64, last u64, reason u8), end of the window u64; version 9 |
 //! | 0x8181 | partition u64, offset u64; version 9 |
 //! | 0x8182 | partition u64, group, offset u64; version 9 |
+//! | 0x8183 | partition u64, offset u64, groups; version 9 |
 
 use std::sync::Arc;
 
@@ -45,6 +46,7 @@ const SHARED_COPY: u16 = 0x8112;
 const CURSOR_AHEAD: u16 = 0x8180;
 const SUPERSEDED: u16 = 0x8181;
 const MATCHES_DROPPED: u16 = 0x8182;
+const CANCELLED: u16 = 0x8183;
 
 /// The encoded size of a [`crate::FailedRange`].
 const RANGE_LEN: usize = 20;
@@ -155,6 +157,15 @@ pub enum ExtensionEffect {
         /// The first message to be evaluated again.
         from: Offset,
     },
+    /// Makes a message a gap, and records that it was cancelled. Needs [`crate::Feature::Removal`].
+    Cancelled {
+        /// The partition.
+        id: PartitionId,
+        /// The message.
+        offset: Offset,
+        /// The groups that have settled it, and keep their status.
+        settled_by: Vec<Arc<str>>,
+    },
 }
 
 /// The part of a queue that a pause covers. The default is all of it.
@@ -230,6 +241,7 @@ impl ExtensionEffect {
             | Self::CursorAhead { id, .. }
             | Self::Superseded { id, .. }
             | Self::MatchesDropped { id, .. }
+            | Self::Cancelled { id, .. }
             | Self::Transaction(_, TransactionEffect::Append { id, .. }) => {
                 EffectOwner::of_partition(*id)
             }
@@ -258,6 +270,7 @@ impl ExtensionEffect {
             Self::CursorAhead { .. } => "messages ahead of a cursor",
             Self::Superseded { .. } => "superseded copy",
             Self::MatchesDropped { .. } => "dropped filter matches",
+            Self::Cancelled { .. } => "cancelled message",
         }
     }
 
@@ -277,6 +290,7 @@ impl ExtensionEffect {
             Self::CursorAhead { .. } => CURSOR_AHEAD,
             Self::Superseded { .. } => SUPERSEDED,
             Self::MatchesDropped { .. } => MATCHES_DROPPED,
+            Self::Cancelled { .. } => CANCELLED,
         }
     }
 
@@ -319,6 +333,12 @@ impl ExtensionEffect {
                 out.put_u64(id.0);
                 out.put_text(group);
                 out.put_u64(from.0);
+            }
+            Self::Cancelled { id, offset, settled_by } => {
+                out.put_u64(id.0);
+                out.put_u64(offset.0);
+                out.put_u32(length(settled_by.len()));
+                settled_by.iter().for_each(|group| out.put_text(group));
             }
             Self::LetterMetadata { id, letter, metadata } => {
                 out.put_u64(id.0);
@@ -392,6 +412,11 @@ impl ExtensionEffect {
                 id: PartitionId(body.u64("partition id")?),
                 group: body.text("group")?.into(),
                 from: Offset(body.u64("offset")?),
+            },
+            CANCELLED => Self::Cancelled {
+                id: PartitionId(body.u64("partition id")?),
+                offset: Offset(body.u64("offset")?),
+                settled_by: body.list("groups", 1, |body| body.text("group").map(Arc::from))?,
             },
             LETTER_METADATA => Self::LetterMetadata {
                 id: PartitionId(body.u64("partition id")?),

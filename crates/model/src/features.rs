@@ -64,6 +64,10 @@ pub enum Feature {
     OpenSteps,
     /// Payloads that leave before their hashes, and merged log files.
     StrippedRecords,
+    /// Cancelling, purging, erasing and importing messages.
+    Removal,
+    /// `maxBacklog`, and the quotas of tenants.
+    Caps,
 }
 
 impl Feature {
@@ -97,7 +101,9 @@ impl Feature {
             | Self::SupersededCopies
             | Self::Refiltering
             | Self::OpenSteps
-            | Self::StrippedRecords => 9,
+            | Self::StrippedRecords
+            | Self::Removal
+            | Self::Caps => 9,
         }
     }
 }

@@ -16,6 +16,7 @@ mod effect;
 mod effect_codec;
 mod entry;
 mod ephemeral;
+mod erasure;
 mod extension;
 mod failure;
 mod features;
@@ -25,9 +26,11 @@ mod letter;
 mod link;
 mod open_transaction;
 mod options;
+mod quota;
 mod refusal;
 mod retry;
 mod runs;
+mod scope;
 mod timer;
 
 pub use ahead::Ahead;
@@ -51,6 +54,7 @@ pub use ephemeral::{
     BatchWindow, EphemeralOptions, EphemeralSet, FullPolicy, ephemeral_from_bytes,
     ephemeral_to_bytes,
 };
+pub use erasure::{Erasure, Removed};
 pub use extension::{
     EXTENSION_VERSION, EffectOwner, ExtensionEffect, INTERNAL_TENANT, PauseScope,
     failures_from_bytes, failures_to_bytes,
@@ -69,8 +73,10 @@ pub use options::{
     OptionRange, OptionUnit, OptionValue, Patch, Preset, QUEUE_OPTIONS, QueueOption, QueueOptions,
     SINK_HOLD_MAX_SECONDS_DEFAULT, StoredOptions,
 };
+pub use quota::Quota;
 pub use refusal::{NAMES_BYTES_MAX, Refusal, TRANSACTION_ID_BYTES_MAX};
 pub use retry::{DelaySource, RETRY_DELAY_DEFAULT_MS, RetryOptions, RetryPolicy, RetryState};
+pub use scope::Partitions;
 pub use timer::{TimerEffect, TimerOptions, TimerSchedule};
 
 /// The key namespace that holds the permits of locks and semaphores.

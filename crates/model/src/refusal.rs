@@ -43,7 +43,7 @@ impl Refusal {
             Self::NameTooLong { .. } => "name_too_long",
             Self::TooLarge { .. } => "too_large",
             Self::BadRequest(text) if is_about_version(text) => "cluster_version",
-            Self::BadRequest(_) => "bad_request",
+            Self::BadRequest(text) => Self::cap_code(text).unwrap_or("bad_request"),
         }
     }
 }

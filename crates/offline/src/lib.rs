@@ -3,6 +3,7 @@
 
 pub mod directory;
 pub mod examine;
+pub mod export;
 mod groups;
 pub mod mark_restored;
 pub mod promote;

@@ -80,7 +80,7 @@ fn restore(args: &Args, environment: &Environment) -> Result<ExitCode, Failure> 
     Ok(groups::exit_code(&reports))
 }
 
-fn unpack(from: &Path, growing: &Path) -> Result<Manifest, Failure> {
+pub(crate) fn unpack(from: &Path, growing: &Path) -> Result<Manifest, Failure> {
     let progress = Progress::new();
     let mut place = Place::new(&RealDisk, growing).with_sync_threads().map_err(of_archive)?;
     let archive = match from {

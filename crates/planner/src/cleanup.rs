@@ -56,6 +56,8 @@ pub struct CompactionStep {
     pub uncounted: u64,
     /// Whether it ends a pass that leaves tombstones.
     pub leaves_tombstones: bool,
+    /// Whether it removes messages for an erasure, so that the queue need not be compacted.
+    pub is_erasure: bool,
 }
 
 /// The result of a [`CompactionStep`] that took effect.
@@ -103,7 +105,7 @@ impl<'a> RetentionContext<'a> {
     pub fn compact(&mut self, draft: &mut Draft<'_>, step: &CompactionStep) -> Option<Compacted> {
         let (id, now) = (step.partition, draft.now());
         let (queue, row, options) = self.with_options(id)?;
-        let is_current = options.retry.cleanup.compaction
+        let is_current = (options.retry.cleanup.compaction || step.is_erasure)
             && options == step.options
             && step.now <= now
             && step.seen == self.state.compaction(id)

@@ -34,6 +34,7 @@ mod poison;
 mod polls;
 mod position;
 mod quiet;
+mod removal;
 mod retention;
 mod throttle;
 mod view;
@@ -76,7 +77,7 @@ pub use queen_state::QUEUE_MODE;
 pub use quiet::QuietStatus;
 use throttle::Throttles;
 pub use throttle::{KeyDelay, NextPop, Throttle};
-use view::LogChanges;
+use view::{LogChanges, View};
 use waits::Waits;
 
 type Table<K, V> = HashMap<K, V, FixedState>;

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod ack;
+pub mod caps;
 pub mod catalog;
 pub mod cleanup;
 #[deprecated(note = "each item names its replacement")]

@@ -123,6 +123,7 @@ pub struct Overlay {
     hashes: Table<(PartitionId, TxHash), Original>,
     /// In the order of their plans, with the time of each: one hash may have been appended by several plans.
     appended: VecDeque<Appended>,
+    pub(crate) caps: crate::caps::Caps,
 }
 
 /// A plan, the hash that it appended, and when.

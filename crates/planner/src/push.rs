@@ -3,6 +3,8 @@
 //! A request is split by (queue, partition) where it arrives; one part is one append or nothing. The whole decision
 //! is made here in one place and one order, so of racing pushes of one transactionId exactly one is stored.
 
+mod caps;
+
 use std::borrow::Cow;
 
 use bytes::Bytes;
@@ -241,7 +243,13 @@ impl PushContext<'_> {
     /// Plans one part.
     pub fn plan(&mut self, draft: &mut Draft<'_>, part: &PushPart, facts: &PushFacts) -> PushPlan {
         let place = self.known_place(part);
-        let judged = self.judge_in(place, draft.now(), part, facts);
+        let mut judged = self.judge_in(place, draft.now(), part, facts);
+        if let PushJudged::Decided(stored) = &judged
+            && !self.overlay.caps.is_empty()
+            && let Err(refusal) = self.check_caps_in(place, part, stored, None)
+        {
+            judged = PushJudged::Refused(refusal);
+        }
         if !matches!(judged, PushJudged::Decided(_)) || !facts.found.is_empty() {
             draft.note_partial_push();
         }
@@ -329,11 +337,15 @@ impl PushContext<'_> {
     }
 
     fn known_place(&self, part: &PushPart) -> Place {
-        let queue = self.overlay.queue(self.state, part.tenant, &part.queue);
-        let partition = queue.as_ref().and_then(|queue| {
-            self.overlay.partition(self.state, part.tenant, &part.queue, queue, &part.partition)
-        });
-        (queue, partition)
+        self.place_of(part.tenant, &part.queue, &part.partition)
+    }
+
+    fn place_of(&self, tenant: Tenant, queue: &str, partition: &str) -> Place {
+        let view = self.overlay.queue(self.state, tenant, queue);
+        let id = view
+            .as_ref()
+            .and_then(|view| self.overlay.partition(self.state, tenant, queue, view, partition));
+        (view, id)
     }
 
     fn check(&self, part: &PushPart) -> Result<(), Refusal> {
@@ -426,6 +438,7 @@ impl PushContext<'_> {
         let route = Route::Partition(view.route, id);
         draft.add(Effect::PartitionCreate(create), route, bytes);
         self.overlay.put_partition(self.plan, view, partition, id);
+        self.overlay.caps.add_partition(self.plan, tenant);
         let tip = Tip { last_offset: -1, last_created: Micros(created.0 - 1) };
         self.overlay.put_tip(self.plan, id, tip);
         id
@@ -474,6 +487,13 @@ impl PushContext<'_> {
         };
         let bytes = bytes + items.len() * MESSAGE_OVERHEAD + APPEND_OVERHEAD;
         let append = Append { id, bucket: 0, base, created, hashes, payload };
+        if !self.overlay.caps.is_empty() {
+            let size = (append.count().into(), 0);
+            let mut added =
+                caps::addition((Some(*queue), Some(id)), (part.tenant, &part.partition), size);
+            added.bytes = append.retained().into();
+            self.overlay.caps.add_messages(self.plan, id, &added);
+        }
         draft.add(Effect::Append(append), Route::Partition(queue.route, id), bytes);
         written
     }

@@ -345,12 +345,26 @@ impl<'a> RetentionContext<'a> {
         if self.overlay.is_appended(id) || self.engine.is_touched(queue, id) {
             return Err(Dropped::InFlight);
         }
-        let name = self.state.partition_name(row).to_owned();
-        self.overlay.remove_partition(self.plan, queue.id, &name, id);
-        self.overlay.note_retention(self.plan, id);
-        let route = Route::Partition(queue.route, id);
-        draft.add(Effect::PartitionDelete { id }, route, 30);
+        self.delete(draft, (queue, id), row);
         Ok(Judged::Removed)
+    }
+
+    /// Deletes a partition whatever it holds. `None` if it is gone, or if retention has a change of it in flight.
+    ///
+    /// The caller must drop it from the engine, and make no further plan until this one is applied.
+    pub fn erase(&mut self, draft: &mut Draft<'_>, id: PartitionId) -> Option<()> {
+        self.live(id).ok().map(|(queue, row, _)| self.delete(draft, (queue, id), row))
+    }
+
+    fn delete(
+        &mut self,
+        draft: &mut Draft<'_>,
+        (queue, id): (&Queue, PartitionId),
+        row: &Partition,
+    ) {
+        self.overlay.remove_partition(self.plan, queue.id, self.state.partition_name(row), id);
+        self.overlay.note_retention(self.plan, id);
+        draft.add(Effect::PartitionDelete { id }, Route::Partition(queue.route, id), 30);
     }
 
     /// The partition, its queue and the options as planned, unless something in flight forbids.

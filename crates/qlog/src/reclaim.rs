@@ -101,6 +101,24 @@ impl Qlog {
         idle.map(|file| ColdFile { number: file.number, len: file.len }).collect()
     }
 
+    /// Whether every file of a log up to this number is sealed and has its side files, and none is being removed or replaced.
+    pub fn is_settled_through(&self, log: LogId, number: u64) -> bool {
+        let Some(log) = self.shared.log(log) else { return true };
+        let tail = log.tail.lock();
+        let mut sealed = tail.sealed.iter().take_while(|file| file.number <= number);
+        tail.number > number
+            && tail.leaving.is_empty()
+            && sealed.all(|file| file.fate == Fate::Stays && !file.bare)
+    }
+
+    /// Whether every file of a log up to this number holds nothing above the last written point and the floor.
+    pub fn is_cold_through(&self, log: LogId, number: u64) -> bool {
+        let Some(log) = self.shared.log(log) else { return true };
+        let files = log.files();
+        let tail = log.tail.lock();
+        self.shared.cold_below(&files, &tail) > number
+    }
+
     /// Plans the removal of cold files; how many of `numbers` were.
     pub fn plan_unlink(&self, log: LogId, numbers: &[u64]) -> u64 {
         let Some(log) = self.shared.log(log) else { return 0 };

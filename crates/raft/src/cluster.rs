@@ -64,7 +64,7 @@ pub use replicator::{ClusterReplicator, WINDOW_ENTRIES_MAX};
 pub use routes::Owners;
 pub use runtime::Tasks;
 pub use snapshot::receive::SnapshotNeed;
-pub use snapshot::swap::{STAGED, load_staged};
+pub use snapshot::swap::{SNAPSHOTS, STAGED, load_staged};
 pub use snapshot::{Snapshot, SnapshotSource};
 pub use start::{ClusterError, ClusterOptions, ClusterParts, start_here, start_with};
 pub use types::Member;

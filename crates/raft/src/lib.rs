@@ -24,9 +24,9 @@ use queen_record::ids::{EntryIndex, LogId};
 pub use cluster::{
     Change, Cluster, ClusterError, ClusterOptions, ClusterParts, ClusterReplicator, Compared, DIR,
     Digested, DiskId, EmptyToken, Errands, FilesError, Link, Listen, LogRetention, Member,
-    MemberView, Network, NotChanged, NotRun, Owners, PeerStats, STAGED, STATE, SecurityOptions,
-    Snapshot, SnapshotSource, Tasks, Tokens, Traffic, View, WINDOW_ENTRIES_MAX, check_files,
-    load_staged, promote, remote, start_here, start_with,
+    MemberView, Network, NotChanged, NotRun, Owners, PeerStats, SNAPSHOTS, STAGED, STATE,
+    SecurityOptions, Snapshot, SnapshotSource, Tasks, Tokens, Traffic, View, WINDOW_ENTRIES_MAX,
+    check_files, load_staged, promote, remote, start_here, start_with,
 };
 pub use cluster::{CutOff, Group, SnapshotNeed};
 #[expect(deprecated, reason = "released paths")]

@@ -4,6 +4,7 @@
 
 mod compactor;
 mod pass;
+mod removal;
 mod source;
 mod trim;
 mod walk;

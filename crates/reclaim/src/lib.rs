@@ -7,6 +7,7 @@
 //! watch      when a file is surveyed again, removed or rewritten
 //! merge      which small files become one
 //! reclaimer  one pass: carry out what is recorded, look at some files, plan
+//! sweep      rewrites every file that has a dead byte, for an erasure
 //! retention  finds expired messages and unused partitions
 //! cleanup    finds superseded messages, and partitions above their size limit
 //! ```
@@ -29,12 +30,14 @@ mod reclaimer;
 pub mod retention;
 mod seal;
 mod survey;
+mod sweep;
 mod view;
 mod watch;
 
 pub use liveness::{Lifetime, Partitions};
 pub use policy::{Fate, Options};
 pub use reclaimer::{IdBytes, Pass, Reclaimer};
+pub use sweep::{Sweep, Unswept};
 pub use view::StateView;
 
 #[cfg(test)]

@@ -95,7 +95,7 @@ pub struct Reclaimer {
     watches: BTreeMap<(LogId, u64), Watch>,
     /// The adjacent small files that end at `place`, each with its live bytes.
     small: Vec<(u64, u64)>,
-    damaged: BTreeSet<(LogId, u64)>,
+    pub(crate) damaged: BTreeSet<(LogId, u64)>,
     /// Logs without a live message that a queue writes to, and their last entry when that was seen.
     used: BTreeMap<LogId, EntryIndex>,
     pub(crate) sealer: Sealer,
@@ -350,6 +350,29 @@ impl Reclaimer {
         // What has little left is cheap: a log of small files would otherwise fill faster than it is emptied.
         let cost = bytes.max(REWRITE_COST_BYTES);
         work.copy_bytes = work.copy_bytes.saturating_sub(cost);
+        let outcome = self.copy_now(log, numbers, cost)?;
+        match outcome {
+            Rewrite::Planned(bytes) => {
+                work.pass.planned += 1;
+                work.pass.rewritten_bytes += bytes;
+            }
+            Rewrite::NoRoom if numbers.len() == 1 => tracing::warn!(
+                log = log.0,
+                file = numbers.first(),
+                "the disk is too full to rewrite a log file"
+            ),
+            Rewrite::NoRoom | Rewrite::Pointless => {}
+        }
+        Ok(Some(outcome))
+    }
+
+    /// The same without the limit of a pass.
+    pub(crate) fn copy_now(
+        &mut self,
+        log: LogId,
+        numbers: &[u64],
+        bytes: u64,
+    ) -> Result<Rewrite, ReadError> {
         let liveness = &mut self.liveness;
         let mut keep = |record: &QidxRecord| {
             liveness.look_up(std::iter::once(record.partition));
@@ -366,22 +389,8 @@ impl Reclaimer {
         };
         // A copy that fills the volume would make a concurrent append fail, which stops the node.
         let has_room =
-            self.qlog.space().is_none_or(|space| space.available >= cost + REWRITE_RESERVE_BYTES);
-        let outcome =
-            if has_room { self.qlog.merge(log, numbers, &mut keep)? } else { Rewrite::NoRoom };
-        match outcome {
-            Rewrite::Planned(bytes) => {
-                work.pass.planned += 1;
-                work.pass.rewritten_bytes += bytes;
-            }
-            Rewrite::NoRoom if numbers.len() == 1 => tracing::warn!(
-                log = log.0,
-                file = numbers.first(),
-                "the disk is too full to rewrite a log file"
-            ),
-            Rewrite::NoRoom | Rewrite::Pointless => {}
-        }
-        Ok(Some(outcome))
+            self.qlog.space().is_none_or(|space| space.available >= bytes + REWRITE_RESERVE_BYTES);
+        if has_room { self.qlog.merge(log, numbers, &mut keep) } else { Ok(Rewrite::NoRoom) }
     }
 
     /// The last entry of a log of one queue's own that has a single file without a live message.

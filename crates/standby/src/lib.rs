@@ -16,6 +16,7 @@
 
 mod changes;
 mod control;
+mod erased;
 mod failback;
 mod fence;
 mod follower;
@@ -61,6 +62,7 @@ pub struct Standby {
     gap_file: tokio::sync::Mutex<()>,
     failback: Mutex<failback::Checks>,
     peer: Mutex<peer::Peer>,
+    erased: Mutex<erased::Erased>,
     /// Changes with the role that this node has applied, and when it announces a demotion.
     changes: changes::Changes,
     /// Notified when this node hears of a later promotion.
@@ -84,6 +86,7 @@ impl Standby {
             gap_file: tokio::sync::Mutex::default(),
             failback: Mutex::default(),
             peer: Mutex::default(),
+            erased: Mutex::default(),
             changes: changes::Changes::default(),
             superseded: Notify::new(),
         })

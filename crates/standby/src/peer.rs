@@ -51,6 +51,7 @@ impl Standby {
             is_switching: peer.pause.is_switching(),
             refused_ms: peer.pause.refused_ms(),
             missing: None,
+            erased: self.erased.lock().own,
         }
     }
 

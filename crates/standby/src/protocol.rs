@@ -113,6 +113,8 @@ pub(crate) struct NodeStatus {
     pub(crate) refused_ms: Option<u64>,
     /// In a response: the entries that the other side needs and this node has purged.
     pub(crate) missing: Option<u64>,
+    /// From a leader of version 9: see [`crate::Standby::set_erased`].
+    pub(crate) erased: u64,
 }
 
 impl NodeStatus {

@@ -138,6 +138,7 @@ impl Session {
                 self.node_status()
             }
             Request::Watch(node) => {
+                self.standby.hear_erased(self.greeting.id, &node);
                 self.standby.hear(&node, None);
                 drop(timeout(WATCH_MAX, self.standby.changes.after(self.changes_seen)).await);
                 self.node_status()

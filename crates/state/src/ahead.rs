@@ -44,6 +44,11 @@ pub(crate) fn from_row(
 }
 
 impl State {
+    /// Whether a message is a replay that conflating groups skip.
+    pub fn is_superseded_copy(&self, id: PartitionId, offset: Offset) -> bool {
+        self.superseded.contains(&(id, offset))
+    }
+
     /// What a group's cursor knows about the messages ahead of it, if anything.
     pub fn ahead(&self, id: PartitionId, group: GroupNumber) -> Option<&Arc<Ahead>> {
         self.ahead.get(&(id, group))

@@ -421,6 +421,7 @@ impl State {
         self.drop_gaps_below(id, Offset(u64::MAX));
         self.drop_superseded_below(id, Offset(u64::MAX));
         self.drop_matches_below(id, Offset(u64::MAX));
+        self.drop_cancelled_below(id, Offset(u64::MAX));
         self.drop_compaction(id);
         self.drop_uncommitted(id);
         self.touch(&RowKey::Partition(id));
@@ -522,7 +523,11 @@ impl State {
     }
 
     /// The number of the group of this name, made without subscription when it is new.
-    fn group_number(&mut self, queue: QueueNumber, name: &str) -> Result<GroupNumber, String> {
+    pub(crate) fn group_number(
+        &mut self,
+        queue: QueueNumber,
+        name: &str,
+    ) -> Result<GroupNumber, String> {
         let owner = self.queue_by_number(queue).ok_or("the queue does not exist")?;
         if let Some(group) = owner.group(name) {
             return Ok(group.number);

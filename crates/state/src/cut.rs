@@ -29,6 +29,7 @@ pub(crate) enum RowKey {
     Passed(PartitionId, GroupNumber),
     Ahead(PartitionId, GroupNumber),
     Superseded(PartitionId, Offset),
+    Cancelled(PartitionId, Offset),
     Copy(PartitionId, Offset),
     Gaps(PartitionId, Offset),
     Matches(crate::matches::BlockKey),
@@ -54,6 +55,9 @@ impl RowKey {
             Self::Ahead(id, group) => (Keyspace::Cursors, ahead::key(id, group)),
             Self::Superseded(id, offset) => {
                 (Keyspace::Cursors, addressed::key_with(id, offset, ahead::SUPERSEDED_SUFFIX))
+            }
+            Self::Cancelled(id, offset) => {
+                (Keyspace::Cursors, addressed::key_with(id, offset, crate::cancelled::KEY_SUFFIX))
             }
             Self::Copy(id, original) => (Keyspace::Cursors, copies::key(id, original)),
             Self::Compaction(id) => {

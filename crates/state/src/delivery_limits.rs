@@ -49,9 +49,9 @@ impl State {
         rows.take_while(move |row| row.key().starts_with(&prefix))
     }
 
-    /// The limits that apply to a group: its own, or else the queue's.
+    /// The limits that apply to a group: its own, or else the queue's without their caps.
     pub fn limits(&self, queue: &Queue, group: &str) -> Option<DeliveryLimits> {
-        self.own_limits(queue, group).or_else(|| self.own_limits(queue, ""))
+        self.own_limits(queue, group).or_else(|| self.own_limits(queue, "")?.without_caps())
     }
 
     /// The limits that were set for exactly this group, or for every group if the name is empty.

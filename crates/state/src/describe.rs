@@ -65,6 +65,10 @@ pub fn describe_row(keyspace: Keyspace, key: &[u8], row: &[u8]) -> Result<Vec<Fi
             let (id, offset) = crate::addressed::split_key(key)?;
             Ok(vec![("partition", number(id.0)), ("superseded", number(offset.0))])
         }
+        Keyspace::Cursors if has_suffix(key, crate::cancelled::KEY_SUFFIX) => {
+            let (id, offset) = crate::addressed::split_key(key)?;
+            Ok(vec![("partition", number(id.0)), ("cancelled", number(offset.0))])
+        }
         Keyspace::Cursors if crate::passed::is_key(key) => {
             let ((id, group), ranges) = crate::passed::from_row(key, row)?;
             Ok(vec![

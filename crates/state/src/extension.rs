@@ -54,6 +54,9 @@ impl State {
                 self.drop_matches_from(*id, group, *from);
                 Ok(())
             }
+            ExtensionEffect::Cancelled { id, offset, settled_by } => {
+                self.cancel(*id, *offset, settled_by)
+            }
             _ => Err("this build cannot apply the effect".to_owned()),
         }
     }
@@ -125,7 +128,8 @@ pub(crate) fn describe(effect: &ExtensionEffect) -> Vec<Field> {
             ("group", text(group)),
             ("ahead", text(format_args!("{ahead:?}"))),
         ],
-        ExtensionEffect::Superseded { id, offset } => {
+        ExtensionEffect::Superseded { id, offset }
+        | ExtensionEffect::Cancelled { id, offset, .. } => {
             vec![("partition", number(id.0)), ("offset", number(offset.0))]
         }
         ExtensionEffect::MatchesDropped { id, group, from } => {

@@ -1,4 +1,4 @@
-//! Offsets that have no message although they are retained: their transaction was aborted, or compaction removed them.
+//! Offsets that have no message although they are retained: they were cancelled, their transaction was aborted, or compaction removed them.
 //!
 //! They are kept as one compressed bitmap for each 65,536 offsets of a partition, so they take at most one bit each. Each bitmap has
 //! a row in the `cursors` table under `partition u64 | 0 u32 | its first offset u64 | 2`. The value lists runs, each as the distance

@@ -17,7 +17,7 @@ pub enum Skip {
     Removed,
     /// It was settled before earlier messages.
     Settled,
-    /// Its transaction was aborted, or compaction has removed it.
+    /// It was cancelled, its transaction was aborted, or compaction has removed it.
     Gap,
     /// It is a replay for another group.
     OtherGroup,

@@ -343,8 +343,22 @@ impl KvTable {
         &self,
         now: Micros,
     ) -> impl Iterator<Item = (Tenant, &str, KvView<'_>)> + '_ {
-        let expired = self.expiring.iter().take_while(move |row| row.0.head().expires <= now.0);
-        expired.filter_map(|row| {
+        self.expired_after(now, None)
+    }
+
+    pub(crate) fn namespace_of(&self, row: KvView<'_>) -> Option<&str> {
+        Some(&self.space(row.row.head().space)?.name.namespace)
+    }
+
+    /// [`Self::expired`] behind a row that may be gone.
+    pub(crate) fn expired_after(
+        &self,
+        now: Micros,
+        after: Option<Row>,
+    ) -> impl Iterator<Item = (Tenant, &str, KvView<'_>)> + '_ {
+        let from = after.map_or(Bound::Unbounded, |row| Bound::Excluded(ByExpiry(row)));
+        let later = self.expiring.range((from, Bound::Unbounded));
+        later.take_while(move |row| row.0.head().expires <= now.0).filter_map(|row| {
             let name = &self.space(row.0.head().space)?.name;
             Some((name.tenant, &*name.namespace, KvView { row: &row.0 }))
         })
@@ -420,6 +434,10 @@ impl<'a> KvView<'a> {
     /// The version.
     pub fn version(&self) -> u64 {
         self.row.head().version
+    }
+
+    pub(crate) fn to_row(self) -> Row {
+        self.row.clone()
     }
 
     /// From then on it counts as absent.

@@ -29,6 +29,8 @@ pub enum DeliveryStatus {
     Skipped,
     /// The cursor is past it, and the reason is no longer stored.
     Unknown,
+    /// It was cancelled.
+    Cancelled,
 }
 
 /// Why a message is not delivered to a group.
@@ -75,15 +77,20 @@ impl State {
         let is_superseded = group.conflates() && self.superseded.contains(&(id, offset));
         let is_addressed = self.addressed.get(&(id, offset)).is_some_and(|to| *to != group.name);
         let skip = log.and_then(|log| log.skip(offset)).map(|(_, skip)| skip);
+        let is_settled = position <= done || skip == Some(Skip::Settled);
+        let is_cancelled = self.cancelled.get(&(id, offset));
+        let is_cancelled =
+            is_cancelled.is_some_and(|by| !(is_settled && by.contains(&group.number)));
         match skip {
             _ if is_addressed => return skipped(SkipReason::OtherGroup),
+            _ if is_cancelled => return (DeliveryStatus::Cancelled, None),
             Some(Skip::Superseded | Skip::Filtered) if is_superseded => {
                 return skipped(SkipReason::Conflated);
             }
             Some(Skip::Filtered) => return skipped(SkipReason::Filtered),
             _ => {}
         }
-        if position > done && skip != Some(Skip::Settled) {
+        if !is_settled {
             let lease = cursor.and_then(|cursor| cursor.live_lease(now));
             let is_leased = lease.is_some_and(|lease| {
                 offset == lease.batch_end || (offset < lease.batch_end && !lease.conflated)

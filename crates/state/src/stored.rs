@@ -50,6 +50,9 @@ pub fn stored_again(keyspace: Keyspace, key: &[u8], value: &[u8]) -> Result<Vec<
             rows::TakeRow::versioned(value)?.end()?;
             vec![rows::VERSION]
         }
+        Keyspace::Cursors if addressed::has_suffix(key, crate::cancelled::KEY_SUFFIX) => {
+            crate::cancelled::row(&crate::cancelled::from_row(key, value)?.1)
+        }
         Keyspace::Cursors if matches::is_key(key) => {
             matches::row(&matches::from_row(key, value)?.1)
         }
@@ -111,6 +114,7 @@ impl RowPlace {
             | RowKey::Passed(id, _)
             | RowKey::Ahead(id, _)
             | RowKey::Superseded(id, _)
+            | RowKey::Cancelled(id, _)
             | RowKey::Copy(id, _)
             | RowKey::Gaps(id, _)
             | RowKey::Matches((id, ..))
@@ -242,6 +246,9 @@ impl State {
         }
         for offset in self.superseded_below(id, Offset(u64::MAX)) {
             shown = show(RowKey::Superseded(id, offset));
+        }
+        for offset in self.cancelled_in(id, Offset(0)..Offset(u64::MAX)) {
+            shown = show(RowKey::Cancelled(id, offset));
         }
         if self.compactions.contains_key(&id) {
             shown = show(RowKey::Compaction(id));

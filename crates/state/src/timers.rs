@@ -15,7 +15,7 @@ use queen_model::{KvPut, TimerEffect, TimerOptions, TimerSet};
 use queen_record::ids::{Micros, Tenant, Uuid};
 
 use crate::cut::RowKey;
-use crate::kv::{Keyed, KvView};
+use crate::kv::{Keyed, KvView, Row};
 use crate::tables::State;
 
 const ENCRYPTED: u8 = 1;
@@ -58,6 +58,17 @@ pub struct StoredTimer<'a> {
     pub view: TimerView<'a>,
     /// The optional parts.
     pub options: TimerOptions,
+}
+
+/// A place in the order in which timers are due.
+#[derive(Clone, Debug)]
+pub struct TimerPlace(Row, Micros);
+
+impl TimerPlace {
+    /// The time of the timer that was there.
+    pub fn due(&self) -> Micros {
+        self.1
+    }
 }
 
 impl<'a> StoredTimer<'a> {
@@ -185,6 +196,27 @@ impl State {
     ) -> impl Iterator<Item = (Tenant, &str, StoredTimer<'_>)> + '_ {
         let due = self.timers.expired(now);
         due.filter_map(|(tenant, queue, row)| Some((tenant, queue, StoredTimer::of(row)?)))
+    }
+
+    /// [`Self::stored_timers_due`] behind a place.
+    pub fn stored_timers_due_after(
+        &self,
+        now: Micros,
+        after: Option<TimerPlace>,
+    ) -> impl Iterator<Item = (Tenant, &str, StoredTimer<'_>)> + '_ {
+        let due = self.timers.expired_after(now, after.map(|place| place.0));
+        due.filter_map(|(tenant, queue, row)| Some((tenant, queue, StoredTimer::of(row)?)))
+    }
+
+    /// The name of a timer's queue, which need not exist, as the state has it.
+    pub fn timer_queue(&self, tenant: Tenant, queue: &str, key: &str) -> Option<&str> {
+        self.timers.namespace_of(self.timers.get(tenant, queue, key)?)
+    }
+
+    /// The place of a timer.
+    pub fn timer_place(&self, tenant: Tenant, queue: &str, key: &str) -> Option<TimerPlace> {
+        let row = self.timers.get(tenant, queue, key)?;
+        Some(TimerPlace(row.to_row(), row.expires()?))
     }
 
     /// Timers of a tenant, and the bytes of their keys and messages.

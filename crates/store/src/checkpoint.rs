@@ -87,7 +87,7 @@ pub trait Checkpoint: Send {
     fn write(&mut self, changes: &mut dyn Iterator<Item = Change>) -> Result<Written, StoreError>;
 
     /// Makes `to` a copy of the image that the last write reported; returns the name that a store's directory has for
-    /// it. `to` is a new file on the same file system, and is not synced. Reads as many bytes as the image has, or none.
+    /// it. `to` is a new file on the same file system, and is not synced. It has no byte of a deleted row, if this store can write.
     ///
     /// # Errors
     /// `Fault`: something may be left under this name. Poisons nothing.
@@ -109,6 +109,15 @@ pub trait Checkpoint: Send {
     /// As `write`.
     fn compact(&mut self, _room: u64, _is_urgent: bool) -> Result<u64, StoreError> {
         Ok(0)
+    }
+
+    /// Replaces the image by a copy without the bytes of deleted rows, unless `room` is too little. Returns whether it has none
+    /// now. The default is for a store whose every write replaces the image.
+    ///
+    /// # Errors
+    /// As `write`.
+    fn rewrite(&mut self, _room: u64) -> Result<bool, StoreError> {
+        Ok(true)
     }
 
     /// Frees the buffers that it keeps for later writes.

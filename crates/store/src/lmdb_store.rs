@@ -20,8 +20,7 @@
 //! therefore closed; the next transaction opens it again.
 
 use std::ffi::CString;
-use std::fs::{File, OpenOptions};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -313,17 +312,23 @@ impl Checkpoint for LmdbStore {
         self.settle(result)
     }
 
-    /// Copied by the system, which shares the blocks where the file system can. LMDB writes with plain writes and only
-    /// inside of [`Checkpoint::write`], so the file stands still meanwhile.
+    /// Copied row by row, because free pages and the unused parts of pages still hold deleted rows.
     fn copy_image(&mut self, to: &Path) -> Result<&'static str, StoreError> {
-        self.file()?;
-        let mut from =
-            File::open(&self.file_path).map_err(StoreError::fault(&self.file_path, "open"))?;
-        let mut options = OpenOptions::new();
-        let copy = options.write(true).create_new(true).mode(0o600).open(to);
-        let mut copy = copy.map_err(StoreError::fault(to, "create"))?;
-        std::io::copy(&mut from, &mut copy).map_err(StoreError::fault(to, "write"))?;
-        Ok("data.mdb")
+        let on_commit = self.on_commit.take();
+        let copied = self.copy_aside();
+        self.on_commit = on_commit;
+        let copy = self.directory.join(MAKING).join("data.mdb");
+        let linked =
+            copied.and_then(|()| RealDisk.link(&copy, to).map_err(StoreError::fault(to, "create")));
+        linked.and(remove_making(&RealDisk, &self.directory)).map(|()| "data.mdb")
+    }
+
+    fn rewrite(&mut self, room: u64) -> Result<bool, StoreError> {
+        if self.poisoned {
+            return Err(StoreError::Poisoned);
+        }
+        let result = self.rewrite_if_room(room);
+        self.settle(result)
     }
 
     fn compact(&mut self, room: u64, is_urgent: bool) -> Result<u64, StoreError> {

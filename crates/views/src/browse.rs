@@ -291,7 +291,7 @@ fn read_record(
         return stored::check_missing(views, place.id, place.offset).map(|()| 0);
     };
     let end = record.base.0.saturating_add(u64::from(record.count));
-    stored::messages_of(views, place.id, &record, record.base.0..end, |mut shown| {
+    stored::messages_with_cancelled(views, place.id, &record, record.base.0..end, |mut shown| {
         let offset = shown.message.offset.0;
         if offsets.binary_search(&offset).is_ok() {
             detach(&mut shown.message);

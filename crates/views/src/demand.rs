@@ -26,7 +26,14 @@ const LOOKUPS_MAX: usize = 16_384;
 /// The limits that apply to a group, or the queue's own; `None` if the queue does not exist.
 pub fn limits(state: &State, scope: &LimitScope) -> Option<DeliveryLimits> {
     let queue = state.queue(scope.tenant, &scope.queue)?;
-    Some(state.limits(queue, scope.group.as_deref().unwrap_or_default()).unwrap_or_default())
+    let own = || state.own_limits(queue, "");
+    Some(
+        scope
+            .group
+            .as_deref()
+            .map_or_else(own, |group| state.limits(queue, group))
+            .unwrap_or_default(),
+    )
 }
 
 /// The limits that have been set for a tenant or for one queue.

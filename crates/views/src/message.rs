@@ -61,7 +61,10 @@ fn newest_versions(
     offsets: &[Offset],
 ) -> Result<Vec<(Offset, Micros)>, CallError> {
     let mut versions = Vec::new();
-    for &offset in offsets.iter().rev().filter(|offset| stored::is_retained(views, id, offset.0)) {
+    let is_shown = |it: &&Offset| {
+        stored::is_retained(views, id, it.0) || views.state.read().is_cancelled(id, **it)
+    };
+    for &offset in offsets.iter().rev().filter(is_shown) {
         let place = views.reader.qlog().place_of(log, id, offset);
         let place = place.map_err(|error| views.damaged_read(error))?;
         versions.extend(place.map(|place| (offset, place.created)));
@@ -102,7 +105,7 @@ fn report(
             let position = offset.0.cast_signed();
             queue.letter_entry(queue.dead_letters_at(id, position..=position).next()?.letter.id)
         });
-    let status = tally.status(letter.is_some());
+    let status = tally.status(state.is_cancelled(id, newest), letter.is_some());
     let detail = queen_api::build!(DescribedMessage {
         message: shown.message,
         encrypted: shown.encrypted,

@@ -34,8 +34,9 @@ impl Tally {
         }
     }
 
-    pub(crate) fn status(&self, has_dead_letter: bool) -> DeliveryStatus {
+    pub(crate) fn status(&self, is_cancelled: bool, has_dead_letter: bool) -> DeliveryStatus {
         match (self.named, self.queue_mode) {
+            _ if is_cancelled => DeliveryStatus::Cancelled,
             _ if has_dead_letter => DeliveryStatus::DeadLetter,
             (Some(DeliveryStatus::Pending), Some(DeliveryStatus::Processing)) => {
                 DeliveryStatus::Processing

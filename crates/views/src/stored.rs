@@ -41,7 +41,7 @@ pub(crate) fn is_retained(views: &Views, id: PartitionId, offset: u64) -> bool {
         && !state.is_gap(id, Offset(offset))
 }
 
-/// The message at one offset; `None` when the log has nothing from there on.
+/// The message at one offset, also a cancelled one; `None` when the log has nothing from there on.
 pub(crate) fn message_at(
     views: &Views,
     log: LogId,
@@ -50,7 +50,7 @@ pub(crate) fn message_at(
 ) -> Result<Option<Shown>, CallError> {
     let Some(record) = record_at(views, log, id, offset)? else { return Ok(None) };
     let mut found = None;
-    messages_of(views, id, &record, offset.0..offset.0.saturating_add(1), |shown| {
+    messages_with_cancelled(views, id, &record, offset.0..offset.0.saturating_add(1), |shown| {
         found = Some(shown);
         true
     })?;
@@ -77,6 +77,29 @@ pub(crate) fn messages_of(
     id: PartitionId,
     record: &StoredRecord,
     offsets: Range<u64>,
+    take: impl FnMut(Shown) -> bool,
+) -> Result<usize, CallError> {
+    walk(views, (id, record), (offsets, &[]), take)
+}
+
+/// The same with the cancelled messages.
+pub(crate) fn messages_with_cancelled(
+    views: &Views,
+    id: PartitionId,
+    record: &StoredRecord,
+    offsets: Range<u64>,
+    take: impl FnMut(Shown) -> bool,
+) -> Result<usize, CallError> {
+    let cancelled: Vec<_> =
+        views.state.read().cancelled_in(id, Offset(offsets.start)..Offset(offsets.end)).collect();
+    walk(views, (id, record), (offsets, &cancelled), take)
+}
+
+/// `shown_gaps` ascend.
+fn walk(
+    views: &Views,
+    (id, record): (PartitionId, &StoredRecord),
+    (offsets, shown_gaps): (Range<u64>, &[Offset]),
     mut take: impl FnMut(Shown) -> bool,
 ) -> Result<usize, CallError> {
     let broken = |offset: u64| {
@@ -96,7 +119,9 @@ pub(crate) fn messages_of(
         }
         let found = walk.next().and_then(Result::ok).ok_or_else(|| broken(offset))?;
         while hidden.next_if(|range| range.end.0 <= offset).is_some() {}
-        if offset < offsets.start || hidden.peek().is_some_and(|range| range.start.0 <= offset) {
+        let is_hidden = hidden.peek().is_some_and(|range| range.start.0 <= offset);
+        if offset < offsets.start || is_hidden && shown_gaps.binary_search(&Offset(offset)).is_err()
+        {
             continue;
         }
         let mut message = stored_message(Offset(offset), &frames, &found, record.created);

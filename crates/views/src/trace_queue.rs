@@ -4,10 +4,13 @@
 //! place of the transactionId, and the queue takes equal ones. So traces are replicated, encrypted, backed up, kept for their time
 //! and removed as messages are, and cost no memory. Only their names are rows, which expire with the last trace that has them.
 
+use std::collections::BTreeMap;
+
 use queen_api::TracesOf;
 use queen_model::OptionChanges;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{PartitionId, Tenant, Uuid};
+use serde_json::value::RawValue;
 
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::options;
@@ -30,6 +33,13 @@ pub fn place(of: &TracesOf) -> (String, String) {
     };
     let lane = tx_hash(&id).0.first().map_or(0, |byte| byte % LANES);
     (format!("{kind}{lane:02}"), id)
+}
+
+/// The queue and the partition that a stored trace is about.
+pub fn subject(trace: &[u8]) -> Option<(String, String)> {
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(trace).ok()?;
+    let text = |name: &str| serde_json::from_str(fields.get(name)?.get()).ok();
+    text("queue_name").zip(text("partition_name"))
 }
 
 /// The options of the queue.

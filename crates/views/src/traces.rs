@@ -47,7 +47,9 @@ fn find(views: &Views, tenant: Tenant, of: &TracesOf) -> Result<Option<Found>, C
     let (name, id) = place(of);
     let Some((log, partition, kept)) = kept(views, keeper(tenant), &name) else { return Ok(None) };
     let offsets = views.reader.find(log, partition, tx_hash(&id), kept);
-    let offsets = offsets.map_err(|error| views.damaged_read(error))?;
+    let mut offsets = offsets.map_err(|error| views.damaged_read(error))?;
+    // An erasure leaves gaps.
+    offsets.retain(|offset| stored::is_retained(views, partition, offset.0));
     Ok(Some(Found { log, partition, offsets }))
 }
 
@@ -73,7 +75,10 @@ fn find_names(
             &[SeqRange { from: EntryIndex(0), to: EntryIndex(u64::MAX) }],
             kept,
         );
-        for hit in found.map_err(|error| views.damaged_read(&error))? {
+        let found = found.map_err(|error| views.damaged_read(&error))?;
+        for hit in
+            found.into_iter().filter(|hit| stored::is_retained(views, partition, hit.offset.0))
+        {
             let new = || Found { log, partition, offsets: Vec::new() };
             all.entry(hit.hash).or_insert_with(new).offsets.push(hit.offset);
         }

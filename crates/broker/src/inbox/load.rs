@@ -35,8 +35,8 @@ impl Load {
     pub(super) fn of(command: &Command) -> Self {
         let rows = |tenant, rows| Self::new(Some(tenant), None, rows, 0);
         match command {
-            Command::Push(push) => {
-                Self::of_parts(push.parts.first().map(|part| part.tenant), &push.parts, 0)
+            Command::Push(queen_cycle::PushCommand { parts, .. }) | Command::Produce(parts, _) => {
+                Self::of_parts(parts.first().map(|part| part.tenant), parts, 0)
             }
             Command::Commit(commit, _) => {
                 let rows = commit.acks.len()
@@ -47,6 +47,11 @@ impl Load {
                 // The end of an open transaction must not overtake a step whose caller has timed out.
                 Self { queue: load.queue.filter(|_| commit.step.is_none()), ..load }
             }
+            Command::Import(step, _) => Self::of_parts(
+                Some(step.tenant),
+                &step.parts,
+                step.consumed.len() + step.letters.len(),
+            ),
             Command::Consume(_, request, _) => {
                 let pop = &request.pop;
                 let queue = match &pop.target {
@@ -64,7 +69,9 @@ impl Load {
                 });
                 Self::new(Some(acks.tenant), None, runs.count(), acks.items.len())
             }
-            Command::ExtendLease(request, _) => rows(request.tenant, 1),
+            Command::ExtendLease(request, _) | Command::RenewLease(request, _) => {
+                rows(request.tenant, 1)
+            }
             Command::Kv(command) => rows(command.tenant, command.ops.len()),
             Command::Timers(request, _) => rows(request.tenant, request.changes.len()),
             _ => Self::new(None, None, 1, 0),

@@ -7,8 +7,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use queen_api::panic::fatal_future;
-use queen_api::{CallError, Place, PushAnswer, Pushes, RequestId};
-use queen_cycle::{Command, PartAnswer, PushCommand};
+use queen_api::{CallError, Place, PushAnswer, PushStatus, Pushes, RequestId};
+use queen_cycle::{Command, PartAnswer, Produced};
 use queen_planner::push::{PushPart, PushVerdict, is_stored_as};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use tokio::time::Instant;
@@ -64,17 +64,23 @@ impl Broker {
             let repeated = lost.is_some().then(|| parts.clone());
             let left = until.saturating_duration_since(Instant::now());
             let relayed = if cluster::place(&self.shared) == Place::Here {
-                let command = |reply| Command::Push(PushCommand { parts, reply });
+                let command = |reply| Command::Produce(parts, reply);
                 Relayed::Planned(self.shared.call(left, command).await)
             } else {
                 fatal_future(pin!(relay::push(&self.shared, &parts, left))).await
             };
             match relayed {
-                Relayed::Planned(Ok(mut answers)) => {
+                Relayed::Planned(Ok(Produced { parts: mut answers, duplicates, .. })) => {
                     if let Some(parts) = repeated {
                         claim_own(&parts, &mut answers, stored_before);
                     }
-                    let answer = |place: &(u32, u32)| push_answer(*place, &minted, &answers);
+                    let answer = |place: &(u32, u32)| match duplicates.get(place) {
+                        Some(it) => PushAnswer {
+                            message_id: it.id,
+                            status: PushStatus::Duplicate(it.offset),
+                        },
+                        None => push_answer(*place, &minted, &answers),
+                    };
                     return Ok(places.iter().map(answer).collect());
                 }
                 Relayed::Planned(Err(CallError::LeadLost)) => {

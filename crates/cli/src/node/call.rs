@@ -62,6 +62,12 @@ impl Call {
         Ok(self)
     }
 
+    /// With a body that is not one JSON document.
+    pub(crate) fn body(mut self, body: Vec<u8>) -> Self {
+        self.request.body = Some(body);
+        self
+    }
+
     /// Lets the call go to the next URL although a node may have carried it out.
     pub(crate) fn repeatable(self) -> Self {
         Self { request: self.request.repeatable(), ..self }
@@ -109,6 +115,10 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
+    pub(crate) fn into_body(self) -> Vec<u8> {
+        self.body
+    }
+
     /// Whether the answer has no body.
     pub(crate) fn is_empty(&self) -> bool {
         self.body.is_empty()

@@ -1,6 +1,8 @@
 //! Sends a batch of pushes until each has its result. A refused batch is split, to find the items that are at fault.
+//!
+//! The broker refuses all items of a partition if a cap has no room for some. Those that fit are sent again, and the others fail at once.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::Deserialize;
@@ -18,6 +20,15 @@ struct ItemResult {
     message_id: Option<String>,
     code: Option<String>,
     error: Option<String>,
+    room: Option<usize>,
+}
+
+/// The items of a partition that a cap has refused.
+struct Capped {
+    items: Vec<Item>,
+    /// How many of them would have fitted.
+    room: usize,
+    error: Error,
 }
 
 /// The items without a result. Those that remain when the task is dropped fail.
@@ -35,13 +46,25 @@ pub(super) async fn send(producer: &Producer, items: Vec<Item>) {
         batch.sending.retain(|item| !item.is_withdrawn());
         let items = &batch.sending;
         let Some(deadline) = items.iter().map(|item| item.deadline).min() else { continue };
-        let request = Request::post(&["push"]).text(body(items));
+        let mut request = Request::post(&["push"]).text(body(items));
+        request.headers.push(("queen-item-errors", "true".to_owned()));
         let is_complete = |results: &Vec<ItemResult>| results.len() == items.len();
         let is_wanted = || !items.iter().any(Item::is_withdrawn);
         let response = producer.connection.call_while(deadline, &request, is_complete, is_wanted);
         let (response, part) = (response.await, std::mem::take(&mut batch.sending));
         match response {
-            Ok(results) => batch.split(resolve(part, results)),
+            Ok(results) => {
+                let (refused, capped) = resolve(part, results);
+                batch.split(refused);
+                let mut fitting = Vec::new();
+                for Capped { mut items, room, error } in capped.into_values() {
+                    // Each attempt has fewer items than the one before.
+                    let rest = items.split_off(room.min(items.len() - 1));
+                    batch.fail(producer, rest, &error);
+                    fitting.append(&mut items);
+                }
+                batch.parts.push(fitting);
+            }
             Err(error) => batch.fail(producer, part, &error),
         }
     }
@@ -114,18 +137,24 @@ fn body(items: &[Item]) -> String {
     body + "]}"
 }
 
-/// Passes on the results. Returns the items that were refused together with others.
-fn resolve(part: Vec<Item>, results: Vec<ItemResult>) -> Vec<Item> {
-    let (is_alone, mut refused) = (part.len() == 1, Vec::new());
+/// Passes on the results. Returns the items that were refused together with others, and those that a cap has refused.
+fn resolve(part: Vec<Item>, results: Vec<ItemResult>) -> (Vec<Item>, BTreeMap<Key, Capped>) {
+    let (is_alone, mut refused, mut capped) = (part.len() == 1, Vec::new(), BTreeMap::new());
     for (item, result) in part.into_iter().zip(results) {
-        let ItemResult { status, offset, message_id, code, error } = result;
-        match offset.filter(|_| status != "error") {
-            Some(offset) => {
-                item.succeed(offset, message_id.unwrap_or_default(), status == "duplicate");
-            }
-            None if is_alone => item.fail(&Error::refusal(ErrorKind::Invalid, code, error)),
-            None => refused.push(item),
+        let ItemResult { status, offset, message_id, code, error, room } = result;
+        if let Some(offset) = offset.filter(|_| status != "error") {
+            item.succeed(offset, message_id.unwrap_or_default(), status == "duplicate");
+            continue;
+        }
+        let error = Error::refusal(ErrorKind::Invalid, code, error);
+        if error.kind == ErrorKind::Full {
+            let first = || Capped { items: Vec::new(), room: room.unwrap_or(0), error };
+            capped.entry(Arc::clone(&item.key)).or_insert_with(first).items.push(item);
+        } else if is_alone {
+            item.fail(&error);
+        } else {
+            refused.push(item);
         }
     }
-    refused
+    (refused, capped)
 }

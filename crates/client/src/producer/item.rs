@@ -72,5 +72,8 @@ impl Item {
 /// The error of the pushes behind one that has failed.
 pub(super) fn behind(error: &Error) -> Error {
     let reason = format!("an earlier push to the partition has failed: {error}");
+    if error.kind == ErrorKind::Full {
+        return Error::refusal(error.kind, error.code.clone(), Some(reason));
+    }
     Error::new(ErrorKind::Unavailable, reason)
 }

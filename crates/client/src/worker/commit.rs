@@ -26,6 +26,8 @@ use crate::{lock, results};
 
 /// The delay of a message whose writes were refused before the worker's first commit.
 const REFUSAL_DELAY: Duration = Duration::from_secs(1);
+/// After a cap has refused them, it doubles with each delivery, so many times at most.
+const FULL_DOUBLINGS_MAX: u64 = 6;
 
 /// The writes of a job whose handler has succeeded.
 pub(super) fn writes(worker: &Running, job: &Job) -> Result<Transaction, Error> {
@@ -78,6 +80,12 @@ pub(super) async fn complete(
             worker.emit(&Event::Unsettled { message: job.message(), reason: &error.message });
             // An earlier attempt may have committed, and left the next messages leased.
             Ok(Settled::StillLeased)
+        }
+        Err(error) if error.kind == ErrorKind::Full => {
+            worker.emit(&Event::WritesRefused { message: job.message(), error: &error });
+            Err(JobError::retry(
+                REFUSAL_DELAY * (1 << job.attempt().saturating_sub(1).min(FULL_DOUBLINGS_MAX)),
+            ))
         }
         Err(error) => Err(JobError::Failed(error.message)),
     })

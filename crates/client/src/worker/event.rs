@@ -46,12 +46,15 @@ pub enum Event<'a> {
     /// A handler has not returned after its time limit, usually because it blocks its thread. It is left running.
     #[non_exhaustive]
     Abandoned { message: &'a Message },
-    /// The broker has refused a job's writes with 403. The message is retried without counting a failure.
+    /// The broker has refused a job's writes with 403, or because of a cap. The message is retried without counting a failure.
     #[non_exhaustive]
     WritesRefused { message: &'a Message, error: &'a Error },
     /// The batch that begins with this message has failed. Its messages are delivered again one at a time.
     #[non_exhaustive]
     BatchFailed { message: &'a Message, error: &'a str },
+    /// The message was cancelled in the broker, so its job was stopped or not started, and its writes are dropped.
+    #[non_exhaustive]
+    Cancelled { message: &'a Message },
     /// The error of a dead letter could not be stored as its result.
     #[non_exhaustive]
     ResultLost { message: &'a Message, reason: &'a str },
@@ -61,6 +64,7 @@ impl fmt::Display for Event<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Retrying { error } => write!(f, "{error}; retrying"),
+            Self::Cancelled { message } => write!(f, "{message} was cancelled"),
             Self::Recovered => f.write_str("the broker is responding again"),
             Self::Failed { message, error, is_dead_letter } => {
                 let result = if *is_dead_letter { " and is now a dead letter" } else { "" };

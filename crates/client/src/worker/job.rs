@@ -146,12 +146,15 @@ impl Job {
     /// It moves into the past if the broker has ended the lease.
     pub fn deadline(&self) -> Moment {
         let deadline = self.0.lease.deadline(self.partition());
+        let deadline =
+            self.withdrawn_at().map_or(deadline, |at| at.plus(self.0.lease.grace()).min(deadline));
         self.0.time_limit.get().map_or(deadline, |limit| limit.deadline.min(deadline))
     }
 
-    /// The time at which to begin stopping, shortly before [`Job::deadline`].
+    /// The time at which to begin stopping, shortly before [`Job::deadline`], or when the worker learned that the message is cancelled.
     pub fn cancel_at(&self) -> Moment {
         let cancel_at = self.0.lease.cancel_at(self.partition());
+        let cancel_at = self.withdrawn_at().map_or(cancel_at, |at| at.min(cancel_at));
         self.0.time_limit.get().map_or(cancel_at, |limit| limit.cancel_at.min(cancel_at))
     }
 
@@ -202,6 +205,15 @@ impl Job {
     pub fn set_result(&self, value: &impl Serialize) {
         let value = serde_json::to_value(value).map_err(|error| not_json(&error));
         *lock(&self.0.result) = Some(value);
+    }
+
+    /// When the worker learned that a message of its batch was cancelled in the broker.
+    pub(super) fn withdrawn_at(&self) -> Option<Moment> {
+        let Inner { first, followers, lease, .. } = &*self.0;
+        lease.withdrawn_at(
+            &first.partition,
+            first.offset..=followers.last().unwrap_or(first).offset.max(first.offset),
+        )
     }
 
     pub(super) fn batch(&self) -> Vec<Self> {

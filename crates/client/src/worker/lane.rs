@@ -129,11 +129,24 @@ async fn run_lane(
     let (style, mut pipeline) = (worker.options.style, Pipeline::default());
     let (mut messages, mut claim) = (messages.into_iter(), None);
     while let Some(first) = messages.next() {
-        let count = followers(worker, &first, messages.as_slice());
+        let count = followers((worker, lease), &first, messages.as_slice());
         let job = new_job((first, messages.by_ref().take(count).collect()));
         let result = pipeline.beside(worker, pin!(process(worker, &job, &mut claim))).await;
         let is_last = messages.len() == 0;
         let mut covered = job.followers() as u64;
+        let result = match result {
+            Err(JobError::Released | JobError::Fault(_)) => result,
+            _ if job.withdrawn_at().is_none() => result,
+            _ if covered == 0 => {
+                pipeline.flush(worker).await;
+                if Box::pin(settle::pass_cancelled(worker, &job, is_last, &mut slot)).await {
+                    continue;
+                }
+                break;
+            }
+            // The other messages of the batch come again.
+            result => result.map_err(|_| JobError::Released),
+        };
         if style == Style::Pipelined {
             if result.is_err() || job.has_writes() || worker.options.result_ttl.is_some() {
                 // Neither a failure nor a rollback completes the messages before it.
@@ -179,7 +192,7 @@ async fn run_lane(
 }
 
 /// How many of the next messages join the batch that begins with `first`.
-fn followers(worker: &Running, first: &Message, rest: &[Message]) -> usize {
+fn followers((worker, lease): (&Running, &Lease), first: &Message, rest: &[Message]) -> usize {
     fn context(message: &Message) -> impl Iterator<Item = (&String, &String)> {
         message.headers.iter().filter(|(name, _)| *name != "traceparent")
     }
@@ -189,7 +202,15 @@ fn followers(worker: &Running, first: &Message, rest: &[Message]) -> usize {
     }
     // Middleware sees only the first job, and may take its headers for those of the whole batch.
     let has_middleware = !worker.connection.options.middleware.is_empty();
-    rest.iter().take_while(|other| !has_middleware || context(other).eq(context(first))).count()
+    let is_wanted = |other: &&Message| {
+        lease
+            .withdrawn_at(&first.partition, first.offset..=other.offset.max(first.offset))
+            .is_none()
+    };
+    rest.iter()
+        .take_while(is_wanted)
+        .take_while(|other| !has_middleware || context(other).eq(context(first)))
+        .count()
 }
 
 /// Runs the handler, if the job may start.

@@ -8,7 +8,8 @@
 //!   request sent   renewal starts          cancel_at   deadline   earliest expiry
 //! ```
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -47,6 +48,8 @@ struct State {
     held: BTreeSet<String>,
     /// The partitions that the broker may have taken away.
     lost: BTreeSet<String>,
+    /// The messages that were cancelled in the broker, by partition and offset, each with the time at which that became known.
+    cancelled: BTreeMap<String, BTreeMap<u64, Moment>>,
     /// A partition waits for the release, so the others start no more jobs.
     is_closing: bool,
 }
@@ -58,8 +61,8 @@ impl Lease {
         held: BTreeSet<String>,
         lacks_filter: bool,
     ) -> Self {
-        let state =
-            State { requested, attempts: 0, held, lost: BTreeSet::new(), is_closing: false };
+        let (lost, cancelled) = Default::default();
+        let state = State { requested, attempts: 0, held, lost, cancelled, is_closing: false };
         Self { id, length, lacks_filter, state: watch::Sender::new(state) }
     }
 
@@ -81,7 +84,20 @@ impl Lease {
     }
 
     pub(super) fn cancel_at(&self, partition: &str) -> Moment {
-        self.deadline(partition).minus((self.length / 6).min(GRACE_MAX))
+        self.deadline(partition).minus(self.grace())
+    }
+
+    pub(super) fn grace(&self) -> Duration {
+        (self.length / 6).min(GRACE_MAX)
+    }
+
+    /// When a renewal first reported that one of these messages is cancelled.
+    pub(super) fn withdrawn_at(
+        &self,
+        partition: &str,
+        offsets: RangeInclusive<u64>,
+    ) -> Option<Moment> {
+        self.state.borrow().cancelled.get(partition)?.range(offsets).map(|(_, at)| *at).min()
     }
 
     fn renew_at(&self) -> Moment {
@@ -131,6 +147,13 @@ impl Lease {
         struct Response {
             success: bool,
             renewed: usize,
+            #[serde(default)]
+            cancelled: Vec<Place>,
+        }
+        #[derive(Deserialize)]
+        struct Place {
+            partition: String,
+            offset: u64,
         }
         // Short enough for a second attempt on a new connection.
         let timeout = (self.length / 5).max(TIMEOUT_MIN).min(worker.connection.options.timeout);
@@ -146,6 +169,14 @@ impl Lease {
             let result = Box::pin(worker.attempt::<Response>(&request, timeout)).await;
             self.state.send_modify(|state| {
                 state.attempts += 1;
+                for Place { partition, offset } in result.iter().flat_map(|it| &it.cancelled) {
+                    state
+                        .cancelled
+                        .entry(partition.clone())
+                        .or_default()
+                        .entry(*offset)
+                        .or_insert_with(Moment::now);
+                }
                 match &result {
                     Ok(it) if it.success && it.renewed >= state.held.len() => {
                         state.requested = requested;

@@ -86,18 +86,9 @@ pub(super) async fn settle(
     if result.is_err() {
         job.lease().leave(job.partition());
     }
-    let (ack, mut retries) = (Ack::new(job, &result), Retries::new(worker, job, ACK_PATIENCE));
-    // Only the first attempt pops, because each repetition could lease more.
-    let mut may_pop = is_last || result.is_err();
-    let acked = loop {
-        if worker.connection.ready().now_or_never().is_none() {
-            Box::pin(retries.ready()).await;
-        }
-        match line::submit(worker, ack.clone(), slot, std::mem::take(&mut may_pop)).await {
-            Ok(acked) => break acked,
-            Err(error) if Box::pin(retries.again(&error)).await? => {}
-            Err(_) => return Ok(Settled::LeaseEnded),
-        }
+    let ack = Ack::new(job, &result);
+    let Some(acked) = send(worker, (job, &ack), is_last || result.is_err(), slot).await? else {
+        return Ok(Settled::LeaseEnded);
     };
     match &result {
         _ if !acked.success => {
@@ -125,6 +116,42 @@ pub(super) async fn settle(
         Box::pin(commit::store_failure(worker, job, ack.error.as_deref())).await;
     }
     Ok(if acked.lease_released { Settled::LeaseEnded } else { Settled::StillLeased })
+}
+
+/// Sends an ack until it gets through; `None` if it is given up.
+async fn send(
+    worker: &Arc<Running>,
+    (job, ack): (&Job, &Ack),
+    mut may_pop: bool,
+    slot: &mut Option<Slot>,
+) -> Result<Option<AckResult>, Error> {
+    let mut retries = Retries::new(worker, job, ACK_PATIENCE);
+    loop {
+        if worker.connection.ready().now_or_never().is_none() {
+            Box::pin(retries.ready()).await;
+        }
+        // Only the first attempt pops, because each repetition could lease more.
+        match line::submit(worker, ack.clone(), slot, std::mem::take(&mut may_pop)).await {
+            Ok(acked) => return Ok(Some(acked)),
+            Err(error) if Box::pin(retries.again(&error)).await? => {}
+            Err(_) => return Ok(None),
+        }
+    }
+}
+
+/// Acknowledges a message that was cancelled in the broker, without its writes. Returns whether the next one may start.
+pub(super) async fn pass_cancelled(
+    worker: &Arc<Running>,
+    job: &Job,
+    is_last: bool,
+    slot: &mut Option<Slot>,
+) -> bool {
+    worker.emit(&Event::Cancelled { message: job.message() });
+    if is_last {
+        job.lease().leave(job.partition());
+    }
+    let acked = send(worker, (job, &Ack::new(job, &Ok(()))), is_last, slot).await;
+    acked.map_err(|error| worker.fail(error)).is_ok_and(|acked| acked.is_some_and(|it| it.success))
 }
 
 /// Ends the lease of these jobs without counting their delivery. Returns whether the broker has confirmed that.

@@ -1,9 +1,10 @@
-//! Compaction and trims in the cycle. They are judged at the end of a plan, when no further claim can join it.
+//! Compaction, trims and erasures in the cycle. They are judged at the end of a plan, when no further claim can join it.
 
 use queen_model::{Feature, Refusal};
 use queen_planner::cleanup::{Compacted, CompactionStep, Trim};
 use queen_planner::draft::Draft;
 use queen_planner::retention::RetentionContext;
+use queen_record::ids::PartitionId;
 use queen_state::State;
 
 use super::Upkeep;
@@ -13,6 +14,7 @@ use crate::{Context, Ready, Reply};
 pub(crate) enum Cleanup {
     Compact(Box<CompactionStep>, Reply<Option<Compacted>>),
     Trim(Vec<Trim>, Reply<()>),
+    Erase(Vec<PartitionId>, Reply<()>),
 }
 
 impl Upkeep {
@@ -32,6 +34,15 @@ impl Upkeep {
             let (overlay, engine) = (&mut cx.overlay, &cx.engine);
             let mut context = RetentionContext { state, overlay, engine, terms: &terms, plan };
             let answer: Box<dyn FnOnce() + Send> = match cleanup {
+                Cleanup::Erase(mut ids, reply) => {
+                    let allowed = cx.features.require(Feature::Removal, "an erasure");
+                    ids.retain(|id| allowed.is_ok() && context.erase(draft, *id).is_some());
+                    for id in ids {
+                        cx.engine.drop_partition(state, plan, id);
+                        cx.plans.bar_next();
+                    }
+                    Box::new(move || drop(reply.send(allowed.map_err(Into::into))))
+                }
                 Cleanup::Compact(step, reply) => {
                     let done = context.compact(draft, &step);
                     Box::new(move || drop(reply.send(Ok(done))))

@@ -13,9 +13,9 @@ use utoipa::ToSchema;
 
 /// Far more than the largest limits that can be stored need.
 const BODY_BYTES_MAX: usize = 4 << 20;
-const LIMIT_FIELDS: [&str; 3] = ["ratePerSecond", "burst", "maxInFlight"];
+const LIMIT_FIELDS: [&str; 4] = ["ratePerSecond", "burst", "maxInFlight", "maxBacklog"];
 
-/// A rate and a concurrency. What is absent is not limited.
+/// A rate, a concurrency and a backlog. What is absent is not limited.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct RateAndConcurrency {
@@ -29,13 +29,21 @@ pub(crate) struct RateAndConcurrency {
     /// Leased partitions.
     #[serde(skip_serializing_if = "Option::is_none")]
     max_in_flight: Option<u32>,
+    /// Pushes are refused beyond so many messages that the slowest group has not consumed. Not with `consumerGroup`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_backlog: Option<u64>,
 }
 
 impl RateAndConcurrency {
     fn of(limit: &Limit) -> Self {
         // Rust writes a whole number without a fraction, as users do.
         let rate_per_second = limit.rate_per_second.and_then(|rate| rate.to_string().parse().ok());
-        Self { rate_per_second, burst: limit.burst, max_in_flight: limit.max_in_flight }
+        Self {
+            rate_per_second,
+            burst: limit.burst,
+            max_in_flight: limit.max_in_flight,
+            max_backlog: limit.max_backlog,
+        }
     }
 }
 
@@ -154,7 +162,10 @@ impl<'a> Section<'a> {
     fn limit(&self) -> Result<Limit, String> {
         const COUNT: &str = "an integer from 1 to 4294967295";
         let rate = self.field("ratePerSecond", "a number")?;
-        Ok(Limit::new(rate, self.field("burst", COUNT)?, self.field("maxInFlight", COUNT)?))
+        let mut limit =
+            Limit::new(rate, self.field("burst", COUNT)?, self.field("maxInFlight", COUNT)?);
+        limit.max_backlog = self.field("maxBacklog", "an integer from 0")?;
+        Ok(limit)
     }
 }
 

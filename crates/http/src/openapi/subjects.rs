@@ -50,6 +50,12 @@ pub(super) const SUBJECTS: &[Subject] = &[
         transcript: include_str!("examples/dead-letters.txt"),
     },
     Subject {
+        tag: "removal",
+        title: "Removal and quotas",
+        description: "Cancel, purge, erase, export and import messages, and set the quota of a tenant.",
+        transcript: include_str!("examples/removal.txt"),
+    },
+    Subject {
         tag: "kv",
         title: "Key-value store",
         description: "Read and write JSON values with expiry and compare-and-set.",

@@ -1,12 +1,14 @@
 //! `POST /api/v1/lease/:leaseId/extend` and `/release`.
 
-use queen_api::{Api, LeaseExtension, LeaseRelease};
+use std::sync::Arc;
+
+use queen_api::{Api, LeaseExtension, LeaseRelease, Renewed};
 use queen_http_core::call::Call;
 use queen_http_core::error::Handled;
 use queen_http_core::read::{self, Lenient};
 use queen_http_core::routes;
-use queen_http_core::wire::{self, TimeMillis};
-use queen_record::ids::Uuid;
+use queen_http_core::wire::{self, Digits, TimeMillis};
+use queen_record::ids::{Offset, PartitionId, Uuid};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -35,7 +37,13 @@ async fn extend<A: Api>(call: &Call<'_, A>, lease: String, body: &[u8]) -> Handl
     // A lease's length is an i32 everywhere else.
     let seconds = queen_http_core::warning::clamp("seconds", seconds, 1, i64::from(i32::MAX));
     let request = LeaseExtension::new(call.tenant, lease.clone(), seconds);
-    let extended = call.api()?.extend_lease(request, call.deadline()).await?;
+    let Renewed { extended, cancelled, .. } =
+        call.api()?.renew_lease(request, call.deadline()).await?;
+    let shown = |(id, partition, offset): (PartitionId, Arc<str>, Offset)| CancelledMessage {
+        partition_id: Digits(id.0),
+        partition: partition.to_string(),
+        offset: offset.0,
+    };
     let expires = extended.expires.filter(|_| extended.renewed > 0);
     wire::ok(&ExtendResponse {
         lease_id: lease,
@@ -44,6 +52,7 @@ async fn extend<A: Api>(call: &Call<'_, A>, lease: String, body: &[u8]) -> Handl
         new_expires_at: expires.map(TimeMillis),
         expires_at: expires.map(TimeMillis),
         lease_expires_at: expires.map(TimeMillis),
+        cancelled: cancelled.into_iter().map(shown).collect(),
     })
 }
 
@@ -60,6 +69,18 @@ pub(crate) struct ExtendResponse {
     #[serde(rename = "lease_expires_at")]
     #[schema(required)]
     lease_expires_at: Option<TimeMillis>,
+    /// The messages of the lease that were [cancelled](../removing.md#cancel-a-message), if any. Stop working on them, and acknowledge
+    /// them as `completed`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    cancelled: Vec<CancelledMessage>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct CancelledMessage {
+    partition_id: Digits,
+    partition: String,
+    offset: u64,
 }
 
 #[derive(Debug, Default, Deserialize, ToSchema)]

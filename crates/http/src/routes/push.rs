@@ -20,12 +20,15 @@ use queen_record::frame::FrameReader;
 use utoipa::ToSchema;
 
 use crate::binary::{Binary, BinaryPush};
-use crate::routes::schemas::PushResponse;
+use crate::routes::schemas::{PushCapped, PushResponse};
 
 /// Bytes of an answer's element with names of a usual length.
 const ELEMENT_BYTES: usize = 220;
 /// Bytes of an answer's element at most, the names of its message aside.
 const ELEMENT_JSON_MAX: u64 = 400;
+
+/// The header of a client that checks the status of each item.
+const ITEM_ERRORS: &str = "queen-item-errors";
 
 routes! {
     push(body).await {
@@ -45,11 +48,16 @@ routes! {
 /// - `headers` are names with string values; see [Message headers](headers.md). Invalid headers reject the whole request.
 /// - An item's `traceId` is not stored. Only pushes in a transaction keep it.
 /// - A request is limited to 131,072 items and a 64 MiB response. A larger one is rejected with 413, and nothing is stored.
+/// - If a [cap](../removing.md#cap-a-backlog) refuses an item, the status is 429, and `results` has the result of each item: others may be
+///   stored. With the header `queen-item-errors: true` the status is 201, and the client must check each item.
 /// - The binary format starts with `QPB1`, has the content type `application/x-queen-push`, and can be compressed.
 #[utoipa::path(
     post, path = "/api/v1/push", tag = "messages", operation_id = "Push",
     request_body(content((PushRequest<'static> = "application/json"), ("application/x-queen-push"))),
-    responses((status = 201, body = PushResponse, description = "The result of each item in request order, or counts")),
+    responses(
+        (status = 201, body = PushResponse, description = "The result of each item in request order, or counts"),
+        (status = 429, body = PushCapped, description = "`backlog_full` or `quota_exceeded`"),
+    ),
 )]
 async fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     call.count(|stats| &stats.push_requests, 1);
@@ -159,11 +167,32 @@ fn answer<'a, A>(
     call.count(|stats| &stats.push_messages, answers.len());
     let queues = named.clone().map(|(queue, _)| queue);
     call.options.stats.queues.pushed(call.tenant, queues, QueueCount::PushRequests);
-    if counts {
-        return render_counts(answers);
+    // Queen MQ's clients take every item of a 201 for stored.
+    let capped = answers.iter().find_map(|answer| match &answer.status {
+        PushStatus::Refused(refusal) if refusal.is_cap() => Some(refusal),
+        _ => None,
+    });
+    let capped =
+        capped.filter(|_| call.headers.get(ITEM_ERRORS).is_none_or(|value| value != "true"));
+    let mut json = Json::with_capacity(if counts { 0 } else { answers.len() * ELEMENT_BYTES + 2 });
+    if let Some(refusal) = capped {
+        json.raw("{")
+            .field("error")
+            .string(&refusal.to_string())
+            .field("code")
+            .string(refusal.code())
+            .field("results");
     }
-    let json = offload(answers.len() * ELEMENT_BYTES, || render(named, answers));
-    error::json_in(StatusCode::CREATED, room, json)
+    if counts {
+        render_counts(&mut json, answers);
+    } else {
+        offload(answers.len() * ELEMENT_BYTES, || render(&mut json, named, answers));
+    }
+    if capped.is_none() {
+        return error::json_in(StatusCode::CREATED, room, json);
+    }
+    json.raw("}");
+    error::json_in(StatusCode::TOO_MANY_REQUESTS, room, json)
 }
 
 /// Bytes of the answer to these messages at most.
@@ -174,23 +203,21 @@ fn json_len<'a>(named: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> u64 
     named.map(element).sum()
 }
 
-fn render_counts(answers: &[PushAnswer]) -> Answer {
+fn render_counts(json: &mut Json, answers: &[PushAnswer]) {
     let count = |of: fn(&PushStatus) -> bool| {
         wide(answers.iter().filter(|answer| of(&answer.status)).count())
     };
-    let mut json = Json::new();
     json.raw("{").field("count").u64(wide(answers.len()));
     json.field("queued").u64(count(|status| matches!(status, PushStatus::Queued(_))));
     json.field("duplicate").u64(count(|status| matches!(status, PushStatus::Duplicate(_))));
     json.field("error").u64(count(|status| matches!(status, PushStatus::Refused(_)))).raw("}");
-    error::json(StatusCode::CREATED, json)
 }
 
 fn render<'a>(
+    json: &mut Json,
     named: impl Iterator<Item = (&'a str, Option<&'a str>)>,
     answers: &[PushAnswer],
-) -> Json {
-    let mut json = Json::with_capacity(answers.len() * ELEMENT_BYTES + 2);
+) {
     json.raw("[");
     for (index, ((queue, id), answer)) in named.zip(answers).enumerate() {
         json.next().raw(r#"{"index":"#).u64(wide(index));
@@ -205,13 +232,15 @@ fn render<'a>(
             PushStatus::Duplicate(offset) => json.raw(r#""duplicate","offset":"#).u64(offset.0),
             PushStatus::Refused(refusal) => {
                 json.string("error").field("error").string(&refusal.to_string());
+                if let Some(room) = refusal.room() {
+                    json.field("room").u64(room);
+                }
                 json.field("code").string(refusal.code())
             }
         };
         json.raw("}");
     }
     json.raw("]");
-    json
 }
 
 // A push as its request gives it.

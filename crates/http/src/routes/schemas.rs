@@ -21,6 +21,15 @@ pub(crate) struct Pushed {
     offset: Option<u64>,
     error: Option<String>,
     code: Option<String>,
+    /// With `backlog_full`: how many of the partition's refused items would have fitted.
+    room: Option<u64>,
+}
+
+#[derive(ToSchema)]
+pub(crate) struct PushCapped {
+    error: String,
+    code: String,
+    results: PushResponse,
 }
 
 #[derive(ToSchema)]

@@ -167,6 +167,85 @@ impl Api for Fake {
         Vec::new()
     }
 
+    async fn cancel(
+        &self,
+        _: queen_api::CancelRequest,
+        _: Duration,
+    ) -> Result<Option<queen_api::Cancelled>, CallError> {
+        Ok(Some(queen_api::Cancelled::default()))
+    }
+
+    async fn purge(
+        &self,
+        _: queen_api::PurgeRequest,
+        _: Duration,
+    ) -> Result<Option<queen_api::Purged>, CallError> {
+        Ok(Some(queen_api::Purged::default()))
+    }
+
+    async fn erase(
+        &self,
+        it: queen_api::Selection,
+        _: bool,
+        _: Duration,
+    ) -> Result<queen_api::ErasureStatus, CallError> {
+        let erasure = queen_model::Erasure::new(
+            (it.tenant, it.queue, it.partitions),
+            queen_model::Removed::default(),
+            Micros(1),
+        );
+        Ok(queen_api::ErasureStatus::new(None, erasure, Vec::new()))
+    }
+
+    fn erasure(&self, _: Tenant, _: Uuid) -> Option<queen_api::ErasureStatus> {
+        None
+    }
+
+    async fn export(
+        &self,
+        _: queen_api::Selection,
+        _: Option<String>,
+    ) -> Result<Option<Vec<u8>>, CallError> {
+        Ok(None)
+    }
+
+    async fn begin_import(
+        &self,
+        _: queen_api::ImportStart,
+        _: Duration,
+    ) -> Result<queen_api::Imported, CallError> {
+        Ok(queen_api::Imported::At(String::new()))
+    }
+
+    async fn import(
+        &self,
+        batch: queen_api::ImportBatch,
+        _: Duration,
+    ) -> Result<queen_api::Imported, CallError> {
+        Ok(queen_api::Imported::At(batch.positions.1))
+    }
+
+    async fn set_quota(
+        &self,
+        _: Tenant,
+        _: queen_model::Quota,
+        _: Duration,
+    ) -> Result<(), CallError> {
+        Ok(())
+    }
+
+    fn quota(&self, _: Tenant) -> queen_api::QuotaUse {
+        queen_api::QuotaUse::default()
+    }
+
+    async fn renew_lease(
+        &self,
+        request: LeaseExtension,
+        deadline: Duration,
+    ) -> Result<queen_api::Renewed, CallError> {
+        self.extend_lease(request, deadline).await.map(Into::into)
+    }
+
     async fn resume_expiry(
         &self,
         _: Tenant,

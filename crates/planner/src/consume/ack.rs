@@ -11,6 +11,7 @@ use super::failures::{FailureRules, Settlement};
 use super::letter::{DeadMessage, check_letters, no_room};
 use super::named::Named;
 use super::part::Part;
+use super::removal::without_cancelled_failures;
 use super::view::View;
 use super::{Engine, EngineGroup, PartKey, Start, queue_of};
 use crate::ack::{
@@ -365,9 +366,16 @@ pub(super) fn judge(
     // A leased message can be acknowledged although retention has removed it.
     let log = view.log_from(Offset(0), part);
     let conflated = live.is_some_and(|lease| lease.conflated);
-    let places = match places(part, (call, facts), (known_from, end), (conflated, &log)) {
+    let places = match places((view, part), (call, facts), (known_from, end), (conflated, &log)) {
         Ok(places) => places,
         Err(question) => return Judged::NeedLog(question),
+    };
+    let call = &*without_cancelled_failures(view, call, &places);
+    // The holder may be about to start on a cancelled message, so an ack of the one before must not end the lease.
+    let skip_end = |position: i64| {
+        let rest = Offset((position + 1).cast_unsigned())..Offset((end + 1).cast_unsigned());
+        let cancelled = live.and_then(|_| view.state.cancelled_in(view.key.0, rest).next());
+        cancelled.map_or(end, |offset| signed(offset) - 1)
     };
     let cursor = AckCursor {
         committed: part.committed(),
@@ -382,7 +390,7 @@ pub(super) fn judge(
     let may_give_up = call.items.iter().any(|item| item.verdict >= Verdict::Failed);
     let around = Surroundings {
         counts: part.failure_counts(),
-        skip: &|position| skip_up_to(&log, position, end),
+        skip: &|position| skip_up_to(&log, position, skip_end(position)),
         start: view.start,
         conflates: conflated || may_give_up && view.conflates(),
         is_holder: call.lease.is_some(),
@@ -475,7 +483,7 @@ fn repeated(
 
 /// Where each item's message stands; what must be asked when the leased batch does not tell.
 fn places(
-    part: &Part,
+    (view, part): (&View<'_>, &Part),
     (call, facts): (&PartitionAcks, &AckFacts),
     (known_from, end): (Offset, i64),
     (conflated, log): (bool, &GroupLog<'_>),
@@ -508,6 +516,10 @@ fn places(
             let settled = offsets
                 .iter()
                 .find(|it| signed(**it) <= part.committed() || skip(it) == Some(Skip::Settled));
+            let is_leased = |it: &&Offset| {
+                part.lease.is_some() && (part.committed() + 1..=end).contains(&signed(**it))
+            };
+            let cancelled = offsets.iter().filter(is_leased).find(|it| view.is_cancelled(**it));
             let offsets: Vec<Offset> =
                 offsets.iter().copied().filter(|it| skip(it).is_none()).collect();
             let count = |last: i64| offsets.partition_point(|offset| signed(*offset) <= last);
@@ -516,7 +528,7 @@ fn places(
             let at = std::mem::replace(times, *times + 1);
             // A conflated batch is its last message, whichever before it has the same id.
             let newest = open.last().filter(|last| conflated && signed(**last) == end);
-            match (newest.or_else(|| open.get(at)).or(open.first()), settled) {
+            match (newest.or_else(|| open.get(at)).or(open.first()).or(cancelled), settled) {
                 (Some(offset), _) => Place::InRange(*offset),
                 (None, Some(offset)) => Place::Below(*offset),
                 (None, _) => Place::Unknown,

@@ -72,7 +72,7 @@ impl Leases {
 
 impl Engine {
     /// The parts under a tenant's lease whose queue, partition and group names `is_allowed` accepts.
-    fn leased_where(
+    pub(super) fn leased_where(
         &self,
         state: &State,
         (tenant, lease): (Tenant, Uuid),

@@ -12,10 +12,11 @@ use super::{Engine, PartKey, Table};
 #[derive(Default)]
 pub(super) struct LogChanges {
     starts: Table<PartitionId, (u64, Offset)>,
-    /// The ends of the messages that compaction removes.
+    /// The ends of the messages that compaction or a cancellation removes.
     removals: Table<PartitionId, (u64, Offset)>,
     /// Partitions with an appended message that not every group may receive.
     withheld: Table<PartitionId, u64>,
+    cancelled: Vec<(u64, PartitionId, Offset)>,
 }
 
 impl LogChanges {
@@ -23,6 +24,19 @@ impl LogChanges {
         self.starts.retain(|_, (raised, _)| *raised > plan);
         self.removals.retain(|_, (removed, _)| *removed > plan);
         self.withheld.retain(|_, appended| *appended > plan);
+        self.cancelled.retain(|(cancelled, ..)| *cancelled > plan);
+    }
+
+    pub(super) fn begin_cancel(&mut self, plan: u64, id: PartitionId, offset: Offset) {
+        self.cancelled.push((plan, id, offset));
+    }
+
+    fn cancelling(&self, id: PartitionId) -> impl Iterator<Item = Offset> {
+        self.cancelled.iter().filter(move |(_, of, _)| *of == id).map(|(.., offset)| *offset)
+    }
+
+    pub(super) fn is_cancelling(&self, id: PartitionId, offset: Offset) -> bool {
+        self.cancelling(id).any(|other| other == offset)
     }
 
     /// No claim starts below this offset.
@@ -45,6 +59,8 @@ pub(super) struct View<'s> {
     /// Set by a pop that conflates, whose subscription may not be applied yet.
     pub(super) is_conflating_pop: bool,
     group: Arc<str>,
+    /// The messages that plans in flight cancel.
+    cancelling: Vec<Offset>,
 }
 
 impl<'s> View<'s> {
@@ -60,6 +76,10 @@ impl<'s> View<'s> {
         let log = self.state.group_log(&self.group, (self.key.0, self.row));
         let log = log.planned(start, part.cursor().settled());
         if self.is_conflating_pop { log.conflating() } else { log }
+    }
+
+    pub(super) fn is_cancelled(&self, offset: Offset) -> bool {
+        self.cancelling.contains(&offset) || self.state.is_cancelled(self.key.0, offset)
     }
 
     pub(super) fn queue(&self) -> Option<&'s Queue> {
@@ -95,7 +115,8 @@ impl Engine {
         let row = state.partition(key.0)?;
         let start = self.log.starts.get(&key.0).map_or(row.log_start(), |(_, start)| *start);
         let group = self.groups.get(key.1).name.clone();
-        Some(View { state, key, row, start, is_conflating_pop: false, group })
+        let cancelling = self.log.cancelling(key.0).collect();
+        Some(View { state, key, row, start, is_conflating_pop: false, group, cancelling })
     }
 
     /// Records that this plan removes a partition's messages below `start`. Later plans do not deliver them (T4).
@@ -105,7 +126,7 @@ impl Engine {
 
     /// Records that this plan removes messages below `end`. Until it is applied, no claim starts below that offset.
     pub fn begin_removal(&mut self, plan: u64, id: PartitionId, end: Offset) {
-        self.log.removals.insert(id, (plan, end));
+        self.log.removals.insert(id, (plan, end.max(self.log.removing(id))));
     }
 
     /// Keeps the messages that this plan appends to a partition from being handed to a waiting pop before they are applied.

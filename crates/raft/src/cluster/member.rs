@@ -332,6 +332,11 @@ impl Cluster {
         *self.shared.retention.lock() = limits;
     }
 
+    /// Purges the entries up to `index` as soon as no member and no standby needs them.
+    pub fn purge_through(&self, index: EntryIndex) {
+        *self.shared.unwanted.lock() = index;
+    }
+
     /// Notes that the store covers this entry, which has this term.
     pub fn checkpointed(&self, index: EntryIndex, term: u64) {
         let id = raft_index(index).map(|at| log_id(term, at));

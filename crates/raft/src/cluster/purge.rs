@@ -136,7 +136,7 @@ impl Purge {
         }
         let tail = Tail {
             entries: if is_short { 0 } else { self.keep },
-            byte_floor: byte_floor.0.max(self.aging.1),
+            byte_floor: byte_floor.0.max(self.aging.1).max(self.store.unwanted.lock().0),
         };
         let held = self.holds.floor(used_percent).await;
         let unneeded = floor.min(held).max(conditions.purged).min(self.store.flushed.borrow().0);

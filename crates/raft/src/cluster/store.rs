@@ -100,6 +100,8 @@ pub(crate) struct Shared {
     /// What the leader lets its followers purge: the library's index; `None` before it said so.
     pub(crate) leader_floor: Mutex<Option<u64>>,
     pub(crate) retention: Mutex<LogRetention>,
+    /// The tail keeps no entry up to this one.
+    pub(crate) unwanted: Mutex<EntryIndex>,
     /// What another member needed last that could not be read.
     pub(crate) unsent: watch::Sender<Option<Unsent>>,
     /// What waits for the leader to carry it out.
@@ -295,6 +297,7 @@ impl Store {
             memberships: Mutex::new(vec![files.membership()?]),
             leader_floor: Mutex::new(None),
             retention: Mutex::new(LogRetention::UNLIMITED),
+            unwanted: Mutex::new(EntryIndex(0)),
             unsent: watch::Sender::new(None),
             outbox: Arc::default(),
             reads: Arc::default(),

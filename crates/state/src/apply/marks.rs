@@ -48,6 +48,7 @@ impl State {
             }
             self.drop_gaps_below(moved.id, moved.log_start);
             self.drop_superseded_below(moved.id, moved.log_start);
+            self.drop_cancelled_below(moved.id, moved.log_start);
             self.drop_matches_below(moved.id, moved.log_start);
             self.drop_passed_below(moved.id, moved.log_start);
             self.prune_copies(moved.id, Offset(0)..moved.log_start);

@@ -47,10 +47,21 @@ impl LmdbStore {
             }
             return Ok(0);
         }
+        self.replace_by_copy()?;
+        Ok(before.saturating_sub(self.used_bytes))
+    }
+
+    pub(super) fn rewrite_if_room(&mut self, room: u64) -> Result<bool, StoreError> {
+        let (live, _) = self.live_bytes()?;
+        Ok(room >= live + live / 8 + RESERVE_BYTES && self.replace_by_copy()?)
+    }
+
+    /// Returns false if the disk is full.
+    fn replace_by_copy(&mut self) -> Result<bool, StoreError> {
         match self.copy_aside() {
             Err(StoreError::Fault { source, .. }) if source.kind() == ErrorKind::StorageFull => {
                 tracing::warn!("the disk is too full to compact the store");
-                return remove_making(&RealDisk, &self.directory).map(|()| 0);
+                return remove_making(&RealDisk, &self.directory).map(|()| false);
             }
             copied => copied?,
         }
@@ -59,8 +70,7 @@ impl LmdbStore {
         self.committed()?;
         (self.file, self.deferred) = (None, Deferred::default());
         // LMDB maps only a verified file.
-        self.verify_file(&mut |_, _, _| Ok(()))?;
-        Ok(before.saturating_sub(self.used_bytes))
+        self.verify_file(&mut |_, _, _| Ok(())).map(|_| true)
     }
 
     /// The bytes of the pages in use, and an estimate of them once the delta's deletions are merged.
@@ -82,7 +92,7 @@ impl LmdbStore {
         Ok((pages * self.page_len as u64, kept * self.page_len as u64))
     }
 
-    fn copy_aside(&mut self) -> Result<(), StoreError> {
+    pub(super) fn copy_aside(&mut self) -> Result<(), StoreError> {
         let (file, _) = self.file()?;
         let mut env = self.make_aside()?;
         let path = self.directory.join(MAKING).join("data.mdb");

@@ -30,7 +30,8 @@ pub(super) fn of_message(
             );
         }
     }
-    (tally.status(queue.dead_letters_at(id, position..=position).next().is_some()), tally)
+    let has_dead_letter = queue.dead_letters_at(id, position..=position).next().is_some();
+    (tally.status(state.is_cancelled(id, offset), has_dead_letter), tally)
 }
 
 /// When the last live lease on a partition ends.
@@ -84,6 +85,10 @@ pub(super) fn candidates(
         Some(DeliveryStatus::DeadLetter) => {
             queue.dead_letters_at(id, first..=last).next().map(|_| (first, last))?
         }
+        Some(DeliveryStatus::Cancelled) => (
+            state.cancelled_in(id, row.log_start()..row.next_offset()).next()?.0.cast_signed(),
+            last,
+        ),
         Some(DeliveryStatus::Pending) => (boundary().0, last),
         Some(DeliveryStatus::Processing) => {
             let end = leases(at, now).map(|lease| lease.batch_end).max()?;

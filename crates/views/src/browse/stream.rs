@@ -139,8 +139,8 @@ impl Stream {
                 return Ok(());
             }
         }
-        if filter.status == Some(DeliveryStatus::DeadLetter) {
-            return self.fill_dead(views, target, filter, budget);
+        if matches!(filter.status, Some(DeliveryStatus::DeadLetter | DeliveryStatus::Cancelled)) {
+            return self.fill_known(views, target, filter, budget);
         }
         self.skip_hidden(&views.state.read());
         if self.is_done() {
@@ -234,8 +234,8 @@ impl Stream {
         offsets
     }
 
-    /// The next messages that dead letters hold.
-    fn fill_dead(
+    /// The next messages that dead letters hold, or that are cancelled. The state knows their offsets.
+    fn fill_known(
         &mut self,
         views: &Views,
         target: &Target,
@@ -247,7 +247,19 @@ impl Stream {
             self.end = self.from;
             return Ok(());
         };
-        let dead = self.dead(views, target, self.from, last, self.look_up);
+        let dead = if filter.status == Some(DeliveryStatus::Cancelled) {
+            let offsets = Offset(self.from)..Offset(self.end);
+            views
+                .state
+                .read()
+                .cancelled_in(self.id, offsets)
+                .rev()
+                .take(self.look_up)
+                .map(|it| it.0)
+                .collect()
+        } else {
+            self.dead(views, target, self.from, last, self.look_up)
+        };
         if dead.len() < self.look_up {
             self.end = self.from;
         } else if let Some(lowest) = dead.first() {

@@ -27,7 +27,7 @@ use crate::cluster::files::{
 use crate::cluster::types::{Vote, entry_index};
 
 /// Where snapshots are staged, in the data directory.
-pub(crate) const SNAPSHOTS: &str = "snapshots";
+pub const SNAPSHOTS: &str = "snapshots";
 /// Says that a snapshot waits to be loaded.
 pub(crate) const PENDING: &str = "snapshot.pending";
 const SWAPPING: &str = "snapshot.swapping";

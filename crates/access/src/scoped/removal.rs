@@ -1,0 +1,120 @@
+//! Cancelling, purging, erasing, exporting and importing.
+
+use std::time::Duration;
+
+use queen_api::{
+    Api, CancelRequest, Cancelled, ErasureStatus, LeaseExtension, PurgeRequest, Purged, Renewed,
+    Selection,
+};
+use queen_api::{ImportBatch, ImportStart, Imported};
+use queen_record::ids::{Tenant, Uuid};
+
+use super::Scoped;
+use crate::Action::{Manage, Read};
+use crate::Error;
+use crate::grants::{Names, Resource};
+
+/// The partitions of a selection, for all groups.
+fn of_selection(selection: &Selection) -> Resource<'_> {
+    let partition = match selection.partitions.fields() {
+        (Some(name), _) => Names::One(name),
+        (None, prefix) => prefix.map_or(Names::All, Names::From),
+    };
+    Resource { partition, ..Resource::queue(&selection.queue).groups(None) }
+}
+
+impl<A: Api> Scoped<'_, A> {
+    /// Needs `manage` for all groups on the partition.
+    pub async fn cancel(
+        self,
+        request: CancelRequest,
+        deadline: Duration,
+    ) -> Result<Option<Cancelled>, Error> {
+        self.require(Manage, Resource::partition(&request.queue, &request.partition).groups(None))?;
+        Ok(self.api.cancel(request, deadline).await?)
+    }
+
+    /// Needs `manage` for all groups on every partition that the selection can cover.
+    pub async fn purge(
+        self,
+        request: PurgeRequest,
+        deadline: Duration,
+    ) -> Result<Option<Purged>, Error> {
+        self.require(Manage, of_selection(&request.selection))?;
+        Ok(self.api.purge(request, deadline).await?)
+    }
+
+    /// Needs the same as [`Scoped::purge`].
+    pub async fn erase(
+        self,
+        selection: Selection,
+        is_dry_run: bool,
+        deadline: Duration,
+    ) -> Result<ErasureStatus, Error> {
+        self.require(Manage, of_selection(&selection))?;
+        Ok(self.api.erase(selection, is_dry_run, deadline).await?)
+    }
+
+    /// `None` without `manage` on some partition of its queue. Its partitions are erased, so they cannot be checked.
+    pub fn erasure(self, tenant: Tenant, id: Uuid) -> Option<ErasureStatus> {
+        self.api.erasure(tenant, id).filter(|status| {
+            self.allows(
+                Manage,
+                Resource { partition: Names::Irrelevant, ..Resource::queue(&status.erasure.queue) },
+            )
+        })
+    }
+
+    /// Needs `read` for all groups on every partition that the selection can cover.
+    pub async fn export(
+        self,
+        selection: Selection,
+        cursor: Option<String>,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        self.require(Read, of_selection(&selection))?;
+        Ok(self.api.export(selection, cursor).await?)
+    }
+
+    /// Needs the same as [`Scoped::purge`]. Without `manage` on the whole queue, no options are set and no groups are created.
+    pub async fn begin_import(
+        self,
+        mut request: ImportStart,
+        deadline: Duration,
+    ) -> Result<Imported, Error> {
+        self.require(Manage, of_selection(&request.selection))?;
+        request.options.take_if(|_| {
+            !self.allows(Manage, Resource::queue(&request.selection.queue).groups(None))
+        });
+        Ok(self.api.begin_import(request, deadline).await?)
+    }
+
+    /// Needs `manage` for all groups on each partition. A caller with grants cannot name another producer than its `subject`.
+    pub async fn import(
+        self,
+        mut batch: ImportBatch,
+        subject: Option<&str>,
+        deadline: Duration,
+    ) -> Result<Imported, Error> {
+        self.require(
+            Manage,
+            Resource { partition: Names::Irrelevant, ..Resource::queue(&batch.queue).groups(None) },
+        )?;
+        for item in batch.items.iter_mut().filter(|_| self.grants.is_some()) {
+            self.require(Manage, Resource::partition(&batch.queue, &item.partition).groups(None))?;
+            item.producer_sub = subject.map(str::to_owned);
+        }
+        Ok(self.api.import(batch, deadline).await?)
+    }
+
+    /// As [`Scoped::extend_lease`].
+    pub async fn renew_lease(
+        self,
+        mut request: LeaseExtension,
+        deadline: Duration,
+    ) -> Result<Renewed, Error> {
+        if let Some(grants) = self.grants {
+            request.filter = Some(grants.clone());
+        }
+        Ok(self.api.renew_lease(request, deadline).await?)
+    }
+}

@@ -1,0 +1,152 @@
+//! The leader removes what the scope of an erasure has in the state. Every step can be repeated.
+
+use std::ops::Bound;
+
+use crossbeam_channel::{Receiver, TryRecvError};
+use queen_api::{Expiry, KvAction, KvOp, KvOutcome, LimitScope, PauseChange, TimerAction, TimerOp};
+use queen_cycle::{Command, DeleteLettersCommand, KvCommand, Reply, TimerChanges};
+use queen_model::{DeliveryLimits, Erasure, INTERNAL_TENANT, Partitions};
+use queen_record::ids::{PartitionId, Tenant};
+use queen_state::{ERASURES_NAMESPACE, State};
+
+use super::{Handles, traces};
+
+/// The rows that one command changes, and that are looked at under one hold of the state's lock.
+pub(crate) const ROWS_PER_STEP: usize = 1024;
+
+/// Tenant, queue and partitions.
+pub(crate) type Scope<'a> = (Tenant, &'a str, &'a Partitions);
+
+pub(crate) fn put(
+    (namespace, key): (&str, String),
+    value: Vec<u8>,
+    expires: Expiry,
+    expect: Option<u64>,
+) -> KvOp {
+    let action = KvAction::Put { key, value: value.into(), expires, expect };
+    KvOp { namespace: namespace.to_owned(), action, is_required: false }
+}
+
+pub(crate) fn delete((namespace, key): (&str, String)) -> KvOp {
+    KvOp {
+        namespace: namespace.to_owned(),
+        action: KvAction::Delete { key, expect: None },
+        is_required: false,
+    }
+}
+
+/// Changes rows of the internal tenant.
+pub(crate) fn command(ops: Vec<KvOp>, reply: Reply<KvOutcome>) -> Command {
+    Command::Kv(KvCommand { tenant: INTERNAL_TENANT, ops, request: None, reply })
+}
+
+/// The keys of the next timers in a scope, and where to continue.
+pub(crate) fn timers(
+    state: &State,
+    (tenant, queue, partitions): Scope<'_>,
+    from: &Bound<String>,
+) -> (Vec<String>, Option<Bound<String>>) {
+    let mut all = state.timers_from(tenant, queue, from.as_ref().map(String::as_str));
+    let covered =
+        all.by_ref().take(ROWS_PER_STEP).filter(|timer| partitions.covers(timer.partition));
+    (
+        covered.map(|timer| timer.key.to_owned()).collect(),
+        all.next().map(|timer| Bound::Included(timer.key.to_owned())),
+    )
+}
+
+/// Returns `None` if it has to be called again.
+pub(super) fn remove(
+    handles: &Handles,
+    (id, mut erasure): (String, Erasure),
+    stopped: &Receiver<()>,
+) -> Option<()> {
+    let partitions = erasure.partitions.take()?;
+    let scope = (erasure.tenant, erasure.queue.as_str(), &partitions);
+    let goes_on = || (stopped.try_recv() == Err(TryRecvError::Empty)).then_some(());
+    // Timers go first, because one that fires would create its partition again.
+    let mut from = Some(Bound::Unbounded);
+    while let Some(first) = from {
+        let keys;
+        (keys, from) = timers(&handles.state.read(), scope, &first);
+        let cancel =
+            |key| TimerOp { queue: scope.1.to_owned(), key, action: TimerAction::Cancel }.into();
+        if !keys.is_empty() {
+            let changes = TimerChanges::new(scope.0, keys.into_iter().map(cancel).collect(), None);
+            handles.ask(|reply| Command::Timers(changes, reply))?;
+        }
+        goes_on()?;
+    }
+    let (mut from, end) = (Some(PartitionId(0)), handles.state.read().next_partition());
+    while let Some(first) = from.filter(|first| *first < end) {
+        from = remove_partitions(handles, scope, first..end)?;
+        goes_on()?;
+    }
+    traces::remove(handles, scope, &goes_on)?;
+    remove_names(handles, scope)?;
+    // A deleted queue of this name may still have rows.
+    (!handles.state.read().has_garbage()).then_some(())?;
+    let row = put((ERASURES_NAMESPACE, id), erasure.to_bytes(), Expiry::Never, None);
+    handles.ask(|reply| command(vec![row], reply)).map(drop)
+}
+
+/// Removes some dead letters, or else some partitions. Returns where to continue.
+#[expect(clippy::option_option, reason = "the outer one is that of `Handles::ask`")]
+fn remove_partitions(
+    handles: &Handles,
+    (tenant, name, partitions): Scope<'_>,
+    ids: std::ops::Range<PartitionId>,
+) -> Option<Option<PartitionId>> {
+    let state = handles.state.read();
+    let Some(queue) = state.queue(tenant, name) else { return Some(None) };
+    let (mut found, next) = state.partitions_in((queue, partitions), ids.start, ROWS_PER_STEP);
+    found.retain(|id| ids.contains(id));
+    let Some(first) = found.first().copied() else { return Some(next) };
+    let letters = found.iter().flat_map(|id| queue.dead_letters_at(*id, i64::MIN..=i64::MAX));
+    let letters: Vec<_> = letters.take(ROWS_PER_STEP).map(|row| row.letter.id).collect();
+    drop(state);
+    if letters.len() == ROWS_PER_STEP {
+        let queue = name.to_owned();
+        handles.ask(|reply| {
+            Command::DeleteLetters(DeleteLettersCommand { tenant, queue, ids: letters, reply })
+        })?;
+    } else {
+        handles.ask(|reply| Command::Erase(found, reply))?;
+    }
+    Some(Some(first))
+}
+
+/// Removes the pauses and the limits that name a partition of the scope.
+fn remove_names(handles: &Handles, (tenant, name, partitions): Scope<'_>) -> Option<()> {
+    let (pauses, limits): (Vec<_>, Vec<_>) = {
+        let state = handles.state.read();
+        let Some(queue) = state.queue(tenant, name) else { return Some(()) };
+        let pauses = queue
+            .pauses
+            .all()
+            .filter(|(it, _)| it.partition.as_ref().is_some_and(|it| partitions.covers(it)));
+        let limits = state.all_limits(queue).filter_map(|(group, limits)| {
+            Some(((!group.is_empty()).then(|| group.to_owned()), without_keys(limits, partitions)?))
+        });
+        (pauses.collect(), limits.collect())
+    };
+    for (scope, _) in pauses {
+        handles.ask(|reply| {
+            Command::Pause(PauseChange::new(tenant, name.to_owned(), scope, false), reply)
+        })?;
+    }
+    for (group, limits) in limits {
+        let scope = LimitScope::new(tenant, name.to_owned(), group);
+        handles.ask(|reply| Command::SetLimits(scope, Some(Box::new(limits)), reply))?;
+    }
+    Some(())
+}
+
+/// The limits without the keys whose partitions the scope covers; `None` if they have none.
+fn without_keys(mut limits: DeliveryLimits, partitions: &Partitions) -> Option<DeliveryLimits> {
+    let (before, separator) = (limits.keys.len(), limits.separator.as_deref().unwrap_or_default());
+    limits.keys.retain(|key, _| {
+        !partitions.covers(key) && !partitions.covers(&format!("{key}{separator}"))
+    });
+    (limits.keys.len() < before).then_some(limits)
+}

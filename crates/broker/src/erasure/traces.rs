@@ -1,0 +1,136 @@
+//! The leader removes the traces of a scope. They share partitions with all others of their tenant, so they become gaps, as if by
+//! compaction.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use queen_api::{NewMessage, Pushes};
+use queen_cycle::{Command, KvCommand};
+use queen_record::frame::Frame;
+use queen_record::hash::tx_hash;
+use queen_record::ids::{Offset, PartitionId, Tenant};
+use queen_views::trace_queue::{QUEUE, keeper, subject};
+
+use super::Handles;
+use super::rows::{self, Scope};
+use crate::cleanup::{self, Source};
+use crate::prepare::prepare_pushes;
+
+/// Longer than any name, so that no search finds the message.
+const FILLER_ID_BYTES: usize = 512;
+
+pub(super) fn remove(
+    handles: &Handles,
+    scope: Scope<'_>,
+    goes_on: &dyn Fn() -> Option<()>,
+) -> Option<()> {
+    let keeper = keeper(scope.0);
+    let lanes: Vec<_> = handles
+        .state
+        .read()
+        .queue(keeper, QUEUE)
+        .into_iter()
+        .flat_map(|it| it.partitions())
+        .collect();
+    for id in lanes {
+        let mut from = Some(Offset(0));
+        while let Some(first) = from {
+            from = remove_some(handles, scope, id, first)?;
+            goes_on()?;
+        }
+    }
+    Some(())
+}
+
+/// Returns where to continue.
+#[expect(clippy::option_option, reason = "the outer one is that of `Handles::ask`")]
+fn remove_some(
+    handles: &Handles,
+    (tenant, queue, partitions): Scope<'_>,
+    id: PartitionId,
+    from: Offset,
+) -> Option<Option<Offset>> {
+    let (source, keeper) = (Source::new(&handles.state, handles.reader.qlog()), keeper(tenant));
+    let lane = {
+        let state = handles.state.read();
+        state.partition(id).map(|row| (state.partition_name(row).to_owned(), row.next_offset()))
+    };
+    let Some((lane, end)) = lane else { return Some(None) };
+    let mut names: BTreeMap<String, BTreeSet<Offset>> = BTreeMap::new();
+    let step = source.erase(id, from, &mut |offset, frame: &Frame<'_>| {
+        let trace = handles
+            .reader
+            .vault()
+            .opened(frame.data, frame.encrypted)
+            .map_err(|error| error.to_string())?;
+        let is_erased = subject(&trace)
+            .is_some_and(|(of, partition)| of == queue && partitions.covers(&partition));
+        if is_erased && lane.starts_with('n') {
+            names.entry(frame.transaction_id.to_owned()).or_default().insert(offset);
+        }
+        Ok(is_erased)
+    });
+    let step = step.map_err(|error| cleanup::report(&handles.damage, error)).ok()?;
+    let next = step.marks.clean;
+    let unreleased = handles.state.read().gap_count(id, step.seen.released..step.marks.released);
+    if !step.removals.is_empty() || unreleased > 0 {
+        remove_names(handles, (keeper, id), names)?;
+        handles.ask(|reply| Command::Compact(Box::new(step), reply))??;
+    }
+    // The last message of a partition is never released.
+    let state = handles.state.read();
+    let last = Offset(next.0.saturating_sub(1));
+    if next < end || state.is_gap(id, last) {
+        let needs_filler = state.partition(id)?.next_offset() == next;
+        drop(state);
+        if needs_filler {
+            push_filler(handles, keeper, &lane)?;
+        }
+        return Some(Some(next));
+    }
+    Some(None)
+}
+
+/// Deletes the rows of the names that only these traces have.
+fn remove_names(
+    handles: &Handles,
+    (keeper, id): (Tenant, PartitionId),
+    names: BTreeMap<String, BTreeSet<Offset>>,
+) -> Option<()> {
+    let (route, retained) = {
+        let state = handles.state.read();
+        let row = state.partition(id)?;
+        (state.queue_by_number(row.queue)?.route, row.log_start()..row.next_offset())
+    };
+    let (log, mut ops) = (handles.reader.qlog().log_of(route, Some(id)), Vec::new());
+    for (name, erased) in names {
+        let found = handles.reader.find(log, id, tx_hash(&name), retained.clone());
+        let (found, state) =
+            (found.map_err(|error| handles.damage.report(&error)).ok()?, handles.state.read());
+        if found.iter().all(|offset| erased.contains(offset) || state.is_gap(id, *offset)) {
+            ops.push(rows::delete((QUEUE, name)));
+        }
+    }
+    for ops in ops.chunks(rows::ROWS_PER_STEP) {
+        handles.ask(|reply| {
+            Command::Kv(KvCommand { tenant: keeper, ops: ops.to_vec(), request: None, reply })
+        })?;
+    }
+    Some(())
+}
+
+fn push_filler(handles: &Handles, keeper: Tenant, partition: &str) -> Option<()> {
+    let id = "-".repeat(FILLER_ID_BYTES);
+    let item = queen_api::build!(NewMessage {
+        queue: QUEUE,
+        partition,
+        transaction_id: Some(&id),
+        payload: b"{}"
+    });
+    let sealing = handles.reader.vault().sealing(&handles.state);
+    let prepared = prepare_pushes(keeper, Pushes::Items(&[item]), &handles.ids, 0, sealing);
+    let parts = prepared
+        .inspect_err(|error| tracing::warn!("cannot erase traces, will retry: {error}"))
+        .ok()?
+        .parts;
+    handles.ask(|reply| Command::Produce(parts, reply)).map(drop)
+}

@@ -1,0 +1,348 @@
+//! Cancels, purges and erasures, which read the state and then send commands. Also the quotas of tenants.
+
+use std::ops::Bound;
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use queen_api::panic::fatal_future;
+use queen_api::{
+    CallError, CancelRequest, Cancelled, DeliveryStatus, ErasureStatus, Expiry, PartitionRef,
+    PurgeRequest, Purged, QuotaUse, Selection,
+};
+use queen_cycle::Command;
+use queen_model::{Erasure, Feature, INTERNAL_TENANT, Quota, Refusal, Removed};
+use queen_planner::cleanup::Trim;
+use queen_planner::kafka;
+use queen_planner::limits::check_names;
+use queen_record::hash::tx_hash;
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
+use queen_state::{ERASURES_NAMESPACE, QUOTAS_NAMESPACE, State};
+
+use super::Broker;
+use crate::cleanup::{CleanupError, Source};
+use crate::erasure::rows::{self, ROWS_PER_STEP};
+use crate::shared::Shared;
+
+/// The namespace of the idempotency keys of purges. A value is the cutoff, i64, and the counts.
+const PURGES_NAMESPACE: &str = "purges";
+const PURGE_KEPT_S: i64 = 86_400;
+/// The erasures of one tenant that are not done.
+const ERASURES_MAX: usize = 10_000;
+const POLL_EVERY: Duration = Duration::from_millis(20);
+
+impl Broker {
+    pub(super) fn new_id(&self) -> Uuid {
+        self.ids.mint(1).pop().unwrap_or_default()
+    }
+
+    /// Checks the cluster version, and that the state has every write that was answered before.
+    pub(super) async fn prepare_removal(
+        &self,
+        what: &str,
+        deadline: Duration,
+    ) -> Result<(), CallError> {
+        fatal_future(pin!(crate::cluster::ready_to_read(&self.shared, deadline))).await?;
+        Ok(self.features(Feature::Removal, deadline).await?.require(Feature::Removal, what)?)
+    }
+
+    pub(super) async fn cancel_message(
+        &self,
+        request: CancelRequest,
+        deadline: Duration,
+    ) -> Result<Option<Cancelled>, CallError> {
+        self.prepare_removal("cancel", deadline).await?;
+        let (tenant, name) = (request.tenant, request.transaction_id.clone());
+        let Some(found) = self.read(move |shared| find(shared, &request)).await? else {
+            return Ok(None);
+        };
+        let (mut done, id) = (Cancelled::default(), found.0);
+        done.offsets.clone_from(&found.1);
+        done.held_by =
+            self.shared.call(deadline, |reply| Command::Cancel(tenant, found, reply)).await?;
+        let report = self.read(move |shared| {
+            queen_views::message_report(&shared.views, tenant, PartitionRef::Number(id), &name)
+        });
+        let groups = report.await?.into_iter().flat_map(|report| report.groups);
+        done.completed_by = groups
+            .filter(|it| it.status == DeliveryStatus::Completed)
+            .map(|it| it.group.name)
+            .collect();
+        Ok(Some(done))
+    }
+
+    pub(super) async fn purge_partitions(
+        &self,
+        request: PurgeRequest,
+        deadline: Duration,
+    ) -> Result<Option<Purged>, CallError> {
+        self.prepare_removal("purge", deadline).await?;
+        let PurgeRequest { selection, is_dry_run, idempotency_key, .. } = request;
+        let (now, queue) = {
+            let state = self.shared.state.read();
+            let Some(queue) = state.queue(selection.tenant, &selection.queue) else {
+                return Ok(None);
+            };
+            (state.last_time(), queue.id)
+        };
+        let row =
+            idempotency_key.map(|key| Uuid(tx_hash(&purge_key(&selection, &key)).0).to_string());
+        let stored = || stored_purge(&self.shared.state.read(), row.as_deref()?);
+        let store = |key: &str, (cutoff, counts): (Micros, Removed), expect| {
+            let mut value = cutoff.0.to_le_bytes().to_vec();
+            counts.encode(&mut value);
+            let op = rows::put(
+                (PURGES_NAMESPACE, key.to_owned()),
+                value,
+                Expiry::After(PURGE_KEPT_S),
+                expect,
+            );
+            self.shared.call(deadline, |reply| rows::command(vec![op], reply))
+        };
+        let mut purged = Purged::default();
+        purged.is_repeated = stored().is_some();
+        let row = row.as_deref().filter(|_| !is_dry_run);
+        if let Some(row) = row.filter(|_| !purged.is_repeated) {
+            store(row, (now, Removed::default()), Some(0)).await?;
+        }
+        let (cutoff, before) = stored().unwrap_or((now, Removed::default()));
+        purged.counts = self
+            .purge_until((&selection, queue), cutoff, (!is_dry_run).then_some(deadline))
+            .await?;
+        if let Some(row) = row {
+            let has_removed = purged.counts != Removed::default();
+            purged.counts.add(before);
+            if has_removed {
+                store(row, (cutoff, purged.counts), None).await?;
+            }
+        }
+        Ok(Some(purged))
+    }
+
+    /// Without a deadline it only counts.
+    async fn purge_until(
+        &self,
+        (selection, queue): (&Selection, Uuid),
+        cutoff: Micros,
+        deadline: Option<Duration>,
+    ) -> Result<Removed, CallError> {
+        let (mut sum, mut from) = (Removed::default(), Some(PartitionId(0)));
+        while let Some(first) = from {
+            let mut ids;
+            (ids, from) = {
+                let state = self.shared.state.read();
+                let row =
+                    state.queue(selection.tenant, &selection.queue).filter(|it| it.id == queue);
+                let Some(row) = row else { break };
+                state.partitions_in((row, &selection.partitions), first, ROWS_PER_STEP)
+            };
+            let (started, mut counted) = (Instant::now(), std::collections::BTreeSet::new());
+            // A trim is dropped if retention, compaction or a push changes its partition first.
+            while !ids.is_empty() {
+                let found;
+                (ids, found) = self.read(move |shared| prepare(shared, ids, cutoff)).await?;
+                let (trims, counts): (Vec<Trim>, Vec<Removed>) = found.into_iter().unzip();
+                for (trim, counts) in trims.iter().zip(counts) {
+                    if counted.insert(trim.partition) {
+                        sum.add(counts);
+                    }
+                }
+                let Some(deadline) = deadline.filter(|_| !ids.is_empty()) else { break };
+                if started.elapsed() > deadline {
+                    return Err(CallError::Timeout(deadline));
+                }
+                self.shared.call(deadline, |reply| Command::Trim(trims, reply)).await?;
+            }
+        }
+        Ok(sum)
+    }
+
+    pub(super) async fn begin_erasure(
+        &self,
+        selection: Selection,
+        is_dry_run: bool,
+        deadline: Duration,
+    ) -> Result<ErasureStatus, CallError> {
+        let (tenant, started) = (selection.tenant, Instant::now());
+        let (partition, prefix) = selection.partitions.fields();
+        check_names(&selection.queue, partition.or(prefix).unwrap_or_default())?;
+        self.prepare_removal("an erasure", deadline).await?;
+        let erasure = self.read(move |shared| {
+            let counts = count(shared, &selection)?;
+            Ok(Erasure::new(
+                (tenant, selection.queue, selection.partitions),
+                counts,
+                shared.clock.now(),
+            ))
+        });
+        let erasure = erasure.await?;
+        if is_dry_run {
+            return Ok(ErasureStatus::new(None, erasure, Vec::new()));
+        }
+        let id = self.new_id();
+        let op = rows::put(
+            (ERASURES_NAMESPACE, id.to_string()),
+            erasure.to_bytes(),
+            Expiry::Never,
+            None,
+        );
+        self.shared.call(deadline, |reply| rows::command(vec![op], reply)).await?;
+        loop {
+            let status = self.erasure_status(tenant, id).ok_or(CallError::Forgotten)?;
+            if status.erasure.partitions.is_none()
+                || started.elapsed() > deadline / 2
+                || !self.shared.lifecycle.is_planning()
+            {
+                return Ok(status);
+            }
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+
+    pub(super) fn erasure_status(&self, tenant: Tenant, id: Uuid) -> Option<ErasureStatus> {
+        let (version, is_done, erasure) = {
+            let state = self.shared.state.read();
+            let (row, erasure) = state.erasure(id).filter(|(_, it)| it.tenant == tenant)?;
+            (row.version(), row.expires().is_some(), erasure)
+        };
+        let (mut waiting_for, own) =
+            (Vec::new(), |reason: &str| ("leader".to_owned(), reason.to_owned()));
+        if erasure.partitions.is_some() {
+            waiting_for.push(own("is removing the partitions, their timers and their traces"));
+        } else if !is_done {
+            let behind = self.shared.erasures.reports(&self.shared.lifecycle).into_iter();
+            waiting_for.extend(
+                behind.filter(|(_, it)| it.version < version).map(|(name, it)| (name, it.reason)),
+            );
+            if waiting_for.is_empty() {
+                waiting_for.push(own("is recording the result"));
+            }
+        }
+        Some(ErasureStatus::new(Some(id), erasure, waiting_for))
+    }
+
+    pub(super) async fn store_quota(
+        &self,
+        tenant: Tenant,
+        quota: Quota,
+        deadline: Duration,
+    ) -> Result<(), CallError> {
+        self.features(Feature::Caps, deadline).await?.require(Feature::Caps, "a quota")?;
+        let row = (QUOTAS_NAMESPACE, tenant.to_string());
+        let op = if quota == Quota::default() {
+            rows::delete(row)
+        } else {
+            rows::put(row, quota.to_bytes(), Expiry::Never, None)
+        };
+        self.shared.call(deadline, |reply| rows::command(vec![op], reply)).await.map(drop)
+    }
+}
+
+pub(super) fn quota_use(state: &State, tenant: Tenant) -> QuotaUse {
+    let (quota, (bytes, partitions)) =
+        (state.quota(tenant).unwrap_or_default(), state.quota_use(tenant));
+    queen_api::build!(QuotaUse { quota, bytes, partitions })
+}
+
+/// A text that no other selection and key share.
+fn purge_key(Selection { tenant, queue, partitions, .. }: &Selection, key: &str) -> String {
+    let (partition, prefix) = partitions.fields();
+    let names = [queue, partition.unwrap_or_default(), prefix.unwrap_or_default(), key];
+    format!("{tenant}{}", names.map(|name| format!("{}:{name}", name.len())).concat())
+}
+
+fn stored_purge(state: &State, key: &str) -> Option<(Micros, Removed)> {
+    let row = state.kv(INTERNAL_TENANT, PURGES_NAMESPACE, key)?;
+    let (cutoff, counts) = row.value().split_first_chunk()?;
+    Some((Micros(i64::from_le_bytes(*cutoff)), Removed::decode(counts)?))
+}
+
+/// The messages that a request names, if there are any. Those that are cancelled already count.
+fn find(
+    shared: &Shared,
+    request: &CancelRequest,
+) -> Result<Option<(PartitionId, Vec<Offset>)>, CallError> {
+    let _fatal = queen_api::panic::fatal();
+    let place = || {
+        let state = shared.state.read();
+        let queue = state.queue(request.tenant, &request.queue)?;
+        let id = state.partition_named(queue, &request.partition)?;
+        let row = state.partition(id)?;
+        Some((
+            shared.reader.qlog().log_of(queue.route, Some(id)),
+            id,
+            row.log_start()..row.next_offset(),
+        ))
+    };
+    let Some((log, id, retained)) = place() else { return Ok(None) };
+    let offsets = shared.reader.find(log, id, tx_hash(&request.transaction_id), retained);
+    let (mut offsets, state) =
+        (offsets.map_err(|error| shared.damage.report(&error))?, shared.state.read());
+    offsets.retain(|it| {
+        state.is_cancelled(id, *it) || state.hidden_in(id, *it..Offset(it.0 + 1)).next().is_none()
+    });
+    Ok((!offsets.is_empty()).then_some((id, offsets)))
+}
+
+/// The partitions that still have something to purge, and the trims of those that could be measured.
+type Prepared = (Vec<PartitionId>, Vec<(Trim, Removed)>);
+
+fn prepare(shared: &Shared, ids: Vec<PartitionId>, cutoff: Micros) -> Result<Prepared, CallError> {
+    let _fatal = queen_api::panic::fatal();
+    let (source, (mut left, mut trims)) =
+        (Source::new(&shared.state, shared.reader.qlog()), Prepared::default());
+    for id in ids {
+        match source.purge(id, cutoff) {
+            Ok(None) => continue,
+            Ok(Some(found)) => trims.push(found),
+            Err(CleanupError::Overtaken) => {}
+            Err(CleanupError::Read(error)) => return Err(shared.damage.report(error)),
+            Err(error) => return Err(shared.damage.report(error.to_string())),
+        }
+        left.push(id);
+    }
+    Ok((left, trims))
+}
+
+/// What an erasure would remove now, or why it is refused.
+fn count(
+    shared: &Shared,
+    Selection { tenant, queue: name, partitions, .. }: &Selection,
+) -> Result<Removed, CallError> {
+    let _fatal = queen_api::panic::fatal();
+    let refuse = |text: String| Err(Refusal::BadRequest(text).into());
+    {
+        let state = shared.state.read();
+        if state.kv(*tenant, kafka::NAMESPACE, &kafka::topic_key(name)).is_some() {
+            return refuse(
+                "the partitions of a Kafka topic cannot be erased: delete the topic first"
+                    .to_owned(),
+            );
+        }
+        if state.erasures().filter(|(_, it)| it.tenant == *tenant).count() >= ERASURES_MAX {
+            return refuse(format!(
+                "{ERASURES_MAX} erasures are not done yet: see what they wait for"
+            ));
+        }
+    }
+    let (mut sum, mut from) = (Removed::default(), Some(PartitionId(0)));
+    while let Some(first) = from {
+        let state = shared.state.read();
+        let Some(queue) = state.queue(*tenant, name) else { break };
+        let ids;
+        (ids, from) = state.partitions_in((queue, partitions), first, ROWS_PER_STEP);
+        for (id, row) in ids.into_iter().filter_map(|id| Some((id, state.partition(id)?))) {
+            let counts = state.counts(queue, id, row, Micros(0));
+            (sum.partitions, sum.messages, sum.pending) =
+                (sum.partitions + 1, sum.messages + counts.total, sum.pending + counts.pending);
+            sum.bytes += u64::try_from(row.retained_bytes).unwrap_or(0);
+            sum.dead_letters += queue.dead_letters_at(id, i64::MIN..=i64::MAX).count() as u64;
+        }
+    }
+    let mut from = Some(Bound::Unbounded);
+    while let Some(first) = from {
+        let keys;
+        (keys, from) = rows::timers(&shared.state.read(), (*tenant, name, partitions), &first);
+        sum.timers += keys.len() as u64;
+    }
+    Ok(sum)
+}

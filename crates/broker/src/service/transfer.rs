@@ -1,0 +1,139 @@
+//! Turns the lines of an export into the steps of an import.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use queen_api::{
+    Api, CallError, ImportBatch, ImportStart, Imported, NewMessage, Pushes, QueueChange,
+};
+use queen_cycle::{Command, ImportStep};
+use queen_model::{DlqInsert, INTERNAL_TENANT, Partitions, Refusal};
+use queen_record::ids::{Micros, PartitionId, Uuid};
+use queen_state::{IMPORTS_NAMESPACE, import_row};
+use queen_transfer::Kind;
+
+use super::{Broker, ROW_COPIES};
+use crate::prepare::Prepared;
+
+impl Broker {
+    pub(super) async fn prepare_import(
+        &self,
+        request: ImportStart,
+        deadline: Duration,
+    ) -> Result<Imported, CallError> {
+        self.prepare_removal("an import", deadline).await?;
+        let ImportStart { selection, export, options, groups, restarts, .. } = request;
+        let (is_new, position) = {
+            let state = self.shared.state.read();
+            let queue = state.queue(selection.tenant, &selection.queue);
+            let row = queue.and_then(|it| {
+                state.kv(INTERNAL_TENANT, IMPORTS_NAMESPACE, &import_row(it.id, export))
+            });
+            // An interrupted start may have left a queue without groups.
+            let is_unused =
+                |it: &queen_state::Queue| it.partition_count() == 0 && it.groups().next().is_none();
+            (
+                queue.is_none_or(is_unused),
+                row.map(|row| String::from_utf8_lossy(row.value()).into_owned()),
+            )
+        };
+        if let Some(position) = position.filter(|_| !restarts) {
+            return Ok(Imported::At(position));
+        }
+        let mut step = queen_api::build!(ImportStep {
+            tenant: selection.tenant,
+            queue: selection.queue,
+            export
+        });
+        if let Some(options) = options.filter(|_| is_new || selection.partitions == Partitions::All)
+        {
+            let mut change = QueueChange::new(step.tenant, step.queue.clone(), options);
+            (change.replace, step.groups) = (true, groups);
+            self.configure_queue(change, deadline).await?;
+        }
+        self.shared.call(deadline, |reply| Command::Import(Box::new(step), reply)).await
+    }
+
+    pub(super) async fn import_batch(
+        &self,
+        batch: ImportBatch,
+        deadline: Duration,
+    ) -> Result<Imported, CallError> {
+        let ImportBatch { tenant, queue, export, positions: (from, to), items, redelivers, .. } =
+            batch;
+        let checked: Result<Vec<_>, _> =
+            items.iter().map(|item| Ok((item, item.check()?))).collect();
+        let checked = checked.map_err(Refusal::BadRequest)?;
+        let messages = checked.iter().filter(|(item, _)| item.kind == Kind::Message).map(
+            |(item, (id, metadata))| {
+                queen_api::build!(NewMessage {
+                    queue: &queue,
+                    partition: &item.partition,
+                    transaction_id: Some(&item.transaction_id),
+                    payload: item.payload(),
+                    producer_sub: metadata.producer_sub.as_deref(),
+                    trace_id: metadata.trace_id,
+                    headers: metadata.headers.block(),
+                    message_id: *id,
+                })
+            },
+        );
+        let Prepared { mut parts, places } =
+            self.prepare(tenant, Pushes::Items(&messages.collect::<Vec<_>>()))?;
+        parts.iter_mut().flat_map(|part| &mut part.items).for_each(|item| item.leader = None);
+        let mut step = queen_api::build!(ImportStep {
+            tenant,
+            export,
+            from: Some(from),
+            to,
+            parts,
+            redelivers
+        });
+        let sealing = self.shared.reader.vault().sealing(&self.shared.state).of(tenant, &queue);
+        let (mut places, mut by_offset, mut consumed) =
+            (places.into_iter(), BTreeMap::new(), BTreeMap::new());
+        for (item, (message_id, metadata)) in checked {
+            let source = item.offset.map(|offset| (&item.partition, offset));
+            if item.kind == Kind::Message {
+                let Some(place) = places.next() else { break };
+                by_offset.extend(source.zip(Some(place)));
+                consumed.extend(item.consumed_by.iter().map(|group| ((place.0, group), place)));
+                step.addressed.extend(item.only_for.clone().map(|group| (place, group)));
+                step.superseded.extend(item.superseded.then_some(place));
+                continue;
+            }
+            self.check_growth(Some(ROW_COPIES * item.payload().len()))?;
+            let stored = sealing
+                .stored(item.payload())
+                .map_err(|error| CallError::Internal(error.to_string()))?;
+            let letter = DlqInsert {
+                id: Uuid::default(),
+                tenant,
+                queue: queue.clone(),
+                partition: PartitionId(0),
+                group: item.consumer_group.clone().unwrap_or_default(),
+                offset: -1,
+                message_id,
+                transaction_id: item.transaction_id.clone(),
+                payload: Bytes::copy_from_slice(&stored.data),
+                encrypted: stored.encrypted,
+                error: item.error.clone().unwrap_or_default(),
+                retries: item.retries.unwrap_or(0),
+                failed: Micros(0),
+            };
+            if letter.transaction_id.len() > queen_model::TRANSACTION_ID_BYTES_MAX {
+                return Err(Refusal::BadRequest(
+                    "the transactionId of a dead letter is too long".to_owned(),
+                )
+                .into());
+            }
+            let message = source.and_then(|source| by_offset.get(&source).copied());
+            step.letters.push((letter, metadata, (item.partition.clone(), message)));
+        }
+        step.consumed =
+            consumed.into_iter().map(|((_, group), place)| (place, group.clone())).collect();
+        step.queue = queue;
+        self.shared.call(deadline, |reply| Command::Import(Box::new(step), reply)).await
+    }
+}

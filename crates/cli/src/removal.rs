@@ -1,0 +1,341 @@
+//! `queen cancel`, `purge`, `erase`, `erasure` and `quota`, and the scope that they share with `queen export`.
+
+mod export;
+mod import;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser;
+use queen_model::Partitions;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::confirm::Confirmation;
+use crate::failure::Failure;
+use crate::node::{Call, CallError, Connection, Node};
+use crate::output::print_line;
+use crate::{counted, ended, note, retry};
+pub use export::Export;
+
+const POLL_EVERY: Duration = Duration::from_millis(500);
+
+/// Commands that remove or restore one customer's work.
+#[derive(Debug, clap::Subcommand)]
+#[non_exhaustive]
+pub enum RemovalCommand {
+    /// Cancel one message for all groups.
+    Cancel(Cancel),
+    /// Remove the messages of some partitions, and keep everything else.
+    Purge(Removal),
+    /// Delete partitions with all that they have, and remove their bytes from every node's files.
+    Erase(Erase),
+    /// Show what an erasure waits for.
+    Erasure(Erasure),
+    /// Show, set or remove a tenant's quota.
+    Quota(Quota),
+    /// Load an export into a queue; run it again to resume.
+    Import(import::Import),
+}
+
+/// Some partitions of a queue.
+#[derive(Debug, clap::Args)]
+#[command(group(clap::ArgGroup::new("partitions").required(true)))]
+struct Scope {
+    /// Queue name.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    queue: String,
+    /// One partition.
+    #[arg(long, group = "partitions", value_parser = NonEmptyStringValueParser::new())]
+    partition: Option<String>,
+    /// Every partition whose name starts with this.
+    #[arg(long, group = "partitions", value_parser = NonEmptyStringValueParser::new())]
+    prefix: Option<String>,
+    /// Every partition.
+    #[arg(long, group = "partitions")]
+    all: bool,
+}
+
+impl Scope {
+    fn partitions(&self) -> Partitions {
+        let prefix = || self.prefix.clone().map(Partitions::Prefix);
+        self.partition.clone().map(Partitions::One).or_else(prefix).unwrap_or(Partitions::All)
+    }
+
+    /// The body of a request, with one more field.
+    fn body(&self, name: &str, value: impl Into<Value>) -> Value {
+        let (field, scope) = match self.partitions().fields() {
+            (Some(name), _) => ("partition", json!(name)),
+            (None, Some(prefix)) => ("partitionPrefix", json!(prefix)),
+            (None, None) => ("all", json!(true)),
+        };
+        json!({"queue": self.queue, field: scope, name: value.into()})
+    }
+}
+
+/// The arguments of `queen cancel`.
+#[derive(Debug, clap::Args)]
+pub struct Cancel {
+    /// Queue name.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    queue: String,
+    /// The message's partition.
+    #[arg(long, default_value = "Default", value_parser = NonEmptyStringValueParser::new())]
+    partition: String,
+    /// The message's transactionId.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    id: String,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// The arguments of `queen purge`.
+#[derive(Debug, clap::Args)]
+pub struct Removal {
+    #[command(flatten)]
+    scope: Scope,
+    /// Only print the counts.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// The arguments of `queen erase`.
+#[derive(Debug, clap::Args)]
+pub struct Erase {
+    #[command(flatten)]
+    removal: Removal,
+    /// Wait until the erasure is done.
+    #[arg(long, conflicts_with = "dry_run")]
+    wait: bool,
+}
+
+/// The arguments of `queen erasure`.
+#[derive(Debug, clap::Args)]
+pub struct Erasure {
+    /// The ID that `queen erase` printed.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    id: String,
+    /// Wait until it is done.
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// The arguments of `queen quota`. Without a limit, it only prints.
+#[derive(Debug, clap::Args)]
+pub struct Quota {
+    /// The tenant's ID; the default is that of the token.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    tenant: Option<String>,
+    /// Set the limit on retained bytes and dead letters.
+    #[arg(long, value_name = "N")]
+    max_bytes: Option<u64>,
+    /// Set the limit on partitions.
+    #[arg(long, value_name = "N")]
+    max_partitions: Option<u64>,
+    /// Remove both limits.
+    #[arg(long, conflicts_with_all = ["max_bytes", "max_partitions"])]
+    delete: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl RemovalCommand {
+    /// Runs the command.
+    pub fn run(&self) -> ExitCode {
+        let done = match self {
+            Self::Cancel(args) => cancel(args),
+            Self::Purge(args) => purge(args),
+            Self::Erase(args) => erase(args),
+            Self::Erasure(args) => Node::new(&args.connection)
+                .and_then(|node| show_erasure(&node, &args.id, args.wait)),
+            Self::Quota(args) => quota(args),
+            Self::Import(args) => import::run(args),
+        };
+        ended(done.map(|()| ExitCode::SUCCESS))
+    }
+}
+
+fn cancel(
+    Cancel { queue, partition, id, confirmation, connection }: &Cancel,
+) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Cancelled {
+        offsets: Vec<u64>,
+        completed_by: Vec<String>,
+        held_by: Vec<String>,
+    }
+    let node = Node::new(connection)?;
+    confirmation.ask(&format!(
+        "this cancels message {id} in partition {partition} of queue {queue} for all groups"
+    ))?;
+    let call = Call::post(
+        &["api", "v1", "cancel"],
+        &json!({"queue": queue, "partition": partition, "transactionId": id}),
+    )?
+    .repeatable();
+    let done: Cancelled = node.call(&call).map_err(CallError::into_write_failure)?.read()?;
+    let groups = [("already completed by", done.completed_by), ("being handled by", done.held_by)];
+    let groups = groups
+        .iter()
+        .filter(|(_, names)| !names.is_empty())
+        .map(|(what, names)| format!("; {what} {}", names.join(", ")));
+    print_line(&format!(
+        "cancelled {}{}",
+        counted(done.offsets.len() as u64, "message"),
+        groups.collect::<Vec<_>>().concat()
+    ))
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Counts {
+    partitions: u64,
+    messages: u64,
+    pending: u64,
+    bytes: u64,
+    dead_letters: Option<u64>,
+    timers: Option<u64>,
+}
+
+impl std::fmt::Display for Counts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "{} ({} pending, {} bytes)",
+            counted(self.messages, "message"),
+            self.pending,
+            self.bytes
+        )?;
+        if let Some((letters, timers)) = self.dead_letters.zip(self.timers) {
+            write!(f, ", {} and {}", counted(letters, "dead letter"), counted(timers, "timer"))?;
+        }
+        write!(f, " in {}", counted(self.partitions, "partition"))
+    }
+}
+
+impl Removal {
+    /// Shows the counts of a dry run. Returns the node if the removal is confirmed.
+    fn confirm(&self, route: &str, verb: &str) -> Result<Option<Node>, Failure> {
+        let node = Node::new(&self.connection)?;
+        if self.dry_run || !self.confirmation.yes {
+            let counts: Counts = node
+                .call(
+                    &Call::post(&["api", "v1", route], &self.scope.body("dryRun", true))?
+                        .repeatable(),
+                )?
+                .read()?;
+            let what = format!("{counts} of queue {}", self.scope.queue);
+            if self.dry_run {
+                return print_line(&format!("would {verb} {what}")).map(|()| None);
+            }
+            self.confirmation.ask(&format!("this {verb}s {what}, for all groups and for good"))?;
+        }
+        Ok(Some(node))
+    }
+}
+
+fn purge(args: &Removal) -> Result<(), Failure> {
+    let Some(node) = args.confirm("purge", "purge")? else { return Ok(()) };
+    let call = Call::post(
+        &["api", "v1", "purge"],
+        &args.scope.body("idempotencyKey", uuid::Uuid::now_v7().to_string()),
+    )?
+    .repeatable();
+    let counts: Counts =
+        retry::patiently(|| node.call(&call)).map_err(CallError::into_write_failure)?.read()?;
+    print_line(&format!("purged {counts}"))
+}
+
+fn erase(Erase { removal, wait }: &Erase) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct Begun {
+        id: String,
+        #[serde(flatten)]
+        counts: Counts,
+    }
+    let Some(node) = removal.confirm("erasures", "erase")? else { return Ok(()) };
+    let call = Call::post(&["api", "v1", "erasures"], &removal.scope.body("dryRun", false))?;
+    let Begun { id, counts } = node.call(&call).map_err(CallError::into_write_failure)?.read()?;
+    note(&format!("erasing {counts}"));
+    show_erasure(&node, &id, *wait).map_err(|failure| match failure {
+        Failure::Said(text) => {
+            Failure::said(format!("erasure {id} continues, but its status cannot be read: {text}"))
+        }
+        Failure::ReaderGone => failure,
+    })
+}
+
+fn show_erasure(node: &Node, id: &str, waits: bool) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct Awaited {
+        name: String,
+        reason: String,
+    }
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Status {
+        status: String,
+        waiting_for: Vec<Awaited>,
+    }
+    let mut said = String::new();
+    loop {
+        let Status { status, waiting_for } =
+            retry::patiently(|| node.call(&Call::get(&["api", "v1", "erasures", id])))?.read()?;
+        let reasons: Vec<_> =
+            waiting_for.iter().map(|it| format!("; {} {}", it.name, it.reason)).collect();
+        let line = format!("erasure {id}: {status}{}", reasons.concat());
+        if !waits || status == "done" {
+            return print_line(&line);
+        }
+        if line != said {
+            note(&line);
+            said = line;
+        }
+        retry::pause(POLL_EVERY);
+    }
+}
+
+fn quota(args: &Quota) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Used {
+        max_bytes: Option<u64>,
+        max_partitions: Option<u64>,
+        bytes: u64,
+        partitions: u64,
+    }
+    let (node, path) = (Node::new(&args.connection)?, ["api", "v1", "quota"]);
+    let call = |call: Call| -> Result<Used, Failure> {
+        node.call(
+            &args
+                .tenant
+                .iter()
+                .fold(call, |call, tenant| call.header("x-queen-tenant", tenant.clone())),
+        )?
+        .read()
+    };
+    let mut used = call(if args.delete { Call::delete(&path) } else { Call::get(&path) })?;
+    if args.max_bytes.or(args.max_partitions).is_some() {
+        let limits = json!({"maxBytes": args.max_bytes.or(used.max_bytes), "maxPartitions": args.max_partitions.or(used.max_partitions)});
+        used = call(Call::put(&path, &limits)?)?;
+    }
+    for (name, count, max) in [
+        ("bytes", used.bytes, used.max_bytes),
+        ("partitions", used.partitions, used.max_partitions),
+    ] {
+        print_line(&format!(
+            "{name}: {count}{}",
+            max.map_or_else(|| ", no limit".to_owned(), |max| format!(" of {max}"))
+        ))?;
+    }
+    Ok(())
+}

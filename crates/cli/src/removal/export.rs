@@ -1,0 +1,130 @@
+//! `queen export`: writes the pages of a node or of a backup.
+
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use queen_model::Partitions;
+use queen_transfer::End;
+
+use super::Scope;
+use crate::backup::said;
+use crate::failure::Failure;
+use crate::node::{Call, Connection, Node};
+use crate::watch::watched;
+use crate::{counted, note, retry};
+
+/// The arguments of `queen export`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  queen export orders --partition customer-42 --to customer-42.jsonl
+  queen export orders --all --backup queen.tar | queen import - --yes
+
+Payloads are written in plain text. To read an encrypted backup, set QUEEN_ENCRYPTION_KEY.")]
+pub struct Export {
+    #[command(flatten)]
+    scope: Scope,
+    /// Write this new file instead of standard output.
+    #[arg(long, value_name = "FILE")]
+    to: Option<PathBuf>,
+    /// Read a backup instead of a node: a file, a directory, or `-` for standard input. It is unpacked below TMPDIR.
+    #[arg(long, value_name = "FILE.tar|DIR|-")]
+    backup: Option<PathBuf>,
+    /// The tenant's ID; the default is that of the token, or the default tenant.
+    #[arg(long)]
+    tenant: Option<String>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl Export {
+    /// The backup to read, if any, and the tenant.
+    pub fn backup(&self) -> Option<(&Path, Option<&str>)> {
+        Some((self.backup.as_deref()?, self.tenant.as_deref()))
+    }
+
+    /// The queue and its partitions.
+    pub fn scope(&self) -> (&str, Partitions) {
+        (&self.scope.queue, self.scope.partitions())
+    }
+
+    /// Exports from a running node.
+    pub fn run(&self) -> Result<(), Failure> {
+        let node = Node::new(&self.connection)?;
+        self.write(|cursor| {
+            let call = Call::post(&["api", "v1", "export"], &self.scope.body("cursor", cursor))?
+                .repeatable();
+            let call = self
+                .tenant
+                .iter()
+                .fold(call, |call, tenant| call.header("x-queen-tenant", tenant.clone()));
+            Ok(retry::patiently(|| node.call(&call))?.into_body())
+        })
+    }
+
+    /// Writes the pages that `read` returns for each cursor. A file is created only once the first page is there.
+    pub fn write(
+        &self,
+        mut read: impl FnMut(Option<String>) -> Result<Vec<u8>, Failure> + Send,
+    ) -> Result<(), Failure> {
+        let written = AtomicU64::new(0);
+        let failed = |error: io::Error| {
+            self.to.as_ref().map_or_else(
+                || Failure::of_output(&error),
+                |path| Failure::said(format!("cannot write {}: {error}", path.display())),
+            )
+        };
+        let work = || -> Result<End, Failure> {
+            let mut page = read(None)?;
+            let create = |path: &PathBuf| {
+                std::fs::File::options()
+                    .write(true)
+                    .create_new(true)
+                    .mode(0o600)
+                    .open(path)
+                    .map_err(said(path, "cannot be created"))
+            };
+            let mut file = self.to.as_ref().map(create).transpose()?;
+            loop {
+                let last = page
+                    .trim_ascii_end()
+                    .iter()
+                    .rposition(|byte| *byte == b'\n')
+                    .map_or(0, |at| at + 1);
+                let end: End = serde_json::from_slice(page.get(last..).unwrap_or_default())
+                    .map_err(|error| {
+                        Failure::said(format!("a page of the export is incomplete: {error}"))
+                    })?;
+                page.truncate(if end.cursor.is_some() { last } else { page.len() });
+                file.as_mut()
+                    .map_or_else(|| io::stdout().write_all(&page), |file| file.write_all(&page))
+                    .map_err(failed)?;
+                written.store(end.messages, Ordering::Relaxed);
+                if end.cursor.is_none() {
+                    return file
+                        .map_or_else(|| io::stdout().flush(), |file| file.sync_all())
+                        .map(|()| end)
+                        .map_err(failed);
+                }
+                page = read(end.cursor)?;
+            }
+        };
+        let end = watched(
+            |elapsed| {
+                format!(
+                    "{} s: exported {}",
+                    elapsed.as_secs(),
+                    counted(written.load(Ordering::Relaxed), "message")
+                )
+            },
+            work,
+        )?;
+        note(&format!(
+            "exported {} and {}",
+            counted(end.messages, "message"),
+            counted(end.dead_letters, "dead letter")
+        ));
+        Ok(())
+    }
+}

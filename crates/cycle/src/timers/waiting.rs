@@ -1,0 +1,164 @@
+//! Due timers whose messages a cap would refuse. They are set aside by partition, so that no plan reads them all again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use queen_model::{Effect, Entry};
+use queen_record::ids::{Micros, Tenant};
+use queen_state::{State, StoredTimer, TimerPlace};
+
+use super::{FIRED_MAX, HELD_MAX, PAUSE_US};
+use crate::{Context, Table};
+
+/// The due timers that one plan looks at, and the partitions with waiting timers.
+const LOOKED_AT_MAX: usize = FIRED_MAX + HELD_MAX;
+/// What a frame has beside its payload, its headers and its texts, at most.
+const FRAME_BYTES: usize = 64;
+
+/// Tenant, queue and partition.
+type Name = (Tenant, String, String);
+type Due<'s> = (Tenant, &'s str, StoredTimer<'s>);
+
+/// The times and keys of one partition's timers. Some may have been cancelled or pushed since.
+#[derive(Default)]
+struct Line {
+    timers: BTreeSet<(Micros, String)>,
+    /// How many there were when those were last removed.
+    pruned_len: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Waiting {
+    lines: BTreeMap<Name, Line>,
+    /// Every timer up to here is in a line.
+    scanned: Option<TimerPlace>,
+    /// The last partition that had its turn, and the time of the next turns.
+    last: Option<Name>,
+    next_turns: Micros,
+}
+
+impl Waiting {
+    /// A timer that is set to a time in the past is not scanned again.
+    pub(super) fn applied(&mut self, entry: &Entry) {
+        let Some(end) = self.scanned.as_ref().map(TimerPlace::due) else { return };
+        for effect in &entry.effects {
+            if let Effect::TimerSet(timer) = effect
+                && timer.due <= end
+            {
+                let name = (timer.tenant, timer.queue.clone(), timer.partition.clone());
+                self.lines.entry(name).or_default().timers.insert((timer.due, timer.key.clone()));
+            }
+        }
+    }
+}
+
+/// The timers that fit the caps, with the messages and bytes that they add to each partition.
+#[derive(Default)]
+struct Admitted<'s> {
+    timers: Vec<Due<'s>>,
+    sizes: Table<(Tenant, &'s str, &'s str), (u64, u64)>,
+}
+
+impl<'s> Admitted<'s> {
+    /// Returns false if the timer has to wait.
+    fn add(&mut self, cx: &mut Context, state: &State, (tenant, queue, stored): Due<'s>) -> bool {
+        let timer = stored.view;
+        if cx.timers.firing.contains_key(&timer.id)
+            || !cx.timers.overlay.is_pending(state, (tenant, queue, timer.key), timer.id)
+        {
+            return true;
+        }
+        let place = (tenant, queue, timer.partition);
+        let texts = timer.transaction_id.len() + timer.producer_sub.map_or(0, str::len);
+        let bytes = timer.payload.len() + stored.options.bytes() + texts + FRAME_BYTES;
+        let size = self.sizes.entry(place).or_default();
+        let wanted = (size.0 + 1, size.1 + bytes as u64);
+        let has_room = cx.push_context(state).has_room(place, wanted);
+        if has_room {
+            *size = wanted;
+            self.timers.push((tenant, queue, stored));
+        }
+        has_room
+    }
+}
+
+/// The due timers that may be pushed, or `None` for all. Also returns whether others are still to be looked at.
+pub(super) fn admit<'s>(
+    cx: &mut Context,
+    state: &'s State,
+    now: Micros,
+) -> (Option<Vec<Due<'s>>>, bool) {
+    if cx.overlay.caps().is_empty() {
+        cx.timers.waiting = Waiting::default();
+        return (None, false);
+    }
+    let (mut waiting, mut admitted) = (std::mem::take(&mut cx.timers.waiting), Admitted::default());
+    if now >= waiting.next_turns {
+        take_turns(cx, state, &mut waiting, &mut admitted);
+        waiting.next_turns = Micros(now.0 + if admitted.timers.is_empty() { PAUSE_US } else { 0 });
+    }
+    if waiting.lines.is_empty() {
+        waiting.scanned = None;
+    }
+    let (mut looked_at, mut is_in_order, mut last) = (0, true, None);
+    for due in state.stored_timers_due_after(now, waiting.scanned.clone()).take(LOOKED_AT_MAX) {
+        let (tenant, queue, timer) = (due.0, due.1, due.2.view);
+        let name = || (tenant, queue.to_owned(), timer.partition.to_owned());
+        let is_behind = !waiting.lines.is_empty() && waiting.lines.contains_key(&name());
+        if !is_behind && admitted.add(cx, state, due) {
+            is_in_order = false;
+        } else {
+            waiting
+                .lines
+                .entry(name())
+                .or_default()
+                .timers
+                .insert((timer.due, timer.key.to_owned()));
+            last = if is_in_order { Some((tenant, queue, timer.key)) } else { last };
+        }
+        looked_at += 1;
+    }
+    if let Some((tenant, queue, key)) = last {
+        waiting.scanned = state.timer_place(tenant, queue, key);
+    }
+    cx.timers.waiting = waiting;
+    (Some(admitted.timers), looked_at == LOOKED_AT_MAX)
+}
+
+/// Admits the first timers of the next lines.
+fn take_turns<'s>(
+    cx: &mut Context,
+    state: &'s State,
+    waiting: &mut Waiting,
+    admitted: &mut Admitted<'s>,
+) {
+    let from = waiting.last.take().map_or(Bound::Unbounded, Bound::Excluded);
+    let mut emptied = Vec::new();
+    for (at, (name, line)) in waiting.lines.range_mut((from, Bound::Unbounded)).enumerate() {
+        let stored = |(due, key): &(Micros, String)| {
+            let found = state.stored_timer(name.0, &name.1, key);
+            found.filter(|it| it.view.due == *due && it.view.partition == name.2)
+        };
+        if line.timers.len() > 2 * line.pruned_len + FIRED_MAX {
+            line.timers.retain(|timer| stored(timer).is_some());
+            line.pruned_len = line.timers.len();
+        }
+        while line.timers.first().is_some_and(|timer| stored(timer).is_none()) {
+            line.timers.pop_first();
+        }
+        emptied.extend(line.timers.is_empty().then(|| name.clone()));
+        for timer in line.timers.iter().filter_map(stored).take(FIRED_MAX) {
+            let queue = state.timer_queue(name.0, &name.1, timer.view.key).unwrap_or_default();
+            if !admitted.add(cx, state, (name.0, queue, timer)) {
+                break;
+            }
+        }
+        if at + 1 == LOOKED_AT_MAX || admitted.timers.len() >= FIRED_MAX {
+            waiting.last = Some(name.clone());
+            break;
+        }
+    }
+    for name in emptied {
+        waiting.lines.remove(&name);
+    }
+}

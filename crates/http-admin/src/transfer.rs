@@ -1,0 +1,195 @@
+//! The routes behind `queen export` and `queen import`.
+
+use hyper::StatusCode;
+use queen_api::{Api, ImportBatch, ImportStart, Imported, Selection};
+use queen_http_core::call::Call;
+use queen_http_core::error::{self, ApiError, Handled};
+use queen_http_core::read::Name;
+use queen_http_core::warning::quoted;
+use queen_http_core::wire::{self, ErrorResponse};
+use queen_http_core::{headers, routes};
+use queen_record::ids::Uuid;
+use queen_transfer::{Group, Header, Item};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::removal::{given, object, selection};
+
+const LINES_MAX: usize = 10_000;
+const GROUPS_MAX: usize = 10_000;
+const POSITION_BYTES_MAX: usize = 128;
+
+routes! {
+    export(body).await {
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
+    }
+    begin(body).await {
+        access: Admin, scope: Granted, effect: Configures, retry: Never, locality: Leader, load: Stores,
+    }
+    lines(id, body).await {
+        access: Admin, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: StoresBatch,
+    }
+}
+
+/// Export a page.
+///
+/// Returns about 4 MiB of [JSON Lines](../removing.md#the-format). If the last line has the type `more`, leave it out and send its
+/// `cursor` with the same scope. `queen export` does this.
+#[utoipa::path(
+    post, path = "/api/v1/export", tag = "removal", operation_id = "Export",
+    request_body = ExportBody<'static>,
+    responses(
+        (status = 200, content_type = "application/x-ndjson", description = "The lines"),
+        (status = 400, body = ErrorResponse, description = "Invalid body"),
+        (status = 404, body = ErrorResponse, description = "The queue does not exist, or was deleted since the first page"),
+    ),
+)]
+async fn export<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+    let ExportBody { queue, partition, partition_prefix, all, cursor } = object(body)?;
+    let selection = selection(call, queue, (partition, partition_prefix, all))?;
+    call.some_room().await?;
+    let page = call
+        .api()?
+        .export(selection, cursor)
+        .await?
+        .ok_or_else(|| ApiError::not_found("Queue not found"))?;
+    Ok(error::answer(StatusCode::OK, "application/x-ndjson", page.into()))
+}
+
+/// A queue, and exactly one of `partition`, `partitionPrefix` and `all`.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct ExportBody<'a> {
+    #[serde(borrow)]
+    queue: Name<'a>,
+    #[serde(default, deserialize_with = "given")]
+    partition: Option<Name<'a>>,
+    #[serde(default, deserialize_with = "given")]
+    partition_prefix: Option<String>,
+    #[serde(default, deserialize_with = "given")]
+    all: Option<bool>,
+    cursor: Option<String>,
+}
+
+/// Begin an import.
+///
+/// The body is the first line of an export, whose `queue` may be changed. If the export was imported into that queue before,
+/// nothing changes, and `position` says how far it came. `queen import` does this.
+#[utoipa::path(
+    post, path = "/api/v1/imports", tag = "removal", operation_id = "BeginImport",
+    params(("again" = Option<bool>, Query, description = "Forget the position of an earlier import")),
+    request_body = serde_json::Value,
+    responses(
+        (status = 200, body = ImportResponse, description = "The position of the import; empty at the start"),
+        (status = 400, body = ErrorResponse, description = "Invalid body, or not every node is upgraded"),
+    ),
+)]
+async fn begin<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+    let header: Header = object(body)?;
+    let (export, partitions) = header.scope().map_err(ApiError::bad_request)?;
+    if header.groups.len() > GROUPS_MAX {
+        return Err(ApiError::too_many("groups", GROUPS_MAX));
+    }
+    if header.groups.iter().map(|group| &group.name).chain([&header.queue]).any(String::is_empty) {
+        return Err(ApiError::bad_request("the name of the queue or of a group is empty"));
+    }
+    let mut request =
+        ImportStart::new(Selection::new(call.tenant, header.queue.clone(), partitions), export);
+    (request.options, request.restarts) = (
+        Some(header.options().map_err(ApiError::bad_request)?),
+        call.query.boolean("again")?.unwrap_or(false),
+    );
+    for Group { name, conflation, filter, .. } in header.groups {
+        let filter = filter.map(|source| call.filters.parse(&source, &name)).transpose()?;
+        request.groups.push((name, conflation, filter));
+    }
+    wire::ok(&ImportResponse {
+        position: position(call.api()?.begin_import(request, call.deadline()).await?)?,
+    })
+}
+
+/// Import lines.
+///
+/// The body is up to 10,000 messages and dead letters, one on each line. They are stored together with the position `to`, if the
+/// import is at `from`. A position is any text of up to 128 bytes. A repeated request succeeds, and stores nothing.
+#[utoipa::path(
+    post, path = "/api/v1/imports/{id}/lines", tag = "removal", operation_id = "ImportLines",
+    params(
+        ("queue" = String, Query, description = "The queue of the import"),
+        ("from" = Option<String>, Query, description = "The position before these lines. Default: the start"),
+        ("to" = String, Query, description = "The position after them"),
+        ("redeliver" = Option<bool>, Query, description = "Instead of `partition_busy`, let the group receive what it had consumed"),
+    ),
+    request_body(content(("application/x-ndjson"))),
+    responses(
+        (status = 200, body = ImportResponse, description = "The import is at `to`"),
+        (status = 400, body = ErrorResponse, description = "A line is invalid. Nothing was stored"),
+        (status = 404, body = ErrorResponse, description = "The import has not begun, or its queue was deleted"),
+        (status = 409, body = ErrorResponse, description = "`position_mismatch`, or `partition_busy`: a group would skip messages that the partition already has"),
+    ),
+)]
+async fn lines<A: Api>(call: &Call<'_, A>, id: &str, body: &[u8]) -> Handled {
+    let export = Uuid::parse(id)
+        .ok_or_else(|| ApiError::bad_request("the id of the export is not a UUID"))?;
+    let text = |name| Ok::<_, ApiError>(call.query.text(name)?.unwrap_or_default().into_owned());
+    let (queue, from, to) = (text("queue")?, text("from")?, text("to")?);
+    if queue.is_empty() || from == to || !(1..=POSITION_BYTES_MAX).contains(&to.len()) {
+        return Err(ApiError::bad_request(format!(
+            "give queue, and a position `to` of 1 to {POSITION_BYTES_MAX} bytes that differs from `from`"
+        )));
+    }
+    let items = queen_api::offload::offload(body.len(), || items(call.header_limits, body))?;
+    let mut batch = ImportBatch::new((call.tenant, queue), export, (from, to.clone()), items);
+    batch.redelivers = call.query.boolean("redeliver")?.unwrap_or(false);
+    let position = position(call.api()?.import(batch, call.sub, call.deadline()).await?)?;
+    if position != to {
+        return Err(ApiError::conflict(
+            "position_mismatch",
+            format!("the import is at {}: another importer may be running", quoted(&position)),
+        ));
+    }
+    wire::ok(&ImportResponse { position })
+}
+
+fn items(limits: queen_record::headers::HeaderLimits, body: &[u8]) -> Result<Vec<Item>, ApiError> {
+    let mut items = Vec::new();
+    for (number, line) in (1..)
+        .zip(body.split(|byte| *byte == b'\n'))
+        .filter(|(_, line)| !line.trim_ascii().is_empty())
+    {
+        if items.len() == LINES_MAX {
+            return Err(ApiError::too_many("lines", LINES_MAX));
+        }
+        let invalid = |problem: &dyn std::fmt::Display| {
+            ApiError::bad_request(format!("line {number} of the request: {problem}"))
+        };
+        let item: Item = serde_json::from_slice(line).map_err(|error| invalid(&error))?;
+        let (_, metadata) = item.check().map_err(|problem| invalid(&problem))?;
+        headers::check_block(limits, metadata.headers.block())?;
+        serde_json::from_slice::<queen_http_core::read::Raw<'_>>(item.payload())
+            .map_err(|error| invalid(&error))?;
+        items.push(item);
+    }
+    Ok(items)
+}
+
+fn position(result: Imported) -> Result<String, ApiError> {
+    match result {
+        Imported::At(position) => Ok(position),
+        Imported::Busy { partition, group } => Err(ApiError::conflict(
+            "partition_busy",
+            format!(
+                "partition {} has messages that group {} has not consumed, so it cannot be moved past the imported ones that it had consumed: \
+                 let it catch up, or use redeliver",
+                quoted(&partition),
+                quoted(&group)
+            ),
+        )),
+        _ => Err(ApiError::not_found("the import has not begun, or its queue was deleted since")),
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ImportResponse {
+    position: String,
+}

@@ -1,0 +1,184 @@
+//! Refuses pushes beyond a `maxBacklog` or a tenant's quota. The counts are the leader's own, and follow from the state.
+//!
+//! A push adds to them when it is planned, so racing pushes cannot pass a cap together. A cap applies once its entry is applied.
+
+mod backlogs;
+mod quotas;
+
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use queen_model::{
+    DeliveryEffect, Effect, Entry, ExtensionEffect, INTERNAL_TENANT, KvPut, Refusal,
+    TransactionEffect,
+};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
+use queen_state::{LIMITS_NAMESPACE, QUOTAS_NAMESPACE, State};
+
+use crate::consume::Claim;
+use crate::overlay::Overlay;
+use backlogs::Backlogs;
+use quotas::Quotas;
+
+type Table<K, V> = HashMap<K, V, FixedState>;
+
+/// What a push would add to one partition.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Addition<'a> {
+    pub(crate) tenant: Tenant,
+    /// `None` if the queue does not exist.
+    pub(crate) queue: Option<Uuid>,
+    pub(crate) partition: &'a str,
+    pub(crate) is_new_partition: bool,
+    pub(crate) messages: u64,
+    /// What the messages count as retained.
+    pub(crate) bytes: u64,
+}
+
+/// What the earlier parts of a transaction would add.
+#[derive(Debug, Default)]
+pub struct Earlier {
+    /// By queue and key; without a key, for the whole queue.
+    messages: Table<(Uuid, Option<TxHash>), u64>,
+    bytes: u64,
+    partitions: u64,
+    /// Whether only quotas apply.
+    ignores_backlogs: bool,
+}
+
+impl Earlier {
+    /// For messages that no `maxBacklog` refuses.
+    pub fn ignoring_backlogs() -> Self {
+        Self { ignores_backlogs: true, ..Self::default() }
+    }
+}
+
+/// The caps and quotas, and what counts against them.
+#[derive(Default)]
+pub struct Caps {
+    is_loaded: bool,
+    backlogs: Backlogs,
+    quotas: Quotas,
+}
+
+impl Caps {
+    /// Whether nothing is capped.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.backlogs.is_empty() && self.quotas.is_empty()
+    }
+
+    pub(crate) fn check(
+        &mut self,
+        state: &State,
+        addition: &Addition<'_>,
+        mut earlier: Option<&mut Earlier>,
+    ) -> Result<(), Refusal> {
+        if !earlier.as_ref().is_some_and(|it| it.ignores_backlogs) {
+            self.backlogs.check(addition, earlier.as_deref_mut())?;
+        }
+        self.quotas.check(state, addition, earlier)
+    }
+
+    /// A plan appends messages.
+    pub(crate) fn add_messages(&mut self, plan: u64, id: PartitionId, addition: &Addition<'_>) {
+        self.backlogs.add(id, addition);
+        self.quotas.add(plan, addition.tenant, (addition.bytes, 0));
+    }
+
+    /// A plan creates a partition.
+    pub(crate) fn add_partition(&mut self, plan: u64, tenant: Tenant) {
+        self.quotas.add(plan, tenant, (0, 1));
+    }
+
+    /// The entry of a plan is applied to `state`.
+    pub fn applied(&mut self, state: &State, plan: u64, entry: &Entry) {
+        self.quotas.applied(plan, entry);
+        let counts = !self.backlogs.is_empty();
+        for effect in &entry.effects {
+            match effect {
+                Effect::KvPut(KvPut { tenant: INTERNAL_TENANT, namespace, key, .. })
+                | Effect::KvDelete { tenant: INTERNAL_TENANT, namespace, key } => {
+                    match (&**namespace, key.get(..36).and_then(Uuid::parse)) {
+                        (LIMITS_NAMESPACE, Some(queue)) => self.backlogs.reload(state, queue),
+                        (QUOTAS_NAMESPACE, Some(id)) => self.quotas.load(state, Tenant(id)),
+                        _ => {}
+                    }
+                }
+                _ if counts => self.note_change(state, effect),
+                _ => {}
+            }
+        }
+    }
+
+    /// Notes the backlogs that an effect may have changed.
+    fn note_change(&mut self, state: &State, effect: &Effect) {
+        let backlogs = &mut self.backlogs;
+        match effect {
+            Effect::Append(append) => backlogs.appended(append.id, append.created),
+            Effect::CursorSet(set) => backlogs.changed(set.id),
+            Effect::Watermark(marks) => backlogs.changed(marks.id),
+            Effect::CursorDelete { id, .. }
+            | Effect::Delivery(DeliveryEffect::Address { id, .. }) => {
+                backlogs.changed(*id);
+            }
+            Effect::PartitionDelete { id } => backlogs.deleted(*id),
+            Effect::GroupUpsert(it) => backlogs.groups_changed(state, it.tenant, &it.queue),
+            Effect::GroupDelete { tenant, queue, .. } => {
+                backlogs.groups_changed(state, *tenant, queue)
+            }
+            Effect::Delivery(DeliveryEffect::Extension(effect)) => match effect {
+                ExtensionEffect::FilterSet(it) => {
+                    backlogs.groups_changed(state, it.tenant, &it.queue)
+                }
+                ExtensionEffect::Transaction(_, TransactionEffect::End { partitions, .. }) => {
+                    partitions.iter().for_each(|id| backlogs.changed(*id));
+                }
+                other if other.owner().partition() != PartitionId(0) => {
+                    backlogs.changed(other.owner().partition());
+                }
+                _ => {}
+            },
+            _ => {}
+        }
+    }
+
+    /// Whether [`Overlay::count_backlogs`] has more partitions to count.
+    pub fn has_work(&self) -> bool {
+        self.backlogs.has_work()
+    }
+
+    /// Reads that find where a group without a cursor starts. Each result must come back through [`Caps::start_found`].
+    pub fn take_probes(&mut self) -> Vec<Claim> {
+        self.backlogs.take_probes()
+    }
+
+    /// `first` is the first offset from `time` on.
+    pub fn start_found(&mut self, id: PartitionId, time: Micros, first: Offset) {
+        self.backlogs.start_found(id, time, first);
+    }
+}
+
+impl Overlay {
+    /// Brings the counts of the caps up to date. A large queue is counted over several plans, and has too low a count meanwhile.
+    pub fn count_backlogs(&mut self, state: &State) {
+        if !std::mem::replace(&mut self.caps.is_loaded, true) {
+            self.caps.backlogs.load_all(state);
+            state.tenants_with_quota().for_each(|tenant| self.caps.quotas.load(state, tenant));
+        }
+        if self.caps.backlogs.is_outdated() {
+            let mut backlogs = std::mem::take(&mut self.caps.backlogs);
+            backlogs.count(state, self);
+            self.caps.backlogs = backlogs;
+        }
+    }
+
+    /// The caps.
+    pub fn caps(&self) -> &Caps {
+        &self.caps
+    }
+
+    /// The same, to be told what has happened.
+    pub fn caps_mut(&mut self) -> &mut Caps {
+        &mut self.caps
+    }
+}

@@ -1,0 +1,289 @@
+//! The backlogs of capped queues and their keys: for each partition that of its slowest group, as `depth` counts it.
+//!
+//! A push only adds its messages. Any other change of a partition counts that partition again, and a change of the groups all of them.
+
+use queen_model::{DeliveryLimits, INTERNAL_TENANT, Refusal};
+use queen_record::hash::tx_hash;
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
+use queen_state::{Group, LIMITS_NAMESPACE, Partition, Queue, QueueNumber, State};
+use smallvec::SmallVec;
+
+use super::{Addition, Earlier, Table};
+use crate::consume::{Claim, ClaimFrom};
+use crate::overlay::Overlay;
+
+/// The cursors that one plan looks at while a queue is counted: about two milliseconds.
+const COUNTED_MAX: usize = 16_384;
+/// That count pauses while so many reads of the log are outstanding.
+const PROBES_MAX: usize = 256;
+
+/// The start times of groups without a cursor in a partition, with their offsets once those are known.
+type Starts = SmallVec<[(Micros, Option<Offset>); 1]>;
+
+struct Capped {
+    number: QueueNumber,
+    limits: DeliveryLimits,
+    caps_keys: bool,
+    total: u64,
+    /// Neither table has zeros.
+    keys: Table<TxHash, u64>,
+    partitions: Table<PartitionId, (TxHash, u64)>,
+    starts: Table<PartitionId, Starts>,
+}
+
+#[derive(Default)]
+pub(super) struct Backlogs {
+    queues: Table<Uuid, Capped>,
+    changed: Vec<PartitionId>,
+    /// The queues that are being counted, each with its next partition.
+    counting: Vec<(Uuid, PartitionId)>,
+    /// An earlier message may be before the start of a group.
+    latest_start: Micros,
+    probes: Vec<Claim>,
+    probes_outstanding: usize,
+}
+
+impl Capped {
+    fn key_of(&self, partition: &str) -> TxHash {
+        if self.caps_keys { tx_hash(self.limits.key_of(partition)) } else { TxHash([0; 16]) }
+    }
+
+    fn add(&mut self, (id, key): (PartitionId, TxHash), count: u64) {
+        if count > 0 {
+            self.partitions.entry(id).or_insert((key, 0)).1 += count;
+            self.total += count;
+            if self.caps_keys {
+                *self.keys.entry(key).or_default() += count;
+            }
+        }
+    }
+
+    fn remove(&mut self, id: PartitionId) {
+        let Some((key, count)) = self.partitions.remove(&id) else { return };
+        self.total -= count;
+        if let Some(sum) = self.keys.get_mut(&key) {
+            *sum -= count;
+            if *sum == 0 {
+                self.keys.remove(&key);
+            }
+        }
+    }
+
+    /// The applied backlog of a partition. It asks for the starts that only the log knows, and counts too few without them.
+    fn backlog(
+        &mut self,
+        (state, queue): (&State, &Queue),
+        partition @ (id, row): (PartitionId, &Partition),
+        probes: &mut Vec<Claim>,
+    ) -> u64 {
+        let known = if self.starts.is_empty() { None } else { self.starts.remove(&id) };
+        let mut starts = Starts::new();
+        for time in queue.groups().filter_map(|group| state.unresolved_start(group, partition)) {
+            if starts.iter().all(|(other, _)| *other != time) {
+                let found = known.iter().flatten().find(|(other, _)| *other == time);
+                probes.extend(found.is_none().then(|| Claim {
+                    partition: id,
+                    route: queue.route,
+                    from: ClaimFrom::Time(time),
+                    start: state.next_stored(id, row.log_start()),
+                    messages_max: 1,
+                    deliver_until: Some(Micros(0)),
+                }));
+                starts.push(found.copied().unwrap_or((time, None)));
+            }
+        }
+        let done_by = |group: &Group| {
+            let time = state.unresolved_start(group, partition);
+            let first = starts.iter().find(|(other, _)| Some(*other) == time).and_then(|it| it.1);
+            first
+                .map(|it| it.0.cast_signed() - 1)
+                .or_else(|| state.done_by(queue, group, partition))
+        };
+        let pending = state.counts_with(queue, partition, Micros(0), done_by).0.pending;
+        if !starts.is_empty() {
+            self.starts.insert(id, starts);
+        }
+        pending
+    }
+}
+
+impl Backlogs {
+    pub(super) fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+    }
+
+    pub(super) fn is_outdated(&self) -> bool {
+        !self.changed.is_empty() || self.has_work()
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        !self.counting.is_empty() && self.probes_outstanding < PROBES_MAX
+    }
+
+    pub(super) fn check(
+        &self,
+        addition: &Addition<'_>,
+        earlier: Option<&mut Earlier>,
+    ) -> Result<(), Refusal> {
+        let Some((id, capped)) = addition.queue.and_then(|id| Some((id, self.queues.get(&id)?)))
+        else {
+            return Ok(());
+        };
+        let (adding, mut sums) = (addition.messages, earlier.map(|it| &mut it.messages));
+        let mut with_earlier = |key| {
+            sums.as_mut().map_or(adding, |sums| {
+                *sums.entry((id, key)).and_modify(|sum| *sum += adding).or_insert(adding)
+            })
+        };
+        let limits = &capped.limits;
+        if capped.caps_keys {
+            let name = limits.key_of(addition.partition);
+            let own = limits.keys.get(name).and_then(|key| key.limit.max_backlog);
+            if let Some(max) = own.or(limits.per_key.max_backlog) {
+                let key = tx_hash(name);
+                let (backlog, adding) =
+                    (capped.keys.get(&key).copied().unwrap_or(0), with_earlier(Some(key)));
+                if backlog + adding > max {
+                    return Err(Refusal::backlog_full(
+                        &format!("key {name:?}"),
+                        (backlog, max),
+                        adding,
+                    ));
+                }
+            }
+        }
+        match limits.total.max_backlog.map(|max| (max, with_earlier(None))) {
+            Some((max, adding)) if capped.total + adding > max => {
+                Err(Refusal::backlog_full("the queue", (capped.total, max), adding))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn add(&mut self, id: PartitionId, addition: &Addition<'_>) {
+        if let Some(capped) = addition.queue.and_then(|queue| self.queues.get_mut(&queue)) {
+            capped.add((id, capped.key_of(addition.partition)), addition.messages);
+        }
+    }
+
+    pub(super) fn load_all(&mut self, state: &State) {
+        if state.kv_namespaces(INTERNAL_TENANT).any(|(name, _)| name == LIMITS_NAMESPACE) {
+            state.all_queues().for_each(|queue| self.load(state, queue));
+        }
+    }
+
+    /// Limits of the queue with this ID have changed, or the queue is deleted.
+    pub(super) fn reload(&mut self, state: &State, id: Uuid) {
+        match state.all_queues().find(|queue| queue.id == id) {
+            Some(queue) => self.load(state, queue),
+            None => drop(self.queues.remove(&id)),
+        }
+    }
+
+    fn load(&mut self, state: &State, queue: &Queue) {
+        let before = self.queues.remove(&queue.id);
+        let Some(limits) = state.own_limits(queue, "").filter(DeliveryLimits::has_caps) else {
+            return;
+        };
+        let caps_keys = limits.caps_keys();
+        let same = before
+            .filter(|it| it.limits.separator == limits.separator && it.caps_keys == caps_keys);
+        if let Some(same) = same {
+            self.queues.insert(queue.id, Capped { limits, ..same });
+            return;
+        }
+        let (total, keys, partitions, starts) = Default::default();
+        let capped =
+            Capped { number: queue.number, limits, caps_keys, total, keys, partitions, starts };
+        self.queues.insert(queue.id, capped);
+        self.count_again(queue);
+    }
+
+    pub(super) fn groups_changed(&mut self, state: &State, tenant: Tenant, name: &str) {
+        if let Some(queue) = state.queue(tenant, name).filter(|it| self.queues.contains_key(&it.id))
+        {
+            self.count_again(queue);
+        }
+    }
+
+    fn count_again(&mut self, queue: &Queue) {
+        self.latest_start =
+            queue.groups().filter_map(Group::start_time).fold(self.latest_start, Micros::max);
+        self.counting.retain(|(id, _)| *id != queue.id);
+        self.counting.push((queue.id, PartitionId(0)));
+    }
+
+    pub(super) fn appended(&mut self, id: PartitionId, created: Micros) {
+        if created < self.latest_start {
+            self.changed(id);
+        }
+    }
+
+    pub(super) fn changed(&mut self, id: PartitionId) {
+        if self.changed.last() != Some(&id) {
+            self.changed.push(id);
+        }
+    }
+
+    pub(super) fn deleted(&mut self, id: PartitionId) {
+        for capped in self.queues.values_mut() {
+            capped.remove(id);
+            capped.starts.remove(&id);
+        }
+    }
+
+    pub(super) fn take_probes(&mut self) -> Vec<Claim> {
+        self.probes_outstanding += self.probes.len();
+        std::mem::take(&mut self.probes)
+    }
+
+    pub(super) fn start_found(&mut self, id: PartitionId, time: Micros, first: Offset) {
+        self.probes_outstanding = self.probes_outstanding.saturating_sub(1);
+        let starts = self.queues.values_mut().filter_map(|capped| capped.starts.get_mut(&id));
+        for (_, offset) in starts.flatten().filter(|(other, _)| *other == time) {
+            *offset = Some(first);
+        }
+        self.changed(id);
+    }
+
+    pub(super) fn count(&mut self, state: &State, overlay: &Overlay) {
+        while let Some(id) = self.changed.pop() {
+            self.count_partition(state, overlay, id);
+        }
+        let mut left = COUNTED_MAX;
+        while left > 0
+            && self.probes_outstanding + self.probes.len() < PROBES_MAX
+            && let Some((id, from)) = self.counting.pop()
+        {
+            let queue = self.queues.get(&id).and_then(|it| state.queue_by_number(it.number));
+            let Some(queue) = queue else { continue };
+            let (cost, mut partitions) = (1 + queue.groups().count(), queue.partitions_from(from));
+            while left > 0
+                && self.probes.len() < PROBES_MAX
+                && let Some(partition) = partitions.next()
+            {
+                self.count_partition(state, overlay, partition);
+                left = left.saturating_sub(cost);
+            }
+            self.counting.extend(partitions.next().map(|next| (id, next)));
+        }
+    }
+
+    fn count_partition(&mut self, state: &State, overlay: &Overlay, id: PartitionId) -> Option<()> {
+        let row = state.partition(id)?;
+        let queue = state.queue_by_number(row.queue)?;
+        let capped = self.queues.get_mut(&queue.id)?;
+        let in_flight =
+            u64::try_from(overlay.tip(state, id)?.last_offset - row.last_offset).unwrap_or(0);
+        let count = capped.backlog((state, queue), (id, row), &mut self.probes) + in_flight;
+        capped.remove(id);
+        capped.add((id, capped.key_of(state.partition_name(row))), count);
+        if capped.partitions.capacity() > 4096
+            && capped.partitions.len() < capped.partitions.capacity() / 8
+        {
+            capped.partitions.shrink_to_fit();
+            capped.keys.shrink_to_fit();
+        }
+        Some(())
+    }
+}

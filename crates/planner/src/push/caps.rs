@@ -1,0 +1,87 @@
+//! Measures what a push would add, and asks the caps.
+
+use queen_model::Refusal;
+use queen_record::ids::Tenant;
+
+use super::{Place, PushContext, PushPart};
+use crate::caps::{Addition, Earlier};
+use crate::overlay::Original;
+
+impl PushContext<'_> {
+    /// Checks that the caps allow the items that are not `stored`, after the `earlier` parts of their transaction.
+    ///
+    /// # Errors
+    /// The code is `backlog_full` or `quota_exceeded`.
+    pub fn check_caps(
+        &mut self,
+        part: &PushPart,
+        stored: &[Option<Original>],
+        earlier: &mut Earlier,
+    ) -> Result<(), Refusal> {
+        if self.overlay.caps.is_empty() {
+            return Ok(());
+        }
+        self.check_caps_in(self.known_place(part), part, stored, Some(earlier))
+    }
+
+    pub(super) fn check_caps_in(
+        &mut self,
+        place: Place,
+        part: &PushPart,
+        stored: &[Option<Original>],
+        earlier: Option<&mut Earlier>,
+    ) -> Result<(), Refusal> {
+        let (mut messages, mut bytes, mut start) = (0, 0, 0);
+        for (at, item) in part.items.iter().enumerate() {
+            let len = item.end - std::mem::replace(&mut start, item.end);
+            if item.leader.is_none() && stored.get(at).is_none_or(Option::is_none) {
+                (messages, bytes) = (messages + 1, bytes + u64::from(len));
+            }
+        }
+        if messages == 0 {
+            return Ok(());
+        }
+        let addition = addition(place, (part.tenant, &part.partition), (messages, bytes));
+        self.overlay.caps.check(self.state, &addition, earlier)
+    }
+
+    /// Checks that the tenant's quota allows a dead letter of so many bytes, which may have to create its partition.
+    ///
+    /// # Errors
+    /// The code is `quota_exceeded`.
+    pub fn check_letter(
+        &mut self,
+        (tenant, queue, partition): (Tenant, &str, &str),
+        (bytes, may_create): (u64, bool),
+        earlier: &mut Earlier,
+    ) -> Result<(), Refusal> {
+        let mut addition =
+            addition(self.place_of(tenant, queue, partition), (tenant, partition), (0, bytes));
+        addition.is_new_partition &= may_create;
+        self.overlay.caps.check(self.state, &addition, Some(earlier))
+    }
+
+    /// Whether the caps allow so many more messages, whose frames have at most so many bytes.
+    pub fn has_room(
+        &mut self,
+        (tenant, queue, partition): (Tenant, &str, &str),
+        size: (u64, u64),
+    ) -> bool {
+        self.overlay.caps.is_empty() || {
+            let addition =
+                addition(self.place_of(tenant, queue, partition), (tenant, partition), size);
+            self.overlay.caps.check(self.state, &addition, None).is_ok()
+        }
+    }
+}
+
+pub(super) fn addition<'a>(
+    (queue, id): Place,
+    (tenant, partition): (Tenant, &'a str),
+    (messages, frame_bytes): (u64, u64),
+) -> Addition<'a> {
+    // As `Append::retained` counts them.
+    let bytes = 40 + 16 * messages + frame_bytes;
+    let (queue, is_new_partition) = (queue.map(|view| view.id), id.is_none());
+    Addition { tenant, queue, partition, is_new_partition, messages, bytes }
+}

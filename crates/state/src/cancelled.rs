@@ -1,0 +1,84 @@
+//! Cancelled messages. Each is a gap, so every reader skips it. This records why, for its status and for the holder of its lease.
+//!
+//! Each has a row in the `cursors` table under `partition u64 | 0 u32 | offset u64 | 8`, which is removed with its message. The
+//! value lists the numbers of the groups that had settled it.
+
+use std::num::NonZeroU32;
+use std::ops::Range;
+use std::sync::Arc;
+
+use queen_record::ids::{Offset, PartitionId};
+
+use crate::addressed;
+use crate::cursor::GroupNumber;
+use crate::cut::RowKey;
+use crate::rows::{PutRow, RowError, TakeRow, VERSION};
+use crate::tables::State;
+
+pub(crate) const KEY_SUFFIX: u8 = 8;
+
+type Row = ((PartitionId, Offset), Box<[GroupNumber]>);
+
+pub(crate) fn row(settled_by: &[GroupNumber]) -> Vec<u8> {
+    let mut row = vec![VERSION];
+    for group in settled_by {
+        row.put_number(group.0.get().into());
+    }
+    row
+}
+
+pub(crate) fn from_row(key: &[u8], row: &[u8]) -> Result<Row, RowError> {
+    let (mut take, mut groups) = (TakeRow::versioned(row)?, Vec::new());
+    while !take.is_empty() {
+        let number = NonZeroU32::new(take.narrow("a group")?);
+        groups
+            .push(GroupNumber(number.ok_or_else(|| RowError("a group's number is 0".to_owned()))?));
+    }
+    Ok((addressed::split_key(key)?, groups.into()))
+}
+
+impl State {
+    /// Whether a retained message was cancelled.
+    pub fn is_cancelled(&self, id: PartitionId, offset: Offset) -> bool {
+        self.cancelled.contains_key(&(id, offset))
+    }
+
+    /// The cancelled messages in a range, ascending.
+    pub fn cancelled_in(
+        &self,
+        id: PartitionId,
+        offsets: Range<Offset>,
+    ) -> impl DoubleEndedIterator<Item = Offset> {
+        let keys = (id, offsets.start)..(id, offsets.end.max(offsets.start));
+        self.cancelled.range(keys).map(|((_, offset), _)| *offset)
+    }
+
+    pub(crate) fn cancel(
+        &mut self,
+        id: PartitionId,
+        offset: Offset,
+        settled_by: &[Arc<str>],
+    ) -> Result<(), String> {
+        let row = self.partitions.get(id).filter(|row| offset < row.next_offset());
+        let row = row.ok_or_else(|| format!("partition {id} has no offset {offset}"))?;
+        // Retention may have removed it while the entry was in flight.
+        if offset < row.log_start() {
+            return Ok(());
+        }
+        // A group's first cursor may follow in the same entry.
+        let queue = row.queue;
+        let groups: Result<_, _> =
+            settled_by.iter().map(|name| self.group_number(queue, name)).collect();
+        self.touch(&RowKey::Cancelled(id, offset));
+        self.cancelled.insert((id, offset), groups?);
+        self.add_gap(id, offset..Offset(offset.0 + 1));
+        Ok(())
+    }
+
+    pub(crate) fn drop_cancelled_below(&mut self, id: PartitionId, end: Offset) {
+        for offset in self.cancelled_in(id, Offset(0)..end).collect::<Vec<_>>() {
+            self.touch(&RowKey::Cancelled(id, offset));
+            self.cancelled.remove(&(id, offset));
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! The first line: what was exported, with the queue's options and groups.
+
+use queen_model::{
+    OptionChanges, OptionKind, OptionValue, Partitions, Patch, QUEUE_OPTIONS, QueueOption,
+    StoredOptions,
+};
+use queen_record::ids::{Micros, Uuid};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::Kind;
+
+const VERSION: u32 = 1;
+
+/// A consumer group that has a subscription.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Group {
+    /// Group name.
+    pub name: String,
+    /// Whether it receives only the newest message of a partition.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub conflation: bool,
+    /// Its filter, as a list of conditions in JSON.
+    #[serde(default, rename = "where", skip_serializing_if = "Option::is_none")]
+    pub filter: Option<String>,
+}
+
+/// The first line.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Header {
+    #[serde(rename = "type")]
+    kind: Kind,
+    version: u32,
+    id: String,
+    /// Queue name.
+    pub queue: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    partition: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    partition_prefix: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    all: Option<bool>,
+    exported_at: String,
+    /// The preset, and the options that differ from its defaults.
+    options: Map<String, Value>,
+    /// The groups.
+    pub groups: Vec<Group>,
+}
+
+impl Header {
+    /// One without groups.
+    pub fn new(
+        (id, now): (Uuid, Micros),
+        (queue, partitions): (&str, &Partitions),
+        options: &StoredOptions,
+    ) -> Self {
+        let (defaults, (partition, prefix)) =
+            (options.retry.preset.defaults(), partitions.fields());
+        let is_own =
+            |it: &&QueueOption| it.name == "preset" || it.value(options) != it.value(&defaults);
+        let field = |it: &QueueOption| (it.name.to_owned(), to_json(it, it.value(options)));
+        Self {
+            kind: Kind::Export,
+            version: VERSION,
+            id: id.to_string(),
+            queue: queue.to_owned(),
+            partition: partition.map(str::to_owned),
+            partition_prefix: prefix.map(str::to_owned),
+            all: partition.or(prefix).is_none().then_some(true),
+            exported_at: crate::time(now),
+            options: QUEUE_OPTIONS.iter().filter(is_own).map(field).collect(),
+            groups: Vec::new(),
+        }
+    }
+
+    /// The ID of the export, and its scope.
+    ///
+    /// # Errors
+    /// It is not the header of a version that this build reads, or a field is invalid.
+    pub fn scope(&self) -> Result<(Uuid, Partitions), String> {
+        if (self.kind, self.version) != (Kind::Export, VERSION) {
+            return Err(format!(
+                "the first line must have the type \"export\" and the version {VERSION}"
+            ));
+        }
+        let partitions = Partitions::from_fields(
+            self.partition.clone(),
+            self.partition_prefix.clone(),
+            self.all,
+        )?;
+        Ok((Uuid::parse(&self.id).ok_or("the id of the export is not a UUID")?, partitions))
+    }
+
+    /// The changes that give a queue these options, if they replace its own.
+    ///
+    /// # Errors
+    /// An option is unknown or invalid.
+    pub fn options(&self) -> Result<OptionChanges, String> {
+        let mut changes = OptionChanges::default();
+        for (name, value) in &self.options {
+            let option =
+                QueueOption::named(name).ok_or_else(|| format!("unknown option {name:?}"))?;
+            let value = from_json(option, value)
+                .ok_or_else(|| format!("the option {name} has the wrong type"))?;
+            changes.set(option, Patch::Set(value)).map_err(|refusal| refusal.to_string())?;
+        }
+        Ok(changes)
+    }
+}
+
+fn to_json(option: &QueueOption, value: OptionValue) -> Value {
+    match value {
+        OptionValue::Boolean(value) => value.into(),
+        OptionValue::Text(text) => text.into(),
+        OptionValue::Number(number) => {
+            option.number_text(number).parse().map_or(Value::Null, Value::Number)
+        }
+        _ => Value::Null,
+    }
+}
+
+fn from_json(option: &QueueOption, value: &Value) -> Option<OptionValue> {
+    Some(match value {
+        Value::Bool(value) => OptionValue::Boolean(*value),
+        Value::String(text) => OptionValue::Text(text.clone()),
+        _ if option.kind == OptionKind::Decimal => {
+            OptionValue::Number(format!("{:.0}", value.as_f64()? * 1000.0).parse().ok()?)
+        }
+        _ => OptionValue::Number(value.as_i64()?),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use queen_model::{KINDS_VERSION, Preset, QueueOptions, RetryOptions};
+
+    use super::*;
+
+    #[test]
+    fn each_option_is_read_back() {
+        let implicit =
+            StoredOptions::new(QueueOptions::implicit("shop.orders"), RetryOptions::default());
+        let mut all = vec![implicit, Preset::Recommended.defaults()];
+        for option in QUEUE_OPTIONS {
+            let values =
+                [false.into(), true.into(), 2_i64.into(), 1500_i64.into(), "a".to_owned().into()];
+            for value in values {
+                let mut changes = OptionChanges::default();
+                if changes.set(option, Patch::Set(value)).is_ok() {
+                    all.extend(changes.apply(&StoredOptions::default(), false, KINDS_VERSION));
+                }
+            }
+        }
+        assert!(all.len() > QUEUE_OPTIONS.len());
+        let values = |options: &StoredOptions| {
+            QUEUE_OPTIONS.iter().map(|it| it.value(options)).collect::<Vec<_>>()
+        };
+        for options in all {
+            let line = serde_json::to_string(&Header::new(
+                (Uuid([1; 16]), Micros(1)),
+                ("q", &Partitions::All),
+                &options,
+            ))
+            .unwrap();
+            let header: Header = serde_json::from_str(&line).unwrap();
+            let read = header
+                .options()
+                .unwrap()
+                .apply(&StoredOptions::default(), true, KINDS_VERSION)
+                .unwrap();
+            assert_eq!(values(&read), values(&options), "{line}");
+        }
+    }
+}

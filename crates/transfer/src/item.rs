@@ -1,0 +1,175 @@
+//! A message or a dead letter.
+
+use std::collections::BTreeMap;
+
+use queen_model::MessageMetadata;
+use queen_record::headers::{HeaderLimits, HeadersBuilder};
+use queen_record::ids::Uuid;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
+
+use crate::Kind;
+
+/// A message or a dead letter.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Item {
+    /// [`Kind::Message`] or [`Kind::DeadLetter`].
+    #[serde(rename = "type")]
+    pub kind: Kind,
+    /// Partition name.
+    pub partition: String,
+    /// Where it was. An import uses it only to find the message of a dead letter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub offset: Option<u64>,
+    /// The transactionId.
+    pub transaction_id: String,
+    /// The message ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message_id: Option<String>,
+    /// When the message was appended, or the dead letter was filed. An import ignores it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub created_at: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trace_id: Option<String>,
+    /// The subject of the producer's token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub producer_sub: Option<String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    headers: BTreeMap<String, String>,
+    /// The groups whose position is behind this message.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consumed_by: Vec<String>,
+    /// The only group that receives this replay.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub only_for: Option<String>,
+    /// Whether this is a replay that conflating groups skip.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub superseded: bool,
+    /// The group of a dead letter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consumer_group: Option<String>,
+    /// Its error text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// Its retries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retries: Option<u32>,
+    #[serde(default, deserialize_with = "even_null", skip_serializing_if = "Option::is_none")]
+    payload: Option<Box<RawValue>>,
+    /// The payload's JSON as a string, if it has line breaks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload_text: Option<String>,
+}
+
+fn even_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Deserialize::deserialize(from).map(Some)
+}
+
+fn uuid(name: &str, text: Option<&str>) -> Result<Option<Uuid>, String> {
+    text.map(|text| Uuid::parse(text).ok_or_else(|| format!("{name} is not a UUID"))).transpose()
+}
+
+impl Item {
+    /// Sets the payload, whose bytes an import will store unchanged.
+    ///
+    /// # Errors
+    /// It is not JSON.
+    pub fn set_payload(&mut self, payload: &[u8]) -> serde_json::Result<()> {
+        let raw: &RawValue = serde_json::from_slice(payload)?;
+        if raw.get().len() == payload.len() && !raw.get().contains(['\n', '\r']) {
+            self.payload = Some(raw.to_owned());
+        } else {
+            self.payload_text = Some(String::from_utf8_lossy(payload).into_owned());
+        }
+        Ok(())
+    }
+
+    /// The payload. It is JSON once [`Item::check`] has passed.
+    pub fn payload(&self) -> &[u8] {
+        self.payload
+            .as_deref()
+            .map(RawValue::get)
+            .or(self.payload_text.as_deref())
+            .unwrap_or_default()
+            .as_bytes()
+    }
+
+    /// Sets the trace ID, the producer and the headers.
+    pub fn set_metadata(&mut self, metadata: &MessageMetadata) {
+        self.trace_id = metadata.trace_id.map(|id| id.to_string());
+        self.producer_sub.clone_from(&metadata.producer_sub);
+        self.headers = metadata
+            .headers
+            .block()
+            .iter()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect();
+    }
+
+    /// Checks every field. Returns the message ID and the metadata.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn check(&self) -> Result<(Option<Uuid>, MessageMetadata), String> {
+        let is_letter = self.kind == Kind::DeadLetter;
+        let of_letter =
+            self.consumer_group.is_some() || self.error.is_some() || self.retries.is_some();
+        let of_message = !self.consumed_by.is_empty() || self.only_for.is_some() || self.superseded;
+        let groups = self.consumed_by.iter().chain(&self.only_for).chain(&self.consumer_group);
+        let is_json = |text: &String| serde_json::from_str::<&RawValue>(text).is_ok();
+        let problems = [
+            (
+                !is_letter && self.kind != Kind::Message,
+                "the type must be \"message\" or \"deadLetter\"",
+            ),
+            (
+                groups.chain([&self.partition, &self.transaction_id]).any(String::is_empty),
+                "a name or the transactionId is empty",
+            ),
+            (
+                self.payload.is_some() == self.payload_text.is_some(),
+                "give either payload or payloadText",
+            ),
+            (!self.payload_text.as_ref().is_none_or(is_json), "payloadText is not JSON"),
+            (is_letter && self.consumer_group.is_none(), "a dead letter needs its consumerGroup"),
+            (if is_letter { of_message } else { of_letter }, "a field belongs to the other type"),
+        ];
+        if let Some((_, problem)) = problems.iter().find(|(is_wrong, _)| *is_wrong) {
+            return Err((*problem).to_owned());
+        }
+        let mut headers = HeadersBuilder::new(HeaderLimits::WIDEST);
+        for (name, value) in &self.headers {
+            headers.add(name, value).map_err(|error| format!("invalid headers: {error}"))?;
+        }
+        let metadata = MessageMetadata::new(
+            uuid("traceId", self.trace_id.as_deref())?,
+            self.producer_sub.clone(),
+        );
+        Ok((
+            uuid("messageId", self.message_id.as_deref())?,
+            metadata.with_headers(headers.finish()),
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_payload_keeps_its_bytes_on_one_line() {
+        for payload in
+            ["null", "{\"b\":1.10,\"a\":1e999}", "{\n \"a\": 1\r\n}", " 1", "\"\\ud800\""]
+        {
+            let mut item =
+                Item { partition: "p".into(), transaction_id: "t".into(), ..Item::default() };
+            item.set_payload(payload.as_bytes()).unwrap();
+            let line = serde_json::to_string(&item).unwrap();
+            let read: Item = serde_json::from_str(&line).unwrap();
+            assert_eq!((line.lines().count(), read.payload()), (1, payload.as_bytes()));
+            read.check().unwrap();
+        }
+    }
+}
