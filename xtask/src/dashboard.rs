@@ -14,8 +14,17 @@ use crate::test::{Lane, Parts, Tally};
 use crate::{demo, npm};
 
 /// Files that want a node alone, the longest first.
-const ALONE: [&str; 8] =
-    ["look", "figures", "names", "troubleshooting", "actions", "stalled", "keyboard", "cross-site"];
+const ALONE: [&str; 9] = [
+    "look",
+    "figures",
+    "names",
+    "troubleshooting",
+    "actions",
+    "key",
+    "stalled",
+    "keyboard",
+    "cross-site",
+];
 const TOKENS: &str = "tokens";
 const CLUSTER: &str = "cluster";
 const STANDBY: &str = "standby";

@@ -17,9 +17,10 @@ export const token = {
 
 /**
  * Asks for JSON. `body` is a value, or a text that is JSON already. With `exact` numbers that JavaScript would round keep
- * their digits. `accept` names failures whose body is an answer too.
+ * their digits. `accept` names failures whose body is an answer too. With `raw` the answer is its text. Without `warns` the
+ * node's warning is not shown.
  */
-export async function call(method, path, { body, signal, exact = false, accept = [] } = {}) {
+export async function call(method, path, { body, signal, exact = false, accept = [], raw = false, warns = true } = {}) {
   const headers = {};
   if (token.get()) headers.authorization = `Bearer ${token.get()}`;
   if (body !== undefined) headers["content-type"] = "application/json";
@@ -34,7 +35,8 @@ export async function call(method, path, { body, signal, exact = false, accept =
     throw new Failure(0, "The node is not responding.");
   }
   const warning = answer.headers.get("queen-warning");
-  if (warning) document.dispatchEvent(new CustomEvent("queen-warning", { detail: { warning, method } }));
+  if (warning && warns) document.dispatchEvent(new CustomEvent("queen-warning", { detail: { warning, method } }));
+  if (raw && answer.ok) return text;
   const value = read(text, exact);
   if (answer.ok || accept.includes(answer.status)) return value ?? text;
   const said = value?.detail ?? value?.error ?? (text.slice(0, 300) || answer.statusText);
@@ -74,11 +76,11 @@ export function query(parameters) {
   return set.length > 0 ? `?${new URLSearchParams(set)}` : "";
 }
 
-const READS_BY_POST = ["api/v1/resources/kv/list"];
+const READS_BY_POST = ["api/v1/resources/kv/list", "api/v1/export"];
 
 /** The role that a route asks for, to name it when it was refused. */
 function level(method, path) {
-  if (path.includes("/system/")) return "admin";
+  if (path.includes("/system/") || /^api\/v1\/(purge|erasures)/.test(path)) return "admin";
   if (method === "DELETE" && /^api\/v1\/(resources\/queues|consumer-groups)\//.test(path)) return "admin";
   return method === "GET" || READS_BY_POST.includes(path) ? "read-only" : "read-write";
 }

@@ -8,6 +8,7 @@ import { badge, head, say } from "./parts.js";
 import { roleNotice } from "./standby.js";
 import * as consumers from "./pages/consumers.js";
 import * as history from "./pages/history.js";
+import * as key from "./pages/key.js";
 import * as keys from "./pages/keys.js";
 import * as letters from "./pages/letters.js";
 import * as messages from "./pages/messages.js";
@@ -53,6 +54,8 @@ function place() {
   const [name, ...names] = path.split("/").map(decoded);
   const filters = Object.fromEntries(new URLSearchParams(rest.join("?")));
   if (name === "partitions" && names[0] && names[1]) return { name: "queues", names, filters, page: partition };
+  // A key is empty if its partitions start with the separator.
+  if (name === "key" && names[0] && names.length > 1) return { name: "queues", names, filters, page: key };
   const page = name === "queues" && names.length > 0 ? queue : Object.hasOwn(PAGES, name) ? PAGES[name] : undefined;
   return { name, names, filters, page };
 }

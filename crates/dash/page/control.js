@@ -23,6 +23,9 @@ import { watch } from "./watch.js";
  * @property {number} [expiredLeases]
  */
 
+/** The most that a queue can have. */
+const PAUSES_MAX = 10_000;
+
 /** @type {(route: string, body: object) => Promise<unknown>} */
 function post(route, body) {
   const options = { body, exact: false };
@@ -119,9 +122,10 @@ export function pause(scope, changed) {
  * @param {AbortSignal} life
  * @param {Partial<Scope>} selection
  * @param {() => void} changed
+ * @param {(partition: string) => boolean} [includes] Narrows the selection to some partitions.
  * @returns {{ element: HTMLElement, look: () => void }}
  */
-export function pauses(life, selection, changed) {
+export function pauses(life, selection, changed, includes) {
   const element = h("div");
   /** @param {Pause} row */
   const resume = ({ queue, consumerGroup, partition }) => {
@@ -144,11 +148,12 @@ export function pauses(life, selection, changed) {
   const key = (/** @type {Pause} */ row) => JSON.stringify([row.queue, row.consumerGroup, row.partition]);
   const look = watch(
     life,
-    () => get(`api/v1/resources/pauses${query(selection)}`, { signal: life }),
+    () => get(`api/v1/resources/pauses${query({ ...selection, limit: includes && PAUSES_MAX })}`, { signal: life }),
     (/** @type {{ data?: { pauses: Pause[], truncated: boolean }, failure?: Error }} */ { data, failure }) => {
-      if (!data?.pauses.length) return show(element);
-      const list = table({ label: "Paused", rows: data.pauses, key, empty: "", columns });
-      const note = data.truncated && h("p", { class: "note" }, `Showing the first ${count(data.pauses.length)}.`);
+      const rows = data?.pauses.filter((row) => !includes || !row.partition || includes(row.partition));
+      if (!data || !rows?.length) return show(element);
+      const list = table({ label: "Paused", rows, key, empty: "", columns });
+      const note = data.truncated && h("p", { class: "note" }, `Showing the first ${count(rows.length)}.`);
       return show(element, section("Paused", failure && missing(failure), list, note));
     },
   );

@@ -23,12 +23,18 @@ import { watch } from "./watch.js";
  * @property {string | null} [leaseHolder]
  * @property {number} [expiredLeases]
  *
- * @typedef {{ partitions: Row[], truncated: boolean }} LagResponse
+ * @typedef {{ partitions: Row[], truncated: boolean, note?: string }} LagResponse
  * @typedef {{ queue?: string, consumerGroup?: string, partition?: string }} Scope
+ *
+ * @typedef {object} Subset The partitions of a key.
+ * @property {(partition: string) => boolean} includes
+ * @property {() => string[]} fullest Those with a backlog, the largest first.
  */
 
 /** Rows shown at first, and after "Show more". */
 const [ROWS_FIRST, ROWS_MAX] = [10, 100];
+/** No route filters lag by prefix. A subset is taken from this many rows of the queue, and from requests for this many partitions. */
+const [SCAN_ROWS, SCAN_PARTITIONS] = [1000, 20];
 
 /** @type {Record<string, [label: string, kind: string]>} */
 const REASONS = {
@@ -50,9 +56,10 @@ const REASONS = {
  * A section that lists the lagging partitions of a queue, of a group, of one name, or all. `look` refreshes it.
  * @param {AbortSignal} life
  * @param {Scope} scope
+ * @param {Subset} [subset]
  * @returns {{ element: HTMLElement, look: () => void }}
  */
-export function lagging(life, scope) {
+export function lagging(life, scope, subset) {
   let limit = ROWS_FIRST;
   let partition = scope.partition ?? "";
   const list = h("div");
@@ -79,9 +86,9 @@ export function lagging(life, scope) {
   /** @type {() => void} */
   const look = watch(
     life,
-    () => get(`api/v1/resources/partition-lag${query({ ...scope, partition, limit })}`, { signal: life }),
+    () => (subset && !partition ? loadSubset(scope, subset, limit, life) : load({ ...scope, partition, limit }, life)),
     (/** @type {{ data?: LagResponse, failure?: Error }} */ { data, failure }) => {
-      form.hidden = scope.partition !== undefined || (!partition && !data?.partitions.length && name.value === "");
+      form.hidden = subset !== undefined || scope.partition !== undefined || (!partition && !data?.partitions.length && name.value === "");
       if (failure || !data) return show(list, missing(failure));
       return show(
         list,
@@ -93,11 +100,37 @@ export function lagging(life, scope) {
             `Showing the first ${count(data.partitions.length)}. `,
             limit < ROWS_MAX && button("Show more", more, "quiet"),
           ),
+        data.note && h("p", { class: "note" }, data.note),
       );
     },
   );
   form.hidden = true;
-  return { element: section("Lagging partitions", form, list), look };
+  return { element: section(subset ? "Errors and lag" : "Lagging partitions", form, list), look };
+}
+
+/** @type {(parameters: Scope & { limit: number }, signal: AbortSignal) => Promise<LagResponse>} */
+const load = (parameters, signal) => get(`api/v1/resources/partition-lag${query(parameters)}`, { signal });
+
+/**
+ * The rows of a subset, those with an error first.
+ * @type {(scope: Scope, subset: Subset, limit: number, signal: AbortSignal) => Promise<LagResponse>}
+ */
+async function loadSubset(scope, { includes, fullest }, limit, signal) {
+  const oldest = await load({ ...scope, limit: SCAN_ROWS }, signal);
+  const lagged = oldest.truncated ? fullest() : [];
+  const asked = lagged.slice(0, SCAN_PARTITIONS);
+  const answers = await Promise.all(asked.map((partition) => load({ ...scope, partition, limit: ROWS_MAX }, signal)));
+  const found = [
+    ...oldest.partitions.filter((row) => includes(row.partition) && !asked.includes(row.partition)),
+    ...answers.flatMap((answer) => answer.partitions),
+  ];
+  const hasError = (/** @type {Row} */ row) => Number(Boolean(row.lastError || row.expiredLeases));
+  found.sort((a, b) => hasError(b) - hasError(a) || b.lagSeconds - a.lagSeconds);
+  const note =
+    lagged.length > asked.length
+      ? `Only the key's ${SCAN_PARTITIONS} largest backlogs and the queue's ${count(SCAN_ROWS)} oldest were checked. Other partitions may have errors too.`
+      : undefined;
+  return { partitions: found.slice(0, limit), truncated: found.length > limit, note };
 }
 
 /**

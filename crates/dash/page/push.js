@@ -5,6 +5,11 @@ import { h } from "./dom.js";
 import { count } from "./format.js";
 import { area, field, form, open, text } from "./forms.js";
 
+const REFUSALS = new Map([
+  ["backlog_full", "the backlog is at its cap"],
+  ["quota_exceeded", "the tenant is at its quota"],
+]);
+
 /** Opens the form; `given` fills it, `pushed()` is called after each message that was stored. */
 export function push(given = {}, pushed = () => {}) {
   const { queue = "", partition = "", payload = "{\n  \n}", headers = "" } = given;
@@ -46,7 +51,7 @@ export function push(given = {}, pushed = () => {}) {
         if (values.transactionId) item.transactionId = values.transactionId;
         // The payload goes as text: a number of many digits would lose some on the way through a value.
         const body = `{"items":[${JSON.stringify(item).slice(0, -1)},"payload":${values.payload}}]}`;
-        const [answer] = await call("POST", "api/v1/push", { body });
+        const [answer] = await call("POST", "api/v1/push", { body }).catch(refusedItems);
         if (answer.status !== "error") pushed();
         return said(answer, values.partition || "Default");
       },
@@ -54,7 +59,17 @@ export function push(given = {}, pushed = () => {}) {
   );
 }
 
+/** A cap or a quota refuses a push with 429. Any other failure is thrown again. */
+function refusedItems(failure) {
+  if (failure.status !== 429 || !REFUSALS.has(failure.code)) throw failure;
+  return [{ status: "error", code: failure.code, error: failure.message }];
+}
+
 function said(answer, partition) {
+  if (REFUSALS.has(answer.code)) {
+    const refusal = `Refused: ${REFUSALS.get(answer.code)}. The message was not stored.`;
+    return h("p", { class: "missing" }, refusal, h("small", null, answer.error));
+  }
   const id = h("small", null, `Transaction ID: ${answer.transaction_id}`);
   switch (answer.status) {
     case "queued":

@@ -5,6 +5,7 @@ import { pages, queueNames, share } from "../browse.js";
 import { h, show } from "../dom.js";
 import { count, group as named, of } from "../format.js";
 import { confirm, field, form, known, label, open as dialog, text, values } from "../forms.js";
+import { keyLink } from "../key.js";
 import { bar, button, facts, fill, head, moment, say, table, when } from "../parts.js";
 import { headersSection, payloadSection } from "../payload.js";
 import { filterFacts, isGroupOnly, recipients, replayMatching } from "../replay.js";
@@ -93,7 +94,7 @@ const signatures = ({ signatures: found, sample }) =>
     ],
   });
 
-const letters = (rows, changed) =>
+export const letters = (rows, changed) =>
   table({
     label: "Dead letters",
     rows,
@@ -136,6 +137,7 @@ function inspect(row, changed) {
           },
           "main",
         ),
+        keyLink("View key", row.queue, row.partition),
       ),
       h("h3", null, "Error"),
       h("pre", { tabindex: "0" }, row.errorMessage || "No error message"),

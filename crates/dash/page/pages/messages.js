@@ -1,4 +1,4 @@
-// Messages, newest first: look through them, look at one, push a copy of it.
+// Messages, newest first: look through them, look at one, push a copy of it, cancel it.
 
 import { get, query, segment } from "../api.js";
 import { SINCES, pages, queueNames, share, since } from "../browse.js";
@@ -6,9 +6,11 @@ import { blockerNotes } from "../control.js";
 import { h } from "../dom.js";
 import { group as named, of, pretty } from "../format.js";
 import { choice, known, label, open as dialog, text, values } from "../forms.js";
+import { keyLink } from "../key.js";
 import { badge, button, facts, fill, head, link, moment, table, when } from "../parts.js";
 import { glimpse, headersSection, payloadSection } from "../payload.js";
 import { push } from "../push.js";
+import { cancelMessage } from "../removal.js";
 import { search } from "../search.js";
 
 export const title = () => "Messages";
@@ -24,6 +26,7 @@ const STATES = {
   purged: ["purged", "bad"],
   dropped: ["dropped", "bad"],
   skipped: ["skipped", "fair"],
+  cancelled: ["cancelled", "fair"],
   unknown: ["unknown", "fair"],
 };
 
@@ -140,7 +143,7 @@ function unreadable({ queue, partition, from, to, error }) {
 }
 
 /** Opens one message beside the page. */
-function inspect(row, pushed) {
+function inspect(row, changed) {
   const about = h("div", null, h("p", { class: "note" }, "Loading…"));
   dialog(
     row.transactionId,
@@ -153,11 +156,21 @@ function inspect(row, pushed) {
           () => {
             close();
             const headers = row.headers && pretty(row.headers);
-            push({ queue: row.queue, partition: row.partition, payload: pretty(row.payload), headers }, pushed);
+            push({ queue: row.queue, partition: row.partition, payload: pretty(row.payload), headers }, changed);
           },
           "main",
         ),
+        row.status !== "cancelled" &&
+          button(
+            "Cancel message",
+            () => {
+              close();
+              cancelMessage(row, changed);
+            },
+            "danger",
+          ),
         link("View traces", "traces", row.partitionId, row.transactionId),
+        keyLink("View key", row.queue, row.partition),
       ),
       payloadSection(row.payload),
       headersSection(row.headers),
@@ -180,13 +193,15 @@ function inspect(row, pushed) {
 }
 
 function read({ consumerGroups, status, errorMessage, retryCount }) {
-  if (consumerGroups.length === 0) return h("p", { class: "note" }, "No consumer group reads this partition.");
+  const cancelled = status === "cancelled" && h("p", { class: "fair" }, "This message is cancelled. No group receives it any more.");
+  if (consumerGroups.length === 0) return [cancelled, h("p", { class: "note" }, "No consumer group reads this partition.")];
   const state = (group) => {
     const [word, tone] = STATES[group.status] ?? STATES.unknown;
-    if (group.consumed) return badge("consumed", "good");
+    if (group.consumed && group.status !== "cancelled") return badge("consumed", "good");
     return badge(group.skipReason ? `${word} ${SKIP_REASONS[group.skipReason]}` : word, tone);
   };
   return [
+    cancelled,
     facts(consumerGroups.map((group) => [named(group.name), [group.held ? badge("held", "bad") : state(group), blockerNotes(group)]])),
     status === "dead_letter" &&
       h(

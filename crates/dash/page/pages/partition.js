@@ -2,6 +2,7 @@
 
 import { pause, pauses } from "../control.js";
 import { h } from "../dom.js";
+import { keyLink } from "../key.js";
 import { lagging } from "../lag.js";
 import { button, head, link, to } from "../parts.js";
 
@@ -25,6 +26,7 @@ export function open(root, [queue, partition], life) {
     "span",
     null,
     ["Partition of ", link(queue, "queues", queue), " · "],
+    [keyLink("View key", queue, partition), " · "],
     [link("Browse messages", "messages", queue, partition), " · "],
     h("a", { href: letters }, "Browse dead letters"),
   );

@@ -10,6 +10,7 @@ import { h, show } from "../dom.js";
 import { bytes, count, of, short, span } from "../format.js";
 import { confirm, field, isTyped, text } from "../forms.js";
 import { groups } from "../groups.js";
+import { keyLink } from "../key.js";
 import { lagging } from "../lag.js";
 import { editLimits, limits } from "../limits.js";
 import { edit, loadOptions, notable } from "../options.js";
@@ -225,6 +226,11 @@ function partitions({ row, partitions: rows, walked, truncated }, queue) {
         isWhole && { title: "Size", number: true, more: true, cell: (each) => bytes(each.retainedBytes) },
         isWhole && { title: "Last message", more: true, cell: (each) => when(each.newestMessage) },
         !isWhole && { title: "Oldest pending", cell: (each) => span(each.lagSeconds) },
+        {
+          title: h("span", { class: "unseen" }, "Actions"),
+          more: true,
+          cell: (each) => h("div", { class: "row-actions" }, keyLink("View key", queue, each.name)),
+        },
       ].filter(Boolean),
     }),
     row.partitions > ROWS_MAX &&

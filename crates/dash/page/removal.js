@@ -1,0 +1,220 @@
+// Cancelling a message, and purging or erasing a key after a dry run.
+
+import { Failure, call, get, segment } from "./api.js";
+import { h, show } from "./dom.js";
+import { bytes, count, group, of } from "./format.js";
+import { confirm, field, form, isTyped, open, text } from "./forms.js";
+import { covers, keyText, onlyPartition, scopes } from "./key.js";
+import { badge, facts, fill, missing, say, section, table, when } from "./parts.js";
+import { watch } from "./watch.js";
+
+/**
+ * @typedef {import("./key.js").Key} Key
+ * @typedef {{ queue: string, partition: string, transactionId: string }} Message
+ * @typedef {{ partitions: number, messages: number, pending: number, bytes: number, deadLetters: number, timers: number }} Counts
+ * @typedef {{ id: string, status: string, requestedAt: string, waitingFor: { name: string, reason: string }[] }} Progress
+ * @typedef {Counts & Progress} Erasure
+ */
+
+const CANCEL_ABOUT = "No group receives the message afterwards. A consumer that already has it may still finish it. It cannot be undone.";
+
+/** @type {Record<string, [kind: string, meaning: string]>} */
+const STATUSES = {
+  removing: ["fair", "The partitions are being deleted."],
+  rewriting: ["fair", "No request shows the data, but files may still have it."],
+  done: ["good", "The data is in no file of any member or standby."],
+};
+
+/**
+ * An erasure warns of an empty scope. That is usual for one of a key's two scopes, so the dialog reports on their sum instead.
+ * @type {(route: string, body: object) => Promise<any>}
+ */
+function post(route, body) {
+  const options = { body, warns: route !== "erasures" };
+  return call("POST", `api/v1/${route}`, options);
+}
+
+/** @type {(message: Message, changed: () => void) => Promise<void>} */
+async function sendCancel({ queue, partition, transactionId }, changed) {
+  const { completedBy, heldBy } = await post("cancel", { queue, partition, transactionId });
+  /** @type {(label: string, groups: string[]) => string} */
+  const listed = (label, groups) => (groups.length > 0 ? ` ${label} ${groups.map(group).join(", ")}.` : "");
+  say(`Cancelled ${transactionId}.${listed("Already completed by", completedBy)}${listed("Still leased to", heldBy)}`);
+  changed();
+}
+
+/**
+ * Asks, and cancels a message.
+ * @param {Message} message
+ * @param {() => void} changed
+ */
+export function cancelMessage(message, changed) {
+  confirm({
+    title: `Cancel message ${message.transactionId}?`,
+    about: [CANCEL_ABOUT, `This applies to every message with this transaction ID in ${message.queue} / ${message.partition}.`],
+    action: "Cancel message",
+    send: () => sendCancel(message, changed),
+  });
+}
+
+/**
+ * Asks for a message of a key, and cancels it.
+ * @param {Key} key
+ * @param {() => void} changed
+ */
+export function cancelInKey(key, changed) {
+  const fields = /** @type {never[]} */ ([
+    field("Partition", text("partition", onlyPartition(key) ?? key.name + key.separator, { required: true })),
+    field("Transaction ID", text("transactionId", "", { required: true })),
+  ]);
+  confirm({
+    title: `Cancel a message of ${key.name}`,
+    about: CANCEL_ABOUT,
+    action: "Cancel message",
+    fields,
+    send: (/** @type {{ partition: string, transactionId: string }} */ values) => {
+      if (!covers(key, values.partition)) throw new Failure(0, "This partition belongs to another key.");
+      return sendCancel({ ...values, queue: key.queue }, changed);
+    },
+  });
+}
+
+/** @type {(all: Partial<Counts>[]) => Counts} */
+function sum(all) {
+  const total = { partitions: 0, messages: 0, pending: 0, bytes: 0, deadLetters: 0, timers: 0 };
+  for (const name of /** @type {(keyof Counts)[]} */ (Object.keys(total))) {
+    for (const counts of all) total[name] += counts[name] ?? 0;
+  }
+  return total;
+}
+
+/** @param {Counts} counts */
+const counted = ({ messages, pending, partitions, bytes: size }) =>
+  `${of(messages, "message")} (${count(pending)} unconsumed, ${bytes(size)}) in ${of(partitions, "partition")}`;
+
+/**
+ * Opens a dialog that counts with a dry run, and then shows what `ask` returns.
+ * @param {string} title
+ * @param {string} route
+ * @param {Key} key
+ * @param {(counts: Counts, close: () => void) => unknown} ask
+ */
+function afterDryRun(title, route, key, ask) {
+  open(title, (/** @type {() => void} */ close) => {
+    const body = h("div", null, h("div", { class: "note" }, "Counting messages…"));
+    fill(
+      body,
+      () => Promise.all(scopes(key).map((scope) => post(route, { ...scope, dryRun: true }))),
+      (/** @type {Counts[]} */ all) => ask(sum(all), close),
+    );
+    return [
+      facts([
+        ["Queue", key.queue],
+        ["Scope", keyText(key)],
+      ]),
+      body,
+    ];
+  });
+}
+
+/**
+ * Counts, asks, and purges the messages of a key.
+ * @param {Key} key
+ * @param {() => void} changed
+ */
+export function purge(key, changed) {
+  // With it, a second attempt finishes the first and spares newer messages. `randomUUID` is missing over plain HTTP.
+  const attempt = crypto.getRandomValues(new Uint32Array(4)).join("-");
+  afterDryRun(`Purge key ${key.name}?`, "purge", key, (counts, close) => {
+    if (counts.messages === 0) return h("p", { class: "empty" }, "The key has no messages.");
+    const send = async () => {
+      const purged = [];
+      try {
+        for (const [at, scope] of scopes(key).entries()) {
+          purged.push(await post("purge", { ...scope, idempotencyKey: `${attempt}-${at}` }));
+        }
+      } finally {
+        changed();
+      }
+      close();
+      say(`Purged ${of(sum(purged).messages, "message")} of ${key.name}.`);
+    };
+    const fields = [
+      h("p", null, h("b", null, `Dry run: ${counted(counts)} will be removed.`)),
+      h("p", null, "So will those that are pushed before you confirm. Dead letters, timers and limits stay. It cannot be undone."),
+    ];
+    return form({ fields, note: null, action: "Purge", kind: "danger", cancel: close, send });
+  });
+}
+
+/**
+ * Counts, asks, and erases a key.
+ * @param {Key} key
+ * @param {(id: string) => void} begun Called for each erasure: there is one for each scope.
+ */
+export function erase(key, begun) {
+  const remaining = scopes(key);
+  afterDryRun(`Erase key ${key.name}?`, "erasures", key, (counts, close) => {
+    const send = async (/** @type {{ name: string }} */ { name }) => {
+      if (!isTyped(name, key.name)) throw new Failure(0, "The name does not match.");
+      while (remaining.length > 0) {
+        const { id } = await post("erasures", remaining[0]);
+        remaining.shift();
+        begun(id);
+      }
+      close();
+    };
+    const others = `${of(counts.deadLetters, "dead letter")} and ${of(counts.timers, "timer")}`;
+    const isEmpty = Object.values(counts).every((number) => number === 0);
+    const fields = [
+      h("p", null, h("b", null, `Dry run: ${counted(counts)}, ${others} will be erased.`)),
+      isEmpty && h("p", { class: "fair" }, "The key has no data. An erasure removes only the bytes of what was deleted before."),
+      h(
+        "p",
+        null,
+        "The partitions are deleted with their traces, stream state, cursors, pauses and limits. Then every node rewrites its files. ",
+        "Earlier backups and exports keep the data. Stop the key's producers first. It cannot be undone.",
+      ),
+      field("Type the key to confirm", text("name", "", { required: key.name !== "" })),
+    ];
+    return form({ fields, note: null, action: "Erase", kind: "danger", cancel: close, send });
+  });
+}
+
+/** @param {Erasure} erasure */
+function progress({ status, waitingFor }) {
+  const [kind, meaning] = Object.hasOwn(STATUSES, status) ? STATUSES[status] : ["", ""];
+  return [
+    badge(status, kind),
+    h("small", null, meaning),
+    waitingFor.map(({ name, reason }) => h("small", null, `Waiting for ${name}: ${reason}`)),
+  ];
+}
+
+/**
+ * A section with the progress of erasures. It is hidden while there are none.
+ * @param {AbortSignal} life
+ * @param {string[]} ids The caller may add to it, and then calls `look`.
+ * @returns {{ element: HTMLElement, look: () => void }}
+ */
+export function erasures(life, ids) {
+  const element = h("div");
+  /** @type {{ title: string, cell: (row: Erasure) => unknown, more?: boolean }[]} */
+  const columns = [
+    { title: "Erasure", cell: (row) => [h("code", null, row.id), h("small", null, counted(row))] },
+    { title: "Requested", more: true, cell: (row) => when(row.requestedAt) },
+    { title: "Status", cell: progress },
+  ];
+  const key = (/** @type {Erasure} */ row) => row.id;
+  const note = "The address of this page holds these IDs. Keep it to come back: the broker does not list erasures.";
+  const look = watch(
+    life,
+    () => Promise.all(ids.map((id) => get(`api/v1/erasures/${segment(id)}`, { signal: life }))),
+    (/** @type {{ data?: Erasure[], failure?: Error }} */ { data = [], failure }) => {
+      if (ids.length === 0) return show(element);
+      const list = data.length > 0 && table({ label: "Erasures", rows: data, key, empty: "", columns });
+      return show(element, section("Erasures", failure && missing(failure), list, h("p", { class: "note" }, note)));
+    },
+  );
+  return { element, look };
+}

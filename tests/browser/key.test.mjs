@@ -1,0 +1,247 @@
+// The page of a key: what it shows, and that its actions reach the key's partitions and no others.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { after, before, test } from "node:test";
+
+import { cell, figure, open, until } from "./browser.mjs";
+import { ack, api, push } from "./data.mjs";
+
+const KEY = "<b>acme";
+const ERROR = "card <i>declined</i>";
+const LIMITS = {
+  maxBacklog: 9000,
+  perKey: { separator: "/", ratePerSecond: 500, burst: 900, maxInFlight: 5, maxBacklog: 100 },
+  keys: { [KEY]: { ratePerSecond: 700, weight: 3 }, closed: { maxBacklog: 0 } },
+};
+
+let dash, page;
+
+const dialog = () => page.getByRole("dialog");
+const table = (name) => page.getByRole("table", { name, exact: true });
+const press = (name, within = page) => within.getByRole("button", { name, exact: true }).click();
+const shows = (name, value) => figure(page, name).filter({ hasText: new RegExp(`^${value}$`) }).waitFor();
+const dismiss = async () => {
+  await page.keyboard.press("Escape");
+  await dialog().waitFor({ state: "detached" });
+};
+const fill = (queue, partitions, payload = 1) => push(partitions.map((partition) => ({ queue, partition, payload })));
+const backlogs = async (queue) => {
+  const { partitions } = await api("GET", `api/v1/resources/queues/${queue}/depth`);
+  return Object.fromEntries(partitions.filter((row) => row.pending > 0).map((row) => [row.partition, row.pending]));
+};
+
+async function fail(queue, partition, status, error) {
+  const path = `api/v1/pop/queue/${queue}/partition/${encodeURIComponent(partition)}?consumerGroup=billing&subscriptionMode=all&batch=1`;
+  await ack("billing", (await api("GET", path)).messages[0], status, error);
+}
+
+/** Exports the key that is shown, and returns the lines of each file. */
+async function exported(files) {
+  const downloads = [];
+  const note = (download) => downloads.push(download);
+  page.on("download", note);
+  await press("Export");
+  await press("Export", dialog());
+  await until(dash, () => downloads.length === files, "the downloads");
+  page.off("download", note);
+  const paths = await Promise.all(downloads.map((download) => download.path()));
+  await dismiss();
+  return paths.map((path) => readFileSync(path, "utf8").trimEnd().split("\n").map((line) => JSON.parse(line)));
+}
+
+before(async () => {
+  await api("POST", "api/v1/configure", { queue: "orders", options: { retryLimit: 0, onRetriesExhausted: "hold" } });
+  await api("PUT", "api/v1/limits/orders", LIMITS);
+  for (const partition of [KEY, `${KEY}/1`, `${KEY}/2`, `${KEY}2`, `${KEY}2/1`]) {
+    await push([1, 2, 3].map((payload) => ({ queue: "orders", partition, transactionId: `t${payload}`, payload })));
+  }
+  await fail("orders", `${KEY}/1`, "failed", ERROR);
+  await fail("orders", `${KEY}/2`, "dlq", "our letter");
+  await fail("orders", `${KEY}2`, "failed", "their error");
+  await fail("orders", `${KEY}2/1`, "dlq", "their letter");
+  await api("POST", "api/v1/pause", { queue: "orders", partition: `${KEY}2/1` });
+  dash = await open({ expected: (from, text) => /status of (400|404|429)/.test(text) && /\/(push|limits|resources)/.test(from) });
+  page = dash.page;
+});
+
+after(() => dash?.close());
+
+test("a partition and a named key link to the key", async () => {
+  await dash.go("partitions", "orders", `${KEY}/1`);
+  await page.getByRole("link", { name: "View key" }).click();
+  await page.getByRole("heading", { name: KEY, exact: true }).waitFor();
+  await dash.go("queues", "orders");
+  await page.getByText("closed: backlog cap 0").waitFor();
+  await table("Limits").getByRole("link", { name: KEY }).click();
+  await shows("Backlog", 8);
+});
+
+test("it shows the key's backlog, limits, errors and dead letters, and those of no other key", async () => {
+  await shows("Partitions", 3);
+  await shows("Cap", 100);
+  assert.equal(await cell(page, "Limits", "each group", "This key"), "700 per second, 5 in flight, backlog cap 100, weight 3");
+  assert.equal(await cell(page, "Limits", "each group", "All keys together"), "backlog cap 9,000");
+  await table("Lagging partitions").locator("tbody tr").first().getByText(ERROR).waitFor();
+  await table("Dead letters").getByText("our letter").waitFor();
+  assert.doesNotMatch(await page.locator("main").innerText(), /their|acme2/);
+  assert.equal(await page.locator("main b, main i").count(), 0);
+});
+
+test("the cap is set and removed, and the other limits stay", async () => {
+  const save = async (cap) => {
+    await press("Set cap");
+    await dialog().getByLabel("maxBacklog").fill(cap);
+    await press("Save", dialog());
+  };
+  await save("0");
+  await shows("Cap", "0 full");
+  const keys = { ...LIMITS.keys, [KEY]: { ...LIMITS.keys[KEY], maxBacklog: 0 } };
+  assert.deepEqual(await api("GET", "api/v1/limits/orders"), { ...LIMITS, keys });
+  await save("");
+  await shows("Cap", 100);
+  assert.deepEqual(await api("GET", "api/v1/limits/orders"), LIMITS);
+});
+
+test("the limits editor keeps caps, also one that is set while it is open, and a group gets none", async () => {
+  await dash.go("queues", "orders");
+  await press("Set limits");
+  await dialog().getByLabel("Consumer group").fill("billing");
+  await press("Save", dialog());
+  await dialog().locator(".missing", { hasText: "maxBacklog applies to all groups" }).waitFor();
+  await dialog().getByLabel("Consumer group").fill("");
+  await press("Save", dialog());
+  await dialog().waitFor({ state: "detached" });
+  assert.deepEqual(await api("GET", "api/v1/limits/orders"), LIMITS);
+  await press("Edit", table("Limits"));
+  await dialog().waitFor();
+  await api("PUT", "api/v1/limits/orders", { ...LIMITS, maxBacklog: 8000 });
+  await press("Save", dialog());
+  await dialog().getByText("The limits were changed after you opened the editor.").waitFor();
+  await dismiss();
+});
+
+test("the push form shows a full backlog and an exceeded quota as refusals", async () => {
+  await press("Push message");
+  await dialog().getByLabel("Partition").fill("closed/1");
+  await press("Push", dialog());
+  await dialog().getByText("Refused: the backlog is at its cap.").waitFor();
+  await api("PUT", "api/v1/quota", { maxPartitions: 1 });
+  await dialog().getByLabel("Partition").fill("new");
+  await press("Push", dialog());
+  await dialog().getByText("Refused: the tenant is at its quota.").waitFor();
+  await api("DELETE", "api/v1/quota");
+  await dismiss();
+});
+
+test("an export has a file for each scope", async () => {
+  await dash.go("key", "orders", KEY);
+  const partitions = (lines) => [...new Set(lines.flatMap((line) => (line.type === "message" ? [line.partition] : [])))].sort();
+  assert.deepEqual((await exported(2)).map(partitions).sort(), [[KEY], [`${KEY}/1`, `${KEY}/2`]]);
+});
+
+test("a message is cancelled on the key's page and where it is shown, and is then listed as cancelled", async () => {
+  await press("Cancel a message");
+  await dialog().getByLabel("Partition").fill(`${KEY}2`);
+  await dialog().getByLabel("Transaction ID").fill("t2");
+  await press("Cancel message", dialog());
+  await dialog().getByText("This partition belongs to another key.").waitFor();
+  await dialog().getByLabel("Partition").fill(KEY);
+  await press("Cancel message", dialog());
+  await page.getByText("Cancelled t2.").waitFor();
+  await dash.go("messages", "orders", KEY);
+  await press("t3");
+  await press("Cancel message", dialog());
+  await press("Cancel message", page.getByRole("dialog", { name: "Cancel message t3?" }));
+  await page.getByText("Cancelled t3.").waitFor();
+  await page.getByLabel("State").selectOption("cancelled");
+  await press("Search");
+  await table("Messages").getByText("t1").waitFor({ state: "detached" });
+  assert.equal(await table("Messages").getByText("cancelled").count(), 2);
+  await press("t3");
+  await dialog().getByText("This message is cancelled.").waitFor();
+  await dialog().getByRole("link", { name: "View key" }).click();
+});
+
+test("a purge counts first, and spares a key with a longer name", async () => {
+  const before = await backlogs("orders");
+  await press("Purge");
+  await dialog().getByText(/^Dry run: \d+ messages .* in 3 partitions will be removed/).waitFor();
+  assert.deepEqual(await backlogs("orders"), before);
+  await press("Purge", dialog());
+  await shows("Backlog", 0);
+  assert.deepEqual(await backlogs("orders"), { [`${KEY}2`]: 3, [`${KEY}2/1`]: 2 });
+});
+
+test("an erasure needs the key's name, and its status survives a reload", async () => {
+  await press("Erase");
+  await dialog().getByText(/in 3 partitions, 1 dead letter and 0 timers will be erased/).waitFor();
+  await dialog().getByLabel("Type the key to confirm").fill("acme");
+  await press("Erase", dialog());
+  await dialog().getByText("The name does not match.").waitFor();
+  await dialog().getByLabel("Type the key to confirm").fill(KEY);
+  await press("Erase", dialog());
+  await dialog().waitFor({ state: "detached" });
+  await shows("Partitions", 0);
+  await page.getByText("No dead letters found.").waitFor();
+  await page.reload();
+  await until(dash, async () => (await table("Erasures").getByText("done", { exact: true }).count()) === 2, "both erasures done");
+  assert.deepEqual(await backlogs("orders"), { [`${KEY}2`]: 3, [`${KEY}2/1`]: 2 });
+  assert.deepEqual((await api("GET", "api/v1/dlq?queue=orders")).messages.map((row) => row.errorMessage), ["their letter"]);
+});
+
+test("an erasure shows what it waits for", async () => {
+  const route = /\/api\/v1\/erasures\/./;
+  await page.route(route, async (request) => {
+    const json = { ...(await (await request.fetch()).json()), status: "rewriting", waitingFor: [{ name: "dublin", reason: "it is down" }] };
+    await request.fulfill({ json });
+  });
+  await page.reload();
+  await page.getByText("Waiting for dublin: it is down").first().waitFor();
+  await dash.go("queues");
+  await page.unrouteAll({ behavior: "wait" });
+});
+
+test("without a separator a key is one partition, and its export follows the pages", async () => {
+  await fill("plain", ["a/1"]);
+  for (let sent = 0; sent < 12; sent += 1) await fill("plain", ["a"], "x".repeat(500_000));
+  await dash.go("key", "plain", "a");
+  await shows("Backlog", 12);
+  const [lines] = await exported(1);
+  assert.deepEqual(lines.map((line) => line.type), ["export", ...Array(12).fill("message"), "end"]);
+});
+
+test("a key that ends like the separator does not reach another key's partitions", async () => {
+  await api("PUT", "api/v1/limits/colons", { perKey: { separator: "::" } });
+  await fill("colons", ["a:", "a:::1", "::2"]);
+  for (const key of ["a:", ""]) {
+    await dash.go("key", "colons", key);
+    await shows("Backlog", 1);
+    await press("Purge");
+    await press("Purge", dialog());
+    await shows("Backlog", 0);
+  }
+  assert.deepEqual(await backlogs("colons"), { "a:::1": 1 });
+});
+
+test("a key's error is found behind more than 1,000 older backlogs, and the page says what it did not check", async () => {
+  await api("POST", "api/v1/configure", { queue: "wide", options: { retryLimit: 0, onRetriesExhausted: "hold" } });
+  await api("PUT", "api/v1/limits/wide", { perKey: { separator: "/" } });
+  await fill("wide", Array.from({ length: 1100 }, (_, at) => `big/${at}`));
+  await api("GET", "api/v1/pop/queue/wide?consumerGroup=billing&subscriptionMode=all&batch=1");
+  await fill("wide", ["small/1"]);
+  await fail("wide", "small/1", "failed", ERROR);
+  await dash.go("key", "wide", "small");
+  await table("Lagging partitions").getByText(ERROR).waitFor();
+  await dash.go("key", "wide", "big");
+  await shows("Backlog", "1,100");
+  await page.getByText("Other partitions may have errors too.").waitFor();
+});
+
+test("a key of a missing queue has no actions", async () => {
+  await dash.go("key", "missing", "a");
+  await page.getByText("Queue not found").waitFor();
+  assert.equal(await page.locator("main").getByRole("button").count(), 0);
+});
+
+test("the page logged no errors", () => assert.deepEqual(dash.trouble, []));
