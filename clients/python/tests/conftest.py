@@ -98,8 +98,9 @@ class Proxy:
                 body = await reader.readexactly(int(headers.get("content-length", 0)))
                 self.seen.append(Seen(path, headers, body, time.monotonic()))
 
-                def forward(method=method, path=path, body=body):
-                    return self.upstream.request(method, path, content=body)
+                def forward(method=method, path=path, body=body, headers=headers):
+                    passed = {name: value for name, value in headers.items() if name == "queen-item-errors"}
+                    return self.upstream.request(method, path, content=body, headers=passed)
 
                 response = await self.hook(self.seen[-1], forward)
                 if response is None:

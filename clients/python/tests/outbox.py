@@ -269,3 +269,45 @@ async def test_a_large_commit_after_a_vacuum_reads_each_row_a_few_times(rig):
         [(read,)] = connection.execute(query)
     assert rows <= read <= 10 * rows
     assert rig.value("SELECT count(position) FROM outbox") == rows + 10
+
+
+async def test_a_full_key_keeps_its_rows_and_lets_others_pass(rig, client, url):
+    limits = f"/api/v1/limits/{rig.queue}"
+    await client.request("PUT", limits, json={"perKey": {"maxBacklog": 10}})
+    with psycopg.connect(rig.dsn) as connection:
+        # The full key has more rows than a batch, with those of others among and behind them.
+        for n in range(600):
+            rig.insert(connection, "full", n)
+            if n % 100 == 99:
+                rig.insert(connection, f"k{n}", n)
+    relays = [rig.start(url), rig.start(url)]
+    await until(lambda: rig.value("SELECT count(*) FROM outbox") == 590)
+    others = {f"k{n}": [n] for n in range(99, 600, 100)}
+    assert await rig.arrived() == others | {"full": list(range(10))}
+    await client.request("DELETE", limits)
+    await rig.drained()
+    assert await rig.arrived() == others | {"full": list(range(600))}
+    assert [relay.poll() for relay in relays] == [None, None]
+
+
+async def test_a_relay_that_is_killed_after_sending_part_of_a_batch(rig, client, proxy, url):
+    reached = asyncio.Event()
+
+    async def hang_after_a_commit(seen, forward):
+        response = await forward()
+        if seen.path.endswith("/transaction") and response.json()["success"]:
+            reached.set()
+            await asyncio.Event().wait()
+        return response
+
+    limits, proxy.hook = f"/api/v1/limits/{rig.queue}", hang_after_a_commit
+    await client.request("PUT", limits, json={"perKey": {"maxBacklog": 1}})
+    for key, payload in [("a", 1), ("a", 2), ("b", 3)]:
+        rig.insert(rig.database, key, payload)
+    relay = rig.start(proxy.url)
+    await until(reached.is_set)
+    kill(relay)
+    await client.request("DELETE", limits)
+    rig.start(url)
+    await rig.drained()
+    assert await rig.arrived() == {"a": [1, 2], "b": [3]}

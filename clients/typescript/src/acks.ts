@@ -1,7 +1,7 @@
 // Sends a worker's acks and commits. Concurrent ones share a request, which also pops for the slots that they free.
 
 import type { Plan } from "./consumer.js";
-import { describe, InvalidError, NotFoundError, type QueenError, refusal, UnauthorizedError, UnavailableError } from "./errors.js";
+import { describe, InvalidError, NotFoundError, type QueenError, refusal, rejection, UnauthorizedError, UnavailableError } from "./errors.js";
 import type { Outcome } from "./handler.js";
 import type { Message, Writes } from "./job.js";
 import { keyWrite, merged } from "./kv.js";
@@ -195,7 +195,7 @@ export class Acks {
   }
 
   #decided(ack: Ack, { success, reason: code, error = "the transaction was rolled back" }: TransactionResult, isRepeated: boolean): void {
-    if (!success && code !== "rejected_ack") this.#owner.rolledBack(ack, new InvalidError(error, { code }));
+    if (!success && code !== "rejected_ack") this.#owner.rolledBack(ack, rejection(error, code));
     else this.#owner.settled(ack, { success, error, leaseReleased: success && ack.freesSlot }, isRepeated, success);
   }
 

@@ -1,7 +1,7 @@
 // The entry point of the library.
 
 import { DeadLetters } from "./dead-letters.js";
-import { InvalidError } from "./errors.js";
+import { InvalidError, NotFoundError } from "./errors.js";
 import type { BatchHandler, Handler } from "./handler.js";
 import { integer, json, type PushOptions, type Query, text, withQuery } from "./input.js";
 import { Kv } from "./kv.js";
@@ -25,6 +25,14 @@ export interface RequestOptions {
   body?: unknown;
   /** Whether to repeat the request after an attempt that may have taken effect. Default: only a GET. */
   idempotent?: boolean;
+}
+
+/** What had become of a message when it was cancelled. */
+export interface Cancellation {
+  /** The groups that had completed it. */
+  completedBy: string[];
+  /** The groups that had it under a lease. A worker aborts its job's signal at the next renewal, unless the job finishes first. */
+  heldBy: string[];
 }
 
 /** A connection to one broker or cluster. Share one client, so that concurrent calls can share requests. */
@@ -79,6 +87,19 @@ export class Client {
   async result<T = unknown>(pushed: { messageId: string }, group: string, options: { timeoutMs?: number } = {}): Promise<T> {
     const key = resultKey(text("group", group), text("messageId", pushed?.messageId));
     return (await this.#results.wait(key, integer("timeoutMs", options.timeoutMs ?? 60_000, 1, TIMER_MAX_MS))) as T;
+  }
+
+  /** Cancels a message for all groups. Resolves to `null` if the partition retains no message with this ID. */
+  async cancel(queue: string, partition: string, transactionId: string): Promise<Cancellation | null> {
+    const place = { queue: text("queue", queue), partition: text("partition", partition) };
+    const body = JSON.stringify({ ...place, transactionId: text("transactionId", transactionId) });
+    try {
+      const reply = await this.#transport.send<Cancellation>({ path: "/api/v1/cancel", body, accepts: having("heldBy") });
+      return { completedBy: reply.body.completedBy, heldBy: reply.body.heldBy };
+    } catch (error) {
+      if (error instanceof NotFoundError && error.code === "message_not_found") return null;
+      throw error;
+    }
   }
 
   /** Resolves when the push buffer has room. A producer that does not await each push awaits this, to bound its memory. */

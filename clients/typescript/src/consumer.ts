@@ -2,7 +2,7 @@
 
 import { isDeepStrictEqual } from "node:util";
 import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, POP_PARTITIONS_MAX, type Popped } from "./acks.js";
-import { ConflictError, describe, ForbiddenError, type QueenError, UnavailableError } from "./errors.js";
+import { ConflictError, describe, ForbiddenError, FullError, type QueenError, UnavailableError } from "./errors.js";
 import { type BatchHandler, COMPLETED, failure, type Handler, invoke, type Outcome } from "./handler.js";
 import { Delivery, type Message, Payloads } from "./job.js";
 import { Lane, Lease } from "./lease.js";
@@ -24,6 +24,8 @@ const TURN_WAIT_MS = 1000;
 /** The token is at fault if it is refused in so many partitions, without a commit in between. */
 const REFUSED_PARTITIONS = 3;
 const REFUSAL_DELAY_MS = 1000;
+/** After a cap has refused a job's writes, that delay doubles with each delivery, so many times at most. */
+const FULL_DOUBLINGS_MAX = 6;
 const RESERVE_LEASES_MAX = 10_000;
 
 export interface Plan {
@@ -240,22 +242,25 @@ export class Consumer<T> implements Owner {
     } else if (lane.lease.isDue(time)) {
       lane.lease.waiting.push(lane);
       void this.#renew(lane.lease);
+    } else if (lane.isWithdrawn(lane.messages[lane.next]!)) {
+      this.#passWithdrawn(lane);
     } else {
       const [{ queue, group, resultTtlSeconds, isBatch }, message] = [this.#plan, lane.messages[lane.next]!];
-      const followers = isBatch ? this.#followers(message, lane.messages.slice(lane.next + 1)) : undefined;
+      const followers = isBatch ? this.#followers(lane, message) : undefined;
       const delivery = (lane.running = new Delivery(message, queue, group, this.#transport.settings, time, followers));
       void invoke(this.#handler, delivery, resultTtlSeconds).then((outcome) => this.#handled(lane, delivery, outcome));
     }
   }
 
   /** The rest of the batch that begins with `first`. */
-  #followers(first: Message, rest: Message[]): Message[] {
+  #followers(lane: Lane, first: Message): Message[] {
     // After a failure or a crash, batches of one show which message is at fault.
     if (first.deliveryAttempt > 1) return [];
-    if (this.#transport.settings.handleMiddleware.length === 0) return rest;
+    const rest = lane.messages.slice(lane.next + 1);
+    const hasMiddleware = this.#transport.settings.handleMiddleware.length > 0;
     // Middleware sees only the first job, and may take its headers for those of the whole batch.
     const context = ({ headers }: Message) => ({ ...headers, traceparent: "" });
-    const end = rest.findIndex((other) => !isDeepStrictEqual(context(other), context(first)));
+    const end = rest.findIndex((other) => lane.isWithdrawn(other) || (hasMiddleware && !isDeepStrictEqual(context(other), context(first))));
     return end < 0 ? rest : rest.slice(0, end);
   }
 
@@ -271,11 +276,16 @@ export class Consumer<T> implements Owner {
     if (lane.running !== delivery) return;
     lane.running = undefined;
     const { message, writes, beganAt, followers } = delivery;
+    // If the handler has blocked the event loop, only the other thread knows of a cancellation.
+    this.#reserve?.collect();
+    const isWithdrawn = lane.hasWithdrawn(delivery);
+    if (isWithdrawn && !followers?.length) return this.#passWithdrawn(lane);
     const { timeLimitMs } = this.#plan;
     // A handler that blocks the event loop returns before its signal can be aborted.
     const outcome = timeLimitMs && now() >= beganAt + timeLimitMs ? failure(overTime(timeLimitMs, reported.error)) : reported;
-    if (outcome.status !== "completed" && lane.cancellation !== undefined) {
-      this.#report(message, `will be redelivered: the job was cancelled, because ${lane.cancellation}`);
+    if (outcome.status !== "completed" && (isWithdrawn || lane.cancellation !== undefined)) {
+      if (isWithdrawn) this.#report(message, "began a batch of which a message was cancelled, so the others are released");
+      else this.#report(message, `will be redelivered: the job was cancelled, because ${lane.cancellation}`);
       this.#finish(lane);
       return this.#changed();
     }
@@ -293,6 +303,13 @@ export class Consumer<T> implements Owner {
     // This ack is cumulative.
     lane.unacked = undefined;
     this.#acknowledge(lane, () => this.#acks.send(ack));
+  }
+
+  /** Acknowledges the lane's message, which was cancelled in the broker. */
+  #passWithdrawn(lane: Lane): void {
+    const message = lane.messages[lane.next]!;
+    this.#report(message, "was cancelled, so its job and its writes are dropped");
+    this.#acknowledge(lane, () => this.#acks.send({ lane, message, outcome: COMPLETED, freesSlot: message === lane.messages.at(-1) }));
   }
 
   /** Acknowledges the lane's message as anything but completed. */
@@ -343,9 +360,11 @@ export class Consumer<T> implements Owner {
     if (isNew) this.#refused.add(lane.partition);
     // No message chooses the key of its result.
     if (this.#refused.size >= REFUSED_PARTITIONS || (error instanceof ForbiddenError && ack.isOnlyResult)) return this.lost(ack, error);
-    if (!isNew || this.#hasCommitted) return this.#reject(lane, failure(describe(error)), Boolean(ack.others));
+    const isFull = error instanceof FullError;
+    if (!isFull && (!isNew || this.#hasCommitted)) return this.#reject(lane, failure(describe(error)), Boolean(ack.others));
     this.#report(message, `is tried again, because its writes were refused: ${describe(error)}`);
-    this.#reject(lane, { status: "retry", delayMs: REFUSAL_DELAY_MS });
+    const doublings = isFull ? Math.min(lane.messages[lane.next]!.deliveryAttempt - 1, FULL_DOUBLINGS_MAX) : 0;
+    this.#reject(lane, { status: "retry", delayMs: REFUSAL_DELAY_MS * 2 ** doublings });
   }
 
   lost({ lane, message }: Ack, error: QueenError): void {

@@ -45,6 +45,8 @@ export class InvalidError extends QueenError {}
 export class NotFoundError extends QueenError {}
 /** The request contradicts the broker's state, as when the lock that guards a write is lost. */
 export class ConflictError extends QueenError {}
+/** A backlog is at its `maxBacklog`, or the tenant at its quota. The same call may succeed later. */
+export class FullError extends QueenError {}
 /** No attempt succeeded before the deadline. See `mayHaveTakenEffect`. */
 export class UnavailableError extends QueenError {}
 /** The job whose result was awaited has become a dead letter. */
@@ -59,9 +61,19 @@ const TYPES: Record<number, typeof QueenError> = {
   409: ConflictError,
 };
 
+/** Whether the code is that of a cap or a quota. */
+export function isFull(code: string | undefined): boolean {
+  return code === "backlog_full" || code === "quota_exceeded";
+}
+
+/** The error for a refused item or a rollback, inside a successful response. */
+export function rejection(message: string, code: string | undefined): QueenError {
+  return new (isFull(code) ? FullError : InvalidError)(message, { code });
+}
+
 /** The error for a final 4xx response. */
 export function refusal(status: number, message: string, details: ErrorDetails): QueenError {
-  return new (TYPES[status] ?? InvalidError)(message, { ...details, status });
+  return new (isFull(details.code) ? FullError : (TYPES[status] ?? InvalidError))(message, { ...details, status });
 }
 
 /** A copy of an error for one of the calls that shared a request. */

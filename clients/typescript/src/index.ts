@@ -1,11 +1,12 @@
 // The public API of the package.
 
-export { Client, type RequestOptions } from "./client.js";
+export { type Cancellation, Client, type RequestOptions } from "./client.js";
 export type { DeadLetterEntry, DeadLetterFilter, DeadLetters, ReplayOptions } from "./dead-letters.js";
 export {
   ConflictError,
   DeadLetter,
   ForbiddenError,
+  FullError,
   InvalidError,
   JobFailedError,
   NoResultError,

@@ -118,7 +118,7 @@ export class Job<T = unknown> {
 
   /**
    * Aborted when the lease is lost or about to expire. The handler should then throw: returning reports success.
-   * It is also aborted at the time limit, after which the message fails either way.
+   * It is also aborted at the time limit, after which the message fails either way, and when the worker learns that the message is cancelled.
    */
   get signal(): AbortSignal {
     return this.#context.signal;

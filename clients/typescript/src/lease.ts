@@ -13,6 +13,12 @@ const RENEW_AFTER = 1 / 3;
 const CANCEL_AFTER = 0.8;
 const ATTEMPT_TIMEOUT_MIN_MS = 500;
 
+/** Names a message in the response to a renewal. */
+export interface Place {
+  partition: string;
+  offset: number;
+}
+
 /** The messages of one partition under one lease. It occupies one of the worker's slots. */
 export class Lane {
   readonly lease: Lease;
@@ -29,6 +35,8 @@ export class Lane {
   afterFlush: (() => void) | undefined;
   /** Why it may start no more messages. */
   cancellation: string | undefined;
+  /** The offsets that a renewal has reported as cancelled in the broker. */
+  #withdrawn: Set<number> | undefined;
   /** A later lane of the same partition, which waits for this one. */
   successor: Lane | undefined;
 
@@ -40,6 +48,20 @@ export class Lane {
   cancel(reason: string): void {
     this.cancellation ??= reason;
     this.running?.abort(new DOMException(`the job was cancelled, because ${reason}`, "AbortError"));
+  }
+
+  withdraw(offset: number): void {
+    (this.#withdrawn ??= new Set()).add(offset);
+    if (!this.running || !this.hasWithdrawn(this.running)) return;
+    this.running.abort(new DOMException("the job was cancelled, because its message or another of its batch was", "AbortError"));
+  }
+
+  isWithdrawn({ offset }: Message): boolean {
+    return this.#withdrawn?.has(offset) ?? false;
+  }
+
+  hasWithdrawn({ message, followers }: Delivery): boolean {
+    return this.#withdrawn !== undefined && [message, ...(followers ?? [])].some((each) => this.isWithdrawn(each));
   }
 }
 
@@ -80,7 +102,10 @@ export class Lease {
     return time >= this.#cancelAt;
   }
 
-  renewed(sentAt: number): void {
+  renewed(sentAt: number, cancelled: Place[] = []): void {
+    for (const { partition, offset } of cancelled) {
+      for (const lane of this.lanes) if (lane.partition === partition) lane.withdraw(offset);
+    }
     if (sentAt <= this.#requestedAt) return;
     this.#requestedAt = sentAt;
     this.#cancelAt = sentAt + this.#lengthMs * CANCEL_AFTER;
@@ -100,8 +125,8 @@ export class Lease {
     const call = { ...this.#call(transport, "extend"), body, accepts: having("renewed"), deadline: () => Infinity, signal, onFailure };
     while (!signal.aborted) {
       try {
-        const reply = await transport.send<{ success: boolean }>(call);
-        return reply.body.success ? this.renewed(reply.sentAt) : this.end("its lease has ended");
+        const reply = await transport.send<{ success: boolean; cancelled?: Place[] }>(call);
+        return reply.body.success ? this.renewed(reply.sentAt, reply.body.cancelled) : this.end("its lease has ended");
       } catch (error) {
         // A refusal does not end the lease, and the next token may be accepted.
         if (!(error instanceof UnavailableError)) onFailure(describe(error));

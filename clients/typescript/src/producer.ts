@@ -1,12 +1,14 @@
 // The push buffer. Concurrent calls share requests, and each partition is in at most one request at a time.
 
-import { copy, ForbiddenError, InvalidError, type QueenError, UnavailableError } from "./errors.js";
+import { copy, ForbiddenError, FullError, InvalidError, type QueenError, rejection, UnavailableError } from "./errors.js";
 import type { Item } from "./outgoing.js";
 import { coalesced, now } from "./time.js";
 import { detached } from "./tracing.js";
 import { listOf, type Progress, type Transport } from "./transport.js";
 
 const REQUEST_BYTES_MAX = 1 << 20;
+/** Without it, the status is 429 if a cap refuses any item. */
+const ITEM_ERRORS = { "queen-item-errors": "true" };
 
 /** Those that have pushes without a result. */
 const busy = new Set<Producer>();
@@ -46,6 +48,15 @@ interface ItemResult {
   offset: number;
   error?: string;
   code?: string;
+  /** After a cap has refused it: how many of the partition's items would have fitted. */
+  room?: number;
+}
+
+/** The entries of a partition that were refused together. */
+interface Refused {
+  entries: Entry[];
+  error: QueenError;
+  room: number;
 }
 
 /** @internal */
@@ -180,7 +191,8 @@ export class Producer {
     try {
       const body = `{"items":[${entries.map((entry) => entry.item.json).join(",")}]}`;
       const accepts = listOf(entries.length, "status");
-      const reply = await this.#transport.send<ItemResult[]>({ path: "/api/v1/push", body, accepts, progress, deadline: () => deadline });
+      const call = { path: "/api/v1/push", headers: ITEM_ERRORS, body, accepts, progress, deadline: () => deadline };
+      const reply = await this.#transport.send<ItemResult[]>(call);
       progress.isUncertain = reply.isRepeated;
       for (const entry of entries) entry.mayBeStored ||= reply.isRepeated;
       results = reply.body;
@@ -192,19 +204,37 @@ export class Producer {
       else if (now() >= deadline) this.#fail(entries.filter((entry) => entry.deadline <= deadline), error);
       return this.#store(entries);
     }
-    const refused = new Map<string, { entries: Entry[]; error: QueenError }>();
+    const refused = new Map<string, Refused>();
     entries.forEach((entry, index) => {
-      const { status, message_id: messageId, offset, error = status, code } = results[index]!;
+      const { status, message_id: messageId, offset, error = status, code, room = 0 } = results[index]!;
       if (status === "queued" || status === "duplicate") {
         const { transactionId, hasGeneratedId } = entry.item;
         entry.isSettled = true;
         entry.resolve({ messageId, transactionId, offset, duplicate: status === "duplicate" && !hasGeneratedId });
       } else {
-        if (!refused.has(entry.key)) refused.set(entry.key, { entries: [], error: new InvalidError(error, { code }) });
+        if (!refused.has(entry.key)) refused.set(entry.key, { entries: [], error: rejection(error, code), room });
         refused.get(entry.key)!.entries.push(entry);
       }
     });
-    for (const partition of refused.values()) await this.#isolate(partition.entries, partition.error);
+    const full = [...refused.values()].filter(({ error }) => error instanceof FullError);
+    if (full.length > 0) await this.#store(this.#keepFitting(full));
+    for (const { entries, error } of refused.values()) if (!(error instanceof FullError)) await this.#isolate(entries, error);
+  }
+
+  /** Returns the entries that the caps have room for. Fails the others, and all those behind them. */
+  #keepFitting(partitions: Refused[]): Entry[] {
+    const [fitting, behind] = [new Set<Entry>(), new Map<string, QueenError>()];
+    for (const { entries, error, room } of partitions) {
+      // Each attempt has fewer entries than the one before.
+      const count = Math.min(room, entries.length - 1);
+      entries.forEach((entry, index) => (index < count ? fitting.add(entry) : this.#reject(entry, error)));
+      behind.set(entries[0]!.key, errorBehind(error));
+    }
+    for (const entry of [...this.#holders.get(partitions[0]!.entries[0]!.key)!, ...this.#queue]) {
+      const error = behind.get(entry.key);
+      if (error && !fitting.has(entry)) this.#reject(entry, error);
+    }
+    return [...fitting];
   }
 
   /** Sends the halves of a refused list in order, until the messages that caused the refusal are alone. */
@@ -220,7 +250,7 @@ export class Producer {
     const keys = new Set(entries.filter((entry) => !entry.isSettled && (entry.mayBeStored || !isOwnFault)).map((entry) => entry.key));
     for (const entry of entries) this.#reject(entry, error);
     if (keys.size === 0) return;
-    const behind = new UnavailableError("an earlier push to this partition has failed", { cause: error });
+    const behind = errorBehind(error);
     for (const entry of [...this.#holders.get(entries[0]!.key)!, ...this.#queue]) {
       if (keys.has(entry.key)) this.#reject(entry, behind);
     }
@@ -232,4 +262,10 @@ export class Producer {
     this.#dequeue(entry);
     entry.reject(copy(error, entry.mayBeStored, entry.item.transactionId));
   }
+}
+
+/** The error of the pushes behind one that has failed. */
+function errorBehind(cause: QueenError): QueenError {
+  const message = "an earlier push to this partition has failed";
+  return cause instanceof FullError ? new FullError(message, { cause, code: cause.code }) : new UnavailableError(message, { cause });
 }

@@ -2,7 +2,7 @@
 
 import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker as Thread } from "node:worker_threads";
 import { describe } from "./errors.js";
-import type { Lease } from "./lease.js";
+import type { Lease, Place } from "./lease.js";
 import { type Addresses, knownAddresses } from "./lookup.js";
 import { now } from "./time.js";
 import type { Route, Transport } from "./transport.js";
@@ -34,9 +34,14 @@ port.on("message", ({ key, table, route, addresses, lengthMs, stallMaxMs }) => {
     const request = require(url.startsWith("https") ? "node:https" : "node:http").request(url + "/api/v1/lease/" + id + "/extend", options);
     request.on("error", failed).on("response", (response) => {
       let text = "";
-      response.on("error", failed).on("data", (chunk) => (text += chunk)).on("end", () => {
-        if (response.statusCode !== 200) failed();
-        else if (text.includes('"success":true')) port.postMessage({ id, sentAt });
+      response.setEncoding("utf8").on("error", failed).on("data", (chunk) => (text += chunk)).on("end", () => {
+        if (response.statusCode !== 200) return failed();
+        try {
+          const { success, cancelled } = JSON.parse(text);
+          if (success) port.postMessage({ id, sentAt, cancelled });
+        } catch {
+          failed();
+        }
       });
     });
     request.end(JSON.stringify({ seconds: lengthMs / 1000 }));
@@ -51,6 +56,13 @@ port.on("message", ({ key, table, route, addresses, lengthMs, stallMaxMs }) => {
   }, lengthMs / 20));
 });
 `;
+
+/** What the thread reports. */
+interface Renewal {
+  id: string;
+  sentAt: number;
+  cancelled?: Place[];
+}
 
 const reserves = new Set<Reserve>();
 let shared: { thread: Thread; port: MessagePort } | undefined;
@@ -119,13 +131,16 @@ export class Reserve {
 
   /** Applies the thread's renewals. */
   collect(): void {
-    const renewals = new Map<string, number>();
+    let renewals: Map<string, Renewal[]> | undefined;
     for (let next; shared && (next = receiveMessageOnPort(shared.port)); ) {
-      const { id, sentAt } = next.message as { id: string; sentAt: number };
-      renewals.set(id, sentAt);
+      const renewal = next.message as Renewal;
+      (renewals ??= new Map()).set(renewal.id, [...(renewals.get(renewal.id) ?? []), renewal]);
     }
-    for (const reserve of renewals.size > 0 ? reserves : []) {
-      for (const lease of reserve.#slots.keys()) lease.renewed(renewals.get(lease.id) ?? -Infinity);
+    if (!renewals) return;
+    for (const reserve of reserves) {
+      for (const lease of reserve.#slots.keys()) {
+        for (const { sentAt, cancelled } of renewals.get(lease.id) ?? []) lease.renewed(sentAt, cancelled);
+      }
     }
   }
 

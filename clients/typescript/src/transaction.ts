@@ -1,7 +1,7 @@
 // Commits writes of keys and timers under an idempotency key, so that a repetition changes nothing.
 
 import { randomUUID } from "node:crypto";
-import { ConflictError, InvalidError, NotFoundError, type QueenError } from "./errors.js";
+import { ConflictError, NotFoundError, type QueenError, rejection } from "./errors.js";
 import { isObject, type Transport } from "./transport.js";
 
 export interface TransactionResult<T = unknown> {
@@ -23,6 +23,6 @@ export async function commit<T>(transport: Transport, list: "kv" | "timers", ope
   await transport.requireIdempotency();
   const reply = await transport.send<TransactionResult<T>>({ path: "/api/v1/transaction", body, accepts: isTransactionResult });
   const { success, results, reason: code = "", error = code } = reply.body;
-  if (!success) throw new (ROLLBACKS[code] ?? InvalidError)(error, { code });
+  if (!success) throw ROLLBACKS[code] ? new ROLLBACKS[code](error, { code }) : rejection(error, code);
   return results.at(-1)!;
 }

@@ -1,7 +1,7 @@
 // Sends a request until it succeeds, is refused or reaches its deadline: failover, backoff, tokens and warnings.
 
 import { hostname } from "node:os";
-import { copy, describe, InvalidError, type QueenError, refusal, UnavailableError } from "./errors.js";
+import { copy, describe, InvalidError, isFull, type QueenError, refusal, UnavailableError } from "./errors.js";
 import { type Connector, connectorFor, type Exchange, type HttpResponse, usesFetch } from "./http.js";
 import { findLeader } from "./leader.js";
 import type { Settings, TlsOptions } from "./options.js";
@@ -39,6 +39,8 @@ export interface Call {
   /** From the root of the broker, with the query. */
   path: string;
   body?: string;
+  /** In addition to those of every request. */
+  headers?: Record<string, string>;
   /** Whether the JSON of a 2xx response is the broker's. After a 204 the argument is `undefined`. */
   accepts(body: unknown): boolean;
   /** A time of `now`. It is read again after each attempt. Default: the client's timeout from now. */
@@ -236,10 +238,12 @@ export class Transport {
         this.#discard(token);
         return { reason: `the token callback failed: ${describe(cause)}`, isUnknown: false, cause };
       }
+      const common = exchange.headers;
+      if (call.headers) exchange.headers = { ...common, ...call.headers };
       const response = await this.#connector(endpoint).send(exchange);
       if (response.isForwarded && this.#endpoints.length > 1 && !this.#search && now() >= this.#searchAt) void this.#moveToLeader();
       const outcome = this.#read(call, endpoint, response);
-      if ("body" in outcome) this.#noteRoute(endpoint.url, exchange.headers);
+      if ("body" in outcome) this.#noteRoute(endpoint.url, common);
       return outcome;
     } catch (cause) {
       const code = isObject(cause) && !exchange.isWritten && typeof cause.code === "string" ? cause.code : undefined;
@@ -278,6 +282,8 @@ export class Transport {
     // The KV, lock and timer routes have the code in `reason` and the message in `detail`.
     const code = [body.code, body.reason].find((field) => typeof field === "string");
     const message = typeof body.detail === "string" ? body.detail : body.error;
+    // A push with `results` may have stored the items of other partitions, so it must not be repeated.
+    if (isFull(code)) return { reason: message, isUnknown: "results" in body, isFinal: true, status, code };
     const isFinal = status < 500 && status !== 408 && status !== 429;
     const reason = isFinal ? message : `${endpoint.url}: ${status} ${message}`;
     return { reason, isUnknown: status >= 500 || status === 408, isFinal, status, code };

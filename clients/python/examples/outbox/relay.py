@@ -7,35 +7,102 @@ import logging
 import os
 import sys
 import time
+from collections.abc import Iterator
 from typing import Any
 
 import psycopg
 
-from queen_client import Client, Conflict, Transaction, Unavailable
+from queen_client import Client, Conflict, Full, Transaction, Unavailable
 
 NAMESPACE = "outbox"
 POLL_SECONDS = 0.1
+PAUSE_SECONDS_MAX = 64
+
+# A queue and a key.
+Key = tuple[str, str]
+# An ID, its key and a payload.
+Row = tuple[int, Key, Any]
 
 log = logging.getLogger("relay")
 
 
-def relay_batch(database: psycopg.Connection[Any], queen: Client, name: str) -> None:
+class Pauses:
+    """The keys that a cap has refused. Their rows wait for a second, and twice as long each time that none fits."""
+
+    def __init__(self) -> None:
+        # The end and the length of each pause.
+        self._pauses: dict[Key, tuple[float, float]] = {}
+
+    def current(self) -> list[Key]:
+        now = time.monotonic()
+        self._pauses = {key: pause for key, pause in self._pauses.items() if now < pause[0] + PAUSE_SECONDS_MAX}
+        return [key for key, (end, _) in self._pauses.items() if now < end]
+
+    def update(self, sent: set[Key], full: set[Key]) -> None:
+        for key in sent:
+            self._pauses.pop(key, None)
+        for key in full:
+            length = min(self._pauses[key][1] * 2, PAUSE_SECONDS_MAX) if key in self._pauses else 1
+            self._pauses[key] = time.monotonic() + length, length
+        if full:
+            log.warning("a cap has refused rows of %d keys, such as %s, which stay in the table", len(full), min(full))
+
+
+def parts_to_try(rows: list[Row], full: set[Key]) -> Iterator[list[Row]]:
+    """Yields the next part after each refusal, and adds the keys that were refused alone to `full`.
+
+    A part has the first rows of each of its keys, so that no row overtakes another.
+    """
+    yield rows
+    keys = list(dict.fromkeys(key for _, key, _ in rows))
+    if len(keys) > 1:
+        for half in set(keys[: len(keys) // 2]), set(keys[len(keys) // 2 :]):
+            yield from parts_to_try([row for row in rows if row[1] in half], full)
+    else:
+        full.update(keys)
+        if len(rows) > 1:
+            yield from parts_to_try(rows[: len(rows) // 2], full)
+
+
+def send(queen: Client, rows: list[Row], name: str, claimed: dict[str, Any], version: int, pauses: Pauses) -> list[int]:
+    """Commits the batch, or a part that the caps allow. Returns the IDs of the other rows, which the marker has too."""
+
+    def commit(part: list[Row]) -> list[int]:
+        writes = Transaction()
+        for row_id, (queue, key), payload in part:
+            writes.push(queue, payload, partition=key, headers={"outbox-id": str(row_id)})
+        unsent = sorted({row[0] for row in rows} - {row[0] for row in part})
+        # The messages are stored only together with the marker, and only if nobody has moved it since it was read.
+        writes.put(NAMESPACE, name, claimed | {"unsent": unsent} if unsent else claimed, ttl=None, expect=version)
+        queen.commit(writes)
+        pauses.update({key for _, key, _ in part}, full)
+        return unsent
+
+    full: set[Key] = set()
+    for part in parts_to_try(rows, full):
+        try:
+            return commit(part)
+        except Full:
+            continue
+    # The marker alone closes the batch, so that no other relay can still send it.
+    return commit([])
+
+
+def relay_batch(database: psycopg.Connection[Any], queen: Client, name: str, pauses: Pauses) -> None:
     # The broker is read first, so what it has received can never be ahead of the claim.
     marker = queen.kv.get(NAMESPACE, name)
-    received = marker.value if marker else {"batch": 0, "token": ""}
-    [(batch, token)] = database.execute("SELECT batch, token FROM outbox_claim()").fetchall()
+    received = dict(marker.value) if marker else {"batch": 0, "token": ""}
+    unsent = received.pop("unsent", [])
+    paused = pauses.current()
+    names = [[queue for queue, _ in paused], [key for _, key in paused]]
+    [(batch, token)] = database.execute("SELECT batch, token FROM outbox_claim(%s, %s)", names).fetchall()
     claimed = {"batch": batch, "token": token}
     query = "SELECT id, queue, key, payload FROM outbox WHERE batch = %s ORDER BY position"
-    rows = database.execute(query, [batch]).fetchall()
+    rows = [(row_id, (queue, key), payload) for row_id, queue, key, payload in database.execute(query, [batch])]
 
     if rows and received["batch"] == batch - 1:
-        writes = Transaction()
-        for row_id, queue, key, payload in rows:
-            writes.push(queue, payload, partition=key, headers={"outbox-id": str(row_id)})
-        # The messages are stored only together with the marker, and only if nobody has moved it since it was read.
-        writes.put(NAMESPACE, name, claimed, ttl=None, expect=marker.version if marker else 0)
         try:
-            queen.commit(writes)
+            unsent = send(queen, rows, name, claimed, marker.version if marker else 0, pauses)
         except Conflict:
             return  # Another relay was faster.
     elif received != claimed:
@@ -44,7 +111,11 @@ def relay_batch(database: psycopg.Connection[Any], queen: Client, name: str) -> 
             sys.exit(f"the broker has {received}, the database has {claimed}: see 'After a restore' in docs/outbox.md")
         return
     # The broker has the batch, from this relay or from one that ended before it could delete the rows.
+    if unsent:
+        database.execute("UPDATE outbox SET batch = NULL WHERE batch = %s AND id = ANY(%s)", [batch, unsent])
     database.execute("DELETE FROM outbox WHERE batch = %s", [batch])
+    if paused and not rows:
+        time.sleep(POLL_SECONDS)
 
 
 def relay(database: psycopg.Connection[Any], queen: Client) -> None:
@@ -52,9 +123,10 @@ def relay(database: psycopg.Connection[Any], queen: Client) -> None:
     database.execute("SET synchronous_commit = on")
     database.execute("SET default_transaction_isolation = 'read committed'")
     [(name,)] = database.execute("SELECT name FROM outbox_state").fetchall()
+    pauses = Pauses()
     while True:
         if database.execute("SELECT 1 FROM outbox ORDER BY position LIMIT 1").fetchone():
-            relay_batch(database, queen, name)
+            relay_batch(database, queen, name, pauses)
         else:
             time.sleep(POLL_SECONDS)
 

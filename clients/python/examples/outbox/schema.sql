@@ -58,8 +58,9 @@ CREATE UNIQUE INDEX ON outbox_state ((true));
 INSERT INTO outbox_state DEFAULT VALUES;
 
 -- Returns the batch that still has rows, or else starts the next one with up to 500 rows and about 1 MiB. It is one
--- statement, so a relay that hangs holds no lock.
-CREATE FUNCTION outbox_claim() RETURNS outbox_state LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+-- statement, so a relay that hangs holds no lock. A new batch leaves out the given pairs of a queue and a key.
+CREATE FUNCTION outbox_claim(full_queues text[] DEFAULT '{}', full_keys text[] DEFAULT '{}') RETURNS outbox_state
+    LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 DECLARE
     state outbox_state;
 BEGIN
@@ -68,7 +69,11 @@ BEGIN
         UPDATE outbox SET batch = state.batch + 1 WHERE id IN (
             SELECT id FROM (
                 SELECT id, sum(bytes) OVER (ORDER BY position) - bytes AS bytes_before
-                FROM (SELECT id, position, octet_length(payload::text) AS bytes FROM outbox ORDER BY position LIMIT 500) oldest
+                FROM (
+                    SELECT id, position, octet_length(payload::text) AS bytes FROM outbox
+                    WHERE (queue, key) NOT IN (SELECT * FROM unnest(full_queues, full_keys))
+                    ORDER BY position LIMIT 500
+                ) oldest
             ) sized WHERE bytes_before < 1048576
         );
         IF FOUND THEN

@@ -1,12 +1,14 @@
 """Client for the Queen message broker. `AsyncClient` is for asyncio, and `Client` for threads."""
 
 from ._async_worker import AsyncWorker
+from ._calls import Cancellation
 from ._client import AsyncClient
 from ._decoding import Unreadable
 from ._errors import (
     Closed,
     Conflict,
     Forbidden,
+    Full,
     Invalid,
     JobFailed,
     NoResult,
@@ -32,6 +34,7 @@ __all__ = [
     "AsyncLocks",
     "AsyncTimers",
     "AsyncWorker",
+    "Cancellation",
     "Cancelled",
     "Client",
     "ClientOptions",
@@ -42,6 +45,7 @@ __all__ = [
     "Entry",
     "FailedMessage",
     "Forbidden",
+    "Full",
     "Invalid",
     "Job",
     "JobFailed",

@@ -119,7 +119,7 @@ class Acks:
         )
         self._has_batch_route = True
 
-    def settle(self, claim: Claim, outcome: BaseException | None) -> None:
+    def settle(self, claim: Claim, outcome: BaseException | None, *, drops_writes: bool = False) -> None:
         job = claim.jobs[0]
         is_batch = outcome is None and bool(job._followers)
         fields = self._completion(claim, job._followers[-1] if is_batch else job)
@@ -127,7 +127,7 @@ class Acks:
             fields |= _failure(outcome, self._settings.tracebacks)
         ack = Ack(claim, job, outcome, fields, outcome is not None or len(claim.jobs) == 1 + len(job._followers))
         claim.is_acking = True
-        if outcome is not None or not _transaction.has_writes(job):
+        if outcome is not None or drops_writes or not _transaction.has_writes(job):
             self._acks.add(ack, 256 if outcome is None else _ERROR_BYTES_MAX)
         elif self._has_batch_route and (size := _transaction.size(job)) < _SHARED_BYTES_MAX:
             self._commits.add(ack, size)

@@ -1,12 +1,13 @@
 """The calls that are the same in both clients."""
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
 from . import _results, _state, _transaction
 from ._encoding import DEFAULT_PARTITION, Query, encode, name, route, seconds, with_query
-from ._errors import Invalid
+from ._errors import Invalid, NotFound
 from ._http import escape
 from ._job import Job
 from ._pushes import Pushed
@@ -14,6 +15,14 @@ from ._transaction import Transaction
 from ._transport import Request
 
 CLOSE_IN_HANDLER = "a handler cannot close its client, which waits for the handler: call the worker's stop()"
+
+
+@dataclass(frozen=True, slots=True)
+class Cancellation:
+    """The groups that had completed a message when it was cancelled, and those that had it under a lease."""
+
+    completed_by: list[str]
+    held_by: list[str]
 
 
 class Calls(_state._Api):
@@ -48,6 +57,24 @@ class Calls(_state._Api):
         message_id = name("the message ID", pushed.message_id if isinstance(pushed, Pushed) else pushed)
         key = _results.key(name("group", group), message_id)
         return await self._cores().results.wait(key, seconds("timeout", timeout, allow_zero=True))
+
+    async def cancel(self, queue: str, partition: str, transaction_id: str) -> Cancellation | None:
+        """Cancels a message for all groups. Returns None if the partition retains no message with this ID.
+
+        A worker that holds the message cancels its handler at the next renewal, unless that finishes first.
+        """
+
+        def parse(body: Any) -> Cancellation:
+            return Cancellation(list(body["completedBy"]), list(body["heldBy"]))
+
+        place = {"queue": name("queue", queue), "partition": name("partition", partition)}
+        body = encode(place | {"transactionId": name("transaction_id", transaction_id)})
+        try:
+            return await self._transport.call(Request("POST", route("cancel"), body, parse))
+        except NotFound as error:
+            if error.code == "message_not_found":
+                return None
+            raise
 
     async def commit(self, transaction: Transaction, *, idempotency_key: str | None = None) -> None:
         """Applies all writes once, or none. Raises `Conflict` if a condition fails or a push is a duplicate."""

@@ -39,6 +39,10 @@ class Conflict(QueenError):
     """409, or a transaction that was rolled back because of what is stored."""
 
 
+class Full(QueenError):
+    """A backlog is at its `maxBacklog`, or the tenant at its quota. The same call may succeed later."""
+
+
 class Unavailable(QueenError):
     """No node carried out the call before its deadline."""
 
@@ -55,12 +59,14 @@ class NoResult(QueenError, TimeoutError):
     """The job's result did not arrive in time."""
 
 
+FULL_CODES = ("backlog_full", "quota_exceeded")
 _BY_STATUS = {400: Invalid, 401: Unauthorized, 403: Forbidden, 404: NotFound, 409: Conflict, 413: Invalid}
 _BY_ROLLBACK = {
     "kv_precondition": Conflict,
     "duplicate": Conflict,
     "rejected_ack": Conflict,
     "queue_not_found": NotFound,
+    **dict.fromkeys(FULL_CODES, Full),
 }
 
 

@@ -34,7 +34,7 @@ class DeadLetter(Exception):
 
 
 class Cancelled(Exception):
-    """The job's lease is about to end or has ended, or the job has reached its time limit."""
+    """The job's lease is ending or has ended, it has reached its time limit, or its message was cancelled."""
 
 
 class TimeLimitExceeded(Exception):

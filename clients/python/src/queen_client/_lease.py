@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from time import monotonic
+from typing import Any
 
 from ._encoding import encode, route
 from ._errors import QueenError
@@ -68,6 +69,8 @@ class Lease:
         self.has_cancelled_handler = False
         self.is_renewing = False
         self.is_ended = False
+        # The partitions and offsets of the messages that were cancelled in the broker.
+        self._withdrawn: set[tuple[str, int]] = set()
         self._length = length
         self._requested = requested
         self._renewal: Progress | None = None
@@ -82,6 +85,16 @@ class Lease:
 
     def is_expiring(self) -> bool:
         return monotonic() >= self._cancel_at
+
+    def is_withdrawn(self, job: Job) -> bool:
+        """Whether a renewal has reported that the job's message, or another of its batch, is cancelled."""
+        withdrawn = self._withdrawn
+        return bool(withdrawn) and any((it.partition, it.offset) in withdrawn for it in (job, *job._followers))
+
+    def cancel_withdrawn(self) -> None:
+        for claim in self.claims if self._withdrawn else ():
+            if claim.running and self.is_withdrawn(claim.running):
+                claim.cancel_handler()
 
     def end(self) -> None:
         """Stops the renewals, and cancels the handlers."""
@@ -102,17 +115,25 @@ class Lease:
                 warn(transport.runtime, "cannot renew a lease: %s", error)
         if not is_held:
             self.end()
+        self.cancel_withdrawn()
 
     async def extend(self, transport: Transport, deadline: float, progress: Progress | None = None) -> bool:
-        """Only moves the lease's times, so another thread may call it too."""
+        """Only records the response and sets events, so another thread may call it too."""
         path, body = route("lease", self.id, "extend"), encode({"seconds": self._length})
         # Short enough for another attempt before the handlers are cancelled.
         timeout = min(max(self._length / 5, 0.5), transport.timeout)
-        request = Request("POST", path, body, lambda body: int(body["renewed"]), timeout)
+        request = Request("POST", path, body, _parse_extension, timeout)
         response = await transport.send(request, deadline, Backoff(longest=self._length / 10), progress)
+        renewed, withdrawn = response.value
+        self._withdrawn.update(withdrawn)
+        for claim in list(self.claims) if withdrawn else ():
+            # A handler that blocks the event loop can see only its event.
+            if (job := claim.running) and self.is_withdrawn(job):
+                for member in (job, *job._followers):
+                    member.cancelled.set()
         # A seek ends the lease of single partitions, and the response does not say of which.
         held = sum(not claim.is_acking and not claim.is_cancelled for claim in list(self.claims))
-        if response.value < max(held, 1):
+        if renewed < max(held, 1):
             return False
         self._requested = max(self._requested, response.sent_at)
         self._cancel_at = self._requested + self._length * _CANCEL_AFTER
@@ -125,3 +146,7 @@ class Lease:
             await transport.send(request, min(deadline, monotonic() + transport.deadline))
         except QueenError as error:
             warn(transport.runtime, "cannot release a lease, so its messages return when it expires: %s", error)
+
+
+def _parse_extension(body: Any) -> tuple[int, set[tuple[str, int]]]:
+    return int(body["renewed"]), {(it["partition"], it["offset"]) for it in body.get("cancelled", ())}

@@ -10,7 +10,7 @@ from time import monotonic
 from typing import Any, Protocol
 
 from ._encoding import array, route
-from ._errors import Closed, Forbidden, Invalid, QueenError, Unavailable
+from ._errors import FULL_CODES, Closed, Forbidden, Full, Invalid, QueenError, Unavailable
 from ._message import Hooks, Message
 from ._runtime import Signal, log, warn
 from ._transport import Backoff, Progress, Request, Transport
@@ -18,6 +18,8 @@ from ._transport import Backoff, Progress, Request, Transport
 _REQUESTS_MAX = 2
 _REQUEST_BYTES = 1 << 20
 _PATH = route("push")
+# Without it, the status is 429 if a cap refuses any item.
+_HEADERS = "queen-item-errors: true\r\n"
 # How often waiting messages are checked for their deadline.
 _EXPIRY_INTERVAL = 0.5
 
@@ -34,6 +36,13 @@ class Pushed:
     duplicate: bool
     message_id: str = field(default="", compare=False)
     partition: str = field(default="", compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class _Refusal:
+    error: QueenError
+    # With `Full`: how many of the partition's items would have fitted.
+    room: int = 0
 
 
 class Result(Protocol):
@@ -291,10 +300,7 @@ class Pushes:
             self._dispatch()
             while parts:
                 parts[-1] = self._still_wanted(parts[-1])
-                refused = await self._send_part(parts[-1]) if parts[-1] else []
-                parts.pop()
-                for part in refused:
-                    parts += [part[len(part) // 2 :], part[: len(part) // 2]]
+                parts[-1:] = await self._send_part(parts[-1], parts[:-1]) if parts[-1] else []
         except Unavailable as error:
             self._put_back(parts)
             self._expire(error)
@@ -322,15 +328,15 @@ class Pushes:
                 wanted.append(push)
         return wanted
 
-    async def _send_part(self, part: list[Push]) -> list[list[Push]]:
-        """Returns the lists of messages that were refused together, and have to be split."""
+    async def _send_part(self, part: list[Push], later: list[list[Push]]) -> list[list[Push]]:
+        """Returns a stack of the parts to send in its place. Removes the messages that fail with it from `later`."""
 
         def is_wanted() -> bool:
             self._expire_if_due()
             return not any(push.is_withdrawn() for push in part)
 
         body = b'{"items":' + array([push.body for push in part]) + b"}"
-        request, progress = Request("POST", _PATH, body, partial(_parse, part)), Progress(is_wanted)
+        request, progress = Request("POST", _PATH, body, partial(_parse, part), headers=_HEADERS), Progress(is_wanted)
         deadline = math.inf
         for push in part:
             push.progress, deadline = progress, min(deadline, push.deadline)
@@ -340,22 +346,41 @@ class Pushes:
             progress.is_uncertain = response.is_repetition
         except (Invalid, Forbidden) as error:
             if len(part) > 1:
-                return [part]
+                return _halves(part)
             self._fail(part[0], error)
             return []
         finally:
             for push in part:
                 push.is_uncertain, push.progress = push.may_be_stored(), None
-        refused: dict[_Key, list[tuple[Push, QueenError]]] = {}
+        refused: dict[_Key, tuple[list[Push], _Refusal]] = {}
         for push, result in zip(part, response.value, strict=True):
             if isinstance(result, Pushed):
                 self._finish(push, result)
             else:
-                refused.setdefault(push.key, []).append((push, result))
-        for together in refused.values():
-            if len(together) == 1:
-                self._fail(*together[0])
-        return [[push for push, _ in together] for together in refused.values() if len(together) > 1]
+                refused.setdefault(push.key, ([], result))[0].append(push)
+        parts: list[list[Push]] = []
+        fitting: list[Push] = []
+        for together, refusal in refused.values():
+            if isinstance(refusal.error, Full):
+                # Each attempt has fewer messages than the one before.
+                room = min(refusal.room, len(together) - 1)
+                fitting += together[:room]
+                self._fail_full(together[room:], refusal.error, later)
+            elif len(together) == 1:
+                self._fail(together[0], refusal.error)
+            else:
+                parts += _halves(together)
+        return [*parts, fitting]
+
+    def _fail_full(self, pushes: list[Push], error: Full, later: list[list[Push]]) -> None:
+        """Fails the messages of one partition that a cap has no room for, and all those behind them."""
+        key = pushes[0].key
+        for part in later:
+            self._put_back([[push for push in part if push.key == key]])
+            part[:] = [push for push in part if push.key != key]
+        for push in pushes[:-1]:
+            self._finish(push, error)
+        self._fail(pushes[-1], error)
 
     def _put_back(self, parts: list[list[Push]]) -> None:
         for part in parts:
@@ -429,14 +454,21 @@ class Pushes:
             warn(self._runtime, "%d of the pushes submitted to %r failed: %s", number, queue, reason)
 
 
-def _behind(error: QueenError) -> Unavailable:
-    return Unavailable(f"an earlier push to the partition has failed: {error}")
+def _halves(part: list[Push]) -> list[list[Push]]:
+    """As a stack, with the first half on top."""
+    return [part[len(part) // 2 :], part[: len(part) // 2]]
 
 
-def _parse(part: list[Push], results: Any) -> list[Pushed | QueenError]:
-    def parse(push: Push, result: Any) -> Pushed | QueenError:
+def _behind(error: QueenError) -> QueenError:
+    message = f"an earlier push to the partition has failed: {error}"
+    return Full(message, code=error.code) if isinstance(error, Full) else Unavailable(message)
+
+
+def _parse(part: list[Push], results: Any) -> list[Pushed | _Refusal]:
+    def parse(push: Push, result: Any) -> Pushed | _Refusal:
         if result["status"] == "error":
-            return Invalid(result["error"], code=result.get("code"))
+            kind = Full if result.get("code") in FULL_CODES else Invalid
+            return _Refusal(kind(result["error"], code=result.get("code")), int(result.get("room", 0)))
         # Only a repetition of this call can have stored a generated ID.
         is_duplicate = result["status"] == "duplicate" and not push.is_id_generated
         return Pushed(push.transaction_id, result["offset"], is_duplicate, result.get("message_id", ""), push.key[1])

@@ -114,6 +114,7 @@ class Client(_Blocking[Calls]):
 
     push_later = _blocking(Calls.push_later)
     result = _blocking(Calls.result)
+    cancel = _blocking(Calls.cancel)
     commit = _blocking(Calls.commit)
     configure = _blocking(Calls.configure)
     request = _blocking(Calls.request)

@@ -11,7 +11,7 @@ from time import monotonic
 from typing import Any, Generic, TypeVar
 
 from ._decoding import decode
-from ._errors import Closed, Invalid, QueenError, Unavailable, refusal
+from ._errors import FULL_CODES, Closed, Full, Invalid, QueenError, Unavailable, refusal
 from ._http import ConnectError, Endpoint, HttpResponse, consumer_header
 from ._runtime import Connection, Runtime, warn
 from ._tokens import Token, Tokens
@@ -44,6 +44,8 @@ class Request(Generic[T]):
     is_repeatable: bool = True
     # Sent instead of this request after the first attempt.
     then: "Request[T] | None" = None
+    # Further header lines, each with its line ending.
+    headers: str = ""
 
 
 @dataclass(slots=True)
@@ -172,7 +174,7 @@ class Transport:
                 if is_uncertain and not request.is_repeatable:
                     break
             except QueenError as error:
-                progress.is_uncertain = is_uncertain
+                is_uncertain = progress.is_uncertain = is_uncertain or error.may_have_taken_effect
                 if error.status != 401 or is_token_new or self.tokens is None:
                     error.may_have_taken_effect = is_uncertain
                     raise
@@ -219,7 +221,7 @@ class Transport:
             raise Closed("the client is closed")
         fetch = await self.tokens.get(self.timeout) if self.tokens else None
         headers = f"{self._consumer}authorization: Bearer {fetch.token}\r\n" if fetch else self._consumer
-        data = node.endpoint.request(request.method, request.path, headers, request.body)
+        data = node.endpoint.request(request.method, request.path, headers + request.headers, request.body)
         response = await self._exchange(node, data, timeout, progress)
         if self.tokens and fetch and response.status == 401:
             self.tokens.discard(fetch)
@@ -325,6 +327,9 @@ def failure(url: str, status: int, body: object, text: str = "") -> QueenError:
     # The routes of keys, locks and timers have no `code`. They put it in `reason`, or else in `error`.
     code = body.get("code") or body.get("reason") or (body["error"] if "detail" in body else None)
     message = f"{body['error']}: {body['detail']}" if "detail" in body else body["error"]
+    if code in FULL_CODES:
+        # A push with `results` may have stored the items of other partitions, so it must not be repeated.
+        return Full(message, status=status, code=code, may_have_taken_effect="results" in body)
     if status in (408, 429) or status >= 500:
         is_uncertain = status >= 500 and code not in _NOT_APPLIED
         message = f"{url} responded {status}: {message}"

@@ -9,7 +9,7 @@ from typing import Any
 
 from ._acks import Ack, Acks
 from ._core import Core
-from ._errors import Conflict, Forbidden, Invalid, NotFound, QueenError, Unavailable
+from ._errors import Conflict, Forbidden, Full, Invalid, NotFound, QueenError, Unavailable
 from ._job import DeadLetter, Job, Retry, TimeLimitExceeded
 from ._lease import Claim, Lease
 from ._options import WorkerSettings
@@ -33,6 +33,8 @@ _TURN_WAIT = 1.0
 # The token is at fault if it is refused in so many partitions, without a commit in between.
 _REFUSED_PARTITIONS = 3
 _REFUSAL_DELAY = 1.0
+# After a cap has refused a job's writes, that delay doubles with each delivery, so many times at most.
+_FULL_DOUBLINGS_MAX = 6
 
 
 class Consumer:
@@ -149,6 +151,8 @@ class Consumer:
                 lease.end()
             elif lease.is_due():
                 self._renew(lease)
+            # The thread that renews for a blocked event loop cannot cancel a task.
+            lease.cancel_withdrawn()
             if lease.is_ended or self.is_stopping():
                 self._resume(lease)
             for claim in lease.claims if self._settings.pipeline_acks else ():
@@ -263,9 +267,13 @@ class Consumer:
             claim.lease.waiting.append(claim)
             self._renew(claim.lease)
             return
+        if claim.lease.is_withdrawn(claim.jobs[0]):
+            self._pass_withdrawn(claim)
+            return
         job = claim.running = claim.jobs[0]
         if self._settings.is_batch and job.attempt == 1:
             followers: Iterable[Job] = itertools.islice(claim.jobs, 1, None)
+            followers = itertools.takewhile(lambda other: not claim.lease.is_withdrawn(other), followers)
             if self._core.settings.hooks.middleware:
                 # Middleware sees only the first job, and may take its headers for those of the whole batch.
                 followers = itertools.takewhile(lambda other: _context(other) == _context(job), followers)
@@ -286,17 +294,29 @@ class Consumer:
 
     def _handled(self, claim: Claim, outcome: BaseException | None) -> None:
         job, claim.running, claim.interrupt = claim.jobs[0], None, None
+        is_withdrawn = claim.lease.is_withdrawn(job)
+        if is_withdrawn and not job._followers:
+            self._pass_withdrawn(claim)
+            return
         limit = self._settings.time_limit
         # A handler may return early because it was cancelled, and one that blocks the event loop is never cancelled.
         if limit and monotonic() >= claim.began + limit:
             cause, outcome = outcome, TimeLimitExceeded(f"the job has run for more than {limit} s")
             outcome.__context__ = None if isinstance(cause, TimeLimitExceeded) else cause
-        if outcome is not None and claim.is_cancelled:
-            warn(self._runtime, "%r was cancelled because its lease is ending", job)
+        if outcome is not None and (claim.is_cancelled or is_withdrawn):
+            if is_withdrawn:
+                warn(self._runtime, "a message of the batch from %r was cancelled, so the others are released", job)
+            else:
+                warn(self._runtime, "%r was cancelled because its lease is ending", job)
             self._finish(claim)
             self._offer_slots()
             return
         self._settle(claim, outcome)
+
+    def _pass_withdrawn(self, claim: Claim) -> None:
+        """Acknowledges a message that was cancelled in the broker."""
+        warn(self._runtime, "the message of %r was cancelled, so the job and its writes are dropped", claim.jobs[0])
+        self._after_flush(claim, lambda: self._acks.settle(claim, None, drops_writes=True))
 
     def _settle(self, claim: Claim, outcome: BaseException | None) -> None:
         job = claim.jobs[0]
@@ -364,6 +384,10 @@ class Consumer:
     def rolled_back(self, ack: Ack, error: QueenError) -> None:
         claim = ack.claim
         claim.is_acking = False
+        if isinstance(error, Full):
+            warn(self._runtime, "the writes of %r were refused, and it is tried again: %s", ack.job, error)
+            self._settle(claim, Retry(_REFUSAL_DELAY * 2 ** min(ack.job.attempt - 1, _FULL_DOUBLINGS_MAX)))
+            return
         is_new = isinstance(error, Forbidden) and claim.partition_id not in self._refused
         if is_new:
             self._refused.add(claim.partition_id)
