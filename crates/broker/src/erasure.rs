@@ -210,7 +210,13 @@ fn report(handles: &Handles, report: &Report) {
     let numbers = [cluster.view().node, report.version].map(u64::to_le_bytes);
     let (remote, bytes) =
         (cluster.remote(), [PREFIX, numbers.as_flattened(), report.reason.as_bytes()].concat());
-    cluster.remote().spawn(async move {
+    let ask = async move {
         drop(tokio::time::timeout(REPORT_AGE_MAX, remote.ask_leader(bytes.into())).await);
+    };
+    cluster.enter(|| {
+        // A member that is stopping has no runtime.
+        if tokio::runtime::Handle::try_current().is_ok() {
+            cluster.remote().spawn(ask);
+        }
     });
 }

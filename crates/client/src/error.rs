@@ -53,6 +53,10 @@ pub struct Error {
     pub transaction_id: Option<Box<str>>,
 }
 
+fn is_full(code: Option<&str>) -> bool {
+    matches!(code, Some("backlog_full" | "quota_exceeded"))
+}
+
 impl Error {
     /// A failure of a request that the broker has not received.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
@@ -84,6 +88,7 @@ impl Error {
     ) -> Self {
         let kind = match status {
             _ if !is_from_broker => ErrorKind::Unavailable,
+            _ if is_full(code.as_deref()) => ErrorKind::Full,
             401 => ErrorKind::Unauthorized,
             403 => ErrorKind::Forbidden,
             404 => ErrorKind::NotFound,
@@ -103,8 +108,7 @@ impl Error {
 
     /// A refusal inside a successful response.
     pub(crate) fn refusal(kind: ErrorKind, code: Option<String>, message: Option<String>) -> Self {
-        let is_full = matches!(code.as_deref(), Some("backlog_full" | "quota_exceeded"));
-        let kind = if is_full { ErrorKind::Full } else { kind };
+        let kind = if is_full(code.as_deref()) { ErrorKind::Full } else { kind };
         Self { code, is_from_broker: true, ..Self::new(kind, message.unwrap_or_default()) }
     }
 

@@ -183,13 +183,17 @@ fn refusal(url: &str, status: u16, body: &[u8]) -> Error {
         code: Option<String>,
         reason: Option<String>,
         detail: Option<String>,
+        /// A push that a cap refuses may have stored the items of other partitions.
+        results: Option<serde::de::IgnoredAny>,
     }
-    let Ok(Body { error, code, reason, detail }) = serde_json::from_slice(body) else {
+    let Ok(Body { error, code, reason, detail, results }) = serde_json::from_slice(body) else {
         let page: String = String::from_utf8_lossy(body).chars().take(SHOWN_CHARS_MAX).collect();
         let message = format!("{url} responded {status}: {page:?}");
         // The broker refuses an oversized body in plain text.
         return Error::from_status(status, None, status == 413, message);
     };
     let message = format!("{url} responded {status}: {}", detail.unwrap_or(error));
-    Error::from_status(status, code.or(reason), true, message)
+    let mut error = Error::from_status(status, code.or(reason), true, message);
+    error.may_have_taken_effect |= status == 429 && results.is_some();
+    error
 }

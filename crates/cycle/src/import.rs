@@ -191,9 +191,13 @@ fn has_pending(cx: &Context, state: &State, id: PartitionId, name: &str) -> bool
     let Some(row) = state.partition(id).filter(|row| row.last_offset == tip) else {
         return tip >= 0;
     };
-    let queue = state.queue_by_number(row.queue);
-    let done =
-        queue.and_then(|queue| state.done_by(queue, queue.group(name)?, (id, row))).unwrap_or(-1);
+    let done = state.queue_by_number(row.queue).and_then(|queue| {
+        // Where only the log knows the group's start, every message may be pending.
+        let group =
+            queue.group(name).filter(|it| state.unresolved_start(it, (id, row)).is_none())?;
+        state.done_by(queue, group, (id, row))
+    });
+    let done = done.unwrap_or(-1);
     state.next_for_group(name, (id, row), Offset((done + 1).cast_unsigned()).max(row.log_start()))
         < row.next_offset()
 }

@@ -144,7 +144,7 @@ pub(crate) fn selection<A>(
     post, path = "/api/v1/purge", tag = "removal", operation_id = "Purge",
     request_body = RemovalBody<'static>,
     responses(
-        (status = 200, body = PurgeResponse, description = "What was removed, or would be"),
+        (status = 200, body = PurgedMessages, description = "What was removed, or would be"),
         (status = 400, body = ErrorResponse, description = "Invalid body, or not every node is upgraded. Nothing was changed"),
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
@@ -164,7 +164,7 @@ async fn purge<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
         .purge(request, call.deadline())
         .await?
         .ok_or_else(|| ApiError::not_found("Queue not found"))?;
-    wire::ok(&PurgeResponse {
+    wire::ok(&PurgedMessages {
         success: true,
         dry_run: body.dry_run,
         replayed: purged.is_repeated,
@@ -190,7 +190,7 @@ impl MessageCounts {
 
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct PurgeResponse {
+pub(crate) struct PurgedMessages {
     success: bool,
     dry_run: bool,
     /// Whether the `idempotencyKey` was used before. The counts then include those of the earlier responses.

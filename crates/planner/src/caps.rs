@@ -165,7 +165,7 @@ impl Overlay {
             self.caps.backlogs.load_all(state);
             state.tenants_with_quota().for_each(|tenant| self.caps.quotas.load(state, tenant));
         }
-        if self.caps.backlogs.is_outdated() {
+        if self.caps.backlogs.has_work() {
             let mut backlogs = std::mem::take(&mut self.caps.backlogs);
             backlogs.count(state, self);
             self.caps.backlogs = backlogs;

@@ -12,6 +12,7 @@ use crate::program::Program;
 
 /// Paths in a response whose values depend on timing, the host or the build. Only their types are compared.
 const VOLATILE: &[&str] = &[
+    ".bytes",
     ".groups.secondsSincePoll",
     ".lag.time.avg",
     ".lag.time.max",

@@ -10,7 +10,9 @@ mod pop;
 mod push;
 mod reads;
 mod relay;
+pub(crate) mod removal;
 mod tail;
+mod transfer;
 mod trouble;
 mod work;
 

@@ -5,6 +5,7 @@ mod confined;
 mod letters;
 mod outside;
 mod parameters;
+mod removal;
 mod routes;
 mod setup;
 mod tokens;

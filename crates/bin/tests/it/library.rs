@@ -5,6 +5,7 @@ mod jobs;
 mod manual;
 mod process;
 mod pushes;
+mod removal;
 mod workers;
 
 use std::sync::atomic::AtomicUsize;

@@ -2,6 +2,7 @@
 
 mod broken;
 mod copying;
+mod erasure;
 mod faults;
 mod fence;
 mod groups;

@@ -112,12 +112,9 @@ impl Backlogs {
         self.queues.is_empty()
     }
 
-    pub(super) fn is_outdated(&self) -> bool {
-        !self.changed.is_empty() || self.has_work()
-    }
-
     pub(super) fn has_work(&self) -> bool {
-        !self.counting.is_empty() && self.probes_outstanding < PROBES_MAX
+        !self.changed.is_empty()
+            || !self.counting.is_empty() && self.probes_outstanding < PROBES_MAX
     }
 
     pub(super) fn check(
@@ -275,7 +272,11 @@ impl Backlogs {
         let capped = self.queues.get_mut(&queue.id)?;
         let in_flight =
             u64::try_from(overlay.tip(state, id)?.last_offset - row.last_offset).unwrap_or(0);
-        let count = capped.backlog((state, queue), (id, row), &mut self.probes) + in_flight;
+        let mut count = capped.backlog((state, queue), (id, row), &mut self.probes) + in_flight;
+        // Until the log has answered, the last count is nearer to the truth.
+        if capped.starts.get(&id).is_some_and(|starts| starts.iter().any(|it| it.1.is_none())) {
+            count = count.max(capped.partitions.get(&id).map_or(0, |it| it.1));
+        }
         capped.remove(id);
         capped.add((id, capped.key_of(state.partition_name(row))), count);
         if capped.partitions.capacity() > 4096

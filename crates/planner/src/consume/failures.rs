@@ -51,6 +51,8 @@ pub(super) struct Settlement {
     /// Whether the call only delays the key, so that the delivery does not count towards
     /// `maxDeliveries`. Without that limit it counts, because handlers read `deliveryAttempt`.
     pub(super) is_deferral: bool,
+    /// Whether the call rejects a message that a purge or retention has removed.
+    rejects_removed: bool,
 }
 
 impl From<Decided> for Settlement {
@@ -62,6 +64,7 @@ impl From<Decided> for Settlement {
             delay_ms: None,
             failures: None,
             is_deferral: false,
+            rejects_removed: false,
         }
     }
 }
@@ -95,6 +98,8 @@ impl Settlement {
         settlement.is_deferral = view.max_deliveries().is_some()
             && rejected.values().next().is_some_and(is_deferred)
             && rejected.values().all(|item| item.verdict == Verdict::Retry);
+        settlement.rejects_removed =
+            rules.are_stored && rejected.range(..view.start).next().is_some();
         let Some((&offset, blocker)) = rejected.range(view.start..).next() else {
             return settlement;
         };
@@ -132,6 +137,10 @@ impl Settlement {
     /// Stores the failures on a part whose cursor has moved. Returns whether there are any.
     pub(super) fn record_failures(&self, view: &View<'_>, part: &mut Part) -> bool {
         if self.counts.is_empty() && self.last.is_none() {
+            // Without counts, the cursor's own would pass on to the next message.
+            if self.rejects_removed && part.failure_counts().is_empty() {
+                part.retries = 0;
+            }
             return false;
         }
         // The wait of a message that retention has removed must not pass on to this one.

@@ -7,9 +7,9 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use queen_model::ExtensionEffect;
+use queen_model::{ExtensionEffect, PassReason};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
-use queen_state::{Skip, State};
+use queen_state::{Queue, Skip, State};
 
 use super::{Engine, MessageAck, PartitionAcks, Start, View, queue_of};
 use crate::ack::{Place, Verdict};
@@ -43,7 +43,9 @@ impl Engine {
                 };
                 let skip = view.log_from(Offset(0), part).skip(offset).map(|(_, skip)| skip);
                 if offset < part.wanted() || skip == Some(Skip::Settled) {
-                    settled_by.extend(matches!(skip, None | Some(Skip::Settled)).then_some(name));
+                    let keeps_status = matches!(skip, None | Some(Skip::Settled))
+                        && !was_skipped(state, (queue, id), &name, offset);
+                    settled_by.extend(keeps_status.then_some(name));
                     continue;
                 }
                 let is_leased = part.live_lease(draft.now()).is_some_and(|lease| {
@@ -102,6 +104,15 @@ impl Engine {
             self.groups.get_mut(key.1).forget_finding(id);
         }
     }
+}
+
+/// A group that has passed a message without receiving it must never show it as completed, also after a seek back.
+fn was_skipped(state: &State, (queue, id): (&Queue, PartitionId), group: &str, at: Offset) -> bool {
+    use PassReason::{BeforeStart, Conflated, Seek};
+    let mut ranges = queue.group(group).into_iter().flat_map(|it| state.passed(id, it.number));
+    ranges.any(|it| {
+        (it.first..=it.last).contains(&at) && matches!(it.reason, BeforeStart | Seek | Conflated)
+    })
 }
 
 /// The call without its failures of cancelled messages, which must cause no retry, hold or dead letter.

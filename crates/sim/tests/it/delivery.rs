@@ -10,6 +10,7 @@ mod model;
 mod node;
 mod operators;
 mod pops;
+mod removal;
 mod script;
 mod world;
 

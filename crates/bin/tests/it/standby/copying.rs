@@ -28,6 +28,11 @@ POST /api/v1/transaction/pop/q {"operations":[{"type":"push","items":[{"queue":"
 POST /api/v1/transaction/batch {"transactions":[{"operations":[{"type":"push","items":[{"queue":"q","payload":1}]}]}]}
 POST /api/v1/transaction/batch/pop/q {"transactions":[{"operations":[{"type":"push","items":[{"queue":"q","payload":1}]}]}]}
 POST /api/v1/configure {"queue":"q","options":{"retryLimit":9}}
+POST /api/v1/cancel {"queue":"q","partition":"Default","transactionId":"0"}
+POST /api/v1/purge {"queue":"q","all":true}
+POST /api/v1/erasures {"queue":"q","all":true}
+PUT /api/v1/quota {"maxBytes":1}
+POST /api/v1/imports/01a2c5a8-305e-7252-92cc-518c2970abed/lines?queue=q&to=1 {"type":"message","partition":"p","transactionId":"i","payload":1}
 DELETE /api/v1/resources/queues/q
 DELETE /api/v1/consumer-groups/g
 POST /api/v1/consumer-groups/g/queues/q/seek {"toEnd":true}

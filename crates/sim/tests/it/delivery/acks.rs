@@ -28,6 +28,9 @@ impl World {
         let Some((&lowest, &item)) = verdicts.first_key_value() else { return Ok(()) };
         let lease = self.model.progress(key).lease.clone();
         if let (Route::Stream, Some(lease)) = (route, &lease) {
+            if !lease.cancelled.is_empty() {
+                return Ok(());
+            }
             let open: Vec<_> =
                 lease.messages.iter().filter(|it| self.model.is_open(key, **it)).collect();
             let count = open.iter().filter(|it| ***it <= lowest).count() as u64;
@@ -123,7 +126,7 @@ impl Model {
     }
 
     /// Returns whether the call is accepted.
-    fn acknowledge(&mut self, key: Key, verdicts: &Verdicts, is_holder: bool) -> bool {
+    pub(super) fn acknowledge(&mut self, key: Key, verdicts: &Verdicts, is_holder: bool) -> bool {
         use AckStatus::{Completed, DeadLetter, Failed};
         let (lease, conflates) = (self.progress(key).lease.clone(), GROUPS[key.0].conflates);
         let limit = self.limit_of(key);
@@ -157,6 +160,9 @@ impl Model {
                 (conflates && lease.is_some()).then_some(SkipReason::Conflated),
             );
             self.settle_before(key, done + 1, None);
+            if let Some(lease) = &mut self.progress(key).lease {
+                lease.cancelled.retain(|offset| *offset > done);
+            }
             let next = lease.iter().flat_map(|it| &it.messages).find(|offset| **offset > done);
             self.progress(key).attempt = next.filter(|_| given_up.is_none()).map(|next| (*next, 1));
         }
@@ -195,7 +201,12 @@ impl Model {
         if delays_only && lease.is_some() && self.options.retry.max_deliveries > 0 {
             self.give_back(key);
         } else if head.is_some()
-            || lease.is_some_and(|it| !it.messages.iter().any(|at| self.is_open(key, *at)))
+            || lease.is_some_and(|it| {
+                let is_awaited =
+                    |at: &usize| Some(*at) > done && *at >= self.partitions[key.1].start;
+                !it.messages.iter().any(|at| self.is_open(key, *at))
+                    && !it.cancelled.iter().any(is_awaited)
+            })
         {
             self.end_lease(key);
         }

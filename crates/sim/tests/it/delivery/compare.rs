@@ -66,7 +66,10 @@ impl World {
         let (group, reader) = (queue.group(GROUPS[key.0].name).unwrap(), model.reader(key));
         let messages =
             model.partitions[key.1].messages.iter().enumerate().skip(model.partitions[key.1].start);
-        for (offset, message) in messages.filter(|(_, it)| it.presence == Presence::Stored) {
+        let cancelled = &model.partitions[key.1].cancelled;
+        for (offset, message) in
+            messages.filter(|(at, it)| it.presence == Presence::Stored || cancelled.contains(at))
+        {
             // Later than a subscription of its step, if any, and earlier than one of the next.
             let (position, created) =
                 (i64::try_from(offset).unwrap(), Micros(message.created + 500));
@@ -83,6 +86,20 @@ impl World {
             let (slot, life) = (&reader.slots[offset], model.groups[key.0].life);
             let is_leased =
                 reader.progress.lease.as_ref().is_some_and(|it| it.messages.contains(&offset));
+            if cancelled.contains(&offset) {
+                // What the group had done with it before may still show.
+                let is_shown =
+                    found.0 == Status::Cancelled || found.1 == Some(SkipReason::OtherGroup);
+                let is_open = matches!(found.0, Status::Pending | Status::Processing);
+                let is_kept = reader.closed_at_cancel.get(&offset).is_some_and(|was_received| {
+                    found.0 != Status::Completed || *was_received || reader.was_positioned
+                });
+                check!(
+                    is_shown || !is_open && is_kept,
+                    "{key:?}: the cancelled {offset} is {found:?}"
+                );
+                continue;
+            }
             let expected = match slot.status {
                 _ if !model.receives(key, offset) => (Status::Skipped, None),
                 Status::Pending if is_leased => (Status::Processing, None),

@@ -39,7 +39,7 @@ pub(super) type Key = (usize, usize);
 pub(super) enum Presence {
     Stored,
     Uncommitted,
-    /// Aborted or compacted.
+    /// Aborted, compacted or cancelled.
     Gone,
 }
 
@@ -64,6 +64,7 @@ pub(super) struct Partition {
     pub(super) messages: Vec<Message>,
     /// The messages before this one are removed.
     pub(super) start: usize,
+    pub(super) cancelled: BTreeSet<usize>,
 }
 
 /// One message for one group.
@@ -99,6 +100,8 @@ pub(super) struct Lease {
     pub(super) id: Uuid,
     pub(super) messages: Vec<usize>,
     pub(super) expires: i64,
+    /// Those of the messages that were cancelled while they were open, and are not acknowledged.
+    pub(super) cancelled: BTreeSet<usize>,
 }
 
 /// What a group has going on in a partition.
@@ -125,6 +128,8 @@ pub(super) struct Reader {
     /// Whether the group's start no longer applies here.
     pub(super) has_cursor: bool,
     pub(super) was_positioned: bool,
+    /// The cancelled messages that were not open for the group, and whether it had received them.
+    pub(super) closed_at_cancel: BTreeMap<usize, bool>,
     pub(super) progress: Progress,
 }
 
@@ -171,6 +176,8 @@ pub(super) struct Model {
     pub(super) letters: Vec<Letter>,
     pub(super) pauses: BTreeSet<(Option<usize>, Option<usize>)>,
     pub(super) limits: Limits,
+    /// The `maxBacklog` of the queue and of each key.
+    pub(super) caps: (Option<u64>, Option<u64>),
     pub(super) key_delays: BTreeMap<(usize, &'static str), i64>,
 }
 
@@ -264,13 +271,13 @@ impl Model {
 
     /// The backlog.
     pub(super) fn pending(&self, key: Key) -> Vec<usize> {
-        let Partition { messages, start } = &self.partitions[key.1];
+        let Partition { messages, start, .. } = &self.partitions[key.1];
         (*start..messages.len()).filter(|offset| self.is_open(key, *offset)).collect()
     }
 
     /// The first message that no group may receive yet.
     pub(super) fn stable_end(&self, partition: usize) -> usize {
-        let Partition { messages, start } = &self.partitions[partition];
+        let Partition { messages, start, .. } = &self.partitions[partition];
         let is_uncommitted = |offset: &usize| messages[*offset].presence == Presence::Uncommitted;
         (*start..messages.len()).find(is_uncommitted).unwrap_or(messages.len())
     }

@@ -245,6 +245,10 @@ impl Node {
         prepare_pushes(Tenant::DEFAULT, Pushes::Items(items), &self.ids, 0, sealing).unwrap()
     }
 
+    pub(super) fn source(&self) -> Source<'_> {
+        Source::new(self.machine.state(), self.machine.reader().qlog())
+    }
+
     /// One walk of retention.
     pub(super) fn retain(&mut self) -> Result<(), String> {
         let mut scanner = Scanner::new(ScannerOptions {

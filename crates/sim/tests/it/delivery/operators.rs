@@ -1,8 +1,7 @@
 //! What an operator does: pauses, limits, filters, seeks, unblocks and replays.
 
 use queen_broker::api::{
-    CursorName, FilterChange, LimitScope, NotUnblocked, PauseChange, PositionSet, Unblock,
-    UnblockAction,
+    CursorName, FilterChange, NotUnblocked, PauseChange, PositionSet, Unblock, UnblockAction,
 };
 use queen_broker::cycle::{
     Command, DeleteGroupCommand, DeleteLettersCommand, PreparedTransaction, ReplayedLetter,
@@ -52,9 +51,8 @@ impl World {
             limits.separator = has_separator.then(|| "/".into());
             limits
         });
-        self.model.limits.set = limits.clone().unwrap_or_default();
-        let scope = LimitScope::new(T, QUEUE.into(), None);
-        self.node.ask(|reply| Command::SetLimits(scope, limits.map(Box::new), reply)).map(drop)
+        self.model.limits.set = limits.unwrap_or_default();
+        self.cap(self.model.caps)
     }
 
     pub(super) fn change_filter(&mut self, group: usize) -> Result<(), String> {
@@ -247,7 +245,7 @@ impl World {
         Some((letter, row?.letter.id))
     }
 
-    pub(super) fn purge(&mut self, pick: u64) -> Result<(), String> {
+    pub(super) fn purge_letter(&mut self, pick: u64) -> Result<(), String> {
         let Some((letter, id)) = self.letter(pick) else { return Ok(()) };
         let (queue, ids) = (QUEUE.into(), vec![id]);
         self.node.ask(|reply| {
@@ -320,7 +318,7 @@ impl World {
 
 impl Model {
     /// A seek, or with no reason a committed position.
-    fn move_to(&mut self, key: Key, offset: usize, skipped: Option<SkipReason>) {
+    pub(super) fn move_to(&mut self, key: Key, offset: usize, skipped: Option<SkipReason>) {
         self.place(key, i64::MIN);
         self.settle_before(key, offset, skipped);
         let reader = self.reader_mut(key);

@@ -269,7 +269,8 @@ impl World {
         for offset in &messages {
             reader.slots[*offset].deliveries += 1;
         }
-        (reader.has_cursor, reader.progress.lease) = (true, Some(Lease { id, messages, expires }));
+        (reader.has_cursor, reader.progress.lease) =
+            (true, Some(Lease { id, messages, expires, cancelled: [].into() }));
     }
 
     /// The lease on a partition, and all partitions that it covers.
@@ -281,7 +282,24 @@ impl World {
     pub(super) fn extend(&mut self, key: Key) -> Result<(), String> {
         let Some((id, covered)) = self.lease_of(key) else { return Ok(()) };
         let request = LeaseExtension::new(T, id.to_string(), 3);
-        let renewed = self.node.ask(|reply| Command::ExtendLease(request, reply))?.renewed;
+        let response = self.node.ask(|reply| Command::RenewLease(request, reply))?;
+        let renewed = response.extended.renewed;
+        for key in &covered {
+            let (lease, start) = (
+                self.model.reader(*key).progress.lease.as_ref().unwrap(),
+                self.model.partitions[key.1].start,
+            );
+            let is_told = |offset: &usize| {
+                response
+                    .cancelled
+                    .iter()
+                    .any(|it| *it.1 == *PARTITIONS[key.1] && index(it.2.0) == *offset)
+            };
+            check!(
+                lease.cancelled.range(start..).all(is_told),
+                "{response:?} lacks one of {lease:?}"
+            );
+        }
         check!(renewed as usize == covered.len(), "{renewed} of {covered:?} were renewed");
         for key in covered {
             self.model.progress(key).lease.as_mut().unwrap().expires = self.model.now + 3 * SECOND;

@@ -154,7 +154,18 @@ pub(super) enum Step {
         pick: u64,
         is_group_only: bool,
     },
-    Purge(u64),
+    PurgeLetter(u64),
+    /// Cancels one of a partition's messages, and all that share its ID.
+    Cancel(Target, u64),
+    /// The holder of a cancelled message reports on it.
+    AckCancelled(Target, AckStatus),
+    /// Purges what is older than so many tenths of a second.
+    Purge(usize, u64),
+    /// The `maxBacklog` of the queue and of each key.
+    Cap(Option<u64>, Option<u64>),
+    Erase(usize),
+    /// Imports messages, of which the group has consumed the first.
+    Import(Target, u64),
     Retention,
     /// Retention, and then reclaim of the files.
     Reclaim,
@@ -178,8 +189,8 @@ pub(super) struct Script {
 }
 
 /// How often each kind of step is drawn, in the order of [`Dice::step`]. The first four are in every script.
-const WEIGHTS: [u64; 25] =
-    [12, 20, 16, 10, 3, 2, 1, 1, 2, 1, 1, 2, 3, 2, 3, 1, 1, 1, 1, 6, 5, 1, 5, 3, 5];
+const WEIGHTS: [u64; 29] =
+    [12, 20, 16, 10, 3, 2, 1, 1, 2, 1, 1, 2, 3, 2, 3, 1, 1, 1, 1, 6, 5, 1, 5, 3, 8, 2, 3, 3, 5];
 
 /// Draws steps from the subset of everything that a seed has chosen.
 struct Dice {
@@ -332,11 +343,22 @@ impl Dice {
                 names_offset: self.chance(2),
             },
             20 => Step::Replay { pick: number, is_group_only: self.chance(2) },
-            21 => Step::Purge(number),
+            21 => Step::PurgeLetter(number),
             22 if self.chance(8) => Step::ResumeExpiry,
             22 if self.chance(2) => Step::Reclaim,
             22 => Step::Retention,
             23 => Step::Cleanup,
+            24 if self.chance(3) => {
+                Step::AckCancelled(self.target(), self.pick(&self.statuses.clone()))
+            }
+            24 => Step::Cancel(self.target(), number),
+            25 => Step::Purge(self.partition(), self.pick(&[0, 0, 10])),
+            26 => Step::Cap(
+                self.pick(&[None, None, Some(6)]),
+                self.pick(&[None, Some(0), Some(3), Some(5)]),
+            ),
+            27 if self.chance(2) => Step::Erase(self.partition()),
+            27 => Step::Import(self.target(), number),
             _ if self.chance(6) => Step::Restore,
             _ if self.chance(2) => Step::Restart { checkpoints: self.chance(2) },
             _ => Step::LeaderChange,

@@ -112,7 +112,13 @@ impl World {
                 self.unblock(self.choose(target), action, names_offset)
             }
             Step::Replay { pick, is_group_only } => self.replay(pick, is_group_only),
-            Step::Purge(pick) => self.purge(pick),
+            Step::PurgeLetter(pick) => self.purge_letter(pick),
+            Step::Cancel(target, pick) => self.cancel(self.choose(target), pick),
+            Step::AckCancelled(target, status) => self.ack_cancelled(self.choose(target), status),
+            Step::Purge(partition, ago) => self.purge(partition, ago),
+            Step::Cap(total, per_key) => self.cap((total, per_key)),
+            Step::Erase(partition) => self.erase(partition),
+            Step::Import(target, bits) => self.import(self.choose(target), bits),
             Step::Retention => self.node.retain().and_then(|()| self.note_removals()),
             Step::Reclaim => self
                 .node
@@ -227,48 +233,72 @@ impl World {
             self.transaction = Some((OpenTransactionId(self.counter), deadline));
             self.transact(Vec::new(), TransactionStep::Begin("producer".into(), timeout))?;
         }
-        let last = self.model.partitions[partition].messages.last().map(|it| it.id.clone());
-        let messages: Vec<_> = (0..count)
-            .map(|at| {
-                let bits = bits >> (8 * at);
-                self.counter += 1;
-                let repeated = last.clone().filter(|_| at == 0 && bits % 7 == 0);
-                Message {
-                    id: repeated.unwrap_or_else(|| format!("m{}", self.counter)),
-                    color: u64::from(bits % 5 < 2),
-                    bits: bits >> 2,
-                    created: self.model.now,
-                    presence: if is_uncommitted { Presence::Uncommitted } else { Presence::Stored },
-                    only_for: None,
-                    copy_of: None,
-                    is_superseded: false,
-                }
-            })
-            .collect();
+        let presence = if is_uncommitted { Presence::Uncommitted } else { Presence::Stored };
+        let messages = self.new_messages(partition, (count, bits), presence);
         let parts = self.prepare(partition, &messages).parts;
-        let verdicts = if is_uncommitted {
-            self.transact(parts, TransactionStep::Add)?.remove(0)
+        let room = self.model.room(partition);
+        let result = if is_uncommitted {
+            // Whether the first message is a duplicate is not reported.
+            self.transact(parts, TransactionStep::Add)?
+                .map(|mut parts| parts.remove(0))
+                .ok_or(count)
         } else {
-            let push = |reply| Command::Push(queen_broker::cycle::PushCommand { parts, reply });
-            self.node.ask(push)?.remove(0).unwrap()
+            let mut produced = self.node.ask(|reply| Command::Produce(parts, reply))?;
+            produced.parts.remove(0).map_err(|_| count - produced.duplicates.len() as u64)
         };
-        for (message, verdict) in messages.into_iter().zip(verdicts) {
-            if matches!(verdict, PushVerdict::Queued { .. }) {
-                self.model.append(partition, message);
+        let verdicts = match result {
+            Ok(verdicts) => verdicts,
+            Err(new) => {
+                check!(new > room, "{new} messages were refused with room for {room}");
+                return Ok(());
             }
+        };
+        let is_new =
+            |(_, verdict): &(Message, PushVerdict)| matches!(verdict, PushVerdict::Queued { .. });
+        let new: Vec<_> = messages.into_iter().zip(verdicts).filter(is_new).collect();
+        check!(new.len() as u64 <= room, "{} messages were stored with room for {room}", new.len());
+        for (message, _) in new {
+            self.model.append(partition, message);
         }
         Ok(())
     }
 
+    pub(super) fn new_messages(
+        &mut self,
+        partition: usize,
+        (count, bits): (u64, u64),
+        presence: Presence,
+    ) -> Vec<Message> {
+        let last = self.model.partitions[partition].messages.last().map(|it| it.id.clone());
+        let message = |at| {
+            let bits = bits >> (8 * at);
+            self.counter += 1;
+            let repeated = last.clone().filter(|_| at == 0 && bits % 7 == 0);
+            Message {
+                id: repeated.unwrap_or_else(|| format!("m{}", self.counter)),
+                color: u64::from(bits % 5 < 2),
+                bits: bits >> 2,
+                created: self.model.now,
+                presence,
+                only_for: None,
+                copy_of: None,
+                is_superseded: false,
+            }
+        };
+        (0..count).map(message).collect()
+    }
+
+    /// `None` if a cap has refused it.
     fn transact(
         &mut self,
         parts: Vec<queen_planner::push::PushPart>,
         step: TransactionStep,
-    ) -> Result<Vec<Vec<PushVerdict>>, String> {
+    ) -> Result<Option<Vec<Vec<PushVerdict>>>, String> {
         let mut transaction = PreparedTransaction::new(T, parts);
         transaction.step = self.transaction.map(|(id, _)| (id, step));
         match self.node.ask(|reply| Command::Commit(Box::new(transaction), reply))? {
-            TransactionOutcome::Committed { parts, .. } => Ok(parts),
+            TransactionOutcome::Committed { parts, .. } => Ok(Some(parts)),
+            TransactionOutcome::RolledBack(it) if it.code() == "backlog_full" => Ok(None),
             other => Err(format!("a step of a transaction ended as {other:?}")),
         }
     }

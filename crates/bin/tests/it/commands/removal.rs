@@ -1,0 +1,293 @@
+//! Cancel, purge, caps, quotas and erase on one node.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use super::Fresh;
+use crate::client::{parse, rows};
+use crate::cluster::trio::eventually;
+
+/// The files below a path that have the marker, plainly or in a zstd frame.
+pub(crate) fn files_with(marker: &str, path: &Path) -> Vec<PathBuf> {
+    if path.is_dir() {
+        return std::fs::read_dir(path)
+            .unwrap()
+            .flat_map(|it| files_with(marker, &it.unwrap().path()))
+            .collect();
+    }
+    // The ballast has only zeros, and another file may have been removed since it was listed.
+    let bytes = if path.ends_with("ballast") {
+        Vec::new()
+    } else {
+        std::fs::read(path).unwrap_or_default()
+    };
+    let has = |bytes: &[u8]| bytes.windows(marker.len()).any(|it| it == marker.as_bytes());
+    let mut frames = (0..bytes.len())
+        .map(|at| &bytes[at..])
+        .filter(|rest| rest.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]));
+    let unpacked = |frame| {
+        let mut out = Vec::new();
+        // What only looks like a frame yields less, or nothing.
+        drop(zstd::Decoder::with_buffer(frame).unwrap().single_frame().read_to_end(&mut out));
+        out
+    };
+    Vec::from_iter(
+        (has(&bytes) || frames.any(|frame| has(&unpacked(frame)))).then(|| path.to_owned()),
+    )
+}
+
+impl Fresh {
+    /// Pushes messages whose IDs are their payloads.
+    pub(super) fn push_ids(&self, partition: &str, ids: &[&str]) -> (u16, Value) {
+        let item =
+            |id| json!({"queue": "q", "partition": partition, "transactionId": id, "payload": id});
+        let (status, body) = self.node.call(
+            "POST",
+            "/api/v1/push",
+            &json!({"items": ids.iter().map(item).collect::<Vec<_>>()}).to_string(),
+        );
+        (status, parse(&body))
+    }
+
+    pub(super) fn pop_from(&self, partition: &str, batch: usize) -> Value {
+        self.node.get(&format!("/api/v1/pop/queue/q/partition/{partition}?consumerGroup=g&subscriptionMode=all&batch={batch}"))
+    }
+
+    pub(super) fn ack(&self, message: &Value, status: &str) {
+        let mut ack = json!({"consumerGroup": "g", "status": status, "error": format!("bad {}", message["partition"])});
+        for field in ["transactionId", "partitionId", "leaseId"] {
+            ack[field] = message[field].clone();
+        }
+        assert_eq!(self.node.post("/api/v1/ack", &ack)[0]["success"], true);
+    }
+
+    /// Consumes everything that a group has left, and returns the payloads of each partition.
+    pub(super) fn drain(&self, queue: &str, group: &str) -> Value {
+        let path = format!(
+            "/api/v1/pop/queue/{queue}?consumerGroup={group}&subscriptionMode=all&batch=1000&partitions=64&commitOnDelivery=true"
+        );
+        let mut found = json!({});
+        for message in crate::client::Client::new(self.node.address()).drain(&path) {
+            let list = found
+                .as_object_mut()
+                .unwrap()
+                .entry(message["partition"].as_str().unwrap())
+                .or_insert(json!([]));
+            list.as_array_mut().unwrap().push(message["data"].clone());
+        }
+        found
+    }
+
+    fn set_timer(&self, partition: &str, key: &str, delay_ms: u64) {
+        let timer = json!({"op": "schedule", "queue": "q", "timerKey": key, "partition": partition, "delayMs": delay_ms, "txn": key, "payload": "Nw=="});
+        self.node.post("/api/v1/timers", &json!([timer]));
+    }
+
+    fn timer_count(&self) -> usize {
+        self.cli("timer list q").printed().lines().filter(|line| line.ends_with("once")).count()
+    }
+}
+
+#[test]
+fn an_invalid_scope_changes_nothing() {
+    let rig = Fresh::new(&[]);
+    rig.push_ids("a", &["1"]);
+    for scope in [
+        "",
+        r#","partition":"""#,
+        r#","partitionPrefix":"""#,
+        r#","all":false"#,
+        r#","partition":null"#,
+        r#","all":true,"partition":null"#,
+        r#","all":true,"partition":"a""#,
+        r#","all":true,"partiton":"b""#,
+        r#","all":true,"dryRun":null"#,
+        r#","partition":"b","partition":"a""#,
+    ] {
+        for route in ["purge", "erasures", "export"] {
+            let (status, body) = rig.node.call(
+                "POST",
+                &format!("/api/v1/{route}"),
+                &format!(r#"{{"queue":"q"{scope}}}"#),
+            );
+            assert_eq!(status, 400, "{route} {scope}: {body}");
+        }
+    }
+    assert!(rig.cli("purge q --all").failed().contains("1 message (1 pending"));
+    assert!(rig.cli("erase q --all").failed().contains("confirm with --yes"));
+    assert_eq!(rig.drain("q", "g"), json!({"a": ["1"]}));
+}
+
+#[test]
+fn a_cancel_names_the_groups_and_keeps_the_lease() {
+    let mut rig = Fresh::new(&[]);
+    rig.push_ids("a", &["1", "2", "3"]);
+    let popped = rig.pop_from("a", 2);
+    rig.ack(&popped["messages"][0], "completed");
+    assert_eq!(
+        rig.cli("cancel q --partition a --id 1 -y").printed(),
+        "cancelled 1 message; already completed by g\n"
+    );
+    assert_eq!(
+        rig.cli("cancel q --partition a --id 2 -y").printed(),
+        "cancelled 1 message; being handled by g\n"
+    );
+    assert!(rig.cli("cancel q --partition a --id 4 -y").failed().contains("no message"));
+    rig.node = rig.node.crashed_and_restarted(&[]);
+    let renewed = rig
+        .node
+        .post(&format!("/api/v1/lease/{}/extend", popped["leaseId"].as_str().unwrap()), &json!({}));
+    assert_eq!(renewed["cancelled"], json!([{"partitionId": "1", "partition": "a", "offset": 1}]));
+    assert_eq!(rig.node.get("/api/v1/messages/1/2")["status"], "cancelled");
+    assert_eq!(
+        rows(&rig.node.get("/api/v1/messages?queue=q&status=cancelled")["messages"]).count(),
+        2
+    );
+    assert_eq!((rig.drain("q", "g"), rig.drain("q", "other")), (json!({}), json!({"a": ["3"]})));
+    rig.ack(&popped["messages"][1], "dlq");
+    assert_eq!(
+        (rig.drain("q", "g"), &rig.node.get("/api/v1/dlq")["total"]),
+        (json!({"a": ["3"]}), &json!(0))
+    );
+}
+
+#[test]
+fn a_repeated_purge_spares_newer_messages_also_on_a_full_disk() {
+    let mut rig = Fresh::new(&[]);
+    for partition in ["a/1", "a/2", "ab"] {
+        rig.push_ids(partition, &["1", "2"]);
+    }
+    let purge = |rig: &Fresh| {
+        rig.node.post(
+            "/api/v1/purge",
+            &json!({"queue": "q", "partitionPrefix": "a/", "idempotencyKey": "k"}),
+        )
+    };
+    let first = purge(&rig);
+    assert_eq!(
+        (&first["partitions"], &first["messages"], &first["replayed"]),
+        (&json!(2), &json!(4), &json!(false))
+    );
+    let (_, results) = rig.push_ids("a/1", &["2", "3"]);
+    assert_eq!((&results[0]["status"], &results[1]["offset"]), (&json!("duplicate"), &json!(2)));
+    rig.node =
+        rig.node.restarted(&[("QUEEN_RAFT_DISK_HIGH_PCT", "1"), ("QUEEN_RAFT_DISK_LOW_PCT", "1")]);
+    eventually(|| rig.push_ids("ab", &["2"]).0 == 507);
+    let second = purge(&rig);
+    assert_eq!((&second["messages"], &second["replayed"]), (&json!(4), &json!(true)));
+    assert!(rig.cli("purge q --partition ab -y").printed().starts_with("purged 2 messages"));
+    assert_eq!(rig.drain("q", "g"), json!({"a/1": ["3"]}));
+}
+
+#[test]
+fn a_full_key_refuses_pushes_and_holds_timers_but_no_other_key() {
+    let rig = Fresh::new(&[]);
+    rig.push_ids("a", &["1", "2"]);
+    rig.cli("limits set q --per-key --max-backlog 3").printed();
+    let (status, refused) = rig.push_ids("a", &["2", "3", "4"]);
+    assert_eq!((status, &refused["code"]), (429, &json!("backlog_full")));
+    let results: Vec<_> = rows(&refused["results"])
+        .map(|it| (it["status"].as_str().unwrap(), it["room"].as_u64()))
+        .collect();
+    assert_eq!(results, [("duplicate", None), ("error", Some(1)), ("error", Some(1))]);
+    let items = ["a", "b", "a"]
+        .map(|partition| json!({"queue": "q", "partition": partition, "payload": 0}));
+    assert_eq!(
+        rig.node.post(
+            "/api/v1/transaction",
+            &json!({"operations": [{"type": "push", "items": items}]})
+        )["reason"],
+        "backlog_full"
+    );
+
+    for (partition, key) in [("a", "t1"), ("a", "t2"), ("a", "t3"), ("b", "t4")] {
+        rig.set_timer(partition, key, 1);
+    }
+    eventually(|| rig.timer_count() == 2);
+    assert!(rig.cli("push q 1 --partition a").said.contains("backlog_full"));
+    let popped = rig.pop_from("a", 9);
+    assert_eq!(
+        rows(&popped["messages"])
+            .map(|it| it["transactionId"].as_str().unwrap())
+            .collect::<Vec<_>>(),
+        ["1", "2", "t1"]
+    );
+    rig.ack(&popped["messages"][2], "completed");
+    eventually(|| rig.timer_count() == 0);
+    assert_eq!(rig.drain("q", "g"), json!({"a": [7, 7], "b": [7]}));
+    assert_eq!(
+        rig.node.call("PUT", "/api/v1/limits/q?consumerGroup=g", r#"{"maxBacklog":1}"#).0,
+        400
+    );
+}
+
+#[test]
+fn a_quota_refuses_until_something_is_removed() {
+    let mut rig = Fresh::new(&[]);
+    rig.cli("quota --max-partitions 1").printed();
+    rig.cli("quota --max-bytes 300").printed();
+    assert_eq!(rig.push_ids("a", &["1", "2"]).0, 201);
+    rig.node = rig.node.crashed_and_restarted(&[]);
+    for (partition, ids) in [("b", &["1"][..]), ("a", &["3", "4", "5", "6"])] {
+        assert_eq!(rig.push_ids(partition, ids).1["code"], "quota_exceeded");
+    }
+    rig.cli("purge q --all -y").printed();
+    assert_eq!(rig.push_ids("a", &["3", "4", "5", "6"]).0, 201);
+    assert!(rig.cli("quota --delete").printed().ends_with("partitions: 1, no limit\n"));
+    assert_eq!(rig.push_ids("b", &["1"]).0, 201);
+}
+
+#[test]
+fn an_erasure_leaves_no_byte_and_spares_the_traces_of_others() {
+    const MARKER: &str = "Zq7Marker";
+    let mut rig = Fresh::new(&[]);
+    for partition in [MARKER, "kept"] {
+        rig.push("q", partition, &[&*json!(format!("{partition} ").repeat(100)).to_string(); 3]);
+        let message = rig.pop_from(partition, 1)["messages"][0].clone();
+        rig.ack(&message, "dlq");
+        let mut trace = json!({"transactionId": "t", "partitionId": message["partitionId"], "data": {"of": partition}});
+        trace["traceNames"] = json!([partition, "shared"]);
+        rig.node.post("/api/v1/traces", &trace);
+        rig.set_timer(partition, partition, 3_600_000);
+        rig.cli(&format!("pause q --partition {partition}")).printed();
+        rig.cli(&format!("limits set q --key {partition} --rate 5")).printed();
+    }
+    rig.node = rig.node.restarted(&[]);
+    assert!(files_with(MARKER, &rig.node.data_dir()).len() >= 3);
+    let begun = rig.node.post("/api/v1/erasures", &json!({"queue": "q", "partition": MARKER}));
+    assert_eq!(
+        [&begun["messages"], &begun["deadLetters"], &begun["timers"]],
+        [&json!(3), &json!(1), &json!(1)]
+    );
+    rig.node = rig.node.crashed_and_restarted(&[]);
+    assert!(
+        rig.cli(&format!("erasure {} --wait", begun["id"].as_str().unwrap()))
+            .out
+            .ends_with(": done\n")
+    );
+    assert_eq!(files_with(MARKER, &rig.node.data_dir()), [""; 0].map(PathBuf::from));
+    rig.node = rig.node.restarted(&[]);
+    assert_eq!(rig.node.get("/api/v1/traces/by-name/shared")["total"], 1);
+    assert_eq!((rig.timer_count(), &rig.node.get("/api/v1/dlq")["total"]), (1, &json!(1)));
+    assert!(rig.cli("pauses").printed().contains("kept"));
+    assert!(rig.cli("export q --all").out.ends_with("\"messages\":3,\"deadLetters\":1}\n"));
+    assert_eq!(rig.push_ids(MARKER, &["1"]).1[0]["offset"], 0);
+}
+
+#[test]
+fn a_backup_has_no_deleted_dead_letter() {
+    let mut rig = Fresh::new(&[]);
+    for number in 0..20 {
+        rig.kill_message("gone", &number.to_string(), r#""Zq7Marker""#);
+    }
+    rig.node = rig.node.restarted(&[]);
+    rig.cli("queue delete gone -y").printed();
+    rig.node = rig.node.restarted(&[]);
+    let to = tempfile::tempdir().unwrap();
+    assert_eq!(rig.run(&["backup", "--to", to.path().join("b").to_str().unwrap()]).code, Some(0));
+    assert_eq!(files_with("Zq7Marker", &rig.node.data_dir().join("store")).len(), 1);
+    assert!(to.path().join("b/store/data.mdb").exists());
+    assert_eq!(files_with("Zq7Marker", &to.path().join("b/store")).len(), 0);
+}

@@ -1,0 +1,195 @@
+//! Cancels, purges, caps, erasures and imports.
+
+use queen_broker::api::{Ack, AckStatus, Acks, Imported, LimitScope};
+use queen_broker::cycle::{Command, ImportStep};
+use queen_model::DeliveryLimits;
+use queen_record::ids::{Micros, Offset};
+
+use queen_state::DeliveryStatus as Status;
+
+use super::check;
+use super::model::{GROUPS, Key, Model, PARTITIONS, Partition, Presence, Reader, keys};
+use super::script::Item;
+use super::world::{QUEUE, T, World, choose};
+
+impl World {
+    pub(super) fn cancel(&mut self, (_, partition): Key, pick: u64) -> Result<(), String> {
+        let Partition { messages, start, .. } = &self.model.partitions[partition];
+        let stored: Vec<_> = (*start..messages.len())
+            .filter(|at| messages[*at].presence == Presence::Stored)
+            .collect();
+        let Some((id, chosen)) = self.id_of(partition).zip(choose(&stored, pick)) else {
+            return Ok(());
+        };
+        let offsets: Vec<_> =
+            stored.into_iter().filter(|at| messages[*at].id == messages[chosen].id).collect();
+        let named = offsets.iter().map(|at| Offset(*at as u64)).collect();
+        let result = self.node.try_ask(|reply| Command::Cancel(T, (id, named), reply))?;
+        check!(result.is_ok() == (self.model.version >= 9), "the cancel ended as {result:?}");
+        let Ok(held_by) = result else { return Ok(()) };
+        let mut holders = Vec::new();
+        for key in keys().filter(|key| key.1 == partition) {
+            for offset in
+                offsets.iter().filter(|at| self.model.is_open(key, **at)).collect::<Vec<_>>()
+            {
+                let lease = self.model.progress(key).lease.as_mut();
+                if lease
+                    .is_some_and(|it| it.messages.contains(offset) && it.cancelled.insert(*offset))
+                {
+                    holders.push(GROUPS[key.0].name);
+                }
+            }
+        }
+        holders.sort_unstable();
+        holders.dedup();
+        check!(held_by == holders, "{offsets:?} are held by {held_by:?}, expected {holders:?}");
+        for offset in offsets {
+            for key in keys().filter(|key| key.1 == partition) {
+                let is_closed = !self.model.is_open(key, offset);
+                let reader = self.model.reader_mut(key);
+                let was_received = reader.slots[offset].status != Status::Skipped;
+                reader.closed_at_cancel.extend(is_closed.then_some((offset, was_received)));
+            }
+            let partition = &mut self.model.partitions[partition];
+            partition.messages[offset].presence = Presence::Gone;
+            partition.cancelled.insert(offset);
+        }
+        Ok(())
+    }
+
+    /// Only `completed` counts. Anything else gives the rest of the batch back.
+    pub(super) fn ack_cancelled(&mut self, key: Key, status: AckStatus) -> Result<(), String> {
+        let (Some(id), Some(lease)) = (self.id_of(key.1), self.model.progress(key).lease.clone())
+        else {
+            return Ok(());
+        };
+        let Partition { messages, start, .. } = &self.model.partitions[key.1];
+        let is_unique = |at: &&usize| {
+            messages.iter().filter(|other| other.id == messages[**at].id).count() == 1
+        };
+        let Some(&offset) = lease.cancelled.range(*start..).find(is_unique) else { return Ok(()) };
+        let ack =
+            Ack::new(messages[offset].id.clone(), Some(id), Some(lease.id.to_string()), status);
+        let acks = Acks::new(T, GROUPS[key.0].name.into(), vec![ack]);
+        let results = self.node.ask(|reply| Command::Acknowledge(acks, reply))?;
+        check!(
+            results[0].as_ref().is_ok_and(|done| !done.dead_lettered),
+            "{key:?}: the ack of {offset} ended as {results:?}"
+        );
+        let status = if status == AckStatus::Completed { status } else { AckStatus::Retry };
+        self.model.acknowledge(
+            key,
+            &[(offset, Item { pick: 0, status, delay_ms: None, delays_key: false })].into(),
+            true,
+        );
+        Ok(())
+    }
+
+    pub(super) fn purge(&mut self, partition: usize, ago: u64) -> Result<(), String> {
+        let (Some(id), cutoff) = (self.id_of(partition), self.ago(ago)) else { return Ok(()) };
+        let found =
+            self.node.source().purge(id, Micros(cutoff)).map_err(|error| error.to_string())?;
+        let Partition { messages, start, .. } = &mut self.model.partitions[partition];
+        let end = messages.partition_point(|it| it.created < cutoff).max(*start);
+        let expected =
+            messages[*start..end].iter().filter(|it| it.presence != Presence::Gone).count();
+        let (trims, counted) =
+            found.map_or((Vec::new(), 0), |(trim, counts)| (vec![trim], counts.messages));
+        check!(
+            counted == expected as u64,
+            "the purge counts {counted} messages, expected {expected}"
+        );
+        self.node.ask(|reply| Command::Trim(trims, reply))?;
+        // Gaps whose bytes were reclaimed have no time.
+        let found = super::script::index(self.node.state().partition(id).unwrap().log_start().0);
+        let is_same =
+            found >= end && messages[end..found].iter().all(|it| it.presence == Presence::Gone);
+        check!(is_same, "the partition starts at {found}, expected {end}");
+        *start = found;
+        Ok(())
+    }
+
+    pub(super) fn cap(&mut self, caps: (Option<u64>, Option<u64>)) -> Result<(), String> {
+        let mut limits = self.model.limits.set.clone();
+        (limits.total.max_backlog, limits.per_key.max_backlog) = caps;
+        let is_allowed = self.model.version >= 9 || !limits.has_caps();
+        let limits = (limits != DeliveryLimits::default()).then(|| Box::new(limits));
+        let scope = LimitScope::new(T, QUEUE.into(), None);
+        let result = self.node.try_ask(|reply| Command::SetLimits(scope, limits, reply))?;
+        check!(result.is_ok() == is_allowed, "the limits ended as {result:?}");
+        if is_allowed {
+            self.model.caps = caps;
+        }
+        Ok(())
+    }
+
+    pub(super) fn erase(&mut self, partition: usize) -> Result<(), String> {
+        let Some(id) = self.id_of(partition) else { return Ok(()) };
+        let result = self.node.try_ask(|reply| Command::Erase(vec![id], reply))?;
+        check!(result.is_ok() == (self.model.version >= 9), "the erasure ended as {result:?}");
+        if result.is_ok() {
+            self.model.partitions[partition] = Partition::default();
+            self.model.letters.retain(|letter| letter.key.1 != partition);
+            self.model
+                .groups
+                .iter_mut()
+                .for_each(|group| group.readers[partition] = Reader::default());
+        }
+        Ok(())
+    }
+
+    pub(super) fn import(&mut self, key: Key, bits: u64) -> Result<(), String> {
+        let group = &self.model.groups[key.0];
+        if self.model.version < 9 || group.start.is_none() {
+            return Ok(());
+        }
+        let messages = self.new_messages(key.1, (2, bits), Presence::Stored);
+        let begin = || queen_broker::api::build!(ImportStep { tenant: T, queue: QUEUE.into() });
+        let (first, mut second) = (begin(), begin());
+        (second.from, second.to) = (Some(String::new()), "2".into());
+        (second.parts, second.consumed) =
+            (self.prepare(key.1, &messages).parts, vec![((0, 0), GROUPS[key.0].name.into())]);
+        self.node.ask(|reply| Command::Import(Box::new(first), reply))?;
+        let result = self.node.ask(|reply| Command::Import(Box::new(second), reply))?;
+        let is_busy = !self.model.pending(key).is_empty()
+            || self.model.stable_end(key.1) < self.model.partitions[key.1].messages.len();
+        if result != Imported::At("2".into()) {
+            check!(
+                is_busy
+                    || self.model.progress(key).lease.is_some()
+                    || !self.model.reader(key).has_cursor,
+                "the import ended as {result:?}"
+            );
+            return Ok(());
+        }
+        check!(self.model.pending(key).is_empty(), "{key:?} has skipped a message");
+        let first = self.model.partitions[key.1].messages.len();
+        for message in messages {
+            self.model.append(key.1, message);
+        }
+        self.model.move_to(key, first + 1, None);
+        self.model.reader_mut(key).was_positioned = true;
+        Ok(())
+    }
+}
+
+impl Model {
+    /// The backlog of the slowest named group, or else of queue mode, or else all messages.
+    fn backlog(&self, partition: usize) -> u64 {
+        let of =
+            |group| self.reads((group, partition)).then(|| self.pending((group, partition)).len());
+        let Partition { messages, start, .. } = &self.partitions[partition];
+        let all = || messages[*start..].iter().filter(|it| it.presence != Presence::Gone).count();
+        (1..GROUPS.len()).filter_map(of).max().or_else(|| of(0)).unwrap_or_else(all) as u64
+    }
+
+    /// The messages that the caps allow in a partition.
+    pub(super) fn room(&self, partition: usize) -> u64 {
+        let left = |max: Option<u64>, is_counted: &dyn Fn(&usize) -> bool| {
+            let sum = (0..PARTITIONS.len()).filter(is_counted).map(|it| self.backlog(it)).sum();
+            max.map_or(u64::MAX, |max| max.saturating_sub(sum))
+        };
+        left(self.caps.0, &|_| true)
+            .min(left(self.caps.1, &|other| self.key_name(*other) == self.key_name(partition)))
+    }
+}
