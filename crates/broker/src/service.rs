@@ -1,5 +1,6 @@
 //! The front door: turns calls into commands, waits for their answers, decodes what was granted.
 
+mod checks;
 mod delete_records;
 mod ephemeral;
 mod flags;
@@ -31,7 +32,6 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use queen_api::admission::{AdmissionSeries, Admissions};
-use queen_api::offload::offload;
 use queen_api::panic::fatal_future;
 use queen_api::{
     AckAnswer, Acks, Admission, Api, Backup, CallError, ClusterStats, CommitRequest, Compared,
@@ -49,13 +49,13 @@ use queen_api::{ImportBatch, ImportStart, Imported};
 use queen_cycle::{
     Command, DeleteGroupCommand, DeleteQueueCommand, ResubscribeCommand, TimerChanges,
 };
-use queen_model::{Feature, Features, Quota, Refusal, RetryPolicy};
+use queen_model::{Quota, RetryPolicy};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use tokio::sync::Semaphore;
 
 use crate::backup;
 use crate::cluster;
-use crate::prepare::{MintIds, Prepared, prepare_pushes};
+use crate::prepare::MintIds;
 use crate::shared::Shared;
 use handed::{Handed, hand_over, push_answer};
 use keys::{ROW_COPIES, growth, sum_of};
@@ -108,58 +108,6 @@ impl Broker {
         let admissions = Admissions::new(admit_bytes_max, admit_hold, series);
         let reads = Arc::new(Semaphore::new(READS_MAX));
         Self { shared, ids, options, admissions, reads, tokens: AtomicU64::new(1) }
-    }
-
-    /// Makes frames of everything that is to be stored, as the queues' options say.
-    fn prepare(&self, tenant: Tenant, batch: Pushes<'_>) -> Result<Prepared, CallError> {
-        self.prepare_with(tenant, batch, &*self.ids)
-    }
-
-    fn prepare_with(
-        &self,
-        tenant: Tenant,
-        batch: Pushes<'_>,
-        ids: &dyn MintIds,
-    ) -> Result<Prepared, CallError> {
-        self.check_growth((!batch.is_empty()).then(|| batch.bytes()))?;
-        let sealing = self.shared.reader.vault().sealing(&self.shared.state);
-        offload(batch.bytes(), || {
-            prepare_pushes(tenant, batch, ids, self.options.zstd_level, sealing)
-        })
-    }
-
-    /// Refuses headers below cluster version 8.
-    async fn require_headers(&self, deadline: Duration) -> Result<(), CallError> {
-        let features = self.features(Feature::Headers, deadline).await?;
-        if features.has(Feature::Headers) {
-            Ok(())
-        } else {
-            Err(Refusal::cluster_version("headers").into())
-        }
-    }
-
-    /// What the cluster may use. A follower without the wanted feature first catches up, because its version may be behind.
-    async fn features(&self, wanted: Feature, deadline: Duration) -> Result<Features, CallError> {
-        let features = || {
-            let state = self.shared.state.read();
-            // A single node raises its version with its next entry.
-            let is_alone = self.shared.lifecycle.cluster.get().is_none();
-            Features::of(if is_alone { state.reads() } else { state.catalogue() })
-        };
-        if !features().has(wanted) {
-            fatal_future(pin!(cluster::ready_to_read(&self.shared, deadline))).await?;
-        }
-        Ok(features())
-    }
-
-    /// Refuses what makes storage grow while the disk has no room for it.
-    fn check_growth(&self, bytes: Option<usize>) -> Result<(), CallError> {
-        bytes.map_or(Ok(()), |bytes| self.shared.check_growth(bytes))
-    }
-
-    /// The call, where another node may be asked the same.
-    fn shared_request(&self, request: RequestId) -> Option<RequestId> {
-        self.shared.lifecycle.cluster.get().is_some().then_some(request)
     }
 }
 
