@@ -70,6 +70,11 @@ impl AccessOptions {
         };
         Err(NotAllowed::Claim(format!("the token's tenant claim {name:?} {problem}")))
     }
+
+    /// Whether tokens name their tenant.
+    pub fn has_tenant_claim(&self) -> bool {
+        self.tenant_claim.is_some()
+    }
 }
 
 /// Checks that a request with grants or a tenant claim may be forwarded: an older member would ignore those limits.

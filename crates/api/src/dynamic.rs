@@ -140,7 +140,7 @@ forward! {
         ) -> Result<Vec<Option<u64>>, CallError>;
         fn cancel(request: CancelRequest, deadline: Duration) -> Result<Option<Cancelled>, CallError>;
         fn purge(request: PurgeRequest, deadline: Duration) -> Result<Option<Purged>, CallError>;
-        fn erase(selection: Selection, is_dry_run: bool, deadline: Duration)
+        fn erase(request: PurgeRequest, deadline: Duration)
             -> Result<ErasureStatus, CallError>;
         fn export(selection: Selection, cursor: Option<String>) -> Result<Option<Vec<u8>>, CallError>;
         fn begin_import(request: ImportStart, deadline: Duration) -> Result<Imported, CallError>;

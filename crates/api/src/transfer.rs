@@ -14,8 +14,12 @@ pub struct ImportStart {
     pub selection: Selection,
     /// The ID of the export.
     pub export: Uuid,
-    /// They replace those of a new queue, or of one whose partitions the export covers. With `None`, no group is created either.
+    /// Those of a queue that the import creates. With `None`, no group is created either.
     pub options: Option<OptionChanges>,
+    /// Whether they also replace those of a queue that exists.
+    pub replaces_options: bool,
+    /// Whether the exported queue was encrypted. The import is then refused unless this one is.
+    pub was_encrypted: bool,
     /// Each group's name, whether it conflates, and its filter. Those that exist stay as they are.
     pub groups: Vec<(String, bool, Option<WantedFilter>)>,
     /// Whether the position of an earlier import is forgotten.
@@ -25,7 +29,15 @@ pub struct ImportStart {
 impl ImportStart {
     /// One without options and groups.
     pub fn new(selection: Selection, export: Uuid) -> Self {
-        Self { selection, export, options: None, groups: Vec::new(), restarts: false }
+        Self {
+            selection,
+            export,
+            options: None,
+            replaces_options: false,
+            was_encrypted: false,
+            groups: Vec::new(),
+            restarts: false,
+        }
     }
 }
 
@@ -65,6 +77,8 @@ impl ImportBatch {
 pub enum Imported {
     /// The import has this position now. It is empty at the start.
     At(String),
+    /// The import has begun, and the options of the export were not applied.
+    BegunWithoutOptions,
     /// The import has not begun, or its queue was deleted since.
     NotBegun,
     /// Nothing was stored, because this group would have skipped messages that this partition already has.

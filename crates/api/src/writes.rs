@@ -306,8 +306,7 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     /// Begins an erasure, or only counts. It waits for up to half of the deadline until the partitions are removed.
     fn erase(
         &self,
-        _selection: crate::Selection,
-        _is_dry_run: bool,
+        _request: crate::PurgeRequest,
         _deadline: Duration,
     ) -> impl Future<Output = Result<crate::ErasureStatus, CallError>> + Send {
         async { Err(fallback::unsupported("erasing")) }

@@ -96,9 +96,10 @@ impl Erasures {
                         Report::new(0, &report.reason)
                     }
                     Some((report, _)) => report.clone(),
-                    None => {
-                        Report::new(0, "has not reported: start it, or remove it from the cluster")
-                    }
+                    None => Report::new(
+                        0,
+                        "has not reported yet: if it is down, start it or remove it from the cluster",
+                    ),
                 };
                 reports.push((format!("node {}", member.node), report));
             }

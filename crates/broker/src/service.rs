@@ -281,11 +281,10 @@ impl Api for Broker {
 
     async fn erase(
         &self,
-        selection: Selection,
-        is_dry_run: bool,
+        request: PurgeRequest,
         deadline: Duration,
     ) -> Result<ErasureStatus, CallError> {
-        self.begin_erasure(selection, is_dry_run, deadline).await
+        self.begin_erasure(request, deadline).await
     }
 
     fn erasure(&self, tenant: Tenant, id: Uuid) -> Option<ErasureStatus> {

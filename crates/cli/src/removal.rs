@@ -241,18 +241,26 @@ impl Removal {
         }
         Ok(Some(node))
     }
+
+    /// Sends the request with a key, so that it can be repeated after a failure.
+    fn send<T: serde::de::DeserializeOwned>(&self, node: &Node, route: &str) -> Result<T, Failure> {
+        let body = self.scope.body("idempotencyKey", uuid::Uuid::now_v7().to_string());
+        let call = Call::post(&["api", "v1", route], &body)?.repeatable();
+        retry::patiently(|| node.call(&call)).map_err(CallError::into_write_failure)?.read()
+    }
 }
 
 fn purge(args: &Removal) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct Purged {
+        replayed: bool,
+        #[serde(flatten)]
+        counts: Counts,
+    }
     let Some(node) = args.confirm("purge", "purge")? else { return Ok(()) };
-    let call = Call::post(
-        &["api", "v1", "purge"],
-        &args.scope.body("idempotencyKey", uuid::Uuid::now_v7().to_string()),
-    )?
-    .repeatable();
-    let counts: Counts =
-        retry::patiently(|| node.call(&call)).map_err(CallError::into_write_failure)?.read()?;
-    print_line(&format!("purged {counts}"))
+    let Purged { replayed, counts } = args.send(&node, "purge")?;
+    let more = if replayed { ", not counting what an interrupted attempt had removed" } else { "" };
+    print_line(&format!("purged {counts}{more}"))
 }
 
 fn erase(Erase { removal, wait }: &Erase) -> Result<(), Failure> {
@@ -263,8 +271,7 @@ fn erase(Erase { removal, wait }: &Erase) -> Result<(), Failure> {
         counts: Counts,
     }
     let Some(node) = removal.confirm("erasures", "erase")? else { return Ok(()) };
-    let call = Call::post(&["api", "v1", "erasures"], &removal.scope.body("dryRun", false))?;
-    let Begun { id, counts } = node.call(&call).map_err(CallError::into_write_failure)?.read()?;
+    let Begun { id, counts } = removal.send(&node, "erasures")?;
     note(&format!("erasing {counts}"));
     show_erasure(&node, &id, *wait).map_err(|failure| match failure {
         Failure::Said(text) => {

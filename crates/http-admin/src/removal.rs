@@ -25,7 +25,7 @@ routes! {
         access: Admin, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Light,
     }
     erasure(id) {
-        access: Admin, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: Light,
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: Light,
     }
 }
 
@@ -117,7 +117,7 @@ pub(crate) struct RemovalBody<'a> {
     /// Only count.
     #[serde(default)]
     dry_run: bool,
-    /// For a purge: for 24 hours, a request with the same key and scope spares what was pushed after the first.
+    /// A request with the same key and scope spares what was pushed after the first: for 24 hours in a purge, and 90 days in an erasure.
     #[serde(default, deserialize_with = "given")]
     idempotency_key: Option<String>,
 }
@@ -150,6 +150,22 @@ pub(crate) fn selection<A>(
     ),
 )]
 async fn purge<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+    let request = removal(call, body)?;
+    let dry_run = request.is_dry_run;
+    let purged = call
+        .api()?
+        .purge(request, call.deadline())
+        .await?
+        .ok_or_else(|| ApiError::not_found("Queue not found"))?;
+    wire::ok(&PurgedMessages {
+        success: true,
+        dry_run,
+        replayed: purged.is_repeated,
+        counts: MessageCounts::of(purged.counts),
+    })
+}
+
+fn removal<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<PurgeRequest, ApiError> {
     let body = object::<RemovalBody<'_>>(body)?;
     if body.idempotency_key.as_ref().is_some_and(|key| !(1..=KEY_BYTES_MAX).contains(&key.len())) {
         return Err(ApiError::bad_request(format!(
@@ -159,17 +175,7 @@ async fn purge<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let selection = selection(call, body.queue, (body.partition, body.partition_prefix, body.all))?;
     let mut request = PurgeRequest::new(selection, body.dry_run);
     request.idempotency_key = body.idempotency_key;
-    let purged = call
-        .api()?
-        .purge(request, call.deadline())
-        .await?
-        .ok_or_else(|| ApiError::not_found("Queue not found"))?;
-    wire::ok(&PurgedMessages {
-        success: true,
-        dry_run: body.dry_run,
-        replayed: purged.is_repeated,
-        counts: MessageCounts::of(purged.counts),
-    })
+    Ok(request)
 }
 
 #[derive(Serialize, ToSchema)]
@@ -193,7 +199,8 @@ impl MessageCounts {
 pub(crate) struct PurgedMessages {
     success: bool,
     dry_run: bool,
-    /// Whether the `idempotencyKey` was used before. The counts then include those of the earlier responses.
+    /// Whether the `idempotencyKey` was used before. The counts then include those of the earlier responses, but not those of an attempt
+    /// that was interrupted.
     replayed: bool,
     #[serde(flatten)]
     counts: MessageCounts,
@@ -213,12 +220,9 @@ pub(crate) struct PurgedMessages {
     ),
 )]
 async fn erase<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
-    let body = object::<RemovalBody<'_>>(body)?;
-    if body.idempotency_key.is_some() {
-        return Err(ApiError::bad_request("an erasure takes no idempotencyKey"));
-    }
-    let selection = selection(call, body.queue, (body.partition, body.partition_prefix, body.all))?;
-    let status = call.api()?.erase(selection, body.dry_run, call.deadline()).await?;
+    let request = removal(call, body)?;
+    let is_dry_run = request.is_dry_run;
+    let status = call.api()?.erase(request, call.deadline()).await?;
     if status.erasure.counts == Removed::default() {
         let queue = quoted(&status.erasure.queue);
         warn(format!(
@@ -226,7 +230,7 @@ async fn erase<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
         ));
     }
     wire::with_status(
-        if body.dry_run { StatusCode::OK } else { StatusCode::ACCEPTED },
+        if is_dry_run { StatusCode::OK } else { StatusCode::ACCEPTED },
         &ErasureResponse::of(status),
     )
 }

@@ -5,9 +5,9 @@ use queen_api::{Api, ImportBatch, ImportStart, Imported, Selection};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::read::Name;
-use queen_http_core::warning::quoted;
+use queen_http_core::warning::{quoted, warn};
 use queen_http_core::wire::{self, ErrorResponse};
-use queen_http_core::{headers, routes};
+use queen_http_core::{encryption, headers, routes};
 use queen_record::ids::Uuid;
 use queen_transfer::{Group, Header, Item};
 use serde::{Deserialize, Serialize};
@@ -77,7 +77,10 @@ pub(crate) struct ExportBody<'a> {
 /// nothing changes, and `position` says how far it came. `queen import` does this.
 #[utoipa::path(
     post, path = "/api/v1/imports", tag = "removal", operation_id = "BeginImport",
-    params(("again" = Option<bool>, Query, description = "Forget the position of an earlier import")),
+    params(
+        ("again" = Option<bool>, Query, description = "Forget the position of an earlier import"),
+        ("replaceOptions" = Option<bool>, Query, description = "Give a queue that exists the options of the export"),
+    ),
     request_body = serde_json::Value,
     responses(
         (status = 200, body = ImportResponse, description = "The position of the import; empty at the start"),
@@ -99,13 +102,32 @@ async fn begin<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
         Some(header.options().map_err(ApiError::bad_request)?),
         call.query.boolean("again")?.unwrap_or(false),
     );
+    request.replaces_options = call.query.boolean("replaceOptions")?.unwrap_or(false);
+    request.was_encrypted = header.options.get("encryptionEnabled").is_some_and(|it| *it == true);
+    let loses_encryption = request.replaces_options
+        && !request.was_encrypted
+        && call.api()?.is_encrypted(call.tenant, &header.queue);
     for Group { name, conflation, filter, .. } in header.groups {
         let filter = filter.map(|source| call.filters.parse(&source, &name)).transpose()?;
         request.groups.push((name, conflation, filter));
     }
-    wire::ok(&ImportResponse {
-        position: position(call.api()?.begin_import(request, call.deadline()).await?)?,
-    })
+    let begun = call.api()?.begin_import(request, call.deadline()).await?;
+    let queue = quoted(&header.queue);
+    if begun == Imported::BegunWithoutOptions
+        && header.options.iter().any(|(name, value)| name != "preset" || *value != "none")
+    {
+        warn(format!(
+            "queue {queue} does not get the options of the export: that takes --replace-options, and manage on the whole queue"
+        ));
+    }
+    if let Some(text) = encryption::warning(call, &header.queue) {
+        warn(text);
+    } else if loses_encryption && !call.api()?.is_encrypted(call.tenant, &header.queue) {
+        warn(format!(
+            "queue {queue} was encrypted, and the options of the export turned that off: new payloads are stored in plain text"
+        ));
+    }
+    wire::ok(&ImportResponse { position: position(begun)? })
 }
 
 /// Import lines.
@@ -176,6 +198,7 @@ fn items(limits: queen_record::headers::HeaderLimits, body: &[u8]) -> Result<Vec
 fn position(result: Imported) -> Result<String, ApiError> {
     match result {
         Imported::At(position) => Ok(position),
+        Imported::BegunWithoutOptions => Ok(String::new()),
         Imported::Busy { partition, group } => Err(ApiError::conflict(
             "partition_busy",
             format!(

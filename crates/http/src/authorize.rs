@@ -60,10 +60,16 @@ pub(crate) async fn authorize<A: Api>(
     };
     let sub = principal.as_ref().and_then(|principal| principal.sub.clone());
     let audit = route.and_then(|route| Audit::begin(route, parts, sub.as_deref()));
-    let header = tenancy::of_request(&parts.headers, options.tenancy_header);
+    let header = tenant_in_header(app, parts, route);
     let decided = match &principal {
         Some(principal) => decide(app, principal, (parts, route, level), header),
-        None => header.map(|tenant| (tenant, None)),
+        // Without a token, only a proxy can vouch for the header.
+        None => header.and_then(|tenant| {
+            let is_trusted = tenant == Tenant::DEFAULT || options.tenancy_header;
+            is_trusted
+                .then_some((tenant, None))
+                .ok_or_else(|| ApiError::forbidden("x-queen-tenant needs an operator's token"))
+        }),
     };
     if let Some(audit) = &audit {
         match &decided {
@@ -72,6 +78,29 @@ pub(crate) async fn authorize<A: Api>(
         }
     }
     decided.map(|(tenant, grants)| Caller { tenant, sub, grants, audit })
+}
+
+/// Whether `x-queen-tenant` counts. An operator sets quotas and moves data for a tenant, also without a proxy.
+fn reads_header<A>(app: &App<A>, route: Option<&Route>) -> bool {
+    let paths = ["/api/v1/quota", "/api/v1/export", "/api/v1/imports"];
+    app.options.tenancy_header
+        || route.is_some_and(|route| paths.iter().any(|path| route.path.starts_with(path)))
+}
+
+fn tenant_in_header<A>(
+    app: &App<A>,
+    parts: &Parts,
+    route: Option<&Route>,
+) -> Result<Tenant, ApiError> {
+    let tenant = tenancy::of_request(&parts.headers, reads_header(app, route))?;
+    let has_tenants =
+        app.options.tenancy_header || app.options.auth.is_some() && app.access.has_tenant_claim();
+    if tenant != Tenant::DEFAULT && !has_tenants {
+        return Err(ApiError::bad_request(
+            "the request names a tenant, but neither JWT_TENANT_CLAIM nor QUEEN_TENANCY_HEADER is set",
+        ));
+    }
+    Ok(tenant)
 }
 
 fn decide<A: Api>(
@@ -83,7 +112,7 @@ fn decide<A: Api>(
     let grants = app.access.grants(principal, level)?;
     let (header, claimed) = (header?, app.access.tenant(principal)?);
     if claimed.is_some_and(|claimed| claimed != header)
-        && app.options.tenancy_header
+        && reads_header(app, route)
         && parts.headers.contains_key(tenancy::HEADER)
     {
         return Err(ApiError::forbidden("x-queen-tenant differs from the tenant of the token"));

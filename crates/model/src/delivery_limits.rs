@@ -132,8 +132,15 @@ pub struct DeliveryLimits {
 impl DeliveryLimits {
     /// The key of a partition.
     pub fn key_of<'a>(&self, partition: &'a str) -> &'a str {
-        let split = self.separator.as_deref().and_then(|separator| partition.split_once(separator));
-        split.map_or(partition, |(key, _)| key)
+        let end = match self.separator.as_deref() {
+            None => None,
+            // Preparing a search for a string costs more than the rest of a cap's check.
+            Some(separator) => match separator.as_bytes() {
+                [only] => partition.bytes().position(|byte| byte == *only),
+                _ => partition.find(separator),
+            },
+        };
+        end.and_then(|end| partition.get(..end)).unwrap_or(partition)
     }
 
     /// What applies to a key, including what it inherits.

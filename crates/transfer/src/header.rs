@@ -46,7 +46,7 @@ pub struct Header {
     all: Option<bool>,
     exported_at: String,
     /// The preset, and the options that differ from its defaults.
-    options: Map<String, Value>,
+    pub options: Map<String, Value>,
     /// The groups.
     pub groups: Vec<Group>,
 }

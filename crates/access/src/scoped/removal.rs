@@ -47,12 +47,11 @@ impl<A: Api> Scoped<'_, A> {
     /// Needs the same as [`Scoped::purge`].
     pub async fn erase(
         self,
-        selection: Selection,
-        is_dry_run: bool,
+        request: PurgeRequest,
         deadline: Duration,
     ) -> Result<ErasureStatus, Error> {
-        self.require(Manage, of_selection(&selection))?;
-        Ok(self.api.erase(selection, is_dry_run, deadline).await?)
+        self.require(Manage, of_selection(&request.selection))?;
+        Ok(self.api.erase(request, deadline).await?)
     }
 
     /// `None` without `manage` on some partition of its queue. Its partitions are erased, so they cannot be checked.
@@ -82,9 +81,12 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<Imported, Error> {
         self.require(Manage, of_selection(&request.selection))?;
-        request.options.take_if(|_| {
-            !self.allows(Manage, Resource::queue(&request.selection.queue).groups(None))
-        });
+        let queue = Resource::queue(&request.selection.queue).groups(None);
+        if request.replaces_options {
+            self.require(Manage, queue)?;
+        } else if !self.allows(Manage, queue) {
+            request.options = None;
+        }
         Ok(self.api.begin_import(request, deadline).await?)
     }
 

@@ -158,14 +158,18 @@ impl Broker {
 
     pub(super) async fn begin_erasure(
         &self,
-        selection: Selection,
-        is_dry_run: bool,
+        PurgeRequest { selection, is_dry_run, idempotency_key, .. }: PurgeRequest,
         deadline: Duration,
     ) -> Result<ErasureStatus, CallError> {
         let (tenant, started) = (selection.tenant, Instant::now());
         let (partition, prefix) = selection.partitions.fields();
         check_names(&selection.queue, partition.or(prefix).unwrap_or_default())?;
         self.prepare_removal("an erasure", deadline).await?;
+        let id = idempotency_key
+            .map_or_else(|| self.new_id(), |key| Uuid(tx_hash(&purge_key(&selection, &key)).0));
+        if let Some(status) = self.erasure_status(tenant, id).filter(|_| !is_dry_run) {
+            return Ok(status);
+        }
         let erasure = self.read(move |shared| {
             let counts = count(shared, &selection)?;
             Ok(Erasure::new(
@@ -178,12 +182,11 @@ impl Broker {
         if is_dry_run {
             return Ok(ErasureStatus::new(None, erasure, Vec::new()));
         }
-        let id = self.new_id();
         let op = rows::put(
             (ERASURES_NAMESPACE, id.to_string()),
             erasure.to_bytes(),
             Expiry::Never,
-            None,
+            Some(0),
         );
         self.shared.call(deadline, |reply| rows::command(vec![op], reply)).await?;
         loop {

@@ -23,8 +23,17 @@ impl Broker {
         deadline: Duration,
     ) -> Result<Imported, CallError> {
         self.prepare_removal("an import", deadline).await?;
-        let ImportStart { selection, export, options, groups, restarts, .. } = request;
-        let (is_new, position) = {
+        let ImportStart {
+            selection,
+            export,
+            options,
+            replaces_options,
+            was_encrypted,
+            groups,
+            restarts,
+            ..
+        } = request;
+        let (is_encrypted, is_new, position) = {
             let state = self.shared.state.read();
             let queue = state.queue(selection.tenant, &selection.queue);
             let row = queue.and_then(|it| {
@@ -34,6 +43,7 @@ impl Broker {
             let is_unused =
                 |it: &queen_state::Queue| it.partition_count() == 0 && it.groups().next().is_none();
             (
+                queue.map(|it| it.options.encryption_enabled),
                 queue.is_none_or(is_unused),
                 row.map(|row| String::from_utf8_lossy(row.value()).into_owned()),
             )
@@ -46,13 +56,28 @@ impl Broker {
             queue: selection.queue,
             export
         });
-        if let Some(options) = options.filter(|_| is_new || selection.partitions == Partitions::All)
-        {
+        if options.is_some() && (is_new || selection.partitions == Partitions::All) {
+            step.groups = groups;
+        }
+        let options = options.filter(|_| is_encrypted.is_none() || replaces_options);
+        if was_encrypted && options.is_none() && is_encrypted != Some(true) {
+            let text = "the exported queue was encrypted, and this one would store its payloads in plain text: set encryptionEnabled \
+                        on it first, or remove that option from the first line of the export";
+            return Err(Refusal::BadRequest(text.to_owned()).into());
+        }
+        let has_options = options.is_some();
+        if let Some(options) = options {
             let mut change = QueueChange::new(step.tenant, step.queue.clone(), options);
-            (change.replace, step.groups) = (true, groups);
+            change.replace = true;
             self.configure_queue(change, deadline).await?;
         }
-        self.shared.call(deadline, |reply| Command::Import(Box::new(step), reply)).await
+        let begun =
+            self.shared.call(deadline, |reply| Command::Import(Box::new(step), reply)).await?;
+        Ok(if has_options || !matches!(begun, Imported::At(_)) {
+            begun
+        } else {
+            Imported::BegunWithoutOptions
+        })
     }
 
     pub(super) async fn import_batch(

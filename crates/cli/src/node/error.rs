@@ -132,6 +132,9 @@ pub(super) fn of_status(base: &str, status: u16, body: &[u8], with_token: bool) 
         (503, Some(STANDBY)) => format!(
             "{base} is a standby cluster and rejects writes and pops: set --url to the primary, or see `queen standby status`"
         ),
+        (429, Some("backlog_full" | "quota_exceeded")) => {
+            format!("{base} rejected the request ({error})")
+        }
         _ if is_passing(status) => format!("{base} is temporarily unavailable ({status}: {error})"),
         (507, _) => {
             format!("{base} has no disk space left ({error}): free disk space on that node")
@@ -159,7 +162,8 @@ impl CallError {
     /// The lack of a response can pass if a node has responded before: it is restarting, or its certificates are being rotated.
     pub(super) fn new(error: Error, has_responded: bool) -> Self {
         let Error { kind, message, status, code, retry_after, cause, .. } = error;
-        let is_passing = status.map_or(has_responded && kind != ErrorKind::Invalid, is_passing);
+        let is_passing = kind != ErrorKind::Full
+            && status.map_or(has_responded && kind != ErrorKind::Invalid, is_passing);
         let reason = cause.map_or_else(|| message.clone(), String::from);
         // The message has a part for each URL that failed.
         let repeats = message.matches(UNREACHABLE_ADVICE).count().saturating_sub(1);

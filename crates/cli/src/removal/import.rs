@@ -37,6 +37,9 @@ pub struct Import {
     /// Where a partition has unconsumed messages already, let its groups also receive the imported ones that they had consumed.
     #[arg(long)]
     redeliver: bool,
+    /// Give a queue that exists the options of the export. Their retention then applies to the messages that it has.
+    #[arg(long)]
+    replace_options: bool,
     /// Start from the first line although this export was imported before, as after a purge.
     #[arg(long)]
     again: bool,
@@ -128,7 +131,7 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
     lines.advance()?;
     let mut header: Header = serde_json::from_slice(&lines.line)
         .map_err(|error| lines.invalid(&format_args!("this is not an export: {error}")))?;
-    let (id, partitions) = header.scope().map_err(|problem| lines.invalid(&problem))?;
+    let (id, _) = header.scope().map_err(|problem| lines.invalid(&problem))?;
     header.queue = args.queue.clone().unwrap_or(header.queue);
     let node = Node::new(&args.connection)?;
     let what = end.map_or_else(
@@ -141,8 +144,11 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
             )
         },
     );
-    let options =
-        if partitions == queen_model::Partitions::All { ", and replaces its options" } else { "" };
+    let options = if args.replace_options {
+        format!(", and replaces its options with {}", serde_json::json!(header.options))
+    } else {
+        String::new()
+    };
     args.confirmation.ask(&format!("this imports {what} into queue {}{options}", header.queue))?;
     let send = |call: Call| {
         let call = args
@@ -153,7 +159,8 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
     };
     let position = send(
         Call::post(&["api", "v1", "imports"], &header)?
-            .query_some("again", args.again.then_some(true)),
+            .query_some("again", args.again.then_some(true))
+            .query_some("replaceOptions", args.replace_options.then_some(true)),
     )?;
     let call = Call::bare_post(&["api", "v1", "imports", &id.to_string(), "lines"])
         .query("queue", &header.queue);

@@ -80,6 +80,11 @@ fn documented(method: &str, path: &str) -> Level {
         "POST" if is(&["/api/v1/stats/refresh", "/api/v1/backup", "/api/v1/expiry/resume"]) => {
             Level::Admin
         }
+        "POST" if below(&["/api/v1/purge", "/api/v1/erasures", "/api/v1/imports"]) => Level::Admin,
+        "PUT" | "DELETE" if is(&["/api/v1/quota"]) => Level::Admin,
+        "GET" | "POST" if below(&["/api/v1/quota", "/api/v1/erasures/", "/api/v1/export"]) => {
+            Level::ReadOnly
+        }
         "GET" if is_read => Level::ReadOnly,
         "POST" if is_read_by_post => Level::ReadOnly,
         "POST" if is(&["/api/v1/push", "/api/v1/timers", "/api/v1/ephemeral/push"]) => {

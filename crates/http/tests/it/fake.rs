@@ -185,8 +185,7 @@ impl Api for Fake {
 
     async fn erase(
         &self,
-        it: queen_api::Selection,
-        _: bool,
+        queen_api::PurgeRequest { selection: it, .. }: queen_api::PurgeRequest,
         _: Duration,
     ) -> Result<queen_api::ErasureStatus, CallError> {
         let erasure = queen_model::Erasure::new(

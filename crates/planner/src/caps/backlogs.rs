@@ -44,16 +44,15 @@ pub(super) struct Backlogs {
 }
 
 impl Capped {
-    fn key_of(&self, partition: &str) -> TxHash {
-        if self.caps_keys { tx_hash(self.limits.key_of(partition)) } else { TxHash([0; 16]) }
-    }
-
-    fn add(&mut self, (id, key): (PartitionId, TxHash), count: u64) {
+    fn add(&mut self, (id, name): (PartitionId, &str), count: u64) {
         if count > 0 {
-            self.partitions.entry(id).or_insert((key, 0)).1 += count;
+            let key_of =
+                || if self.caps_keys { tx_hash(self.limits.key_of(name)) } else { TxHash([0; 16]) };
+            let (key, sum) = self.partitions.entry(id).or_insert_with(|| (key_of(), 0));
+            *sum += count;
             self.total += count;
             if self.caps_keys {
-                *self.keys.entry(key).or_default() += count;
+                *self.keys.entry(*key).or_default() += count;
             }
         }
     }
@@ -159,7 +158,7 @@ impl Backlogs {
 
     pub(super) fn add(&mut self, id: PartitionId, addition: &Addition<'_>) {
         if let Some(capped) = addition.queue.and_then(|queue| self.queues.get_mut(&queue)) {
-            capped.add((id, capped.key_of(addition.partition)), addition.messages);
+            capped.add((id, addition.partition), addition.messages);
         }
     }
 
@@ -278,7 +277,7 @@ impl Backlogs {
             count = count.max(capped.partitions.get(&id).map_or(0, |it| it.1));
         }
         capped.remove(id);
-        capped.add((id, capped.key_of(state.partition_name(row))), count);
+        capped.add((id, state.partition_name(row)), count);
         if capped.partitions.capacity() > 4096
             && capped.partitions.len() < capped.partitions.capacity() / 8
         {

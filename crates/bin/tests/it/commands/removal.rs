@@ -291,3 +291,47 @@ fn a_backup_has_no_deleted_dead_letter() {
     assert!(to.path().join("b/store/data.mdb").exists());
     assert_eq!(files_with("Zq7Marker", &to.path().join("b/store")).len(), 0);
 }
+
+#[test]
+fn a_repeated_erasure_with_a_key_is_the_same_one() {
+    let rig = Fresh::new(&[]);
+    rig.push_ids("a", &["1"]);
+    let erase = || {
+        rig.node.post(
+            "/api/v1/erasures",
+            &json!({"queue": "q", "partition": "a", "idempotencyKey": "k"}),
+        )
+    };
+    let first = erase();
+    rig.push_ids("a", &["2"]);
+    assert_eq!((&erase()["id"], rig.drain("q", "g")), (&first["id"], json!({"a": ["2"]})));
+}
+
+#[test]
+fn an_operator_names_a_tenant_without_a_proxy_and_nobody_else_can() {
+    const OTHER: &str = "3f1db0e7-4b0a-5e86-af83-de7a7343d452";
+    let quota = format!("quota --tenant {OTHER} --max-bytes 10");
+    assert!(Fresh::new(&[]).cli(&quota).failed().contains("JWT_TENANT_CLAIM"));
+
+    let settings = [
+        ("JWT_ENABLED", "true"),
+        ("JWT_SECRET", "a secret that signs tokens in tests only"),
+        ("JWT_TENANT_CLAIM", "org"),
+    ];
+    let rig = Fresh::new(&settings);
+    let as_tenant = |tenant: &str, line: &str| {
+        let token = super::run_with(
+            &settings,
+            &["token", "create", "--subject", "s", "--role", "admin", "--tenant", tenant],
+            b"",
+        )
+        .out;
+        rig.cli(&format!("{line} --token {}", token.trim()))
+    };
+    as_tenant("*", &quota).printed();
+    assert!(as_tenant(OTHER, "quota").printed().contains("of 10"));
+    assert!(!as_tenant("*", "quota").printed().contains("of 10"));
+    assert!(
+        as_tenant("a", &format!("export q --all --tenant {OTHER}")).failed().contains("differs")
+    );
+}

@@ -153,3 +153,26 @@ fn pages_end_anywhere_and_filters_and_replays_come_along() {
         [2, 7]
     );
 }
+
+#[test]
+fn an_import_changes_no_options_unasked_and_stores_nothing_unencrypted() {
+    let rig = Fresh::new(&[("QUEEN_ENCRYPTION_KEY", &"5a".repeat(32))]);
+    let options = |queue: &str, options: Value| {
+        rig.node.post("/api/v1/configure", &json!({"queue": queue, "options": options}))["options"]
+            .clone()
+    };
+    options("q", json!({"encryptionEnabled": true, "leaseTime": 7}));
+    rig.push_ids("a", &["1"]);
+    let (export, plain) = (rig.cli("export q --all").out, options("plain", json!({})));
+    assert!(rig.import("--queue plain", &export).failed().contains("in plain text"));
+    assert_eq!(options("plain", json!({})), plain);
+    let secret = options("secret", json!({"encryptionEnabled": true}));
+    let export = export.replacen(r#""encryptionEnabled":true"#, r#""retryLimit":9"#, 1);
+    rig.import("--queue secret", &export).warned("does not get the options");
+    assert_eq!(options("secret", json!({})), secret);
+    rig.import("--queue secret --again --replace-options", &export).warned("turned that off");
+    assert_eq!(options("secret", json!({}))["leaseTime"], 7);
+
+    rig.cli("quota --max-partitions 2").printed();
+    assert!(rig.import("--queue third", &export).failed().contains("quota_exceeded"));
+}

@@ -165,6 +165,13 @@ impl World {
             self.admin.ok(r#"POST /api/v1/configure {"queue":"mine","mode":"replace"}"#);
         }
         self.push("mine", "mine");
+        // A purge leaves the hashes of those, so it takes new IDs to fill the partition again.
+        if self.admin.ok("GET /api/v1/messages?queue=mine&partition=mine&limit=1")["messages"]
+            == json!([])
+        {
+            let item = json!({"queue": "mine", "partition": "mine", "payload": 1});
+            self.admin.ok(&format!("POST /api/v1/push {}", json!({"items": vec![item; 3]})));
+        }
         self.admin.ok(
             "POST /api/v1/consumer-groups/mine/queues/mine/partitions/mine/seek?timestamp=earliest",
         );

@@ -50,7 +50,7 @@ fn no_file_has_an_erased_customer_after_a_leader_is_killed_under_load() {
     eventually(|| {
         let status = source.call_json(other, "GET", &path, "").1.to_string();
         assert!(!status.contains(r#""done""#), "{status}");
-        status.contains("has not reported: start it") && status.contains("standby ")
+        status.contains("has not reported yet") && status.contains("standby ")
     });
     writer.advance();
     source.restart(leader);
