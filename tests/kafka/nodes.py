@@ -122,10 +122,10 @@ class Node:
 
 
 class Cluster:
-    """Three nodes."""
+    """Three nodes, unless it has another size."""
 
-    def __init__(self, home: Path, **settings: str) -> None:
-        self.nodes = [Node(home / f"node{number}", **settings) for number in (1, 2, 3)]
+    def __init__(self, home: Path, size: int = 3, **settings: str) -> None:
+        self.nodes = [Node(home / f"node{number + 1}", **settings) for number in range(size)]
         numbered = list(enumerate(self.nodes, 1))
         self.bootstrap = ",".join(node.bootstrap for node in self.nodes)
         for number, node in numbered:

@@ -23,6 +23,7 @@ from nodes import Cluster, Node, until
 pytestmark = pytest.mark.slow
 
 EAGER = {"RETENTION_INTERVAL": "50"}
+AT_ONCE = {"max.compaction.lag.ms": "1"}
 
 
 @pytest.fixture(scope="module")
@@ -57,9 +58,9 @@ def retained_bytes(node, topic):
     return node.http("GET", f"/api/v1/resources/queues/{topic}")[1]["retainedBytes"]
 
 
-@pytest.mark.differs("Kafka compacts only closed segments, and its transaction markers take offsets.")
+@pytest.mark.differs("Kafka closes a segment only at the next record, and its transaction markers take offsets.")
 def test_open_and_aborted_transactions_supersede_nothing(broker):
-    topic = create(broker.bootstrap, {"cleanup.policy": "compact", "delete.retention.ms": "0"})
+    topic = create(broker.bootstrap, {"cleanup.policy": "compact", "delete.retention.ms": "0", **AT_ONCE})
     plain, client = producer(broker.bootstrap), transactional(broker.bootstrap, unique("id"))
     send(plain, topic, [b"1", b"2"], key=b"kept")
     send(plain, topic, [b"1"], key=b"deleted")
@@ -119,7 +120,7 @@ def test_delete_records_needs_the_right_to_delete_the_topic(tmp_path):
 def test_a_new_leader_continues_to_compact(tmp_path):
     with Cluster(tmp_path, **EAGER) as cluster:
         leader = cluster.start().leader()
-        topic = create(cluster.bootstrap, {"cleanup.policy": "compact,delete"})
+        topic = create(cluster.bootstrap, {"cleanup.policy": "compact,delete", **AT_ONCE})
         send(producer(cluster.bootstrap), topic, [b"gone"], key=b"b")
         send(producer(cluster.bootstrap), topic, [b"1", b"2"], key=b"a")
         assert delete(cluster.bootstrap, topic, 1) == 1

@@ -88,11 +88,11 @@ def test_versions_of_data_requests(node, client, topic):
         assert partitions(response)[0]["offset"] == offset
     [described] = succeeds(client, "Metadata", 12, topics=[{"name": topic}])["topics"]
     for version in versions("Fetch"):
-        asked = {"name": topic, "id": described["id"], "partitions": [{"offset": 7}]}
+        asked = {"name": topic, "id": described["id"], "partitions": [{"offset": 8}]}
         [result] = partitions(succeeds(client, "Fetch", version, topics=[asked]))
-        assert (result["end"], result["stable"], records(result["records"])) == (9, 9, {7: Record(b"v"), 8: Record(b"v")})
+        assert (result["end"], result["stable"], records(result["records"])) == (10, 10, {8: Record(b"v"), 9: Record(b"v")})
     for version in versions("ListOffsets")[1:]:
-        assert partitions(succeeds(client, "ListOffsets", version, topics=one(topic)))[0]["offset"] == 9
+        assert partitions(succeeds(client, "ListOffsets", version, topics=one(topic)))[0]["offset"] == 10
     for version in versions("Metadata"):
         response = succeeds(client, "Metadata", version, topics=[{"name": topic}])
         [broker] = response["brokers"]
@@ -478,7 +478,7 @@ def test_fetch_errors_do_not_wait(client, topic):
     asked = one(topic, offset=1) + one(topic, index=1, offset=-1) + one(topic, index=4) + one("absent") + one(topic, index=2)
     client.socket.settimeout(20)
     assert errors(client.call("Fetch", wait=30_000, topics=asked)) == [0, 1, 1, 3, 3, 0]
-    assert errors(client.call("Fetch", wait=30_000, session=9, topics=one(topic))) == [70]
+    assert errors(client.call("Fetch", wait=30_000, session=9, session_epoch=1, topics=one(topic))) == [70]
 
 
 @pytest.mark.parametrize("width", [1, 1100])

@@ -209,3 +209,26 @@ def test_log_dirs_have_the_size_of_each_partition(client, version, apache):
         [found] = client.call("DescribeLogDirs", version, topics=asked)["dirs"]
         [sizes] = [it["partitions"] for it in found["topics"] if it["name"] == topic]
         assert sorted((it["index"], it["size"] > 0) for it in sizes) == [(0, False), (1, True)]
+
+
+@pytest.mark.control
+def test_a_topic_that_a_request_names_twice_is_refused(client):
+    twice, once = unique("twice"), unique("once")
+
+    def results(request, version=None, field="topics", **fields):
+        return sorted((it["name"], it["error"]) for it in client.call(request, version, **fields)[field])
+
+    assert results("CreateTopics", topics=[{"name": name} for name in (twice, once, twice)]) == [(once, 0), (twice, 42)]
+    client.create(twice, 1)
+    assert results("CreatePartitions", topics=[{"name": twice, "count": count} for count in (2, 3)]) == [(twice, 42)]
+    assert results("DeleteTopics", 5, topics=[twice, twice]) == [(twice, 42)]
+    resources = [{"name": twice, "configs": [{"name": "retention.ms", "value": value}]} for value in ("1", "2")]
+    assert set(results("IncrementalAlterConfigs", field="resources", resources=resources)) == {(twice, 42)}
+
+
+@pytest.mark.control
+@pytest.mark.parametrize(("session", "epoch"), [(-1, -1), (9, -1), (9, 0)])
+def test_a_fetch_that_opens_or_closes_a_session_is_complete(client, session, epoch):
+    topic = client.create(unique("topic"), 1)
+    client.produce(topic, batch(b"v"))
+    assert client.values(topic, session=session, session_epoch=epoch) == [b"v"]

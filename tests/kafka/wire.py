@@ -54,7 +54,7 @@ MEMBER = "group:str generation:i32=-1 member:str"
 ERRORS = "topics:{ name:str partitions:{ index:i32 error:i16 } }"
 APIS = {
     "Produce": Api(
-        0, 3, 11, 9,
+        0, 3, 12, 9,
         "transactional_id:str=null acks:i16=-1 timeout:i32=30000 topics:{ name:str partitions:{ index:i32 records:bytes } }",
         """topics:{ name:str partitions:{ index:i32 error:i16 offset:i64 time:i64 start:i64@5
         record_errors:{@8 index:i32 message:str } message:str@8 } } throttle:i32""",
@@ -149,9 +149,9 @@ APIS = {
     ),
     "AddPartitionsToTxn": Api(24, 0, 3, 3, PRODUCER + " topics:{ name:str partitions:[i32] }", "throttle:i32 " + ERRORS),
     "AddOffsetsToTxn": Api(25, 0, 3, 3, PRODUCER + " group:str", "throttle:i32 error:i16"),
-    "EndTxn": Api(26, 0, 3, 3, PRODUCER + " commit:i8=1", "throttle:i32 error:i16"),
+    "EndTxn": Api(26, 0, 5, 3, PRODUCER + " commit:i8=1", "throttle:i32 error:i16 producer:i64@5 epoch:i16@5"),
     "TxnOffsetCommit": Api(
-        28, 0, 3, 3,
+        28, 0, 5, 3,
         """transactional_id:str group:str producer:i64 epoch:i16 generation:i32@3=-1 member:str@3 instance:str@3=null
         topics:{ name:str partitions:{ index:i32 offset:i64 leader_epoch:i32@2=-1 metadata:str } }""",
         "throttle:i32 " + ERRORS,
@@ -326,7 +326,7 @@ def header(key: int, version: int, correlation: int = 0) -> bytes:
 # The default is the highest version, except for these. They have the simpler form, and older releases serve them too.
 USUAL_VERSIONS = {"OffsetCommit": 7, "OffsetFetch": 7, "FindCoordinator": 3, "JoinGroup": 5, "ListGroups": 4}
 USUAL_VERSIONS |= {"Produce": 9, "Fetch": 11, "ListOffsets": 5, "Metadata": 9, "CreateTopics": 6, "DeleteTopics": 5}
-USUAL_VERSIONS |= {"ApiVersions": 3, "SaslAuthenticate": 1}
+USUAL_VERSIONS |= {"ApiVersions": 3, "SaslAuthenticate": 1, "EndTxn": 3, "TxnOffsetCommit": 3}
 USUAL_VERSIONS |= dict.fromkeys(["Heartbeat", "LeaveGroup", "SyncGroup", "DescribeGroups"], 3)
 
 

@@ -207,6 +207,7 @@ forward! {
         fn subscribed_at(tenant: Tenant, queue: &str, group: &str) -> Option<Micros>;
         fn numbered_bounds_since(tenant: Tenant, queue: &str, numbers: &[i32], time: Micros)
             -> Vec<Option<Bounds>>;
+        fn history() -> History;
         fn is_standby_cluster() -> bool;
         fn queue_options(tenant: Tenant, queue: &str) -> Option<QueueOptions>;
         fn queue_definition(tenant: Tenant, queue: &str) -> Option<QueueDefinition>;

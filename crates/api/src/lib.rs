@@ -103,7 +103,9 @@ pub use messages::{
     MessageEntry, MessageGroup, MessageQuery, MessageStatus, PartitionRef,
 };
 pub use monitoring::{LAGGING_DEFAULT, LagReport, Limited, QueueLag, QueueTotals};
-pub use open_transactions::{OpenTransactionQuery, OpenTransactionView, Readable, TransactionStep};
+pub use open_transactions::{
+    History, OpenTransactionQuery, OpenTransactionView, Readable, TransactionStep,
+};
 pub use overview::{Label, LabelSummary, Overview, Spread};
 pub use push::{FramedGroup, Link, NewMessage, PushAnswer, PushStatus, Pushes};
 pub use queen_cluster_types::{

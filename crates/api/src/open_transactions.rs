@@ -72,3 +72,17 @@ impl Readable {
         Self { bounds, stable_end, next, run_end: stable_end }
     }
 }
+
+/// The events that invalidate what clients and the Kafka listener remember.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct History {
+    /// When confirmed writes may have been lost, the oldest first. Every later append has a later time.
+    pub truncations: Vec<Micros>,
+    /// Whether this node is about to record another one.
+    pub is_truncating: bool,
+    /// When the cluster last became a standby, was demoted or was promoted.
+    pub role_since: Option<Micros>,
+    /// Whether that role accepts no writes. Unlike [`crate::Reads::is_standby_cluster`], followers know it too.
+    pub is_standby: bool,
+}

@@ -100,6 +100,11 @@ pub trait Reads: Send + Sync + 'static {
         vec![None; numbers.len()]
     }
 
+    /// The truncations and the last change of role, from memory only.
+    fn history(&self) -> super::History {
+        super::History::default()
+    }
+
     /// Whether this cluster is a standby, which rejects writes.
     fn is_standby_cluster(&self) -> bool {
         false

@@ -38,7 +38,7 @@ pub(crate) struct Lifecycle {
     pub(crate) kafka: OnceLock<crate::kafka_relay::Listener>,
     /// Whether the core proposes entries.
     pub(crate) leads: AtomicBool,
-    /// Whether the first entry after a restore, which may suspend expiry, is yet to be applied.
+    /// Whether the first entry after a restore or a forced recovery is yet to be applied.
     pub(crate) is_restoring: AtomicBool,
     /// Why the node stopped, once it has.
     pub(crate) failed: Mutex<Option<String>>,

@@ -205,10 +205,11 @@ impl Node {
         })?;
         if restored.is_some() {
             cycle.skip_key_versions();
+            cycle.accept_skips_after(opened.cut.last);
+            shared.lifecycle.is_restoring.store(true, std::sync::atomic::Ordering::Release);
         }
         if restored.as_ref().is_some_and(|mark| mark.is_copy) {
             cycle.suspend_overdue_expiry(now, storage.dlq_max_age_s);
-            shared.lifecycle.is_restoring.store(true, std::sync::atomic::Ordering::Release);
         }
         let (lookups, questions) = unbounded();
         let (filter_reads, filter_questions) = unbounded();

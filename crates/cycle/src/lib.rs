@@ -316,7 +316,7 @@ impl Cycle {
     /// An entry of another node is applied: its hashes and its outcomes are of use here.
     pub fn followed(&mut self, state: &State, index: EntryIndex, entry: &Entry) {
         self.passed(index);
-        self.restore.followed(entry.now);
+        self.restore.followed(index, entry);
         self.timeline.applied(entry.now);
         self.cx.hashes.expire(state, entry.now);
         self.cx.hashes.followed(state, index, entry);

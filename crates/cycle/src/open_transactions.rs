@@ -214,6 +214,15 @@ fn end_transaction(
     in_flight.due = in_flight.next(state).map(|(at, _)| at);
 }
 
+/// Aborts every transaction, because a restore may have lost some of its records.
+pub(super) fn abort_all(cx: &mut Context, state: &State, draft: &mut Draft<'_>) {
+    for (_, id) in state.transaction_deadlines() {
+        if !cx.open_transactions.ended.contains_key(&id) {
+            end_transaction(cx, state, draft, id, false);
+        }
+    }
+}
+
 /// Aborts the transactions whose deadline has passed (O3).
 pub(super) fn time_out_transactions(cx: &mut Context, state: &State, draft: &mut Draft<'_>) {
     for _ in 0..ABORTS_MAX {

@@ -150,7 +150,9 @@ impl Plans {
                 Effect::PartitionCreate(create) => frontier.next_partition = create.id.0 + 1,
                 Effect::KvPut(put) => frontier.next_key_version = put.version + 1,
                 Effect::Link(LinkEffect::SkipKeyVersions { count }) => {
-                    frontier.next_key_version = entry.kv_version_base.saturating_add(*count);
+                    // The entry may have written keys before it.
+                    let next = frontier.next_key_version.max(entry.kv_version_base);
+                    frontier.next_key_version = next.saturating_add(*count);
                 }
                 Effect::CatalogueSet { version } => frontier.catalogue = *version,
                 Effect::DeleteChunk { .. } => frontier.sweep_plan = self.proposed,

@@ -1,14 +1,16 @@
-//! After a restore, the first entry skips the key versions that the lost history may have issued, and suspends the expiry
-//! that would delete the restored backlog.
+//! After a restore, the first entry skips the key versions that the lost history may have issued, records the truncation, aborts
+//! the open transactions, and suspends the expiry that would delete the restored backlog.
 
 use queen_lookup::{Reader, overdue};
-use queen_model::{Effect, Feature, LinkEffect};
+use queen_model::{Effect, Entry, Feature, LinkEffect};
 use queen_planner::draft::{Draft, Route};
 use queen_planner::kv::{Expiry, KvAction};
-use queen_record::ids::Micros;
-use queen_state::{Queue, SUSPENDED_EXPIRY_NAMESPACE, State};
+use queen_record::ids::{EntryIndex, Micros};
+use queen_state::{
+    Queue, SUSPENDED_EXPIRY_NAMESPACE, State, TRUNCATIONS_NAMESPACE, truncation_key,
+};
 
-use super::{Context, Cycle, kv};
+use super::{Context, Cycle, kv, open_transactions};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Progress {
@@ -25,6 +27,8 @@ pub(super) struct Restore {
     progress: Progress,
     /// If it suspends expiry: when this node started, and the age limit of dead letters in seconds.
     suspends: Option<(Micros, u64)>,
+    /// The last entry of the restored log. If a later one of another node has skipped versions, this node need not.
+    last_restored: Option<EntryIndex>,
 }
 
 impl Cycle {
@@ -37,6 +41,12 @@ impl Cycle {
     /// another node has planned an entry since `started`.
     pub fn suspend_overdue_expiry(&mut self, started: Micros, letter_age_s: u64) {
         self.restore.suspends = Some((started, letter_age_s));
+    }
+
+    /// Makes a skip by another node count as this one's, if its entry is above `last`. Otherwise each restored member would abort
+    /// the open transactions when it is first elected.
+    pub fn accept_skips_after(&mut self, last: EntryIndex) {
+        self.restore.last_restored = Some(last);
     }
 
     /// Whether a skip was asked for, and is not applied yet.
@@ -73,6 +83,13 @@ impl Restore {
                 queues.into_iter().map(put).collect(),
             );
         }
+        if cx.features.has(Feature::Truncations) {
+            open_transactions::abort_all(cx, state, draft);
+            let key = truncation_key(draft.now());
+            let put =
+                KvAction::Put { key, value: "true".into(), expires: Expiry::Never, expect: None };
+            kv::change_internal_rows(cx, state, draft, TRUNCATIONS_NAMESPACE, vec![put]);
+        }
         let count = state.versions_lost_in_restore(draft.now());
         draft.add(Effect::Link(LinkEffect::SkipKeyVersions { count }), Route::System, 16);
         self.progress = Progress::Planned(cx.plans.current());
@@ -85,9 +102,15 @@ impl Restore {
             && matches!(self.progress, Progress::Planned(plan) if plan > applied)
     }
 
-    /// Another node's entry of this time is applied.
-    pub(super) fn followed(&mut self, time: Micros) {
-        self.suspends = self.suspends.filter(|(started, _)| time < *started);
+    /// Another node's entry is applied.
+    pub(super) fn followed(&mut self, index: EntryIndex, entry: &Entry) {
+        self.suspends = self.suspends.filter(|(started, _)| entry.now < *started);
+        let is_skip =
+            |effect: &Effect| matches!(effect, Effect::Link(LinkEffect::SkipKeyVersions { .. }));
+        if self.last_restored.is_some_and(|last| index > last) && entry.effects.iter().any(is_skip)
+        {
+            *self = Self::default();
+        }
     }
 
     fn is_pending(self, applied: u64) -> bool {

@@ -47,6 +47,7 @@ pub(crate) struct Reader {
     name_bytes: usize,
     /// The sum for [`crate::request::Header::memory`].
     pub(crate) memory: usize,
+    pub(crate) commit_epochs: Vec<i32>,
 }
 
 impl Reader {
@@ -58,6 +59,7 @@ impl Reader {
             items_left: ITEMS_MAX,
             name_bytes: 0,
             memory: 0,
+            commit_epochs: Vec::new(),
         }
     }
 

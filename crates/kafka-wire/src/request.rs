@@ -69,7 +69,7 @@ const fn api(
 
 /// Every request type that is served. The 28 of [`APIS`] come first.
 pub const SERVED: &[Api] = &[
-    api(PRODUCE, "Produce", 3..=11, 9, data::produce),
+    api(PRODUCE, "Produce", 3..=12, 9, data::produce),
     api(1, "Fetch", 4..=18, 12, data::fetch),
     api(2, "ListOffsets", 0..=10, 6, data::list_offsets),
     api(3, "Metadata", 0..=13, 9, data::metadata),
@@ -91,8 +91,8 @@ pub const SERVED: &[Api] = &[
     api(22, "InitProducerId", 0..=4, 2, transactions::init),
     api(24, "AddPartitionsToTxn", 0..=3, 3, transactions::add_partitions),
     api(25, "AddOffsetsToTxn", 0..=3, 3, transactions::add_offsets),
-    api(26, "EndTxn", 0..=3, 3, transactions::end),
-    api(28, "TxnOffsetCommit", 0..=3, 3, transactions::commit),
+    api(26, "EndTxn", 0..=5, 3, transactions::end),
+    api(28, "TxnOffsetCommit", 0..=5, 3, transactions::commit),
     api(32, "DescribeConfigs", 0..=4, 4, admin::describe_configs),
     api(36, "SaslAuthenticate", 0..=2, 2, |from| from.slice().map(Incoming::SaslAuthenticate)),
     api(37, "CreatePartitions", 0..=3, 2, admin::create_partitions),
@@ -240,6 +240,14 @@ impl Header {
 /// # Errors
 /// [`Malformed`].
 pub fn read(frame: Bytes) -> Result<(Header, Incoming), Malformed> {
+    read_with_epochs(frame).map(|(header, request, _)| (header, request))
+}
+
+/// Also returns the leader epoch of each offset that the request commits, if its version has them.
+///
+/// # Errors
+/// [`Malformed`].
+pub fn read_with_epochs(frame: Bytes) -> Result<(Header, Incoming, Vec<i32>), Malformed> {
     let mut from = Reader::new(frame);
     let (key, version, correlation_id) = (from.i16()?, from.i16()?, from.i32()?);
     let unsupported = Malformed::Unsupported { key, version };
@@ -247,7 +255,7 @@ pub fn read(frame: Bytes) -> Result<(Header, Incoming), Malformed> {
     if key == API_VERSIONS && version > *api.versions.end() {
         let header =
             Header { api, version: 0, correlation_id, client_id: String::new(), memory: 0 };
-        return Ok((header, Incoming::NewerApiVersions));
+        return Ok((header, Incoming::NewerApiVersions, Vec::new()));
     }
     if !api.versions.contains(&version) {
         return Err(unsupported);
@@ -257,7 +265,11 @@ pub fn read(frame: Bytes) -> Result<(Header, Incoming), Malformed> {
     (from.version, from.is_flexible) = (version, version >= api.flexible);
     from.tags()?;
     let request = (api.decode)(&mut from)?;
-    Ok((Header { api, version, correlation_id, client_id, memory: from.memory }, request))
+    Ok((
+        Header { api, version, correlation_id, client_id, memory: from.memory },
+        request,
+        from.commit_epochs,
+    ))
 }
 
 #[cfg(test)]
@@ -305,7 +317,7 @@ mod tests {
     fn only_api_versions_may_be_newer() {
         let (header, request) = read(frame(API_VERSIONS, 99, &[])).unwrap();
         assert!(matches!(request, Incoming::NewerApiVersions) && header.version == 0);
-        for (key, version) in [(PRODUCE, 2), (PRODUCE, 12), (21, 3), (-1, 0)] {
+        for (key, version) in [(PRODUCE, 2), (PRODUCE, 13), (21, 3), (-1, 0)] {
             let error = read(frame(key, version, &[])).unwrap_err();
             assert_eq!(error, Malformed::Unsupported { key, version });
         }

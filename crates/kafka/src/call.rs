@@ -7,6 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use queen_access::Need;
 use queen_api::{Api, Place, QUEUE_MODE};
+use queen_model::Feature;
 use queen_record::ids::Tenant;
 
 use crate::Server;
@@ -42,6 +43,11 @@ impl<'a, A: Api> Call<'a, A> {
         Ok(Self { server, caller, tenant: caller.tenant, peer, api, raft_group })
     }
 
+    /// What the cluster version allows. A single node raises its version with its first write.
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        has(&*self.api, feature)
+    }
+
     pub(crate) fn may(&self, need: Need<'_>) -> bool {
         self.caller.permissions.allows(need)
     }
@@ -73,8 +79,9 @@ impl<'a, A: Api> Call<'a, A> {
         (self.tenant, name.to_owned())
     }
 
+    /// A restored leader serves nothing until it has recorded the truncation (K8).
     pub(crate) async fn is_leader(&self) -> bool {
-        self.api.place(Duration::ZERO).await == Place::Here
+        self.api.place(Duration::ZERO).await == Place::Here && !self.api.history().is_truncating
     }
 
     /// Whether this node has applied everything that was committed before now.
@@ -123,6 +130,11 @@ impl<'a, A: Api> Call<'a, A> {
             "audit"
         );
     }
+}
+
+pub(crate) fn has<A: Api>(api: &A, feature: Feature) -> bool {
+    let health = api.health();
+    !health.is_clustered || health.features().has(feature)
 }
 
 pub(crate) fn is_group_name(name: &str) -> bool {

@@ -147,8 +147,11 @@ async fn alter_all<A: Api>(
     replaces: bool,
 ) -> Vec<(Resource, Result<(), Failure>)> {
     let (mut results, voters) = (Vec::new(), Cluster::of(call).replicas.len());
-    for (resource, changes) in resources {
+    for ((resource, changes), is_single) in
+        crate::topic_admin::once_each(resources, |(it, _)| (it.kind, it.name.clone()))
+    {
         let altered = async {
+            is_single?;
             if resource.kind != TOPIC {
                 let reason = "only the configs of topics can be changed";
                 return Err(Failure::new(Code::InvalidRequest, reason));

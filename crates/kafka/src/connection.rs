@@ -14,7 +14,7 @@ use crate::error::Closed;
 use crate::frames::{self, Frame, Limits};
 use crate::login::{self, Caller};
 use crate::produce::{self, Pending};
-use crate::{Server, dispatch};
+use crate::{Server, dispatch, standby};
 
 /// Requests that are read while an earlier one is handled.
 const READ_AHEAD: usize = 8;
@@ -102,10 +102,15 @@ impl<A: Api> Connection<'_, A> {
     async fn handle_all(&mut self, writer: &mut (impl AsyncWrite + Unpin)) -> Result<(), Closed> {
         let server = self.server;
         loop {
-            let Frame { header, request, size, share } = self.receive().await?;
+            let Frame { header, request, epochs, size, share } = self.receive().await?;
             server.metrics.count(header.api);
             self.caller.check_token(server).await?;
-            let (response, must_close) = if let Incoming::Produce(request) = request {
+            let redirect =
+                standby::redirect(&Call::new(server, &self.caller, self.peer)?, &header, &request)
+                    .await?;
+            let (response, must_close) = if let Some(response) = redirect {
+                (response, false)
+            } else if let Incoming::Produce(request) = request {
                 let pending = self.merge(Pending { header, request, size, _share: share });
                 produce::handle(&Call::new(server, &self.caller, self.peer)?, &pending).await?
             } else {
@@ -120,7 +125,7 @@ impl<A: Api> Connection<'_, A> {
                 // Only requests that wait are cancelled. The others may be in the middle of a write.
                 let response = tokio::select! {
                     biased;
-                    response = Box::pin(dispatch::handle(&call, &header, request, self.fetches, share)) => response?,
+                    response = Box::pin(dispatch::handle(&call, &header, (request, &epochs), self.fetches, share)) => response?,
                     () = has_ended, if waits => return Err(reason_for_end(&mut self.received)),
                     () = server.stopped(), if waits => return Err(Closed::Normally),
                 };
@@ -151,7 +156,7 @@ impl<A: Api> Connection<'_, A> {
         let (mut total, mut pending) = (first.size, vec![first]);
         while let Ok(received) = self.received.try_recv() {
             match received {
-                Ok(Frame { header, request: Incoming::Produce(request), size, share })
+                Ok(Frame { header, request: Incoming::Produce(request), size, share, .. })
                     if total + size <= MERGED_BYTES_MAX =>
                 {
                     self.server.metrics.count(header.api);

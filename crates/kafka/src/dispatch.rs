@@ -1,30 +1,68 @@
 //! Passes each request to its handler.
 
-use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::api_versions_response::{
+    ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
+};
 use kafka_protocol::messages::{ApiVersionsResponse, SaslHandshakeResponse};
 use queen_api::Api;
-use queen_kafka_wire::request::{Header, Incoming, SERVED};
+use queen_kafka_wire::request::{Header, Incoming, PRODUCE, SERVED};
+use queen_model::Feature;
+use queen_record::ids::Tenant;
 
 use crate::budget::Share;
-use crate::call::Call;
+use crate::call::{Call, has};
 use crate::error::{Closed, Code};
-use crate::response::Response;
+use crate::response::{Response, text};
 use crate::{
-    cluster_admin, configs, fetch, find_coordinator, group_admin, list_offsets, membership,
+    Server, cluster_admin, configs, fetch, find_coordinator, group_admin, list_offsets, membership,
     metadata, offsets, old_versions, topic_admin, transaction_admin, transactions,
 };
 
-pub(crate) fn api_versions(request: &Incoming) -> ApiVersionsResponse {
+/// The last versions of Produce, `EndTxn` and `TxnOffsetCommit` that keep one epoch for all transactions.
+const WITHOUT_TRANSACTION_EPOCHS: [(i16, i16); 3] = [(PRODUCE, 11), (26, 3), (28, 3)];
+
+/// A client that has heard of transaction version 2 from one node uses it with all, so every member must have it.
+pub(crate) fn api_versions<A: Api>(
+    server: &Server<A>,
+    version: i16,
+    request: &Incoming,
+) -> ApiVersionsResponse {
+    let has_epochs =
+        (server.brokers)(Tenant::DEFAULT).is_ok_and(|(_, api)| has(&*api, Feature::KafkaProducers));
     let versions = SERVED.iter().map(|api| {
         let (min, max) = api.advertised().into_inner();
-        ApiVersion::default().with_api_key(api.key).with_min_version(min).with_max_version(max)
+        let lower =
+            WITHOUT_TRANSACTION_EPOCHS.iter().find(|(key, _)| *key == api.key && !has_epochs);
+        ApiVersion::default()
+            .with_api_key(api.key)
+            .with_min_version(min)
+            .with_max_version(lower.map_or(max, |it| it.1))
     });
     let code = if matches!(request, Incoming::NewerApiVersions) {
         Code::UnsupportedVersion.code()
     } else {
         0
     };
-    ApiVersionsResponse::default().with_error_code(code).with_api_keys(versions.collect())
+    let response =
+        ApiVersionsResponse::default().with_error_code(code).with_api_keys(versions.collect());
+    if !has_epochs || version < 3 {
+        return response;
+    }
+    let name = || text("transaction.version");
+    response
+        .with_supported_features(vec![
+            SupportedFeatureKey::default()
+                .with_name(name())
+                .with_min_version(2)
+                .with_max_version(2),
+        ])
+        .with_finalized_features_epoch(Feature::KafkaProducers.version().into())
+        .with_finalized_features(vec![
+            FinalizedFeatureKey::default()
+                .with_name(name())
+                .with_min_version_level(2)
+                .with_max_version_level(2),
+        ])
 }
 
 /// `fetches` counts the fetch requests of the connection, and `held` is the request's memory.
@@ -32,7 +70,7 @@ pub(crate) fn api_versions(request: &Incoming) -> ApiVersionsResponse {
 pub(crate) async fn handle<A: Api>(
     call: &Call<'_, A>,
     header: &Header,
-    request: Incoming,
+    (request, epochs): (Incoming, &[i32]),
     fetches: usize,
     mut held: [Share; 2],
 ) -> Result<Response, Closed> {
@@ -45,7 +83,9 @@ pub(crate) async fn handle<A: Api>(
     // For responses whose version 0 has the layout of version 1.
     let since_one = || Header { version: version.max(1), ..header.clone() };
     match request {
-        Incoming::ApiVersions | Incoming::NewerApiVersions => respond!(api_versions(&request)),
+        Incoming::ApiVersions | Incoming::NewerApiVersions => {
+            respond!(api_versions(call.server, version, &request))
+        }
         Incoming::Fetch(request) => {
             let (body, share) = fetch::handle(call, request, fetches, &mut held).await;
             Response::within(header, &body, share)
@@ -71,7 +111,7 @@ pub(crate) async fn handle<A: Api>(
         // The library cannot encode the oldest versions of these two, whose responses are the same.
         Incoming::OffsetCommit(request) => {
             let header = Header { version: version.max(2), ..header.clone() };
-            let body = offsets::commit(call, request).await;
+            let body = offsets::commit(call, request, epochs).await;
             Response::new(&header, &body, &call.server.budgets.responses)
         }
         Incoming::OffsetFetch(request) => {
@@ -148,7 +188,7 @@ pub(crate) async fn handle<A: Api>(
             respond!(transactions::add_offsets(call, &producer, &group, version).await)
         }
         Incoming::TxnOffsetCommit(producer, commit) => {
-            respond!(transactions::commit_offsets(call, &producer, commit).await)
+            respond!(transactions::commit_offsets(call, &producer, (commit, epochs), version).await)
         }
         Incoming::EndTxn(producer, commits) => {
             respond!(transactions::end(call, &producer, commits, version).await)

@@ -92,7 +92,7 @@ pub(crate) async fn handle<A: Api>(
         topic.name = name.unwrap_or_default();
     }
     let request = &topics.fetch;
-    if request.session_id != 0 {
+    if topics.is_incremental {
         return (
             FetchResponse::default().with_error_code(Code::FetchSessionIdNotFound.code()),
             Share::default(),
@@ -164,7 +164,10 @@ async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a FetchTopics) -> Vec
             });
             let is_within =
                 (signed(bounds.log_start)..=signed(bounds.high_watermark)).contains(&offset);
-            let status = known.and(is_within.then_some(()).ok_or(Code::OffsetOutOfRange));
+            // A standby may still get those records. If it does not, its promotion changes the epoch.
+            let is_ahead = offset > signed(bounds.high_watermark) && call.api.is_standby_cluster();
+            let outside = if is_ahead { Code::OffsetNotAvailable } else { Code::OffsetOutOfRange };
+            let status = known.and(is_within.then_some(()).ok_or(outside));
             let bytes_max = size(partition.max_bytes);
             let is_paused = !paused.is_empty()
                 && (paused.contains(&None) || paused.contains(&Some(index.to_string())));

@@ -1,9 +1,11 @@
-//! Config changes that a follower sends to its leader. Clients send them to any broker, and do not follow a redirect.
+//! What a follower sends to its leader: config changes, because clients send them to any broker and do not follow a redirect; and
+//! on a standby, the visits of producers.
 //!
 //! The follower checks the caller's permissions and writes the audit line. The leader trusts it, as it does with a push.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use queen_api::Api;
 use queen_record::ids::{Tenant, Uuid};
@@ -16,11 +18,22 @@ use crate::configs::{self, Alteration};
 use crate::error::{Code, Failure};
 use crate::login::Caller;
 use crate::response::message;
+use crate::standby::{self, Visit};
+
+const VISIT_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize)]
 struct Request {
     tenant: [u8; 16],
-    alteration: Alteration,
+    #[serde(flatten)]
+    task: Task,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Task {
+    Alteration(Alteration),
+    Visit(Visit),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -37,9 +50,17 @@ pub(crate) async fn send<A: Api>(
     call: &Call<'_, A>,
     alteration: Alteration,
 ) -> Result<(), Failure> {
-    let request = Request { tenant: call.tenant.0.0, alteration };
+    ask(call, Task::Alteration(alteration), call.server.options.write_timeout).await
+}
+
+pub(crate) async fn send_visit<A: Api>(call: &Call<'_, A>, visit: Visit) -> Result<(), Failure> {
+    ask(call, Task::Visit(visit), VISIT_WAIT).await
+}
+
+async fn ask<A: Api>(call: &Call<'_, A>, task: Task, limit: Duration) -> Result<(), Failure> {
+    let request = Request { tenant: call.tenant.0.0, task };
     let request = serde_json::to_vec(&request).map_err(unreadable)?;
-    let response = call.api.forward_kafka(request, call.server.options.write_timeout).await?;
+    let response = call.api.forward_kafka(request, limit).await?;
     let Response { code, message } = serde_json::from_slice(&response).map_err(unreadable)?;
     Code::try_from_code(code).map_or(Ok(()), |code| Err(Failure { code, message }))
 }
@@ -51,12 +72,14 @@ pub(crate) async fn respond<A: Api>(
     reply: oneshot::Sender<Vec<u8>>,
 ) {
     let result = async {
-        let Request { tenant, alteration } =
-            serde_json::from_slice(&request).map_err(unreadable)?;
+        let Request { tenant, task } = serde_json::from_slice(&request).map_err(unreadable)?;
         let caller = Caller::unlimited(Tenant(Uuid(tenant)));
         let call = Call::new(&server, &caller, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
         let call = call.map_err(|_| Code::NotLeaderOrFollower)?;
-        configs::store(&call, &alteration).await
+        match task {
+            Task::Alteration(alteration) => configs::store(&call, &alteration).await,
+            Task::Visit(visit) => standby::judge(&call, visit).await,
+        }
     };
     let result = result.await;
     let response = Response {

@@ -27,6 +27,8 @@ const LINGER_BYTES: u64 = 64 << 20;
 pub(crate) struct Frame {
     pub(crate) header: Header,
     pub(crate) request: Incoming,
+    /// The leader epochs of the offsets that it commits.
+    pub(crate) epochs: Vec<i32>,
     pub(crate) size: usize,
     pub(crate) share: [Share; 2],
 }
@@ -50,18 +52,18 @@ pub(crate) async fn read(
     is_alone: impl Fn() -> bool,
 ) -> Result<Frame, Closed> {
     let (bytes, share) = read_bytes(from, limits, is_alone).await?;
-    let decode = || request::read(bytes.clone()).map_err(Closed::because);
-    let (mut header, mut request) = decode()?;
+    let decode = || request::read_with_epochs(bytes.clone()).map_err(Closed::because);
+    let (mut header, mut request, mut epochs) = decode()?;
     let memory = if header.memory <= FREE_ITEM_BYTES { 0 } else { header.memory };
     let items = if let Some(items) = limits.items.try_take(memory) {
         items
     } else {
-        drop(request);
+        drop((request, epochs));
         let items = limits.items.take(memory).await;
-        (header, request) = decode()?;
+        (header, request, epochs) = decode()?;
         items
     };
-    Ok(Frame { header, request, size: bytes.len(), share: [share, items] })
+    Ok(Frame { header, request, epochs, size: bytes.len(), share: [share, items] })
 }
 
 /// Waits for the next frame, and does not decode it.

@@ -1,4 +1,5 @@
-//! What a leader keeps in memory. It is dropped with the term, and the next leader loads the groups from their rows.
+//! What a leader keeps in memory. It is dropped with the term or the cluster's role, because the other cluster may write
+//! meanwhile. The groups are then loaded from their rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,12 +10,13 @@ use queen_access::KafkaGroup;
 use queen_api::kafka::{GROUP_REFRESH, group_key};
 use queen_api::{Api, Expiry};
 use queen_kafka_coordinator::{GroupLimits, Groups, Sequences};
-use queen_record::ids::{QueueId, Tenant};
+use queen_record::ids::{Micros, QueueId, Tenant};
 use tokio::time::sleep;
 
 use crate::Options;
 use crate::group_store::GroupStore;
 use crate::rows::{self, Rows};
+use crate::standby::Writers;
 use crate::transactional_ids::Transactions;
 
 const GROUP_TICK: Duration = Duration::from_millis(100);
@@ -31,6 +33,7 @@ pub(crate) type StreamKey = (QueueId, i32, i64);
 pub(crate) struct Lead<A> {
     pub(crate) api: Arc<A>,
     term: u64,
+    role_since: Option<Micros>,
     /// The time of the term's first request.
     pub(crate) began: Instant,
     write_timeout: Duration,
@@ -41,6 +44,7 @@ pub(crate) struct Lead<A> {
     committers: Mutex<BTreeSet<Key>>,
     pub(crate) sequences: Mutex<Sequences<StreamKey>>,
     pub(crate) transactions: Transactions,
+    pub(crate) writers: Writers,
     /// Held while a topic is created, changed or deleted, because its row and its queue are two writes.
     pub(crate) topics: tokio::sync::Mutex<()>,
 }
@@ -62,10 +66,12 @@ impl<A: Api> Leads<A> {
         api: &Arc<A>,
         options: &Options,
     ) -> Arc<Lead<A>> {
-        let term = api.health().term;
+        let (term, role_since) = (api.health().term, api.history().role_since);
         let mut leads = self.0.lock();
         let known = leads.get(&raft_group).and_then(std::sync::Weak::upgrade);
-        if let Some(lead) = known.filter(|lead| lead.term >= term) {
+        if let Some(lead) = known
+            .filter(|lead| lead.term > term || (lead.term, lead.role_since) == (term, role_since))
+        {
             return lead;
         }
         let (join_delay, members) = (options.join_delay, options.group_members_max);
@@ -75,6 +81,8 @@ impl<A: Api> Leads<A> {
         let lead = Arc::new(Lead {
             api: api.clone(),
             term,
+            role_since,
+            writers: Writers::default(),
             began: Instant::now(),
             write_timeout: options.write_timeout,
             limits,
@@ -117,7 +125,9 @@ impl<A: Api> Lead<A> {
 
     pub(crate) fn is_current(&self) -> bool {
         let health = self.api.health();
-        health.term == self.term && health.role != "stopped"
+        health.term == self.term
+            && health.role != "stopped"
+            && self.api.history().role_since == self.role_since
     }
 
     pub(crate) fn rows(&self, tenant: Tenant) -> Rows<'_, A> {

@@ -13,6 +13,7 @@
 //! - K5: every change of a transaction's state is a conditional write of its row.
 //! - K6: every topic, partition, group and transactional ID is checked against the caller's permissions before it is used.
 //! - K7: a group's generation, members and assignments are in the log before a member is told of them.
+//! - K8: no producer continues across a truncation, and every consumer that checks leader epochs learns where it was.
 #![forbid(unsafe_code)]
 
 mod budget;
@@ -22,6 +23,7 @@ mod configs;
 mod connection;
 mod delete_records;
 mod dispatch;
+mod epochs;
 mod error;
 mod fetch;
 mod find_coordinator;
@@ -47,6 +49,7 @@ mod response;
 mod rows;
 mod server;
 mod stage;
+mod standby;
 mod time_index;
 mod topic_admin;
 mod topic_configs;

@@ -18,7 +18,7 @@ use crate::call::Call;
 use crate::error::{Code, number};
 use crate::response::{signed, topic_name};
 use crate::time_index::Lookup;
-use crate::topics;
+use crate::{epochs, topics};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -109,33 +109,48 @@ pub(crate) async fn handle<A: Api>(
     ListOffsetsResponse::default().with_topics(responses)
 }
 
-/// Another epoch is that of a deleted topic of the same name. It ends where this topic starts, so its consumers continue there.
+/// The last epoch up to that of the query, and its end.
+async fn epoch_end<A: Api>(
+    call: &Call<'_, A>,
+    topic: (&str, &Result<topics::Topic, Code>),
+    query: EpochQuery,
+) -> Result<(i32, u64), Code> {
+    let (name, (topic, readable)) = (topic.0, locate(call, topic, query.index)?);
+    if topic.is_stale(query.current_epoch) {
+        return Err(Code::FencedLeaderEpoch);
+    }
+    Ok(match epochs::end_of(call, (name, query.index), &topic.epochs, query.epoch).await? {
+        Some(end) => end,
+        // It is that of a deleted topic of the same name, whose consumers continue where this one starts.
+        None if topic.is_stale(query.epoch) => (query.epoch, readable.bounds.log_start),
+        None => (topic.leader_epoch.max(query.epoch), readable.bounds.high_watermark),
+    })
+}
+
 pub(crate) async fn for_leader_epoch<A: Api>(
     call: &Call<'_, A>,
     topics: Vec<Topic<EpochQuery>>,
 ) -> OffsetForLeaderEpochResponse {
-    let is_leader = is_leader(call).await;
-    let topics = topics.into_iter().map(|Topic { name, partitions }| {
-        let topic = topic(call, &name, is_leader);
-        let partitions = partitions.into_iter().map(|query| {
-            let end = locate(call, (&name, &topic), query.index).and_then(|(topic, readable)| {
-                if topic.is_stale(query.current_epoch) {
-                    Err(Code::FencedLeaderEpoch)
-                } else if topic.is_stale(query.epoch) {
-                    Ok((query.epoch, signed(readable.bounds.log_start)))
-                } else {
-                    Ok((
-                        topic.leader_epoch.max(query.epoch),
-                        signed(readable.bounds.high_watermark),
-                    ))
-                }
-            });
-            let (epoch, offset) = end.unwrap_or((-1, -1));
+    let (is_leader, mut responses) = (is_leader(call).await, Vec::with_capacity(topics.len()));
+    for Topic { name, partitions } in topics {
+        let (topic, mut results) =
+            (topic(call, &name, is_leader), Vec::with_capacity(partitions.len()));
+        for query in partitions {
+            let end = epoch_end(call, (&name, &topic), query).await;
+            let (epoch, offset) = end.map_or((-1, -1), |(epoch, offset)| (epoch, signed(offset)));
             let result = EpochEndOffset::default().with_partition(query.index);
-            result.with_error_code(number(&end)).with_leader_epoch(epoch).with_end_offset(offset)
-        });
-        let result = OffsetForLeaderTopicResult::default().with_partitions(partitions.collect());
-        result.with_topic(topic_name(name))
-    });
-    OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
+            results.push(
+                result
+                    .with_error_code(number(&end))
+                    .with_leader_epoch(epoch)
+                    .with_end_offset(offset),
+            );
+        }
+        responses.push(
+            OffsetForLeaderTopicResult::default()
+                .with_partitions(results)
+                .with_topic(topic_name(name)),
+        );
+    }
+    OffsetForLeaderEpochResponse::default().with_topics(responses)
 }

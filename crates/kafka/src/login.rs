@@ -89,9 +89,14 @@ pub(crate) async fn run<A: Api>(
         let Frame { header, request, .. } = frame.map_err(late)??;
         server.metrics.count(header.api);
         let (response, mut outcome) = match request {
-            Incoming::ApiVersions | Incoming::NewerApiVersions => {
-                (Response::new(&header, &dispatch::api_versions(&request), budget), None)
-            }
+            Incoming::ApiVersions | Incoming::NewerApiVersions => (
+                Response::new(
+                    &header,
+                    &dispatch::api_versions(server, header.version, &request),
+                    budget,
+                ),
+                None,
+            ),
             Incoming::SaslHandshake(mechanism) => {
                 has_mechanism = mechanism == MECHANISM;
                 let code = has_mechanism.then_some(()).ok_or(Code::UnsupportedSaslMechanism);

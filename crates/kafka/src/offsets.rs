@@ -1,6 +1,7 @@
 //! `OffsetCommit`, `OffsetFetch` and `OffsetDelete`: committed offsets are the cursors of consumer groups.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Instant;
 
 use kafka_protocol::messages::offset_commit_response::{
@@ -18,7 +19,7 @@ use kafka_protocol::messages::{
 };
 use queen_access::Need;
 use queen_api::{Api, Bounds, CommitRequest, PositionSet, Pushes, Subscribe, TransactionAnswer};
-use queen_kafka_wire::request::{Commit, CommittedOffset, OffsetFetch, Topic};
+use queen_kafka_wire::request::{Commit, CommittedOffset, Member, OffsetFetch, Topic};
 use queen_model::Feature;
 use queen_record::ids::Offset;
 
@@ -26,7 +27,7 @@ use crate::call::{Call, NAMES_BYTES_MAX};
 use crate::error::{Code, Failure, number};
 use crate::lead::Lead;
 use crate::response::{signed, text, topic_name};
-use crate::{group_admin, group_start, rows, topics, transactions};
+use crate::{epochs, group_admin, group_start, rows, topics, transactions};
 
 pub(crate) const PARTITIONS_MAX: usize = 16_384;
 const METADATA_BYTES_MAX: usize = 4096;
@@ -141,13 +142,31 @@ async fn write<A: Api>(call: &Call<'_, A>, positions: Vec<PositionSet>) -> Resul
     }
 }
 
+/// Finds the coordinator of a commit, and checks its offsets, which have these leader epochs.
+pub(crate) async fn prepare<A: Api>(
+    call: &Call<'_, A>,
+    mut commit: Commit,
+    epochs: &[i32],
+) -> (Member, Result<Arc<Lead<A>>, Code>, Checked) {
+    let member = (&*commit.member.group, &*commit.member.identity.member_id);
+    let mut lead = call.offset_coordinator(member, names(&commit.topics)).await;
+    let is_checked = lead.is_ok() && epochs.len() <= PARTITIONS_MAX;
+    if is_checked && let Err(code) = epochs::truncate_commit(call, &mut commit, epochs).await {
+        lead = Err(Failure::from(code).of_coordinator());
+    }
+    let checked =
+        check(call, lead.as_deref().map_err(|code| *code), &commit.member.group, commit.topics)
+            .await;
+    (commit.member, lead, checked)
+}
+
 pub(crate) async fn commit<A: Api>(
     call: &Call<'_, A>,
-    Commit { member, topics }: Commit,
+    commit: Commit,
+    epochs: &[i32],
 ) -> OffsetCommitResponse {
-    let (group, key) = (&*member.group, call.key(&member.group));
-    let lead = call.offset_coordinator((group, &member.identity.member_id), names(&topics)).await;
-    let checked = check(call, lead.as_deref().map_err(|code| *code), group, topics).await;
+    let (member, lead, checked) = prepare(call, commit, epochs).await;
+    let key = call.key(&member.group);
     let written = async {
         let lead = lead?;
         if member.generation < 0 {

@@ -218,7 +218,14 @@ async fn store<A: Api>(
                 let records = records?;
                 let mut transaction = None;
                 if let (Some(id), Some(stream)) = (&pending.request.transactional_id, stream) {
-                    match transactions::destination(call, lead, id, stream.1).await? {
+                    match transactions::destination(
+                        call,
+                        lead,
+                        (id, stream.1),
+                        pending.header.version,
+                    )
+                    .await?
+                    {
                         Destination::Log(id) => transaction = Some(id),
                         Destination::Stage(mut slot) => {
                             return stage::produce(call, lead, &mut slot, stream, records)

@@ -1,5 +1,7 @@
 //! `CreateTopics`, `DeleteTopics` and `CreatePartitions`.
 
+use std::collections::BTreeMap;
+
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult,
@@ -11,8 +13,9 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use queen_access::Need;
 use queen_api::Api;
-use queen_api::kafka::topic_key;
+use queen_api::kafka::{segments_key, topic_key};
 use queen_kafka_wire::request::{CreatePartitions, CreateTopics, NewTopic, TopicId};
+use queen_model::Feature;
 use uuid::Uuid;
 
 use crate::call::Call;
@@ -31,6 +34,23 @@ pub(crate) fn code<T>(result: &Result<T, Failure>) -> i16 {
     result.as_ref().err().map_or(0, |failure| failure.of_controller().code())
 }
 
+/// The items of a request, each name once. As in Kafka, one that is named twice is refused.
+pub(crate) fn once_each<T, K: Ord>(
+    items: Vec<T>,
+    name: impl Fn(&T) -> K,
+) -> impl Iterator<Item = (T, Result<(), Failure>)> {
+    let mut counts = BTreeMap::<K, usize>::new();
+    for item in &items {
+        *counts.entry(name(item)).or_default() += 1;
+    }
+    items.into_iter().filter_map(move |item| {
+        let repeated =
+            || Failure::new(Code::InvalidRequest, "the request names this topic more than once");
+        let is_single = counts.remove(&name(&item))? == 1;
+        Some((item, is_single.then_some(()).ok_or_else(repeated)))
+    })
+}
+
 pub(crate) async fn create<A: Api>(
     call: &Call<'_, A>,
     request: CreateTopics,
@@ -38,8 +58,12 @@ pub(crate) async fn create<A: Api>(
 ) -> CreateTopicsResponse {
     let voters = Cluster::of(call).replicas.len();
     let mut results = Vec::with_capacity(request.topics.len());
-    for new in request.topics {
-        let created = create_one(call, &new, voters, request.validate_only).await;
+    for (new, is_single) in once_each(request.topics, |new| new.name.clone()) {
+        let created = async {
+            is_single?;
+            create_one(call, &new, voters, request.validate_only).await
+        };
+        let created = created.await;
         if !request.validate_only {
             call.audit("CreateTopics", &new.name, &created);
         }
@@ -105,8 +129,11 @@ async fn create_one<A: Api>(
     // A single node raises its version with its first write.
     let health = call.api.health();
     let least = if health.is_clustered { 0 } else { queen_model::EXTENSION_VERSION };
-    let mut topic =
-        Topic { cluster_version: health.catalogue.max(least), ..Topic::new(partitions) };
+    let mut topic = Topic {
+        cluster_version: health.catalogue.max(least),
+        has_segments: call.has(Feature::KafkaSegments),
+        ..Topic::new(partitions)
+    };
     let (patch, configs) = topic.configure((&changes, true), call.dedup_patch())?;
     if !validate_only {
         call.save_topic(&new.name, &topic, Some(patch)).await?;
@@ -125,9 +152,10 @@ pub(crate) async fn delete<A: Api>(
         if call.is_leader().await { Code::UnknownTopicId } else { Code::NotLeaderOrFollower };
     let by_id = call.topic_names(ids).into_iter().zip(ids.iter().copied().map(Some));
     let mut results = Vec::with_capacity(names.len() + ids.len());
-    for (name, id) in names.into_iter().map(|name| (Some(name), None)).chain(by_id) {
-        let mut deleted = Err(unknown.into());
-        if let Some(name) = &name {
+    let all = names.into_iter().map(|name| (Some(name), None)).chain(by_id).collect();
+    for ((name, id), is_single) in once_each(all, Clone::clone) {
+        let mut deleted = is_single.clone().and(Err(unknown.into()));
+        if let (Some(name), Ok(())) = (&name, is_single) {
             deleted = delete_one(call, name, id).await;
             call.audit("DeleteTopics", name, &deleted);
         }
@@ -157,7 +185,10 @@ async fn delete_one<A: Api>(
     {
         return Err(Code::UnknownTopicOrPartition.into());
     }
-    call.rows().write(vec![rows::delete(topic_key(name))]).await.map(drop)
+    call.rows()
+        .write(vec![rows::delete(topic_key(name)), rows::delete(segments_key(name))])
+        .await
+        .map(drop)
 }
 
 pub(crate) async fn grow<A: Api>(
@@ -165,8 +196,10 @@ pub(crate) async fn grow<A: Api>(
     request: CreatePartitions,
 ) -> CreatePartitionsResponse {
     let mut results = Vec::with_capacity(request.topics.len());
-    for (name, count) in request.topics {
-        let grown = grow_one(call, &name, count, request.validate_only).await;
+    for ((name, count), mut grown) in once_each(request.topics, |(name, _)| name.clone()) {
+        if grown.is_ok() {
+            grown = grow_one(call, &name, count, request.validate_only).await;
+        }
         if !request.validate_only {
             call.audit("CreatePartitions", &name, &grown);
         }

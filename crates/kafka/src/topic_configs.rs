@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use queen_api::kafka::Segments;
 use queen_kafka_wire::request::ConfigChange;
 use queen_model::{Feature, Features, OptionChanges};
 use serde::{Deserialize, Serialize};
@@ -223,6 +224,21 @@ impl Topic {
     /// A config that is set to a number.
     pub(crate) fn limit(&self, name: &str) -> Option<i64> {
         self.configs.get(name)?.parse().ok()
+    }
+
+    /// When compaction may reach a record, if that depends on its segment. A policy that was set over HTTP is not among the configs.
+    pub(crate) fn segments(&self) -> Option<Segments> {
+        let value = |name| {
+            self.limit(name).or_else(|| KNOWN.iter().find(|known| known.0 == name)?.1.parse().ok())
+        };
+        self.configs
+            .get(POLICY)
+            .filter(|policy| self.has_segments && words(policy).contains(COMPACT))?;
+        Some(Segments::new(
+            value("segment.ms")?,
+            value("segment.bytes")?,
+            value("max.compaction.lag.ms")?,
+        ))
     }
 
     pub(crate) fn has_append_time(&self) -> bool {

@@ -5,14 +5,15 @@ use std::num::NonZeroU32;
 
 use parking_lot::Mutex;
 use queen_access::Need;
-use queen_api::kafka::topic_key;
+use queen_api::kafka::{segments_key, topic_key};
 use queen_api::{Api, Expiry, QueueChange};
 use queen_kafka_wire::request::TopicId;
 use queen_model::{CleanupOptions, Feature, Features, OptionChanges, QueueOptions};
-use queen_record::ids::{Micros, Tenant, Uuid};
+use queen_record::ids::{Tenant, Uuid};
 use serde::{Deserialize, Serialize};
 
 use crate::call::Call;
+use crate::epochs::Epochs;
 use crate::error::{Code, Failure};
 use crate::lead::Lead;
 use crate::rows;
@@ -37,6 +38,8 @@ struct Row {
     cleanup_policy: Option<String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     configs: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_segments: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -51,6 +54,9 @@ pub(crate) struct Topic {
     pub(crate) id: TopicId,
     /// Of every partition; -1 below cluster version 8.
     pub(crate) leader_epoch: i32,
+    pub(crate) epochs: Epochs,
+    /// Whether compaction spares its open segments. Only a Kafka client creates such a topic.
+    pub(crate) has_segments: bool,
     pub(crate) cluster_version: u32,
     /// False for a queue that no Kafka client has written to or committed in.
     pub(crate) has_row: bool,
@@ -68,12 +74,14 @@ impl Topic {
             configs: BTreeMap::new(),
             id: TopicId::default(),
             leader_epoch: -1,
+            epochs: Epochs::default(),
+            has_segments: false,
             cluster_version: 0,
             has_row: false,
         }
     }
 
-    /// Whether a leader epoch from a client is that of an earlier topic of this name.
+    /// Whether a leader epoch from a client is from before a truncation, or of an earlier topic of this name.
     pub(crate) fn is_stale(&self, leader_epoch: i32) -> bool {
         leader_epoch >= 0 && self.leader_epoch >= 0 && leader_epoch != self.leader_epoch
     }
@@ -81,12 +89,6 @@ impl Topic {
     pub(crate) fn check_partition(&self, index: i32) -> Result<(), Code> {
         (0..self.partitions).contains(&index).then_some(()).ok_or(Code::UnknownTopicOrPartition)
     }
-}
-
-/// Raft never takes back what a consumer has read, so a leader change needs no new epoch. A topic that is created again does:
-/// consumers keep their position when only the topic ID changes. The epoch is the creation time in tenths of a second.
-fn leader_epoch(created: Micros) -> i32 {
-    i32::try_from((created.0 / 100_000) & i64::from(i32::MAX)).unwrap_or(0)
 }
 
 /// Queues with other names are hidden.
@@ -125,14 +127,16 @@ impl<A: Api> Call<'_, A> {
         let queue = is_name(name).then(|| self.api.queue_definition(self.tenant, name)).flatten();
         let queue = queue.ok_or(Code::UnknownTopicOrPartition)?;
         let row = self.rows().get::<Row>(&topic_key(name))?.map(|(row, _)| row);
-        let has_row = row.is_some();
+        let (has_row, has_segments) =
+            (row.is_some(), row.as_ref().is_some_and(|row| row.has_segments));
         let (partitions, policy, configs) = match row {
-            Some(Row { partitions, cleanup_policy, configs }) => {
+            Some(Row { partitions, cleanup_policy, configs, .. }) => {
                 (i32::try_from(partitions.get()).unwrap_or(i32::MAX), cleanup_policy, configs)
             }
             None => (self.server.options.default_partitions, None, BTreeMap::new()),
         };
         let has_epoch = Features::of(queue.cluster_version).has(Feature::KafkaState);
+        let epochs = Epochs::new(queue.created, &self.api.history().truncations);
         Ok(Topic {
             partitions,
             cleanup_policy: policy.unwrap_or_else(|| DEFAULT_POLICY.to_owned()),
@@ -140,7 +144,9 @@ impl<A: Api> Call<'_, A> {
             cleanup: queue.retry.cleanup,
             configs,
             id: queue.id.0,
-            leader_epoch: if has_epoch { leader_epoch(queue.created) } else { -1 },
+            leader_epoch: if has_epoch { epochs.current() } else { -1 },
+            epochs,
+            has_segments,
             cluster_version: queue.cluster_version,
             has_row,
         })
@@ -190,9 +196,24 @@ impl<A: Api> Call<'_, A> {
             NonZeroU32::new(topic.partitions.unsigned_abs()).ok_or(Code::InvalidPartitions)?;
         let cleanup_policy =
             Some(topic.cleanup_policy.clone()).filter(|policy| policy != DEFAULT_POLICY);
-        let row = Row { partitions, cleanup_policy, configs: topic.configs.clone() };
-        let row = rows::put(topic_key(name), &row, Expiry::Never, None)?;
-        self.rows().write(vec![row]).await?;
+        let row = Row {
+            partitions,
+            cleanup_policy,
+            configs: topic.configs.clone(),
+            has_segments: topic.has_segments,
+        };
+        let segments = match topic.segments() {
+            Some(it) => rows::put(
+                segments_key(name),
+                &[it.millis, it.bytes, it.lag_max_millis],
+                Expiry::Never,
+                None,
+            )?,
+            None => rows::delete(segments_key(name)),
+        };
+        self.rows()
+            .write(vec![rows::put(topic_key(name), &row, Expiry::Never, None)?, segments])
+            .await?;
         if let Some(patch) = patch {
             let timeout = self.server.options.write_timeout;
             self.api
@@ -219,7 +240,9 @@ impl<A: Api> Call<'_, A> {
     pub(crate) async fn auto_create(&self, lead: &Lead<A>, name: &str) -> Result<Topic, Failure> {
         let _changing = lead.topics.lock().await;
         if self.api.queue_options(self.tenant, name).is_none() {
-            let topic = Topic::new(self.server.options.default_partitions);
+            let has_segments = self.has(Feature::KafkaSegments);
+            let topic =
+                Topic { has_segments, ..Topic::new(self.server.options.default_partitions) };
             let created = self.save_topic(name, &topic, Some(self.dedup_patch())).await;
             self.audit("auto-create", name, &created);
             created?;

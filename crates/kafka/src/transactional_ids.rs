@@ -36,7 +36,7 @@ pub(crate) enum State {
 pub(crate) struct Row {
     pub(crate) producer_id: i64,
     pub(crate) epoch: i16,
-    /// The producer that may still ask for this epoch: it lost the response, or its transaction timed out.
+    /// The producer that may still ask for this epoch: it lost the response to `InitProducerId` or `EndTxn`, or its transaction timed out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) previous: Option<(i64, i16)>,
     pub(crate) timeout_ms: u32,
@@ -44,6 +44,10 @@ pub(crate) struct Row {
     /// The open transaction in the replicated state. An open row without one has a [`Stage`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) transaction: Option<u64>,
+    /// The last truncation before the producer ID was issued. A later one fences the producer, even if the row shows no transaction:
+    /// all of its entries may be lost (K8).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) truncation: Option<i64>,
 }
 
 /// A random producer ID. Any node can issue one, and no other client can guess it to suppress its records as duplicates.

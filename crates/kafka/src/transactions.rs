@@ -31,6 +31,10 @@ use crate::transactional_ids::{Row, Slot, State, new_producer_id};
 
 const ID_BYTES_MAX: usize = 255;
 const TIMEOUT_MS_MAX: u32 = 3_600_000;
+/// From these versions on, a write opens its transaction, and the end raises the epoch (KIP-890).
+const OPENING_PRODUCE: i16 = 12;
+const OPENING_COMMIT: i16 = 5;
+const RAISING_END: i16 = 5;
 
 /// The code from the coordinator. `knows_fenced` tells whether the request's version has `PRODUCER_FENCED`.
 fn code<T>(result: Result<T, Failure>, knows_fenced: bool) -> Result<T, Code> {
@@ -55,7 +59,15 @@ async fn lock<A: Api>(
             "a transactional ID has 1 to 255 bytes, and no control characters",
         ));
     }
+    // The rows of a standby lag, so it could confirm a commit that did not happen, or fence a sound producer.
+    if call.api.is_standby_cluster() || call.api.history().is_standby {
+        return Err(Code::NotLeaderOrFollower.into());
+    }
     lead.transactions.lock(call.key(id)).await
+}
+
+fn last_truncation<A: Api>(call: &Call<'_, A>) -> Option<i64> {
+    call.api.history().truncations.last().map(|time| time.0)
 }
 
 /// Fails on a leader that was deposed. From its old rows it could confirm a commit that did not happen, or fence a sound producer.
@@ -80,16 +92,26 @@ async fn producer_row<A: Api>(
     producer: &Producer,
 ) -> Result<(OwnedMutexGuard<Slot>, (Row, u64)), Failure> {
     let mut slot = lock(call, lead, &producer.transactional_id).await?;
-    let found =
-        slot.current_row(&call.rows()).await?.filter(|(row, _)| row.producer_id == producer.id);
+    let found = slot.current_row(&call.rows()).await?;
+    Ok((slot, check_producer(call, producer, found)?))
+}
+
+fn check_producer<A: Api>(
+    call: &Call<'_, A>,
+    producer: &Producer,
+    found: Option<(Row, u64)>,
+) -> Result<(Row, u64), Failure> {
     let (row, version) = found.ok_or(Code::InvalidProducerIdMapping)?;
-    if row.epoch != producer.epoch {
-        return Err(Failure::new(
-            Code::InvalidProducerEpoch,
-            "the producer is fenced by a newer one, or by its timeout",
-        ));
-    }
-    Ok((slot, (row, version)))
+    let reason = if row.truncation != last_truncation(call) {
+        "the producer is fenced by a restore or a failover, which may have lost a part of its transaction"
+    } else if row.producer_id != producer.id {
+        return Err(Code::InvalidProducerIdMapping.into());
+    } else if row.epoch != producer.epoch {
+        "the producer is fenced by a newer one or by its timeout, or the request is from an earlier transaction"
+    } else {
+        return Ok((row, version));
+    };
+    Err(Failure::new(Code::InvalidProducerEpoch, reason))
 }
 
 pub(crate) async fn init<A: Api>(
@@ -123,18 +145,23 @@ async fn next_epoch<A: Api>(
     check_current(call).await?;
     let found = slot.current_row(&call.rows()).await?;
     let abort = found.and_then(|(row, _)| Some((row.open_id()?, TransactionStep::Abort)));
+    let truncation = last_truncation(call);
+    let new = || Row {
+        producer_id: new_producer_id(),
+        epoch: 0,
+        previous: None,
+        timeout_ms,
+        state: State::Empty,
+        transaction: None,
+        truncation,
+    };
     let (row, version) = match (found, request.current) {
-        (None, _) => (
-            Row {
-                producer_id: new_producer_id(),
-                epoch: 0,
-                previous: None,
-                timeout_ms,
-                state: State::Empty,
-                transaction: None,
-            },
-            0,
-        ),
+        (None, _) => (new(), 0),
+        // The lost history may have issued any later epoch of the old ID.
+        (Some((row, version)), None) if row.truncation != truncation => (new(), version),
+        (Some((row, _)), _) if row.truncation != truncation => {
+            return Err(Code::InvalidProducerEpoch.into());
+        }
         (Some((row, _)), Some(own)) if row.previous == Some(own) => {
             return Ok((row.producer_id, row.epoch));
         }
@@ -153,11 +180,20 @@ async fn open<'s, A: Api>(
     slot: &'s mut Slot,
     (row, version): (Row, u64),
 ) -> Result<Option<&'s mut Stage>, Failure> {
-    if row.transaction.is_some() {
+    if open_in_log(call, slot, (row, version)).await?.transaction.is_some() {
         return Ok(None);
     }
+    slot.open(&call.rows(), (row, version)).await.map(Some)
+}
+
+/// Opens a transaction in the log, unless one is open or it needs a stage. Returns the row.
+async fn open_in_log<A: Api>(
+    call: &Call<'_, A>,
+    slot: &mut Slot,
+    (row, version): (Row, u64),
+) -> Result<Row, Failure> {
     if row.state == State::Open || !call.api.health().features().has(Feature::OpenTransactions) {
-        return slot.open(&call.rows(), (row, version)).await.map(Some);
+        return Ok(row);
     }
     // JSON readers keep 53 bits of a number.
     let id = rand::random::<u64>() >> 11;
@@ -165,7 +201,7 @@ async fn open<'s, A: Api>(
         TransactionStep::Begin(slot.id.1.clone(), Duration::from_millis(row.timeout_ms.into()));
     let row = Row { state: State::Open, previous: None, transaction: Some(id), ..row };
     slot.step(&call.rows(), Some((OpenTransactionId(id), begin)), (row, version)).await?;
-    Ok(None)
+    Ok(row)
 }
 
 /// Where the records of a transactional producer go.
@@ -178,8 +214,8 @@ pub(crate) enum Destination {
 pub(crate) async fn destination<A: Api>(
     call: &Call<'_, A>,
     lead: &Lead<A>,
-    id: &str,
-    sequence: Sequence,
+    (id, sequence): (&str, Sequence),
+    version: i16,
 ) -> Result<Destination, Failure> {
     let producer =
         Producer { transactional_id: id.to_owned(), id: sequence.producer, epoch: sequence.epoch };
@@ -187,7 +223,12 @@ pub(crate) async fn destination<A: Api>(
     if !found.as_ref().is_ok_and(|(_, (row, _))| row.state == State::Open) {
         check_current(call).await?;
     }
-    let (slot, (row, _)) = found?;
+    let (mut slot, found) = found?;
+    let row = if version >= OPENING_PRODUCE {
+        open_in_log(call, &mut slot, found).await?
+    } else {
+        found.0
+    };
     Ok(row.open_id().map_or(Destination::Stage(slot), Destination::Log))
 }
 
@@ -275,15 +316,18 @@ pub(crate) async fn add_offsets<A: Api>(
 pub(crate) async fn commit_offsets<A: Api>(
     call: &Call<'_, A>,
     producer: &Producer,
-    Commit { member, topics }: Commit,
+    (commit, epochs): (Commit, &[i32]),
+    version: i16,
 ) -> TxnOffsetCommitResponse {
-    let group = &*member.group;
-    let names = offsets::names(&topics);
-    let lead = call.offset_coordinator((group, &member.identity.member_id), names).await;
-    let checked = offsets::check(call, lead.as_deref().map_err(|code| *code), group, topics).await;
+    let (member, lead, checked) = offsets::prepare(call, commit, epochs).await;
     let staged = async {
         let lead = lead?;
-        let (mut slot, (row, _)) = current(call, &lead, producer).await?;
+        let (mut slot, found) = current(call, &lead, producer).await?;
+        let row = if version >= OPENING_COMMIT {
+            open_in_log(call, &mut slot, found).await?
+        } else {
+            found.0
+        };
         let partitions = checked.iter().flat_map(|topic| &topic.partitions);
         let accepted: Vec<_> = partitions
             .filter_map(|(index, position)| Some((*index, position.clone().ok()?)))
@@ -298,7 +342,7 @@ pub(crate) async fn commit_offsets<A: Api>(
             call.rows()
                 .step((id, TransactionStep::Add), Pushes::Items(&[]), positions, None)
                 .await?;
-            lead.note_commit(call.key(group));
+            lead.note_commit(call.key(&member.group));
         }
         Ok(())
     };
@@ -326,20 +370,56 @@ pub(crate) async fn end<A: Api>(
     commits: bool,
     version: i16,
 ) -> EndTxnResponse {
-    let ended = async {
-        let lead = call.lead().await?;
-        let (mut slot, (row, version)) = current(call, &lead, producer).await?;
-        let (state, step) = match (row.state, commits) {
-            (State::Committed, true) | (State::Empty | State::Aborted, false) => return Ok(()),
-            (State::Open, true) if row.transaction.is_none() => {
-                return stage::commit(call, &lead, &mut slot, (producer, row, version)).await;
-            }
-            (State::Open, true) => (State::Committed, TransactionStep::Commit),
-            (State::Open, false) => (State::Aborted, TransactionStep::Abort),
-            _ => return Err(Code::InvalidTxnState.into()),
-        };
-        let ended = Row { state, transaction: None, ..row };
-        slot.step(&call.rows(), row.open_id().map(|id| (id, step)), (ended, version)).await
+    let ended = code(finish(call, producer, commits, version >= RAISING_END).await, version >= 2);
+    let (id, epoch) = ended
+        .ok()
+        .filter(|_| version >= RAISING_END)
+        .map_or((-1, -1), |row| (row.producer_id, row.epoch));
+    EndTxnResponse::default()
+        .with_error_code(number(&ended))
+        .with_producer_id(ProducerId(id))
+        .with_producer_epoch(epoch)
+}
+
+/// Ends a transaction, and returns the row. If that `raises` the epoch, no late request can reach the next transaction.
+async fn finish<A: Api>(
+    call: &Call<'_, A>,
+    producer: &Producer,
+    commits: bool,
+    raises: bool,
+) -> Result<Row, Failure> {
+    let (lead, own) = (call.lead().await?, Some((producer.id, producer.epoch)));
+    let mut slot = lock(call, &lead, &producer.transactional_id).await?;
+    check_current(call).await?;
+    let found = slot.current_row(&call.rows()).await?;
+    if let Some((row, _)) = found.filter(|(row, _)| row.previous == own) {
+        // It is a repetition, or the abort of a transaction that has timed out.
+        let is_fenced = row.truncation != last_truncation(call);
+        match (row.state, commits) {
+            (State::Committed, true) => return Ok(row),
+            _ if is_fenced || !raises => {}
+            (State::Aborted | State::Empty, false) => return Ok(row),
+            (State::Committed | State::Aborted, _) => return Err(Code::InvalidTxnState.into()),
+            _ => {}
+        }
+    }
+    let (row, version) = check_producer(call, producer, found)?;
+    let (state, step) = match (row.state, commits) {
+        (State::Committed, true) | (State::Empty | State::Aborted, false) if !raises => {
+            return Ok(row);
+        }
+        (State::Open, true) if row.transaction.is_none() => {
+            return stage::commit(call, &lead, &mut slot, (producer, row, version))
+                .await
+                .map(|()| row);
+        }
+        (State::Open, true) => (State::Committed, TransactionStep::Commit),
+        (State::Open, false) => (State::Aborted, TransactionStep::Abort),
+        // A write that would have opened the transaction may still be on its way.
+        (_, false) if raises => (State::Aborted, TransactionStep::Abort),
+        _ => return Err(Code::InvalidTxnState.into()),
     };
-    EndTxnResponse::default().with_error_code(number(&code(ended.await, version >= 2)))
+    let ended = Row { state, transaction: None, ..if raises { row.next_epoch(own) } else { row } };
+    slot.step(&call.rows(), row.open_id().map(|id| (id, step)), (ended, version)).await?;
+    Ok(ended)
 }

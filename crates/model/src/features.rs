@@ -68,6 +68,12 @@ pub enum Feature {
     Removal,
     /// `maxBacklog`, and the quotas of tenants.
     Caps,
+    /// The rows that record where confirmed writes may have been lost.
+    Truncations,
+    /// An epoch for each Kafka transaction, and the forwarded reports of producers on a standby.
+    KafkaProducers,
+    /// Kafka topics whose open segment is not compacted.
+    KafkaSegments,
 }
 
 impl Feature {
@@ -103,7 +109,10 @@ impl Feature {
             | Self::OpenSteps
             | Self::StrippedRecords
             | Self::Removal
-            | Self::Caps => 9,
+            | Self::Caps
+            | Self::Truncations
+            | Self::KafkaProducers
+            | Self::KafkaSegments => 9,
         }
     }
 }

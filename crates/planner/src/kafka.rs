@@ -13,6 +13,38 @@ pub fn topic_key(topic: &str) -> String {
     format!("qk:topiccfg:{topic}")
 }
 
+/// The row with the [`Segments`] of a compacted topic, as a JSON array of their three numbers.
+pub fn segments_key(topic: &str) -> String {
+    format!("qk:segments:{topic}")
+}
+
+/// When the newest segment of a partition is closed, so that compaction may reach it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Segments {
+    /// `segment.ms`.
+    pub millis: i64,
+    /// `segment.bytes`.
+    pub bytes: i64,
+    /// `max.compaction.lag.ms`.
+    pub lag_max_millis: i64,
+}
+
+impl Segments {
+    /// The arguments are the fields of the same names.
+    pub fn new(millis: i64, bytes: i64, lag_max_millis: i64) -> Self {
+        Self { millis, bytes, lag_max_millis }
+    }
+
+    /// Those of a queue, if it has a valid row.
+    pub fn of(state: &queen_state::State, queue: &queen_state::Queue) -> Option<Self> {
+        let row = state.kv(queue.tenant, NAMESPACE, &segments_key(&queue.name))?;
+        let list = str::from_utf8(row.value()).ok()?.strip_prefix('[')?.strip_suffix(']')?;
+        let mut numbers = list.split(',').map(|number| number.parse().ok().filter(|it| *it > 0));
+        Some(Self::new(numbers.next()??, numbers.next()??, numbers.next()??))
+    }
+}
+
 /// The row with a group's protocol type and member count.
 pub fn group_key(group: &str) -> String {
     format!("qk:group:{group}")

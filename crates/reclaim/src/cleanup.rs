@@ -5,6 +5,7 @@
 mod compactor;
 mod pass;
 mod removal;
+mod segment;
 mod source;
 mod trim;
 mod walk;

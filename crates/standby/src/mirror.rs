@@ -216,7 +216,9 @@ impl Mirror {
             Ok(effects) if effects.is_empty() && !keeps_role => Ok(()),
             Ok(effects) if is_supported => {
                 (self.changing, self.keeps_role) = (Some(vec![reply]), keeps_role);
-                return Some(noted(state, conditions.now, effects, note));
+                let truncates = order.truncates(state)
+                    && Features::of(conditions.version).has(Feature::Truncations);
+                return Some(noted(state, conditions.now, (truncates, effects), note));
             }
             Ok(_) => Err(LinkError::new(
                 "upgrading",
@@ -331,11 +333,16 @@ fn mirrored(Fetched { index, term, mut entry, .. }: Fetched) -> Entry {
 
 /// An entry that changes the role.
 pub(crate) fn own(state: &State, now: Micros, effects: Vec<LinkEffect>) -> Entry {
-    noted(state, now, effects, None)
+    noted(state, now, (false, effects), None)
 }
 
-/// The same with a note, or an entry that has only the note.
-fn noted(state: &State, now: Micros, effects: Vec<LinkEffect>, note: Option<LinkNote>) -> Entry {
+/// The same with a truncation or a note, or an entry that has only the note.
+fn noted(
+    state: &State,
+    now: Micros,
+    (truncates, effects): (bool, Vec<LinkEffect>),
+    note: Option<LinkNote>,
+) -> Entry {
     let now = match effects.last() {
         Some(LinkEffect::Follow { .. }) => state.last_now(),
         _ => now.max(Micros(state.last_time().0 + 1)),
@@ -344,8 +351,12 @@ fn noted(state: &State, now: Micros, effects: Vec<LinkEffect>, note: Option<Link
     let mut entry =
         Entry { now, pid_base, kv_version_base, commands: Vec::new(), effects: Vec::new() };
     let version = if note.is_some() { LINK_NOTE_VERSION } else { LINK_VERSION };
+    let version = if truncates { Feature::Truncations.version() } else { version };
     if state.catalogue() < version {
         append(&mut entry, Effect::CatalogueSet { version });
+    }
+    if truncates {
+        state.truncation_effects(now).into_iter().for_each(|effect| append(&mut entry, effect));
     }
     for effect in effects {
         append(&mut entry, Effect::Link(effect));

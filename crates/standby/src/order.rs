@@ -25,6 +25,16 @@ pub(crate) enum Order {
 }
 
 impl Order {
+    /// Whether clients may have seen writes that the cluster lacks afterwards. An aborted switchover loses nothing.
+    pub(crate) fn truncates(&self, state: &State) -> bool {
+        let role = state.link().map(|link| link.role);
+        matches!(
+            (self, role),
+            (Self::Promote(None), Some(LinkRole::Standby))
+                | (Self::Unfence, Some(LinkRole::Demoted))
+        )
+    }
+
     /// What its entry records besides the effects.
     pub(crate) fn note(&self) -> Option<LinkNote> {
         match self {

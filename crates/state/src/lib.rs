@@ -54,6 +54,7 @@ mod tables;
 mod tenants;
 mod timers;
 mod transactions;
+mod truncations;
 
 pub use apply::ApplyError;
 pub use counts::{GroupBacklog, PartitionCounts, QUEUE_MODE};
@@ -87,3 +88,4 @@ pub use suspensions::SUSPENDED_EXPIRY_NAMESPACE;
 pub use tables::State;
 pub use timers::{StoredTimer, TimerPlace, TimerView};
 pub use transactions::OpenTransaction;
+pub use truncations::{TRUNCATIONS_NAMESPACE, truncation_key};

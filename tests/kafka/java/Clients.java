@@ -16,7 +16,7 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 import org.apache.kafka.common.utils.ProducerIdAndEpoch;
 
-/** Scenarios for the Java client. The arguments are the bootstrap servers, a topic of one partition, and the scenario. */
+/** Scenarios for the Java client. The arguments are the bootstrap servers, a topic, and the scenario. */
 public class Clients {
     static String bootstrap;
     static String topic;
@@ -29,6 +29,9 @@ public class Clients {
             case "prepare" -> prepare();
             case "resume" -> resume(new ProducerIdAndEpoch(Long.parseLong(arguments[3]), Short.parseShort(arguments[4])));
             case "commit" -> commit();
+            case "late" -> lateAbort();
+            case "truncation" -> truncation();
+            case "both" -> bothClusters();
             default -> throw new IllegalArgumentException(arguments[2]);
         }
     }
@@ -97,6 +100,65 @@ public class Clients {
         }
     }
 
+    /** The test holds the first attempt to abort back, and delivers it in the second transaction. */
+    static void lateAbort() throws Exception {
+        try (var producer = producer(Map.of("transactional.id", topic, "request.timeout.ms", "2000")); var consumer = consumer()) {
+            producer.initTransactions();
+            producer.beginTransaction();
+            send(producer, "aborted");
+            producer.abortTransaction();
+            producer.beginTransaction();
+            send(producer, "debit");
+            disrupt();
+            producer.send(new ProducerRecord<>(topic, 1, null, "credit"));
+            producer.commitTransaction();
+            producer.beginTransaction();
+            send(producer, "end");
+            producer.commitTransaction();
+            List<String> values = new ArrayList<>();
+            while (!values.containsAll(List.of("credit", "end"))) {
+                take(consumer, 1).forEach(record -> values.add(record.split(":")[1]));
+            }
+            expect(List.of("credit", "debit", "end"), values.stream().sorted().toList());
+        }
+    }
+
+    /** Reads six records, of which the failover loses five. */
+    static void truncation() throws Exception {
+        try (var consumer = consumer()) {
+            expect(6, take(consumer, 6).size());
+            disrupt();
+            expect("1:new", take(consumer, 1).get(0));
+        }
+    }
+
+    /** Ten producers write before and after a switchover. Half of them are transactional. */
+    static void bothClusters() throws Exception {
+        List<KafkaProducer<String, String>> producers = new ArrayList<>();
+        for (int round = 0; round < 2; round++) {
+            for (int number = 0; number < 10; number++) {
+                boolean isTransactional = number % 2 == 0;
+                if (round == 0) {
+                    producers.add(producer(isTransactional ? Map.of("transactional.id", topic + number) : Map.of()));
+                }
+                var producer = producers.get(number);
+                if (isTransactional && round == 0) {
+                    producer.initTransactions();
+                }
+                if (isTransactional) {
+                    producer.beginTransaction();
+                }
+                send(producer, "v");
+                if (isTransactional) {
+                    producer.commitTransaction();
+                }
+            }
+            if (round == 0) {
+                disrupt();
+            }
+        }
+    }
+
     static KafkaProducer<String, String> producer(Map<String, String> options) {
         var properties = new Properties();
         properties.put("bootstrap.servers", bootstrap);
@@ -117,7 +179,7 @@ public class Clients {
     }
 
     static long send(KafkaProducer<String, String> producer, String value) throws Exception {
-        return producer.send(new ProducerRecord<>(topic, value)).get().offset();
+        return producer.send(new ProducerRecord<>(topic, 0, null, value)).get().offset();
     }
 
     /** At least `count` records, as offset:value. The test limits the time. */

@@ -12,7 +12,9 @@ use queen_api::{
     TracePage, TraceQuery,
 };
 use queen_api::{ConsumerActivity, PartitionLag, PartitionLagQuery, SearchHits, SearchQuery};
-use queen_api::{DeliveryStatus, LagReport, Limited, MessageList, MessageReport, QueueTotals};
+use queen_api::{
+    DeliveryStatus, History, LagReport, Limited, MessageList, MessageReport, QueueTotals,
+};
 use queen_model::Flag;
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_views::arrivals::Waiter;
@@ -254,6 +256,24 @@ impl Reads for Broker {
                 .then_some(queen_api::Bounds { log_start, high_watermark })
         };
         numbers.iter().map(since).collect()
+    }
+
+    fn history(&self) -> History {
+        // It is cleared after the entry is applied, so it is read before the state.
+        let lifecycle = &self.shared.lifecycle;
+        let is_restoring = lifecycle.is_restoring.load(std::sync::atomic::Ordering::Acquire)
+            && lifecycle.is_planning();
+        let state = self.shared.state.read();
+        let version =
+            if lifecycle.cluster.get().is_none() { state.reads() } else { state.catalogue() };
+        queen_api::build!(History {
+            truncations: state.truncations().collect(),
+            is_truncating: is_restoring
+                && queen_model::Features::of(version).has(queen_model::Feature::Standby),
+            is_standby: lifecycle.cluster.get().is_some()
+                && state.link().is_some_and(queen_model::Link::refuses_writes),
+            role_since: state.link().map(|link| link.since),
+        })
     }
 
     fn is_standby_cluster(&self) -> bool {

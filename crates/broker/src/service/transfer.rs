@@ -8,7 +8,9 @@ use queen_api::{
     Api, CallError, ImportBatch, ImportStart, Imported, NewMessage, Pushes, QueueChange,
 };
 use queen_cycle::{Command, ImportStep};
-use queen_model::{DlqInsert, INTERNAL_TENANT, Partitions, Refusal};
+use queen_model::{
+    DlqInsert, INTERNAL_TENANT, Partitions, Patch, QUEUE_OPTIONS, Refusal, StoredOptions,
+};
 use queen_record::ids::{Micros, PartitionId, Uuid};
 use queen_state::{IMPORTS_NAMESPACE, import_row};
 use queen_transfer::Kind;
@@ -33,7 +35,7 @@ impl Broker {
             restarts,
             ..
         } = request;
-        let (is_encrypted, is_new, position) = {
+        let (stored, is_new, position) = {
             let state = self.shared.state.read();
             let queue = state.queue(selection.tenant, &selection.queue);
             let row = queue.and_then(|it| {
@@ -43,7 +45,7 @@ impl Broker {
             let is_unused =
                 |it: &queen_state::Queue| it.partition_count() == 0 && it.groups().next().is_none();
             (
-                queue.map(|it| it.options.encryption_enabled),
+                queue.map(|it| StoredOptions::new(it.options.clone(), it.retry)),
                 queue.is_none_or(is_unused),
                 row.map(|row| String::from_utf8_lossy(row.value()).into_owned()),
             )
@@ -59,13 +61,17 @@ impl Broker {
         if options.is_some() && (is_new || selection.partitions == Partitions::All) {
             step.groups = groups;
         }
+        let is_encrypted = stored.as_ref().map(|it| it.base.encryption_enabled);
+        let is_same = options.as_ref().zip(stored).is_some_and(|(options, stored)| {
+            QUEUE_OPTIONS.iter().all(|it| !matches!(options.get(it.name), Patch::Set(value) if value != it.value(&stored)))
+        });
         let options = options.filter(|_| is_encrypted.is_none() || replaces_options);
         if was_encrypted && options.is_none() && is_encrypted != Some(true) {
             let text = "the exported queue was encrypted, and this one would store its payloads in plain text: set encryptionEnabled \
                         on it first, or remove that option from the first line of the export";
             return Err(Refusal::BadRequest(text.to_owned()).into());
         }
-        let has_options = options.is_some();
+        let has_options = options.is_some() || is_same;
         if let Some(options) = options {
             let mut change = QueueChange::new(step.tenant, step.queue.clone(), options);
             change.replace = true;

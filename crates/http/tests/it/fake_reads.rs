@@ -296,6 +296,7 @@ impl Reads for Fake {
         [] open_transactions(Tenant, queen_api::OpenTransactionQuery<'_>) -> Vec<queen_api::OpenTransactionView> = Vec::new();
         [] subscribed_at(Tenant, &str, &str) -> Option<Micros> = None;
         [] numbered_bounds_since(Tenant, &str, &[i32], Micros) -> Vec<Option<Bounds>> = Vec::new();
+        [] history() -> queen_api::History = queen_api::History::default();
         [] is_standby_cluster() -> bool = false;
         [] kafka_row(Tenant, &str) -> Option<KvRead> = None;
         [] query_source(Tenant, &str) -> Option<String> = None;

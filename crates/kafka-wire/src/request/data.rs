@@ -46,6 +46,8 @@ pub struct FetchTopics {
     pub ids: Vec<TopicId>,
     /// One for each partition of all topics; -1 if the client knows none.
     pub leader_epochs: Vec<i32>,
+    /// Whether it lists only what has changed in its session. Any other fetch is complete, whatever its session ID is.
+    pub is_incremental: bool,
 }
 
 pub(super) fn fetch(from: &mut Reader) -> Read<Incoming> {
@@ -55,7 +57,7 @@ pub(super) fn fetch(from: &mut Reader) -> Read<Incoming> {
     let (max_wait_ms, min_bytes) = (from.i32()?, from.i32()?);
     let (max_bytes, _isolation) = (from.i32()?, from.i8()?);
     let session_id = from.since(7, Reader::i32)?.unwrap_or(0);
-    let _session_epoch = from.since(7, Reader::i32)?;
+    let is_incremental = from.since(7, Reader::i32)?.is_some_and(|epoch| epoch != 0 && epoch != -1);
     let (mut ids, mut leader_epochs) = (Vec::new(), Vec::new());
     let topics = from.structs(|from| {
         ids.extend(from.since(13, Reader::uuid)?);
@@ -70,7 +72,7 @@ pub(super) fn fetch(from: &mut Reader) -> Read<Incoming> {
         Ok(Topic { name, partitions })
     })?;
     let fetch = Fetch { max_wait_ms, min_bytes, max_bytes, session_id, topics };
-    Ok(Incoming::Fetch(FetchTopics { fetch, ids, leader_epochs }))
+    Ok(Incoming::Fetch(FetchTopics { fetch, ids, leader_epochs, is_incremental }))
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -131,7 +131,8 @@ pub struct CommittedOffset {
 /// Leader epochs exist from `version` on.
 pub(super) fn offsets(from: &mut Reader, version: i16) -> Read<Vec<Topic<CommittedOffset>>> {
     topics(from, |from| {
-        let (index, offset, _epoch) = (from.i32()?, from.i64()?, from.since(version, Reader::i32)?);
+        let (index, offset, epoch) = (from.i32()?, from.i64()?, from.since(version, Reader::i32)?);
+        from.commit_epochs.extend(epoch);
         Ok(CommittedOffset { index, offset, metadata: from.nullable_string()?.unwrap_or_default() })
     })
 }

@@ -9,11 +9,13 @@ use std::ops::{ControlFlow, Range};
 
 use queen_model::StoredOptions;
 use queen_planner::cleanup::{Compacted, CompactionStep};
+use queen_planner::kafka::Segments;
 use queen_planner::retention::{Cutoffs, RetentionTerms};
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Partition, Queue, State};
 
 use super::pass::Pass;
+use super::segment::Tail;
 use super::source::{CleanupError, Source};
 use super::walk::{Walk, held_seconds};
 use super::{KeyReader, Progress};
@@ -43,6 +45,8 @@ pub(super) struct Compactor {
     pass: Option<(Pass, Offset)>,
     paused: Option<Micros>,
     rests: BTreeMap<PartitionId, Rest>,
+    /// Where and when the first segment of a partition began, so that waiting for its end reads no log.
+    segments: BTreeMap<PartitionId, (Offset, Micros)>,
     progress: Progress,
     /// The largest backlog of a partition in the last round, and so far in this one.
     backlogs: (u64, u64),
@@ -50,14 +54,15 @@ pub(super) struct Compactor {
 
 impl Compactor {
     pub(super) fn new(walk: Walk, terms: RetentionTerms, limits: (usize, usize)) -> Self {
-        let (rests, progress, backlogs) = Default::default();
-        Self { walk, terms, limits, pass: None, paused: None, rests, progress, backlogs }
+        let (rests, segments, progress, backlogs) = Default::default();
+        Self { walk, terms, limits, pass: None, paused: None, rests, segments, progress, backlogs }
     }
 
     pub(super) fn reset(&mut self) {
         self.walk.reset();
         (self.pass, self.paused, self.backlogs) = (None, None, (0, 0));
         self.rests.clear();
+        self.segments.clear();
     }
 
     pub(super) fn take_progress(&mut self) -> Progress {
@@ -151,13 +156,20 @@ impl Compactor {
         let state = source.state.read();
         if self.walk.is_between_rounds() {
             self.rests.retain(|id, rest| rest.ended <= now && state.partition(*id).is_some());
+            self.segments.retain(|id, _| state.partition(*id).is_some());
             self.backlogs = (self.backlogs.1, 0);
         }
         let backlog = Cell::new(self.backlogs.1);
         let has_work = |queue: &Queue, id, row: &Partition| {
             let clean = state.compaction(id).clean.max(row.log_start());
-            backlog.set(backlog.get().max(row.next_offset().0.saturating_sub(clean.0)));
-            clean < state.stable_end(id, row)
+            let is_open = self.segments.get(&id).is_some_and(|(start, began)| {
+                let tail = Segments::of(&state, queue).map(|it| Tail::new(it, &state, (id, row)));
+                tail.is_some_and(|tail| *start == clean && !tail.has_closed(*began, now))
+            });
+            if !is_open {
+                backlog.set(backlog.get().max(row.next_offset().0.saturating_sub(clean.0)));
+            }
+            !is_open && clean < state.stable_end(id, row)
                 || expired(&state, queue, id, now).is_some()
                 || state.gap_count(id, unreleased(&state, id)) > 0
         };
@@ -175,8 +187,14 @@ impl Compactor {
         let mut dirty = step.seen.clean.max(step.from)..state.stable_end(id, row);
         let (expired, mut gaps) = (expired(&state, queue, id, now), unreleased(&state, id));
         let has_gaps = state.gap_count(id, gaps.clone()) > 0;
+        let tail = Segments::of(&state, queue).map(|it| Tail::new(it, &state, (id, row)));
         drop(state);
 
+        if let Some(tail) = tail.filter(|_| !dirty.is_empty()) {
+            let (began, open_from) = tail.find(source, id, now)?;
+            self.segments.insert(id, (tail.start, began));
+            dirty.end = dirty.end.min(open_from);
+        }
         if has_gaps {
             let cutoff = Cutoffs::of(&step.options.base, now, &self.terms).rows;
             gaps.end = source.end_before(id, cutoff, gaps.end)?.max(gaps.start);
