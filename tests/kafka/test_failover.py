@@ -3,10 +3,22 @@
 import shutil
 
 import pytest
-from clients import TIMEOUT, consumer, create_topic, error_code, producer, read_all, send, take, transactional, unique, values
+from clients import (
+    TIMEOUT,
+    consumer,
+    create_topic,
+    error_code,
+    producer,
+    read_all,
+    send,
+    take,
+    transactional,
+    unique,
+    values,
+)
 from confluent_kafka import KafkaError, TopicPartition
 from jvm import java, run
-from nodes import Cluster, until
+from nodes import Cluster, Node, until
 from sites import LOSSES, Sites, data, queen
 from wire import Client, Transactional, batch, errors, one, partitions
 
@@ -56,6 +68,17 @@ def test_lost_writes_fence_producers_and_end_the_leader_epoch(sites, loss):
             assert client.committed("g", plain) == [(0, stored)]
 
 
+def test_a_restored_single_node_serves_kafka_without_any_other_request(tmp_path):
+    with Node(tmp_path) as node:
+        with Client(node.start().port) as client:
+            topic, sender = client.create("orders", 1), Transactional(client, "id")
+            assert (sender.add(topic), sender.produce(topic, 0, b"open"), client.produce(topic, batch(b"plain"))) == (0, 0, (0, 1))
+        node.kill()
+        queen("mark-restored", data(node))
+        with Client(node.start().port) as sender.client:
+            assert (sender.client.values(topic), sender.end()) == ([b"plain"], FENCED)
+
+
 def test_switchovers_keep_sequences_and_transactions(sites):
     with connect(sites) as client:
         topic, sender = client.create("orders", 2), Transactional(client, "id")
@@ -67,8 +90,8 @@ def test_switchovers_keep_sequences_and_transactions(sites):
             assert sender.produce(topic, number, b"t", index=1) == 0
         sites.switch()
     with Client(sites.standby.leader().port) as sender.client:
-        assert sender.end() == 16
         assert errors(sender.client.call("Fetch", topics=one(topic, offset=9))) == [0, 78]
+        assert sender.end() == 16
     queen("standby", "demote", "--yes", "--url", sites.primary.leader().url)
     queen("standby", "promote", "--yes", "--url", sites.primary.leader().url)
     with connect(sites) as sender.client:

@@ -39,10 +39,10 @@ impl Cycle {
                 admin::extend(cx, state, draft, &request, reply, |it| it.extended);
             }
             Command::RenewLease(request, reply) => {
-                admin::extend(cx, state, draft, &request, reply, |it| it)
+                admin::extend(cx, state, draft, &request, reply, |it| it);
             }
             Command::Cancel(tenant, messages, reply) => {
-                control::cancel(cx, state, draft, (tenant, messages), reply)
+                control::cancel(cx, state, draft, (tenant, messages), reply);
             }
             Command::Erase(ids, reply) => self.upkeep.add_cleanup(Cleanup::Erase(ids, reply)),
             Command::ReleaseLease(request, reply) => {

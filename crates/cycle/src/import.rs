@@ -142,7 +142,7 @@ fn create_groups(
         let terms = GroupTerms { start: Start::All, since: draft.now(), conflation: *conflation };
         match filter {
             Some(wanted) => {
-                filters::require_filter(cx, state, draft, (queue, group), wanted, Some(terms))?
+                filters::require_filter(cx, state, draft, (queue, group), wanted, Some(terms))?;
             }
             None => drop(
                 Catalog { state, overlay: &mut cx.overlay, plan }

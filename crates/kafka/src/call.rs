@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
 use queen_access::Need;
+use queen_api::kafka::topic_key;
 use queen_api::{Api, Place, QUEUE_MODE};
 use queen_model::Feature;
 use queen_record::ids::Tenant;
@@ -14,7 +15,7 @@ use crate::Server;
 use crate::error::{Closed, Code, Failure};
 use crate::lead::{Key, Lead};
 use crate::login::Caller;
-use crate::rows::Rows;
+use crate::rows::{self, Rows};
 
 /// How long a read waits until this node is known to be current.
 const CURRENT_WAIT: Duration = Duration::from_secs(2);
@@ -81,7 +82,15 @@ impl<'a, A: Api> Call<'a, A> {
 
     /// A restored leader serves nothing until it has recorded the truncation (K8).
     pub(crate) async fn is_leader(&self) -> bool {
-        self.api.place(Duration::ZERO).await == Place::Here && !self.api.history().is_truncating
+        if self.api.place(Duration::ZERO).await != Place::Here {
+            return false;
+        }
+        if self.api.history().is_truncating {
+            // A single node plans that entry only before a write. This one changes nothing, because no topic has an empty name.
+            let nothing = vec![rows::delete(topic_key(""))];
+            return Box::pin(self.rows().write(nothing)).await.is_ok();
+        }
+        true
     }
 
     /// Whether this node has applied everything that was committed before now.

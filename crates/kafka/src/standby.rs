@@ -80,7 +80,9 @@ pub(crate) async fn redirect<A: Api>(
     let purpose = match request {
         Incoming::Produce(_)
         | Incoming::InitProducerId(InitProducerId { transactional_id: None, .. }) => Purpose::Write,
-        Incoming::FindCoordinator { key_type: 1, .. }
+        // This one goes to the group's coordinator, so the producer would never look for its own.
+        Incoming::TxnOffsetCommit(..)
+        | Incoming::FindCoordinator { key_type: 1, .. }
         | Incoming::FindCoordinators { key_type: 1, .. } => Purpose::FindCoordinator,
         Incoming::Metadata(Metadata { topics: Some(_), allow_creation: true }, _) => {
             Purpose::UseTopics
@@ -104,7 +106,7 @@ pub(crate) async fn redirect<A: Api>(
     };
     // Without an answer from the leader, the client is served as a consumer.
     let is_producer = judged.is_err_and(|failure| failure.code == Code::RebootstrapRequired);
-    // No error of `FindCoordinator` makes a client ask for metadata, but a lost connection does.
+    // No error of a coordinator makes a client ask for metadata, but a lost connection does.
     if purpose == Purpose::FindCoordinator || is_producer && header.version < REBOOTSTRAP_VERSION {
         return Err(Closed::Normally);
     }

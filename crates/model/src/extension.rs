@@ -338,7 +338,9 @@ impl ExtensionEffect {
                 out.put_u64(id.0);
                 out.put_u64(offset.0);
                 out.put_u32(length(settled_by.len()));
-                settled_by.iter().for_each(|group| out.put_text(group));
+                for group in settled_by {
+                    out.put_text(group);
+                }
             }
             Self::LetterMetadata { id, letter, metadata } => {
                 out.put_u64(id.0);

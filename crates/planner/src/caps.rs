@@ -124,14 +124,16 @@ impl Caps {
             Effect::PartitionDelete { id } => backlogs.deleted(*id),
             Effect::GroupUpsert(it) => backlogs.groups_changed(state, it.tenant, &it.queue),
             Effect::GroupDelete { tenant, queue, .. } => {
-                backlogs.groups_changed(state, *tenant, queue)
+                backlogs.groups_changed(state, *tenant, queue);
             }
             Effect::Delivery(DeliveryEffect::Extension(effect)) => match effect {
                 ExtensionEffect::FilterSet(it) => {
-                    backlogs.groups_changed(state, it.tenant, &it.queue)
+                    backlogs.groups_changed(state, it.tenant, &it.queue);
                 }
                 ExtensionEffect::Transaction(_, TransactionEffect::End { partitions, .. }) => {
-                    partitions.iter().for_each(|id| backlogs.changed(*id));
+                    for id in partitions {
+                        backlogs.changed(*id);
+                    }
                 }
                 other if other.owner().partition() != PartitionId(0) => {
                     backlogs.changed(other.owner().partition());

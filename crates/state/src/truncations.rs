@@ -45,6 +45,6 @@ impl State {
             created: now,
             updated: now,
         };
-        self.transaction_deadlines().map(abort).chain([Effect::KvPut(row.into())]).collect()
+        self.transaction_deadlines().map(abort).chain([Effect::KvPut(row)]).collect()
     }
 }

@@ -7,8 +7,10 @@ import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import java.util.Set;
+import org.apache.kafka.clients.consumer.ConsumerGroupMetadata;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
@@ -132,7 +134,7 @@ public class Clients {
         }
     }
 
-    /** Ten producers write before and after a switchover. Half of them are transactional. */
+    /** Ten producers write before and after a switchover. Half of them are transactional, and some of those begin with offsets. */
     static void bothClusters() throws Exception {
         List<KafkaProducer<String, String>> producers = new ArrayList<>();
         for (int round = 0; round < 2; round++) {
@@ -147,6 +149,9 @@ public class Clients {
                 }
                 if (isTransactional) {
                     producer.beginTransaction();
+                }
+                if (number % 4 == 0) {
+                    producer.sendOffsetsToTransaction(Map.of(new TopicPartition(topic, 0), new OffsetAndMetadata(0)), new ConsumerGroupMetadata(topic));
                 }
                 send(producer, "v");
                 if (isTransactional) {

@@ -29,7 +29,7 @@ pub(super) fn remove(
         .read()
         .queue(keeper, QUEUE)
         .into_iter()
-        .flat_map(|it| it.partitions())
+        .flat_map(queen_state::Queue::partitions)
         .collect();
     for id in lanes {
         let mut from = Some(Offset(0));

@@ -31,7 +31,10 @@ impl Quotas {
     }
 
     pub(super) fn load(&mut self, state: &State, tenant: Tenant) {
-        let Some(quota) = state.quota(tenant) else { return drop(self.tenants.remove(&tenant)) };
+        let Some(quota) = state.quota(tenant) else {
+            self.tenants.remove(&tenant);
+            return;
+        };
         let planned = self.in_flight.iter().filter(|(_, of, _)| *of == tenant);
         let used =
             planned.fold(state.quota_use(tenant), |sum, (.., it)| (sum.0 + it.0, sum.1 + it.1));

@@ -69,7 +69,9 @@ impl Engine {
                 draft.add(effect.into(), Route::Partition(queue.route, id), bytes);
             }
         }
-        keys.into_iter().for_each(|key| self.unload_if_idle(key));
+        for key in keys {
+            self.unload_if_idle(key);
+        }
         holders
     }
 

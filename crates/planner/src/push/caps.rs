@@ -75,11 +75,11 @@ impl PushContext<'_> {
     }
 }
 
-pub(super) fn addition<'a>(
+pub(super) fn addition(
     (queue, id): Place,
-    (tenant, partition): (Tenant, &'a str),
+    (tenant, partition): (Tenant, &str),
     (messages, frame_bytes): (u64, u64),
-) -> Addition<'a> {
+) -> Addition<'_> {
     // As `Append::retained` counts them.
     let bytes = 40 + 16 * messages + frame_bytes;
     let (queue, is_new_partition) = (queue.map(|view| view.id), id.is_none());
