@@ -11,6 +11,8 @@ use queen_record::ids::{PartitionId, Uuid};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{MessageState, status};
 use crate::error::ApiError;
 use crate::read::{Lenient, List, Name, Text};
 use crate::wire::Null;
@@ -138,9 +140,9 @@ pub enum ModeKind {
 }
 
 /// A message's status by its name.
-pub fn status(status: DeliveryStatus) -> MessageState {
+pub fn shown_status(status: DeliveryStatus) -> MessageStatus {
     let known = STATUSES.iter().find(|(_, known, _)| *known == status);
-    known.map_or(MessageState::Unknown, |(.., state)| *state)
+    known.map_or(MessageStatus::Unknown, |(.., state)| *state)
 }
 
 /// The status with this name.
@@ -152,17 +154,17 @@ pub fn status_named(name: &str) -> Result<DeliveryStatus, ApiError> {
     })
 }
 
-const STATUSES: [(&str, DeliveryStatus, MessageState); 10] = [
-    ("pending", DeliveryStatus::Pending, MessageState::Pending),
-    ("processing", DeliveryStatus::Processing, MessageState::Processing),
-    ("completed", DeliveryStatus::Completed, MessageState::Completed),
-    ("dead_letter", DeliveryStatus::DeadLetter, MessageState::DeadLetter),
-    ("replayed", DeliveryStatus::Replayed, MessageState::Replayed),
-    ("purged", DeliveryStatus::Purged, MessageState::Purged),
-    ("dropped", DeliveryStatus::Dropped, MessageState::Dropped),
-    ("skipped", DeliveryStatus::Skipped, MessageState::Skipped),
-    ("unknown", DeliveryStatus::Unknown, MessageState::Unknown),
-    ("cancelled", DeliveryStatus::Cancelled, MessageState::Cancelled),
+const STATUSES: [(&str, DeliveryStatus, MessageStatus); 10] = [
+    ("pending", DeliveryStatus::Pending, MessageStatus::Pending),
+    ("processing", DeliveryStatus::Processing, MessageStatus::Processing),
+    ("completed", DeliveryStatus::Completed, MessageStatus::Completed),
+    ("dead_letter", DeliveryStatus::DeadLetter, MessageStatus::DeadLetter),
+    ("replayed", DeliveryStatus::Replayed, MessageStatus::Replayed),
+    ("purged", DeliveryStatus::Purged, MessageStatus::Purged),
+    ("dropped", DeliveryStatus::Dropped, MessageStatus::Dropped),
+    ("skipped", DeliveryStatus::Skipped, MessageStatus::Skipped),
+    ("unknown", DeliveryStatus::Unknown, MessageStatus::Unknown),
+    ("cancelled", DeliveryStatus::Cancelled, MessageStatus::Cancelled),
 ];
 
 /// A number of rows asked for; below 0 it is 0, beyond the machine's width the largest.
@@ -220,7 +222,9 @@ pub struct TotalCounts {
 
 #[derive(Clone, Copy, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum MessageState {
+#[schema(as = MessageState)]
+#[non_exhaustive]
+pub enum MessageStatus {
     Pending,
     Processing,
     Completed,

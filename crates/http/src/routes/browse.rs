@@ -11,7 +11,7 @@ use queen_http_core::call::Call;
 use queen_http_core::error::Handled;
 use queen_http_core::headers::ShownHeaders;
 use queen_http_core::routes;
-use queen_http_core::shared::{self, MessageState, Mode, Pagination, count, wide};
+use queen_http_core::shared::{self, MessageStatus, Mode, Pagination, count, wide};
 use queen_http_core::wire::{self, Id, Payload, TimeMicros, TimeMillis};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -39,7 +39,7 @@ routes! {
         ("partition" = Option<String>, Query, description = "Filter by partition"),
         ("namespace" = Option<String>, Query, description = "Filter by namespace"),
         ("task" = Option<String>, Query, description = "Filter by task"),
-        ("status" = Option<MessageState>, Query, description = "Filter by status"),
+        ("status" = Option<MessageStatus>, Query, description = "Filter by status"),
         ("from" = Option<String>, Query, description = "Start of the time range, inclusive. Default: one hour ago"),
         ("to" = Option<String>, Query, description = "End of the time range, exclusive. Default: now"),
         ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 200"),
@@ -149,8 +149,8 @@ fn render(
         queue: &row.queue,
         partition: &row.partition,
         partition_id: Id(row.partition_uuid),
-        status: shared::status(status),
-        queue_status: queue_status.map(shared::status),
+        status: shared::shown_status(status),
+        queue_status: queue_status.map(shared::shown_status),
         bus_status: BusStatus { consumed_by: row.consumed_by, total_groups: row.groups },
         queue_path: format!("{}/{}", row.queue, row.partition),
         namespace: &row.labels.0,
@@ -182,9 +182,9 @@ pub(crate) struct ListedMessage<'a> {
     queue: &'a str,
     partition: &'a str,
     partition_id: Id,
-    status: MessageState,
+    status: MessageStatus,
     #[schema(required)]
-    queue_status: Option<MessageState>,
+    queue_status: Option<MessageStatus>,
     bus_status: BusStatus,
     queue_path: String,
     namespace: &'a str,

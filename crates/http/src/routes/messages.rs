@@ -9,7 +9,7 @@ use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::headers::ShownHeaders;
 use queen_http_core::queue_options::Options;
 use queen_http_core::routes;
-use queen_http_core::shared::{self, MessageState, Mode, partition_ref};
+use queen_http_core::shared::{self, MessageStatus, Mode, partition_ref};
 use queen_http_core::wire::{self, ErrorResponse, Id, Payload, TimeMicros};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -74,7 +74,7 @@ fn render(
         queue_path: format!("{}/{}", detail.queue, detail.partition),
         namespace: &detail.options.namespace,
         task: &detail.options.task,
-        status: shared::status(report.status),
+        status: shared::shown_status(report.status),
         error_message: detail.error.as_deref(),
         retry_count: detail.retries,
         is_encrypted: detail.encrypted,
@@ -91,7 +91,7 @@ fn render(
 fn group_row(report: &GroupReport, blocker: Blocker) -> MessageGroupRow<'_> {
     MessageGroupRow {
         name: &report.group.name,
-        status: shared::status(report.status),
+        status: shared::shown_status(report.status),
         skip_reason: report.skip_reason.map(SkipReason::code),
         offset: report.offset.0,
         committed: report.group.committed,
@@ -122,7 +122,7 @@ pub(crate) struct MessageResponse<'a> {
     queue_path: String,
     namespace: &'a str,
     task: &'a str,
-    status: MessageState,
+    status: MessageStatus,
     #[schema(required)]
     error_message: Option<&'a str>,
     retry_count: u32,
@@ -136,7 +136,7 @@ pub(crate) struct MessageResponse<'a> {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MessageGroupRow<'a> {
     name: &'a str,
-    status: MessageState,
+    status: MessageStatus,
     #[schema(required)]
     skip_reason: Option<&'static str>,
     offset: u64,
