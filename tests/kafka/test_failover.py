@@ -163,8 +163,8 @@ def trios(tmp_path_factory):
     shutil.rmtree(home)
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("kind", ["plain", "idempotent", "transactional"])
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [pytest.param("plain", marks=pytest.mark.extended), "idempotent", "transactional"])
 def test_producers_that_list_both_clusters_reach_the_primary(trios, kind):
     topic, options = create_topic(trios.primary.bootstrap, 1), {"enable_idempotence": kind != "plain"}
     trios.wait_until_copied()
@@ -190,7 +190,7 @@ def test_producers_that_list_both_clusters_reach_the_primary(trios, kind):
     assert len(read_all(trios.primary.bootstrap, topic)) == 20
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_java_producers_that_list_both_clusters_reach_the_primary(trios):
     topic = create_topic(trios.primary.bootstrap, 1)
     trios.wait_until_copied()

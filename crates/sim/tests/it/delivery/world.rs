@@ -328,8 +328,11 @@ impl World {
         self.configure(&[])
     }
 
-    /// The retention that follows a restore removes no pending message by its age.
+    /// A restore aborts the open transaction. The retention that follows removes no pending message by its age.
     fn restore(&mut self) -> Result<(), String> {
+        if self.model.version >= 9 && self.transaction.take().is_some() {
+            self.end_uncommitted(Presence::Gone);
+        }
         self.polls.clear();
         self.model.limits.forget();
         self.node.restart(self.model.version, false, true)?;
