@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use metrics::NoopRecorder;
-use queen_broker::api::{Api, Pushes};
-use queen_broker::{ExtendedOptions, Node, NodeOptions, NodeParts};
+use queen_broker::api::{Api, CallError, Pushes};
+use queen_broker::{ExtendedOptions, Node, NodeOptions, NodeParts, SpaceLimits};
 use queen_io::{RealDisk, SystemClock};
 use queen_record::layout::Shards;
 use queen_state::StoredRow;
@@ -69,7 +69,9 @@ fn start(dir: &Path, merges: &Arc<AtomicUsize>) -> Node {
     let store = Box::new(Counting(store, Arc::clone(merges)));
     let (disk, clock) = (Arc::new(RealDisk), Arc::new(SystemClock::new()));
     let qlog = queen_qlog::Options { prealloc_kb: 0, ..queen_qlog::Options::new(dir.join("qlog")) };
-    let options = NodeOptions { dir: dir.into(), qlog, ..options(Shards::None) };
+    // The files are on the host's volume, however full that is.
+    let space = SpaceLimits { high_percent: 100, low_percent: 100, ..SpaceLimits::default() };
+    let options = NodeOptions { dir: dir.into(), qlog, space, ..options(Shards::None) };
     let mut extended = ExtendedOptions::default();
     extended.storage.has_ballast = false;
     Node::start(&options, &extended, NodeParts { disk, clock, store, ids: None }, &NoopRecorder)
@@ -87,7 +89,8 @@ async fn push_until_merged(node: &Node, merges: &AtomicUsize) -> u64 {
     let mut confirmed = 0;
     while merges.load(Ordering::Relaxed) == before {
         let items = PARTITIONS.map(|partition| item("q", partition, None));
-        if api.produce(T, Pushes::Items(&items), REQUEST, DEADLINE).await.is_err() {
+        if let Err(error) = api.produce(T, Pushes::Items(&items), REQUEST, DEADLINE).await {
+            assert!(matches!(error, CallError::NotServing(_)), "{error:?}");
             break;
         }
         confirmed += 1;
