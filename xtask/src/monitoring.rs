@@ -94,8 +94,9 @@ fn scrape(scratch: &Scratch, options: &NodeOptions) -> anyhow::Result<BTreeSet<S
     Ok(names.iter().filter_map(Value::as_str).map(str::to_owned).collect())
 }
 
-/// Series that a node has as a member of a cluster, with Raft groups or TLS, and a minute after its first delivery.
-const ELSEWHERE: [&str; 12] = [
+/// Series that a node has as a member of a cluster, with Raft groups or TLS, after a restore, and a minute after its first delivery.
+const ELSEWHERE: [&str; 13] = [
+    "queen_expiry_suspended",
     "queen_raft_placement_pending",
     "queen_raft_commit_stall_seconds",
     "queen_raft_has_leader",

@@ -20,6 +20,9 @@ const SECONDS: u64 = 300;
 const OVERTIME: Duration = Duration::from_mins(10);
 const CHECKS: &str = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance";
 
+/// One JSON value is a valid body of JSON Lines.
+const HOOKS: &str = "import schemathesis\nschemathesis.serializer.alias('application/x-ndjson', 'application/json')\n";
+
 /// What a node alone answers to calls about a cluster is no fault of it; where the description does not name it, the other
 /// checks find it. What is switched off is answered 503 from then on, so nobody switches.
 const CONFIG: &str = r#"[checks]
@@ -59,9 +62,12 @@ pub(crate) fn run(binary: &Path, seconds: u64) -> anyhow::Result<Tally> {
     something_to_find(&options)?;
     let config = scratch.path().join("schemathesis.toml");
     std::fs::write(&config, CONFIG).with_context(|| config.display().to_string())?;
+    let hooks = scratch.path().join("hooks.py");
+    std::fs::write(&hooks, HOOKS).with_context(|| hooks.display().to_string())?;
     let mut command = python.command();
     command
         .current_dir(scratch.path())
+        .env("SCHEMATHESIS_HOOKS", &hooks)
         .args(["-m", "schemathesis.cli"])
         .arg("--config-file")
         .arg(&config)
