@@ -92,6 +92,9 @@ fn targets() -> anyhow::Result<Vec<String>> {
 fn build(wanted: &[String]) -> anyhow::Result<Built> {
     let host = crate::pgo::rustc_field("host")?;
     let directory = shell::target()?.join("fuzz");
+    // The targets must use the broker's versions of the dependencies. Cargo adds the others.
+    fs::copy(shell::root().join("Cargo.lock"), home().join("Cargo.lock"))
+        .context("cannot copy Cargo.lock")?;
     let mut command = cargo();
     // Named, the target is built with the flags and the build's own programs are not.
     command.args(["build", "--release", "--target", &host]);

@@ -17,6 +17,9 @@ mod skip;
 
 use std::time::Duration;
 
+// These two are dependencies only to pin their versions.
+use openraft_macros as _;
+use openraft_rt as _;
 use queen_model::Entry;
 use queen_qlog::Fault;
 use queen_record::ids::{EntryIndex, LogId};
