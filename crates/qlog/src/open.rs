@@ -128,7 +128,9 @@ fn resolve_merges(disk: &dyn Disk, dir: &Path, tail: &LogTail) -> Result<LogTail
             disk.sync_dir(dir).map_err(Fault::io(dir, "sync"))?;
             resolved.files.retain(|file| !merged.contains(&file.number));
         } else {
-            resolved.doomed.retain(|number| !merged.contains(number));
+            // A file between the merged ones, whose removal failed earlier, is still doomed.
+            let is_merged = |number: &u64| merged.contains(number) && tail.file(*number).is_some();
+            resolved.doomed.retain(|number| !is_merged(number));
         }
     }
     Ok(resolved)

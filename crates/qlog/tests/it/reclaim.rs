@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use queen_io::sim::{Choice, Explorer, SimFault};
 use queen_io::{RealDisk, SimDisk};
-use queen_qlog::{DurablePoint, OpenError, Options, Qlog, ReadError, ReadLimit, Rewrite};
+use queen_qlog::{DurablePoint, Keep, OpenError, Options, Qlog, ReadError, ReadLimit, Rewrite};
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId};
 
 use crate::common::{
@@ -375,6 +375,32 @@ fn script_with_fault(run: &mut Run) -> Result<(), String> {
 }
 
 /// A file that was cut is damage of this file: the node goes on with the others.
+#[test]
+fn a_merge_around_a_file_that_could_not_be_removed_recovers() {
+    let mut run = Run::start(SimDisk::new());
+    for partition in [DEAD, LIVE, DEAD, LIVE, LIVE] {
+        run.write(&[(A, partition)], 800, &[]);
+    }
+    run.background();
+    run.point();
+    // After the first removal, the directory is marked as reclaimed, and the next call removes a file.
+    assert_eq!(run.qlog.plan_unlink(LogId(A), &[1]), 1);
+    run.point();
+    run.carry_out();
+    assert_eq!(run.qlog.plan_unlink(LogId(A), &[3]), 1);
+    run.point();
+    run.sim.fail_call(run.sim.calls() + 1, SimFault::Eio);
+    assert!(run.qlog.carry_out().unwrap().failed.is_some());
+
+    let merge = run.qlog.merge(LogId(A), &[2, 4], &mut |_| Keep::Without(Vec::new())).unwrap();
+    assert!(matches!(merge, Rewrite::Planned(_)), "{merge:?}");
+    run.point();
+    run.filled = run.sim.calls() - 1;
+    assert_eq!(run.carry_out(), (1, 1, 0));
+    run.point();
+    assert!(explore(&run, 1).unwrap() > 0);
+}
+
 #[test]
 fn a_file_that_was_cut_is_not_rewritten_and_stops_nobody() {
     let mut run = Run::start(SimDisk::new());
