@@ -2,12 +2,13 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use queen_fuzz::{Fields, PER_BYTE, accepted, ack_json, bounded, text};
+use queen_fuzz::{Fields, PER_BYTE, accepted, ack_json, bounded, take_unknown_status, text};
 use queen_http::fuzzing;
 use serde_json::json;
 
 fuzz_target!(|bytes: &[u8]| {
-    let Some((group, items)) = accepted(bounded(bytes.len() * PER_BYTE, || fuzzing::ack(bytes)))
+    let Some((group, mut items)) =
+        accepted(bounded(bytes.len() * PER_BYTE, || fuzzing::ack(bytes)))
     else {
         return;
     };
@@ -21,6 +22,7 @@ fuzz_target!(|bytes: &[u8]| {
         assert_eq!(text(fields, "transactionId").as_ref(), Some(&item.transaction_id));
         assert_eq!(text(fields, "leaseId").filter(|lease| !lease.is_empty()), item.lease);
     }
+    items.iter_mut().for_each(take_unknown_status);
     let list: Vec<_> = items.iter().map(ack_json).collect();
     let again = json!({ "acknowledgments": list, "consumerGroup": group }).to_string();
     assert_eq!(fuzzing::ack(again.as_bytes()), Ok((group, items)));

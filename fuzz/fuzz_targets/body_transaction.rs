@@ -6,7 +6,7 @@ use libfuzzer_sys::fuzz_target;
 use queen_broker::api::{GroupAck, PositionSet, Subscribe};
 use queen_fuzz::{
     Message, PER_BYTE, UNPACKED, UNPACKED_MAX, accepted, ack_json, bounded, check_group, is_json,
-    put_groups, put_u32, with_payloads,
+    put_groups, put_u32, take_unknown_status, with_payloads,
 };
 use queen_http::fuzzing::{self, Parts};
 use serde_json::{Value, json};
@@ -18,7 +18,8 @@ fuzz_target!(|bytes: &[u8]| {
     let unpacked = if bytes.starts_with(b"QTB1") { UNPACKED } else { 0 };
     let may = bytes.len() * PER_BYTE + unpacked;
     bounded(may, || fuzzing::transaction(&body, UNPACKED_MAX, |_| ()).ok());
-    let Some(Some(found)) = accepted(read(&body)) else { return };
+    let Some(Some(mut found)) = accepted(read(&body)) else { return };
+    found.0.iter_mut().for_each(|ack| take_unknown_status(&mut ack.item));
     let (acks, messages, positions, groups) = &found;
     groups.iter().for_each(check_group);
     let mut operations: Vec<Value> = acks.iter().map(ack).collect();

@@ -13,7 +13,9 @@ fuzz_target!(|bytes: &[u8]| {
         assert!(header.api.versions.contains(&header.version));
         if let Incoming::JoinGroup(join) = request {
             for (_, metadata) in &join.protocols {
-                assert!(subscribed_topics(metadata).is_none_or(|topics| topics.len() < metadata.len()));
+                assert!(
+                    subscribed_topics(metadata).is_none_or(|topics| topics.len() < metadata.len())
+                );
             }
         }
     });

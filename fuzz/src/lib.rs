@@ -123,11 +123,21 @@ pub fn ack_json(item: &Ack) -> Value {
         AckStatus::Retry => "retry",
         AckStatus::DeadLetter => "dlq",
     };
+    let uuid = item.partition_uuid.map(|uuid| uuid.to_string());
     json!({
         "type": "ack", "transactionId": item.transaction_id,
-        "partitionId": item.partition_id.map(|id| id.to_string()),
+        "partitionId": item.partition_id.map(|id| id.to_string()).or(uuid),
         "leaseId": item.lease, "status": status, "error": item.error, "delayMs": item.delay_ms,
+        "delayKey": item.delays_key,
     })
+}
+
+/// Checks and removes an undocumented status word, because [`ack_json`] writes the status that was inferred from it.
+pub fn take_unknown_status(item: &mut Ack) {
+    if let Some(word) = item.unknown_status.take() {
+        assert!((1..=32).contains(&word.chars().count()), "{word:?}");
+        assert!(matches!(item.status, AckStatus::Completed | AckStatus::Failed), "{item:?}");
+    }
 }
 
 /// A JSON object, read by another reader: the last of equal names counts.

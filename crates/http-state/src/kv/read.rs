@@ -112,7 +112,7 @@ fn checked(raw: Ops<'_>, limits: KvLimits, rides: bool) -> Result<KvOps, ApiErro
         let text = format!("too many operations: the limit is {} per request", limits.ops_max);
         return Err(ApiError::bad_kv("kv_too_many_ops", text));
     }
-    let (mut ops, mut names) = (Vec::with_capacity(raw.items.len()), Vec::new());
+    let (mut ops, mut names) = (Vec::new(), Vec::new());
     let (mut keys, mut written) = (0, BTreeSet::new());
     for (at, raw) in raw.items.into_iter().enumerate() {
         let (op, name) = operation(raw, limits, rides).map_err(|bad| bad.at(at))?;
