@@ -502,7 +502,7 @@ def test_an_invalid_topic_row_is_a_retriable_error(node, client, topic, row):
     assert errors(client.call("OffsetCommit", group=topic, topics=one(topic))) == [15]
     assert client.produce(topic, GOOD) == (56, -1)
     assert client.is_closed()
-    assert f"qk:topiccfg:{topic}" in node.log()
+    until(lambda: f"qk:topiccfg:{topic}" in node.log())
     put_row(node, f"qk:topiccfg:{topic}", {"partitions": 9})
     with Client(node.port) as client:
         assert client.produce(topic, GOOD, 8) == (0, 0)

@@ -138,7 +138,7 @@ def test_timeouts(node, connect):
     slow[1].socket.sendall(request("ApiVersions")[:-1])
     assert all(client.is_closed() for client in [*slow, idle])
     assert errors(waiting.receive(sent)) == [0, 0]
-    assert node.log().count("not complete within QUEEN_KAFKA_FRAME_READ_TIMEOUT_MS") == 2
+    until(lambda: node.log().count("not complete within QUEEN_KAFKA_FRAME_READ_TIMEOUT_MS") == 2)
 
 
 def test_announced_frames_do_not_stall_other_clients(connect, client):
