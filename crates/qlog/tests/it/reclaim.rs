@@ -374,7 +374,6 @@ fn script_with_fault(run: &mut Run) -> Result<(), String> {
     Ok(())
 }
 
-/// A file that was cut is damage of this file: the node goes on with the others.
 #[test]
 fn a_merge_around_a_file_that_could_not_be_removed_recovers() {
     let mut run = Run::start(SimDisk::new());
@@ -401,6 +400,7 @@ fn a_merge_around_a_file_that_could_not_be_removed_recovers() {
     assert!(explore(&run, 1).unwrap() > 0);
 }
 
+/// A file that was cut is damage of this file: the node goes on with the others.
 #[test]
 fn a_file_that_was_cut_is_not_rewritten_and_stops_nobody() {
     let mut run = Run::start(SimDisk::new());
