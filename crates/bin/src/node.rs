@@ -100,6 +100,8 @@ fn open_group(
     options.skips = boot.environment.skips_in(group)?;
     options.damage_accepted = settings.damage_accepted_in(group);
     groups::fit(settings, (&mut options, &mut storage), (group, count))?;
+    let space_account =
+        first.filter(|_| groups::shares_volume(settings, dir)).map(Node::space_account);
     let first = first.map(|node| node.api().link_status()).filter(|status| status.link.is_some());
     let place = (group as u64, &*placement.text_of(group));
     let link = crate::standby::prepare(boot, place, first.map(|status| status.role), &mut options)?;
@@ -123,6 +125,7 @@ fn open_group(
     };
     let mut extended = queen_broker::ExtendedOptions::default();
     (extended.storage, extended.security, extended.link) = (storage, security.clone(), link);
+    extended.space_account = space_account;
     extended.security.group = queen_raft::Group::new(group.try_into()?, count.try_into()?);
     let node = Node::start(&options, &extended, parts, recorder);
     let node = node.inspect_err(|error| {

@@ -10,7 +10,7 @@
 //! - B3: nobody waits for a backup: the core does not know of it, checkpoints wait while it is staged, and what is sent is
 //!   read by a thread of its own, as fast as it is taken.
 //! - B4: the staging goes when the last byte is sent or nobody takes any more, and what a crash leaves of it goes with the
-//!   next start. Nothing in it counts.
+//!   next start. A removal that fails is repeated. Nothing in it counts.
 //!
 //! A link takes no space, but it keeps that of files which reclaim removes meanwhile.
 
@@ -31,12 +31,13 @@ use queen_qlog::{Damage, DurablePoint, Linked, Qlog};
 use queen_raft::{Snapshot, SnapshotSource};
 use queen_record::ids::EntryIndex;
 use queen_record::passing::Passing;
-use queen_store::{Checkpoint, StoreError};
+use queen_space::{Account, Claim, NoRoom};
+use queen_store::{Checkpoint, CopyError, StoreError};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::checkpoint::Handles;
 use crate::damage::DamageReporter;
 use crate::lifecycle::Lifecycle;
-use crate::space::NoRoom;
 
 /// Where a backup's files have their second names, in the data directory.
 pub const STAGING: &str = "backup.staging";
@@ -88,8 +89,27 @@ pub fn stage(
     taken_at_us: i64,
 ) -> Result<Pack, StageError> {
     clear(disk, dir)?;
+    let path = create_staging(disk, dir)?;
+    let name = store.copy_image(&path)?;
+    pack_staged(disk, dir, (qlog, point), source(disk, format!("store/{name}"), path)?, taken_at_us)
+}
+
+/// Returns the path for the copy of the store.
+fn create_staging(disk: &dyn Disk, dir: &Path) -> Result<PathBuf, StageError> {
     let staging = dir.join(STAGING);
     disk.create_dir(&staging).map_err(StageError::io(&staging, "create"))?;
+    Ok(staging.join("store"))
+}
+
+/// Links the other files of a point beside the copy of its store.
+fn pack_staged(
+    disk: &dyn Disk,
+    dir: &Path,
+    (qlog, point): (&Qlog, &DurablePoint),
+    store: Source,
+    taken_at_us: i64,
+) -> Result<Pack, StageError> {
+    let staging = dir.join(STAGING);
     let below = |Linked { name, path, len }| Source { name: format!("qlog/{name}"), path, len };
     let mut sources: Vec<Source> =
         qlog.link_point(point, &staging)?.into_iter().map(below).collect();
@@ -99,9 +119,7 @@ pub fn stage(
         disk.link(&mark, &path).map_err(StageError::io(&mark, "link"))?;
         sources.push(source(disk, MARK.to_owned(), path)?);
     }
-    let path = staging.join("store");
-    let name = store.copy_image(&path)?;
-    sources.push(source(disk, format!("store/{name}"), path)?);
+    sources.push(store);
     Ok(Pack::new(point.index.0, taken_at_us, sources)?)
 }
 
@@ -141,6 +159,8 @@ pub(crate) struct Stager {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dir: PathBuf,
     pub(crate) requests: Receiver<Request>,
+    /// Whether the staging of a finished backup could not be removed.
+    pub(crate) has_leftover: Arc<AtomicBool>,
 }
 
 /// Somebody wants a backup.
@@ -177,6 +197,9 @@ struct Staged {
 struct Staging {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    has_leftover: Arc<AtomicBool>,
+    /// The space of the store's copy.
+    claim: Option<Claim>,
     /// Given back after the staging is gone.
     _turn: Turn,
 }
@@ -184,9 +207,8 @@ struct Staging {
 impl Drop for Staging {
     fn drop(&mut self) {
         if let Err(error) = clear(&*self.disk, &self.dir) {
-            tracing::warn!(
-                "cannot remove the backup staging directory until the next backup or restart: {error}"
-            );
+            tracing::warn!("cannot remove the backup staging directory, will retry: {error}");
+            self.has_leftover.store(true, Ordering::SeqCst);
         }
     }
 }
@@ -209,26 +231,73 @@ impl Backups {
 
 impl Stager {
     /// Stages the point that was written just now.
+    ///
+    /// # Errors
+    /// The store is damaged. The node has stopped, which the request learns as its answer.
     pub(crate) fn serve(
         &self,
-        qlog: &Qlog,
+        handles: &Handles,
         (point, term): (&DurablePoint, u64),
         store: &mut dyn Checkpoint,
         request: Request,
-    ) {
+    ) -> Result<(), StoreError> {
         let Request { reply, turn } = request;
         let started = std::time::Instant::now();
-        let staging = Staging { disk: Arc::clone(&self.disk), dir: self.dir.clone(), _turn: turn };
-        let now = self.clock.now().0;
-        let staged = stage(&*self.disk, &self.dir, (qlog, point), store, now);
+        // From here on the staging is this backup's.
+        self.has_leftover.store(false, Ordering::SeqCst);
+        let mut staging = Staging {
+            disk: Arc::clone(&self.disk),
+            dir: self.dir.clone(),
+            has_leftover: Arc::clone(&self.has_leftover),
+            claim: None,
+            _turn: turn,
+        };
+        let staged = clear(&*self.disk, &self.dir).and_then(|()| {
+            handles.erasures.store.lock().stagings += 1;
+            let now = self.clock.now().0;
+            let (copy, claim) = self.copy_store(store, &handles.account)?;
+            staging.claim = Some(claim);
+            pack_staged(&*self.disk, &self.dir, (&handles.qlog, point), copy, now)
+        });
         let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         let staged = staged.map(|pack| {
             let (files, bytes) = (pack.manifest().members.len(), pack.bytes());
             tracing::info!(index = point.index.0, files, bytes, took_ms, "backup staged");
             Staged { pack, term, staging }
         });
+        if let Err(StageError::Store(damage @ StoreError::Damage { .. })) = staged {
+            // Before the answer, so that whoever gets it finds the node unhealthy.
+            handles.lifecycle.fail_of_damage(&format!("backup failed: {damage}"));
+            return Err(damage);
+        }
         // Whoever asked may be gone: then the staging goes here.
         drop(reply.send(staged));
+        Ok(())
+    }
+
+    fn copy_store(
+        &self,
+        store: &mut dyn Checkpoint,
+        account: &Account,
+    ) -> Result<(Source, Claim), StageError> {
+        let path = create_staging(&*self.disk, &self.dir)?;
+        let (name, claim) =
+            store.copy_image_within(&path, account).map_err(|error| match error {
+                CopyError::NoRoom(no_room) => no_room.into(),
+                CopyError::Store(error) | CopyError::Dropped(error) => error.into(),
+                other => StageError::io(&path, "copy the store to")(io::Error::other(other)),
+            })?;
+        Ok((source(&*self.disk, format!("store/{name}"), path)?, claim))
+    }
+
+    /// Repeats a removal that has failed. The staging holds space, and an erasure waits for it.
+    pub(crate) fn remove_leftover(&self) {
+        if self.has_leftover.load(Ordering::SeqCst) {
+            match clear(&*self.disk, &self.dir) {
+                Ok(()) => self.has_leftover.store(false, Ordering::SeqCst),
+                Err(error) => tracing::debug!("the backup staging directory stays: {error}"),
+            }
+        }
     }
 }
 
@@ -266,8 +335,14 @@ async fn take_with_term(
     backups.requests.send(Request { reply, turn }).map_err(|_| stopping())?;
     let staged = answer.await.map_err(|_| stopping())?;
     let staged = staged.map_err(|error| {
-        if let StageError::NoRoom(no_room) = error {
-            return CallError::NoRoom(no_room.to_string());
+        match &error {
+            StageError::NoRoom(no_room) => return CallError::NoRoom(no_room.to_string()),
+            StageError::Store(StoreError::Fault { source, .. })
+                if source.kind() == io::ErrorKind::StorageFull =>
+            {
+                return CallError::NoRoom(error.to_string());
+            }
+            _ => {}
         }
         tracing::error!("backup failed: {error}");
         CallError::Internal(format!("backup failed: {error}"))

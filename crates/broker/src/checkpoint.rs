@@ -4,7 +4,6 @@
 //! and only then call its entry durable. A point is written without new entries when reclaim wants its plans recorded.
 //! Every applied entry is synced already, so the store is never ahead of the logs.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering;
@@ -12,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
 use parking_lot::RwLock;
-use queen_io::Disk;
 use queen_qlog::DurablePoint;
 use queen_qlog::Qlog;
+use queen_space::{Account, Claim, NoRoom, Purpose};
 use queen_state::State;
 use queen_state::StoredRow;
 use queen_store::{Change, Checkpoint, Merged, StoreError};
@@ -22,12 +21,13 @@ use queen_store::{Change, Checkpoint, Merged, StoreError};
 use crate::backup::Stager;
 use crate::lifecycle::Lifecycle;
 use crate::metrics::BrokerMetrics;
-use crate::space::DiskGate;
-use crate::space::{MERGE_BYTES, NoRoom, room_for_copy, room_for_point};
+use crate::space::{merge_bytes, pending_row_bytes, point_overhead_bytes};
 
+mod copies;
 mod pace;
 mod scrub;
 
+use copies::Copies;
 pub(crate) use pace::Goals;
 use pace::{Pace, ReplayLoad};
 use scrub::StoreScrub;
@@ -37,9 +37,6 @@ pub(crate) use scrub::whole as scrub_whole;
 /// Rows encoded under one hold of the state's lock: about a tenth of a millisecond.
 const ROWS_PER_HOLD: usize = 256;
 
-/// The time between two checks whether the store is worth compacting.
-const COMPACT_EVERY: Duration = Duration::from_secs(5);
-
 /// What this job uses of the node.
 pub(crate) struct Handles {
     pub(crate) state: Arc<RwLock<State>>,
@@ -48,7 +45,7 @@ pub(crate) struct Handles {
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) durable: Arc<AtomicU64>,
     pub(crate) apply_us: Arc<AtomicU64>,
-    pub(crate) disk_gate: Arc<DiskGate>,
+    pub(crate) account: Account,
     pub(crate) store_bytes: Arc<AtomicU64>,
     pub(crate) erasures: Arc<crate::erasure::Erasures>,
 }
@@ -65,9 +62,9 @@ pub(crate) fn run(
 ) {
     let started = Instant::now();
     let (mut pace, mut scrub) = (Pace::new(goals), StoreScrub::new(scrub));
-    let place = (&*stager.disk, &*stager.dir);
-    let has_burst_room = || room_for_copy(&handles.disk_gate, place, 2 * goals.burst_bytes).is_ok();
-    let (mut told_of_room, mut compacts_at) = (None, COMPACT_EVERY);
+    let has_burst_room = || handles.account.check(Purpose::Backup, 2 * goals.burst_bytes).is_ok();
+    let mut told_of_room = None;
+    let mut copies = Copies::new();
     loop {
         let now = started.elapsed();
         let (is_last, backup) = crossbeam_channel::select! {
@@ -90,36 +87,36 @@ pub(crate) fn run(
         // Reads of dead letters use the store between the steps.
         let store = &mut **store.lock();
         let load = replay_load(handles);
-        let copy = store.map_bytes().map_or(0, |map| map.used);
-        handles.store_bytes.store(copy, Ordering::Relaxed);
+        let store_bytes = store.map_bytes().map_or(0, |map| map.used);
+        handles.store_bytes.store(store_bytes, Ordering::Relaxed);
         let done = if let Some(request) = backup {
-            if let Err(no_room) = room_for_copy(&handles.disk_gate, place, copy) {
-                request.refuse(no_room);
-                continue;
-            }
+            let claim = match claim_for_point(handles) {
+                Ok(claim) => claim,
+                Err(no_room) => {
+                    request.refuse(no_room);
+                    continue;
+                }
+            };
             // A point of its own: the request is older than it, and no other comes before it is staged.
             let begun = started.elapsed();
             let written = write_point(handles, &mut *store);
+            drop(claim);
             pace.point_written(begun, started.elapsed(), &load);
-            written.map(|(point, term, bytes)| {
+            written.and_then(|(point, term, bytes)| {
                 pace.schedule_merge(bytes, has_burst_room);
-                stager.serve(&handles.qlog, (&point, term), &mut *store, request);
+                stager.serve(handles, (&point, term), &mut *store, request)
             })
         } else if is_last || pace.is_due(started.elapsed(), &load) {
             let begun = started.elapsed();
-            let written = match room_for_point(&handles.state, place, 0) {
-                Ok(()) => durable_point(handles, &mut *store),
-                Err(no_room) => {
-                    tell_of_room(&mut told_of_room, no_room);
-                    Ok(0)
-                }
-            };
+            let written = durable_point(handles, &mut *store, &mut told_of_room);
             pace.point_written(begun, started.elapsed(), &load);
             written.map(|bytes| pace.schedule_merge(bytes, has_burst_room))
         } else if pace.may_merge(started.elapsed()) {
             let begun = started.elapsed();
-            let merged = match room_for_point(&handles.state, place, MERGE_BYTES) {
-                Ok(()) => store.merge(),
+            let merged = match handles.account.claim(Purpose::StoreMerge, merge_bytes(store_bytes))
+            {
+                Ok(_claim) => store.merge(),
+                // The next checkpoint schedules it again.
                 Err(_) => Ok(Merged::default()),
             };
             let ended = started.elapsed();
@@ -139,18 +136,11 @@ pub(crate) fn run(
             if is_last {
                 return Ok(());
             }
-            if started.elapsed() < compacts_at {
-                return rewrite_for_erasure(handles, store, place);
-            }
-            let begun = started.elapsed();
-            compact(handles, store, place)?;
-            // It takes at most a tenth of this thread's time.
-            compacts_at =
-                started.elapsed() + COMPACT_EVERY.max(started.elapsed().saturating_sub(begun) * 9);
-            Ok(())
+            stager.remove_leftover();
+            copies.step(started.elapsed(), handles, store)
         });
         if let Err(error) = done {
-            return fail(handles, &error, place);
+            return fail(handles, &error);
         }
         if is_last {
             return;
@@ -161,11 +151,11 @@ pub(crate) fn run(
     }
 }
 
-fn fail(handles: &Handles, error: &StoreError, place: (&dyn Disk, &Path)) {
+fn fail(handles: &Handles, error: &StoreError) {
     tracing::error!("the checkpoint failed: {error}");
     let mut reason = format!("the checkpoint failed: {error}");
     // LMDB calls a write that came too short an I/O error.
-    if room_for_point(&handles.state, place, 0).is_err() {
+    if handles.account.check(Purpose::Checkpoint, point_bytes(handles)).is_err() {
         reason.push_str(crate::lifecycle::DISK_FULL);
     }
     // What was loaded from a damaged file, or damaged since, must not be served any longer.
@@ -177,37 +167,21 @@ fn fail(handles: &Handles, error: &StoreError, place: (&dyn Disk, &Path)) {
     }
 }
 
-fn compact(
-    handles: &Handles,
-    store: &mut dyn Checkpoint,
-    place: (&dyn Disk, &Path),
-) -> Result<(), StoreError> {
-    let bytes = store.compact(room(place), handles.disk_gate.is_closed())?;
-    if bytes > 0 {
-        tracing::info!(bytes, "store compacted");
-        show_map(&handles.metrics, store);
-    }
-    Ok(())
+/// What the next checkpoint may write.
+fn point_bytes(handles: &Handles) -> u64 {
+    let overhead = point_overhead_bytes(handles.store_bytes.load(Ordering::Relaxed));
+    pending_row_bytes(&handles.state, &handles.account).saturating_add(overhead)
 }
 
-fn rewrite_for_erasure(
-    handles: &Handles,
-    store: &mut dyn Checkpoint,
-    place: (&dyn Disk, &Path),
-) -> Result<(), StoreError> {
-    let (asked, durable) =
-        (*handles.erasures.store.lock(), handles.durable.load(Ordering::Acquire));
-    if asked.done < asked.wanted && asked.wanted <= durable {
-        let is_done = store.rewrite(room(place))?;
-        let mut shared = handles.erasures.store.lock();
-        (shared.done, shared.lacks_room) = (if is_done { durable } else { asked.done }, !is_done);
-    }
-    Ok(())
-}
-
-/// The disk gate reports a volume that cannot be measured.
-fn room((disk, dir): (&dyn Disk, &Path)) -> u64 {
-    disk.space(dir).ok().flatten().map_or(u64::MAX, |space| space.available)
+fn claim_for_point(handles: &Handles) -> Result<Claim, NoRoom> {
+    let claim = || handles.account.claim(Purpose::Checkpoint, point_bytes(handles));
+    let claimed = claim().or_else(|_| {
+        // Copies wait for this checkpoint, so they must not hold the space that it needs.
+        handles.qlog.drop_unrecorded_copies();
+        claim()
+    });
+    handles.erasures.store.lock().checkpoint_refusal = claimed.as_ref().err().copied();
+    claimed
 }
 
 fn show_map(metrics: &BrokerMetrics, store: &dyn Checkpoint) {
@@ -242,19 +216,27 @@ fn replay_load(handles: &Handles) -> ReplayLoad {
     }
 }
 
-/// Writes one durable point, unless nothing was applied since the last and nothing is planned. Returns its bytes.
+/// Writes one durable point, unless nothing was applied since the last and nothing is planned, or
+/// there is no room. Returns its bytes.
 ///
 /// # Errors
 /// The store's; the node must stop.
-pub(crate) fn durable_point(
+fn durable_point(
     handles: &Handles,
     store: &mut dyn Checkpoint,
+    told_of_room: &mut Option<Instant>,
 ) -> Result<u64, StoreError> {
     let is_written = handles.state.read().applied().0 == handles.durable.load(Ordering::Acquire);
     if is_written && !handles.qlog.wants_point() {
         return Ok(0);
     }
-    write_point(handles, store).map(|(.., bytes)| bytes)
+    match claim_for_point(handles) {
+        Ok(_claim) => write_point(handles, store).map(|(.., bytes)| bytes),
+        Err(no_room) => {
+            tell_of_room(told_of_room, no_room);
+            Ok(0)
+        }
+    }
 }
 
 /// Writes a durable point of everything applied. Returns the point, the term of its entry, and the bytes written.

@@ -63,7 +63,12 @@ impl Node {
         parts: NodeParts,
         recorder: &dyn Recorder,
     ) -> Result<Self, StartError> {
-        let extended = ExtendedOptions { storage: *storage, security: security.clone(), link };
+        let extended = ExtendedOptions {
+            storage: *storage,
+            security: security.clone(),
+            link,
+            space_account: None,
+        };
         Self::start(options, &extended, parts, recorder)
     }
 }

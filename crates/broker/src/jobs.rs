@@ -186,17 +186,19 @@ impl Jobs<'_> {
         self.start("qlog-background", move |stopped| {
             background(&qlog, &damage, &lifecycle, stopped);
         })?;
-        let (state, gate, dir) =
-            (shared.state.clone(), shared.disk_gate.clone(), options.dir.clone());
         let sweeper = erasure::files::Sweeper::new(
-            state.clone(),
+            shared.state.clone(),
             shared.erasures.clone(),
-            (disk.clone(), dir.clone()),
+            (disk.clone(), options.dir.clone()),
         );
-        let has_ballast = self.storage.has_ballast;
-        self.start("disk-space", move |stopped| {
-            space::run(&state, &gate, &*disk, (&dir, has_ballast), stopped);
-        })?;
+        let handles = space::Handles {
+            state: shared.state.clone(),
+            gate: shared.disk_gate.clone(),
+            store_bytes: shared.store_bytes.clone(),
+            disk,
+            ballast: self.storage.has_ballast.then(|| space::Ballast::of(&options.dir)),
+        };
+        self.start("disk-space", move |stopped| space::run(handles, stopped))?;
         let handles = reclaim::Handles {
             clock: shared.clock.clone(),
             metrics: shared.metrics.clone(),
@@ -217,7 +219,7 @@ pub(crate) fn checkpoint_handles(shared: &Shared) -> checkpoint::Handles {
         lifecycle: shared.lifecycle.clone(),
         durable: shared.durable.clone(),
         apply_us: shared.apply_us.clone(),
-        disk_gate: shared.disk_gate.clone(),
+        account: shared.disk_gate.account.clone(),
     }
 }
 

@@ -20,6 +20,7 @@ use queen_raft::{
 };
 use queen_record::ids::{EntryIndex, PartitionId, QueueId};
 use queen_record::layout::Shards;
+use queen_space::Account;
 use queen_standby::{Mirror, Standby};
 use queen_state::Queue;
 use queen_views::Views;
@@ -43,7 +44,7 @@ use crate::recover::Kind;
 use crate::service::Broker;
 use crate::shared::Shared;
 use crate::slow::SlowCommands;
-use crate::space::{Ballast, DiskGate};
+use crate::space::{Ballast, DiskGate, fit_to_volume};
 use crate::start_error::StartError;
 use crate::view_storage::ViewStorage;
 use crate::{checkpoint, recover, relay, restored, verify};
@@ -81,9 +82,13 @@ impl Node {
         parts: NodeParts,
         recorder: &dyn Recorder,
     ) -> Result<Self, StartError> {
-        let ExtendedOptions { storage, security, link } = extended;
+        let ExtendedOptions { storage, security, link, space_account } = extended;
         let NodeParts { disk, clock, mut store, ids } = parts;
         Ballast::of(&options.dir).give_up_if_full(&*disk);
+        let account = space_account.clone().unwrap_or_else(|| {
+            Account::new(disk.clone(), options.dir.clone(), options.space.marks())
+        });
+        let options = &fit_to_volume(options, &account);
         let key = options.encryption_key.as_ref();
         let found = fingerprint::check(&*disk, &options.dir, key)?;
         let kind = if options.cluster.is_some() { Kind::Member } else { Kind::Local };
@@ -95,6 +100,8 @@ impl Node {
         }
         let how = (kind, state, &skips);
         let opened = recover::open_into(&disk, &options.dir, &options.qlog, &mut *store, how)?;
+        opened.qlog.use_account(account.clone());
+        let store_bytes = store.map_bytes().map_or(0, |map| map.used);
         let store = Arc::new(Mutex::new(store));
         tell_layout(options.qlog.shards, opened.qlog.layout().shards());
         if let Some(key) = key {
@@ -115,7 +122,7 @@ impl Node {
             ephemeral.begin(&opened.state);
         }
         let shown = (metrics.storage_full.clone(), metrics.disk_used.clone());
-        let disk_gate = DiskGate::new(options.space, shown);
+        let disk_gate = DiskGate::new(account, options.space, shown);
         let slow = SlowCommands::new(options.broker.slow_after, metrics.slow_commands.clone());
         let state = Arc::new(RwLock::new(opened.state));
         let reader = Reader::new(opened.qlog.clone(), vault);
@@ -140,6 +147,7 @@ impl Node {
             disk: disk.clone(),
             dir: options.dir.clone(),
             requests,
+            has_leftover: Arc::default(),
         };
         let stored = Box::new(ViewStorage {
             store: Arc::downgrade(&store),
@@ -179,7 +187,7 @@ impl Node {
             id_bytes: queen_reclaim::IdBytes::default(),
             filter_bytes: 0.into(),
             hash_window_min_s: options.cycle.hash_window_min_s,
-            store_bytes: Arc::default(),
+            store_bytes: Arc::new(store_bytes.into()),
             slow,
         });
         if options.store_scrub.at_start {
@@ -278,6 +286,11 @@ impl Node {
     /// What the edges call.
     pub fn api(&self) -> Arc<Broker> {
         self.api.clone()
+    }
+
+    /// The account of the node's volume, for [`ExtendedOptions::space_account`] of another node.
+    pub fn space_account(&self) -> Account {
+        self.shared.disk_gate.account.clone()
     }
 
     /// Returns a function that sets the memory pressure. The broker does not measure it itself.

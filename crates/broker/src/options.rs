@@ -111,4 +111,6 @@ pub struct ExtendedOptions {
     pub security: queen_raft::SecurityOptions,
     /// The link to another cluster. A single node ignores it.
     pub link: queen_standby::LinkOptions,
+    /// The account of another node on the same volume, whose disk limit then applies to both.
+    pub space_account: Option<queen_space::Account>,
 }

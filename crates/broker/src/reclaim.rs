@@ -42,7 +42,9 @@ pub(crate) fn run(
         let passed = reclaimer
             .pass(handles.clock.now())
             .map(|pass| report(handles, &pass, started.elapsed()));
-        if let Err(fault) = passed.and_then(|()| sweeper.step(&mut reclaimer, &handles.lifecycle)) {
+        if let Err(fault) =
+            passed.and_then(|()| sweeper.step(&mut reclaimer, &handles.lifecycle, &handles.damage))
+        {
             tracing::error!("reclaim failed: {fault}");
             handles.lifecycle.fail_of_storage(&format!("reclaim failed: {fault}"));
             return;

@@ -139,7 +139,7 @@ impl Shared {
 
     /// Refuses what makes storage grow by so many bytes while the disk has no room for it.
     pub(crate) fn check_disk(&self, bytes: usize) -> Result<(), CallError> {
-        if self.disk_gate.takes(bytes as u64) {
+        if self.disk_gate.account.admit(bytes as u64) {
             return Ok(());
         }
         // Of a node that failed, room alone makes no other.

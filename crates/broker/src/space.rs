@@ -4,8 +4,8 @@
 //!   open --used >= high--> closed --used < low--> open
 //! ```
 //!
-//! What has changed and is not in the store yet counts as used, twice: the next checkpoint writes it, and the store once more when it
-//! merges.
+//! The volume's [`Account`] decides, for all Raft groups. Each group measures the volume, tells the
+//! account what its next checkpoint needs, and shows the result in its own metrics and log.
 //!
 //! The ballast is room that the node keeps for itself: when a volume was filled to the last byte, by whomever, giving it up
 //! lets the node start, checkpoint and reclaim. It is taken back once the gate is open.
@@ -13,7 +13,8 @@
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
@@ -21,7 +22,10 @@ use metrics::Gauge;
 use parking_lot::{Mutex, RwLock};
 use queen_api::usage::Volume;
 use queen_io::{Disk, OpenMode, Space};
+use queen_space::{Account, Marks, Purpose, Usage};
 use queen_state::State;
+
+use crate::options::NodeOptions;
 
 /// The ballast's file below the data directory.
 const BALLAST: &str = "ballast";
@@ -31,14 +35,20 @@ const BALLAST_SHARE: u64 = 100;
 
 /// With more than that left, what is owed to the store is no question.
 const PLENTY_BYTES: u64 = 1 << 30;
-/// What any checkpoint may write: roots, sums, lists of free pages.
-const POINT_BYTES_MIN: u64 = 2 << 20;
-/// What a merge may write at once beside that.
-pub(crate) const MERGE_BYTES: u64 = 8 << 20;
+/// What a checkpoint may write besides its rows: copied pages, roots, sums, lists of free pages.
+const POINT_BYTES_MAX: u64 = 2 << 20;
+/// The part of that which does not depend on the store's size: 64 leaves that split, and the roots.
+const POINT_LEAF_BYTES: u64 = 640 << 10;
+/// What a transaction may add to a store besides a copy of each of its pages.
+const TRANSACTION_BYTES: u64 = 128 << 10;
+/// What a merge may write at once.
+const MERGE_BYTES_MAX: u64 = 8 << 20;
 
-/// Space that a burst of pushes between two checks must leave, so that a delete can still be checkpointed. It is at most half
-/// of the space above the high mark.
-const RESERVE_BYTES: u64 = 16 << 20;
+/// A log file takes at most this share of the volume, so that there is room to copy it.
+const SEGMENT_DIVISOR: u64 = 32;
+const SEGMENT_BYTES_MIN: u64 = 64 << 10;
+/// The same for the zeros ahead of one log's end.
+const PREALLOC_DIVISOR: u64 = 512;
 
 /// When the gate closes and opens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,11 +67,31 @@ impl Default for SpaceLimits {
     }
 }
 
-/// Whether writes that grow storage are taken.
+impl SpaceLimits {
+    pub(crate) fn marks(&self) -> Marks {
+        Marks::new(self.high_percent, self.low_percent)
+    }
+}
+
+/// The options with log files and preallocation that suit the volume. From 2 GiB on, the defaults do.
+pub(crate) fn fit_to_volume(options: &NodeOptions, account: &Account) -> NodeOptions {
+    let mut options = options.clone();
+    let Some(space) = account.settled() else { return options };
+    let size = space.used.saturating_add(space.available);
+    let segment_bytes = (size / SEGMENT_DIVISOR).max(SEGMENT_BYTES_MIN);
+    if segment_bytes < options.qlog.segment_bytes {
+        tracing::info!(segment_bytes, "log files are limited to 1/32 of the volume");
+        options.qlog.segment_bytes = segment_bytes;
+    }
+    options.reclaim.segment_bytes = options.reclaim.segment_bytes.min(segment_bytes);
+    let prealloc_kb = u32::try_from((size / PREALLOC_DIVISOR) >> 10).unwrap_or(u32::MAX);
+    options.qlog.prealloc_kb = options.qlog.prealloc_kb.min(prealloc_kb);
+    options
+}
+
+/// One group's view of the volume: whether writes that grow storage are taken.
 pub(crate) struct DiskGate {
-    is_closed: AtomicBool,
-    /// Bytes that may be written until the next look.
-    room: AtomicU64,
+    pub(crate) account: Account,
     limits: SpaceLimits,
     shown: Gauge,
     used: Gauge,
@@ -72,29 +102,18 @@ pub(crate) struct DiskGate {
 type Measured = (Option<Space>, VecDeque<(Instant, u64)>);
 
 impl DiskGate {
-    /// A gate that is open; shows whether it is closed, and how much of the volume is used.
-    pub(crate) fn new(limits: SpaceLimits, (shown, used): (Gauge, Gauge)) -> Self {
+    /// Shows whether the gate is closed, and how much of the volume is used.
+    pub(crate) fn new(
+        account: Account,
+        limits: SpaceLimits,
+        (shown, used): (Gauge, Gauge),
+    ) -> Self {
         shown.set(0.0);
-        let room = AtomicU64::new(u64::MAX);
-        Self {
-            is_closed: AtomicBool::new(false),
-            room,
-            limits,
-            shown,
-            used,
-            measured: Mutex::default(),
-        }
+        Self { account, limits, shown, used, measured: Mutex::default() }
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.is_closed.load(Ordering::Relaxed)
-    }
-
-    /// Takes room for a write that makes storage grow by so many bytes; false when there is none.
-    pub(crate) fn takes(&self, bytes: u64) -> bool {
-        let take = |room: u64| room.checked_sub(bytes);
-        !self.is_closed()
-            && self.room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+        self.account.is_full()
     }
 
     pub(crate) fn volume(&self) -> Option<Volume> {
@@ -120,39 +139,27 @@ impl DiskGate {
         }
     }
 
-    /// Looks at the volume, of which `owed` bytes more are to be written to the store.
-    fn look(&self, space: Space, owed: u64) {
+    /// Shows a measurement, and returns whether the gate is closed.
+    fn show(&self, usage: Usage, was_closed: bool) -> bool {
+        let Usage { space, percent, .. } = usage;
+        let is_closed = self.is_closed();
         self.used.set(f64::from(space.used_percent()) / 100.0);
-        let owed = owed.saturating_mul(2).min(space.available);
-        let above_high = 100 - u64::from(self.limits.high_percent.min(100));
-        let headroom = space.used.saturating_add(space.available) / 100 * above_high;
-        let reserve = RESERVE_BYTES.min(headroom / 2);
-        self.room.store((space.available - owed).saturating_sub(reserve), Ordering::Relaxed);
-        // What is owed counts in whole percents: a few bytes of it close nothing.
-        let all = u128::from(space.used) + u128::from(space.available);
-        let promised = (u128::from(space.used) + u128::from(owed)) * 100 / all.max(1);
-        let percent = space.used_percent().max(u32::try_from(promised).unwrap_or(100));
-        let SpaceLimits { high_percent, low_percent, .. } = self.limits;
-        if !self.is_closed() && percent >= high_percent {
+        self.shown.set(f64::from(u8::from(is_closed)));
+        let low_percent = self.limits.low_percent;
+        if is_closed && !was_closed {
             tracing::warn!(
                 files_percent = space.files_percent,
                 full = true,
                 "raft storage pressure changed: the disk is {percent}% full, including pending checkpoint data: \
                  pushes are refused (507) until usage is below {low_percent}%; acks, pops and deletes still work"
             );
-            self.set(true);
-        } else if self.is_closed() && percent < low_percent {
+        } else if was_closed && !is_closed {
             tracing::warn!(
                 full = false,
                 "raft storage pressure changed: the disk is {percent}% full: pushes are accepted again"
             );
-            self.set(false);
         }
-    }
-
-    fn set(&self, is_closed: bool) {
-        self.is_closed.store(is_closed, Ordering::Relaxed);
-        self.shown.set(f64::from(u8::from(is_closed)));
+        is_closed
     }
 }
 
@@ -207,71 +214,62 @@ fn wanted(space: Space) -> u64 {
     BALLAST_BYTES.min(space.used.saturating_add(space.available) / BALLAST_SHARE)
 }
 
-/// Bytes that the next checkpoint writes. Where there is plenty of room nobody has to know.
-fn owed(state: &RwLock<State>, space: Space) -> u64 {
-    if space.available > PLENTY_BYTES { 0 } else { state.read().dirty_bytes() }
+/// What the changed rows take in the store: the next checkpoint writes them, and a merge once more.
+/// Where there is plenty of room nobody has to know.
+pub(crate) fn pending_row_bytes(state: &RwLock<State>, account: &Account) -> u64 {
+    let is_scarce = account.settled().is_some_and(|space| space.available <= PLENTY_BYTES);
+    if is_scarce { state.read().dirty_bytes().saturating_mul(2) } else { 0 }
 }
 
-/// Whether the volume has room for a checkpoint and so many bytes more.
-pub(crate) fn room_for_point(
-    state: &RwLock<State>,
-    (disk, dir): (&dyn Disk, &Path),
-    more: u64,
-) -> Result<(), NoRoom> {
-    let Ok(Some(space)) = disk.space(dir) else { return Ok(()) };
-    let wanted = owed(state, space).saturating_mul(2).saturating_add(POINT_BYTES_MIN + more);
-    if space.available >= wanted { Ok(()) } else { Err(NoRoom { wanted, left: space.available }) }
+/// What a checkpoint may write besides its rows. `store_bytes` is 0 if the store does not tell.
+pub(crate) fn point_overhead_bytes(store_bytes: u64) -> u64 {
+    if store_bytes == 0 {
+        return POINT_BYTES_MAX;
+    }
+    // An eighth of a store is ample for its branch pages and its durable point.
+    POINT_BYTES_MAX.min(store_bytes + TRANSACTION_BYTES).min(POINT_LEAF_BYTES + store_bytes / 8)
 }
 
-/// Whether the volume has room for a copy of so many bytes that does not close the gate.
-pub(crate) fn room_for_copy(
-    gate: &DiskGate,
-    (disk, dir): (&dyn Disk, &Path),
-    bytes: u64,
-) -> Result<(), NoRoom> {
-    let Ok(Some(space)) = disk.space(dir) else { return Ok(()) };
-    let kept_percent = 100 - u64::from(gate.limits.high_percent.min(100));
-    let kept = space.used.saturating_add(space.available) / 100 * kept_percent;
-    let wanted = bytes.saturating_add(kept);
-    if space.available >= wanted { Ok(()) } else { Err(NoRoom { wanted, left: space.available }) }
+/// What one transaction of a merge may write: a copy of each page, and the delta's rows in half
+/// empty pages.
+pub(crate) fn merge_bytes(store_bytes: u64) -> u64 {
+    MERGE_BYTES_MAX.min(2 * store_bytes + TRANSACTION_BYTES)
 }
 
-/// Something is larger than the room on the volume, bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{} MiB are needed on the data directory's volume, {} MiB are left", .wanted >> 20, .left >> 20)]
-pub struct NoRoom {
-    /// What it takes.
-    pub wanted: u64,
-    /// What there is.
-    pub left: u64,
+/// What this job uses of the node.
+pub(crate) struct Handles {
+    pub(crate) state: Arc<RwLock<State>>,
+    pub(crate) gate: Arc<DiskGate>,
+    pub(crate) store_bytes: Arc<AtomicU64>,
+    pub(crate) disk: Arc<dyn Disk>,
+    /// `None` if another group keeps the ballast.
+    pub(crate) ballast: Option<Ballast>,
 }
 
 /// Looks at the volume until the sender of `stopped` says so or is gone.
-pub(crate) fn run(
-    state: &RwLock<State>,
-    gate: &DiskGate,
-    disk: &dyn Disk,
-    (dir, has_ballast): (&Path, bool),
-    stopped: &Receiver<()>,
-) {
-    let ballast = Ballast::of(dir);
-    let (mut complained, mut is_settled) = (false, false);
-    let mut is_taken = !has_ballast;
+pub(crate) fn run(handles: Handles, stopped: &Receiver<()>) {
+    let Handles { state, gate, store_bytes, disk, mut ballast } = handles;
+    let account = &gate.account;
+    let reserve = account.reserve_for_checkpoints();
+    let (mut complained, mut is_settled, mut is_closed) = (false, false, false);
     loop {
-        match disk.space(dir) {
+        let overhead = point_overhead_bytes(store_bytes.load(Ordering::Relaxed));
+        reserve.set(pending_row_bytes(&state, account), overhead);
+        match account.measure() {
             Ok(None) => return,
-            Ok(Some(space)) => {
-                gate.look(space, owed(state, space));
-                if !is_taken && !gate.is_closed() {
+            Ok(Some(usage)) => {
+                is_closed = gate.show(usage, is_closed);
+                if ballast.is_some()
+                    && !is_closed
+                    && let Ok(_claim) = account.claim(Purpose::Lasting, wanted(usage.space))
                     // Once: a volume that cannot keep room does without, and the gate works all the same.
-                    is_taken = true;
-                    if let Err(error) = ballast.take(disk, space) {
-                        tracing::warn!("cannot reserve space for the ballast file: {error}");
-                    }
+                    && let Some(Err(error)) = ballast.take().map(|it| it.take(&*disk, usage.space))
+                {
+                    tracing::warn!("cannot reserve space for the ballast file: {error}");
                 }
                 // The ballast is no growth.
                 if std::mem::replace(&mut is_settled, true) {
-                    gate.record(space);
+                    gate.record(usage.space);
                 }
                 complained = false;
             }
@@ -293,33 +291,6 @@ mod tests {
     use queen_io::SimDisk;
 
     use super::*;
-
-    #[test]
-    fn the_gate_closes_high_and_opens_low() {
-        let gate = DiskGate::new(SpaceLimits::default(), (Gauge::noop(), Gauge::noop()));
-        for (used, is_closed) in
-            [(84, false), (85, true), (84, true), (80, true), (79, false), (84, false), (100, true)]
-        {
-            gate.look(Space { used, available: 100 - used, files_percent: 0 }, 0);
-            assert_eq!(gate.is_closed(), is_closed, "{used}");
-        }
-    }
-
-    #[test]
-    fn what_the_store_is_owed_and_missing_files_close_it_too() {
-        let gate = DiskGate::new(SpaceLimits::default(), (Gauge::noop(), Gauge::noop()));
-        let mut space = Space { used: 60, available: 40, files_percent: 0 };
-        for (owed, is_closed) in [(12, false), (13, true), (10, true), (9, false), (1000, true)] {
-            gate.look(space, owed);
-            assert_eq!(gate.is_closed(), is_closed, "{owed}");
-        }
-        gate.look(space, 0);
-        // 7 of the 40 are the reserve.
-        assert!(gate.takes(30) && !gate.takes(4) && gate.takes(3) && !gate.takes(1));
-        space.files_percent = 85;
-        gate.look(space, 0);
-        assert!(gate.is_closed() && !gate.takes(0));
-    }
 
     #[test]
     fn the_ballast_is_kept_and_given_up() {

@@ -256,7 +256,7 @@ settings! {
     "storage" {
         Basic dir: String = ["QUEEN_RAFT_DIR"], "/var/lib/queen/raft", ANY, "", "Data directory; created if missing";
         Advanced segment_bytes: u64 = ["QUEEN_RAFT_SEGMENT_BYTES"], "67108864", (65_536, 1 << 40), "bytes",
-            "Size at which a queue log starts a new file";
+            "Size at which a queue log starts a new file, but at most 1/32 of the data volume";
         Advanced zstd_level: u64 = ["QUEEN_RAFT_QLOG_ZSTD_LEVEL"], "1", (0, 22), "",
             "Compression level for stored payloads; 0 disables compression";
         Basic shards: Shards = ["QUEEN_QLOG_SHARDS"], "0", (0, 4096), "logs",

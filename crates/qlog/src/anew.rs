@@ -207,7 +207,8 @@ impl AnewLog {
         let file = disk.open(&path, OpenMode::Read).map_err(Fault::io(&path, "open"))?;
         let (disk, dir, seqs) = (&**disk, &*self.dir, sealed_seqs(self.first, next_first));
         let place = SidePlace::Own;
-        let job = SealedFile { disk, dir, path: &path, file, number, len, seqs, place };
+        let job =
+            SealedFile { disk, dir, path: &path, file, number, len, seqs, place, claim: None };
         job.build().map_err(|error| match error {
             BuildError::Fault(fault) => fault,
             BuildError::Flaw(Flaw { at, reason }) => {

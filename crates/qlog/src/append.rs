@@ -361,7 +361,7 @@ impl Shared {
 
     /// Seals the active file and makes the next one current. The old file is durable, without its zeros, before the
     /// new one's header names a seq (Q2).
-    pub(crate) fn roll(&self, log: &Arc<Log>, first: EntryIndex) -> Result<(), Fault> {
+    pub(crate) fn roll(&self, log: &Log, first: EntryIndex) -> Result<(), Fault> {
         let (number, end, allocated) = {
             let tail = log.tail.lock();
             (tail.number, tail.end, tail.allocated)
@@ -414,7 +414,8 @@ impl Shared {
             return None;
         }
         let run = (tail.mean_bytes * PREALLOC_SYNCS).clamp(PREALLOC_MIN.min(largest), largest);
-        if tail.allocated - tail.end >= run / 4 {
+        // The zeros of one log must not take the space that the acks of another need.
+        if tail.allocated - tail.end >= run / 4 || self.account.read().is_tight() {
             return None;
         }
         let until = (tail.end + run).min(self.options.segment_bytes);

@@ -8,11 +8,13 @@ use std::sync::atomic::Ordering;
 use queen_io::OpenMode;
 use queen_record::header::FIRST_SEQ_UNUSED;
 use queen_record::ids::EntryIndex;
+use queen_space::Purpose;
 
 use crate::error::{Damage, Fault, ReadError};
 use crate::file::{FileIndex, LogFile};
 use crate::log::{Log, NextFile};
 use crate::names::{Ext, file_path, parse_log_dir};
+use crate::open::remove_sides;
 use crate::read::{damage, seq_range};
 use crate::shared::{Qlog, Shared};
 use crate::side::{BuildError, Flaw, Hole, SealedFile, SidePlace};
@@ -121,7 +123,9 @@ impl Shared {
     }
 
     fn seal_over_damage(&self, log: &Log, number: u64) -> Result<bool, Fault> {
-        let is_sealed = self.seal_early(log.id, number)?;
+        // A start refuses a damaged file without side files, so these may use the reserves.
+        let claim = log.file(number).and_then(|it| self.claim_sides(&it, Purpose::Checkpoint).ok());
+        let is_sealed = self.seal_early(log, number, claim)?;
         // Until a written point leaves the file behind, a start reads it as the active one.
         self.unrecorded.fetch_or(is_sealed, Ordering::SeqCst);
         Ok(is_sealed)
@@ -133,13 +137,22 @@ impl Shared {
         if log.is_gone() {
             return Ok(false);
         }
-        let bare = log.tail.lock().sealed.iter().rev().take_while(|it| it.bare).last().copied();
+        let (bare, unused_claim) = {
+            let mut tail = log.tail.lock();
+            let (bare, active) = (tail.oldest_bare(), tail.number);
+            // Its file got side files under another claim, or was cut.
+            (bare, tail.side_room.claim.take_if(|(number, _)| bare.is_none() && *number != active))
+        };
+        drop(unused_claim);
         let Some(sealed) = bare else { return Ok(false) };
         let files = log.files();
         let place = files.iter().position(|file| file.number == sealed.number);
         let Some((place, file)) = place.and_then(|place| Some((place, files.get(place)?))) else {
             return Ok(false);
         };
+        let Some(claim) = self.room_for_sides(log, file) else { return Ok(false) };
+        let unfinished = file.path.with_extension("tmp");
+        self.reuse_name(unfinished.clone());
         let handle = self
             .handles
             .open(&*self.disk, file.key(Ext::Log), &file.path)
@@ -154,11 +167,21 @@ impl Shared {
             len: sealed.len,
             seqs: (seqs.from, seqs.to),
             place: SidePlace::Own,
+            claim: Some(&claim),
         };
         let built = match &file.index {
             FileIndex::Ram(index) => job.build_indexed(index),
             FileIndex::Side(_) => job.build().map(|index| (index, Vec::new())),
         };
+        if let Err(BuildError::Fault(fault)) = &built
+            && fault.is_full()
+        {
+            tracing::warn!(%fault, "cannot write the side files of a log file, will retry");
+            self.discard_file(unfinished);
+            remove_sides(&*self.disk, &log.dir, sealed.number)?;
+            log.tail.lock().side_room.back_off();
+            return Ok(false);
+        }
         let (mut index, holes) = built.map_err(|error| match error {
             BuildError::Fault(fault) => fault,
             BuildError::Flaw(Flaw { at, reason }) => {

@@ -6,12 +6,17 @@ use std::sync::Arc;
 use queen_record::header::HEADER_LEN;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId};
 use queen_record::qidx::QidxRecord;
+use queen_space::{Claim, Purpose};
 
 use crate::error::{Fault, ReadError};
 use crate::file::{FileIndex, LogFile};
+use crate::log::Log;
 use crate::names::{Ext, file_path};
 use crate::read::Wait;
 use crate::shared::{Qlog, Shared};
+
+/// Records of an index in memory that are handed over at once.
+const RAM_BLOCK_RECORDS: usize = 256;
 
 /// A log's active file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,7 +97,22 @@ impl Qlog {
         f: &mut dyn FnMut(&[QidxRecord]) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         let Some(file) = self.shared.sealed_file(log, number) else { return Ok(()) };
-        let FileIndex::Side(side) = &file.index else { return Ok(()) };
+        let side = match &file.index {
+            FileIndex::Side(side) => side,
+            FileIndex::Ram(_) if self.active_file(log).is_some_and(|it| it.number == number) => {
+                return Ok(());
+            }
+            FileIndex::Ram(index) => {
+                let mut records: Vec<QidxRecord> = Vec::new();
+                loop {
+                    let last = records.last().map(QidxRecord::key);
+                    index.read().after(last, RAM_BLOCK_RECORDS, &mut records);
+                    if records.is_empty() || f(&records).is_break() {
+                        return Ok(());
+                    }
+                }
+            }
+        };
         for block in 0..side.index_block_count() {
             let records =
                 self.shared.index_block(&file, side, block, Wait::Yes)?.unwrap_or_default();
@@ -103,16 +123,31 @@ impl Qlog {
         Ok(())
     }
 
+    /// The partitions of a file with side files, each with the end of its last record there. It
+    /// reads nothing, so it also works for a damaged index, but it visits every partition of the log.
+    pub fn partition_ends(&self, log: LogId, number: u64) -> Option<Vec<(PartitionId, Offset)>> {
+        let log = self.shared.log(log)?;
+        let is_located = matches!(log.file(number)?.index, FileIndex::Side(_));
+        is_located.then(|| log.locator.read().ends_in(number))
+    }
+
     /// Seals the active file `number` of a log that nothing is being written to, so that reclaim may look at it.
     ///
-    /// `false` when it is empty, no longer active, not yet synced, or the disk is full.
+    /// `false` when it is empty, no longer active, not yet synced, or the disk has no room for its side files.
     ///
     /// # Errors
     /// [`Fault`]: the node must stop.
     pub fn seal_early(&self, log: LogId, number: u64) -> Result<bool, Fault> {
         let shared = &self.shared;
         shared.check_poison()?;
-        shared.seal_early(log, number).map_err(|fault| shared.poisoned(fault))
+        let Some(log) = shared.log(log) else { return Ok(false) };
+        let Some(file) = log.file(number) else { return Ok(false) };
+        // Files get their side files in order, and this one must hold no space while it waits.
+        if self.unindexed_file(log.id).is_some() {
+            return Ok(false);
+        }
+        let Ok(claim) = shared.claim_sides(&file, Purpose::Lasting) else { return Ok(false) };
+        shared.seal_early(&log, number, Some(claim)).map_err(|fault| shared.poisoned(fault))
     }
 }
 
@@ -121,12 +156,17 @@ impl Shared {
         self.log(log)?.file(number)
     }
 
-    pub(crate) fn seal_early(&self, log: LogId, number: u64) -> Result<bool, Fault> {
-        let Some(log) = self.log(log) else { return Ok(false) };
+    /// `claim` is the space for the file's side files.
+    pub(crate) fn seal_early(
+        &self,
+        log: &Log,
+        number: u64,
+        claim: Option<Claim>,
+    ) -> Result<bool, Fault> {
         // What is about to go as a whole is not sealed.
         let is_retiring = || log.tail.lock().retiring.is_some();
         // The next file is made before the writer is kept out.
-        if is_retiring() || !self.next_file_for(&log, number)? {
+        if is_retiring() || !self.next_file_for(log, number)? {
             return Ok(false);
         }
         let _writer = log.writer.lock();
@@ -140,9 +180,12 @@ impl Shared {
             }
             tail.last
         };
-        self.roll(&log, last.next())?;
+        let claim = claim.map(|claim| (number, claim));
+        let earlier = std::mem::replace(&mut log.tail.lock().side_room.claim, claim);
+        self.roll(log, last.next())?;
+        drop(earlier);
         // A point that leaves the sealed file behind says that this one is there.
-        let handle = self.write_handle(&log, number + 1)?;
+        let handle = self.write_handle(log, number + 1)?;
         let path = file_path(&log.dir, number + 1, Ext::Log);
         {
             let _site = queen_io::site("seal");

@@ -43,7 +43,8 @@ pub fn build_side_files(
     let file = disk.open(&path, OpenMode::Read).map_err(Fault::io(&path, "open"))?;
     let len = file.len().map_err(Fault::io(&path, "read"))?;
     let (seqs, place) = ((EntryIndex(0), EntryIndex(u64::MAX)), SidePlace::Own);
-    let sealed = SealedFile { disk, dir: &dir, path: &path, file, number, len, seqs, place };
+    let sealed =
+        SealedFile { disk, dir: &dir, path: &path, file, number, len, seqs, place, claim: None };
     sealed.build().map(drop).map_err(|error| match error {
         BuildError::Fault(fault) => fault.into(),
         BuildError::Flaw(Flaw { at, reason }) => {

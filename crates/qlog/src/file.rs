@@ -8,7 +8,9 @@ use std::sync::atomic::AtomicBool;
 
 use parking_lot::RwLock;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId};
-use queen_record::qidx::QidxRecord;
+use queen_record::qhsh::QHSH_HEAD_LEN;
+use queen_record::qidx::{QIDX_RECORD_LEN, QidxRecord};
+use queen_record::record::HASH_LEN;
 
 use crate::handles::Key;
 use crate::names::Ext;
@@ -54,12 +56,16 @@ pub(crate) struct RamIndex {
     slots: BTreeMap<(PartitionId, Offset), Slot>,
     /// Total size of the indexed records.
     pub(crate) message_bytes: u64,
+    /// What they take in side files.
+    pub(crate) side_bytes: u64,
 }
 
 impl RamIndex {
     pub(crate) fn insert(&mut self, record: &QidxRecord) {
         self.slots.insert(record.key(), Slot::of(record));
         self.message_bytes += u64::from(record.len);
+        self.side_bytes += (QIDX_RECORD_LEN + QHSH_HEAD_LEN) as u64
+            + HASH_LEN as u64 * u64::from(record.hash_count());
     }
 
     /// The last record of `partition` that starts at or below `offset`.

@@ -127,6 +127,12 @@ impl Locator {
         key.filter(|key| key.0 == partition).map_or(offset, |key| key.1)
     }
 
+    /// The partitions that have a span in `file`, each with its end.
+    pub(crate) fn ends_in(&self, file: u64) -> Vec<(PartitionId, Offset)> {
+        let spans = self.0.iter().flat_map(|(key, chunk)| chunk.spans(key.1).map(|it| (key.0, it)));
+        spans.filter(|(_, span)| span.file == file).map(|(id, span)| (id, span.end)).collect()
+    }
+
     /// The spans that end after `from`, ascending.
     pub(crate) fn after(&self, partition: PartitionId, from: Offset) -> impl Iterator<Item = Span> {
         let first = Bound::Included((partition, self.chunk_at(partition, from)));

@@ -17,6 +17,7 @@ use crate::locator::{Locator, Span};
 use crate::names::Ext;
 use crate::points::Points;
 use crate::reclaim::Replacement;
+use crate::room::SideRoom;
 use crate::side::Ends;
 
 /// Spans that change under one hold of the locator's lock.
@@ -112,6 +113,7 @@ pub(crate) struct Tail {
     pub(crate) retiring: Option<Retiring>,
     /// The file in which a read met damage while it was active, and background rounds until it may be sealed.
     pub(crate) damaged: Option<(u64, u32)>,
+    pub(crate) side_room: SideRoom,
 }
 
 impl Tail {
@@ -135,6 +137,7 @@ impl Tail {
             leaving: Vec::new(),
             retiring: None,
             damaged: None,
+            side_room: SideRoom::default(),
         }
     }
 
@@ -195,6 +198,11 @@ impl Tail {
 
     pub(crate) fn sealed(&self, number: u64) -> Option<&SealedLen> {
         self.sealed.get(self.sealed.binary_search_by_key(&number, |file| file.number).ok()?)
+    }
+
+    /// The files without side files are the newest sealed ones, and get them oldest first.
+    pub(crate) fn oldest_bare(&self) -> Option<SealedLen> {
+        self.sealed.iter().rev().take_while(|file| file.bare).last().copied()
     }
 
     pub(crate) fn sealed_mut(&mut self, number: u64) -> Option<&mut SealedLen> {

@@ -13,6 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use queen_io::{Disk, DiskFile, OpenMode, SyncPool};
 use queen_record::header::{FIRST_SEQ_UNUSED, FileHeader, HEADER_LEN};
 use queen_record::ids::{EntryIndex, LogId};
+use queen_space::{Account, Marks, Purpose};
 
 use crate::active::{ActiveScan, scan_file, unused};
 use crate::background::sealed_seqs;
@@ -54,6 +55,7 @@ pub(crate) fn open(
     }
     let recorded: BTreeMap<LogId, &LogTail> =
         durable.logs.iter().map(|tail| (tail.log, tail)).collect();
+    let account = Account::new(disk.clone(), options.dir.clone(), Marks::default());
     let mut opened = Vec::with_capacity(ids.len());
     for id in ids {
         let dir = log_dir(&options.dir, id);
@@ -66,7 +68,15 @@ pub(crate) fn open(
         }
         let resolved = recorded.map(|tail| resolve_merges(&*disk, &dir, tail)).transpose()?;
         let recorded = resolved.as_ref();
-        let opener = Opener { disk: &*disk, id, dir: dir.clone(), recorded, durable, is_orphaned };
+        let opener = Opener {
+            disk: &*disk,
+            account: &account,
+            id,
+            dir: dir.clone(),
+            recorded,
+            durable,
+            is_orphaned,
+        };
         let opened_log = opener.open()?;
         let last = opened_log.log.tail.lock().last;
         if recorded.is_some_and(|tail| tail.retired && last <= tail.tail_index) {
@@ -110,6 +120,8 @@ pub(crate) fn open(
         unrecorded: AtomicBool::new(false),
         inventory: Mutex::new(Inventory::new(is_reclaimed)),
         damage: Mutex::default(),
+        account: RwLock::new(account),
+        leftovers: Mutex::default(),
         counters: Counters::default(),
     });
     let recovery = Recovery::new(shared.clone(), (durable.index, is_orphaned), opened);
@@ -199,6 +211,7 @@ struct Found {
 
 struct Opener<'a> {
     disk: &'a dyn Disk,
+    account: &'a Account,
     id: LogId,
     dir: PathBuf,
     recorded: Option<&'a LogTail>,
@@ -222,8 +235,14 @@ impl Opener<'_> {
         for (place, file) in found.iter().enumerate() {
             let next_first =
                 found.get(place + 1).map_or(active.header.first_seq, |next| next.header.first_seq);
-            files.push(self.open_sealed(file, next_first, &mut locator)?);
-            tail.sealed.push(SealedLen::new(file.number, file.len, false));
+            let is_bare =
+                tail.oldest_bare().is_some() || self.stay_bare(found.split_at(place).1)?;
+            files.push(if is_bare {
+                self.open_bare(file, next_first)?
+            } else {
+                self.open_sealed(file, next_first, &mut locator)?
+            });
+            tail.sealed.push(SealedLen::new(file.number, file.len, is_bare));
             below = Some(EntryIndex(next_first.0.saturating_sub(1)));
         }
         let scan = self.scan_active(&active)?;
@@ -421,16 +440,55 @@ impl Opener<'_> {
         Ok(())
     }
 
+    /// Whether none of the newest sealed `files` has side files, and the first may lack the room.
+    fn stay_bare(&self, files: &[Found]) -> Result<bool, Fault> {
+        // Side files are never twice as large as their log file.
+        let bytes = files.first().map_or(0, |file| 2 * file.len);
+        if self.account.check(Purpose::Lasting, bytes).is_ok() {
+            return Ok(false);
+        }
+        for file in files {
+            if self.side(file.number, Ext::Hashes)?.is_some() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Verifies a sealed file and keeps its index in memory. Background work writes its side files.
+    fn open_bare(&self, file: &Found, next_first: EntryIndex) -> Result<Arc<LogFile>, OpenError> {
+        self.check_sealed_len(file)?;
+        let first = file.header.first_seq;
+        let scan = scan_file(self.open_file(&file.path)?, file.len, first)
+            .map_err(Fault::io(&file.path, "read"))?;
+        let reason = (scan.disorder.or(scan.bad))
+            .or_else(|| (scan.end < file.len).then(|| "zeros inside a sealed file".to_owned()))
+            .or_else(|| {
+                (scan.last >= next_first).then(|| format!("seq {} does not belong here", scan.last))
+            });
+        if let Some(reason) = reason {
+            let file = file.path.clone();
+            return Err(OpenError::SealedDamage { file, offset: scan.end, reason });
+        }
+        let index = FileIndex::Ram(RwLock::new(scan.index));
+        Ok(LogFile::new(self.id, file.number, first, file.path.clone(), index, 0))
+    }
+
+    fn check_sealed_len(&self, file: &Found) -> Result<(), OpenError> {
+        let recorded = self.recorded_len(file.number, file.len);
+        if file.number < self.newest_recorded() && file.len > recorded {
+            return Err(OpenError::FileLong { file: file.path.clone(), len: file.len, recorded });
+        }
+        Ok(())
+    }
+
     fn open_sealed(
         &self,
         file: &Found,
         next_first: EntryIndex,
         locator: &mut Locator,
     ) -> Result<Arc<LogFile>, OpenError> {
-        let recorded = self.recorded_len(file.number, file.len);
-        if file.number < self.newest_recorded() && file.len > recorded {
-            return Err(OpenError::FileLong { file: file.path.clone(), len: file.len, recorded });
-        }
+        self.check_sealed_len(file)?;
         let mut index = match self.load_sides(file)? {
             Some(index) => index,
             None => self.rebuild_sides(file, next_first)?,
@@ -481,6 +539,7 @@ impl Opener<'_> {
             len: file.len,
             seqs: sealed_seqs(file.header.first_seq, next_first),
             place: SidePlace::Own,
+            claim: None,
         };
         job.build().map_err(|error| match error {
             BuildError::Fault(fault) => fault.into(),

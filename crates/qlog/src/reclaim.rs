@@ -20,15 +20,16 @@ use std::sync::atomic::Ordering;
 use queen_io::OpenMode;
 use queen_record::header::HEADER_LEN;
 use queen_record::ids::{EntryIndex, LogId, Offset, PartitionId};
+use queen_space::Claim;
 
 use crate::durable::DurablePoint;
 use crate::error::Fault;
 use crate::file::{FileIndex, LogFile};
+use crate::leftovers::Leftover;
 use crate::log::{Fate, Log, Retiring, SealedLen, Tail};
 use crate::names::{Ext, dead_dir, file_path, log_dir, rewrite_path};
 use crate::open::remove_sides;
 use crate::read::Wait;
-use crate::retired::remove_dir;
 use crate::shared::{Qlog, Shared};
 use crate::side::{Ends, SideIndex};
 
@@ -43,6 +44,8 @@ pub(crate) struct Replacement {
     pub(crate) len: u64,
     /// The numbers of the files that it replaces, ascending. It takes the first.
     pub(crate) numbers: Vec<u64>,
+    /// Its space, until the files that it replaces are gone.
+    pub(crate) claim: Claim,
 }
 
 /// A sealed file that reclaim may look at.
@@ -125,10 +128,13 @@ impl Qlog {
         let files = log.files();
         let mut tail = log.tail.lock();
         let floor = self.shared.cold_below(&files, &tail);
+        // Nobody is writing side files while there is no room for them.
+        let is_refused = tail.side_room.refused.is_some();
         let mut planned = 0;
         for number in numbers.iter().filter(|number| **number < floor) {
-            if let Some(file) =
-                tail.sealed_mut(*number).filter(|it| it.fate == Fate::Stays && !it.bare)
+            if let Some(file) = tail
+                .sealed_mut(*number)
+                .filter(|it| it.fate == Fate::Stays && (!it.bare || is_refused))
             {
                 file.fate = Fate::Doomed;
                 planned += 1;
@@ -199,7 +205,7 @@ impl Qlog {
     pub fn carry_out(&self) -> Result<Reclaimed, Fault> {
         let shared = &self.shared;
         shared.check_poison()?;
-        let mut done = Reclaimed::default();
+        let mut done = Reclaimed { failed: shared.retry_leftovers(), ..Reclaimed::default() };
         for log in shared.all_logs() {
             shared.carry_out_log(&log, &mut done).map_err(|fault| shared.poisoned(fault))?;
         }
@@ -265,8 +271,10 @@ impl Shared {
         // One sync for all names of the log: a push that syncs meanwhile waits for each of them.
         let left = if removals { self.unlink_doomed(log, done) } else { Vec::new() };
         let mut swapped = Vec::with_capacity(rewrites.len());
+        // They end with this call, when the replaced files are gone.
+        let mut claims = Vec::new();
         for number in rewrites {
-            swapped.extend(self.swap_rewritten(log, number)?);
+            swapped.extend(self.swap_rewritten(log, number, &mut claims)?);
         }
         if removals || !swapped.is_empty() {
             let _site = queen_io::site("reclaim");
@@ -376,8 +384,14 @@ impl Shared {
 
     /// Gives a replacement its name, and returns the numbers of the files that it replaces and its length. The side files come
     /// first: on their own they do not match and are made again. The directory is yet to be synced.
-    fn swap_rewritten(&self, log: &Log, number: u64) -> Result<Option<(Vec<u64>, u64)>, Fault> {
+    fn swap_rewritten(
+        &self,
+        log: &Log,
+        number: u64,
+        claims: &mut Vec<Claim>,
+    ) -> Result<Option<(Vec<u64>, u64)>, Fault> {
         let Some(mut new) = log.replacements.lock().remove(&number) else { return Ok(None) };
+        claims.push(new.claim);
         let old: Vec<_> = new.numbers.iter().filter_map(|number| log.file(*number)).collect();
         let (Some(first), Some(last)) = (old.first(), old.last()) else { return Ok(None) };
         let (old_ends, new_ends) = (self.span_ends(&old), std::mem::take(&mut new.index.ends));
@@ -439,8 +453,7 @@ impl Shared {
         done.logs += 1;
         done.files += 1;
         done.bytes += bytes.saturating_sub(HEADER_LEN as u64);
-        if let Err(fault) = remove_dir(&*self.disk, &dead) {
-            // The next start removes what is left.
+        if let Err(fault) = self.discard(Leftover::Directory(dead)) {
             done.failed.get_or_insert(fault);
         }
         Ok(())

@@ -13,6 +13,7 @@ use queen_record::compress::PayloadCompressor;
 use queen_record::header::{FileHeader, HEADER_LEN};
 use queen_record::ids::{EntryIndex, LogId, Offset};
 use queen_record::qidx::QidxRecord;
+use queen_space::{Claim, Purpose};
 
 use crate::error::{Fault, ReadError};
 use crate::file::LogFile;
@@ -57,7 +58,10 @@ pub enum Rewrite {
 /// A failure while copying.
 enum Failure {
     Full,
+    /// The copy is dropped, and the logs are as they were.
     Error(ReadError),
+    /// The node must stop.
+    Sync(Fault),
 }
 
 impl From<Fault> for Failure {
@@ -112,27 +116,69 @@ impl Qlog {
         numbers: &[u64],
         keep: Choose<'_>,
     ) -> Result<Rewrite, ReadError> {
+        let Ok(claim) = self.account().claim(Purpose::Required, 0) else {
+            return Ok(Rewrite::NoRoom);
+        };
+        self.merge_within(claim, log, numbers, keep).map_err(|error| match error {
+            ReadError::Io(fault) => ReadError::Io(self.shared.poisoned(fault)),
+            other => other,
+        })
+    }
+
+    /// [`Qlog::merge`] in the space of `claim`, which the copy keeps until it is in place.
+    ///
+    /// # Errors
+    /// [`ReadError::Damage`]: a file's bytes are not what was written. [`ReadError::Io`]: the copy
+    /// was dropped; the node must stop only if [`Qlog::is_poisoned`], as after a failed sync.
+    pub fn merge_within(
+        &self,
+        claim: Claim,
+        log: LogId,
+        numbers: &[u64],
+        keep: Choose<'_>,
+    ) -> Result<Rewrite, ReadError> {
         let shared = &self.shared;
         shared.check_poison()?;
         let (Some(log), Some(&number)) = (shared.log(log), numbers.first()) else {
             return Ok(Rewrite::Pointless);
         };
         let Some(sources) = shared.sources(&log, numbers) else { return Ok(Rewrite::Pointless) };
-        let done = shared.rewrite(&log, &sources, keep);
-        let left = match &done {
-            Ok(Rewrite::Planned(_)) => Ok(()),
-            _ => shared.remove_waiting(&log, number),
+        let outcome = match shared.rewrite(&log, &sources, keep, &claim) {
+            Ok(Some((index, len))) => {
+                claim.finish();
+                shared.plan(&log, Replacement { index, len, numbers: numbers.to_vec(), claim });
+                return Ok(Rewrite::Planned(len));
+            }
+            Ok(None) => Ok(Rewrite::Pointless),
+            Err(Failure::Full) => Ok(Rewrite::NoRoom),
+            Err(Failure::Error(error)) => Err(error),
+            Err(Failure::Sync(fault)) => Err(shared.poisoned(fault).into()),
         };
-        let outcome = match (done, left) {
-            (Ok(outcome), Ok(())) => Ok(outcome),
-            (Err(Failure::Full), Ok(())) => Ok(Rewrite::NoRoom),
-            (Err(Failure::Error(error)), _) => Err(error),
-            (_, Err(fault)) => Err(fault.into()),
-        };
-        outcome.map_err(|error| match error {
-            ReadError::Io(fault) => ReadError::Io(shared.poisoned(fault)),
-            other => other,
-        })
+        shared.remove_waiting(&log, number);
+        outcome
+    }
+
+    /// Removes the copies that no written point names, to make room for the next point. Their
+    /// sources are cold files again. No point may be between its making and its writing.
+    pub fn drop_unrecorded_copies(&self) {
+        for log in self.shared.all_logs() {
+            let unrecorded: Vec<u64> = {
+                let tail = log.tail.lock();
+                let copied = tail.sealed.iter().filter(|it| matches!(it.fate, Fate::Rewriting(_)));
+                copied.filter(|file| !file.recorded).map(|file| file.number).collect()
+            };
+            for number in unrecorded {
+                let Some(copy) = log.replacements.lock().remove(&number) else { continue };
+                // First the names, so that no new copy of the same file loses its own.
+                self.shared.remove_waiting(&log, number);
+                let mut tail = log.tail.lock();
+                for source in &copy.numbers {
+                    if let Some(file) = tail.sealed_mut(*source) {
+                        file.fate = Fate::Stays;
+                    }
+                }
+            }
+        }
     }
 }
 
@@ -164,9 +210,19 @@ impl Shared {
         })
     }
 
-    fn rewrite(&self, log: &Log, sources: &Sources, keep: Choose<'_>) -> Result<Rewrite, Failure> {
-        let Some((first, first_len)) = sources.files.first() else { return Ok(Rewrite::Pointless) };
+    /// Returns the index and the length of the copy, or `None` if it is pointless.
+    fn rewrite(
+        &self,
+        log: &Log,
+        sources: &Sources,
+        keep: Choose<'_>,
+        claim: &Claim,
+    ) -> Result<Option<(SideIndex, u64)>, Failure> {
+        let Some((first, first_len)) = sources.files.first() else { return Ok(None) };
         let number = first.number;
+        for ext in [Ext::Log, Ext::Index, Ext::Hashes] {
+            self.reuse_name(rewrite_path(&log.dir, number, ext));
+        }
         let path = rewrite_path(&log.dir, number, Ext::Log);
         let out = self.disk.open(&path, OpenMode::Truncate).map_err(Fault::io(&path, "create"))?;
         // Not a copy of the old one, which may be damaged.
@@ -174,24 +230,31 @@ impl Shared {
         out.write_all_at(&header, 0).map_err(Fault::io(&first.path, "rewrite"))?;
         let mut len = HEADER_LEN as u64;
         for (file, file_len) in &sources.files {
-            len = self.copy_kept((file, *file_len), (&*out, len), keep)?;
+            let copy = Copy { file, out: &*out, claim, waiting: Vec::new(), at: len };
+            len = self.copy_kept(copy, *file_len, keep)?;
         }
         // After a crash, the length tells which of the two files has the name.
         if len == *first_len || len == HEADER_LEN as u64 {
-            return Ok(Rewrite::Pointless);
+            return Ok(None);
         }
         {
             let _site = queen_io::site("rewrite");
-            self.sync_file(&*out, &path)?;
+            self.sync_file(&*out, &path).map_err(|fault| {
+                if fault.is_full() { Failure::Full } else { Failure::Sync(fault) }
+            })?;
         }
-        let index = self.waiting_sides(log, number, (out.clone(), len), sources.seqs)?;
+        let index = self.waiting_sides(log, number, (out.clone(), len), sources.seqs, claim)?;
         if self.options.drop_behind_bytes > 0 {
             out.forget_range(0, len);
         }
-        let numbers: Vec<u64> = sources.files.iter().map(|(file, _)| file.number).collect();
-        log.replacements
-            .lock()
-            .insert(number, Replacement { index, len, numbers: numbers.clone() });
+        Ok(Some((index, len)))
+    }
+
+    /// Plans that a copy takes the place of its sources.
+    fn plan(&self, log: &Log, copy: Replacement) {
+        let (len, numbers) = (copy.len, copy.numbers.clone());
+        let Some(&number) = numbers.first() else { unreachable!("a copy has a source") };
+        log.replacements.lock().insert(number, copy);
         let mut tail = log.tail.lock();
         for source in numbers {
             if let Some(sealed) = tail.sealed_mut(source) {
@@ -199,18 +262,13 @@ impl Shared {
             }
         }
         self.unrecorded.store(true, Ordering::SeqCst);
-        Ok(Rewrite::Planned(len))
     }
 
-    /// Appends the kept records of a file to `out` at `at`, and returns where they end.
-    fn copy_kept(
-        &self,
-        (file, len): (&LogFile, u64),
-        (out, at): (&dyn DiskFile, u64),
-        keep: Choose<'_>,
-    ) -> Result<u64, Failure> {
+    /// Copies the kept records of a file of `len` bytes, and returns where they end in the copy.
+    fn copy_kept(&self, mut copy: Copy<'_>, len: u64, keep: Choose<'_>) -> Result<u64, Failure> {
+        let file = copy.file;
         let input = self.open_read(file, Ext::Log)?;
-        let mut copy = Copy { file, out, waiting: Vec::new(), at };
+        let step_bytes = CHUNK_WHOLE.min(copy.claim.step_bytes());
         let mut scan = FileScan::new(input, HEADER_LEN as u64, len, CHUNK_WHOLE);
         let mut compressor = None;
         loop {
@@ -245,7 +303,7 @@ impl Shared {
                     return Err(damage(&file.path, here, error.to_string()).into());
                 }
             }
-            if copy.waiting.len() >= CHUNK_WHOLE {
+            if copy.waiting.len() >= step_bytes {
                 copy.flush()?;
             }
         }
@@ -260,12 +318,22 @@ impl Shared {
         number: u64,
         (file, len): (Arc<dyn DiskFile>, u64),
         seqs: (EntryIndex, EntryIndex),
+        claim: &Claim,
     ) -> Result<SideIndex, Failure> {
         let path = rewrite_path(&log.dir, number, Ext::Log);
         let place = SidePlace::Waiting;
         let dir = &log.dir;
-        let job =
-            SealedFile { disk: &*self.disk, dir, path: &path, file, number, len, seqs, place };
+        let job = SealedFile {
+            disk: &*self.disk,
+            dir,
+            path: &path,
+            file,
+            number,
+            len,
+            seqs,
+            place,
+            claim: Some(claim),
+        };
         job.build().map_err(|error| match error {
             BuildError::Fault(fault) => fault.into(),
             // The record was verified when it was copied: the copy is wrong.
@@ -276,14 +344,10 @@ impl Shared {
     }
 
     /// Removes what was written of a file that will not take a place.
-    fn remove_waiting(&self, log: &Log, number: u64) -> Result<(), Fault> {
+    fn remove_waiting(&self, log: &Log, number: u64) {
         for ext in [Ext::Log, Ext::Index, Ext::Hashes] {
-            let path = rewrite_path(&log.dir, number, ext);
-            if self.disk.exists(&path).map_err(Fault::io(&path, "check for"))? {
-                self.disk.remove_file(&path).map_err(Fault::io(&path, "remove"))?;
-            }
+            self.discard_file(rewrite_path(&log.dir, number, ext));
         }
-        Ok(())
     }
 }
 
@@ -291,6 +355,7 @@ impl Shared {
 struct Copy<'a> {
     file: &'a LogFile,
     out: &'a dyn DiskFile,
+    claim: &'a Claim,
     waiting: Vec<u8>,
     /// Where they go.
     at: u64,
@@ -299,9 +364,11 @@ struct Copy<'a> {
 impl Copy<'_> {
     fn flush(&mut self) -> Result<(), Failure> {
         if !self.waiting.is_empty() {
+            self.claim.cover(self.waiting.len() as u64).map_err(|_| Failure::Full)?;
             writeback::append(self.out, &self.waiting, self.at)
                 .map_err(Fault::io(&self.file.path, "rewrite"))?;
             self.at += self.waiting.len() as u64;
+            self.claim.wrote(self.waiting.len() as u64);
             self.waiting.clear();
         }
         Ok(())

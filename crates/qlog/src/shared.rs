@@ -1,6 +1,6 @@
 //! The handle on all logs, and what its clones share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,11 +9,13 @@ use parking_lot::{Mutex, RwLock};
 use queen_io::{Disk, SyncPool, Volume};
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, QueueId, TxHash};
 use queen_record::layout::Layout;
+use queen_space::Account;
 
 use crate::durable::DurablePoint;
 use crate::error::{Damage, Fault, OpenError};
 use crate::handles::Handles;
 use crate::inventory::Inventory;
+use crate::leftovers::Leftover;
 use crate::log::Log;
 use crate::options::Options;
 use crate::recent::RecentBlocks;
@@ -99,6 +101,10 @@ pub(crate) struct Shared {
     pub(crate) inventory: Mutex<Inventory>,
     /// What background work met and nobody has asked for yet.
     pub(crate) damage: Mutex<Vec<Damage>>,
+    /// Where background work takes its space from.
+    pub(crate) account: RwLock<Account>,
+    /// What could not be removed, and is tried again.
+    pub(crate) leftovers: Mutex<BTreeSet<Leftover>>,
     pub(crate) counters: Counters,
 }
 

@@ -75,13 +75,10 @@ impl Qlog {
         end.saturating_sub(HEADER_LEN as u64 + index.read().message_bytes)
     }
 
-    /// The usage of the logs' volume; `None` if it cannot be determined.
+    /// The usage of the logs' volume, without the temporary copies of background jobs; `None` if it
+    /// cannot be determined.
     pub fn space(&self) -> Option<Space> {
-        self.shared.disk.space(&self.shared.options.dir).unwrap_or_else(|error| {
-            // The disk gate measures the same volume and warns.
-            tracing::debug!("could not determine the free disk space: {error}");
-            None
-        })
+        self.account().settled()
     }
 
     /// The sealed files that may contain `from` or later entries, newest first.

@@ -7,6 +7,7 @@
 //! watch      when a file is surveyed again, removed or rewritten
 //! merge      which small files become one
 //! reclaimer  one pass: carry out what is recorded, look at some files, plan
+//! copy       rewrites and merges, in space from the volume's account
 //! sweep      rewrites every file that has a dead byte, for an erasure
 //! retention  finds expired messages and unused partitions
 //! cleanup    finds superseded messages, and partitions above their size limit
@@ -23,6 +24,7 @@
 pub mod cleanup;
 #[deprecated(note = "the reclaimer chooses its own samples")]
 pub mod compat;
+mod copy;
 mod liveness;
 mod merge;
 pub mod policy;

@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use queen_io::Clock;
-use queen_qlog::{ColdFile, Damage, Fault, Keep, Qlog, ReadError, Reclaimed, Rewrite};
+use queen_qlog::{ColdFile, Damage, Fault, Qlog, ReadError, Reclaimed};
 use queen_record::ids::{EntryIndex, LogId, Micros};
 use queen_record::layout::{SYSTEM_LOG, Shards};
-use queen_record::qidx::QidxRecord;
 
 use crate::liveness::{Liveness, Need, Partitions};
 use crate::merge;
@@ -31,12 +30,10 @@ const LISTED: usize = 256;
 /// Bytes that a pass may copy of small files, and of how many while work is left.
 const COPY_BYTES_MIN: u64 = 4 << 20;
 const COPY_BYTES_GROWN: u64 = 64 << 20;
-/// What a rewrite costs at least, as bytes copied: a file made, its sync, its rename.
-const REWRITE_COST_BYTES: u64 = 256 * 1024;
 /// Records of an active file looked at once.
 pub(crate) const BATCH: usize = 256;
-/// Free space that a rewrite leaves for appends and checkpoints.
-const REWRITE_RESERVE_BYTES: u64 = 2 << 20;
+/// Time between two looks at a file whose index is damaged. Each visits all partitions of its log.
+const DAMAGED_INDEX_LOOK_US: i64 = 10_000_000;
 
 /// From this disk usage on, in percent, a rewrite does not wait for more messages to expire.
 const SHORT_PCT: u32 = 75;
@@ -56,7 +53,7 @@ pub struct Pass {
     pub sealed: u64,
     /// Whether a ceiling ended it before everything was looked at.
     pub is_work_left: bool,
-    /// Damage that a look met; the file stays as it is.
+    /// Damage that a look met; the file stays as it is while anything in it is needed.
     pub damage: Option<Damage>,
 }
 
@@ -92,10 +89,15 @@ pub struct Reclaimer {
     /// Where the next pass starts.
     place: (LogId, u64),
     scale: u32,
-    watches: BTreeMap<(LogId, u64), Watch>,
+    pub(crate) watches: BTreeMap<(LogId, u64), Watch>,
     /// The adjacent small files that end at `place`, each with its live bytes.
-    small: Vec<(u64, u64)>,
+    pub(crate) small: Vec<(u64, u64)>,
+    /// Files that cannot be copied. They are deleted once nothing in them is needed.
     pub(crate) damaged: BTreeSet<(LogId, u64)>,
+    /// Those whose index cannot be read either, each with the time of the next look.
+    damaged_indexes: BTreeMap<(LogId, u64), Micros>,
+    /// When a rewrite may next say that it has no room.
+    pub(crate) next_warning: Micros,
     /// Logs without a live message that a queue writes to, and their last entry when that was seen.
     used: BTreeMap<LogId, EntryIndex>,
     pub(crate) sealer: Sealer,
@@ -103,14 +105,14 @@ pub struct Reclaimer {
 }
 
 /// One pass under way.
-struct Work {
-    now: Micros,
-    pass: Pass,
+pub(crate) struct Work {
+    pub(crate) now: Micros,
+    pub(crate) pass: Pass,
     files_max: u64,
     until_us: i64,
     /// Bytes that rewrites may still copy; the last one may pass it.
-    copy_bytes: u64,
-    has_surveyed: bool,
+    pub(crate) copy_bytes: u64,
+    pub(crate) has_surveyed: bool,
 }
 
 impl Reclaimer {
@@ -134,6 +136,8 @@ impl Reclaimer {
             watches: BTreeMap::new(),
             small: Vec::new(),
             damaged: BTreeSet::new(),
+            damaged_indexes: BTreeMap::new(),
+            next_warning: Micros(0),
             used: BTreeMap::new(),
             sealer: Sealer::default(),
             id_bytes: IdBytes::default(),
@@ -220,15 +224,18 @@ impl Reclaimer {
                 }
                 work.pass.looked += 1;
                 self.place.1 = file.number + 1;
-                let is_damaged = self.damaged.contains(&(log, file.number));
-                let judged = if is_damaged { Ok(None) } else { self.judge(log, file, work) };
-                let small = self.unless_damaged((log, file.number), judged, work)?;
+                let small = self.look_at_file(log, file, work)?;
                 self.small.extend(small.map(|bytes| (file.number, bytes)));
                 if small.is_none() || self.small.len() == merge::FILES_MAX {
                     self.merge_small(log, work)?;
                 }
             }
             if files.len() < LISTED {
+                if let Some((file, _)) = self.qlog.unindexed_file(log)
+                    && self.qlog.is_cold_through(log, file.number)
+                {
+                    self.review(log, file, work)?;
+                }
                 let watches = self.watches.range((log, 0)..=(log, u64::MAX));
                 self.id_bytes.set(log, watches.map(|(_, watch)| watch.survey.id_bytes).sum());
                 return self.merge_small(log, work).map(|()| true);
@@ -244,153 +251,102 @@ impl Reclaimer {
         spent
     }
 
-    /// A damaged file stays as it is, and is not looked at again.
-    fn unless_damaged<T: Default>(
-        &mut self,
-        name: (LogId, u64),
-        result: Result<T, ReadError>,
-        work: &mut Work,
-    ) -> Result<T, Fault> {
-        result.or_else(|error| {
-            if let ReadError::Io(fault) = error {
-                return Err(fault);
-            }
-            self.damaged.insert(name);
-            work.pass.damage.get_or_insert(error.into());
-            Ok(T::default())
-        })
-    }
-
     /// Plans what is due for a file. Returns its live bytes if it is a candidate for a merge.
-    fn judge(
+    fn look_at_file(
         &mut self,
         log: LogId,
         file: ColdFile,
         work: &mut Work,
-    ) -> Result<Option<u64>, ReadError> {
+    ) -> Result<Option<u64>, Fault> {
+        let name = (log, file.number);
+        self.review(log, file, work)?;
+        let Some(watch) = self.watches.get(&name).filter(|_| !self.damaged.contains(&name)) else {
+            return Ok(None);
+        };
+        if watch.is_rewrite_due {
+            return self.rewrite(name, work).map(|()| None);
+        }
+        let kept = watch.survey.kept_bytes();
+        let is_small = kept < merge::small_bytes(self.options.segment_bytes);
+        Ok((is_small && self.liveness.may_reshape && !watch.ends_soon(work.now)).then_some(kept))
+    }
+
+    /// Brings a file's watch up to date, or plans the file's removal. A file that is to be removed,
+    /// or cannot be surveyed, has no watch afterwards.
+    fn review(&mut self, log: LogId, file: ColdFile, work: &mut Work) -> Result<(), Fault> {
         let (name, now) = ((log, file.number), work.now);
-        let before = self.watches.get(&name);
-        let is_current = before.is_some_and(|watch| {
+        if self.damaged_indexes.contains_key(&name) {
+            self.review_without_index(name, work);
+            return Ok(());
+        }
+        let is_current = self.watches.get(&name).is_some_and(|watch| {
             watch.survey.len == file.len
                 && !watch.is_due(&watch.survey.signs(&mut self.liveness, log), now, &self.options)
         });
-        if !is_current {
-            work.has_surveyed = true;
-            let survey = Survey::take(&self.qlog, &mut self.liveness, log, file)?;
-            let mut watch = Watch::new(survey, before, now, &self.options);
-            let is_planned = match watch.verdict(self.options.dead_pct_min, self.is_short, now) {
-                Verdict::Keep => false,
-                Verdict::Unlink => {
-                    work.pass.planned += self.qlog.plan_unlink(log, &[file.number]);
-                    self.watches.remove(&name);
-                    return Ok(None);
-                }
-                Verdict::Rewrite => {
-                    match self.copy(log, &[file.number], watch.survey.kept_bytes(), work)? {
-                        Some(Rewrite::Planned(_)) => {}
-                        Some(Rewrite::Pointless) => watch.note_futile_rewrite(),
-                        Some(Rewrite::NoRoom) => {
-                            watch.survey_by(Micros(now.0 + self.options.look_again_us));
-                        }
-                        None => watch.survey_by(now),
-                    }
-                    true
-                }
-            };
-            self.watches.insert(name, watch);
-            if is_planned {
-                return Ok(None);
-            }
+        if is_current {
+            return Ok(());
         }
-        let watch =
-            self.watches.get(&name).filter(|it| self.liveness.may_reshape && !it.ends_soon(now));
-        Ok(watch
-            .map(|it| it.survey.kept_bytes())
-            .filter(|bytes| *bytes < merge::small_bytes(self.options.segment_bytes)))
-    }
-
-    fn merge_small(&mut self, log: LogId, work: &mut Work) -> Result<(), Fault> {
-        let (numbers, sizes): (Vec<u64>, Vec<u64>) = self.small.drain(..).unzip();
-        for run in merge::runs(&sizes, self.options.segment_bytes) {
-            let (Some(numbers @ [first, merged @ ..]), Some(sizes)) =
-                (numbers.get(run.clone()), sizes.get(run))
-            else {
-                continue;
-            };
-            match self.copy(log, numbers, sizes.iter().sum(), work) {
-                Ok(Some(Rewrite::Planned(_))) => {
-                    for number in merged {
-                        self.watches.remove(&(log, *number));
-                    }
+        work.has_surveyed = true;
+        let before = self.watches.remove(&name);
+        let survey = match Survey::take(&self.qlog, &mut self.liveness, log, file) {
+            Ok(survey) => survey,
+            Err(error) => {
+                if let Some(damage) = self.note_failure(name, error)? {
+                    work.pass.damage.get_or_insert(damage);
+                    self.damaged_indexes.insert(name, now);
                 }
-                Ok(_) => {}
-                Err(error) => {
-                    // The error names the damaged file, which the others must not wait for.
-                    let is_named = |number: &&u64| matches!(&error, ReadError::Damage { file, .. } if file.file_stem().is_some_and(|stem| *stem == *format!("r{number:08}")));
-                    let damaged = *numbers.iter().find(is_named).unwrap_or(first);
-                    self.unless_damaged::<()>((log, damaged), Err(error), work)?;
-                }
+                return Ok(());
+            }
+        };
+        let mut watch = Watch::new(survey, before.as_ref(), now, &self.options);
+        match watch.verdict(self.options.dead_pct_min, self.is_short, now) {
+            Verdict::Unlink => work.pass.planned += self.unlink(name),
+            verdict => {
+                watch.is_rewrite_due = verdict == Verdict::Rewrite;
+                self.watches.insert(name, watch);
             }
         }
         Ok(())
     }
 
-    /// Copies what is needed of adjacent files, about `bytes`, to one file. `None` if this pass has copied enough.
-    fn copy(
-        &mut self,
-        log: LogId,
-        numbers: &[u64],
-        bytes: u64,
-        work: &mut Work,
-    ) -> Result<Option<Rewrite>, ReadError> {
-        if work.copy_bytes == 0 {
-            work.pass.is_work_left = true;
-            return Ok(None);
+    /// Where each partition ends in a file tells whether all of the file is dead.
+    fn review_without_index(&mut self, name: (LogId, u64), work: &mut Work) {
+        let Some(due) = self.damaged_indexes.get_mut(&name).filter(|due| **due <= work.now) else {
+            return;
+        };
+        *due = Micros(work.now.0.saturating_add(DAMAGED_INDEX_LOOK_US));
+        let Some(ends) = self.qlog.partition_ends(name.0, name.1) else { return };
+        self.liveness.look_up(ends.iter().map(|(partition, _)| *partition));
+        if ends.iter().all(|(id, end)| self.liveness.need(name.0, *id, *end) == Need::Nothing) {
+            work.pass.planned += self.unlink(name);
         }
-        // What has little left is cheap: a log of small files would otherwise fill faster than it is emptied.
-        let cost = bytes.max(REWRITE_COST_BYTES);
-        work.copy_bytes = work.copy_bytes.saturating_sub(cost);
-        let outcome = self.copy_now(log, numbers, cost)?;
-        match outcome {
-            Rewrite::Planned(bytes) => {
-                work.pass.planned += 1;
-                work.pass.rewritten_bytes += bytes;
-            }
-            Rewrite::NoRoom if numbers.len() == 1 => tracing::warn!(
-                log = log.0,
-                file = numbers.first(),
-                "the disk is too full to rewrite a log file"
-            ),
-            Rewrite::NoRoom | Rewrite::Pointless => {}
-        }
-        Ok(Some(outcome))
     }
 
-    /// The same without the limit of a pass.
-    pub(crate) fn copy_now(
+    /// Plans a file's removal and forgets it, since a later log may have a file of the same name.
+    pub(crate) fn unlink(&mut self, name: (LogId, u64)) -> u64 {
+        self.watches.remove(&name);
+        self.damaged.remove(&name);
+        self.damaged_indexes.remove(&name);
+        self.qlog.plan_unlink(name.0, &[name.1])
+    }
+
+    /// Handles a failed survey or copy, and returns the damage if that was the cause.
+    pub(crate) fn note_failure(
         &mut self,
-        log: LogId,
-        numbers: &[u64],
-        bytes: u64,
-    ) -> Result<Rewrite, ReadError> {
-        let liveness = &mut self.liveness;
-        let mut keep = |record: &QidxRecord| {
-            liveness.look_up(std::iter::once(record.partition));
-            match liveness.need_of(log, record) {
-                Need::Nothing => Keep::Nothing,
-                Need::Ids if !record.is_stripped() => Keep::Ids,
-                Need::Ids => Keep::Without(Vec::new()),
-                Need::Payload => Keep::Without(liveness.released_gaps(
-                    record.partition,
-                    record.base..record.end,
-                    usize::MAX,
-                )),
+        name: (LogId, u64),
+        error: ReadError,
+    ) -> Result<Option<Damage>, Fault> {
+        match error {
+            ReadError::Io(fault) if self.qlog.is_poisoned() => Err(fault),
+            ReadError::Io(fault) => {
+                tracing::error!("cannot survey or copy a log file, will retry: {fault}");
+                Ok(None)
             }
-        };
-        // A copy that fills the volume would make a concurrent append fail, which stops the node.
-        let has_room =
-            self.qlog.space().is_none_or(|space| space.available >= bytes + REWRITE_RESERVE_BYTES);
-        if has_room { self.qlog.merge(log, numbers, &mut keep) } else { Ok(Rewrite::NoRoom) }
+            damage => {
+                self.damaged.insert(name);
+                Ok(Some(damage.into()))
+            }
+        }
     }
 
     /// The last entry of a log of one queue's own that has a single file without a live message.

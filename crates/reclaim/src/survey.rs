@@ -12,6 +12,7 @@ use queen_record::record::HASH_LEN;
 
 use crate::liveness::{Liveness, Need};
 use crate::policy::{SAMPLE, Tally};
+use crate::reclaimer::BATCH;
 
 /// An index of so many records is read again at any sign of change.
 const SMALL_RECORDS: u64 = 2048;
@@ -93,6 +94,21 @@ impl Survey {
         Ok(survey)
     }
 
+    /// The sizes of a log's active file.
+    pub(crate) fn of_active(qlog: &Qlog, liveness: &mut Liveness, log: LogId) -> Self {
+        let mut survey = Self::default();
+        let mut key = None;
+        loop {
+            let records = qlog.active_records(log, key, BATCH);
+            let Some(last) = records.last() else { return survey };
+            key = Some(last.key());
+            liveness.look_up(records.iter().map(|record| record.partition));
+            for record in &records {
+                survey.add(liveness, log, record);
+            }
+        }
+    }
+
     /// Returns the record and its kept bytes, unless there are none.
     fn add(
         &mut self,
@@ -142,6 +158,11 @@ impl Survey {
     /// The message bytes that a rewrite copies.
     pub(crate) fn kept_bytes(&self) -> u64 {
         self.tally.bytes - self.tally.dead_bytes - self.gap_bytes
+    }
+
+    /// What a rewrite takes on the volume at most, unless it splits records.
+    pub(crate) fn copy_bytes(&self) -> u64 {
+        self.kept_bytes() + self.gap_bytes + self.side_bytes
     }
 
     /// Bytes of entry records and stubs. Neither recovery nor replication needs those of a cold file.

@@ -12,6 +12,8 @@ use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId};
 use queen_record::layout::Shards;
 
+mod trouble;
+
 use crate::{Fate, Lifetime, Options, Partitions, Pass, Reclaimer};
 
 const ALL: ReadLimit = ReadLimit { messages: u32::MAX, bytes: u64::MAX };

@@ -30,6 +30,10 @@ pub(crate) struct Watch {
     deadline: Option<Micros>,
     /// The estimate of gap bytes at which a rewrite saved nothing.
     futile_gap_bytes: u64,
+    /// Whether the survey has called for a rewrite that has not been tried yet.
+    pub(crate) is_rewrite_due: bool,
+    /// The last file and the live bytes of a merge that began with this file and came to nothing.
+    pub(crate) futile_merge: Option<(u64, u64)>,
 }
 
 /// Until when a span of expiry times is worth waiting for.
@@ -68,6 +72,8 @@ impl Watch {
             due,
             deadline,
             futile_gap_bytes: before.map_or(0, |it| it.futile_gap_bytes),
+            is_rewrite_due: false,
+            futile_merge: None,
         }
     }
 

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use queen_space::{Account, Claim, Purpose};
 use queen_state::{Keyspace, StoredRow};
 
-use crate::error::StoreError;
+use crate::error::{CopyError, StoreError};
 use crate::image::ScrubPlace;
 
 /// One changed row.
@@ -93,6 +94,22 @@ pub trait Checkpoint: Send {
     /// `Fault`: something may be left under this name. Poisons nothing.
     fn copy_image(&mut self, to: &Path) -> Result<&'static str, StoreError>;
 
+    /// [`Checkpoint::copy_image`] with space from `account`. Keep the claim as long as the copy.
+    ///
+    /// # Errors
+    /// Something may be left under the name `to`. Poisons nothing.
+    fn copy_image_within(
+        &mut self,
+        to: &Path,
+        account: &Account,
+    ) -> Result<(&'static str, Claim), CopyError> {
+        let bytes = self.map_bytes().map_or(0, |map| map.used);
+        let claim = account.claim(Purpose::Backup, bytes)?;
+        let name = self.copy_image(to)?;
+        claim.wrote(bytes);
+        Ok((name, claim))
+    }
+
     /// Goes on with what a `write` put off, in one small transaction, if it is time to. To be called now and then between
     /// writes, at a pace that leaves others the disk. What is durable stays the same.
     ///
@@ -111,6 +128,14 @@ pub trait Checkpoint: Send {
         Ok(0)
     }
 
+    /// [`Checkpoint::compact`] with space from `account`.
+    ///
+    /// # Errors
+    /// [`CopyError::Store`] is as for `write`. After the others, try again later.
+    fn compact_within(&mut self, account: &Account, is_urgent: bool) -> Result<u64, CopyError> {
+        Ok(self.compact(account.spare(), is_urgent)?)
+    }
+
     /// Replaces the image by a copy without the bytes of deleted rows, unless `room` is too little. Returns whether it has none
     /// now. The default is for a store whose every write replaces the image.
     ///
@@ -118,6 +143,18 @@ pub trait Checkpoint: Send {
     /// As `write`.
     fn rewrite(&mut self, _room: u64) -> Result<bool, StoreError> {
         Ok(true)
+    }
+
+    /// [`Checkpoint::rewrite`] with space from `account`.
+    ///
+    /// # Errors
+    /// As [`Checkpoint::compact_within`].
+    fn rewrite_within(&mut self, account: &Account) -> Result<(), CopyError> {
+        if self.rewrite(account.spare())? {
+            return Ok(());
+        }
+        let full = std::io::ErrorKind::StorageFull.into();
+        Err(CopyError::Dropped(StoreError::fault(Path::new("store"), "copy")(full)))
     }
 
     /// Frees the buffers that it keeps for later writes.

@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::io;
 use std::path::PathBuf;
 
+use queen_space::NoRoom;
 use queen_state::Keyspace;
 
 use crate::table::TableName;
@@ -61,6 +62,21 @@ pub enum StoreError {
         /// The newest format of this build.
         readable: u32,
     },
+}
+
+/// Why a store was not copied.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CopyError {
+    /// The volume has no room for the copy. The store is unchanged.
+    #[error(transparent)]
+    NoRoom(#[from] NoRoom),
+    /// The copy could not be written, or did not verify, and was dropped. The store is unchanged.
+    #[error(transparent)]
+    Dropped(StoreError),
+    /// The store itself is damaged or has failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
 }
 
 impl StoreError {

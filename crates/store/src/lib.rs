@@ -24,7 +24,7 @@ mod table;
 
 pub use checkpoint::{Change, Checkpoint, IsSame, Loaded, MapBytes, Merged, OnRow, Written};
 pub use disk_store::DiskStore;
-pub use error::StoreError;
+pub use error::{CopyError, StoreError};
 pub use image::ScrubPlace;
 pub use image_store::ImageStore;
 pub use lmdb_store::{LmdbOptions, LmdbStore};

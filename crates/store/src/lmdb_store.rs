@@ -25,20 +25,23 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use queen_io::{Clock, Disk, DiskFile, OpenMode, RealDisk, SystemClock};
+use queen_space::{Account, Claim};
 use queen_state::{Keyspace, StoredRow};
 
 use crate::checkpoint::{Change, Checkpoint, IsSame, Loaded, MapBytes, Merged, OnRow, Written};
 use crate::directory::{MAKING, prepare, remove_making};
-use crate::error::StoreError;
-use crate::image::{self, PAGE_LEN_MIN, ScrubPlace, page_len};
+use crate::error::{CopyError, StoreError};
+use crate::image::{self, PAGE_LEN_MIN, ScrubPlace, Verified, page_len};
 use crate::lmdb::{Env, EnvOptions, LmdbError, Table, Txn};
 use crate::seal::Seals;
 use crate::sums::{FORMAT, FORMAT_KEY, SUMS_KEY, Sums};
 use crate::table::TableName;
+use compact::Budget;
 use defer::{Deferred, Room, Tuning};
 use writer::Writer;
 
 mod compact;
+mod copy;
 mod defer;
 mod read;
 mod writer;
@@ -86,8 +89,8 @@ pub struct LmdbStore {
     env: Option<Env>,
     verified: bool,
     poisoned: bool,
-    /// Whether the last check found a compaction due, but no room for it.
-    lacks_room: bool,
+    /// Whether the directory `MAKING` could not be removed.
+    has_leftover: bool,
     /// As of the last commit.
     format: u32,
     deferred: Deferred,
@@ -114,6 +117,8 @@ impl LmdbStore {
         prepare(&RealDisk, directory)?;
         let lock = lock(&directory.join("lock.mdb"))?;
         let file_path = directory.join("data.mdb");
+        let space = RealDisk.space(directory).map_err(StoreError::fault(directory, "statvfs"))?;
+        let volume_bytes = space.map_or(u64::MAX, |it| it.used.saturating_add(it.available));
         Ok(Self {
             directory: directory.to_owned(),
             file_path,
@@ -123,13 +128,13 @@ impl LmdbStore {
             env: None,
             verified: false,
             poisoned: false,
-            lacks_room: false,
+            has_leftover: false,
             format: FORMAT,
             deferred: Deferred::default(),
             used_bytes: 0,
             dirty_pages_max: 0,
             page_len: PAGE_LEN_MIN,
-            tuning: Tuning::default(),
+            tuning: Tuning::for_volume(volume_bytes),
             seals: Seals::new(),
             clock: SystemClock::new(),
             on_commit: None,
@@ -165,10 +170,17 @@ impl LmdbStore {
     /// Makes the file aside and moves it into place. Two commits, so that both meta pages have a tree.
     fn make(&self) -> Result<(), StoreError> {
         drop(self.make_aside()?);
-        self.move_into_place()
+        let moved = RealDisk.rename(&self.aside_path(), &self.file_path);
+        moved.map_err(StoreError::fault(&self.file_path, "rename"))?;
+        // The name must be durable before the first write is: a checkpoint that nobody finds is none.
+        remove_making(&RealDisk, &self.directory)
     }
 
-    /// An empty store in the directory `MAKING`.
+    fn aside_path(&self) -> PathBuf {
+        self.directory.join(MAKING).join("data.mdb")
+    }
+
+    /// An empty store in the directory `MAKING`, which must not have one yet.
     fn make_aside(&self) -> Result<Env, StoreError> {
         let making = self.directory.join(MAKING);
         let fault = |operation| StoreError::fault(&making, operation);
@@ -191,14 +203,6 @@ impl LmdbStore {
         Ok(env)
     }
 
-    fn move_into_place(&self) -> Result<(), StoreError> {
-        let (disk, making) = (RealDisk, self.directory.join(MAKING));
-        let moved = disk.rename(&making.join("data.mdb"), &self.file_path);
-        moved.map_err(StoreError::fault(&self.file_path, "rename"))?;
-        // The name must be durable before the first write is: a checkpoint that nobody finds is none.
-        remove_making(&disk, &self.directory)
-    }
-
     fn verify_file(&mut self, on_row: OnRow<'_>) -> Result<(u64, bool), StoreError> {
         let (file, fresh) = self.file()?;
         let found = image::verify(&self.file_path, &file, on_row)?;
@@ -209,12 +213,18 @@ impl LmdbStore {
             let path = self.file_path.display();
             tracing::warn!(commit = repair.commit, %path, "completed an interrupted commit of the store");
         }
+        let rows = found.rows;
+        self.adopt(&*file, found)?;
+        Ok((rows, fresh))
+    }
+
+    /// Takes over what the verification of the store's file has found.
+    fn adopt(&mut self, file: &dyn DiskFile, found: Verified) -> Result<(), StoreError> {
         self.format = found.format;
         self.used_bytes = file.len().map_err(StoreError::fault(&self.file_path, "length"))?;
-        let rows = found.rows;
         self.deferred.found(found);
         self.verified = true;
-        Ok((rows, fresh))
+        Ok(())
     }
 
     /// The environment with room for a transaction that adds so many bytes at most.
@@ -288,6 +298,31 @@ impl LmdbStore {
         }
         result
     }
+
+    /// Runs a job that may replace the file. Only a failure of the store itself poisons it.
+    fn replacing<T>(
+        &mut self,
+        job: impl FnOnce(&mut Self) -> Result<T, CopyError>,
+    ) -> Result<T, CopyError> {
+        if self.poisoned {
+            return Err(StoreError::Poisoned.into());
+        }
+        match job(self) {
+            Err(CopyError::Store(error)) => Ok(self.settle(Err(error))?),
+            other => other,
+        }
+    }
+}
+
+/// For the calls that report a copy which was not made by their result alone.
+fn unless_dropped<T: Default>(result: Result<T, CopyError>) -> Result<T, StoreError> {
+    result.or_else(|error| match error {
+        CopyError::Store(error) => Err(error),
+        other => {
+            tracing::warn!("the store was not copied: {other}");
+            Ok(T::default())
+        }
+    })
 }
 
 impl Checkpoint for LmdbStore {
@@ -314,29 +349,36 @@ impl Checkpoint for LmdbStore {
 
     /// Copied row by row, because free pages and the unused parts of pages still hold deleted rows.
     fn copy_image(&mut self, to: &Path) -> Result<&'static str, StoreError> {
-        let on_commit = self.on_commit.take();
-        let copied = self.copy_aside();
-        self.on_commit = on_commit;
-        let copy = self.directory.join(MAKING).join("data.mdb");
-        let linked =
-            copied.and_then(|()| RealDisk.link(&copy, to).map_err(StoreError::fault(to, "create")));
-        linked.and(remove_making(&RealDisk, &self.directory)).map(|()| "data.mdb")
+        self.copy_to(to, None).map(|()| "data.mdb").map_err(|error| match error {
+            CopyError::Store(error) | CopyError::Dropped(error) => error,
+            CopyError::NoRoom(_) => unreachable!("a copy without a claim is never refused"),
+        })
+    }
+
+    fn copy_image_within(
+        &mut self,
+        to: &Path,
+        account: &Account,
+    ) -> Result<(&'static str, Claim), CopyError> {
+        let claim = self.claim_for_backup(account)?;
+        self.copy_to(to, Some(&claim))?;
+        Ok(("data.mdb", claim))
     }
 
     fn rewrite(&mut self, room: u64) -> Result<bool, StoreError> {
-        if self.poisoned {
-            return Err(StoreError::Poisoned);
-        }
-        let result = self.rewrite_if_room(room);
-        self.settle(result)
+        unless_dropped(self.replacing(|store| store.rewrite_if_room(Budget::Bytes(room))))
+    }
+
+    fn rewrite_within(&mut self, account: &Account) -> Result<(), CopyError> {
+        self.replacing(|store| store.rewrite_if_room(Budget::Account(account))).map(drop)
     }
 
     fn compact(&mut self, room: u64, is_urgent: bool) -> Result<u64, StoreError> {
-        if self.poisoned {
-            return Err(StoreError::Poisoned);
-        }
-        let result = self.compact_if_due(room, is_urgent);
-        self.settle(result)
+        unless_dropped(self.replacing(|store| store.compact_if_due(Budget::Bytes(room), is_urgent)))
+    }
+
+    fn compact_within(&mut self, account: &Account, is_urgent: bool) -> Result<u64, CopyError> {
+        self.replacing(|store| store.compact_if_due(Budget::Account(account), is_urgent))
     }
 
     fn release_memory(&mut self) {

@@ -1,5 +1,6 @@
 //! Opens every Raft group of a data directory, and refuses settings that would hide its data.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
@@ -83,6 +84,13 @@ fn check_growth(settings: &NodeSettings, first: Option<&Node>) -> anyhow::Result
          members there, which are {ids:?}"
     );
     Ok(())
+}
+
+/// Whether a group's directory is on the volume of the first group, and not a mount of its own.
+pub(super) fn shares_volume(settings: &NodeSettings, dir: &Path) -> bool {
+    // A directory that cannot be examined fails to open.
+    let device = |dir: &Path| dir.metadata().ok().map(|it| it.dev());
+    device(dir) == device(&layout::group_dir(Path::new(&settings.dir), 0))
 }
 
 /// Gives a group its ports, and its share of the budgets that the settings state for the whole process.

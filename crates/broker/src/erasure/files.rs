@@ -8,10 +8,12 @@ use parking_lot::RwLock;
 use queen_io::Disk;
 use queen_qlog::Fault;
 use queen_reclaim::{Reclaimer, Sweep, Unswept};
+use queen_space::NoRoom;
 use queen_state::State;
 
 use super::{Erasures, Report};
 use crate::backup::STAGING;
+use crate::damage::DamageReporter;
 use crate::lifecycle::Lifecycle;
 
 pub(super) const HELD: &str =
@@ -24,7 +26,18 @@ pub(crate) struct StoreRewrite {
     pub(crate) wanted: u64,
     /// The entry that it had when it was last rewritten.
     pub(crate) done: u64,
-    pub(crate) lacks_room: bool,
+    /// Why the last attempt has not replaced it.
+    pub(crate) hindrance: Option<StoreHindrance>,
+    /// Why no checkpoint is written, which everything else waits for.
+    pub(crate) checkpoint_refusal: Option<NoRoom>,
+    /// The backups and snapshots that have begun, each in an empty staging directory.
+    pub(crate) stagings: u64,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum StoreHindrance {
+    NoRoom(NoRoom),
+    Failed,
 }
 
 /// The sweep that is under way, with the row version and the entry that it covers.
@@ -32,6 +45,8 @@ struct Round {
     sweep: Sweep,
     version: u64,
     index: u64,
+    /// The count of stagings when logs and store were first seen clean. Later ones are clean too.
+    stagings: Option<u64>,
 }
 
 /// Runs on the reclaim thread.
@@ -60,6 +75,7 @@ impl Sweeper {
         &mut self,
         reclaimer: &mut Reclaimer,
         lifecycle: &Lifecycle,
+        damage: &DamageReporter,
     ) -> Result<(), Fault> {
         let (newest, applied) = {
             let state = self.state.read();
@@ -69,22 +85,38 @@ impl Sweeper {
         let clean = self.erasures.own.lock().0.version;
         let begin = || {
             let version = newest.filter(|version| *version > clean)?;
-            Some(Round { sweep: reclaimer.begin_sweep(), version, index: applied.0 })
+            Some(Round {
+                sweep: reclaimer.begin_sweep(),
+                version,
+                index: applied.0,
+                stagings: None,
+            })
         };
         let Some(mut round) = self.round.take().or_else(begin) else { return Ok(()) };
-        let reason = match reclaimer.sweep(&mut round.sweep)? {
-            Some(Unswept::Held) => {
-                lifecycle.cluster.get().inspect(|cluster| cluster.purge_through(applied));
-                Some(HELD)
+        let unswept = reclaimer.sweep(&mut round.sweep)?;
+        if let Some(found) = round.sweep.take_damage() {
+            // Health says so; the file stays while it is needed.
+            drop(damage.report(found));
+        }
+        if round.sweep.is_held() {
+            lifecycle.cluster.get().inspect(|cluster| cluster.purge_through(applied));
+        }
+        let reason = match (unswept, round.sweep.no_room()) {
+            (Some(Unswept::Held), _) => Some(HELD.to_owned()),
+            (Some(Unswept::NoRoom), Some(no_room)) => Some(lacks("rewrite a log file", no_room)),
+            (Some(Unswept::Damaged), _) => {
+                Some("has a damaged log file: see its health".to_owned())
             }
-            Some(Unswept::NoRoom) => Some("has no room to rewrite a log file: free disk space"),
-            Some(Unswept::Damaged) => Some("has a damaged log file: see its health"),
-            Some(_) => Some("is rewriting log files"),
-            None => self.after_logs(round.index),
+            (Some(Unswept::Failed), _) => Some(failed("copy or remove a log file")),
+            (Some(_), _) => Some("is rewriting log files".to_owned()),
+            (None, _) => self.after_logs(&mut round),
         };
+        let refusal = self.erasures.store.lock().checkpoint_refusal.filter(|it| !it.is_busy());
+        let reason =
+            reason.map(|reason| refusal.map_or(reason, |it| lacks("write a checkpoint", it)));
         let mut own = self.erasures.own.lock();
         if let Some(reason) = reason {
-            (own.0, self.round) = (Report::new(clean, reason), Some(round));
+            (own.0, self.round) = (Report::new(clean, &reason), Some(round));
         } else {
             tracing::info!(index = round.index, "the files of this node have no erased data");
             *own = (Report::new(round.version, ""), Some(Instant::now()));
@@ -93,10 +125,10 @@ impl Sweeper {
     }
 
     /// What is left to do once the logs are clean.
-    fn after_logs(&self, index: u64) -> Option<&'static str> {
+    fn after_logs(&self, round: &mut Round) -> Option<String> {
         let store = {
             let mut store = self.erasures.store.lock();
-            store.wanted = index;
+            store.wanted = round.index;
             *store
         };
         // A directory that cannot be read may have anything.
@@ -105,16 +137,27 @@ impl Sweeper {
             self.disk.exists(&dir).unwrap_or(true)
                 && !self.disk.list(&dir).is_ok_and(|all| all.is_empty())
         };
-        if store.done < index {
-            Some(if store.lacks_room {
-                "has no room to rewrite its store: free disk space"
-            } else {
-                "is rewriting its store"
-            })
-        } else if has_files(STAGING) {
-            Some("is sending a backup or a snapshot")
+        if store.done < round.index {
+            return Some(match store.hindrance {
+                Some(StoreHindrance::NoRoom(it)) if !it.is_busy() => lacks("rewrite its store", it),
+                Some(StoreHindrance::Failed) => failed("copy its store"),
+                _ => "is rewriting its store".to_owned(),
+            });
+        }
+        // Backups that follow each other without a pause must not hold the erasure for ever.
+        let may_be_old = *round.stagings.get_or_insert(store.stagings) == store.stagings;
+        if may_be_old && has_files(STAGING) {
+            Some("is sending a backup or a snapshot".to_owned())
         } else {
-            has_files(queen_raft::SNAPSHOTS).then_some("is receiving a snapshot")
+            has_files(queen_raft::SNAPSHOTS).then(|| "is receiving a snapshot".to_owned())
         }
     }
+}
+
+fn lacks(work: &str, no_room: NoRoom) -> String {
+    format!("has no room to {work}: free disk space, at least {}", no_room.missing())
+}
+
+fn failed(work: &str) -> String {
+    format!("could not {work}, and tries again: see its log")
 }

@@ -21,9 +21,9 @@ use queen_store::{
 use crate::support::{DEADLINE, REQUEST, T, item, options, pinned};
 
 const NAME: &str = "failing_store::a_node_restarts_after_any_failed_call_of_lmdb";
-const IN_CHILD: &str = "QUEEN_TEST_FAILING_STORE";
+pub(crate) const IN_CHILD: &str = "QUEEN_TEST_FAILING_STORE";
 /// The error numbers EIO and ENOSPC, and a short write.
-const FAULTS: [i32; 3] = [5, 28, 0];
+pub(crate) const FAULTS: [i32; 3] = [5, 28, 0];
 
 /// Enough rows that a checkpoint and a merge each take several transactions.
 const PARTITIONS: [&str; 4] = ["a", "b", "c", "d"];
@@ -137,9 +137,14 @@ async fn a_node_restarts_after_any_failed_call_of_lmdb() {
         }
         return;
     }
+    run_preloaded("failing_store", NAME);
+}
+
+/// Runs a test in a child process, with the library that `<shim>.c` compiles to.
+pub(crate) fn run_preloaded(shim: &str, test: &str) {
     let scratch = tempfile::tempdir().unwrap();
-    let library = scratch.path().join("failing_store.so");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/failing_store.c");
+    let library = scratch.path().join(format!("{shim}.so"));
+    let source = &format!("{}/tests/it/{shim}.c", env!("CARGO_MANIFEST_DIR"));
     let mut cc = Command::new("cc");
     assert!(
         cc.args(["-shared", "-fPIC", source, "-ldl", "-o"])
@@ -149,7 +154,7 @@ async fn a_node_restarts_after_any_failed_call_of_lmdb() {
             .success()
     );
     let mut child = Command::new(std::env::current_exe().unwrap());
-    child.args([NAME, "--exact", "--nocapture"]).env(IN_CHILD, "1").env("LD_PRELOAD", library);
+    child.args([test, "--exact", "--nocapture"]).env(IN_CHILD, "1").env("LD_PRELOAD", library);
     let output = child.output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     println!("{said}");

@@ -16,6 +16,7 @@ use queen_record::qhsh::{self, QhshHead};
 use queen_record::qidx::{self, QIDX_RECORD_LEN, QidxRecord};
 use queen_record::record::{HASH_LEN, HEAD_LEN, Head, Kind, Record, decode};
 use queen_record::side::{SIDE_HEADER_LEN, SideHeader};
+use queen_space::Claim;
 
 use super::seen::{Fingerprint, Seen, Singles, fingerprint};
 use super::window::{PIECE, WINDOW, Window};
@@ -85,6 +86,8 @@ pub(crate) struct SealedFile<'a> {
     /// Lowest and highest seq its records may have.
     pub(crate) seqs: (EntryIndex, EntryIndex),
     pub(crate) place: SidePlace,
+    /// Is told what has been written.
+    pub(crate) claim: Option<&'a Claim>,
 }
 
 /// Where side files go.
@@ -393,7 +396,7 @@ impl SealedFile<'_> {
         window: &mut Window<'_>,
         record: &QidxRecord,
         until: u64,
-        out: &mut Output,
+        out: &mut Output<'_>,
         print: &mut Fingerprint,
     ) -> Result<(), Fault> {
         let wrong = |error| Fault::io(self.path, "read")(error);
@@ -423,7 +426,7 @@ fn hashes_head(record: &QidxRecord) -> [u8; qhsh::QHSH_HEAD_LEN] {
 fn single_hash(
     record: &QidxRecord,
     hash: &[u8; HASH_LEN],
-    out: &mut Output,
+    out: &mut Output<'_>,
     print: &mut Fingerprint,
 ) -> Result<(), Fault> {
     let mut bytes = [0; qhsh::QHSH_HEAD_LEN + HASH_LEN];
@@ -441,7 +444,7 @@ fn single_hash(
 fn repeat_hash(
     record: &QidxRecord,
     hash: &[u8; HASH_LEN],
-    out: &mut Output,
+    out: &mut Output<'_>,
     print: &mut Fingerprint,
 ) -> Result<(), Fault> {
     out.blocks.begin(record.key());
@@ -478,7 +481,8 @@ fn close(a: &QidxRecord, b: &QidxRecord) -> bool {
 }
 
 /// A side file that is being written, its header last.
-struct Output {
+struct Output<'a> {
+    claim: Option<&'a Claim>,
     ext: Ext,
     tmp: PathBuf,
     file: Arc<dyn DiskFile>,
@@ -488,15 +492,15 @@ struct Output {
     blocks: Blocks,
 }
 
-impl Output {
-    fn new(sealed: &SealedFile<'_>, ext: Ext, blocks: Blocks) -> Result<Self, Fault> {
+impl<'a> Output<'a> {
+    fn new(sealed: &SealedFile<'a>, ext: Ext, blocks: Blocks) -> Result<Self, Fault> {
         let tmp = match sealed.place {
             SidePlace::Own => file_path(sealed.dir, sealed.number, ext).with_extension("tmp"),
             SidePlace::Waiting => rewrite_path(sealed.dir, sealed.number, ext),
         };
         let file = sealed.disk.open(&tmp, OpenMode::Truncate).map_err(Fault::io(&tmp, "create"))?;
         let buf = Vec::with_capacity(WINDOW);
-        Ok(Self { ext, tmp, file, buf, at: SIDE_HEADER_LEN as u64, blocks })
+        Ok(Self { claim: sealed.claim, ext, tmp, file, buf, at: SIDE_HEADER_LEN as u64, blocks })
     }
 
     /// Adds bytes of a record, at most [`WINDOW`].
@@ -514,6 +518,9 @@ impl Output {
             writeback::append(&*self.file, &self.buf, self.at)
                 .map_err(Fault::io(&self.tmp, "write"))?;
             self.at += self.buf.len() as u64;
+            if let Some(claim) = self.claim {
+                claim.wrote(self.buf.len() as u64);
+            }
             self.buf.clear();
         }
         Ok(())

@@ -106,6 +106,7 @@ impl Fixture {
 
     fn job(&self) -> SealedFile<'_> {
         SealedFile {
+            claim: None,
             disk: &self.sim,
             dir: Path::new("/"),
             path: Path::new(LOG),

@@ -196,7 +196,11 @@ impl Server {
 
     /// Takes a snapshot; the connection ends with it.
     async fn snapshot(&self, link: &mut Box<dyn Link>, asked: Bytes) -> io::Result<()> {
-        let taken = match self.intake.take(link, asked).await {
+        let taken = self.intake.take(link, asked).await;
+        if matches!(taken, Err(_) | Ok(Taken::Known(_))) {
+            drop(spawn(Intake::remove_leftovers(Arc::downgrade(&self.intake))));
+        }
+        let taken = match taken {
             Ok(taken) => taken,
             Err(reason) => {
                 tracing::warn!("snapshot: rejected: {reason}");

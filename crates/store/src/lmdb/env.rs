@@ -233,6 +233,24 @@ impl Txn<'_> {
         self.row(table, key)?.put(stored)
     }
 
+    /// Puts a row whose key is above all others of its table. This fills each page, whereas the
+    /// split of an ordinary put moves a row to the new page and can leave the old one half empty.
+    pub(crate) fn append(
+        &mut self,
+        table: Table,
+        key: &[u8],
+        stored: &[u8],
+    ) -> Result<(), LmdbError> {
+        let cursor = self.cursor(table)?;
+        let mut key = value_of(key);
+        let mut value = value_of(stored);
+        // SAFETY: the cursor is open. Without MDB_RESERVE LMDB only reads key and value, which
+        // outlive the call, and it refuses a key that is out of order.
+        check(unsafe {
+            ffi::mdb_cursor_put(cursor.as_ptr(), &raw mut key, &raw mut value, ffi::MDB_APPEND)
+        })
+    }
+
     /// Deletes a row that may be missing.
     pub(crate) fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), LmdbError> {
         // A delete may merge pages. The next search starts at the root.

@@ -1,80 +1,127 @@
 //! Compaction. LMDB reuses free pages but never returns them, so the rows are copied to a new file that replaces the old one.
 //!
-//! The copy is made of verified rows, with the delta applied, and each of its transactions is synced. Both files hold the same
-//! checkpoint, so a crash may leave either. No write follows before the rename is durable.
+//! Both files hold the same checkpoint, so a crash may leave either. No write follows before the
+//! rename is durable.
 
-use std::io::ErrorKind;
+use queen_io::{Disk, RealDisk};
+use queen_space::{Account, Claim, Purpose};
 
-use queen_io::RealDisk;
-
-use super::defer::{Deferred, Room};
+use super::defer::Deferred;
 use super::writer::Writer;
 use super::{LmdbStore, lmdb_error};
-use crate::delta::SealedChange;
-use crate::directory::{MAKING, remove_making};
-use crate::error::StoreError;
-use crate::image;
+use crate::directory::MAKING;
+use crate::error::{CopyError, StoreError};
 use crate::table::TableName;
 
-/// Space that a compaction leaves on the volume, for the logs.
+/// Space that a copy without an account leaves on the volume, for the logs.
 const RESERVE_BYTES: u64 = 4 << 20;
+/// Pages of a copy that hold no rows: the meta pages, and those that its transactions replace.
+const COPY_OVERHEAD_PAGES: u64 = 64;
+
+/// Where the space for a copy comes from.
+#[derive(Clone, Copy)]
+pub(super) enum Budget<'a> {
+    Account(&'a Account),
+    /// The free bytes of the volume.
+    Bytes(u64),
+}
+
+/// The sizes of a store's rows, in bytes.
+struct Sizes {
+    /// The pages in use.
+    live: u64,
+    /// An estimate of them once the delta's deletions are merged.
+    after_merge: u64,
+    /// An estimate of what a copy takes at most.
+    copy: u64,
+}
 
 impl LmdbStore {
-    pub(super) fn compact_if_due(&mut self, room: u64, is_urgent: bool) -> Result<u64, StoreError> {
+    pub(super) fn compact_if_due(
+        &mut self,
+        budget: Budget<'_>,
+        is_urgent: bool,
+    ) -> Result<u64, CopyError> {
+        if self.has_leftover {
+            self.remove_aside();
+        }
         let (urgent_bytes, idle_bytes) = self.tuning.compact_bytes;
         let least = if is_urgent { urgent_bytes } else { idle_bytes };
         if !self.verified || self.used_bytes < least || self.deferred.is_merging() {
             return Ok(0);
         }
-        let (live, after_merge) = self.live_bytes()?;
+        let sizes = self.sizes()?;
         let before = self.used_bytes;
         // It copies at most what it frees, or four times that if the space is needed.
         let pays = |live: u64| {
             before.saturating_sub(live) >= least.max(if is_urgent { live / 4 } else { live })
         };
-        let needed = live + live / 8 + RESERVE_BYTES;
-        let lacks_room = is_urgent && pays(live) && room < needed;
-        if !std::mem::replace(&mut self.lacks_room, lacks_room) && lacks_room {
-            tracing::warn!(
-                "compacting the store would free {} MiB, but needs {} MiB more on the volume: enlarge it, or delete as many more keys, timers or dead letters",
-                (before - live) >> 20,
-                (needed - room).div_ceil(1 << 20)
-            );
+        let copied =
+            if pays(sizes.live) { self.replace_within(budget, sizes.copy) } else { Ok(false) };
+        if !matches!(copied, Ok(true)) && sizes.after_merge < sizes.live && pays(sizes.after_merge)
+        {
+            self.deferred.make_merge_due();
         }
-        if !pays(live) || room < needed {
-            if after_merge < live && pays(after_merge) {
-                self.deferred.make_merge_due();
-            }
-            return Ok(0);
-        }
-        self.replace_by_copy()?;
-        Ok(before.saturating_sub(self.used_bytes))
+        Ok(if copied? { before.saturating_sub(self.used_bytes) } else { 0 })
     }
 
-    pub(super) fn rewrite_if_room(&mut self, room: u64) -> Result<bool, StoreError> {
-        let (live, _) = self.live_bytes()?;
-        Ok(room >= live + live / 8 + RESERVE_BYTES && self.replace_by_copy()?)
+    /// Returns false if a budget of bytes is too small.
+    pub(super) fn rewrite_if_room(&mut self, budget: Budget<'_>) -> Result<bool, CopyError> {
+        let bytes = self.sizes()?.copy;
+        let copied = self.replace_within(budget, bytes);
+        if matches!(copied, Err(CopyError::NoRoom(_))) {
+            // The delta has old versions of rows, and rows that it deletes are still in their tables.
+            self.deferred.make_merge_due();
+        }
+        copied
     }
 
-    /// Returns false if the disk is full.
-    fn replace_by_copy(&mut self) -> Result<bool, StoreError> {
-        match self.copy_aside() {
-            Err(StoreError::Fault { source, .. }) if source.kind() == ErrorKind::StorageFull => {
-                tracing::warn!("the disk is too full to compact the store");
-                return remove_making(&RealDisk, &self.directory).map(|()| false);
-            }
-            copied => copied?,
-        }
+    pub(super) fn claim_for_backup(&mut self, account: &Account) -> Result<Claim, CopyError> {
+        Ok(account.claim(Purpose::Backup, self.sizes()?.copy)?)
+    }
+
+    fn replace_within(&mut self, budget: Budget<'_>, bytes: u64) -> Result<bool, CopyError> {
+        let claim = match budget {
+            Budget::Account(account) => Some(account.claim(Purpose::Rewrite, bytes)?),
+            Budget::Bytes(room) if room >= bytes + RESERVE_BYTES => None,
+            Budget::Bytes(_) => return Ok(false),
+        };
+        self.replace_by_copy(claim.as_ref()).map(|()| true)
+    }
+
+    fn replace_by_copy(&mut self, claim: Option<&Claim>) -> Result<(), CopyError> {
+        let copy = self.copy_aside(claim)?;
         self.give_back_memory();
-        self.move_into_place()?;
+        let aside = self.aside_path();
+        if let Err(error) = RealDisk.rename(&aside, &self.file_path) {
+            let error = StoreError::fault(&self.file_path, "rename")(error);
+            // After an I/O error the rename may have happened, and then its durability is unknown.
+            if !RealDisk.exists(&aside).is_ok_and(|is_there| is_there) {
+                return Err(error.into());
+            }
+            self.remove_aside();
+            return Err(CopyError::Dropped(error));
+        }
+        for directory in [&self.directory.join(MAKING), &self.directory] {
+            RealDisk.sync_dir(directory).map_err(StoreError::fault(directory, "sync"))?;
+        }
+        self.remove_aside();
         self.committed()?;
-        (self.file, self.deferred) = (None, Deferred::default());
-        // LMDB maps only a verified file.
-        self.verify_file(&mut |_, _, _| Ok(())).map(|_| true)
+        self.deferred = Deferred::default();
+        self.page_len = copy.page_len;
+        self.adopt(&*copy.file, copy.found)?;
+        self.file = Some(copy.file);
+        Ok(())
     }
 
-    /// The bytes of the pages in use, and an estimate of them once the delta's deletions are merged.
-    fn live_bytes(&mut self) -> Result<(u64, u64), StoreError> {
+    fn sizes(&mut self) -> Result<Sizes, StoreError> {
+        if self.poisoned {
+            return Err(StoreError::Poisoned);
+        }
+        if !self.verified {
+            // LMDB maps only a verified file.
+            self.verify_file(&mut |_, _, _| Ok(()))?;
+        }
         self.env(0)?;
         let (Some(env), path) = (&mut self.env, &self.file_path) else {
             return Err(StoreError::Poisoned);
@@ -89,43 +136,10 @@ impl LmdbStore {
             pages += own;
             kept += own - own.saturating_mul(deleted) / rows.max(1);
         }
-        Ok((pages * self.page_len as u64, kept * self.page_len as u64))
-    }
-
-    pub(super) fn copy_aside(&mut self) -> Result<(), StoreError> {
-        let (file, _) = self.file()?;
-        let mut env = self.make_aside()?;
-        let path = self.directory.join(MAKING).join("data.mdb");
-        let making = &path;
-        let failed = |operation| move |error| lmdb_error(making, operation, None, error);
-        env.set_map_bytes(
-            self.options.map_bytes.max(2 * self.used_bytes + Room::default().bytes(self.page_len)),
-        )
-        .map_err(failed("map"))?;
-        let (seals, on_commit) = (&self.seals, &mut self.on_commit);
-        let mut commit = |rows: &mut Vec<SealedChange>| {
-            let mut writer = Writer::begin(&path, env.begin().map_err(failed("begin"))?, seals)?;
-            rows.drain(..).try_for_each(|row| writer.change(&row))?;
-            writer.finish()?.commit().map_err(failed("commit"))?;
-            on_commit
-                .as_mut()
-                .map_or(Ok(()), |tell| tell(&path))
-                .map_err(StoreError::fault(&path, "commit"))
-        };
-        let (mut rows, mut bytes, mut failure) = (Vec::new(), 0, None);
-        let walked = image::verify(&self.file_path, &file, &mut |keyspace, key, value| {
-            let mut stored = value.to_vec();
-            seals.seal(keyspace, key, &mut stored);
-            bytes += key.len() + stored.len();
-            rows.push(SealedChange { keyspace, key: key.to_vec(), stored: Some(stored) });
-            if bytes >= self.tuning.slice_bytes {
-                bytes = 0;
-                failure = commit(&mut rows).err();
-            }
-            failure.as_ref().map_or(Ok(()), |error| Err(error.to_string()))
-        });
-        // The walk would report a failed write as damage of the row that it had reached.
-        failure.map_or(walked.map(drop), Err)?;
-        commit(&mut rows)
+        // The delta packs its rows. In a table, a row of just over half a page takes a whole one.
+        let (_, delta) = reader.size(TableName::Delta)?;
+        let copy = pages + delta + pages / 8 + COPY_OVERHEAD_PAGES;
+        let bytes = |pages: u64| pages * self.page_len as u64;
+        Ok(Sizes { live: bytes(pages), after_merge: bytes(kept), copy: bytes(copy) })
     }
 }

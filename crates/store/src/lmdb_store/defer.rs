@@ -453,6 +453,16 @@ impl LmdbStore {
 }
 
 impl Tuning {
+    /// The defaults, lowered on a volume below 1 GiB so that the delta and the free pages stay a
+    /// small share of it.
+    pub(super) fn for_volume(volume_bytes: u64) -> Self {
+        let mut tuning = Self::default();
+        tuning.merge_bytes.0 = tuning.merge_bytes.0.min(volume_bytes / 128);
+        tuning.compact_bytes.0 = tuning.compact_bytes.0.min(volume_bytes / 64);
+        tuning.compact_bytes.1 = tuning.compact_bytes.1.min(volume_bytes / 16);
+        tuning
+    }
+
     /// A checkpoint of a few rows then takes several transactions, and so does a merge.
     pub(super) const SMALL_STEPS: Self = Self {
         slice_bytes: 400,

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::suite::{Model, load, random_changes};
 
+mod copies;
 mod deferred;
 mod failed_meta;
 mod page_size;

@@ -49,6 +49,25 @@ impl<'w> Writer<'w> {
         self.change_row(change.keyspace.into(), &change.key, change.stored.as_deref())
     }
 
+    /// Puts a sealed row of a copy. The rows of a keyspace must come in the order of their keys.
+    pub(super) fn append(
+        &mut self,
+        keyspace: Keyspace,
+        key: &[u8],
+        stored: &[u8],
+    ) -> Result<(), StoreError> {
+        let name = keyspace.into();
+        if keyspace == Keyspace::Meta {
+            // The store's own rows are in this table already.
+            return self.change_row(name, key, Some(stored));
+        }
+        let opened = self.seals.open(name, key, stored);
+        let (_, checksum) = opened.ok_or_else(|| unsealed(self.path, name, key))?;
+        self.sums.add(name, checksum);
+        let appended = self.txn.append(self.table(name)?, key, stored);
+        appended.map_err(|error| lmdb_error(self.path, "append", Some((name, key)), error))
+    }
+
     /// Puts a batch of changes, without its seal.
     pub(super) fn put_batch(&mut self, number: u64, mut batch: Vec<u8>) -> Result<(), StoreError> {
         let key = batch_key(number);

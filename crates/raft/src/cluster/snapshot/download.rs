@@ -1,7 +1,7 @@
 //! Receiving an archive, in full or as a delta, into a staging directory.
 
 use std::collections::BTreeSet;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ use queen_io::Disk;
 use queen_qlog::OpenError;
 use queen_qlog::copied::build_side_files;
 use queen_record::ids::EntryIndex;
+use queen_space::{Account, Claim, Purpose};
 use tokio::sync::mpsc;
 
 use super::TransferError;
@@ -32,6 +33,24 @@ pub(super) struct Download {
     pub(super) data: PathBuf,
     /// The last entry in the snapshot.
     pub(super) index: EntryIndex,
+    /// The volume's account and the snapshot's bytes; `None` while no node runs on the volume.
+    pub(super) space: Option<(Account, u64)>,
+}
+
+/// Reports to a claim what is read from an archive, which is what gets written.
+struct Counted<'a> {
+    archive: &'a mut dyn Read,
+    claim: Option<&'a Claim>,
+}
+
+impl Read for Counted<'_> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        let count = self.archive.read(buf)?;
+        if let Some(claim) = self.claim {
+            claim.wrote(count as u64);
+        }
+        Ok(count)
+    }
 }
 
 impl Download {
@@ -49,9 +68,9 @@ impl Download {
         let result = self.fill(session).await;
         if result.is_err() {
             let (disk, dir) = (self.disk.clone(), self.dir());
-            let remove = move || remove_tree(&*disk, &dir).map_err(std::io::Error::other);
+            let remove = move || remove_tree(&*disk, &dir).map_err(io::Error::other);
             if let Err(error) = session.complete(blocking(remove)).await.flatten() {
-                tracing::warn!("an incomplete snapshot stays until the next start: {error}");
+                tracing::warn!("cannot remove an incomplete snapshot, will retry: {error}");
             }
         }
         result
@@ -60,11 +79,18 @@ impl Download {
     async fn fill(&self, session: &mut Session<'_>) -> Result<(), TransferError> {
         let (sender, pieces) = mpsc::channel(PIECES_WAITING);
         let this = self.clone();
-        let unpacker = spawn(consume(pieces, move |archive| this.unpack(archive)));
+        let unpack = move |archive: &mut dyn Read| {
+            let claim = this.space.as_ref().map(|(it, bytes)| it.claim(Purpose::Required, *bytes));
+            let claim = claim.transpose().map_err(TransferError::local)?;
+            let manifest = this.unpack(&mut Counted { archive, claim: claim.as_ref() })?;
+            Ok::<_, TransferError>((manifest, claim))
+        };
+        let unpacker = spawn(consume(pieces, unpack));
         let received = self.receive(session, sender).await;
         // Also after a failure: the next transfer must not share the directory with this writer.
         let unpacked = session.complete(unpacker).await.map_err(TransferError::local);
-        let (is_delta, manifest) = (received?, unpacked??);
+        // The claim also covers the side files that a delta leaves out.
+        let (is_delta, (manifest, _claim)) = (received?, unpacked??);
         if is_delta {
             self.index_sealed_files(session, &manifest).await?;
         }

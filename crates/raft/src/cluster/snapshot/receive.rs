@@ -1,8 +1,9 @@
 //! The member's side: a copy of the leader, staged for the next start.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use queen_io::Disk;
@@ -10,14 +11,18 @@ use tokio::sync::{Mutex, oneshot};
 
 use super::download::Download;
 use super::session::Session;
-use super::swap::Pending;
+use super::swap::{Pending, remove_unstaged};
 use super::{ACCEPT, Head, Request, TransferError};
 use crate::cluster::link::Link;
 use crate::cluster::network::{frame, kind};
+use crate::cluster::runtime::blocking;
 use crate::cluster::store::Shared;
 use crate::cluster::types::{Vote, entry_index};
 use crate::cluster::wire::Wire;
 use crate::cluster::writer::{Order, Orders};
+
+/// The time before each attempt to remove what a transfer has left.
+const LEFTOVER_EVERY: Duration = Duration::from_secs(1);
 
 /// Takes snapshots, one at a time.
 pub(crate) struct Intake {
@@ -143,7 +148,8 @@ impl Intake {
         }
         let (index, bytes) = (entry_index(head.covers.index), head.bytes);
         tracing::info!(index = index.0, bytes, "snapshot: receiving");
-        let download = Download { disk: self.disk.clone(), data: self.dir.clone(), index };
+        let space = Some((self.store.qlog.account(), bytes));
+        let download = Download { disk: self.disk.clone(), data: self.dir.clone(), index, space };
         download.run(session).await?;
         let transferred = session.transferred;
         tracing::info!(index = index.0, bytes, transferred, "snapshot: received");
@@ -166,6 +172,23 @@ impl Intake {
         } else {
             tracing::info!("snapshot: not needed, the log already has its entries");
             Ok(Taken::Known(vote))
+        }
+    }
+
+    /// Removes what a transfer that staged nothing has left, however many attempts that takes. It
+    /// holds space, and an erasure waits for it.
+    pub(crate) async fn remove_leftovers(intake: Weak<Self>) {
+        loop {
+            tokio::time::sleep(LEFTOVER_EVERY).await;
+            let Some(intake) = intake.upgrade() else { return };
+            // Another transfer is followed by its own call.
+            let Ok(_turn) = intake.turn.try_lock() else { return };
+            let (disk, dir) = (intake.disk.clone(), intake.dir.clone());
+            match blocking(move || remove_unstaged(&*disk, &dir)).await {
+                Ok(Err(error)) => tracing::debug!("an incomplete snapshot stays: {error}"),
+                // The second is a runtime that shuts down.
+                Ok(Ok(())) | Err(_) => return,
+            }
         }
     }
 

@@ -76,7 +76,8 @@ impl Seed {
             Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, member)]));
         let membership = StoredMembership::new(Some(covers), membership.map_err(io::Error::other)?);
         let head = Head { vote: Vote::new(self.term, node), covers, membership, bytes: 0 };
-        let (download, seed) = (Download { disk, data: dir.to_owned(), index }, self.clone());
+        let (download, seed) =
+            (Download { disk, data: dir.to_owned(), index, space: None }, self.clone());
         let staged = consume(pieces, move |archive| {
             download.unpack(archive)?;
             let files = Files::open(download.disk.clone(), &download.data)?;

@@ -97,6 +97,16 @@ pub fn load_staged(
     Ok(pending.map(|pending| EntryIndex(pending.applied)))
 }
 
+/// Removes all received snapshots, unless one waits for the next start. No transfer may be running.
+pub(super) fn remove_unstaged(disk: &dyn Disk, dir: &Path) -> Result<(), FilesError> {
+    // The marker may be there although writing it has failed.
+    let marker = dir.join(PENDING);
+    if disk.exists(&marker).map_err(FilesError::io(&marker, "check for"))? {
+        return Ok(());
+    }
+    remove_tree(disk, &dir.join(SNAPSHOTS))
+}
+
 /// Makes sure that from here on it only goes forward; `None` when nothing is staged.
 fn begin(disk: &dyn Disk, dir: &Path) -> Result<Option<Pending>, FilesError> {
     let path = dir.join(PENDING);

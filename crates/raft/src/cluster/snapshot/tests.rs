@@ -87,7 +87,8 @@ fn snapshot(disk: &SimDisk) -> Snapshot {
 async fn transfer(leader: &SimDisk, member: &Arc<SimDisk>) -> Result<u64, TransferError> {
     let (near, far) = tokio::io::duplex(64 << 10);
     let snapshot = snapshot(leader);
-    let download = Download { disk: member.clone(), data: "/data".into(), index: snapshot.index };
+    let download =
+        Download { disk: member.clone(), data: "/data".into(), index: snapshot.index, space: None };
     let (tasks, bytes) = (Tasks::new(0), snapshot.bytes);
     let (mut near, mut far): (Box<dyn Link>, Box<dyn Link>) = (Box::new(near), Box::new(far));
     let sent = tasks.spawn(async move {

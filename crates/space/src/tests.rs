@@ -1,0 +1,138 @@
+//! The account over a simulated volume of 1,000 MiB.
+
+use std::sync::Arc;
+
+use queen_io::{SimDisk, Space};
+
+use crate::{Account, Marks, Purpose};
+
+const MIB: u64 = 1 << 20;
+
+struct Volume {
+    disk: SimDisk,
+    account: Account,
+}
+
+impl Volume {
+    fn at(used_mib: u64) -> Self {
+        let disk = SimDisk::new();
+        let account = Account::new(Arc::new(disk.clone()), "/".into(), Marks::default());
+        let volume = Self { disk, account };
+        volume.set(used_mib);
+        volume
+    }
+
+    fn set(&self, used_mib: u64) {
+        let available = (1000 - used_mib) * MIB;
+        self.disk.set_space(Space { used: used_mib * MIB, available, files_percent: 0 });
+        self.account.measure().unwrap();
+    }
+}
+
+#[test]
+fn the_gate_closes_high_and_opens_low() {
+    let volume = Volume::at(0);
+    for (used, is_full) in
+        [(840, false), (841, true), (840, true), (791, true), (790, false), (840, false)]
+    {
+        volume.set(used);
+        assert_eq!(volume.account.is_full(), is_full, "{used}");
+        assert_eq!(volume.account.admit(0), !is_full);
+    }
+    volume.disk.set_space(Space { used: MIB, available: 99 * MIB, files_percent: 85 });
+    volume.account.measure().unwrap();
+    assert!(volume.account.is_full(), "inodes count too");
+}
+
+#[test]
+fn the_pending_rows_of_all_groups_count_as_used() {
+    let volume = Volume::at(600);
+    let groups = [(); 2].map(|()| volume.account.reserve_for_checkpoints());
+    for (each_mib, is_full) in [(120, false), (125, true), (100, true), (99, false), (9999, true)] {
+        groups.iter().for_each(|group| group.set(each_mib * MIB, 0));
+        volume.set(600);
+        assert_eq!(volume.account.is_full(), is_full, "{each_mib}");
+    }
+    drop(groups);
+    volume.set(600);
+    assert!(!volume.account.is_full());
+}
+
+#[test]
+fn pushes_leave_the_reserve_and_what_is_claimed() {
+    let volume = Volume::at(600);
+    let account = &volume.account;
+    assert!(account.admit(380 * MIB) && !account.admit(5 * MIB) && account.admit(4 * MIB));
+    let claim = account.claim(Purpose::Rewrite, 100 * MIB).unwrap();
+    assert!(!account.admit(285 * MIB));
+    // What the copy has written is not subtracted twice.
+    claim.wrote(60 * MIB);
+    volume.set(660);
+    assert!(!account.admit(285 * MIB) && account.admit(284 * MIB));
+}
+
+#[test]
+fn a_copy_above_the_limit_does_not_close_the_gate() {
+    let volume = Volume::at(820);
+    let claim = volume.account.claim(Purpose::Rewrite, 100 * MIB).unwrap();
+    claim.wrote(100 * MIB);
+    volume.set(920);
+    assert!(volume.account.admit(MIB));
+    volume.set(945);
+    assert!(volume.account.is_full(), "other data does");
+}
+
+#[test]
+fn copies_take_turns_unless_there_is_ample_room() {
+    for (used, at_once) in [(500, 7), (700, 2), (790, 1), (900, 1)] {
+        let volume = Volume::at(used);
+        let claim = || volume.account.claim(Purpose::Rewrite, 20 * MIB);
+        let claims: Vec<_> = std::iter::from_fn(|| claim().ok()).collect();
+        assert_eq!(claims.len(), at_once, "{used}");
+        assert!(claim().is_err_and(crate::NoRoom::is_busy));
+        drop(claims);
+        assert!(claim().is_ok());
+    }
+}
+
+#[test]
+fn only_a_checkpoint_may_use_the_reserves() {
+    let volume = Volume::at(980);
+    let reserve = volume.account.reserve_for_checkpoints();
+    reserve.set(2 * MIB, 2 * MIB);
+    for purpose in [Purpose::StoreMerge, Purpose::Lasting, Purpose::Required, Purpose::Rewrite] {
+        assert!(volume.account.check(purpose, MIB).is_err(), "{purpose:?}");
+    }
+    assert!(volume.account.check(Purpose::Checkpoint, 20 * MIB).is_ok());
+    assert!(volume.account.check(Purpose::Checkpoint, 21 * MIB).is_err());
+}
+
+#[test]
+fn a_job_runs_once_the_space_that_its_refusal_names_is_freed() {
+    let purposes = [Purpose::Lasting, Purpose::Backup, Purpose::Rewrite, Purpose::Merge];
+    let mut refused = 0;
+    for (purpose, used) in purposes.into_iter().flat_map(|it| [(it, 700), (it, 830)]) {
+        let volume = Volume::at(used);
+        let Err(no_room) = volume.account.check(purpose, 200 * MIB) else { continue };
+        assert!(!no_room.is_busy());
+        let missing_mib = (no_room.wanted - no_room.left).div_ceil(MIB);
+        volume.set(used - missing_mib + 1);
+        assert!(volume.account.check(purpose, 200 * MIB).is_err(), "{purpose:?} {used}");
+        volume.set(used - missing_mib);
+        assert_eq!(volume.account.check(purpose, 200 * MIB), Ok(()), "{purpose:?} {used}");
+        refused += 1;
+    }
+    assert_eq!(refused, 7);
+}
+
+#[test]
+fn a_claim_grows_only_into_spare_space() {
+    let volume = Volume::at(900);
+    let claim = volume.account.claim(Purpose::Rewrite, 10 * MIB).unwrap();
+    claim.cover(50 * MIB).unwrap();
+    assert_eq!(claim.bytes(), 50 * MIB);
+    assert!(claim.cover(90 * MIB).is_err_and(|no_room| !no_room.is_busy()));
+    claim.wrote(MIB);
+    claim.finish();
+    assert_eq!(claim.bytes(), MIB);
+}
