@@ -45,6 +45,7 @@ mod standby;
 mod suite;
 mod test;
 mod tidy;
+mod volumes;
 
 use std::process::ExitCode;
 
@@ -75,6 +76,7 @@ enum Command {
     Demo(demo::Args),
     Chaos(chaos::ChaosOptions),
     Flush(flush::Args),
+    Volumes(volumes::Args),
     Upgrade(chaos::upgrade::Args),
     Fixtures(fixtures::Args),
     Clients(clients::ClientsOptions),
@@ -140,6 +142,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Demo(args) => demo::demo(&args),
         Command::Chaos(args) => chaos::chaos(&args),
         Command::Flush(args) => flush::flush(args),
+        Command::Volumes(args) => volumes::volumes(args),
         Command::Upgrade(args) => chaos::upgrade::upgrade(args),
         Command::Fixtures(args) => fixtures::fixtures(args),
         Command::Clients(args) => clients::clients(&args),
