@@ -123,7 +123,10 @@ fn record_file(
             );
             findings.add(Severity::Cut, path, Some(to), what);
         }
-        ChangeKind::Written { at } if at < HEADER_LEN as u64 => {
+        // A file that a crash left without any record only gets a new header.
+        ChangeKind::Written { at }
+            if at < HEADER_LEN as u64 && !all_zero(disk, path, HEADER_LEN as u64, u64::MAX)? =>
+        {
             let what = "contains no complete entry; emptied and reused at startup";
             findings.add(Severity::Cut, path, Some(HEADER_LEN as u64), what);
         }

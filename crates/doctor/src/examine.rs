@@ -95,8 +95,8 @@ pub fn examine_with(
     };
 
     progress.enter(Stage::Read);
-    let counted = ScratchDisk::new(disk.clone(), &target.dir).counting(progress.counter());
-    let reading = Reading::new(&counted, opened.as_ref(), &mut findings, &mut figures);
+    // D4: before recovery, the files of an interrupted merge overlap.
+    let reading = Reading::new(&scratch, opened.as_ref(), &mut findings, &mut figures);
     reading.all(&target.qlog_dir())?;
     let mark = target.dir.join("ENCRYPTION");
     if figures.encrypted > 0 && !disk.exists(&mark)? {
@@ -108,7 +108,7 @@ pub fn examine_with(
         findings.add(Severity::Damage, &mark, None, what);
     }
     if opened.is_none() {
-        store(&counted, target, &mut findings, &mut figures);
+        store(&scratch, target, &mut findings, &mut figures);
     }
     progress.enter(Stage::Done);
     Ok(Report { verdict, findings: findings.sorted(), figures })

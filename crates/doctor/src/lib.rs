@@ -2,13 +2,14 @@
 //!
 //! ```text
 //!  directory ──> scratch ──> the start of a node, as it is ──> starts / refuses ──┐
-//!      │            └─ what it changed in memory ──────────> cut, made again ──┤──> Report
-//!      └──> every byte of every file: records, frames, entries, side files ────┘
+//!                   ├─ what it changed in memory ──────────> cut, made again ──┤──> Report
+//!                   └─ every byte it left: records, frames, entries, side files ┘
 //! ```
 //!
 //! D1. The verdict is that of the start: it is the start's own code, run on a disk that keeps its writes in memory.
 //! D2. Nothing of the directory is changed: the disk given is only listed and opened for reading.
 //! D3. What is read beyond the start is reported as damage that a start does not see, never as a refusal.
+//! D4. The logs are read as the start left them, so what it removes or finishes is never damage.
 #![forbid(unsafe_code)]
 
 mod changes;

@@ -18,6 +18,8 @@
 mod client;
 mod clock;
 mod disk_speed;
+#[cfg(test)]
+mod doctor;
 mod judge;
 mod linked;
 mod liveness;

@@ -7,7 +7,7 @@ use queen_io::sim::{Choice, Explorer, Image, SimFault};
 
 use crate::history::History;
 use crate::node::{SimNode, Start, open};
-use crate::oracle::{Bounds, check_reopen, open_and_check};
+use crate::oracle::{Bounds, check_doctor, check_reopen, open_and_check};
 use crate::rng::Rng;
 use crate::variant::Variant;
 use crate::workload::{Run, after_recovery};
@@ -19,7 +19,7 @@ pub struct Depth {
     pub look: u64,
     /// Of the calls, those whose number leaves this remainder: threads share a walk so.
     pub slice: (u64, u64),
-    /// Is started a second time.
+    /// Is examined by the doctor, and started a second time.
     pub reopen: u64,
     /// Has every call of its recovery crash.
     pub recovery: u64,
@@ -176,10 +176,13 @@ impl Exploration<'_> {
         figures.opened += 1;
         let worked_on = Depth::takes(self.depth.second, fingerprint);
         let untouched = worked_on.then(|| disk.copy());
+        let is_reopened = Depth::takes(self.depth.reopen, fingerprint);
+        let examined = is_reopened.then(|| check_doctor(&disk));
         let bare = open_and_check(&disk, setup, &run.history, Bounds::at(call))?;
+        examined.transpose()?;
         figures.sites.extend(disk.sync_sites());
         let (applied, durable) = (bare.opened.state.applied().0, bare.opened.durable.0);
-        if Depth::takes(self.depth.reopen, fingerprint) {
+        if is_reopened {
             figures.reopened += 1;
             check_reopen(&disk.copy(), setup, applied)?;
         }

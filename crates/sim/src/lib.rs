@@ -14,6 +14,8 @@ pub mod cluster;
 mod compaction;
 pub mod crash;
 pub mod damage;
+#[cfg(test)]
+mod doctor;
 pub mod faults;
 pub mod grouped;
 pub mod history;

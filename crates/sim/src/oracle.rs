@@ -9,10 +9,14 @@
 //! - O5 every statement of an answer holds;
 //! - O6 a reported checkpoint is not older than it was;
 //! - O7 a second start changes no byte;
-//! - O8 compaction has changed the value of no key.
+//! - O8 compaction has changed the value of no key;
+//! - O9 the doctor says that a node would start, and finds no damage.
+
+use std::sync::Arc;
 
 use queen_broker::recover::warm_filter;
-use queen_io::SimDisk;
+use queen_doctor::{Progress, RecoveryOptions, Report, Severity, StoreKind, examine_with};
+use queen_io::{Disk, SimDisk};
 use queen_qlog::{ReadLimit, SeqRange, StoredRecord};
 use queen_record::compress::decompress;
 use queen_record::frame::FrameReader;
@@ -20,9 +24,10 @@ use queen_record::hash::{queue_id, tx_hash};
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant, Uuid};
 use queen_record::stripped;
 
-use crate::compaction;
+use crate::damage::target;
 use crate::history::{History, Stored};
-use crate::node::{Bare, Setup, open};
+use crate::node::{Bare, EPOCH, Setup, open};
+use crate::{compaction, lmdb};
 
 /// Disk calls between which a cut fell.
 #[derive(Clone, Copy, Debug)]
@@ -241,6 +246,19 @@ fn read_from(
     // The first record may begin below.
     messages.retain(|(offset, _)| *offset >= from.0);
     Ok(messages)
+}
+
+/// O9: examines a disk as a crash left it.
+pub(crate) fn check_doctor(disk: &SimDisk) -> Result<Report, String> {
+    let store = if lmdb::is_on(disk) { StoreKind::Lmdb } else { StoreKind::Plain };
+    let disk: Arc<dyn Disk> = Arc::new(disk.clone());
+    let target = target(store, None, EPOCH);
+    let report = examine_with(&disk, &target, RecoveryOptions::default(), &Progress::new())
+        .map_err(|error| format!("O9 the doctor cannot read: {error}"))?;
+    match report.findings.iter().find(|found| found.severity <= Severity::Damage) {
+        Some(found) => Err(format!("O9 the doctor reports {found:?}")),
+        None => Ok(report),
+    }
 }
 
 /// O7: starts once more and compares every byte.

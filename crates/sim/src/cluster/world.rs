@@ -276,6 +276,15 @@ impl World {
         }
     }
 
+    /// Gives a node that does not run a disk that records its calls until the node ends.
+    #[cfg(test)]
+    pub(crate) fn record_disk(&self, node: u64) -> Option<SimDisk> {
+        let mut inner = self.inner.lock();
+        let seat = inner.seats.get_mut(&node)?;
+        seat.disk = seat.disk.copy();
+        Some(seat.disk.clone())
+    }
+
     /// The disk of a node.
     pub(crate) fn disk(&self, node: u64) -> Option<SimDisk> {
         self.inner.lock().seats.get(&node).map(|seat| seat.disk.clone())
