@@ -23,9 +23,10 @@ pub(crate) struct Release {
 
 pub(crate) const FIRST: Release = Release { commit: "a530ce5", version: 6 };
 pub(crate) const SECOND: Release = Release { commit: "931a046", version: 7 };
-pub(crate) const LAST: Release = Release { commit: "1a8b42e", version: 8 };
+const THIRD: Release = Release { commit: "1a8b42e", version: 8 };
+pub(crate) const LAST: Release = Release { commit: "22effbb3", version: 9 };
 /// Oldest first.
-pub(crate) const RELEASES: [Release; 3] = [FIRST, SECOND, LAST];
+pub(crate) const RELEASES: [Release; 4] = [FIRST, SECOND, THIRD, LAST];
 
 impl std::str::FromStr for Release {
     type Err = anyhow::Error;

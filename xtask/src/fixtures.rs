@@ -8,8 +8,10 @@ mod content;
 mod generate;
 mod refused;
 mod standby;
+mod unfinished;
 
 use std::net::{Ipv4Addr, TcpListener};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -18,6 +20,7 @@ use anyhow::{Context, ensure};
 use queen_testkit::wait::retry;
 
 use self::checks::Checks;
+use self::unfinished::Unfinished;
 use crate::baseline::{self, RELEASES, Release};
 use crate::cluster::{Cluster, MEMBERS};
 use crate::node::{self, Node, NodeOptions};
@@ -35,6 +38,10 @@ const SETTINGS: [(&str, &str); 4] = [
     ("METRICS_FLUSH_MS", "3600000"),
 ];
 const NO_CHECKPOINT: (&str, &str) = ("QUEEN_RAFT_DURABLE_EVERY_MS", "3600000");
+/// Lets a cluster member reclaim a file as soon as the other members have its entries.
+const NO_LOG_KEPT: (&str, &str) = ("QUEEN_RAFT_LOG_KEEP", "0");
+/// An erasure takes several checkpoints.
+const FAST_CHECKPOINTS: (&str, &str) = ("QUEEN_RAFT_DURABLE_EVERY_MS", "100");
 /// The membership in the cluster's log names these addresses.
 const MEMBER_IPS: [Ipv4Addr; MEMBERS] =
     [Ipv4Addr::new(127, 53, 0, 1), Ipv4Addr::new(127, 53, 0, 2), Ipv4Addr::new(127, 53, 0, 3)];
@@ -60,18 +67,18 @@ impl Fixture {
     }
 }
 
-/// Each with its name, and the first version that can write it.
-const FIXTURES: [(Fixture, &str, u64); 10] = [
-    (Fixture::Stopped, "stopped", 6),
-    (Fixture::Killed, "killed", 6),
-    (Fixture::SharedLogs, "shared-logs", 6),
-    (Fixture::Backup, "backup", 6),
-    (Fixture::Cluster, "cluster", 6),
-    (Fixture::Groups, "groups", 7),
-    (Fixture::GroupsBackup, "groups-backup", 7),
-    (Fixture::Standby, "standby", 7),
-    (Fixture::ShrunkFreeList, "shrunk-free-list", 8),
-    (Fixture::FailedMetaWrite, "failed-meta-write", 8),
+/// Each with its name, and the versions that can write it.
+const FIXTURES: [(Fixture, &str, RangeInclusive<u64>); 10] = [
+    (Fixture::Stopped, "stopped", 6..=u64::MAX),
+    (Fixture::Killed, "killed", 6..=u64::MAX),
+    (Fixture::SharedLogs, "shared-logs", 6..=u64::MAX),
+    (Fixture::Backup, "backup", 6..=u64::MAX),
+    (Fixture::Cluster, "cluster", 6..=u64::MAX),
+    (Fixture::Groups, "groups", 7..=u64::MAX),
+    (Fixture::GroupsBackup, "groups-backup", 7..=u64::MAX),
+    (Fixture::Standby, "standby", 7..=u64::MAX),
+    (Fixture::ShrunkFreeList, "shrunk-free-list", 8..=8),
+    (Fixture::FailedMetaWrite, "failed-meta-write", 8..=8),
 ];
 
 /// Open and check the data directories and the backups written by each released commit
@@ -83,7 +90,7 @@ pub(crate) struct Args {
     /// Regenerate the fixtures of --release
     #[arg(long, requires = "release")]
     generate: bool,
-    /// Released commit: a530ce5, 931a046 or 1a8b42e
+    /// Released commit: a530ce5, 931a046, 1a8b42e or 22effbb3
     #[arg(long, value_name = "COMMIT", requires = "generate")]
     release: Option<Release>,
     /// Use this binary of the release instead of building it
@@ -120,7 +127,7 @@ pub(crate) fn run(binary: &Path) -> Tally {
 
 fn archives(release: Release) -> impl Iterator<Item = (Fixture, PathBuf)> {
     let directory = shell::root().join("tests/fixtures").join(release.commit);
-    let written = FIXTURES.into_iter().filter(move |(.., since)| *since <= release.version);
+    let written = FIXTURES.into_iter().filter(move |(.., by)| by.contains(&release.version));
     written.map(move |(fixture, name, _)| (fixture, directory.join(format!("{name}.tar.gz"))))
 }
 
@@ -129,17 +136,21 @@ fn check(fixture: Fixture, binary: &Path, archive: &Path) -> anyhow::Result<()> 
     let base = scratch.path();
     shell::must(Command::new("tar").arg("-xzf").arg(archive).current_dir(base), LIMIT)?;
     let checks = Checks::load(base)?;
+    let unfinished = Unfinished::load(base)?;
     if fixture == Fixture::Standby {
-        return standby::check(base, binary, &checks);
+        return standby::check(base, binary, &checks, unfinished.as_ref());
     }
     if fixture == Fixture::Cluster {
-        let (_lock, mut cluster) = start_cluster(base, binary)?;
+        let (_lock, mut cluster) = start_cluster(base, binary, &[FAST_CHECKPOINTS])?;
         checks.verify(&cluster.addresses())?;
+        if let Some(unfinished) = &unfinished {
+            unfinished.finish(cluster.members())?;
+        }
         cluster.check_digests()?;
         cluster.kill_all();
         return (0..MEMBERS).try_for_each(|at| doctor(cluster.options(at)?));
     }
-    let options = node_options(fixture, base, binary)?;
+    let options = node_options(fixture, base, binary)?.with(&[FAST_CHECKPOINTS]);
     if fixture.is_backup() {
         let mut restore = tool(binary, "restore");
         restore.arg("--from").arg(base.join(BACKUP)).arg("--to").arg(&options.directory);
@@ -150,8 +161,21 @@ fn check(fixture: Fixture, binary: &Path, archive: &Path) -> anyhow::Result<()> 
     }
     let node = Node::start(&options)?;
     checks.verify(&[options.address])?;
+    if let Some(unfinished) = &unfinished {
+        unfinished.finish(std::slice::from_ref(&options))?;
+    }
     node.stop()?;
     doctor(&options)
+}
+
+/// The files below `directory` that contain `text`.
+fn files_with(directory: &Path, text: &str) -> anyhow::Result<Vec<String>> {
+    let mut grep = Command::new("grep");
+    grep.args(["-rlF", "--exclude=ballast", text]).arg(directory);
+    let found = shell::capture(&mut grep, LIMIT)?;
+    // The exit code is 1 if no file matches.
+    ensure!(matches!(found.status.code(), Some(0 | 1)), "grep failed: {}", found.text);
+    Ok(found.text.lines().map(str::to_owned).collect())
 }
 
 /// Verifies every byte of a directory that both builds have written to.
@@ -183,10 +207,15 @@ fn lock_addresses() -> anyhow::Result<TcpListener> {
     })
 }
 
-fn start_cluster(base: &Path, binary: &Path) -> anyhow::Result<(TcpListener, Cluster)> {
+fn start_cluster(
+    base: &Path,
+    binary: &Path,
+    settings: &[(&str, &str)],
+) -> anyhow::Result<(TcpListener, Cluster)> {
     let lock = lock_addresses()?;
     let mut cluster = Cluster::on(base, binary, &MEMBER_IPS)?;
     cluster.set_all(&SETTINGS);
+    cluster.set_all(settings);
     cluster.start_all()?;
     Ok((lock, cluster))
 }

@@ -200,7 +200,8 @@ fn extended_parts<'a>(parts: Parts<'_, 'a>, binary: &'a Path, tools: &'a Tools, 
 /// Crashes, power loss, kills and upgrades. The short form has fixed seeds, and the long one new ones.
 fn faults(schedule: &Schedule, binary: &Path, is_long: bool) {
     let seed = if is_long { Rng::fresh_seed() } else { 1 };
-    let (profile, skipped) = if is_long { ("release", 0) } else { ("dev", 1) };
+    let all_but_two = baseline::RELEASES.len() - 2;
+    let (profile, skipped) = if is_long { ("release", 0) } else { ("dev", all_but_two) };
     schedule.run(|parts| {
         parts.add(Lane::Serial, "cache flushes", || flush::run(binary));
         let (one, three) = if is_long { (120, 180) } else { (45, 90) };

@@ -168,7 +168,7 @@ async fn health_always_has_a_body() {
         reply.json(),
         json!({"status":"healthy","engine":"raft","version":"1.2.3","raft":{"role":"leader",
             "leader":true,"term":1,"applied":7,"commit":8,"lag":34,"quorumAckMs":12,"storageReady":true,
-            "clusterVersion":6,"kinds":9,"apply":{"failure":null,"skipped":[]}}})
+            "clusterVersion":6,"kinds":queen_model::KINDS_VERSION,"apply":{"failure":null,"skipped":[]}}})
     );
     *node.fake.is_stopped.lock().unwrap() = true;
     let reply = node.get("/health").await;
