@@ -130,6 +130,8 @@ impl Core {
                     if let RoundError::Machine(MachineError::Refused(refused)) = error {
                         tracing::error!("{reason}");
                         let _is_first = self.shared.refused.set(*refused);
+                    } else if matches!(error, RoundError::Machine(MachineError::TooNew(..))) {
+                        tracing::error!("{reason}");
                     } else {
                         tracing::error!("raft log writer poisoned: {reason}");
                     }

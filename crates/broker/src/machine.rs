@@ -16,7 +16,7 @@ use queen_lookup::{Lookup, Reader};
 use queen_model::Entry;
 use queen_planner::draft::{Route, Stamp};
 use queen_qlog::{Damage, Fault};
-use queen_raft::{Committed, Proposal, Refused, Replicator, Step};
+use queen_raft::{Committed, Proposal, Refused, Replicator, Step, TooNew};
 use queen_record::ids::{EntryIndex, LogId, Micros};
 use queen_record::layout::SYSTEM_LOG;
 use queen_standby::{Conditions, Mirror};
@@ -70,6 +70,9 @@ pub enum MachineError {
     /// An entry did not follow the last applied one. The entry itself is valid, so skipping it would not help.
     #[error("APPLY FAILED NODE-LOCAL: {0}. Restart this node, and replace it if the error recurs")]
     OutOfOrder(ApplyError),
+    /// An entry raises the cluster version beyond this build. Other nodes have applied it.
+    #[error("APPLY FAILED NEWER VERSION: entry {0} was refused: {1}")]
+    TooNew(EntryIndex, TooNew),
 }
 
 /// What one round did.
@@ -465,6 +468,9 @@ impl Machine {
         if let Err(error) = state.apply(*index, *term, entry) {
             if *index > state.applied().next() {
                 return Err(MachineError::OutOfOrder(error));
+            }
+            if let Some(too_new) = TooNew::of_entry(entry, state.reads()) {
+                return Err(MachineError::TooNew(*index, too_new));
             }
             let refused = Refused::new((*index, *term), entry, error.effect, error.detail);
             self.refused = Some(refused.clone());

@@ -8,7 +8,7 @@ use queen_io::Disk;
 use queen_model::KINDS_VERSION;
 use queen_planner::filter::{Band, DuplicateFilter, Owner, window_s};
 use queen_qlog::{Cut, DurablePoint, Qlog, ReadError};
-use queen_raft::{Examined, Refused, Skips, examine, replay};
+use queen_raft::{Examined, Refused, Skips, TooNew, examine_as, replay};
 use queen_record::ids::{EntryIndex, LogId, Micros, PartitionId, QueueId};
 use queen_state::State;
 use queen_store::Checkpoint;
@@ -105,7 +105,13 @@ pub(crate) fn open_into(
     }
     let loaded = store.load(&mut |keyspace, key, value| {
         state.load_row(keyspace, key, value).map_err(|error| error.to_string())
-    })?;
+    });
+    // The store reports every refused row as damage, also the one with the cluster version.
+    let supported = state.reads();
+    if let Some(too_new) = TooNew::of_version(state.catalogue(), supported) {
+        return Err(StartError::Directory(format!("the store was refused: {too_new}")));
+    }
+    let loaded = loaded?;
     state.end_load();
     let point = match state.logs_point() {
         [] => DurablePoint::default(),
@@ -127,7 +133,7 @@ pub(crate) fn open_into(
     }
     if skips.is_due(&**disk, dir)? {
         let (qlog, recovery) = Qlog::open(disk.clone(), qlog.clone(), &point)?;
-        examine(recovery)?;
+        examine_as(recovery, supported)?;
         skips.carry_out(disk, dir, &qlog, point.index)?;
     }
     let (qlog, recovery) = Qlog::open(disk.clone(), qlog.clone(), &point)?;
@@ -135,14 +141,18 @@ pub(crate) fn open_into(
         Kind::Local => {
             let cut = replay(recovery, &mut |index, term, entry| match entry {
                 Some(entry) => state.apply(index, term, entry).map_err(|error| {
-                    Refused::new((index, term), entry, error.effect, error.detail).to_string()
+                    match TooNew::of_entry(entry, supported) {
+                        Some(too_new) => too_new.to_string(),
+                        None => Refused::new((index, term), entry, error.effect, error.detail)
+                            .to_string(),
+                    }
                 }),
                 None => state.pass(index, term).map_err(|error| error.to_string()),
             })?;
             (cut, state.term(), Vec::new())
         }
         Kind::Member => {
-            let Examined { cut, last_term, made } = examine(recovery)?;
+            let Examined { cut, last_term, made } = examine_as(recovery, supported)?;
             (cut, last_term.unwrap_or_else(|| state.term()), made)
         }
     };

@@ -10,8 +10,9 @@ use queen_broker::recover::Opened;
 use queen_broker::verify;
 use queen_io::{Disk, ScratchDisk};
 use queen_qlog::walk::{is_leftover, log_of_name, number_of_name, number_of_side};
+use queen_raft::TooNew;
 use queen_state::Keyspace;
-use queen_store::{Checkpoint, DiskStore, ImageStore};
+use queen_store::{Checkpoint, DiskStore, ImageStore, StoreError};
 
 use crate::changes;
 use crate::logs::Reading;
@@ -91,6 +92,13 @@ pub fn examine_with(
             };
             (verdict, Some(opened))
         }
+        Err(error) if is_too_new(&error) => {
+            // Reading on would report as damage whatever this build cannot decode.
+            let text = error.to_string();
+            findings.add_too_new(&target.dir, &text);
+            let verdict = Verdict::Refuses(text);
+            return Ok(Report { verdict, findings: findings.sorted(), figures });
+        }
         Err(error) => (refused(&error, target, &mut findings), None),
     };
 
@@ -150,6 +158,12 @@ fn staged(
             Ok(Err(error.to_string()))
         }
     }
+}
+
+/// Whether a newer release wrote the data. The released error types can get no variant for that.
+fn is_too_new(error: &StartError) -> bool {
+    matches!(error, StartError::Store(StoreError::TooNew { .. }))
+        || error.to_string().ends_with(TooNew::ADVICE)
 }
 
 /// The verdict and the finding of a refused start.

@@ -125,6 +125,17 @@ impl Findings {
         self.0.push(Finding { severity, file, offset, what, advice: advice(severity) });
     }
 
+    /// Adds the refusal of data that a newer release wrote.
+    pub(crate) fn add_too_new(&mut self, dir: &Path, what: &str) {
+        self.0.push(Finding {
+            severity: Severity::Refuses,
+            file: dir.to_path_buf(),
+            offset: None,
+            what: what.to_owned(),
+            advice: queen_raft::TooNew::ADVICE,
+        });
+    }
+
     /// Adds it, unless the same was said of the file already.
     pub(crate) fn add_once(
         &mut self,

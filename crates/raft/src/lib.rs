@@ -14,6 +14,7 @@ mod local;
 mod payloads;
 mod replay;
 mod skip;
+mod too_new;
 
 use std::time::Duration;
 
@@ -36,8 +37,9 @@ pub use cluster::{CutOff, Group, SnapshotNeed};
 pub use compat::start;
 pub use local::LocalReplicator;
 pub use queen_cluster_types::{Refused, Skip, Skipped};
-pub use replay::{Examined, OnEntry, ReplayError, StoredEntry, examine, replay};
+pub use replay::{Examined, OnEntry, ReplayError, StoredEntry, examine, examine_as, replay};
 pub use skip::{SkipError, Skips, skipped};
+pub use too_new::TooNew;
 
 /// An entry to replicate.
 #[derive(Debug)]

@@ -6,6 +6,7 @@ use queen_record::hash::queue_id;
 use queen_record::ids::{EntryIndex, PartitionId, QueueId};
 
 use crate::cluster::{SKIPPED_BYTES, is_own, own_text};
+use crate::too_new::{self, TooNew};
 
 /// Why the logs cannot be replayed.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +30,7 @@ pub fn replay(recovery: Recovery, apply: OnEntry<'_>) -> Result<Cut, ReplayError
         if recovered.bytes == SKIPPED_BYTES {
             return apply(index, term, None);
         }
-        let entry = Entry::decode(&recovered.bytes)
+        let entry = too_new::decode(&recovered.bytes)
             .map_err(|error| format!("entry {index} cannot be decoded: {error}"))?;
         check_messages(&entry, &recovered)
             .map_err(|append| format!("entry {index} has no message record for {append}"))?;
@@ -56,7 +57,7 @@ impl StoredEntry {
         if is_own(bytes) {
             return own_text(bytes).map(Self::Own);
         }
-        Entry::decode(bytes).map(Self::Planned).map_err(|error| error.to_string())
+        too_new::decode(bytes).map(Self::Planned)
     }
 }
 
@@ -77,6 +78,14 @@ pub struct Examined {
 /// # Errors
 /// As [`replay`].
 pub fn examine(recovery: Recovery) -> Result<Examined, ReplayError> {
+    examine_as(recovery, u32::MAX)
+}
+
+/// The same for a build that supports cluster versions up to `supported`.
+///
+/// # Errors
+/// As [`replay`], and when an entry raises the cluster version further.
+pub fn examine_as(recovery: Recovery, supported: u32) -> Result<Examined, ReplayError> {
     let (mut last_term, mut made) = (None, Vec::new());
     let cut = recovery.for_each(&mut |recovered| {
         let index = recovered.index;
@@ -84,6 +93,9 @@ pub fn examine(recovery: Recovery) -> Result<Examined, ReplayError> {
         let stored = StoredEntry::read(&recovered.bytes)
             .map_err(|error| format!("entry {index} cannot be decoded: {error}"))?;
         let StoredEntry::Planned(entry) = stored else { return Ok(()) };
+        if let Some(too_new) = TooNew::of_entry(&entry, supported) {
+            return Err(too_new.to_string());
+        }
         made.extend(entry.effects.iter().filter_map(|effect| match effect {
             Effect::PartitionCreate(create) => {
                 Some((create.id, queue_id(create.tenant, &create.queue), index))

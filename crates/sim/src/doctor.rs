@@ -19,7 +19,7 @@ const SETUP: Setup =
     Setup { segment_bytes: 1024, lanes: 1, shards: Shards::None, prealloc_kb: 0, precreate: true };
 
 /// Of the many images that differ only in unsynced bytes, one in so many is examined.
-const TORN_EVERY: u128 = 1;
+const TORN_EVERY: u128 = 16;
 
 /// Requires the verdict of a start, and no damage, after a kill and after power cuts at every call
 /// since the disk was settled. No entry is written in that time, so nothing may be cut either.

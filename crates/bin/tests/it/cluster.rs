@@ -19,6 +19,7 @@ mod security;
 mod skip;
 mod status;
 mod switches;
+mod too_new;
 mod transfer;
 pub(crate) mod trio;
 mod urls;

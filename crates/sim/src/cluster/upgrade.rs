@@ -6,11 +6,13 @@ use queen_model::KINDS_VERSION;
 use tokio::time::{Instant, sleep};
 
 use super::judge::Judge;
+use super::liveness::write;
 use super::net::{Delays, Net};
 use super::node::Watchers;
 use super::trace::Trace;
 use super::world::{End, World};
 use super::{LATER, begin_clients, finish, live, sizes, within};
+use crate::client::keys;
 use crate::rng::Rng;
 
 /// What the next version reads.
@@ -83,7 +85,43 @@ async fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is() {
     // It says why it does not start, and nothing else is wrong.
     let violations = world.watchers.judge.violations();
     let (refused, others): (Vec<String>, Vec<String>) =
-        violations.into_iter().partition(|text| text.contains("reads effect catalogue"));
+        violations.into_iter().partition(|text| text.contains("start the newer release"));
     assert_eq!((refused.is_empty(), others), (false, Vec::new()));
     assert!(world.watchers.judge.pushes(LATER).1 > 50);
+}
+
+async fn write_through_node_1(world: &World) {
+    assert!(within(LIMIT, || world.leader().is_some()).await);
+    let leader = world.leader().unwrap();
+    if leader.node != 1 {
+        leader.cluster.give_lead(1).await;
+    }
+    assert!(within(LIMIT, || world.node(1).is_some_and(|node| node.leads())).await);
+    write(&world.node(1).unwrap(), keys::incr("n")).await.unwrap();
+}
+
+/// The leader remembers what a stopped member supports, so the version can rise without it.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_was_rolled_back_before_the_rise_stops_and_advises_the_newer_release() {
+    let (mut world, _) = world(2);
+    (world.sizes.log_keep, world.sizes.purge_hold) = (4096, LIMIT);
+    world.install(1, NEXT);
+    world.install(2, NEXT);
+    world.begin_all();
+    write_through_node_1(&world).await;
+    sleep(Duration::from_secs(5)).await;
+    for node in [2, 3] {
+        world.end(node, &End::Kill);
+    }
+    world.install(3, NEXT);
+    world.begin(3);
+    sleep(Duration::from_secs(5)).await;
+    write_through_node_1(&world).await;
+    assert!(within(LIMIT, || catalogues(&world) == [NEXT; 2]).await, "{:?}", catalogues(&world));
+    world.install(2, KINDS_VERSION);
+    world.begin(2);
+    assert!(within(LIMIT, || !world.watchers.judge.violations().is_empty()).await);
+    let reason = world.watchers.judge.violations().remove(0);
+    assert!(reason.contains("node 2 stopped: APPLY FAILED NEWER VERSION"), "{reason}");
+    assert!(reason.contains("start the newer release") && !reason.contains("SKIP"), "{reason}");
 }

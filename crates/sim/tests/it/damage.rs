@@ -5,9 +5,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use queen_broker::recover::{self, Kind};
 use queen_doctor::{Finding, Progress, RecoveryOptions, StoreKind, examine_with};
 use queen_io::Disk;
 use queen_io::sim::Choice;
+use queen_model::KINDS_VERSION;
+use queen_raft::Skips;
 use queen_record::layout::Shards;
 use queen_sim::client::{Client, Item};
 use queen_sim::damage::judge::{COLUMNS, Judge, Verdict};
@@ -15,7 +18,8 @@ use queen_sim::damage::kinds::{Damage, KINDS, all};
 use queen_sim::damage::make;
 use queen_sim::damage::{Directory, target};
 use queen_sim::history::History;
-use queen_sim::node::{EPOCH, Setup, SimNode, Start, new_disk, open};
+use queen_sim::node::{Bare, DATA, EPOCH, Setup, SimNode, Start, new_disk, open};
+use queen_store::DiskStore;
 
 /// Flips and sectors of which one in so many is judged; everything else is judged whole.
 const EVERY: usize = 97;
@@ -140,4 +144,37 @@ fn what_reclaim_recorded_and_had_not_done_is_no_finding() {
     assert!(report.starts() && report.is_clean(), "{:?}", report.findings);
     let given_back = |finding: &Finding| finding.what.contains("already reclaimed");
     assert!(report.findings.iter().any(given_back), "{:?}", report.findings);
+}
+
+/// The next release raises the cluster version in the entry of its first push.
+#[test]
+fn the_data_of_a_newer_release_is_no_damage_before_or_after_its_checkpoint() {
+    let (disk, dir) = (new_disk(), Path::new(DATA));
+    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+    let mut store = DiskStore::open(shared.clone(), &dir.join("store")).unwrap();
+    let qlog =
+        queen_qlog::Options { fsync_threads: 0, ..queen_qlog::Options::new(dir.join("qlog")) };
+    let next_release = (Kind::Local, KINDS_VERSION + 1, &Skips::default());
+    let opened = recover::open_as(&shared, dir, &qlog, &mut store, next_release).unwrap();
+    let start = Start { now: EPOCH, seed: 1 };
+    let mut node = SimNode::start(&disk, Bare { store, opened }, start, History::new()).unwrap();
+    let item = Item {
+        queue: "q".to_owned(),
+        partition: "p".to_owned(),
+        transaction_id: "t".to_owned(),
+        payload: vec![b'1'],
+    };
+    let mut client = Client::default();
+    client.push(&mut node, vec![item]).unwrap();
+    client.settle(&mut node).unwrap();
+    for refused in ["entry 1 was refused", "the store was refused"] {
+        let target = target(StoreKind::Plain, None, node.now());
+        let report =
+            examine_with(&shared, &target, RecoveryOptions::default(), &Progress::new()).unwrap();
+        let [Finding { what, advice, .. }] = &report.findings[..] else { panic!("{report:?}") };
+        assert!(!report.starts() && what.starts_with(refused), "{what}");
+        assert!(!what.contains("SKIP") && advice.contains("start the newer release"), "{what}");
+        node.begin_checkpoint();
+        node.write_checkpoint().unwrap();
+    }
 }

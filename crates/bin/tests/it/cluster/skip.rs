@@ -18,10 +18,16 @@ use crate::client::rows;
 use crate::program::Program;
 use crate::{queen, succeeds};
 
-const SKIP: &str = "QUEEN_RAFT_APPLY_SKIP";
+pub(super) const SKIP: &str = "QUEEN_RAFT_APPLY_SKIP";
 
 /// Appends an entry to the logs of a stopped node that deletes a queue which was never there; its place.
 fn poison(dir: &Path) -> u64 {
+    let queue = "nowhere".to_owned();
+    append(dir, Effect::QueueDelete { tenant: Tenant::DEFAULT, queue }, |_| {})
+}
+
+/// Appends an entry with one effect to the logs of a stopped node, and returns its index.
+pub(super) fn append(dir: &Path, effect: Effect, edit_bytes: fn(&mut [u8])) -> u64 {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let kind = Kind::of(&*disk, dir).unwrap();
     let mut store = ImageStore::open(disk.clone(), &dir.join("store")).unwrap();
@@ -39,10 +45,11 @@ fn poison(dir: &Path) -> u64 {
             effect_count: 1,
             outcome: None,
         }],
-        effects: vec![Effect::QueueDelete { tenant: Tenant::DEFAULT, queue: "nowhere".to_owned() }],
+        effects: vec![effect],
     };
     let mut bytes = Vec::new();
     entry.encode(&mut bytes);
+    edit_bytes(&mut bytes);
     let index = cut.last.next();
     let term = if kind == Kind::Local { 0 } else { last_term };
     let logs = &[SYSTEM_LOG];

@@ -1,0 +1,43 @@
+//! Data of a newer release. It is intact and may hold confirmed writes, so the only safe advice
+//! is to run that release: a skip or a restore would discard them.
+
+use queen_model::{DecodeError, Effect, Entry};
+
+/// An entry or a checkpoint needs a cluster version that this build does not support.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "it needs cluster version {needed}, but this build supports up to {supported}; {}",
+    Self::ADVICE
+)]
+pub struct TooNew {
+    needed: u32,
+    supported: u32,
+}
+
+impl TooNew {
+    /// Ends every refusal of a newer release's data.
+    pub const ADVICE: &str =
+        "the data is intact: start the newer release that wrote it, or a later one";
+
+    /// `None` if the version is supported.
+    pub fn of_version(needed: u32, supported: u32) -> Option<Self> {
+        (needed > supported).then_some(Self { needed, supported })
+    }
+
+    /// `None` unless the entry raises the cluster version above `supported`.
+    pub fn of_entry(entry: &Entry, supported: u32) -> Option<Self> {
+        entry.effects.iter().find_map(|effect| match effect {
+            Effect::CatalogueSet { version } => Self::of_version(*version, supported),
+            _ => None,
+        })
+    }
+}
+
+/// Decodes an entry. The entry that raises the cluster version may already have effects of that
+/// version, so an unknown effect gets the same advice as the rise.
+pub(crate) fn decode(bytes: &[u8]) -> Result<Entry, String> {
+    Entry::decode(bytes).map_err(|error| match error {
+        DecodeError::Unknown { .. } => format!("{error}; {}", TooNew::ADVICE),
+        _ => error.to_string(),
+    })
+}
