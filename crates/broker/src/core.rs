@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
-use queen_clock::ClockMonitor;
+use queen_clock::{ClockMonitor, ClockReading};
 use queen_cycle::Command;
 use queen_lookup::{FilterRead, Lookup};
 use queen_record::ids::Micros;
@@ -27,6 +27,9 @@ const PIPELINE_ENTRIES: usize = 8;
 
 /// A core that is never idle updates its gauges this often.
 const REPORT_EVERY: Duration = Duration::from_millis(10);
+
+/// An idle core drops expired hashes this often.
+const EXPIRE_EVERY_US: i64 = 10_000_000;
 
 /// The sizes of so many logs are part of every report.
 const FEW_LOGS: u64 = 16;
@@ -77,6 +80,8 @@ pub(crate) struct Seen {
     /// Whether a round has run since the sizes of the logs were reported.
     are_sizes_stale: bool,
     sizes_due: Option<Instant>,
+    /// When an idle core next drops expired hashes, on the monotonic clock.
+    expiry_due_us: i64,
 }
 
 impl Core {
@@ -93,7 +98,8 @@ impl Core {
                 is_limited = self.take(&mut inputs);
             }
             let due = self.machine.next_due();
-            let now = self.read_clock();
+            let reading = self.read_clock();
+            let now = reading.now;
             let idle = inputs.is_empty()
                 && !(is_syncing && has_news)
                 && due.is_none_or(|due| due > now)
@@ -106,6 +112,7 @@ impl Core {
                 return;
             }
             if idle {
+                self.expire_hashes(reading);
                 self.report();
                 let wait = due.map_or(SLEEP_MAX, |due| {
                     Duration::from_micros(u64::try_from(due.0 - now.0).unwrap_or(0).max(1))
@@ -213,7 +220,7 @@ impl Core {
     fn turn(&mut self, inputs: &mut Vec<Command>) -> Result<usize, RoundError> {
         let retry_delay_ms = self.shared.default_retry_delay_ms.load(Ordering::Acquire);
         self.machine.set_queue_defaults((retry_delay_ms, *self.shared.default_preset.lock()));
-        let now = self.read_clock();
+        let now = self.read_clock().now;
         #[expect(clippy::cast_precision_loss, reason = "a histogram sample")]
         self.shared.metrics.drain_commands.record(inputs.len() as f64);
         self.machine.set_budgets(self.shared.memory.budgets());
@@ -288,13 +295,21 @@ impl Core {
         self.report_sizes();
     }
 
-    fn read_clock(&mut self) -> Micros {
+    fn expire_hashes(&mut self, reading: ClockReading) {
+        if reading.monotonic_us >= self.seen.expiry_due_us {
+            self.seen.expiry_due_us = reading.monotonic_us + EXPIRE_EVERY_US;
+            self.machine.expire_hashes(reading);
+            self.report_counters();
+        }
+    }
+
+    fn read_clock(&mut self) -> ClockReading {
         let reading = self.shared.clock.follow_wall();
         self.machine.observe_clock(reading);
         let ahead_us =
             if self.machine.is_planning() { 0 } else { self.machine.cycle().ahead_of_log_us() };
         self.clock_monitor.observe(&self.shared.clock, reading, ahead_us);
-        reading.now
+        reading
     }
 
     fn role_changed(&self) {

@@ -201,6 +201,11 @@ impl Machine {
         self.cycle.observe_clock(reading);
     }
 
+    /// Call now and then while no round is due, so that an idle node frees its duplicate filter.
+    pub fn expire_hashes(&mut self, reading: ClockReading) {
+        self.cycle.expire_hashes(&self.state.read(), reading);
+    }
+
     pub(crate) fn set_budgets(&mut self, budgets: Budgets) {
         self.cycle.set_budgets(budgets);
     }

@@ -304,7 +304,7 @@ settings! {
         Advanced compact_min_dead_pct: Percent = ["QUEEN_QLOG_COMPACT_MIN_DEAD_PCT"], "auto", (0, 100), "%",
             "Percentage of a log file's message bytes that must be dead before the file is compacted; auto compacts when that frees at least as much as it copies. With a number, a file is also compacted when dead messages and obsolete entry records together reach this percentage of its size (50 for 0)";
         Advanced seal_age_s: u64 = ["QUEEN_QLOG_SEAL_AGE_S"], "600", (1, 31_536_000), "s",
-            "Age after which an active log file is sealed early if it holds a dead message, holds only entry records, or is at least one eighth full";
+            "Age after which an active log file is sealed early if it holds a dead message, holds only entry records, is at least one eighth full, or holds 16,384 message records; one with fewer, down to 64, waits proportionally longer";
     }
     "cluster" {
         Basic replicator: Replicator = ["QUEEN_RAFT_REPLICATOR"], "local", ANY, "",

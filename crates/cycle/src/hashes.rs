@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use queen_model::{Effect, Entry};
+use queen_model::{ClockReading, Effect, Entry};
 use queen_planner::filter::{Band, DuplicateFilter, Owner, longest_window_s};
 use queen_planner::overlay::Overlay;
 use queen_record::ids::{EntryIndex, Micros};
@@ -17,6 +17,16 @@ pub(super) struct Hashes {
     expires: Micros,
     /// Plans up to which the log was complete when the questions now under way were asked.
     asked: BTreeMap<u64, u32>,
+    quiet: Option<Quiet>,
+}
+
+/// A period without entries.
+#[derive(Clone, Copy)]
+struct Quiet {
+    /// The time of the last entry before it.
+    last_time: Micros,
+    /// When it was first noticed, on the monotonic clock.
+    since_us: i64,
 }
 
 impl Hashes {
@@ -86,6 +96,17 @@ impl Hashes {
         }
         self.expires = Micros(now.0 + EVERY_US);
         self.filter.expire_by_queue(state, self.window_min_s, now);
+    }
+
+    /// Like [`Hashes::expire`], for a node that neither plans nor follows entries. The wall clock alone must not end a window:
+    /// it may be ahead of the leader's, or step back before the next push.
+    pub(super) fn expire_idle(&mut self, state: &State, reading: ClockReading) {
+        let last_time = state.last_time();
+        let known = self.quiet.filter(|quiet| quiet.last_time == last_time);
+        let quiet = known.unwrap_or(Quiet { last_time, since_us: reading.monotonic_us });
+        self.quiet = Some(quiet);
+        let elapsed_us = reading.monotonic_us - quiet.since_us;
+        self.expire(state, reading.now.min(Micros(last_time.0.saturating_add(elapsed_us))));
     }
 }
 

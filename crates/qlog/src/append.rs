@@ -44,6 +44,8 @@ struct Share {
     bytes: Vec<u8>,
     records: Vec<QidxRecord>,
     marks: Vec<(EntryIndex, u64)>,
+    /// The time of its first entry. That of the group will not do: entries of the consensus library have none.
+    time: Option<Micros>,
 }
 
 impl Qlog {
@@ -64,14 +66,13 @@ impl Qlog {
         let last = EntryIndex(shared.appended.load(Ordering::SeqCst));
         let shares = encode_group(group, last)?;
         let mut touched = Vec::with_capacity(shares.len());
-        let now = group.first().map_or(Micros(0), |entry| entry.now);
         if shares.len() > 1 {
             let firsts =
                 shares.iter().filter_map(|(id, share)| Some((*id, share.marks.first()?.0)));
             shared.create_logs(firsts).map_err(|fault| shared.poisoned(fault))?;
         }
         for (id, share) in shares {
-            shared.write_share(id, share, now).map_err(|fault| shared.poisoned(fault))?;
+            shared.write_share(id, share).map_err(|fault| shared.poisoned(fault))?;
             touched.push(id);
         }
         if let Some(entry) = group.last() {
@@ -195,6 +196,7 @@ fn encode_parts(
         let copies = entry.logs.len() as u64;
         let part = EntryPart { index: entry.index, copies, term: entry.term, now: entry.now, body };
         encode_entry_part(&part, &mut share.bytes)?;
+        share.time.get_or_insert(entry.now);
         share.marks.push((entry.index, share.bytes.len() as u64));
         if matches!(body, EntryBody::Whole(_)) && entry.logs.len() > 1 {
             body = EntryBody::Stub { digest: checksum(entry.bytes), len };
@@ -204,7 +206,7 @@ fn encode_parts(
 }
 
 impl Shared {
-    fn write_share(&self, id: LogId, share: Share, now: Micros) -> Result<(), Fault> {
+    fn write_share(&self, id: LogId, share: Share) -> Result<(), Fault> {
         let Some(first) = share.marks.first().map(|mark| mark.0) else { return Ok(()) };
         self.bound_unsynced(id)?;
         loop {
@@ -212,18 +214,12 @@ impl Shared {
             let _writer = log.writer.lock();
             // Its directory may have gone since it was found: then the log starts anew.
             if !log.is_gone() {
-                return self.write_to(&log, share, first, now);
+                return self.write_to(&log, share, first);
             }
         }
     }
 
-    fn write_to(
-        &self,
-        log: &Arc<Log>,
-        mut share: Share,
-        first: EntryIndex,
-        now: Micros,
-    ) -> Result<(), Fault> {
+    fn write_to(&self, log: &Arc<Log>, mut share: Share, first: EntryIndex) -> Result<(), Fault> {
         let id = log.id;
         let (number, start) = self.position(log, first)?;
         let handle = self.write_handle(log, number)?;
@@ -237,7 +233,7 @@ impl Shared {
             tail.end = start + written;
             tail.allocated = tail.allocated.max(tail.end);
             tail.unsynced_bytes += written;
-            tail.oldest.get_or_insert(now);
+            tail.oldest = tail.oldest.or(share.time);
             tail.retiring = None;
             for (index, end) in &share.marks {
                 tail.last = *index;

@@ -68,6 +68,10 @@ impl RamIndex {
             + HASH_LEN as u64 * u64::from(record.hash_count());
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
     /// The last record of `partition` that starts at or below `offset`.
     pub(crate) fn floor(&self, partition: PartitionId, offset: Offset) -> Option<QidxRecord> {
         let (key, slot) = self.slots.range(..=(partition, offset)).next_back()?;

@@ -146,6 +146,10 @@ impl Tail {
         while self.marks.get(1).is_some_and(|mark| mark.index <= index) {
             self.marks.pop_front();
         }
+        // A log would otherwise keep the room for its largest burst.
+        if self.marks.capacity() > 4 * self.marks.len().max(8) {
+            self.marks.shrink_to(2 * self.marks.len());
+        }
         let mark = *self.marks.front().filter(|mark| mark.index <= index)?;
         let mark = self.moved_on(mark);
         if let Some(front) = self.marks.front_mut() {
@@ -375,5 +379,19 @@ impl Log {
 
     pub(crate) fn set_files(&self, list: Vec<Arc<LogFile>>) {
         *self.files.write() = Arc::new(list);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_durable_point_frees_the_marks_of_a_burst() {
+        let mut tail = Tail::empty();
+        let mark = |index| Mark { index: EntryIndex(index), number: 1, end: 100 * index };
+        tail.marks.extend((1..=10_000).map(mark));
+        tail.as_of(LogId(1), EntryIndex(10_000)).unwrap();
+        assert!(tail.marks.capacity() <= 32, "{}", tail.marks.capacity());
     }
 }

@@ -126,6 +126,30 @@ pub fn is_old(oldest: Option<Micros>, now: Micros, options: &Options) -> bool {
     oldest.is_some_and(|time| time.0 > 0 && now.0.saturating_sub(time.0) >= options.seal_age_us)
 }
 
+/// The index of an active file, which is in memory and takes about 75 bytes for each message record.
+#[derive(Clone, Copy)]
+pub(crate) struct ActiveIndex {
+    pub(crate) records: u64,
+    /// The age of the file's first record.
+    pub(crate) age_us: i64,
+}
+
+impl ActiveIndex {
+    /// A sealed file takes about as much memory as a smaller index.
+    const RECORDS_MIN: u64 = 64;
+    /// An index of this size is sealed at the seal age, and one of half the size at twice that age.
+    const RECORDS_AT_SEAL_AGE: u64 = 16_384;
+
+    /// Whether the file is sealed to free this memory. A seal costs a few syncs and later a merge, whatever it frees, so a small
+    /// index waits longer. Unless small files are merged, only a large index is worth a file.
+    pub(crate) fn is_worth_sealing(self, are_files_merged: bool, options: &Options) -> bool {
+        let least = if are_files_merged { Self::RECORDS_MIN } else { Self::RECORDS_AT_SEAL_AGE };
+        self.records >= least
+            && i128::from(self.records) * i128::from(self.age_us)
+                >= i128::from(Self::RECORDS_AT_SEAL_AGE) * i128::from(options.seal_age_us)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use queen_record::ids::PartitionId;
@@ -170,6 +194,20 @@ mod tests {
         check(100, 0, 50, Verdict::Unlink);
         check(1, 0, 100, Verdict::Unlink);
         assert_eq!(Tally::default().verdict(50), Verdict::Unlink, "nothing but entry records");
+    }
+
+    #[test]
+    fn a_smaller_index_stays_in_memory_for_longer() {
+        let options = Options::new(64 << 20);
+        let is_sealed = |records, minutes: i64, are_files_merged| {
+            ActiveIndex { records, age_us: minutes * 60_000_000 }
+                .is_worth_sealing(are_files_merged, &options)
+        };
+        for (records, minutes) in [(16_384, 10), (1024, 160), (64, 2560)] {
+            assert!(is_sealed(records, minutes, true) && !is_sealed(records, minutes - 1, true));
+        }
+        assert!(!is_sealed(63, 1 << 30, true));
+        assert!(is_sealed(16_384, 10, false) && !is_sealed(16_383, 1 << 30, false));
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! Sealing active files early, so that old messages of a slow log, and large files that are mostly dead, can be reclaimed.
+//! Sealing also moves a file's index from memory to disk.
 
 use queen_qlog::{ActiveFile, Fault};
 use queen_record::ids::{LogId, Micros, Offset, PartitionId};
 use queen_record::layout::SYSTEM_LOG;
 
 use crate::liveness::Need;
-use crate::policy::{OldFile, is_old};
+use crate::policy::{ActiveIndex, OldFile, is_old};
 use crate::reclaimer::{BATCH, Pass, Reclaimer};
 
 /// Time between two looks.
@@ -42,7 +43,9 @@ impl Reclaimer {
         for log in logs {
             let Some(active) = self.qlog.active_file(log) else { continue };
             let is_due = is_old(active.oldest, now, &self.options)
-                && (log == SYSTEM_LOG || self.is_due(log, active));
+                && (log == SYSTEM_LOG
+                    || self.has_costly_index(log, active, now)
+                    || self.is_due(log, active));
             if (is_due || self.is_mostly_dead(log, active))
                 && self.qlog.seal_early(log, active.number)?
             {
@@ -51,6 +54,14 @@ impl Reclaimer {
             }
         }
         Ok(())
+    }
+
+    fn has_costly_index(&self, log: LogId, active: ActiveFile, now: Micros) -> bool {
+        let index = ActiveIndex {
+            records: self.qlog.active_record_count(log),
+            age_us: active.oldest.map_or(0, |oldest| now.0.saturating_sub(oldest.0)),
+        };
+        index.is_worth_sealing(self.liveness.may_reshape, &self.options)
     }
 
     fn is_due(&mut self, log: LogId, active: ActiveFile) -> bool {

@@ -5,6 +5,8 @@
 //! the state against itself and all content against the model.
 
 mod costs;
+#[cfg(test)]
+mod heap;
 mod model;
 mod node;
 mod traffic;

@@ -1,9 +1,12 @@
 //! A transactionId is stored once per partition within the window.
 
-use queen_broker::api::{AckStatus, QUEUE_MODE};
+use std::time::Duration;
+
+use queen_broker::api::usage::HeldBy;
+use queen_broker::api::{AckStatus, Api, QUEUE_MODE};
 use queen_model::OptionChanges;
 
-use crate::support::{Rig, ids, statuses};
+use crate::support::{DEADLINE, Rig, ids, statuses};
 
 #[tokio::test]
 async fn a_repeat_is_answered_with_the_original() {
@@ -93,5 +96,32 @@ async fn of_racing_pushes_one_is_stored() {
         let all = [a, b, c, d].map(|answers| (statuses(&answers)[0], answers[0].message_id));
         assert_eq!(all.iter().filter(|(status, _)| status.0).count(), 1, "{all:?}");
         assert!(all.iter().all(|(_, id)| *id == all[0].1), "{all:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_idle_node_frees_its_filter_after_the_window() {
+    let rig = Rig::new();
+    // The report estimates a queue's hashes from its rate, which must not round to 0 before the deadline.
+    let names: Vec<String> = (0..1000).map(|n| n.to_string()).collect();
+    rig.push("q", "p", &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    for is_held in [true, false] {
+        let waiting = async {
+            loop {
+                let usage = rig.api().usage().await.unwrap();
+                let mut parts = usage.queues.iter().flat_map(|queue| &queue.parts);
+                let has_filter = parts.any(|part| {
+                    matches!(part.held_by, HeldBy::Deduplication(_)) && part.memory_bytes > 0
+                });
+                if has_filter == is_held {
+                    return;
+                }
+                if !is_held {
+                    rig.advance_seconds(3600);
+                }
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        tokio::time::timeout(DEADLINE, waiting).await.unwrap();
     }
 }

@@ -1,5 +1,6 @@
 //! What a node that led before knows when it leads again, and what one that never leads keeps.
 
+use queen_model::ClockReading;
 use queen_planner::push::PushVerdict;
 use queen_record::ids::Micros;
 
@@ -46,4 +47,17 @@ fn who_follows_forgets_hashes_with_time() {
         most = (most.0.max(leader.cycle.filter_bytes()), most.1.max(node.cycle.filter_bytes()));
     }
     assert!(most.1 <= 2 * most.0, "leader at most {}, follower {}", most.0, most.1);
+}
+
+#[test]
+fn an_idle_follower_keeps_hashes_for_their_window_although_its_clock_is_ahead() {
+    let (mut leader, mut node) = (Member::new(), Member::new());
+    let (input, _answer) = push_command(&[item("q", "p", Some("first"))]);
+    node.apply(&leader.plan(10, input).0.unwrap(), false);
+    for (idle_s, is_kept) in [(0, true), (3590, true), (3610, false)] {
+        let now = Micros((86_400 + idle_s) * SECOND);
+        let reading = ClockReading { now, monotonic_us: idle_s * SECOND, step_us: 0 };
+        node.cycle.expire_hashes(&node.state, reading);
+        assert_eq!(node.cycle.filter_bytes() > 0, is_kept, "after {idle_s} s");
+    }
 }

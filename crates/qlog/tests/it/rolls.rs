@@ -1,10 +1,11 @@
-//! Durable points that are made while files roll.
+//! When files roll: their age, and durable points that are made meanwhile.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use queen_io::SimDisk;
-use queen_qlog::FileTail;
-use queen_record::ids::{EntryIndex, LogId};
+use queen_qlog::{EntryWrite, FileTail};
+use queen_record::ids::{EntryIndex, LogId, Micros};
+use queen_record::layout::SYSTEM_LOG;
 
 use crate::common::{DIR, Model, commit, open, options};
 
@@ -45,4 +46,20 @@ fn a_point_that_is_made_during_a_roll_names_what_it_is_of() {
         during += u64::from(of < ENTRIES);
     }
     assert!(during > 0, "no point was made while there were rolls");
+}
+
+/// A follower writes a new leader's blank entry, which has no time, together with the entries behind it.
+#[test]
+fn the_age_of_an_active_file_is_that_of_its_own_first_entry() {
+    let qlog = open(&SimDisk::new(), options(DIR, 1 << 20));
+    let entry = |index, now, logs| EntryWrite {
+        index: EntryIndex(index),
+        term: 1,
+        now: Micros(now),
+        bytes: b"entry",
+        logs,
+        messages: &[],
+    };
+    qlog.append(&[entry(1, 0, &[SYSTEM_LOG]), entry(2, 7, &[LogId(LOG)])]).unwrap();
+    assert_eq!(qlog.active_file(LogId(LOG)).unwrap().oldest, Some(Micros(7)));
 }

@@ -11,7 +11,7 @@ use queen_broker::prepare::Prepared;
 use queen_broker::recover::{self, Kind};
 use queen_broker::retention::{Scanner, ScannerOptions};
 use queen_io::{Disk, ManualClock, RealDisk};
-use queen_model::{OptionChanges, PauseScope};
+use queen_model::{ClockReading, OptionChanges, PauseScope};
 use queen_planner::push::PushVerdict;
 use queen_qlog::{Qlog, ReadLimit, Stats};
 use queen_raft::LocalReplicator;
@@ -277,6 +277,8 @@ impl Aging {
     /// What a running node does by itself: retention, side files, checkpoints, reclaim.
     pub(super) fn look_after_itself(&mut self) -> Result<(), String> {
         self.retain()?;
+        let reading = ClockReading { now: Micros(self.now), monotonic_us: self.now, step_us: 0 };
+        self.machine.expire_hashes(reading);
         for _ in 0..PASSES {
             while self.qlog().background().map_err(text)? {}
             self.checkpoint()?;
