@@ -17,7 +17,7 @@ use crate::suite::Suite;
 use crate::{
     baseline, decode, demo, device, examples, fixtures, flush, fuzz, healthcheck, kafka, libraries,
     monitoring, node, operator, panics, procedures, readme, restart, schema, shell, sim, standby,
-    tidy,
+    tidy, volumes,
 };
 use schedule::Schedule;
 pub(crate) use schedule::{Lane, Parts};
@@ -219,6 +219,12 @@ fn faults(schedule: &Schedule, binary: &Path, is_long: bool) {
                     parts.add(Lane::Serial, name, move || chaos::upgrade::run(&old?, binary, seed));
                 });
             }
+        }
+        if schedule.wants("small volumes") {
+            parts.task(Lane::Background, move || {
+                let old = volumes::old_binary(profile);
+                parts.add(Lane::Serial, "small volumes", move || volumes::run(binary, &old?, seed));
+            });
         }
         parts.add(Lane::Background, "crash enumeration", move || sim::crashes(is_long));
     });

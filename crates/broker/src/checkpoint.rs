@@ -113,12 +113,12 @@ pub(crate) fn run(
             written.map(|bytes| pace.schedule_merge(bytes, has_burst_room))
         } else if pace.may_merge(started.elapsed()) {
             let begun = started.elapsed();
-            let merged = match handles.account.claim(Purpose::StoreMerge, merge_bytes(store_bytes))
-            {
-                Ok(_claim) => store.merge(),
-                // The next checkpoint schedules it again.
-                Err(_) => Ok(Merged::default()),
-            };
+            let merged =
+                match handles.account.claim(Purpose::StoreMerge, merge_bytes(&handles.account)) {
+                    Ok(_claim) => store.merge(),
+                    // The next checkpoint schedules it again.
+                    Err(_) => Ok(Merged::default()),
+                };
             let ended = started.elapsed();
             merged.map(|merged| {
                 if merged.rows > 0 {

@@ -37,10 +37,8 @@ const BALLAST_SHARE: u64 = 100;
 const PLENTY_BYTES: u64 = 1 << 30;
 /// What a checkpoint may write besides its rows: copied pages, roots, sums, lists of free pages.
 const POINT_BYTES_MAX: u64 = 2 << 20;
-/// The part of that which does not depend on the store's size: 64 leaves that split, and the roots.
-const POINT_LEAF_BYTES: u64 = 640 << 10;
-/// What a transaction may add to a store besides a copy of each of its pages.
-const TRANSACTION_BYTES: u64 = 128 << 10;
+/// What a transaction may add to a store of any size: roots, sums and lists of free pages.
+const TRANSACTION_BYTES: u64 = 192 << 10;
 /// What a merge may write at once.
 const MERGE_BYTES_MAX: u64 = 8 << 20;
 
@@ -226,14 +224,14 @@ pub(crate) fn point_overhead_bytes(store_bytes: u64) -> u64 {
     if store_bytes == 0 {
         return POINT_BYTES_MAX;
     }
-    // An eighth of a store is ample for its branch pages and its durable point.
-    POINT_BYTES_MAX.min(store_bytes + TRANSACTION_BYTES).min(POINT_LEAF_BYTES + store_bytes / 8)
+    // The store copies many pages only where they fit. A sixteenth is ample for its durable point.
+    POINT_BYTES_MAX.min(TRANSACTION_BYTES + store_bytes / 16)
 }
 
-/// What one transaction of a merge may write: a copy of each page, and the delta's rows in half
-/// empty pages.
-pub(crate) fn merge_bytes(store_bytes: u64) -> u64 {
-    MERGE_BYTES_MAX.min(2 * store_bytes + TRANSACTION_BYTES)
+/// What one transaction of a merge may write. The store takes at most a quarter of the free space.
+pub(crate) fn merge_bytes(account: &Account) -> u64 {
+    let available = account.settled().map_or(u64::MAX, |space| space.available);
+    MERGE_BYTES_MAX.min(available / 4 + TRANSACTION_BYTES)
 }
 
 /// What this job uses of the node.

@@ -75,7 +75,9 @@ impl Reclaimer {
 
     /// Whether a large active file consists mostly of entry records and dead messages.
     fn is_mostly_dead(&mut self, log: LogId, active: ActiveFile) -> bool {
-        if active.len < MOSTLY_DEAD_BYTES_MIN {
+        // A small volume has small files, and many of them can fill it.
+        let least = if self.is_short { self.options.segment_bytes / 8 } else { u64::MAX };
+        if active.len < MOSTLY_DEAD_BYTES_MIN.min(least) {
             return false;
         }
         let live_max = active.len / if self.is_short { LIVE_SHARE_SHORT } else { LIVE_SHARE };

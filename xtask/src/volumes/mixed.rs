@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use queen_testkit::wait::{LIMIT, until};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::rig::{Erased, Kind, MIB, Session, Volume, noise, under_load};
 use crate::node::{Node, NodeOptions};
@@ -34,6 +34,7 @@ struct Shape {
     queues: u64,
     payload_bytes: usize,
     shards: u64,
+    groups: u64,
 }
 
 impl Shape {
@@ -44,6 +45,7 @@ impl Shape {
             queues: rng.within(1, 8),
             payload_bytes: 10 << (2 * rng.within(0, 4)),
             shards: if rng.chance(25) { 2 } else { 0 },
+            groups: if rng.chance(25) { 2 } else { 1 },
         }
     }
 
@@ -72,6 +74,7 @@ pub(super) fn run(base: &Path, binary: &Path, percent: u64, seed: u64) -> Result
     let is_roomy = percent <= ROOMY_PERCENT;
     let volume = Volume::mount(base, shape.kind, shape.mib * MIB)?;
     let options = volume.node(base, binary)?.set("QUEEN_QLOG_SHARDS", &shape.shards.to_string());
+    let options = options.set("QUEEN_RAFT_GROUPS", &shape.groups.to_string());
     let node = Node::start(&options)?;
     let mut session = Session::new(&options);
 
@@ -98,7 +101,7 @@ pub(super) fn run(base: &Path, binary: &Path, percent: u64, seed: u64) -> Result
         std::thread::scope(|scope| {
             let options = &options;
             let backups = scope.spawn(move || take_backups(base, options, &stopped));
-            let erased = remove_data(&mut session, (&volume, &node), &keys, percent);
+            let erased = remove_data(&mut session, (&volume, &node), &keys);
             drop(stop);
             let Ok(backups) = backups.join() else { bail!("the backups panicked") };
             Ok((erased?, backups?))
@@ -123,7 +126,7 @@ pub(super) fn run(base: &Path, binary: &Path, percent: u64, seed: u64) -> Result
     ensure!(Session::new(&options).count("q0")? == kept, "q0 has lost messages");
     node.stop()?;
     for (number, backup) in backups.iter().enumerate() {
-        check_backup(&base.join(format!("restored-{number}")), binary, backup, kept)?;
+        check_backup(&base.join(format!("restored-{number}")), &options, backup, kept)?;
     }
     Ok(format!(
         "{shape:?}: at most {}% used; {} of {} pushes and {refused_backups} of {} backups refused; \
@@ -141,7 +144,6 @@ fn remove_data(
     session: &mut Session,
     (volume, node): (&Volume, &Node),
     keys: &[String],
-    percent: u64,
 ) -> Result<[Erased; 2]> {
     let [first, second] = ERASED;
     let id = session.begin_erasure("q0", first)?;
@@ -149,10 +151,6 @@ fn remove_data(
     let before = volume.percent()?;
     session.must("DELETE", "resources/queues/junk0", &Value::Null)?;
     session.delete_keys(keys)?;
-    session.must("POST", "purge", &json!({"queue": "load", "all": true})).or_else(|error| {
-        // No push has created the queue.
-        if percent > PUSHED_PERCENT_MAX { Ok(Value::Null) } else { Err(error) }
-    })?;
     let id = session.begin_erasure("q0", second)?;
     until("reclaim frees space", || Ok(volume.percent()? + JUNK_PERCENT / 2 <= before))?;
     let second = session.await_erasure(&id)?;
@@ -185,10 +183,10 @@ fn take_backups(
 }
 
 /// Restores a backup, and requires the messages that were not erased.
-fn check_backup(base: &Path, binary: &Path, backup: &Path, kept: u64) -> Result<()> {
+fn check_backup(base: &Path, like: &NodeOptions, backup: &Path, kept: u64) -> Result<()> {
     std::fs::create_dir(base)?;
-    let options = NodeOptions::below(base, binary)?;
-    let mut restore = Command::new(binary);
+    let options = NodeOptions { directory: base.join("data"), ..like.clone() };
+    let mut restore = Command::new(&options.binary);
     restore.env_clear().args(["restore", "--from"]).arg(backup).arg("--to").arg(&options.directory);
     must(&mut restore, LIMIT)?;
     let node = Node::start(&options)?;

@@ -37,7 +37,10 @@ impl Content {
         let messages = [ERASED, "kept"].map(|name| (name.to_owned(), "text".to_owned()));
         ensure!(session.push("q0", messages.into_iter())?, "507 on an empty volume");
         session.put_keys(rng, self.keys, 1500)?;
-        // The last checkpoint writes the keys, so that the volume stays as full as it is made.
+        node.stop()?;
+        // The keys' log file must not free space in the middle of the erasure.
+        let node = Node::start(&options.clone().set("QUEEN_QLOG_SEAL_AGE_S", "1"))?;
+        until("the keys leave the log", || Ok(self.keys == 0 || node.log().contains("reclaimed")))?;
         node.stop()?;
         let node = Node::start(options)?;
         let mut session = Session::new(options);

@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use std::io::ErrorKind;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -160,4 +161,25 @@ async fn jobs_succeed_again_after_any_failed_call() {
         assert!(reached > 50, "only {reached} calls were intercepted");
         println!("{reached} calls");
     }
+}
+
+#[tokio::test]
+async fn a_backup_that_finds_damage_in_the_store_stops_the_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path());
+    let items = [item("q", "damaged", None)];
+    node.api().produce(T, Pushes::Items(&items), REQUEST, DEADLINE).await.unwrap();
+    backup(&node.api()).await.unwrap();
+
+    let path = dir.path().join("store/data.mdb");
+    let file = std::fs::OpenOptions::new().write(true).open(&path).unwrap();
+    for (at, text) in (0..).zip(std::fs::read(&path).unwrap().windows(7)) {
+        if text == b"damaged" {
+            file.write_all_at(b"D", at).unwrap();
+        }
+    }
+    let error = backup(&node.api()).await.unwrap_err();
+    assert!(error.contains("data.mdb is damaged"), "{error}");
+    assert!(!node.api().health().serving);
+    node.stop().unwrap_err();
 }

@@ -12,11 +12,14 @@
 //!
 //! A row that changes costs its own bytes in the delta, and a share of a page in a merge in which many rows share each
 //! page. Written into the tables at once, it costs a page.
+//!
+//! On a nearly full volume, no transaction writes to more pages of tables than surely fit. A larger
+//! write goes to the delta, where it takes little more than its bytes, and a merge takes smaller steps.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use queen_io::Clock;
+use queen_io::{Clock, Disk, RealDisk};
 use queen_state::Keyspace;
 
 use super::LmdbStore;
@@ -30,6 +33,10 @@ use crate::image::{PAGE_LEN_MIN, Verified};
 use crate::seal::{SEAL_LEN, Seals};
 use crate::sums::check_key;
 use crate::table::TableName;
+
+/// A changed page may be copied, split, and have its branch copied. That may take a quarter of the
+/// free space.
+const FREE_PAGES_PER_CHANGED_PAGE: u64 = 3 * 4;
 
 /// When what is written how.
 #[derive(Clone, Copy, Debug)]
@@ -266,16 +273,17 @@ impl LmdbStore {
         let mut next = self.deferred.pending.next;
         let mut added = 0;
         let mut commit_us = 0;
+        let pages_max = self.changed_pages_max();
         loop {
             let mut slice = source.slice(self.tuning.slice_bytes)?;
             if next == self.deferred.pending.next && self.deferred.is_empty() {
-                while self.fits(&source)
+                while self.fits(&source, pages_max)
                     && !source.is_done
                     && source.written.bytes < self.tuning.dense_bytes
                 {
                     slice.extend(source.slice(self.tuning.slice_bytes)?);
                 }
-                if self.fits(&source) && source.is_done {
+                if self.fits(&source, pages_max) && source.is_done {
                     commit_us += self.write_at_once(&slice, &source)?;
                     break;
                 }
@@ -315,9 +323,18 @@ impl LmdbStore {
     }
 
     /// Whether changes are better put into their tables at once: few pages, or many rows in each.
-    fn fits(&self, source: &Source<'_>) -> bool {
+    fn fits(&self, source: &Source<'_>, pages_max: u64) -> bool {
         let pages_worth = source.row_bytes.saturating_mul(2) / self.page_len as u64;
-        source.touched.pages <= self.tuning.pages_at_once.max(pages_worth)
+        source.touched.pages <= self.tuning.pages_at_once.max(pages_worth).min(pages_max)
+    }
+
+    /// The pages of tables that one transaction may change with the space that is left.
+    fn changed_pages_max(&self) -> u64 {
+        // The node's disk gate reports a volume that cannot be measured.
+        let space = RealDisk.space(&self.directory).ok().flatten();
+        space.map_or(u64::MAX, |it| {
+            it.available / self.page_len as u64 / FREE_PAGES_PER_CHANGED_PAGE
+        })
     }
 
     fn write_at_once(&mut self, slice: &[Batch], source: &Source<'_>) -> Result<i64, StoreError> {
@@ -418,11 +435,18 @@ impl LmdbStore {
 
     /// Puts the next rows into their tables; with the last ones the batches go.
     fn merge_slice(&mut self, mut merge: Merge) -> Result<Merged, StoreError> {
-        let (path, tuning) = (self.file_path.clone(), self.tuning);
+        let (path, mut tuning) = (self.file_path.clone(), self.tuning);
+        let pages_max = self.changed_pages_max().max(1);
+        tuning.slice_pages = tuning.slice_pages.min(pages_max);
+        // A single long value can exceed any slice.
+        let bytes_max = pages_max.saturating_mul(3 * self.page_len as u64);
         let next = self.deferred.pending.next;
         let room = merge.room(&tuning);
         let ((at, is_last), _) = self.transact(room, |writer| {
             let (places, rows) = merge.next_rows(writer, &tuning, &path)?;
+            if rows.len() as u64 > bytes_max {
+                return Ok((merge.at, false));
+            }
             let mut start = 0;
             for place in places {
                 let row;
@@ -442,7 +466,7 @@ impl LmdbStore {
         merge.at = at;
         if !is_last {
             self.deferred.merge = Some(merge);
-            return Ok(Merged { rows, more: true });
+            return Ok(Merged { rows, more: rows > 0 });
         }
         self.deferred.merging = KeySet::default();
         self.give_back_memory();
