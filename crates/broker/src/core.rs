@@ -13,6 +13,7 @@ use queen_cycle::Command;
 use queen_lookup::{FilterRead, Lookup};
 use queen_record::ids::Micros;
 
+use crate::cluster::standing;
 use crate::machine::{Machine, MachineError, Round};
 use crate::shared::Shared;
 
@@ -298,8 +299,12 @@ impl Core {
     fn expire_hashes(&mut self, reading: ClockReading) {
         if reading.monotonic_us >= self.seen.expiry_due_us {
             self.seen.expiry_due_us = reading.monotonic_us + EXPIRE_EVERY_US;
-            self.machine.expire_hashes(reading);
-            self.report_counters();
+            // A member that is cut off or behind may not know that a window was raised.
+            let standing = standing(&self.shared, self.shared.applied.load(Ordering::Relaxed));
+            if standing.has_leader && standing.reason.is_none() {
+                self.machine.expire_hashes(reading);
+                self.report_counters();
+            }
         }
     }
 

@@ -98,8 +98,9 @@ impl Hashes {
         self.filter.expire_by_queue(state, self.window_min_s, now);
     }
 
-    /// Like [`Hashes::expire`], for a node that neither plans nor follows entries. The wall clock alone must not end a window:
-    /// it may be ahead of the leader's, or step back before the next push.
+    /// Like [`Hashes::expire`], for a node that neither plans nor follows entries. The wall clock
+    /// alone must not end a window: it may be ahead of the leader's, or step back before the next
+    /// push.
     pub(super) fn expire_idle(&mut self, state: &State, reading: ClockReading) {
         let last_time = state.last_time();
         let known = self.quiet.filter(|quiet| quiet.last_time == last_time);

@@ -403,7 +403,8 @@ impl Cycle {
         self.cx.engine.limit_keys()
     }
 
-    /// Drops the hashes that have left their window. Plans and followed entries do so too; call this while there are none.
+    /// Drops the hashes that have left their window. Plans and followed entries do so too; call
+    /// this while there are none.
     pub fn expire_hashes(&mut self, state: &State, reading: queen_model::ClockReading) {
         self.cx.hashes.expire_idle(state, reading);
     }

@@ -44,7 +44,8 @@ struct Share {
     bytes: Vec<u8>,
     records: Vec<QidxRecord>,
     marks: Vec<(EntryIndex, u64)>,
-    /// The time of its first entry. That of the group will not do: entries of the consensus library have none.
+    /// The time of its first entry. That of the group will not do: entries of the consensus library
+    /// have none.
     time: Option<Micros>,
 }
 

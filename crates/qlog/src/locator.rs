@@ -3,7 +3,8 @@
 //! A *span* stands for the records of one partition in one file. A partition's spans ascend by offset and by file. They are stored
 //! as differences, one or two bytes each, and are rebuilt from the side files at startup.
 //!
-//! Neighboring partitions share a chunk, because an entry of the map costs as much as dozens of spans.
+//! Neighboring partitions share a chunk, because an entry of the map costs as much as dozens of
+//! spans.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeInclusive};
@@ -130,7 +131,8 @@ struct Items<'a> {
 }
 
 impl Items<'_> {
-    /// Skips the items up to `key`. Reads spend their time here, and this loop is faster than `find`.
+    /// Skips the items up to `key`. Reads spend their time here, and this loop is faster than
+    /// `find`.
     fn first_above(&mut self, key: Key) -> Option<Item> {
         let mut item = self.next.take()?;
         let mut reader = self.reader;
@@ -180,7 +182,8 @@ impl Locator {
             Insertion::FullAround => {
                 let mut items: Vec<Item> = chunk.items(key).collect();
                 items.insert(items.partition_point(|it| it.key() < item.key()), item);
-                // A partition grows only at its end, so a chunk that ends inside one stays as it is.
+                // A partition grows only at its end, so a chunk that ends inside one stays as it
+                // is.
                 let starts = items.iter().zip(items.iter().skip(1)).zip(1_usize..);
                 let starts = starts.filter(|((a, b), _)| a.partition != b.partition);
                 let middle = items.len() / 2;

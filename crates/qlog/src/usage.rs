@@ -75,7 +75,8 @@ impl Qlog {
         end.saturating_sub(HEADER_LEN as u64 + index.read().message_bytes)
     }
 
-    /// The number of message records in a log's active file. Each takes memory until the file is sealed.
+    /// The number of message records in a log's active file. Each takes memory until the file is
+    /// sealed.
     pub fn active_record_count(&self, log: LogId) -> u64 {
         let Some(active) = self.shared.log(log).and_then(|log| log.active()) else { return 0 };
         let FileIndex::Ram(index) = &active.index else { return 0 };

@@ -126,7 +126,8 @@ pub fn is_old(oldest: Option<Micros>, now: Micros, options: &Options) -> bool {
     oldest.is_some_and(|time| time.0 > 0 && now.0.saturating_sub(time.0) >= options.seal_age_us)
 }
 
-/// The index of an active file, which is in memory and takes about 75 bytes for each message record.
+/// The index of an active file, which is in memory and takes about 75 bytes for each message
+/// record.
 #[derive(Clone, Copy)]
 pub(crate) struct ActiveIndex {
     pub(crate) records: u64,
@@ -140,8 +141,9 @@ impl ActiveIndex {
     /// An index of this size is sealed at the seal age, and one of half the size at twice that age.
     const RECORDS_AT_SEAL_AGE: u64 = 16_384;
 
-    /// Whether the file is sealed to free this memory. A seal costs a few syncs and later a merge, whatever it frees, so a small
-    /// index waits longer. Unless small files are merged, only a large index is worth a file.
+    /// Whether the file is sealed to free this memory. A seal costs a few syncs and later a merge,
+    /// whatever it frees, so a small index waits longer. Unless small files are merged, only a
+    /// large index is worth a file.
     pub(crate) fn is_worth_sealing(self, are_files_merged: bool, options: &Options) -> bool {
         let least = if are_files_merged { Self::RECORDS_MIN } else { Self::RECORDS_AT_SEAL_AGE };
         self.records >= least

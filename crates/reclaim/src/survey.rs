@@ -90,7 +90,8 @@ impl Survey {
             ControlFlow::Continue(())
         })?;
         survey.witnesses = picked.into_iter().map(|(_, witness)| witness).collect();
-        // `collect` reuses the larger allocation of `picked`, and a survey stays as long as its file.
+        // `collect` reuses the larger allocation of `picked`, and a survey stays as long as its
+        // file.
         survey.witnesses.shrink_to_fit();
         survey.released = survey.released_marks(liveness);
         Ok(survey)

@@ -109,6 +109,7 @@ pub(super) fn run(base: &Path, binary: &Path, percent: u64, seed: u64) -> Result
     })?;
     let (erased, (backups, refused_backups)) = jobs;
     ensure!(seen.acks > 0, "nothing was acknowledged");
+    ensure!(percent < 90 || seen.refused > 0, "the disk limit is not in effect");
     if is_roomy {
         let store_bytes = options.directory.join("store/data.mdb").metadata()?.len();
         ensure!(store_bytes * 20 < volume.usage()?.1, "the store has {store_bytes} bytes");

@@ -53,7 +53,8 @@ impl Volume {
 
     /// A node with its data on this volume, and its log outside.
     pub(super) fn node(&self, base: &Path, binary: &Path) -> Result<NodeOptions> {
-        let below = NodeOptions::below(base, binary)?;
+        // The test kit turns the default disk limit off.
+        let below = NodeOptions::below(base, binary)?.set("QUEEN_RAFT_DISK_HIGH_PCT", "85");
         Ok(NodeOptions { directory: self.dir.join("data"), ..below })
     }
 

@@ -102,7 +102,8 @@ async fn of_racing_pushes_one_is_stored() {
 #[tokio::test]
 async fn an_idle_node_frees_its_filter_after_the_window() {
     let rig = Rig::new();
-    // The report estimates a queue's hashes from its rate, which must not round to 0 before the deadline.
+    // The report estimates a queue's hashes from its rate, which must not round to 0 before the
+    // deadline.
     let names: Vec<String> = (0..1000).map(|n| n.to_string()).collect();
     rig.push("q", "p", &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
     for is_held in [true, false] {

@@ -157,6 +157,5 @@ pub(crate) fn run_preloaded(shim: &str, test: &str) {
     child.args([test, "--exact", "--nocapture"]).env(IN_CHILD, "1").env("LD_PRELOAD", library);
     let output = child.output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    println!("{said}");
-    assert!(output.status.success() && said.contains(" 1 passed;"));
+    assert!(output.status.success() && said.contains(" 1 passed;"), "{said}");
 }

@@ -48,7 +48,8 @@ fn a_point_that_is_made_during_a_roll_names_what_it_is_of() {
     assert!(during > 0, "no point was made while there were rolls");
 }
 
-/// A follower writes a new leader's blank entry, which has no time, together with the entries behind it.
+/// A follower writes a new leader's blank entry, which has no time, together with the entries
+/// behind it.
 #[test]
 fn the_age_of_an_active_file_is_that_of_its_own_first_entry() {
     let qlog = open(&SimDisk::new(), options(DIR, 1 << 20));

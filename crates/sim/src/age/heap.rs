@@ -98,7 +98,8 @@ impl Run {
 
     fn heap_after_two_days(&mut self) -> u64 {
         self.wait(48);
-        // A pass of reclaim keeps the partitions that it has looked up until the next one, a second later.
+        // A pass of reclaim keeps the partitions that it has looked up until the next one, a second
+        // later.
         self.node.look_after_itself().unwrap();
         queen_memory::in_use_bytes()
     }
