@@ -235,12 +235,15 @@ impl Opener<'_> {
         for (place, file) in found.iter().enumerate() {
             let next_first =
                 found.get(place + 1).map_or(active.header.first_seq, |next| next.header.first_seq);
-            let is_bare =
-                tail.oldest_bare().is_some() || self.stay_bare(found.split_at(place).1)?;
+            self.check_sealed_len(file)?;
+            let follows_bare = tail.oldest_bare().is_some();
+            let sides = if follows_bare { None } else { self.load_sides(file)? };
+            let is_bare = follows_bare
+                || sides.is_none() && self.stays_bare(file, found.split_at(place + 1).1)?;
             files.push(if is_bare {
                 self.open_bare(file, next_first)?
             } else {
-                self.open_sealed(file, next_first, &mut locator)?
+                self.open_sealed(file, sides, next_first, &mut locator)?
             });
             tail.sealed.push(SealedLen::new(file.number, file.len, is_bare));
             below = Some(EntryIndex(next_first.0.saturating_sub(1)));
@@ -440,14 +443,13 @@ impl Opener<'_> {
         Ok(())
     }
 
-    /// Whether none of the newest sealed `files` has side files, and the first may lack the room.
-    fn stay_bare(&self, files: &[Found]) -> Result<bool, Fault> {
+    /// Whether a file may lack the room for new side files, and none of the `later` ones has any.
+    fn stays_bare(&self, file: &Found, later: &[Found]) -> Result<bool, Fault> {
         // Side files are never twice as large as their log file.
-        let bytes = files.first().map_or(0, |file| 2 * file.len);
-        if self.account.check(Purpose::Lasting, bytes).is_ok() {
+        if self.account.check(Purpose::Lasting, 2 * file.len).is_ok() {
             return Ok(false);
         }
-        for file in files {
+        for file in later {
             if self.side(file.number, Ext::Hashes)?.is_some() {
                 return Ok(false);
             }
@@ -457,7 +459,6 @@ impl Opener<'_> {
 
     /// Verifies a sealed file and keeps its index in memory. Background work writes its side files.
     fn open_bare(&self, file: &Found, next_first: EntryIndex) -> Result<Arc<LogFile>, OpenError> {
-        self.check_sealed_len(file)?;
         let first = file.header.first_seq;
         let scan = scan_file(self.open_file(&file.path)?, file.len, first)
             .map_err(Fault::io(&file.path, "read"))?;
@@ -470,6 +471,8 @@ impl Opener<'_> {
             let file = file.path.clone();
             return Err(OpenError::SealedDamage { file, offset: scan.end, reason });
         }
+        // Whatever is there belongs to a replacement that a crash has interrupted, or is torn.
+        remove_sides(self.disk, &self.dir, file.number)?;
         let index = FileIndex::Ram(RwLock::new(scan.index));
         Ok(LogFile::new(self.id, file.number, first, file.path.clone(), index, 0))
     }
@@ -485,11 +488,11 @@ impl Opener<'_> {
     fn open_sealed(
         &self,
         file: &Found,
+        sides: Option<SideIndex>,
         next_first: EntryIndex,
         locator: &mut Locator,
     ) -> Result<Arc<LogFile>, OpenError> {
-        self.check_sealed_len(file)?;
-        let mut index = match self.load_sides(file)? {
+        let mut index = match sides {
             Some(index) => index,
             None => self.rebuild_sides(file, next_first)?,
         };

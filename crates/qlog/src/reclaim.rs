@@ -225,6 +225,7 @@ impl Tail {
         self.leaving.extend(merged);
         if let Some(file) = self.sealed_mut(*first) {
             (file.len, file.fate, file.recorded) = (len, Fate::Stays, false);
+            file.bare = false;
         }
     }
 }
@@ -403,6 +404,10 @@ impl Shared {
                 let path = file_path(&log.dir, number, ext);
                 let from = rewrite_path(&log.dir, number, ext);
                 self.disk.rename(&from, &path).map_err(Fault::io(&path, "rename to"))?;
+            }
+            if matches!(first.index, FileIndex::Ram(_)) {
+                // A file without side files has no spans to replace.
+                log.locate(number, &new_ends);
             }
             let index = FileIndex::Side(new.index);
             log.replace(&first.replaced(index, self.next_epoch(), new.len), last.number);

@@ -142,6 +142,9 @@ impl Qlog {
         let (Some(log), Some(&number)) = (shared.log(log), numbers.first()) else {
             return Ok(Rewrite::Pointless);
         };
+        // Background work must not write side files for a source until its fate says so.
+        let is_bare = log.tail.lock().sealed(number).is_some_and(|file| file.bare);
+        let _sealing = is_bare.then(|| log.sealing.lock());
         let Some(sources) = shared.sources(&log, numbers) else { return Ok(Rewrite::Pointless) };
         let outcome = match shared.rewrite(&log, &sources, keep, &claim) {
             Ok(Some((index, len))) => {
@@ -195,8 +198,13 @@ impl Shared {
         let last = first + numbers.len() - 1;
         let tail = log.tail.lock();
         let floor = self.cold_below(&files, &tail);
+        // The files without side files must stay the newest, so only the oldest may get some.
+        let unindexed = tail.side_room.refused.and(tail.oldest_bare()).map(|file| [file.number]);
+        let is_unindexed = unindexed.is_some_and(|it| it == numbers);
         let source = |(file, number): (&Arc<LogFile>, &u64)| {
-            let sealed = tail.sealed(*number).filter(|it| it.fate == Fate::Stays && !it.bare)?;
+            let sealed = tail.sealed(*number);
+            let sealed =
+                sealed.filter(|it| it.fate == Fate::Stays && (!it.bare || is_unindexed))?;
             (file.number == *number && *number < floor).then(|| (file.clone(), sealed.len))
         };
         Some(Sources {

@@ -1,8 +1,8 @@
 //! The space that side files take from the volume's account.
 //!
 //! For small messages they are almost as large as their log file. A sealed file for whose side
-//! files there is no room keeps its index in memory, like an active one. It can be read and
-//! deleted, but not rewritten.
+//! files there is no room keeps its index in memory, like an active one. Reclaim may delete
+//! or rewrite the oldest such file of a log.
 
 use queen_record::ids::LogId;
 use queen_space::{Account, Claim, NoRoom, Purpose};
@@ -81,7 +81,7 @@ impl Shared {
         let refused = claim.as_ref().err().copied();
         // Reclaim may plan the file's removal only while this is set.
         let was_refused = std::mem::replace(&mut tail.side_room.refused, refused).is_some();
-        let stays = tail.sealed(file.number).is_some_and(|it| it.fate == Fate::Stays);
+        let stays = tail.sealed(file.number).is_some_and(|it| it.bare && it.fate == Fate::Stays);
         if refused.is_some() {
             tail.side_room.back_off();
         }

@@ -234,7 +234,8 @@ impl Reclaimer {
                 if let Some((file, _)) = self.qlog.unindexed_file(log)
                     && self.qlog.is_cold_through(log, file.number)
                 {
-                    self.review(log, file, work)?;
+                    // It takes part in no merge.
+                    self.look_at_file(log, file, work)?;
                 }
                 let watches = self.watches.range((log, 0)..=(log, u64::MAX));
                 self.id_bytes.set(log, watches.map(|(_, watch)| watch.survey.id_bytes).sum());

@@ -3,9 +3,9 @@
 //! Any entry record may have a name or a payload, so each file that has one is sealed and rewritten, whatever that saves.
 //!
 //! Sealing adds side files, and only the rewrite takes the entry records out. So with little room a
-//! sweep finishes one log before it seals the next, and seals none that it could not rewrite.
+//! sweep finishes a few logs before it seals the next, and seals none that it could not rewrite.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use queen_qlog::{ActiveFile, ColdFile, Damage, Fault, ReadError, Rewrite};
 use queen_record::header::HEADER_LEN;
@@ -50,8 +50,8 @@ pub struct Sweep {
     clean: BTreeMap<(LogId, u64), u64>,
     /// The bytes of the replacements in each log.
     waiting: BTreeMap<LogId, u64>,
-    /// The logs that this sweep has sealed and is still working on.
-    sealed: BTreeSet<LogId>,
+    /// The logs that this sweep has sealed and is still working on, each with the most that it takes.
+    sealed: BTreeMap<LogId, u64>,
     /// What the copy of each file without room takes.
     copy_bytes: BTreeMap<(LogId, u64), u64>,
     steps: u32,
@@ -73,6 +73,11 @@ impl Sweep {
         self.met.is_held
     }
 
+    /// Whether the last step had to leave a copy until another job gives its space back.
+    pub fn awaits_turn(&self) -> bool {
+        self.met.awaits_turn
+    }
+
     /// Damage that the sweep has found since the last call.
     pub fn take_damage(&mut self) -> Option<Damage> {
         self.damage.take()
@@ -88,6 +93,8 @@ impl Sweep {
 #[expect(clippy::struct_excessive_bools, reason = "any of them may hold together")]
 struct Hindrances {
     is_working: bool,
+    /// Whether a copy has to wait for the space of other jobs.
+    awaits_turn: bool,
     is_held: bool,
     is_damaged: bool,
     has_failed: bool,
@@ -98,6 +105,7 @@ impl Hindrances {
     fn refused(&mut self, no_room: NoRoom) {
         if no_room.is_busy() {
             self.is_working = true;
+            self.awaits_turn = true;
         } else if self.no_room.is_none_or(|known| known.wanted < no_room.wanted) {
             self.no_room = Some(no_room);
         }
@@ -105,6 +113,7 @@ impl Hindrances {
 
     fn add(&mut self, other: Self) {
         self.is_working |= other.is_working;
+        self.awaits_turn |= other.awaits_turn;
         self.is_held |= other.is_held;
         self.is_damaged |= other.is_damaged;
         self.has_failed |= other.has_failed;
@@ -226,26 +235,25 @@ impl Reclaimer {
         let log = step.log;
         let account = self.qlog.account();
         let side_bytes = self.qlog.seal_bytes(log);
-        let is_ample = account.is_ample(2 * side_bytes + active.len);
-        if step.files_left == 0 || !is_ample && !step.sweep.sealed.is_empty() {
+        let most_bytes = 2 * side_bytes + active.len;
+        let earlier_bytes: u64 = step.sweep.sealed.values().sum();
+        if step.files_left == 0
+            || earlier_bytes > 0 && !account.is_ample(earlier_bytes + most_bytes)
+        {
             step.met.is_working = true;
             return Ok(false);
         }
-        if !is_ample {
+        // The rewrite comes later, so it need not have its turn now.
+        let refusal =
+            |purpose, bytes| account.check(purpose, bytes).err().filter(|it| !it.is_busy());
+        let for_copy = refusal(Purpose::Rewrite, most_bytes).and_then(|_| {
+            let survey = || Survey::of_active(&self.qlog, &mut self.liveness, log).copy_bytes();
             let copy_bytes =
-                *step.sweep.copy_bytes.entry((log, active.number)).or_insert_with(|| {
-                    Survey::of_active(&self.qlog, &mut self.liveness, log).copy_bytes()
-                });
-            let checks =
-                [(Purpose::Lasting, side_bytes), (Purpose::Rewrite, side_bytes + copy_bytes)];
-            for (purpose, bytes) in checks {
-                // The rewrite comes later, so it need not have its turn now.
-                if let Some(no_room) =
-                    account.check(purpose, bytes).err().filter(|it| !it.is_busy())
-                {
-                    step.met.refused(no_room);
-                }
-            }
+                step.sweep.copy_bytes.entry((log, active.number)).or_insert_with(survey);
+            refusal(Purpose::Rewrite, side_bytes + *copy_bytes)
+        });
+        for no_room in [refusal(Purpose::Lasting, side_bytes), for_copy].into_iter().flatten() {
+            step.met.refused(no_room);
         }
         if let Some((_, no_room)) = self.qlog.unindexed_file(log) {
             step.met.refused(no_room);
@@ -256,7 +264,7 @@ impl Reclaimer {
         let is_sealed = self.qlog.seal_early(log, active.number)?;
         if is_sealed {
             step.files_left -= 1;
-            step.sweep.sealed.insert(log);
+            step.sweep.sealed.insert(log, most_bytes);
         }
         step.met.is_working = true;
         Ok(is_sealed)

@@ -12,6 +12,9 @@ const ACK_BYTES_MAX: u64 = 16 << 20;
 const ACK_DIVISOR: u64 = 64;
 /// Acks go on while a copy is written, so it leaves them this share of its own size as well.
 const COPY_MARGIN_DIVISOR: u64 = 8;
+/// Copies that together take at most this share of the volume need not take turns. Each turn waits
+/// for a checkpoint, which would take hours with thousands of small logs.
+const SMALL_COPIES_DIVISOR: u64 = 64;
 
 /// The disk limit, in percent of the volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +66,7 @@ impl Purpose {
 /// A refusal of space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-#[error("{} are needed on the data directory's volume, {} are left", Size(*.wanted), Size(*.left))]
+#[error("{} are needed on the data directory's volume, {} are left", Size::at_least(*.wanted), Size::at_most(*.left))]
 pub struct NoRoom {
     /// The free bytes at which the job could run.
     pub wanted: u64,
@@ -81,17 +84,26 @@ impl NoRoom {
 
     /// The space that must be freed, for a message.
     pub fn missing(self) -> impl fmt::Display {
-        Size(self.wanted.saturating_sub(self.left))
+        Size::at_least(self.wanted.saturating_sub(self.left))
     }
 }
 
-/// Bytes as MiB, rounded up to a tenth.
-struct Size(u64);
+/// Tenths of a MiB.
+struct Size(u128);
+
+impl Size {
+    fn at_least(bytes: u64) -> Self {
+        Self((u128::from(bytes) * 10).div_ceil(1 << 20))
+    }
+
+    fn at_most(bytes: u64) -> Self {
+        Self((u128::from(bytes) * 10) >> 20)
+    }
+}
 
 impl fmt::Display for Size {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let tenths = (u128::from(self.0) * 10).div_ceil(1 << 20);
-        write!(f, "{}.{} MiB", tenths / 10, tenths % 10)
+        write!(f, "{}.{} MiB", self.0 / 10, self.0 % 10)
     }
 }
 
@@ -163,10 +175,15 @@ impl Balance {
         self.space.available.saturating_sub(self.totals.unwritten).saturating_sub(self.kept())
     }
 
-    /// Whether `bytes` more fit beside the open claims, with as much again left below the low mark.
+    /// Whether `bytes` more may be copied beside the open claims: they leave as much again below the
+    /// low mark, or all of them together are small and do not cross the limit.
     pub(crate) fn is_ample(&self, bytes: u64) -> bool {
-        let claimed = bytes.saturating_add(self.totals.copies).saturating_mul(2);
-        self.promised().saturating_add(claimed) <= self.below(self.marks.low_percent)
+        let claimed = bytes.saturating_add(self.totals.copies);
+        let fits_below =
+            |percent, bytes| self.promised().saturating_add(bytes) <= self.below(percent);
+        fits_below(self.marks.low_percent, claimed.saturating_mul(2))
+            || claimed <= self.size() / SMALL_COPIES_DIVISOR
+                && (self.is_full || fits_below(self.marks.high_percent, claimed))
     }
 
     /// Decides a new claim.

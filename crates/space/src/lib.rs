@@ -11,7 +11,7 @@
 //!
 //! - S1: only a checkpoint may use the space that is kept for checkpoints and acks.
 //! - S2: a copy is temporary, so it does not count towards the disk limit and never closes the gate.
-//! - S3: copies run side by side only well below the low mark. Above that they run one at a time.
+//! - S3: copies run side by side only well below the low mark. Above that, large ones take turns.
 //! - S4: a refused job holds nothing.
 #![forbid(unsafe_code)]
 

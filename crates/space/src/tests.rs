@@ -96,6 +96,22 @@ fn copies_take_turns_unless_there_is_ample_room() {
 }
 
 #[test]
+fn small_copies_share_a_turn_unless_they_would_cross_the_limit() {
+    for (used, at_once) in [(820, 15), (836, 4), (900, 15)] {
+        let volume = Volume::at(used);
+        let claims = std::iter::from_fn(|| volume.account.claim(Purpose::Rewrite, MIB).ok());
+        assert_eq!(claims.collect::<Vec<_>>().len(), at_once, "{used}");
+    }
+}
+
+#[test]
+fn a_refusal_never_shows_as_much_left_as_is_needed() {
+    let no_room = Volume::at(900).account.check(Purpose::Checkpoint, 100 * MIB + 1).unwrap_err();
+    let text = "100.1 MiB are needed on the data directory's volume, 100.0 MiB are left";
+    assert_eq!(no_room.to_string(), text);
+}
+
+#[test]
 fn only_a_checkpoint_may_use_the_reserves() {
     let volume = Volume::at(980);
     let reserve = volume.account.reserve_for_checkpoints();

@@ -36,7 +36,7 @@ use crate::lmdb::{Env, EnvOptions, LmdbError, Table, Txn};
 use crate::seal::Seals;
 use crate::sums::{FORMAT, FORMAT_KEY, SUMS_KEY, Sums};
 use crate::table::TableName;
-use compact::Budget;
+use compact::{Budget, CopyCount};
 use defer::{Deferred, Room, Tuning};
 use writer::Writer;
 
@@ -91,6 +91,7 @@ pub struct LmdbStore {
     poisoned: bool,
     /// Whether the directory `MAKING` could not be removed.
     has_leftover: bool,
+    counted: Option<CopyCount>,
     /// As of the last commit.
     format: u32,
     deferred: Deferred,
@@ -129,6 +130,7 @@ impl LmdbStore {
             verified: false,
             poisoned: false,
             has_leftover: false,
+            counted: None,
             format: FORMAT,
             deferred: Deferred::default(),
             used_bytes: 0,

@@ -90,14 +90,13 @@ fn serves_through(volume: &Volume, node: Node, erasure: &str) -> Result<String> 
     let (erased, seen) =
         under_load((volume, &options), "q0", || Session::new(&options).await_erasure(erasure))?;
     ensure!(seen.refused == 0, "{} of {} pushes got 507", seen.refused, seen.pushes);
+    ensure!(erased == Erased::Done, "{erased:?}");
     node.stop()?;
-    if erased == Erased::Done {
-        let found = volume.find(ERASED)?;
-        ensure!(found.is_none(), "the erased name is still in {found:?}");
-    }
+    let found = volume.find(ERASED)?;
+    ensure!(found.is_none(), "the erased name is still in {found:?}");
     let node = Node::start(&options)?;
     let message = std::iter::once(("kept".to_owned(), "text".to_owned()));
     ensure!(Session::new(&options).push("q0", message)?, "507 after a restart");
     node.stop()?;
-    Ok(format!("at most {}% used; {} pushes; {erased:?}", seen.highest_percent, seen.pushes))
+    Ok(format!("at most {}% used; {} pushes", seen.highest_percent, seen.pushes))
 }

@@ -18,6 +18,7 @@ use crate::lifecycle::Lifecycle;
 
 pub(super) const HELD: &str =
     "keeps log files until a checkpoint, a member or a standby has passed them";
+const SENDING: &str = "is sending a backup or a snapshot";
 
 /// What the reclaim thread asks of the checkpoint thread.
 #[derive(Clone, Copy, Default)]
@@ -108,6 +109,9 @@ impl Sweeper {
                 Some("has a damaged log file: see its health".to_owned())
             }
             (Some(Unswept::Failed), _) => Some(failed("copy or remove a log file")),
+            (Some(_), _) if round.sweep.awaits_turn() && self.has_files(STAGING) => {
+                Some(SENDING.to_owned())
+            }
             (Some(_), _) => Some("is rewriting log files".to_owned()),
             (None, _) => self.after_logs(&mut round),
         };
@@ -131,26 +135,28 @@ impl Sweeper {
             store.wanted = round.index;
             *store
         };
-        // A directory that cannot be read may have anything.
-        let has_files = |name: &str| {
-            let dir = self.dir.join(name);
-            self.disk.exists(&dir).unwrap_or(true)
-                && !self.disk.list(&dir).is_ok_and(|all| all.is_empty())
-        };
         if store.done < round.index {
             return Some(match store.hindrance {
                 Some(StoreHindrance::NoRoom(it)) if !it.is_busy() => lacks("rewrite its store", it),
                 Some(StoreHindrance::Failed) => failed("copy its store"),
+                Some(StoreHindrance::NoRoom(_)) if self.has_files(STAGING) => SENDING.to_owned(),
                 _ => "is rewriting its store".to_owned(),
             });
         }
         // Backups that follow each other without a pause must not hold the erasure for ever.
         let may_be_old = *round.stagings.get_or_insert(store.stagings) == store.stagings;
-        if may_be_old && has_files(STAGING) {
-            Some("is sending a backup or a snapshot".to_owned())
+        if may_be_old && self.has_files(STAGING) {
+            Some(SENDING.to_owned())
         } else {
-            has_files(queen_raft::SNAPSHOTS).then(|| "is receiving a snapshot".to_owned())
+            self.has_files(queen_raft::SNAPSHOTS).then(|| "is receiving a snapshot".to_owned())
         }
+    }
+
+    /// A directory that cannot be read may have anything.
+    fn has_files(&self, name: &str) -> bool {
+        let dir = self.dir.join(name);
+        self.disk.exists(&dir).unwrap_or(true)
+            && !self.disk.list(&dir).is_ok_and(|all| all.is_empty())
     }
 }
 

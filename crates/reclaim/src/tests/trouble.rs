@@ -1,9 +1,10 @@
 //! Passes and sweeps with damaged files, failed calls and little room.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use queen_io::Space;
-use queen_io::sim::SimFault;
+use queen_io::sim::{Choice, SimFault};
 use queen_qlog::{DurablePoint, Qlog};
 use queen_record::ids::{LogId, Offset, PartitionId};
 use queen_record::layout::Shards;
@@ -130,7 +131,7 @@ fn a_sweep_ends_only_when_no_failed_call_has_left_dead_bytes() {
             }
             assert_eq!(rig.offsets(LOG + 1, 2), [0]);
         }
-        if rig.disk.calls() <= failing {
+        if ended && rig.disk.calls() < failing {
             break;
         }
         survived += u32::from(ended);
@@ -209,8 +210,7 @@ fn a_file_without_room_for_its_side_files_is_read_reopened_and_deleted() {
     let copy = rig.disk.copy();
     copy.set_space(Space { used: 8 * MIB, available: 150_000, files_percent: 0 });
     let options = queen_qlog::Options { fsync_threads: 0, ..queen_qlog::Options::new("/qlog") };
-    let (reopened, recovery) =
-        Qlog::open(std::sync::Arc::new(copy.clone()), options, &point).unwrap();
+    let (reopened, recovery) = Qlog::open(Arc::new(copy.clone()), options, &point).unwrap();
     recovery.for_each(&mut |_| Ok(())).unwrap();
     let read = || reopened.read(LogId(LOG), PartitionId(1), Offset(0), super::ALL).unwrap().len();
     assert_eq!((copy.contents(&file(1, "qidx")), read()), (None, 2000));
@@ -220,4 +220,48 @@ fn a_file_without_room_for_its_side_files_is_read_reopened_and_deleted() {
 
     rig.mark(1, 2000);
     assert_eq!(rig.settle().0, 1);
+}
+
+#[test]
+fn a_mostly_dead_file_without_room_for_its_side_files_is_rewritten() {
+    let mut rig = Rig::new(Shards::None, 1_200_000);
+    let space = Space { used: 8 * MIB, available: 600_000, files_percent: 0 };
+    rig.disk.set_space(space);
+    for number in 0..10_500 {
+        rig.push(LOG, if number % 100 == 0 { 2 } else { 1 }, 1);
+    }
+    rig.fake.0.lock().marks.remove(&PartitionId(1));
+    rig.point();
+    assert_eq!(rig.disk.contents(&file(1, "qidx")), None);
+    assert_eq!(rig.pass().planned, 1);
+    let point = rig.qlog.durable_point(rig.last);
+    rig.qlog.point_written(&point);
+    rig.disk.settle();
+    assert_eq!(rig.pass().reclaimed.rewrites, 1);
+    let kept: Vec<u64> = (0..105).collect();
+    assert_eq!(rig.offsets(LOG, 2), kept);
+
+    // A start needs no more room than the node had, wherever the renames were interrupted.
+    for call in 0..=rig.disk.calls() {
+        let crashed = rig.disk.crash(call, &Choice::AllKept);
+        crashed.set_space(space);
+        let options = queen_qlog::Options { fsync_threads: 0, ..queen_qlog::Options::new("/qlog") };
+        let (qlog, recovery) = Qlog::open(Arc::new(crashed.clone()), options, &point).unwrap();
+        recovery.for_each(&mut |_| Ok(())).unwrap();
+        let read = qlog.read(LogId(LOG), PartitionId(2), Offset(0), super::ALL).unwrap();
+        assert_eq!(read.len(), kept.len(), "call {call}");
+        let index = crashed.contents(&file(1, "qidx"));
+        assert!(index.is_none_or(|bytes| bytes.len() < 10_000), "call {call}");
+    }
+}
+
+#[test]
+fn a_sweep_of_many_small_logs_on_a_nearly_full_volume_takes_few_steps() {
+    let mut rig = Rig::new(Shards::None, MIB);
+    for log in 0..100 {
+        rig.push(LOG + log, 1 + log, 10);
+    }
+    rig.measure(64 * MIB, 52 * MIB);
+    let mut sweep = rig.reclaimer.begin_sweep();
+    assert_eq!(rig.steps(&mut sweep, 20), None);
 }

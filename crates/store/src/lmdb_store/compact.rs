@@ -3,7 +3,7 @@
 //! Both files hold the same checkpoint, so a crash may leave either. No write follows before the
 //! rename is durable.
 
-use queen_io::{Disk, RealDisk};
+use queen_io::{Clock, Disk, RealDisk};
 use queen_space::{Account, Claim, Purpose};
 
 use super::defer::Deferred;
@@ -11,12 +11,17 @@ use super::writer::Writer;
 use super::{LmdbStore, lmdb_error};
 use crate::directory::MAKING;
 use crate::error::{CopyError, StoreError};
+use crate::image;
+use crate::seal::SEAL_LEN;
 use crate::table::TableName;
 
 /// Space that a copy without an account leaves on the volume, for the logs.
 const RESERVE_BYTES: u64 = 4 << 20;
 /// Pages of a copy that hold no rows: the meta pages, and those that its transactions replace.
 const COPY_OVERHEAD_PAGES: u64 = 64;
+
+/// Counting the rows takes at most about a hundredth of the time.
+const COUNT_REST_TIMES: i64 = 100;
 
 /// Where the space for a copy comes from.
 #[derive(Clone, Copy)]
@@ -34,6 +39,46 @@ struct Sizes {
     after_merge: u64,
     /// An estimate of what a copy takes at most.
     copy: u64,
+}
+
+/// The result of [`LmdbStore::count_copy_bytes`], and until when it is reused.
+#[derive(Clone, Copy)]
+pub(super) struct CopyCount {
+    bytes: u64,
+    until_us: i64,
+}
+
+/// Counts the pages that LMDB fills when rows are appended.
+struct Packing {
+    page_len: usize,
+    /// The bytes that are left in the last leaf.
+    free: usize,
+    /// Leaves and overflow pages.
+    pages: u64,
+    branch_bytes: u64,
+}
+
+impl Packing {
+    const PAGE_HEADER_LEN: usize = 16;
+    /// A node's header, and its offset in the page.
+    const NODE_HEADER_LEN: usize = 10;
+
+    fn add(&mut self, key_len: usize, stored_len: usize) {
+        let capacity = self.page_len - Self::PAGE_HEADER_LEN;
+        let mut node_len = (Self::NODE_HEADER_LEN + key_len + stored_len).next_multiple_of(2);
+        if node_len > capacity / 2 {
+            // The value gets pages of its own, and the node their number.
+            self.pages += (Self::PAGE_HEADER_LEN + stored_len).div_ceil(self.page_len) as u64;
+            node_len = (Self::NODE_HEADER_LEN + key_len + size_of::<u64>()).next_multiple_of(2);
+        }
+        if node_len > self.free {
+            self.pages += 1;
+            self.free = capacity;
+            // Branch pages may be half empty.
+            self.branch_bytes += 2 * (Self::NODE_HEADER_LEN + key_len) as u64;
+        }
+        self.free -= node_len;
+    }
 }
 
 impl LmdbStore {
@@ -68,12 +113,35 @@ impl LmdbStore {
     /// Returns false if a budget of bytes is too small.
     pub(super) fn rewrite_if_room(&mut self, budget: Budget<'_>) -> Result<bool, CopyError> {
         let bytes = self.sizes()?.copy;
-        let copied = self.replace_within(budget, bytes);
-        if matches!(copied, Err(CopyError::NoRoom(_))) {
-            // The delta has old versions of rows, and rows that it deletes are still in their tables.
-            self.deferred.make_merge_due();
+        match self.replace_within(budget, bytes) {
+            // Half-empty pages and old versions in the delta can double the estimate.
+            Err(CopyError::NoRoom(no_room)) if !no_room.is_busy() => {
+                let counted = self.count_copy_bytes()?;
+                self.replace_within(budget, counted.min(bytes))
+            }
+            other => other,
         }
-        copied
+    }
+
+    /// The size of a copy, from the sizes of all rows. It reads the whole file, so the result is
+    /// reused for a while.
+    fn count_copy_bytes(&mut self) -> Result<u64, StoreError> {
+        let began_us = self.clock.monotonic_us();
+        if let Some(count) = self.counted.filter(|count| began_us < count.until_us) {
+            return Ok(count.bytes);
+        }
+        let (file, _) = self.file()?;
+        let mut packing = Packing { page_len: self.page_len, free: 0, pages: 0, branch_bytes: 0 };
+        image::verify(&self.file_path, &file, &mut |_, key, value| {
+            packing.add(key.len(), value.len() + SEAL_LEN);
+            Ok(())
+        })?;
+        let pages = packing.pages + packing.branch_bytes / self.page_len as u64;
+        let bytes = (pages + pages / 8 + COPY_OVERHEAD_PAGES) * self.page_len as u64;
+        let ended_us = self.clock.monotonic_us();
+        let until_us = ended_us + (ended_us - began_us) * COUNT_REST_TIMES;
+        self.counted = Some(CopyCount { bytes, until_us });
+        Ok(bytes)
     }
 
     pub(super) fn claim_for_backup(&mut self, account: &Account) -> Result<Claim, CopyError> {

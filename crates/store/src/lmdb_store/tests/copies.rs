@@ -78,6 +78,7 @@ fn a_copy_fills_its_pages_and_stays_within_its_claim() {
     let error = store.rewrite_within(&account(2 << 20)).unwrap_err();
     let CopyError::NoRoom(no_room) = error else { panic!("{error}") };
     assert!(!place.directory().join("new").exists());
+    assert!(no_room.wanted < 1000 * 2048 * 3 / 2, "{no_room}");
     // A larger volume has larger reserves.
     store.rewrite_within(&account(no_room.wanted * 9 / 8)).unwrap();
     let rows_per_page = (store.page_len - 16) / 1540;
