@@ -128,6 +128,10 @@ public class Clients {
     /** Reads six records, of which the failover loses five. */
     static void truncation() throws Exception {
         try (var consumer = consumer()) {
+            // The promoted cluster does not know the group. A member that learns this before its next fetch
+            // rejoins and starts again, so it would never look for the truncation.
+            consumer.unsubscribe();
+            consumer.assign(List.of(new TopicPartition(topic, 0)));
             expect(6, take(consumer, 6).size());
             disrupt();
             expect("1:new", take(consumer, 1).get(0));
