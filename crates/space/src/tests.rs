@@ -49,7 +49,9 @@ fn the_pending_rows_of_all_groups_count_as_used() {
     let volume = Volume::at(600);
     let groups = [(); 2].map(|()| volume.account.reserve_for_checkpoints());
     for (each_mib, is_full) in [(120, false), (125, true), (100, true), (99, false), (9999, true)] {
-        groups.iter().for_each(|group| group.set(each_mib * MIB, 0));
+        for group in &groups {
+            group.set(each_mib * MIB, 0);
+        }
         volume.set(600);
         assert_eq!(volume.account.is_full(), is_full, "{each_mib}");
     }
