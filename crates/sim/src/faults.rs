@@ -58,7 +58,13 @@ impl FaultRun<'_> {
         }
         // A node that went on made other calls than the clean one: its own history counts. One that stopped did as
         // the clean one up to there, which alone knows the entry that was under way.
-        let own = ended.as_ref().ok().filter(|run| run.stopped.is_none());
+        // Side files wait after a full disk. That can delay reclaim until the script gives up, with
+        // other entries than the clean run has.
+        let has_diverged = |run: &Run| {
+            let mut digests = run.history.digests.iter();
+            digests.any(|(index, own)| clean.history.digests.get(index).is_some_and(|it| it != own))
+        };
+        let own = ended.as_ref().ok().filter(|run| run.stopped.is_none() || has_diverged(run));
         let (clean, bounds) = if let Some(run) = own {
             (run, Bounds::at(disk.calls()))
         } else {
