@@ -74,6 +74,17 @@ pub enum Feature {
     KafkaProducers,
     /// Kafka topics whose open segment is not compacted.
     KafkaSegments,
+
+    /// Kafka producer IDs whose records have the topic and partition in their `transactionId`.
+    KafkaRecordIds,
+    /// The rows that record up to which offset a partition was purged.
+    PurgedOffsets,
+    /// The positions of groups that an import creates without a subscription.
+    ImportedPositions,
+    /// Deliveries that a key delay has ended.
+    DelayedAttempts,
+    /// Stream flushes that are refused because their state has changed.
+    StaleFlushes,
 }
 
 impl Feature {
@@ -113,6 +124,11 @@ impl Feature {
             | Self::Truncations
             | Self::KafkaProducers
             | Self::KafkaSegments => 9,
+            Self::KafkaRecordIds
+            | Self::PurgedOffsets
+            | Self::ImportedPositions
+            | Self::DelayedAttempts
+            | Self::StaleFlushes => 10,
         }
     }
 }
