@@ -86,7 +86,7 @@ impl Timers {
 
     pub(super) fn applied(&mut self, state: &State, plan: u64, entry: &Entry) {
         self.overlay.retire(plan);
-        self.waiting.applied(entry);
+        self.waiting.applied(state, entry);
         self.first_due = state.first_timer();
     }
 }

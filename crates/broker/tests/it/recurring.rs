@@ -1,8 +1,11 @@
 //! Recurring timers, one plan at a time.
 
-use queen_broker::api::{CallError, TimerChange};
+use queen_broker::api::{CallError, LimitScope, QueueChange, TimerChange};
 use queen_broker::cycle::{Command, PreparedTransaction, TimerChanges};
-use queen_model::{EXTENSION_VERSION, Effect, Entry, Refusal, TimerSchedule};
+use queen_model::{
+    DeliveryLimits, EXTENSION_VERSION, Effect, Entry, KINDS_VERSION, OptionChanges, Refusal,
+    TimerSchedule,
+};
 use queen_record::ids::Micros;
 use tokio::sync::oneshot::channel;
 
@@ -79,4 +82,36 @@ fn after_a_day_without_a_leader_a_timer_fires_once() {
     assert!(member.plan(86_459, Command::Progress).0.is_none());
     let timer = member.state.timer(T, "q", "k").unwrap();
     assert!(timer.transaction_id.ends_with("@1970-01-02T00:01:00Z"), "{timer:?}");
+}
+
+#[test]
+fn a_timer_that_waited_for_a_cap_still_fires_after_a_slow_commit() {
+    let cap = |queue: &str, max| {
+        let mut limits = DeliveryLimits::default();
+        limits.total.max_backlog = Some(max);
+        let scope = LimitScope::new(T, queue.into(), None);
+        Command::SetLimits(scope, Some(Box::new(limits)), channel().0)
+    };
+    let create = |queue: &str| {
+        let change = QueueChange::new(T, queue.into(), OptionChanges::default());
+        Command::ConfigureQueue(change, channel().0)
+    };
+    let mut other = timer("other", 128 * SECOND, "1");
+    other.op.queue = "full".to_owned();
+    let other = Command::Timers(TimerChanges::new(T, vec![other], None), channel().0);
+    let mut member = leader(KINDS_VERSION);
+    let commands = [other, create("q"), create("full"), cap("q", 0), cap("full", 0), register("1")];
+    for (seconds, command) in (2..).zip(commands) {
+        let entry = member.plan(seconds, command).0.unwrap();
+        member.apply(&entry, true);
+    }
+    let entry = member.plan(60, cap("q", 10)).0.unwrap();
+    assert_eq!(appends(&entry), 0);
+    member.apply(&entry, true);
+    // It advances the timer to 120, and is applied after the other one has fallen due at 130.
+    let slow = member.plan(61, Command::Progress).0.unwrap();
+    assert_eq!(appends(&slow), 1);
+    assert!(member.plan(131, Command::Progress).0.is_none());
+    member.apply(&slow, true);
+    assert_eq!(member.plan(132, Command::Progress).0.as_ref().map(appends), Some(1));
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use queen_model::{Effect, Entry};
+use queen_model::{DeliveryEffect, Effect, Entry, ExtensionEffect};
 use queen_record::ids::{Micros, Tenant};
 use queen_state::{State, StoredTimer, TimerPlace};
 
@@ -38,15 +38,24 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    /// A timer that is set to a time in the past is not scanned again.
-    pub(super) fn applied(&mut self, entry: &Entry) {
+    /// No scan finds a timer that an entry puts at or before the scanned place. A recurring timer
+    /// gets there when the entry that advances it is slow to commit.
+    pub(super) fn applied(&mut self, state: &State, entry: &Entry) {
         let Some(end) = self.scanned.as_ref().map(TimerPlace::due) else { return };
         for effect in &entry.effects {
-            if let Effect::TimerSet(timer) = effect
-                && timer.due <= end
-            {
-                let name = (timer.tenant, timer.queue.clone(), timer.partition.clone());
-                self.lines.entry(name).or_default().timers.insert((timer.due, timer.key.clone()));
+            let (tenant, queue, key) = match effect {
+                Effect::TimerSet(timer) => (timer.tenant, &timer.queue, &timer.key),
+                Effect::Delivery(DeliveryEffect::Extension(ExtensionEffect::Timer {
+                    tenant,
+                    queue,
+                    key,
+                    ..
+                })) => (*tenant, queue, key),
+                _ => continue,
+            };
+            if let Some(timer) = state.timer(tenant, queue, key).filter(|it| it.due <= end) {
+                let name = (tenant, queue.clone(), timer.partition.to_owned());
+                self.lines.entry(name).or_default().timers.insert((timer.due, key.clone()));
             }
         }
     }
