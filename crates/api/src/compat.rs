@@ -112,6 +112,7 @@ pub fn transaction<'a, 'b>(
         idempotency_key: None,
         step: None,
         positions_may_pass_end: false,
+        member: None,
     }
 }
 

@@ -44,6 +44,7 @@ mod rendered;
 mod request_id;
 mod retries;
 mod search;
+mod shared_request;
 mod stream_state;
 mod streams;
 mod timers;
@@ -137,6 +138,7 @@ pub use rendered::{MESSAGE_JSON_MAX, escaped_len, headers_json_len};
 pub use request_id::RequestId;
 pub use retries::{StuckPartition, StuckPartitions};
 pub use search::{SearchCursor, SearchHit, SearchHits, SearchQuery};
+pub use shared_request::{RequestMember, SharedRequest};
 pub use stream_state::{
     OVERDUE_AFTER_MS, QuerySummary, QuietClaim, QuietClaimed, QuietStatus, StatePartition,
     StatePartitions, StatePartitionsQuery, WindowEnd,

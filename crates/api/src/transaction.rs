@@ -32,6 +32,8 @@ pub struct CommitRequest<'a> {
     pub step: Option<(queen_model::OpenTransactionId, crate::TransactionStep)>,
     /// Whether a position may be beyond the end of its partition, as a Kafka commit may.
     pub positions_may_pass_end: bool,
+    /// Its place among the transactions of a shared request.
+    pub member: Option<crate::RequestMember>,
 }
 
 /// The `idempotencyKey` of a transaction, as digests that a caller cannot make collide.
@@ -88,6 +90,7 @@ impl<'a> CommitRequest<'a> {
             idempotency_key: None,
             step: None,
             positions_may_pass_end: false,
+            member: None,
         }
     }
 }

@@ -3,10 +3,11 @@
 //! What the log must be asked for is collected over the whole transaction; with the facts it is judged anew from the
 //! start, since other commands were planned in between.
 
+mod order;
 mod pushes;
 
 use queen_api::{
-    AckDone, CallError, GroupAck, IdempotencyKey, PositionSet, QueryCycle, Rollback,
+    AckDone, CallError, GroupAck, IdempotencyKey, PositionSet, QueryCycle, RequestMember, Rollback,
     RollbackReason, TransactionStep,
 };
 use queen_lookup::{Known, Lookup, LookupError};
@@ -71,6 +72,8 @@ pub struct PreparedTransaction {
     pub flush_group: Option<String>,
     /// Its outcome, unless it repeats a transaction that has committed.
     pub rollback: Option<Rollback>,
+    /// Its place among the transactions of a shared request.
+    pub member: Option<RequestMember>,
 }
 
 impl PreparedTransaction {
@@ -96,6 +99,7 @@ impl PreparedTransaction {
             links: Vec::new(),
             flush_group: None,
             rollback: None,
+            member: None,
         }
     }
 }
@@ -129,6 +133,7 @@ struct PendingTransaction {
     positions_may_pass_end: bool,
     links: Vec<(u32, u32)>,
     flush_group: Option<String>,
+    member: Option<RequestMember>,
     /// Answers of the log that are still to come.
     open: usize,
     asked_at: Option<u64>,
@@ -189,6 +194,7 @@ impl Transactions {
             links,
             flush_group,
             rollback,
+            member,
         } = transaction;
         // A key is remembered for longer than a request, and by every leader.
         let request = request.filter(|_| idempotency.is_none());
@@ -236,6 +242,7 @@ impl Transactions {
             positions_may_pass_end,
             links,
             flush_group,
+            member,
             open: 0,
             asked_at: None,
             failed: None,
@@ -398,7 +405,16 @@ fn judge_transaction(
     let mut lookups = Vec::new();
     let mut steps = Vec::new();
     match cx.engine.judge_transaction(state, draft.now(), &acks) {
-        BundleVerdict::Holds(found) => steps = found,
+        BundleVerdict::Holds(found) => {
+            steps = found;
+            if let Some(member) = &pending.member {
+                let own = (ticket, pending, member);
+                match order::judge(cx, (state, draft.now()), own, (&acks, &steps)) {
+                    Ok(needed) => lookups = needed,
+                    Err(rollback) => return Judged::Ends(TransactionOutcome::RolledBack(rollback)),
+                }
+            }
+        }
         BundleVerdict::Refused { at, result } => {
             let partition = acks.get(at).map_or(PartitionId(0), |(ack, _)| ack.call.partition);
             let rollback = rejected_ack(partition, &result);

@@ -28,6 +28,7 @@ mod leases;
 mod letter;
 mod limited;
 mod named;
+mod order;
 mod part;
 mod parts;
 mod poison;

@@ -96,6 +96,7 @@ pub(crate) async fn commit(
         idempotency_key,
         step,
         positions_may_pass_end: _,
+        member: _,
     } = request;
     if step.is_some() {
         return Err(unsupported("open transactions"));

@@ -18,7 +18,16 @@ impl Broker {
             request.idempotency_key.map(|key| (key, self.shared.memory.share(KEYS_SHARE)));
         let positions_may_pass_end = request.positions_may_pass_end;
         let CommitRequest {
-            tenant, acks, pushes, positions, kv, mut timers, request, step, ..
+            tenant,
+            acks,
+            pushes,
+            positions,
+            kv,
+            mut timers,
+            request,
+            step,
+            member,
+            ..
         } = request;
         self.throttle_failures(&acks, |ack| ack.item.status).await;
         let request = self.shared_request(request);
@@ -34,7 +43,7 @@ impl Broker {
         (transaction.acks, transaction.positions) = (acks, positions);
         (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
         (transaction.idempotency, transaction.step) = (idempotency, step);
-        transaction.positions_may_pass_end = positions_may_pass_end;
+        (transaction.positions_may_pass_end, transaction.member) = (positions_may_pass_end, member);
         let command = |reply| Command::Commit(Box::new(transaction), reply);
         let outcome = self.shared.call(deadline, command).await?;
         Ok(match outcome {

@@ -2,6 +2,7 @@
 
 pub(crate) mod batch;
 mod body;
+mod cursors;
 pub(crate) mod framed;
 mod key;
 
@@ -10,8 +11,8 @@ use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{
     AckDone, Api, CommitRequest, GroupAck, KvOp, KvRefused, KvResult, Link, NewMessage, PushAnswer,
-    PushStatus, Pushes, Rollback, RollbackReason, TimerAction, TimerChange, TimerResult,
-    TransactionAnswer, escaped_len,
+    PushStatus, Pushes, RequestMember, Rollback, RollbackReason, TimerAction, TimerChange,
+    TimerResult, TransactionAnswer, escaped_len,
 };
 use queen_history::queues::QueueCount;
 use queen_http_core::budget::Room;
@@ -85,6 +86,16 @@ pub(super) async fn run<A: Api>(
     body: &Bytes,
     pop_group: Option<&str>,
 ) -> Handled {
+    run_as(call, body, pop_group, None).await
+}
+
+/// `member` is its place in a batch.
+async fn run_as<A: Api>(
+    call: &Call<'_, A>,
+    body: &Bytes,
+    pop_group: Option<&str>,
+    member: Option<RequestMember>,
+) -> Handled {
     call.count(|stats| &stats.transaction_requests, 1);
     if BinaryTransaction::is(body) {
         return framed::transaction(call, body, pop_group).await;
@@ -123,7 +134,7 @@ pub(super) async fn run<A: Api>(
     encryption::check_timers(call, &timers);
     let mut request = CommitRequest::new(call.tenant, pushes, call.request);
     (request.acks, request.positions, request.kv, request.timers) = (acks, positions, kv, timers);
-    request.idempotency_key = idempotency_key;
+    (request.idempotency_key, request.member) = (idempotency_key, member);
     let answer = call.api()?.commit(request, call.deadline()).await;
     let answer = answer.map_err(key::error)?;
     Ok(match answer {

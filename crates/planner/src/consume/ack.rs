@@ -21,7 +21,7 @@ use crate::draft::Draft;
 use crate::overlay::QueueView;
 
 /// How far below the cursor a message is still recognised.
-const RECOGNISED_BELOW: u64 = 65_536;
+pub(super) const RECOGNISED_BELOW: u64 = 65_536;
 
 /// The acknowledgment of one message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -345,6 +345,16 @@ pub(super) fn skip_up_to(log: &GroupLog<'_>, position: i64, end: i64) -> i64 {
     (signed(log.first(Offset((position + 1).cast_unsigned()))) - 1).min(end)
 }
 
+/// The last offset that an ack can name.
+#[inline]
+pub(super) fn last_named(view: &View<'_>, part: &Part) -> i64 {
+    // A lease may cover messages whose entry is still in flight. No consumer has those yet, and the log may not either.
+    let last = view.row.last_offset;
+    let end = part.lease.map_or(last, |lease| signed(lease.batch_end).min(last));
+    // An ack of a later message would complete a held one with it.
+    part.held(view).map_or(end, |held| signed(held).min(end))
+}
+
 /// Decides a call for a part that has no expired lease, changing nothing.
 pub(super) fn judge(
     (view, part): (&View<'_>, &Part),
@@ -359,10 +369,7 @@ pub(super) fn judge(
     {
         return repeated(part, presented, (call, facts), known_from);
     }
-    // A lease may cover messages whose entry is still in flight. No consumer has those yet, and the log may not either.
-    let end = live.map_or(row.last_offset, |lease| signed(lease.batch_end).min(row.last_offset));
-    // An ack of a later message would complete a held one with it.
-    let end = part.held(view).map_or(end, |held| signed(held).min(end));
+    let end = last_named(view, part);
     // A leased message can be acknowledged although retention has removed it.
     let log = view.log_from(Offset(0), part);
     let conflated = live.is_some_and(|lease| lease.conflated);
@@ -482,7 +489,7 @@ fn repeated(
 }
 
 /// Where each item's message stands; what must be asked when the leased batch does not tell.
-fn places(
+pub(super) fn places(
     (view, part): (&View<'_>, &Part),
     (call, facts): (&PartitionAcks, &AckFacts),
     (known_from, end): (Offset, i64),

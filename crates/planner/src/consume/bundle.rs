@@ -4,7 +4,7 @@
 //! something else in the transaction is.
 
 use queen_model::Refusal;
-use queen_record::ids::Micros;
+use queen_record::ids::{Micros, Offset};
 use queen_state::State;
 
 use super::ack::{Judged, Moved, advance, judge, results};
@@ -65,6 +65,13 @@ pub enum BundleVerdict {
 pub struct BundleStep {
     key: PartKey,
     settlement: Settlement,
+}
+
+impl BundleStep {
+    /// Whether it moves the cursor beyond an offset.
+    pub(super) fn passes(&self, offset: Offset) -> bool {
+        offset.0.cast_signed() <= self.settlement.decided.decision.committed
+    }
 }
 
 /// Whether every message of the call was done before it. Such a call in a transaction is the sign of one that committed

@@ -1,4 +1,4 @@
-//! Independent transactions in one request.
+//! Several transactions in one request.
 
 use serde_json::{Value, json};
 
@@ -108,4 +108,77 @@ fn a_transaction_takes_as_many_key_operations_as_a_request() {
     let first = rig.client.post("/api/v1/transaction", &body(256));
     assert_eq!(rows(&first["results"]).len(), 256);
     assert_eq!(rig.restarted(&[]).client.post("/api/v1/transaction", &body(256)), first);
+}
+
+const WHOLE_POP: &str = "consumerGroup=g&subscriptionMode=all&leaseSeconds=600";
+
+/// Like [`forward`], with a link to the message.
+fn link(message: &Value) -> Value {
+    let mut transaction = forward(message, "");
+    transaction["operations"][1] = json!({"type": "link", "queue": "out", "from": {
+        "partitionId": message["partitionId"], "offset": message["offset"], "transactionId": message["transactionId"]}});
+    transaction
+}
+
+#[test]
+fn no_transaction_completes_the_message_of_a_failed_one() {
+    let full = json!({"type": "push", "items": [{"queue": "full", "payload": 1}]});
+    let invalid = [json!({"type": "push", "items": [{"queue": "out"}]}), json!({"type": "other"})];
+    for (at, operation) in [full].into_iter().chain(invalid).enumerate() {
+        let mut rig = Rig::with_queue("full", &json!({}));
+        assert_eq!(rig.client.send("PUT", "/api/v1/limits/full", r#"{"maxBacklog":0}"#).0, 200);
+        rig.configure("q", &json!({"retryLimit": 0}));
+        rig.push("q", "p", 0..4);
+        let popped = rig.pop("q", WHOLE_POP);
+        if at == 0 {
+            // The leader then has to find the offsets in the log.
+            rig = rig.restarted(&[]);
+        }
+        let mut transactions: Vec<_> =
+            popped.iter().enumerate().map(|(n, it)| forward(it, &n.to_string())).collect();
+        transactions[1]["operations"].as_array_mut().unwrap().insert(0, operation);
+        transactions.reverse();
+        let outcomes = summary(&rig.client.post(BATCH, &json!({"transactions": transactions})));
+        let rejected = json!([200, false, "rejected_ack"]);
+        assert_eq!([&outcomes[0], &outcomes[1]], [&rejected; 2], "{outcomes}");
+        assert_eq!(outcomes[3], json!([200, true, null]), "{outcomes}");
+        assert_eq!(rig.pop("out", "").len(), 1);
+
+        let again: Vec<_> = (1..4).map(|n| forward(&popped[n], &n.to_string())).collect();
+        let outcomes = summary(&rig.client.post(BATCH, &json!({"transactions": again})));
+        assert!(rows(&outcomes).all(|outcome| outcome[1] == true), "{outcomes}");
+    }
+}
+
+#[test]
+fn transactions_for_one_partition_commit_in_the_order_of_their_messages() {
+    let mut rig = Rig::with_messages("q", 0..40);
+    let popped = rig.pop("q", WHOLE_POP);
+    let of = |n: usize| match n % 3 {
+        0 => link(&popped[n]),
+        _ => forward(&popped[n], &format!("p-{n}")),
+    };
+    let transactions: Vec<_> = (0..40).map(|n| of(n * 7 % 40)).collect();
+    let outcomes = summary(&rig.client.post(BATCH, &json!({"transactions": transactions})));
+    assert!(rows(&outcomes).all(|outcome| outcome[1] == true), "{outcomes}");
+    let ids = |messages: &[Value]| -> Vec<Value> {
+        messages.iter().map(|it| it["transactionId"].clone()).collect()
+    };
+    assert_eq!(ids(&rig.pop("out", "")), ids(&popped));
+}
+
+#[test]
+fn no_position_passes_that_of_a_failed_transaction() {
+    let mut rig = Rig::with_messages("q", 0..3);
+    rig.push("out", "Default", 0..1);
+    let step = |offset: u32, id: &str| {
+        json!({"positions": [{"queue": "q", "partition": "p", "consumerGroup": "g", "offset": offset}],
+            "operations": [{"type": "push", "items": [{"queue": "out", "transactionId": id, "payload": 1}]}]})
+    };
+    let body = json!({"transactions": [step(3, "c"), step(2, "Default-0"), step(1, "a")]});
+    assert_eq!(
+        summary(&rig.client.post(BATCH, &body)),
+        json!([[200, false, "rejected_ack"], [200, false, "duplicate"], [200, true, null]])
+    );
+    assert_eq!(numbers(&rig.pop("q", WHOLE_POP)), [1, 2]);
 }

@@ -1,10 +1,10 @@
-//! `POST /api/v1/transaction/batch`: independent transactions that share a request, and normally a sync.
+//! `POST /api/v1/transaction/batch`: transactions that share a request, and normally a sync.
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hyper::body::Body;
 use queen_api::offload::offload;
-use queen_api::{Api, RequestId};
+use queen_api::{Api, RequestId, RequestMember};
 use queen_http_core::answer::AnswerBody;
 use queen_http_core::budget::FREE_BYTES;
 use queen_http_core::call::Call;
@@ -17,7 +17,7 @@ use queen_http_core::{fields, routes};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::TransactionRequest;
+use super::{TransactionRequest, cursors};
 use crate::routes::next::{self, Rejected};
 use crate::routes::schemas::TransactionResponse;
 
@@ -60,9 +60,12 @@ routes! {
 
 /// Commit several transactions.
 ///
-/// Takes up to 256 independent transactions. Each commits or fails on its own, as if it had been sent to `/api/v1/transaction` at the same
-/// time as the others, so they have no order. The response has an element for each, with the `status` and the `body` of that route.
+/// Takes up to 256 transactions. Each commits or fails on its own, and the response has an element for each, with the `status` and the
+/// `body` that `/api/v1/transaction` would return.
 ///
+/// - Transactions whose acks are for the same partition and group run in the order of their messages. One whose ack would also complete the
+///   message of a failed transaction is rolled back with `rejected_ack`, which spends no retry. The same holds among `positions`. Other
+///   transactions have no order.
 /// - **Check `status`, and then `success`, in each element.** After a `status` of 503, that transaction may or may not have committed.
 /// - If the whole request gets 503 or no response, any of its transactions may have committed. Each can be [sent again](transactions.md#resending-a-transaction), alone or in another batch.
 #[utoipa::path(
@@ -93,7 +96,22 @@ pub(crate) async fn run<A: Api>(
         return Err(ApiError::too_many("transactions", TRANSACTIONS_MAX));
     }
     let bodies = list.items.iter().map(|it| body.slice_ref(it.get().as_bytes()));
-    let outcomes = commit_all(call, &bodies.collect::<Vec<_>>(), pop_group).await;
+    let (bodies, api): (Vec<_>, _) = (bodies.collect(), call.api()?);
+    let mut shared = offload(body.len(), || {
+        cursors::of(&bodies, |named| api.partition_numbers(call.tenant, named))
+    });
+    let mut outcomes: Vec<Handled> =
+        bodies.iter().map(|_| Err(ApiError::answers_overloaded())).collect();
+    while let members = shared.next_turn()
+        && !members.is_empty()
+    {
+        let ended = commit_all(call, (&bodies, &members), pop_group).await;
+        for (member, outcome) in members.iter().zip(ended) {
+            if let Some(slot) = outcomes.get_mut(member.index()) {
+                *slot = outcome;
+            }
+        }
+    }
     if let Some(error) = shared_error(&outcomes) {
         return Err(error.clone());
     }
@@ -117,18 +135,19 @@ pub(crate) async fn run<A: Api>(
 /// Transactions can be refused for the response budget that others of their batch hold. They follow when those have ended.
 async fn commit_all<A: Api>(
     call: &Call<'_, A>,
-    bodies: &[Bytes],
+    (bodies, members): (&[Bytes], &[RequestMember]),
     pop_group: Option<&str>,
 ) -> Vec<Handled> {
     let mut outcomes: Vec<Handled> =
-        bodies.iter().map(|_| Err(ApiError::answers_overloaded())).collect();
+        members.iter().map(|_| Err(ApiError::answers_overloaded())).collect();
     let is_due = |outcome: &Handled| outcome.as_ref().is_err_and(|error| error.status() == 429);
     let mut left = outcomes.len();
     loop {
-        let due = (0..).zip(bodies).zip(&mut outcomes).filter(|(_, outcome)| is_due(outcome));
-        let commits = due.map(|((index, body), outcome)| async move {
-            let call = call.with_request(numbered(call.request, index));
-            *outcome = commit(&call, body, pop_group).await;
+        let due = members.iter().zip(&mut outcomes).filter(|(_, outcome)| is_due(outcome));
+        let commits = due.map(|(member, outcome)| async move {
+            let Some(body) = bodies.get(member.index()) else { return };
+            let call = call.with_request(numbered(call.request, member.index()));
+            *outcome = commit(&call, (body, member.clone()), pop_group).await;
         });
         join_all(commits.collect::<Vec<_>>()).await;
         let before = std::mem::replace(&mut left, outcomes.iter().filter(|it| is_due(it)).count());
@@ -139,7 +158,7 @@ async fn commit_all<A: Api>(
 }
 
 /// A leader remembers outcomes by request ID. Each transaction needs its own, and the same one when the request is repeated.
-fn numbered(mut request: RequestId, index: u16) -> RequestId {
+fn numbered(mut request: RequestId, index: usize) -> RequestId {
     // The end of the ID is random.
     for (byte, change) in request.id.0.iter_mut().rev().zip(index.to_le_bytes()) {
         *byte ^= change;
@@ -147,9 +166,14 @@ fn numbered(mut request: RequestId, index: u16) -> RequestId {
     request
 }
 
-async fn commit<A: Api>(call: &Call<'_, A>, body: &Bytes, pop_group: Option<&str>) -> Handled {
-    let response =
-        super::run(call, body, pop_group).await.map_err(ApiError::with_reason_as_code)?;
+async fn commit<A: Api>(
+    call: &Call<'_, A>,
+    (body, member): (&Bytes, RequestMember),
+    pop_group: Option<&str>,
+) -> Handled {
+    let response = super::run_as(call, body, pop_group, Some(member))
+        .await
+        .map_err(ApiError::with_reason_as_code)?;
     if response.body().size_hint().lower() > FREE_BYTES {
         return Ok(response);
     }
