@@ -83,6 +83,8 @@ pub enum Feature {
     ImportedPositions,
     /// Deliveries that a key delay has ended.
     DelayedAttempts,
+    /// The rows of cancelled messages that stay while a purged message can be acknowledged.
+    LeasedCancels,
     /// Stream flushes that are refused because their state has changed.
     StaleFlushes,
 }
@@ -128,6 +130,7 @@ impl Feature {
             | Self::PurgedOffsets
             | Self::ImportedPositions
             | Self::DelayedAttempts
+            | Self::LeasedCancels
             | Self::StaleFlushes => 10,
         }
     }

@@ -1,17 +1,20 @@
 //! Cancelled messages. Each is a gap, so every reader skips it. This records why, for its status and for the holder of its lease.
 //!
-//! Each has a row in the `cursors` table under `partition u64 | 0 u32 | offset u64 | 8`, which is removed with its message. The
-//! value lists the numbers of the groups that had settled it.
+//! Each has a row in the `cursors` table under `partition u64 | 0 u32 | offset u64 | 8`. The value
+//! lists the numbers of the groups that had settled it. The row is removed with the payload, which
+//! outlasts a purge while a lease covers it.
 
 use std::num::NonZeroU32;
 use std::ops::Range;
 use std::sync::Arc;
 
+use queen_model::Feature;
 use queen_record::ids::{Offset, PartitionId};
 
 use crate::addressed;
 use crate::cursor::GroupNumber;
 use crate::cut::RowKey;
+use crate::partition::Partition;
 use crate::rows::{PutRow, RowError, TakeRow, VERSION};
 use crate::tables::State;
 
@@ -40,11 +43,22 @@ pub(crate) fn from_row(key: &[u8], row: &[u8]) -> Result<Row, RowError> {
 impl State {
     /// Whether a retained message was cancelled.
     pub fn is_cancelled(&self, id: PartitionId, offset: Offset) -> bool {
-        self.cancelled.contains_key(&(id, offset))
+        self.cancelled_in(id, offset..Offset(offset.0.saturating_add(1))).next().is_some()
     }
 
-    /// The cancelled messages in a range, ascending.
+    /// The cancelled messages in a range that are retained, ascending.
     pub fn cancelled_in(
+        &self,
+        id: PartitionId,
+        offsets: Range<Offset>,
+    ) -> impl DoubleEndedIterator<Item = Offset> {
+        let is_retained =
+            move |offset: &Offset| self.partition(id).is_some_and(|it| *offset >= it.log_start());
+        self.cancellations_in(id, offsets).filter(is_retained)
+    }
+
+    /// The same with those that a purge or retention has removed from under a lease.
+    pub fn cancellations_in(
         &self,
         id: PartitionId,
         offsets: Range<Offset>,
@@ -62,7 +76,7 @@ impl State {
         let row = self.partitions.get(id).filter(|row| offset < row.next_offset());
         let row = row.ok_or_else(|| format!("partition {id} has no offset {offset}"))?;
         // Retention may have removed it while the entry was in flight.
-        if offset < row.log_start() {
+        if offset < self.cancellations_start(row) {
             return Ok(());
         }
         // A group's first cursor may follow in the same entry.
@@ -75,8 +89,13 @@ impl State {
         Ok(())
     }
 
+    /// No cancellation is kept below this offset.
+    pub(crate) fn cancellations_start(&self, row: &Partition) -> Offset {
+        if self.features().has(Feature::LeasedCancels) { row.txns_start() } else { row.log_start() }
+    }
+
     pub(crate) fn drop_cancelled_below(&mut self, id: PartitionId, end: Offset) {
-        for offset in self.cancelled_in(id, Offset(0)..end).collect::<Vec<_>>() {
+        for offset in self.cancellations_in(id, Offset(0)..end).collect::<Vec<_>>() {
             self.touch(&RowKey::Cancelled(id, offset));
             self.cancelled.remove(&(id, offset));
         }

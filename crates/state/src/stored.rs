@@ -247,7 +247,7 @@ impl State {
         for offset in self.superseded_below(id, Offset(u64::MAX)) {
             shown = show(RowKey::Superseded(id, offset));
         }
-        for offset in self.cancelled_in(id, Offset(0)..Offset(u64::MAX)) {
+        for offset in self.cancellations_in(id, Offset(0)..Offset(u64::MAX)) {
             shown = show(RowKey::Cancelled(id, offset));
         }
         if self.compactions.contains_key(&id) {

@@ -4,6 +4,7 @@ mod ack_status;
 mod activity;
 mod backlog;
 mod bounds;
+mod cancels;
 mod compaction;
 mod consume;
 mod dead_letters;

@@ -11,7 +11,7 @@ use super::failures::{FailureRules, Settlement};
 use super::letter::{DeadMessage, check_letters, no_room};
 use super::named::Named;
 use super::part::Part;
-use super::removal::without_cancelled_failures;
+use super::removal::{is_withdrawn, without_cancelled_verdicts};
 use super::view::View;
 use super::{Engine, EngineGroup, PartKey, Start, queue_of};
 use crate::ack::{
@@ -377,18 +377,19 @@ pub(super) fn judge(
         Ok(places) => places,
         Err(question) => return Judged::NeedLog(question),
     };
-    let call = &*without_cancelled_failures(view, call, &places);
+    let is_withdrawn = conflated && is_withdrawn(view, part);
+    let call = &*without_cancelled_verdicts(view, (call, &places), is_withdrawn);
     // The holder may be about to start on a cancelled message, so an ack of the one before must not end the lease.
     let skip_end = |position: i64| {
         let rest = Offset((position + 1).cast_unsigned())..Offset((end + 1).cast_unsigned());
-        let cancelled = live.and_then(|_| view.state.cancelled_in(view.key.0, rest).next());
+        let cancelled = live.and_then(|_| view.first_cancelled(rest));
         cancelled.map_or(end, |offset| signed(offset) - 1)
     };
     let cursor = AckCursor {
         committed: part.committed(),
         batch_end: live.map(|lease| lease.batch_end),
         retries: part.retries,
-        conflated,
+        conflated: conflated && !is_withdrawn,
         retry_limit: if rules.holds { u32::MAX } else { part.retry_limit(view, queue) },
         files_exhausted: queue.files_dead_letters,
     };

@@ -3,9 +3,9 @@
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_state::State;
 
-use super::ack::skip_up_to;
 use super::failures::Settlement;
-use super::{Engine, EngineGroup, Start};
+use super::removal::is_withdrawn;
+use super::{Engine, EngineGroup, Part, Start, View};
 use crate::ack::{AckCursor, Place, Surroundings, Verdict, decide_among};
 
 /// What becomes of a leased batch.
@@ -33,7 +33,8 @@ pub struct BatchSettled {
 pub struct BatchDecision(Settlement);
 
 impl Engine {
-    /// Judges a step of whoever holds a partition under `lease`; nothing when that lease is not live. Changes nothing.
+    /// Judges a step of whoever holds a partition under `lease`; nothing when that lease is not live, or when
+    /// it is no longer known which messages the step counts. Changes nothing.
     pub fn judge_batch(
         &mut self,
         state: &State,
@@ -43,7 +44,6 @@ impl Engine {
     ) -> Option<BatchDecision> {
         let view = self.view(state, key)?;
         let part = self.load_current(state, key, Start::Stored, now)?;
-        let log = view.log_from(Offset(0), part);
         let decision = part.lease.filter(|live| Some(live.worker) == lease).and_then(|live| {
             let cursor = AckCursor {
                 committed: part.committed(),
@@ -53,27 +53,21 @@ impl Engine {
                 retry_limit: 0,
                 files_exhausted: false,
             };
-            let next = part.wanted();
             let item = match step {
-                BatchStep::Whole => Some((live.batch_end, Verdict::Completed)),
                 BatchStep::Messages(0) => None,
+                BatchStep::Back => Some((part.wanted(), Verdict::Retry)),
+                _ if is_withdrawn(&view, part) => Some((live.batch_end, Verdict::Retry)),
+                BatchStep::Whole => Some((live.batch_end, Verdict::Completed)),
                 BatchStep::Messages(count) => {
-                    let rest = match log.selection() {
-                        Some(selection) => {
-                            let mut matches = selection.matches(next..Offset(live.batch_end.0 + 1));
-                            matches.nth(usize::try_from(count).unwrap_or(usize::MAX))
-                        }
-                        None => next.0.checked_add(count).map(Offset),
-                    };
-                    let last = rest.map_or(live.batch_end, |rest| Offset(rest.0 - 1));
-                    Some((last.min(live.batch_end), Verdict::Completed))
+                    let end = end_of_count((&view, part), live.batch_end, count)?;
+                    Some((Offset(end.0 - 1), Verdict::Completed))
                 }
-                BatchStep::Back => Some((next, Verdict::Retry)),
             };
             let item = item.map(|(offset, verdict)| (Place::InRange(offset), verdict));
             let around = Surroundings {
                 counts: part.failure_counts(),
-                skip: &|position| skip_up_to(&log, position, live.batch_end.0.cast_signed()),
+                // The next offset is one that the holder has received, and will count.
+                skip: &|position| position,
                 start: view.start,
                 conflates: live.conflated,
                 is_holder: true,
@@ -110,4 +104,25 @@ impl Engine {
     pub fn is_leased(&self, key: (PartitionId, EngineGroup), now: Micros) -> bool {
         self.parts.get(key).is_some_and(|part| part.live_lease(now).is_some())
     }
+}
+
+/// Where the rest of a batch begins after `count` of its messages. They are counted as they were
+/// delivered, whatever has been cancelled or purged since.
+fn end_of_count((view, part): (&View<'_>, &Part), last: Offset, count: u64) -> Option<Offset> {
+    let (next, end) = (part.wanted(), Offset(last.0 + 1));
+    let skipped = usize::try_from(count).unwrap_or(usize::MAX);
+    let rest = match (&part.offsets, view.log(part).selection()) {
+        _ if part.lease.is_some_and(|lease| lease.conflated) => None,
+        (Some(offsets), _) => offsets.iter().filter(|it| **it >= next).nth(skipped).copied(),
+        (None, Some(selection)) if part.keys.is_none() => {
+            // A new leader has only the matches, and a removed message is not among them.
+            let rest = selection.matches(next..end).nth(skipped);
+            if next < view.start || view.first_cancelled(next..rest.unwrap_or(end)).is_some() {
+                return None;
+            }
+            rest
+        }
+        (None, _) => next.0.checked_add(count).map(Offset),
+    };
+    Some(rest.map_or(end, |rest| rest.min(end)))
 }

@@ -2,6 +2,7 @@
 //!
 //! A lease outlives the cancellation of its messages, so that the next message waits for its holder. The holder may still
 //! acknowledge them: `completed` counts as usual, and any other verdict only gives the rest of the batch back.
+//! A cancelled message stands for no other, so a conflating group gets the one before it.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -11,7 +12,7 @@ use queen_model::{ExtensionEffect, PassReason};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 use queen_state::{Queue, Skip, State};
 
-use super::{Engine, MessageAck, PartitionAcks, Start, View, queue_of};
+use super::{Engine, MessageAck, Part, PartitionAcks, Start, View, queue_of};
 use crate::ack::{Place, Verdict};
 use crate::draft::{Draft, Route};
 
@@ -88,7 +89,7 @@ impl Engine {
             let Some(part) = self.parts.get(key) else { continue };
             let Some(lease) = part.live_lease(now) else { continue };
             let open = part.wanted()..Offset(lease.batch_end.0 + 1);
-            found.extend(state.cancelled_in(key.0, open).map(|offset| (key.0, offset)));
+            found.extend(state.cancellations_in(key.0, open).map(|offset| (key.0, offset)));
         }
         found
     }
@@ -117,15 +118,25 @@ fn was_skipped(state: &State, (queue, id): (&Queue, PartitionId), group: &str, a
     })
 }
 
-/// The call without its failures of cancelled messages, which must cause no retry, hold or dead letter.
-pub(super) fn without_cancelled_failures<'c>(
+/// Whether the message of a conflated lease was cancelled, and had replaced one that is left.
+pub(super) fn is_withdrawn(view: &View<'_>, part: &Part) -> bool {
+    part.lease.is_some_and(|lease| {
+        lease.conflated
+            && view.is_cancelled(lease.batch_end)
+            && view.log(part).first(part.wanted()) < lease.batch_end
+    })
+}
+
+/// The call with `retry` for the failures of cancelled messages, which must cause no delay, hold or
+/// dead letter. With `is_withdrawn`, completing one must not move the cursor either.
+pub(super) fn without_cancelled_verdicts<'c>(
     view: &View<'_>,
-    call: &'c PartitionAcks,
-    places: &[Place],
+    (call, places): (&'c PartitionAcks, &[Place]),
+    is_withdrawn: bool,
 ) -> Cow<'c, PartitionAcks> {
     let mut changed = Cow::Borrowed(call);
     for (at, (item, place)) in call.items.iter().zip(places).enumerate() {
-        if item.verdict != Verdict::Completed
+        if (item.verdict != Verdict::Completed || is_withdrawn)
             && matches!(place, Place::InRange(offset) if view.is_cancelled(*offset))
             && let Some(slot) = changed.to_mut().items.get_mut(at)
         {

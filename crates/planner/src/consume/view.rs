@@ -79,7 +79,13 @@ impl<'s> View<'s> {
     }
 
     pub(super) fn is_cancelled(&self, offset: Offset) -> bool {
-        self.cancelling.contains(&offset) || self.state.is_cancelled(self.key.0, offset)
+        self.cancelling.contains(&offset)
+            || self.first_cancelled(offset..Offset(offset.0 + 1)).is_some()
+    }
+
+    /// The first message of a range whose cancellation is applied, whether or not it is retained.
+    pub(super) fn first_cancelled(&self, offsets: std::ops::Range<Offset>) -> Option<Offset> {
+        self.state.cancellations_in(self.key.0, offsets).next()
     }
 
     pub(super) fn queue(&self) -> Option<&'s Queue> {

@@ -48,10 +48,12 @@ impl State {
             }
             self.drop_gaps_below(moved.id, moved.log_start);
             self.drop_superseded_below(moved.id, moved.log_start);
-            self.drop_cancelled_below(moved.id, moved.log_start);
             self.drop_matches_below(moved.id, moved.log_start);
             self.drop_passed_below(moved.id, moved.log_start);
             self.prune_copies(moved.id, Offset(0)..moved.log_start);
+        }
+        if let Some(row) = self.partitions.get(moved.id) {
+            self.drop_cancelled_below(moved.id, self.cancellations_start(row));
         }
         Ok(())
     }

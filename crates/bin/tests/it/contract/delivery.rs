@@ -11,7 +11,7 @@ const NOW: &str = "batch=100&wait=false";
 
 impl Rig {
     /// What group `g` receives until nothing is left.
-    fn rest(&mut self, group: &str) -> Vec<u64> {
+    pub(super) fn rest(&mut self, group: &str) -> Vec<u64> {
         let mut all = Vec::new();
         while let popped = self.pop("q", &format!("{group}&{NOW}"))
             && !popped.is_empty()
