@@ -7,6 +7,7 @@
 //! | 0x8003 | partition u64, offset u64, group |
 //! | 0x8004 | as 0x8001, then onRetriesExhausted u8, preset u8; needs cluster version 8 |
 //! | 0x8005 | as 0x8004, then compaction bool, tombstone retention u32, compaction lag u32, retention bytes i64 |
+//! | 0x8006 | as 0x8002, then delayed offset u64, delays u32; needs cluster version 10 |
 
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 
@@ -22,7 +23,8 @@ pub(crate) const QUEUE_RETRY: u16 = 0x8001;
 const CURSOR_RETRY: u16 = 0x8002;
 const ADDRESS: u16 = 0x8003;
 const QUEUE_RETRY_8: u16 = 0x8004;
-pub(crate) const QUEUE_CLEANUP: u16 = 0x8005;
+const QUEUE_CLEANUP: u16 = 0x8005;
+pub(crate) const CURSOR_DELAYS: u16 = 0x8006;
 
 /// A change to when, or to which group, messages are delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +77,7 @@ impl DeliveryEffect {
             }
             Self::QueueRetry { options, .. } if options.choices() != [0; 2] => QUEUE_RETRY_8,
             Self::QueueRetry { .. } => QUEUE_RETRY,
+            Self::CursorRetry { state, .. } if state.delays > 0 => CURSOR_DELAYS,
             Self::CursorRetry { .. } => CURSOR_RETRY,
             Self::Address { .. } => ADDRESS,
             Self::Extension(effect) => effect.kind(),
@@ -105,6 +108,10 @@ impl DeliveryEffect {
                 out.put_opt_u64(state.redeliver_until.map(|offset| offset.0));
                 out.put_opt_u64(state.final_delivery.map(|offset| offset.0));
                 out.put_u32(state.expired_leases);
+                if state.delays > 0 {
+                    out.put_u64(state.delayed.0);
+                    out.put_u32(state.delays);
+                }
             }
             Self::Address { id, offset, group } => {
                 out.put_u64(id.0);
@@ -123,7 +130,7 @@ impl DeliveryEffect {
                 queue: body.text("queue")?.to_owned(),
                 options: decode_options(kind, body)?,
             },
-            CURSOR_RETRY => Self::CursorRetry {
+            CURSOR_RETRY | CURSOR_DELAYS => Self::CursorRetry {
                 id: PartitionId(body.u64("partition id")?),
                 group: body.text("group")?.to_owned(),
                 state: RetryState {
@@ -131,6 +138,8 @@ impl DeliveryEffect {
                     redeliver_until: body.option("redeliver until", offset)?,
                     final_delivery: body.option("final delivery", offset)?,
                     expired_leases: body.u32("expired leases")?,
+                    delayed: if kind == CURSOR_DELAYS { offset(body)? } else { Offset(0) },
+                    delays: if kind == CURSOR_DELAYS { body.u32("delays")? } else { 0 },
                 },
             },
             ADDRESS => Self::Address {

@@ -137,11 +137,21 @@ pub struct RetryState {
     pub final_delivery: Option<Offset>,
     /// Leases that have expired since the cursor last moved.
     pub expired_leases: u32,
+    /// Deliveries that a key delay has ended. They raise the attempt, and do not count towards
+    /// `maxDeliveries`. Needs [`crate::Feature::DelayedAttempts`].
+    pub delays: u32,
+    /// The message that `delays` belongs to; 0 without any.
+    pub delayed: Offset,
 }
 
 impl RetryState {
     /// Expired leases in a row after which a partition is reported as stuck.
     pub const STUCK_AFTER: u32 = 3;
+
+    /// The deliveries of a message that a key delay has ended.
+    pub fn delays_of(&self, offset: Offset) -> u32 {
+        if self.delayed == offset { self.delays } else { 0 }
+    }
 
     /// Whether leases keep expiring without progress.
     pub fn is_stuck(&self) -> bool {

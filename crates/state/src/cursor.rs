@@ -121,7 +121,9 @@ impl Cursor {
     pub fn deliveries_from(&self, log_start: Offset) -> u32 {
         let is_next = |offset: Offset| offset >= self.wanted().max(log_start);
         let busy = self.busy.as_ref().filter(|busy| busy.attempt_offset.is_some_and(is_next));
-        busy.map_or(0, |busy| busy.attempts)
+        let retry = self.retry_state();
+        let delays = if is_next(retry.delayed) { retry.delays } else { 0 };
+        busy.map_or(0, |busy| busy.attempts).saturating_add(delays)
     }
 
     /// The `failed` acks of the blocking message.

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use queen_model::{Failure, Failures, failures_from_bytes, failures_to_bytes};
+use queen_model::{Failure, Failures, RetryState, failures_from_bytes, failures_to_bytes};
 use queen_record::ids::{Offset, PartitionId};
 
 use crate::cursor::{Busy, Cursor, GroupNumber};
@@ -120,17 +120,28 @@ impl State {
     }
 }
 
+/// The retry state, if it has key delays.
+fn delays(busy: &Busy) -> Option<&RetryState> {
+    busy.retry.as_deref().filter(|retry| retry.delays > 0)
+}
+
 pub(crate) fn is_stored(busy: &Busy) -> bool {
-    busy.holder.is_some() || busy.failures.is_some()
+    busy.holder.is_some() || busy.failures.is_some() || delays(busy).is_some()
 }
 
 pub(crate) fn put(busy: &Busy, row: &mut Vec<u8>) {
-    row.push(u8::from(busy.holder.is_some()) | u8::from(busy.failures.is_some()) << 1);
+    let [holder, failures, has_delays] =
+        [busy.holder.is_some(), busy.failures.is_some(), delays(busy).is_some()].map(u8::from);
+    row.push(holder | failures << 1 | has_delays << 2);
     if let Some(holder) = &busy.holder {
         row.put_text(holder);
     }
     if let Some(failures) = &busy.failures {
         failures_to_bytes(failures, row);
+    }
+    if let Some(retry) = delays(busy) {
+        row.put_number(retry.delayed.0);
+        row.put_number(retry.delays.into());
     }
 }
 
@@ -143,6 +154,10 @@ pub(crate) fn take(take: &mut TakeRow<'_>, busy: &mut Busy) -> Result<(), RowErr
         let (failures, used) = failures_from_bytes(take.0)?;
         busy.failures = Some(Arc::new(failures));
         take.bytes(used)?;
+    }
+    if parts & 4 != 0 {
+        let retry = busy.retry.get_or_insert_default();
+        (retry.delayed, retry.delays) = (Offset(take.number()?), take.narrow("key delays")?);
     }
     Ok(())
 }

@@ -47,11 +47,12 @@ pub fn is_suspect(
         let cursor = state.cursor(id, queue.group(group)?.number)?;
         let progress =
             state.group_log(group, (id, partition)).progress(Some(cursor), cursor.committed);
-        Some((progress.expired_leases(offset, now), queue.retry.max_deliveries))
+        let counted = attempt.saturating_sub(progress.retry.delays_of(offset));
+        Some((progress.expired_leases(offset, now), counted, queue.retry.max_deliveries))
     };
     attempt > 1
-        && expired_leases().is_some_and(|(expired, max)| {
-            max > 0 && (expired > 1 || expired == 1 && attempt >= max)
+        && expired_leases().is_some_and(|(expired, counted, max)| {
+            max > 0 && counted > 1 && (expired > 1 || expired == 1 && counted >= max)
         })
 }
 

@@ -319,8 +319,12 @@ pub(super) fn advance((view, part): (&View<'_>, &mut Part), settlement: &Settlem
     else {
         return if is_changed { Moved::Cursor } else { Moved::Nothing };
     };
-    if settlement.is_deferral {
+    if let Some(raises_attempt) = settlement.deferral {
         part.uncount_delivery();
+        if raises_attempt {
+            let first = if conflated { high } else { view.log(part).first(part.wanted()) };
+            part.count_delay(view, (first, conflated));
+        }
     } else {
         part.note_incomplete_batch();
     }

@@ -31,6 +31,8 @@ pub(super) struct FailureRules {
     are_stored: bool,
     /// Whether a message can be settled alone.
     pub(super) has_lookahead: bool,
+    /// Whether a delivery can raise the attempt without counting towards `maxDeliveries`.
+    has_delays: bool,
     /// Whether an exhausted message holds the partition.
     pub(super) holds: bool,
     error_bytes_max: usize,
@@ -48,9 +50,9 @@ pub(super) struct Settlement {
     pub(super) delay_ms: Option<u32>,
     /// How often the first `failed` message that is delivered again has failed now.
     pub(super) failures: Option<u32>,
-    /// Whether the call only delays the key, so that the delivery does not count towards
-    /// `maxDeliveries`. Without that limit it counts, because handlers read `deliveryAttempt`.
-    pub(super) is_deferral: bool,
+    /// Set if the call only delays the key, so that the delivery does not count towards
+    /// `maxDeliveries`. The value says whether it still raises the attempt.
+    pub(super) deferral: Option<bool>,
     /// Whether the call rejects a message that a purge or retention has removed.
     rejects_removed: bool,
 }
@@ -63,7 +65,7 @@ impl From<Decided> for Settlement {
             last: None,
             delay_ms: None,
             failures: None,
-            is_deferral: false,
+            deferral: None,
             rejects_removed: false,
         }
     }
@@ -95,9 +97,11 @@ impl Settlement {
             }
         }
         let is_deferred = |item: &&MessageAck| item.delays_key && item.delay_ms.is_some();
-        settlement.is_deferral = view.max_deliveries().is_some()
+        // Below cluster version 10 there is one count, which a queue without the limit uses for the attempt.
+        let is_deferral = (rules.has_delays || view.max_deliveries().is_some())
             && rejected.values().next().is_some_and(is_deferred)
             && rejected.values().all(|item| item.verdict == Verdict::Retry);
+        settlement.deferral = is_deferral.then_some(rules.has_delays);
         settlement.rejects_removed =
             rules.are_stored && rejected.range(..view.start).next().is_some();
         let Some((&offset, blocker)) = rejected.range(view.start..).next() else {
@@ -267,6 +271,7 @@ impl Engine {
         FailureRules {
             are_stored: self.features.has(Feature::DeliveryDetails),
             has_lookahead: self.features.has(Feature::Lookahead),
+            has_delays: self.features.has(Feature::DelayedAttempts),
             holds: holds(view),
             error_bytes_max: if is_large { SHORT_ERROR_BYTES_MAX } else { ERROR_BYTES_MAX },
         }

@@ -149,12 +149,12 @@ impl Engine {
                 1
             }
             LeaseTerms::Lease { id, expires } => {
-                part.count_delivery((delivered.first, last), conflated, view.max_deliveries());
+                let attempt =
+                    part.count_delivery((delivered.first, last), conflated, view.max_deliveries());
                 let lease =
                     Lease { worker: id, batch_end: last, expires, acquired: now, conflated };
                 (part.lease, part.lease_low) = (Some(lease), delivered.first);
                 part.keys = Some(Arc::from(&*delivered.hashes));
-                let attempt = part.attempts;
                 self.leases.insert(key, &lease);
                 self.clear_final_if_shared(id);
                 attempt

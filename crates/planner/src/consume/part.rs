@@ -199,6 +199,9 @@ impl Part {
         if self.retry.redeliver_until.is_none() {
             self.retry.expired_leases = 0;
         }
+        if self.retry.delayed < wanted {
+            (self.retry.delayed, self.retry.delays) = (Offset(0), 0);
+        }
         self.failures = self.failures.as_ref().and_then(|all| all.rest_from(wanted)).map(Arc::new);
         self.retries = self.failure_counts().of(wanted);
         if self.retry.final_delivery.is_some() {
@@ -234,13 +237,17 @@ impl Part {
         end.is_some()
     }
 
-    /// Counts a leased delivery of the messages from `first` to `last`.
+    /// Counts a leased delivery of the messages from `first` to `last`, and returns its attempt.
     pub(super) fn count_delivery(
         &mut self,
         (first, last): (Offset, Offset),
         conflated: bool,
         max_deliveries: Option<u32>,
-    ) {
+    ) -> u32 {
+        if conflated && self.retry.redeliver_until > Some(last) {
+            // The counts are those of a newer message, which has been cancelled.
+            (self.attempt_offset, self.retry) = (None, RetryState::default());
+        }
         // What stands for a span is a newer message each time; the span starts at the same place.
         let start = if conflated { self.wanted() } else { first };
         let is_repeat = self.retry.redeliver_until >= Some(last);
@@ -256,6 +263,20 @@ impl Part {
         self.attempt_offset = Some(start);
         let is_final = first == last && max_deliveries.is_some_and(|max| self.attempts >= max);
         (self.retry.final_delivery, self.retry.not_before) = (is_final.then_some(last), None);
+        let counted = self.counted_at((first, conflated), max_deliveries);
+        self.attempts.saturating_add(self.retry.delays_of(counted))
+    }
+
+    /// The offset that has the key delays of a delivery. Without `maxDeliveries`, a conflating
+    /// group counts for its span.
+    fn counted_at(&self, (first, conflated): (Offset, bool), max: Option<u32>) -> Offset {
+        if conflated && max.is_none() { self.wanted() } else { first }
+    }
+
+    /// A key delay has ended the delivery that starts with `first`.
+    pub(super) fn count_delay(&mut self, view: &View<'_>, delivery: (Offset, bool)) {
+        let at = self.counted_at(delivery, view.max_deliveries());
+        (self.retry.delays, self.retry.delayed) = (self.retry.delays_of(at).saturating_add(1), at);
     }
 
     /// The current delivery does not count.

@@ -209,10 +209,17 @@ fn demand_counts_only_what_a_pop_would_get() {
 fn delaying_a_key_spends_no_delivery() {
     let mut rig = Rig::with_queue("q", &json!({"preset": "recommended"}));
     rig.push("q", "p", 0..1);
-    for _ in 0..25 {
+    for attempt in 1..=25 {
         let popped = rig.pop("q", &format!("{G}&wait=true&timeout=20000"));
-        assert_eq!(popped[0]["deliveryAttempt"], 1);
+        assert_eq!(popped[0]["deliveryAttempt"], attempt);
         rig.client.post("/api/v1/ack", &deferral(&popped[0], 1));
+    }
+    let mut rig = rig.restarted(&[]);
+    for _ in 0..2 {
+        let popped = rig.pop("q", &format!("{G}&wait=true&timeout=20000"));
+        assert_eq!(popped[0]["deliveryAttempt"], 26);
+        let lease = popped[0]["leaseId"].as_str().unwrap();
+        rig.client.post(&format!("/api/v1/lease/{lease}/release"), &json!({}));
     }
     assert!(rig.dead().is_empty());
 }
