@@ -12,6 +12,8 @@ mod operators;
 mod pops;
 mod removal;
 mod script;
+mod shared;
+mod timers;
 mod world;
 
 use std::ops::Range;

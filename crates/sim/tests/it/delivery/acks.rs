@@ -9,7 +9,7 @@ use queen_record::ids::{PartitionId, Uuid};
 use queen_state::SkipReason;
 
 use super::check;
-use super::model::{GROUPS, Key, Model};
+use super::model::{GROUPS, Key, Lease, Model, Partition};
 use super::script::{Item, Route};
 use super::world::{T, World, choose};
 
@@ -22,35 +22,22 @@ impl World {
         if self.model.groups[key.0].start.is_none() {
             self.model.place(key, i64::MIN);
         }
+        let lease = self.model.progress(key).lease.clone();
+        if let (Route::Stream, Some(lease)) = (route, &lease) {
+            return self.stream_step(key, (id, lease), items[0]);
+        }
         let open = self.model.acknowledgeable(key);
         let verdicts: Verdicts =
             items.iter().filter_map(|it| Some((choose(&open, it.pick)?, *it))).collect();
-        let Some((&lowest, &item)) = verdicts.first_key_value() else { return Ok(()) };
-        let lease = self.model.progress(key).lease.clone();
-        if let (Route::Stream, Some(lease)) = (route, &lease) {
-            if !lease.cancelled.is_empty() {
-                return Ok(());
-            }
-            let open: Vec<_> =
-                lease.messages.iter().filter(|it| self.model.is_open(key, **it)).collect();
-            let count = open.iter().filter(|it| ***it <= lowest).count() as u64;
-            if *open[0] < self.model.partitions[key.1].start || GROUPS[key.0].conflates {
-                return Ok(());
-            }
-            return self.stream_step(key, (id, lease.id), (lowest, item), count);
+        if verdicts.is_empty() {
+            return Ok(());
         }
         let presented = match route {
             Route::StaleLease => Some(Uuid([7; 16])),
             Route::WithoutLeaseId => None,
             _ => lease.map(|lease| lease.id),
         };
-        let acks = verdicts.iter().map(|(offset, item)| {
-            let name = self.model.partitions[key.1].messages[*offset].id.clone();
-            let mut ack = Ack::new(name, Some(id), presented.map(|it| it.to_string()), item.status);
-            (ack.error, ack.delay_ms, ack.delays_key) =
-                (Some("boom".into()), item.delay_ms, item.delays_key);
-            ack
-        });
+        let acks = verdicts.iter().map(|(at, item)| self.ack_of((key.1, *at), presented, *item));
         let (acks, group): (Vec<_>, _) = (acks.collect(), GROUPS[key.0].name);
         let is_accepted = if route == Route::Transaction {
             let mut transaction = PreparedTransaction::new(T, Vec::new());
@@ -67,31 +54,55 @@ impl World {
         Ok(())
     }
 
+    pub(super) fn ack_of(
+        &self,
+        (partition, offset): (usize, usize),
+        lease: Option<Uuid>,
+        item: Item,
+    ) -> Ack {
+        let name = self.model.partitions[partition].messages[offset].id.clone();
+        let mut ack =
+            Ack::new(name, self.id_of(partition), lease.map(|it| it.to_string()), item.status);
+        (ack.error, ack.delay_ms, ack.delays_key) =
+            (Some("boom".into()), item.delay_ms, item.delays_key);
+        ack
+    }
+
     pub(super) fn commit(&mut self, transaction: PreparedTransaction) -> Result<bool, String> {
         let outcome = self.node.ask(|reply| Command::Commit(Box::new(transaction), reply))?;
         Ok(matches!(outcome, TransactionOutcome::Committed { .. }))
     }
 
-    /// A stream processor completes the first `count` messages, or gives the batch back.
+    /// A stream processor completes some messages as it has received them, or gives the batch back.
     fn stream_step(
         &mut self,
         key: Key,
-        (partition, lease): (PartitionId, Uuid),
-        (last, item): (usize, Item),
-        count: u64,
+        (partition, lease): (PartitionId, &Lease),
+        item: Item,
     ) -> Result<(), String> {
+        let is_left = |at: &usize| self.model.is_open(key, *at) || lease.cancelled.contains(at);
+        let left: Vec<_> = lease.messages.iter().copied().filter(is_left).collect();
+        let Some(last) = choose(&left, item.pick) else { return Ok(()) };
+        let count = left.partition_point(|at| *at <= last) as u64;
         let completes = item.status == AckStatus::Completed;
         let step = if completes { BatchStep::Messages(count) } else { BatchStep::Back };
         let settle =
-            Some(BatchSettle { group: GROUPS[key.0].name.into(), lease: Some(lease), step });
+            Some(BatchSettle { group: GROUPS[key.0].name.into(), lease: Some(lease.id), step });
         let mut transaction = PreparedTransaction::new(T, Vec::new());
         transaction.cycle =
             Some(QueryCycle { query: self.query, partition, settle, ops: Vec::new() });
-        check!(self.commit(transaction)?, "{key:?}: the cycle was refused");
-        if completes {
-            self.model.acknowledge(key, &[(last, item)].into(), true);
-        } else {
+        if !self.commit(transaction)? {
+            let Partition { start, cancelled, .. } = &self.model.partitions[key.1];
+            let is_ambiguous = GROUPS[key.0].is_filtered
+                && lease.is_inherited
+                && (left[0] < *start || cancelled.range(left[0]..).next().is_some());
+            check!(completes && is_ambiguous, "{key:?}: the cycle was refused");
+        } else if !completes {
             self.model.end_lease(key);
+        } else if lease.cancelled.contains(&last) {
+            self.model.acknowledge_cancelled(key, last, true);
+        } else {
+            self.model.acknowledge(key, &[(last, item)].into(), true);
         }
         Ok(())
     }
@@ -99,7 +110,7 @@ impl World {
 
 impl Model {
     /// The messages that an ack can name without doubt.
-    fn acknowledgeable(&self, key: Key) -> Vec<usize> {
+    pub(super) fn acknowledgeable(&self, key: Key) -> Vec<usize> {
         let progress = &self.reader(key).progress;
         let mut open =
             progress.lease.as_ref().map_or_else(|| self.pending(key), |it| it.messages.clone());
@@ -198,12 +209,15 @@ impl Model {
         self.delay_key(key, verdicts);
         let delays_only = rejected.iter().all(|(_, item)| item.status != Failed)
             && rejected.first().is_some_and(|(_, item)| delays_key(item).is_some());
-        if delays_only && lease.is_some() && self.options.retry.max_deliveries > 0 {
+        let is_uncounted = self.version >= 10 || self.options.retry.max_deliveries > 0;
+        if delays_only && lease.is_some() && is_uncounted {
             self.give_back(key);
+            let (at, delays) = self.delays(key, rejected[0].0);
+            self.progress(key).delays = (self.version >= 10).then_some((at, delays + 1));
         } else if head.is_some()
             || lease.is_some_and(|it| {
                 let is_awaited =
-                    |at: &usize| Some(*at) > done && *at >= self.partitions[key.1].start;
+                    |at: &usize| Some(*at) > done && *at >= self.partitions[key.1].forgotten;
                 !it.messages.iter().any(|at| self.is_open(key, *at))
                     && !it.cancelled.iter().any(is_awaited)
             })

@@ -64,6 +64,8 @@ pub(super) struct Partition {
     pub(super) messages: Vec<Message>,
     /// The messages before this one are removed.
     pub(super) start: usize,
+    /// Those before this one were removed below cluster version 10, which forgets their cancels.
+    pub(super) forgotten: usize,
     pub(super) cancelled: BTreeSet<usize>,
 }
 
@@ -102,6 +104,8 @@ pub(super) struct Lease {
     pub(super) expires: i64,
     /// Those of the messages that were cancelled while they were open, and are not acknowledged.
     pub(super) cancelled: BTreeSet<usize>,
+    /// Whether the leader has changed since it was granted.
+    pub(super) is_inherited: bool,
 }
 
 /// What a group has going on in a partition.
@@ -116,6 +120,8 @@ pub(super) struct Progress {
     pub(super) has_expired: bool,
     /// The first message of the last delivery, and its attempt.
     pub(super) attempt: Option<(usize, u32)>,
+    /// A message, and how many of its deliveries a key delay has ended.
+    pub(super) delays: Option<(usize, u32)>,
     /// A message that was delivered alone at `maxDeliveries`, and its attempt.
     pub(super) last_chance: Option<(usize, u32)>,
     /// The messages before this one have waited for their window.
@@ -388,6 +394,31 @@ impl Model {
         reader.progress.last_chance = None;
         reader.progress.attempt =
             reader.progress.attempt.map(|(at, it)| (at, it.saturating_sub(1)));
+    }
+
+    /// The message that has the key delays of a delivery, and their number.
+    pub(super) fn delays(&self, key: Key, delivered: usize) -> (usize, u32) {
+        let counts_newest = GROUPS[key.0].conflates && self.options.retry.max_deliveries > 0;
+        let first = self.pending(key).first().copied().filter(|_| !counts_newest);
+        let (at, known) = (first.unwrap_or(delivered), self.reader(key).progress.delays);
+        (at, known.filter(|it| it.0 == at).map_or(0, |it| it.1))
+    }
+
+    /// A new leader knows only what is in the log.
+    pub(super) fn change_leader(&mut self) {
+        self.limits.forget();
+        for key in keys() {
+            self.progress(key).lease.iter_mut().for_each(|lease| lease.is_inherited = true);
+        }
+    }
+
+    /// Removes the messages before `start`.
+    pub(super) fn trim(&mut self, partition: usize, start: usize) {
+        let partition = &mut self.partitions[partition];
+        partition.start = start;
+        if self.version < 10 {
+            partition.forgotten = start;
+        }
     }
 
     /// Draws the consequences of the last step and of the time.

@@ -22,7 +22,8 @@ use queen_model::KINDS_VERSION;
 use queen_planner::kv::{KvAction, KvOp};
 use queen_qlog::{Damage, Fault};
 use queen_raft::{LocalReplicator, Proposal, Replicator, Skips, Step};
-use queen_record::ids::{EntryIndex, Micros, Tenant};
+use queen_record::hash::tx_hash;
+use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant};
 use queen_sim::node::{Cutting, DATA, new_disk};
 use queen_sim::rng::Rng;
 use queen_state::State;
@@ -37,8 +38,16 @@ const ROUNDS_MAX: i64 = 400;
 
 pub(super) type Pending<T> = Receiver<Result<T, CallError>>;
 
-/// A single node's replicator that also reports the changes of role that it is given.
-struct Elected(LocalReplicator, Arc<Mutex<Vec<Step>>>);
+/// What a script tells the replicator.
+#[derive(Default)]
+struct Orders {
+    /// Changes of role, and commits that were held, to be reported in the next round.
+    steps: Vec<Step>,
+    holds_commits: bool,
+}
+
+/// A single node's replicator that can change its role, and report its commits late.
+struct Elected(LocalReplicator, Arc<Mutex<Orders>>);
 
 impl Replicator for Elected {
     fn leads_at_start(&self) -> bool {
@@ -50,11 +59,15 @@ impl Replicator for Elected {
     }
 
     fn commit(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
-        self.0.commit(steps)
+        let mut orders = self.1.lock();
+        self.0.commit(if orders.holds_commits { &mut orders.steps } else { steps })
     }
 
     fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
-        steps.append(&mut self.1.lock());
+        let mut orders = self.1.lock();
+        if !orders.holds_commits {
+            steps.append(&mut orders.steps);
+        }
         self.0.begin_round(steps)
     }
 
@@ -84,7 +97,7 @@ pub(super) struct Node {
     disk: SimDisk,
     store: DiskStore,
     machine: Machine,
-    roles: Arc<Mutex<Vec<Step>>>,
+    orders: Arc<Mutex<Orders>>,
     clock: Arc<ManualClock>,
     ids: ClockIds,
     rng: Rng,
@@ -126,7 +139,7 @@ impl Node {
         let vault =
             Vault::new(key.as_ref(), VaultCounters { sealed, opened: Counter::noop(), failed });
         let reader = Reader::new(opened.qlog.clone(), Arc::new(vault));
-        let (roles, last) = (Arc::<Mutex<_>>::default(), opened.state.last_time());
+        let (orders, last) = (Arc::<Mutex<_>>::default(), opened.state.last_time());
         let local = LocalReplicator::new(opened.qlog, opened.state.applied());
         let (state, clock) = (Arc::new(RwLock::new(opened.state)), Arc::new(ManualClock::new(now)));
         let time = Arc::new(LeaderClock::new(clock.clone()));
@@ -139,14 +152,14 @@ impl Node {
                 storage,
                 pages,
             )),
-            machine: Machine::new(state, reader, cycle, Box::new(Elected(local, roles.clone()))),
+            machine: Machine::new(state, reader, cycle, Box::new(Elected(local, orders.clone()))),
             ids: ClockIds::with_tails(time, last, || 0),
             rng: Rng::new(now.cast_unsigned()),
             inputs: Vec::new(),
             began: now,
             disk,
             store,
-            roles,
+            orders,
             clock,
             now,
         }
@@ -172,9 +185,15 @@ impl Node {
 
     /// The cycle forgets all that is not in the state, as it does on the next leader.
     pub(super) fn change_leader(&mut self) -> Result<(), String> {
-        self.roles.lock().extend([Step::Follow, Step::Lead]);
+        self.orders.lock().steps.extend([Step::Follow, Step::Lead]);
         self.send(Command::Progress);
         self.settle()
+    }
+
+    /// While commits are held, the node goes on planning.
+    pub(super) fn hold_commits(&mut self, holds: bool) {
+        self.orders.lock().holds_commits = holds;
+        self.send(Command::Progress);
     }
 
     pub(super) fn state(&self) -> RwLockReadGuard<'_, State> {
@@ -243,6 +262,20 @@ impl Node {
     pub(super) fn prepare(&self, items: &[NewMessage<'_>]) -> Prepared {
         let sealing = self.machine.reader().vault().sealing(self.machine.state());
         prepare_pushes(Tenant::DEFAULT, Pushes::Items(items), &self.ids, 0, sealing).unwrap()
+    }
+
+    /// When a message was appended, if it has this transactionId.
+    pub(super) fn time_of(
+        &self,
+        (id, offset): (PartitionId, Offset),
+        name: &str,
+    ) -> Option<Micros> {
+        let (reader, state) = (self.machine.reader(), self.state());
+        let log = reader
+            .qlog()
+            .log_of(state.queue_by_number(state.partition(id)?.queue)?.route, Some(id));
+        reader.find(log, id, tx_hash(name), offset..Offset(offset.0 + 1)).unwrap().first()?;
+        Some(reader.qlog().place_of(log, id, offset).unwrap()?.created)
     }
 
     pub(super) fn source(&self) -> Source<'_> {

@@ -226,10 +226,15 @@ impl World {
                 model.settle_before(key, batch[batch.len() - 1] + 1, None);
                 continue;
             };
-            self.check_attempt(key, first, claim.attempt)?;
+            let progress = model.progress(key);
+            if GROUPS[key.0].conflates && progress.unfinished > Some(first) {
+                (progress.unfinished, progress.delays, progress.has_expired) = (None, None, false);
+            }
+            let counted = claim.attempt.saturating_sub(model.delays(key, first).1);
+            self.check_attempt(key, first, counted)?;
             let seconds = pop.lease_seconds.unwrap_or(self.model.options.base.lease_time);
-            let is_last = total == 1
-                && (1..=claim.attempt).contains(&self.model.options.retry.max_deliveries);
+            let is_last =
+                total == 1 && (1..=counted).contains(&self.model.options.retry.max_deliveries);
             let message = (claim.partition, claim.first);
             let is_suspect = queen_views::is_suspect(
                 &self.node.views,
@@ -238,9 +243,9 @@ impl World {
                 claim.attempt,
             );
             let may_be = self.model.is_isolated(key) && self.model.progress(key).has_expired;
-            let must_be = may_be && is_last && claim.attempt > 1;
+            let must_be = may_be && is_last && counted > 1;
             check!(if is_suspect { may_be } else { !must_be }, "{key:?}: suspect is {is_suspect}");
-            self.model.progress(key).last_chance = is_last.then_some((first, claim.attempt));
+            self.model.progress(key).last_chance = is_last.then_some((first, counted));
             self.lease(key, id, batch, seconds.into());
         }
         Ok(())
@@ -269,8 +274,10 @@ impl World {
         for offset in &messages {
             reader.slots[*offset].deliveries += 1;
         }
-        (reader.has_cursor, reader.progress.lease) =
-            (true, Some(Lease { id, messages, expires, cancelled: [].into() }));
+        (reader.has_cursor, reader.progress.lease) = (
+            true,
+            Some(Lease { id, messages, expires, cancelled: [].into(), is_inherited: false }),
+        );
     }
 
     /// The lease on a partition, and all partitions that it covers.
@@ -287,7 +294,7 @@ impl World {
         for key in &covered {
             let (lease, start) = (
                 self.model.reader(*key).progress.lease.as_ref().unwrap(),
-                self.model.partitions[key.1].start,
+                self.model.partitions[key.1].forgotten,
             );
             let is_told = |offset: &usize| {
                 response

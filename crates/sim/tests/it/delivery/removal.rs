@@ -63,11 +63,13 @@ impl World {
         else {
             return Ok(());
         };
-        let Partition { messages, start, .. } = &self.model.partitions[key.1];
+        let Partition { messages, forgotten, .. } = &self.model.partitions[key.1];
         let is_unique = |at: &&usize| {
             messages.iter().filter(|other| other.id == messages[**at].id).count() == 1
         };
-        let Some(&offset) = lease.cancelled.range(*start..).find(is_unique) else { return Ok(()) };
+        let Some(&offset) = lease.cancelled.range(*forgotten..).find(is_unique) else {
+            return Ok(());
+        };
         let ack =
             Ack::new(messages[offset].id.clone(), Some(id), Some(lease.id.to_string()), status);
         let acks = Acks::new(T, GROUPS[key.0].name.into(), vec![ack]);
@@ -76,12 +78,7 @@ impl World {
             results[0].as_ref().is_ok_and(|done| !done.dead_lettered),
             "{key:?}: the ack of {offset} ended as {results:?}"
         );
-        let status = if status == AckStatus::Completed { status } else { AckStatus::Retry };
-        self.model.acknowledge(
-            key,
-            &[(offset, Item { pick: 0, status, delay_ms: None, delays_key: false })].into(),
-            true,
-        );
+        self.model.acknowledge_cancelled(key, offset, status == AckStatus::Completed);
         Ok(())
     }
 
@@ -89,7 +86,7 @@ impl World {
         let (Some(id), cutoff) = (self.id_of(partition), self.ago(ago)) else { return Ok(()) };
         let found =
             self.node.source().purge(id, Micros(cutoff)).map_err(|error| error.to_string())?;
-        let Partition { messages, start, .. } = &mut self.model.partitions[partition];
+        let Partition { messages, start, .. } = &self.model.partitions[partition];
         let end = messages.partition_point(|it| it.created < cutoff).max(*start);
         let expected =
             messages[*start..end].iter().filter(|it| it.presence != Presence::Gone).count();
@@ -105,7 +102,7 @@ impl World {
         let is_same =
             found >= end && messages[end..found].iter().all(|it| it.presence == Presence::Gone);
         check!(is_same, "the partition starts at {found}, expected {end}");
-        *start = found;
+        self.model.trim(partition, found);
         Ok(())
     }
 
@@ -174,6 +171,15 @@ impl World {
 }
 
 impl Model {
+    /// A cancelled message stands for no other, so a conflating group keeps those before it.
+    pub(super) fn acknowledge_cancelled(&mut self, key: Key, offset: usize, completes: bool) {
+        let is_withdrawn = GROUPS[key.0].conflates && !self.is_first(key, offset);
+        let status =
+            if completes && !is_withdrawn { AckStatus::Completed } else { AckStatus::Retry };
+        let item = Item { pick: 0, status, delay_ms: None, delays_key: false };
+        self.acknowledge(key, &[(offset, item)].into(), true);
+    }
+
     /// The backlog of the slowest named group, or else of queue mode, or else all messages.
     fn backlog(&self, partition: usize) -> u64 {
         let of =

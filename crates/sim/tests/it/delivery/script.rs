@@ -98,6 +98,22 @@ pub(super) enum Route {
     Stream,
 }
 
+/// One transaction of a shared request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Member {
+    pub(super) item: Item,
+    pub(super) fate: Fate,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Fate {
+    Valid,
+    /// It never reaches the leader.
+    Invalid,
+    /// The leader rolls it back.
+    Refused,
+}
+
 /// A rate with its burst, and a number of leases.
 pub(super) type Limit = (Option<(u32, Option<u32>)>, Option<u32>);
 
@@ -117,6 +133,18 @@ pub(super) enum Step {
     Pop(Pop),
     AbandonPoll,
     Ack(Target, Route, Vec<Item>),
+    /// Transactions in one request. With `true` they present the lease.
+    Share(Target, bool, Vec<Member>),
+    /// A timer that is due after so many tenths of a second, or else every second.
+    SetTimer {
+        key: usize,
+        partition: usize,
+        delay: Option<u64>,
+        bits: u64,
+    },
+    CancelTimer(usize),
+    /// Timers fire. The commits take so many tenths of a second.
+    Fire(u64),
     Extend(Target),
     Release(Target),
     ClaimQuiet(Target),
@@ -189,8 +217,10 @@ pub(super) struct Script {
 }
 
 /// How often each kind of step is drawn, in the order of [`Dice::step`]. The first four are in every script.
-const WEIGHTS: [u64; 29] =
-    [12, 20, 16, 10, 3, 2, 1, 1, 2, 1, 1, 2, 3, 2, 3, 1, 1, 1, 1, 6, 5, 1, 5, 3, 8, 2, 3, 3, 5];
+const WEIGHTS: [u64; 31] = [
+    12, 20, 16, 10, 3, 2, 1, 1, 2, 1, 1, 2, 3, 2, 3, 1, 1, 1, 1, 6, 5, 1, 5, 3, 8, 2, 3, 3, 5, 6,
+    14,
+];
 
 /// Draws steps from the subset of everything that a seed has chosen.
 struct Dice {
@@ -222,7 +252,7 @@ impl Script {
                 .collect(),
             rng,
         };
-        let (version, has_key) = (if dice.chance(5) { 8 } else { 9 }, dice.chance(4));
+        let (version, has_key) = (dice.pick(&[8, 9, 10, 10, 10]), dice.chance(4));
         let all = dice.options.clone().into_iter();
         let first = Step::Configure(all.map(|(name, values)| (name, dice.pick(values))).collect());
         let rest = (0..20 + dice.rng.below(60)).map(|_| dice.step());
@@ -282,14 +312,47 @@ impl Dice {
         use Route::{Ack, StaleLease, Stream, Transaction, WithoutLeaseId};
         let route =
             self.pick(&[Ack, Ack, Ack, Ack, WithoutLeaseId, StaleLease, Transaction, Stream]);
-        let items = (0..self.pick(&[1, 1, 2, 3])).map(|_| Item {
+        let items = (0..self.pick(&[1, 1, 2, 3])).map(|_| self.item()).collect();
+        Step::Ack(self.target(), route, items)
+    }
+
+    fn item(&mut self) -> Item {
+        Item {
             pick: self.rng.below(12),
             status: self.pick(&self.statuses.clone()),
             delay_ms: self.pick(&[None, None, None, Some(700)]),
             delays_key: self.chance(2),
-        });
-        let items = items.collect();
-        Step::Ack(self.target(), route, items)
+        }
+    }
+
+    fn member(&mut self) -> Member {
+        let mut item = self.item();
+        if !self.chance(3) {
+            item.status = AckStatus::Completed;
+        }
+        let fate =
+            self.pick(&[Fate::Valid, Fate::Valid, Fate::Valid, Fate::Invalid, Fate::Refused]);
+        Member { item, fate }
+    }
+
+    fn timer(&mut self) -> Step {
+        let key = index(self.rng.below(4));
+        match self.rng.below(12) {
+            0 => Step::CancelTimer(key),
+            1..=4 => Step::SetTimer {
+                key,
+                partition: self.partition(),
+                delay: self.pick(&[None, None, Some(0), Some(5), Some(20), Some(40)]),
+                bits: self.rng.below(1 << 8),
+            },
+            5 => self.cap(),
+            _ => Step::Fire(self.pick(&[0, 0, 30])),
+        }
+    }
+
+    fn cap(&mut self) -> Step {
+        let total = self.pick(&[None, None, Some(6)]);
+        Step::Cap(total, self.pick(&[None, Some(0), Some(3), Some(5)]))
     }
 
     fn limit(&mut self) -> Limit {
@@ -353,12 +416,14 @@ impl Dice {
             }
             24 => Step::Cancel(self.target(), number),
             25 => Step::Purge(self.partition(), self.pick(&[0, 0, 10])),
-            26 => Step::Cap(
-                self.pick(&[None, None, Some(6)]),
-                self.pick(&[None, Some(0), Some(3), Some(5)]),
-            ),
+            26 => self.cap(),
             27 if self.chance(2) => Step::Erase(self.partition()),
             27 => Step::Import(self.target(), number),
+            29 => {
+                let members = (0..self.pick(&[2, 3, 5])).map(|_| self.member()).collect();
+                Step::Share(self.target(), !self.chance(4), members)
+            }
+            30 => self.timer(),
             _ if self.chance(6) => Step::Restore,
             _ if self.chance(2) => Step::Restart { checkpoints: self.chance(2) },
             _ => Step::LeaderChange,

@@ -1,5 +1,6 @@
 //! The node and the model side by side, and the steps of producers and of the node itself.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use queen_broker::api::{NewMessage, QueueChange, Registered, Registration, TransactionStep};
@@ -11,7 +12,7 @@ use queen_model::{
     OpenTransactionId, OptionChanges, OptionValue, Patch, QueueOption, StoredOptions,
 };
 use queen_planner::push::PushVerdict;
-use queen_record::headers::{HeaderLimits, HeadersBuilder};
+use queen_record::headers::{HeaderLimits, Headers, HeadersBuilder};
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
 use queen_sim::node::EPOCH;
 
@@ -20,12 +21,13 @@ use super::model::{GROUPS, Key, Message, Model, Next, PARTITIONS, Presence, SECO
 use super::node::Node;
 use super::pops::Poll;
 use super::script::{Script, Step, Target, index};
+use super::timers::Timer;
 
 pub(super) const T: Tenant = Tenant::DEFAULT;
 pub(super) const QUEUE: &str = "q";
 pub(super) const TENTH: i64 = SECOND / 10;
 /// Each step takes this long. All durations are in tenths of a second, so no deadline coincides with a step.
-const STEP: i64 = 1000;
+pub(super) const STEP: i64 = 1000;
 const TRANSACTION_SECONDS: i64 = 4;
 
 pub(super) struct World {
@@ -35,6 +37,10 @@ pub(super) struct World {
     /// Counts tokens, IDs and transactions.
     pub(super) counter: u64,
     pub(super) query: Uuid,
+    /// They outlive their queue.
+    pub(super) timers: BTreeMap<usize, Timer>,
+    /// How often the time may still move without a step, before a deadline could coincide with one.
+    spare_ticks: usize,
     /// The open transaction, and its deadline.
     transaction: Option<(OpenTransactionId, i64)>,
 }
@@ -47,14 +53,40 @@ impl World {
         let registration = Registration { name, source, sink: None, config_hash, reset: false };
         let command = |reply| Command::Register(RegisterCommand { tenant: T, registration, reply });
         let Ok(Registered::Fresh(query)) = node.ask(command) else { panic!("no query") };
-        let mut world =
-            Self { node, model, polls: Vec::new(), counter: 0, query, transaction: None };
+        let mut world = Self {
+            node,
+            model,
+            polls: Vec::new(),
+            counter: 0,
+            query,
+            timers: BTreeMap::new(),
+            spare_ticks: 99 - script.steps.len(),
+            transaction: None,
+        };
+        world.switch_timers(false);
         world.configure(&[]).unwrap();
         world
     }
 
     pub(super) fn step(&mut self, step: &Step) -> Result<(), String> {
-        let tenths = if let Step::Advance(tenths) = step { tenths.cast_signed() } else { 0 };
+        self.pass_time(match step {
+            Step::Advance(tenths) => *tenths,
+            // A timer that waits for room is looked at a hundred times in a second.
+            Step::Fire(_) => 1,
+            _ => 0,
+        })?;
+        self.check_polls()?;
+        self.carry_out(step)?;
+        self.check_polls()?;
+        self.compare()
+    }
+
+    pub(super) fn has_spare_tick(&mut self) -> bool {
+        self.spare_ticks.checked_sub(1).map(|left| self.spare_ticks = left).is_some()
+    }
+
+    pub(super) fn pass_time(&mut self, tenths: u64) -> Result<(), String> {
+        let tenths = tenths.cast_signed();
         if self
             .transaction
             .is_some_and(|(_, deadline)| deadline < self.model.now + STEP + tenths * TENTH)
@@ -74,10 +106,7 @@ impl World {
         if self.transaction.take_if(|(_, deadline)| *deadline < self.model.now).is_some() {
             self.end_uncommitted(Presence::Gone);
         }
-        self.check_polls()?;
-        self.carry_out(step)?;
-        self.check_polls()?;
-        self.compare()
+        Ok(())
     }
 
     fn carry_out(&mut self, step: &Step) -> Result<(), String> {
@@ -90,6 +119,14 @@ impl World {
             Step::Pop(pop) => self.pop(pop),
             Step::AbandonPoll => self.abandon(|_| true),
             Step::Ack(target, route, ref items) => self.ack(self.choose(target), route, items),
+            Step::Share(target, presents_lease, ref members) => {
+                self.share(self.choose(target), presents_lease, members)
+            }
+            Step::SetTimer { key, partition, delay, bits } => {
+                self.set_timer((key, partition), delay, bits)
+            }
+            Step::CancelTimer(key) => self.cancel_timer(key),
+            Step::Fire(commit_tenths) => self.fire(commit_tenths),
             Step::Extend(target) => self.extend(self.choose(target)),
             Step::Release(target) => self.release(self.choose(target)),
             Step::ClaimQuiet(target) => self.claim_quiet((target.group, target.partition)),
@@ -133,13 +170,14 @@ impl World {
             Step::Cleanup => self.node.clean().and_then(|()| self.note_removals()),
             Step::Restart { .. } | Step::Upgrade | Step::LeaderChange => {
                 self.polls.clear();
-                self.model.limits.forget();
+                self.model.change_leader();
                 match *step {
                     Step::Restart { checkpoints } => {
                         self.node.restart(self.model.version, checkpoints, false)
                     }
                     Step::Upgrade => {
-                        self.model.version = 9;
+                        self.model.version =
+                            (self.model.version + 1).min(queen_model::KINDS_VERSION);
                         self.node.restart(self.model.version, false, false)
                     }
                     _ => self.node.change_leader(),
@@ -191,23 +229,23 @@ impl World {
         Ok(())
     }
 
-    /// The messages as a Kafka producer's are stored: in an encrypted queue, only the payload has their header.
+    /// The payload and the headers, as a Kafka producer's are stored: in an encrypted queue, only
+    /// the payload has the header.
+    pub(super) fn content(&self, Message { color, bits, .. }: &Message) -> (String, Headers) {
+        let value = if bits % 8 == 0 { "null" } else { "\"dmFsdWU=\"" };
+        let (header, key) =
+            (["MA==", "MQ=="][index(*color)], ["YQ==", "Yg==", "Yw=="][index(bits % 3)]);
+        let payload =
+            format!(r#"{{"h":[{{"k":"Color","v":"{header}"}}],"k":"{key}","v":{value}}}"#);
+        let mut headers = HeadersBuilder::new(HeaderLimits::default());
+        if !self.model.options.base.encryption_enabled {
+            headers.add("color".to_owned(), color.to_string()).unwrap();
+        }
+        (payload, headers.finish())
+    }
+
     pub(super) fn prepare(&self, partition: usize, messages: &[Message]) -> Prepared {
-        let parts: Vec<_> = messages
-            .iter()
-            .map(|Message { color, bits, .. }| {
-                let value = if bits % 8 == 0 { "null" } else { "\"dmFsdWU=\"" };
-                let (header, key) =
-                    (["MA==", "MQ=="][index(*color)], ["YQ==", "Yg==", "Yw=="][index(bits % 3)]);
-                let payload =
-                    format!(r#"{{"h":[{{"k":"Color","v":"{header}"}}],"k":"{key}","v":{value}}}"#);
-                let mut headers = HeadersBuilder::new(HeaderLimits::default());
-                if !self.model.options.base.encryption_enabled {
-                    headers.add("color".to_owned(), color.to_string()).unwrap();
-                }
-                (payload, headers.finish())
-            })
-            .collect();
+        let parts: Vec<_> = messages.iter().map(|message| self.content(message)).collect();
         let items = messages.iter().zip(&parts).map(|(message, (payload, headers))| {
             queen_broker::api::build!(NewMessage {
                 queue: QUEUE,
@@ -334,7 +372,7 @@ impl World {
             self.end_uncommitted(Presence::Gone);
         }
         self.polls.clear();
-        self.model.limits.forget();
+        self.model.change_leader();
         self.node.restart(self.model.version, false, true)?;
         if self.model.version < 7 {
             return Ok(());
@@ -363,8 +401,8 @@ impl World {
                     "{key:?}: retention removed the pending {first}"
                 );
             }
+            self.model.trim(partition, start);
             let partition = &mut self.model.partitions[partition];
-            partition.start = start;
             for (offset, message) in (0..).zip(&mut partition.messages) {
                 if message.presence != Presence::Gone && state.is_gap(id, Offset(offset)) {
                     check!(retry.cleanup.compaction, "{offset} has vanished");
