@@ -143,6 +143,8 @@ forward! {
         fn erase(request: PurgeRequest, deadline: Duration)
             -> Result<ErasureStatus, CallError>;
         fn export(selection: Selection, cursor: Option<String>) -> Result<Option<Vec<u8>>, CallError>;
+        fn export_page(selection: Selection, cursor: Option<String>)
+            -> Result<Option<ExportPage>, CallError>;
         fn begin_import(request: ImportStart, deadline: Duration) -> Result<Imported, CallError>;
         fn import(batch: ImportBatch, deadline: Duration) -> Result<Imported, CallError>;
         fn set_quota(tenant: Tenant, quota: queen_model::Quota, deadline: Duration)

@@ -152,7 +152,7 @@ pub use transaction::{
     CommitRequest, GroupAck, IdempotencyKey, PositionSet, Rollback, RollbackReason,
     TransactionAnswer,
 };
-pub use transfer::{ImportBatch, ImportStart, Imported};
+pub use transfer::{ExportPage, ImportBatch, ImportReport, ImportStart, Imported};
 pub use writes::Api;
 
 /// The most connections that are open beyond the connection limit.

@@ -1,10 +1,22 @@
 //! Exports and imports.
 
+use std::collections::BTreeSet;
+
 use queen_model::OptionChanges;
 use queen_record::ids::{Tenant, Uuid};
 use queen_transfer::Item;
 
 use crate::{Selection, WantedFilter};
+
+/// A page of an export.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ExportPage {
+    /// JSON Lines. The last one has the cursor of the next page.
+    pub lines: Vec<u8>,
+    /// The partitions whose export ends at an open transaction.
+    pub incomplete: Vec<String>,
+}
 
 /// Prepares a queue for an import, unless the import has begun before.
 #[derive(Clone, Debug)]
@@ -24,6 +36,11 @@ pub struct ImportStart {
     pub groups: Vec<(String, bool, Option<WantedFilter>)>,
     /// Whether the position of an earlier import is forgotten.
     pub restarts: bool,
+    /// Each group without a subscription, and the partitions in which it starts at the oldest
+    /// message unless it has a position there.
+    pub positions: Vec<(String, Vec<String>)>,
+    /// Whether success is answered with [`Imported::Report`].
+    pub reports: bool,
 }
 
 impl ImportStart {
@@ -37,6 +54,8 @@ impl ImportStart {
             was_encrypted: false,
             groups: Vec::new(),
             restarts: false,
+            positions: Vec::new(),
+            reports: false,
         }
     }
 }
@@ -57,6 +76,8 @@ pub struct ImportBatch {
     pub items: Vec<Item>,
     /// Whether a group gets consumed messages again where it cannot be moved past them.
     pub redelivers: bool,
+    /// Whether success is answered with [`Imported::Report`].
+    pub reports: bool,
 }
 
 impl ImportBatch {
@@ -67,7 +88,7 @@ impl ImportBatch {
         positions: (String, String),
         items: Vec<Item>,
     ) -> Self {
-        Self { tenant, queue, export, positions, items, redelivers: false }
+        Self { tenant, queue, export, positions, items, redelivers: false, reports: false }
     }
 }
 
@@ -88,4 +109,35 @@ pub enum Imported {
         /// Group name.
         group: String,
     },
+    /// In place of [`Imported::At`] and [`Imported::BegunWithoutOptions`], if the request asks.
+    Report(Box<ImportReport>),
+}
+
+/// What a step of an import has done.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ImportReport {
+    /// As in [`Imported::At`].
+    pub position: String,
+    /// Whether it has begun the import, and the options of the export were not applied.
+    pub lacks_options: bool,
+    /// Whether it has begun the import in a queue that had partitions or groups.
+    pub was_in_use: bool,
+    /// The groups that it has created.
+    pub created_groups: BTreeSet<String>,
+    /// The groups that the export names, and that the queue neither has nor gets.
+    pub skipped_groups: BTreeSet<String>,
+    /// The dead letters that the queue had already.
+    pub known_letters: u64,
+}
+
+impl Imported {
+    /// The result for a request with this value of `reports`.
+    pub fn of(report: ImportReport, reports: bool) -> Self {
+        match report {
+            _ if reports => Self::Report(Box::new(report)),
+            ImportReport { lacks_options: true, .. } => Self::BegunWithoutOptions,
+            ImportReport { position, .. } => Self::At(position),
+        }
+    }
 }

@@ -326,6 +326,16 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         async { Err(fallback::unsupported("exports")) }
     }
 
+    /// Like [`Api::export`], and names the partitions that end at an open transaction.
+    fn export_page(
+        &self,
+        selection: crate::Selection,
+        cursor: Option<String>,
+    ) -> impl Future<Output = Result<Option<crate::ExportPage>, CallError>> + Send {
+        let lines = self.export(selection, cursor);
+        async { Ok(lines.await?.map(|lines| crate::ExportPage { lines, incomplete: Vec::new() })) }
+    }
+
     /// Begins an import, or finds how far it has come.
     fn begin_import(
         &self,

@@ -45,7 +45,7 @@ use queen_api::{
 use queen_api::{
     CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Purged, Renewed, Selection,
 };
-use queen_api::{ImportBatch, ImportStart, Imported};
+use queen_api::{ExportPage, ImportBatch, ImportStart, Imported};
 use queen_cycle::{
     Command, DeleteGroupCommand, DeleteQueueCommand, ResubscribeCommand, TimerChanges,
 };
@@ -296,9 +296,18 @@ impl Api for Broker {
         selection: Selection,
         cursor: Option<String>,
     ) -> Result<Option<Vec<u8>>, CallError> {
+        Ok(self.export_page(selection, cursor).await?.map(|page| page.lines))
+    }
+
+    async fn export_page(
+        &self,
+        selection: Selection,
+        cursor: Option<String>,
+    ) -> Result<Option<ExportPage>, CallError> {
         let id = self.new_id();
         self.read(move |shared| {
-            queen_views::export(&shared.views, &selection, id, cursor.as_deref())
+            let source = queen_views::ExportSource::Node;
+            queen_views::export_page(&shared.views, source, &selection, id, cursor.as_deref())
         })
         .await
     }

@@ -2,26 +2,27 @@
 //!
 //! Deduplication is bypassed: an export can have one transactionId twice, and a purge keeps the hashes of what is to be restored.
 
-use queen_api::{Imported, WantedFilter};
+mod groups;
+mod rows;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use queen_api::{ImportReport, Imported, WantedFilter};
 use queen_model::{
-    DlqInsert, Effect, ExtensionEffect, Feature, INTERNAL_TENANT, MessageMetadata, Refusal,
+    DlqInsert, Effect, Evaluated, ExtensionEffect, Feature, MessageMetadata, PassReason, Refusal,
 };
 use queen_planner::caps::Earlier;
-use queen_planner::catalog::{Catalog, GroupTerms};
-use queen_planner::consume::{Place, Start};
+use queen_planner::consume::Place;
 use queen_planner::draft::{Draft, Route};
-use queen_planner::kv::{self, Expiry, KvAction, KvOp, KvResult};
 use queen_planner::limits::check_names;
 use queen_planner::overlay::QueueView;
 use queen_planner::push::{PushPart, PushVerdict};
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
-use queen_state::{IMPORTS_NAMESPACE, State, import_row};
+use queen_state::State;
 
-use super::kv::change_internal_rows;
-use super::{Context, Ready, Reply, filters};
-
-/// How long the position of an import is kept after its last step.
-const KEPT_S: i64 = 90 * 86_400;
+pub use self::rows::import_began;
+use self::rows::{Rows, Terms};
+use super::{Context, Ready, Reply, filters, replay};
 
 /// The part and the item of a message.
 type Item = (u32, u32);
@@ -42,18 +43,38 @@ pub struct ImportStep {
     pub to: String,
     /// The groups to create: see [`queen_api::ImportStart::groups`].
     pub groups: Vec<(String, bool, Option<WantedFilter>)>,
+    /// Whether the import that this step begins creates no groups, now or in later steps.
+    pub keeps_groups: bool,
     /// The messages.
     pub parts: Vec<PushPart>,
     /// The last message that a group has consumed, once for each part and group.
     pub consumed: Vec<(Item, String)>,
+    /// Partitions, each with a group that starts at its oldest message unless it reads it already.
+    pub readers: Vec<(String, String)>,
+    /// The messages that a filtered group receives, whatever its filter says.
+    pub matched: Vec<(Item, String)>,
     /// The messages that only one group receives.
     pub addressed: Vec<(Item, String)>,
     /// Those that conflating groups skip.
     pub superseded: Vec<Item>,
     /// Each dead letter with the name of its partition and its message. The cycle sets its ID, place and time.
     pub letters: Vec<(DlqInsert, MessageMetadata, (String, Option<Item>))>,
+    /// The IDs of the dead letters that the queue has already, by their index in `letters`.
+    pub known_letters: BTreeMap<usize, Uuid>,
     /// See [`queen_api::ImportBatch::redelivers`].
     pub redelivers: bool,
+    /// See [`queen_api::ImportBatch::reports`].
+    pub reports: bool,
+}
+
+impl ImportStep {
+    /// Whether it depends on the applied groups and their cursors.
+    pub(super) fn changes_groups(&self) -> bool {
+        !(self.groups.is_empty()
+            && self.consumed.is_empty()
+            && self.readers.is_empty()
+            && self.matched.is_empty())
+    }
 }
 
 pub(super) fn import(
@@ -75,18 +96,27 @@ fn plan(
     mut step: ImportStep,
 ) -> Result<Imported, Refusal> {
     cx.features.require(Feature::Removal, "an import")?;
-    let view = if let Some(from) = &step.from {
+    let mut report = queen_api::build!(ImportReport { position: std::mem::take(&mut step.to) });
+    let rows = |view: &QueueView| Rows { queue: view.id, export: step.export };
+    let (view, terms) = if let Some(from) = &step.from {
         let view = cx.overlay.queue(state, step.tenant, &step.queue);
-        match view.and_then(|view| {
-            Some((view, position(cx, state, draft, import_row(view.id, step.export))?))
-        }) {
+        match view.and_then(|view| Some((view, rows(&view).position(cx, state, draft)?))) {
             None => return Ok(Imported::NotBegun),
-            Some((_, at)) if at != *from => return Ok(Imported::At(at)),
-            Some((view, _)) => view,
+            Some((_, position)) if position != *from => {
+                report.position = position;
+                return Ok(Imported::of(report, step.reports));
+            }
+            Some((view, _)) => (view, rows(&view).terms(cx, state, draft)),
         }
     } else {
-        create_groups(cx, state, draft, &step)?
+        let terms = Terms { began: draft.now(), keeps_groups: step.keeps_groups };
+        (groups::create(cx, state, draft, &step, &mut report)?, Some(terms))
     };
+    let rows = rows(&view);
+    let keeps_groups = terms.is_some_and(|terms| terms.keeps_groups);
+    groups::select_positions(cx, state, &mut step, keeps_groups, &mut report);
+    let (kept, replaced) = select_letters(cx, state, &mut step);
+    report.known_letters = kept + replaced.len() as u64;
     check(cx, state, &step)?;
     let is_busy = |((part, _), group): &(Item, String)| {
         let part = step.parts.get(*part as usize);
@@ -101,56 +131,36 @@ fn plan(
             step.parts.get(part as usize).map(|it| it.partition.clone()).unwrap_or_default();
         return Ok(Imported::Busy { partition, group });
     }
-    let (key, value) = (import_row(view.id, step.export), step.to.clone().into());
-    let put = KvAction::Put { key, value, expires: Expiry::After(KEPT_S), expect: None };
-    change_internal_rows(cx, state, draft, IMPORTS_NAMESPACE, vec![put]);
-    let to = std::mem::take(&mut step.to);
+    rows.write(cx, state, draft, &report.position, terms);
+    for id in replaced {
+        replay::remove_letter(cx, state, draft, (step.tenant, &step.queue), id, PassReason::Purged);
+    }
+    let reports = step.reports;
     carry_out(cx, state, draft, view, step);
-    Ok(Imported::At(to))
+    Ok(Imported::of(report, reports))
 }
 
-/// The position of an import, as the plans in flight leave it.
-fn position(cx: &Context, state: &State, draft: &Draft<'_>, key: String) -> Option<String> {
-    let ops = [KvOp {
-        namespace: IMPORTS_NAMESPACE.to_owned(),
-        action: KvAction::Get { key },
-        is_required: false,
-    }];
-    match kv::judge(state, &cx.kv, draft, INTERNAL_TENANT, &ops).ok()?.into_results().pop()? {
-        KvResult::Got(row) => Some(String::from_utf8_lossy(&row?.value?).into_owned()),
-        _ => None,
-    }
-}
-
-/// They start at the oldest message, and are moved past what they had consumed.
-fn create_groups(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
-    step: &ImportStep,
-) -> Result<QueueView, Refusal> {
-    let (queue, plan) = ((step.tenant, step.queue.as_str()), cx.plans.current());
-    check_names(queue.1, "")?;
-    let view = Catalog { state, overlay: &mut cx.overlay, plan }.queue_or_new(draft, queue);
-    for (group, conflation, filter) in &step.groups {
-        let applied = state.queue(queue.0, queue.1).and_then(|row| row.group(group));
-        if applied.is_some_and(|it| it.cursor_count > 0)
-            || cx.overlay.subscription(state, queue.0, queue.1, group).is_some()
-        {
-            continue;
-        }
-        let terms = GroupTerms { start: Start::All, since: draft.now(), conflation: *conflation };
-        match filter {
-            Some(wanted) => {
-                filters::require_filter(cx, state, draft, (queue, group), wanted, Some(terms))?;
+/// Removes from the step the dead letters that the queue has, and returns their number.
+///
+/// One that has lost its message and gets it back stays in the step, so that the message has its
+/// status and a replay finds its place. Also returns the IDs of the ones that these replace.
+fn select_letters(cx: &Context, state: &State, step: &mut ImportStep) -> (u64, Vec<Uuid>) {
+    let (mut kept, mut replaced) = (0, Vec::new());
+    for (at, letter) in std::mem::take(&mut step.letters).into_iter().enumerate() {
+        let find = |id: &Uuid| replay::live_letter(cx, state, (step.tenant, &step.queue), *id);
+        if let Some((_, known)) = step.known_letters.get(&at).and_then(find) {
+            let DlqInsert { id, partition, offset, .. } = *known.header();
+            let start = state.partition(partition).map_or(0, |row| row.log_start().0.cast_signed());
+            let (_, _, (_, message)) = &letter;
+            if message.is_none() || offset >= start {
+                kept += 1;
+                continue;
             }
-            None => drop(
-                Catalog { state, overlay: &mut cx.overlay, plan }
-                    .register(draft, queue, group, terms)?,
-            ),
+            replaced.push(id);
         }
+        step.letters.push(letter);
     }
-    Ok(view)
+    (kept, replaced)
 }
 
 /// Checks the names, the size and the tenant's quota. A backlog may be restored beyond its cap.
@@ -158,7 +168,11 @@ fn check(cx: &mut Context, state: &State, step: &ImportStep) -> Result<(), Refus
     let groups = step.consumed.iter().chain(&step.addressed).map(|(_, group)| group);
     let of_letters =
         step.letters.iter().flat_map(|(letter, _, (partition, _))| [&letter.group, partition]);
-    groups.chain(of_letters).try_for_each(|name| check_names(&step.queue, name))?;
+    let of_readers = step.readers.iter().flat_map(|(partition, group)| [partition, group]);
+    groups
+        .chain(of_letters)
+        .chain(of_readers)
+        .try_for_each(|name| check_names(&step.queue, name))?;
     let letter_bytes: usize =
         step.letters.iter().map(|(letter, metadata, _)| bytes_of(letter, metadata)).sum();
     let (bytes, max) = (
@@ -170,6 +184,14 @@ fn check(cx: &mut Context, state: &State, step: &ImportStep) -> Result<(), Refus
     }
     let (mut context, mut earlier) = (cx.push_context(state), Earlier::ignoring_backlogs());
     step.parts.iter().try_for_each(|part| context.check_caps(part, &[], &mut earlier))?;
+    // A position creates its partition, as a dead letter does.
+    let mut empty: BTreeSet<_> = step.readers.iter().map(|(partition, _)| partition).collect();
+    for part in &step.parts {
+        empty.remove(&part.partition);
+    }
+    for partition in empty {
+        context.check_letter((step.tenant, &step.queue, partition), (0, true), &mut earlier)?;
+    }
     step.letters.iter().try_for_each(|(letter, _, (partition, message))| {
         let place = (step.tenant, step.queue.as_str(), partition.as_str());
         context.check_letter(place, (letter.payload.len() as u64, message.is_none()), &mut earlier)
@@ -209,7 +231,12 @@ fn carry_out(
     view: QueueView,
     step: ImportStep,
 ) {
-    let ImportStep { tenant, queue, parts, consumed, addressed, superseded, letters, .. } = step;
+    let number =
+        |(item, name): &(Item, String)| Some((*item, groups::filtered(cx, state, &step, name)?));
+    let matched: Vec<_> = step.matched.iter().filter_map(number).collect();
+    let ImportStep {
+        tenant, queue, parts, consumed, readers, addressed, superseded, letters, ..
+    } = step;
     let (plan, now, route) = (cx.plans.current(), draft.now(), view.route);
     let mut stored = Vec::with_capacity(parts.len());
     for part in &parts {
@@ -227,6 +254,14 @@ fn carry_out(
     {
         cx.engine.address(draft, plan, route, (id, offset), &group);
         cx.marked_copies.add(plan, (id, offset));
+    }
+    // Before the marks, because a copy that is marked first is no match.
+    for ((id, offset), group) in
+        matched.into_iter().filter_map(|(item, group)| Some((place(item)?, group)))
+    {
+        let message = offset..Offset(offset.0 + 1);
+        let result = Evaluated::new(id, group, message.clone(), vec![message]);
+        filters::add_evaluated(cx, draft, route, result);
     }
     for (id, offset) in superseded.into_iter().filter_map(place) {
         cx.engine.withhold(plan, id);
@@ -249,13 +284,21 @@ fn carry_out(
             now,
         );
     }
-    for (mut letter, metadata, (name, message)) in letters {
-        let id = cx.overlay.partition(state, tenant, &queue, &view, &name);
+    let partition = |cx: &mut Context, draft: &mut Draft<'_>, name: &str| {
+        let id = cx.overlay.partition(state, tenant, &queue, &view, name);
         let id = id.unwrap_or_else(|| {
-            cx.push_context(state).make_partition(draft, tenant, (&queue, &view), &name)
+            cx.push_context(state).make_partition(draft, tenant, (&queue, &view), name)
         });
-        // The partition must not be removed as unused before the dead letter is applied.
+        // The partition must not be removed as unused before this plan is applied.
         cx.overlay.note_retention(plan, id);
+        id
+    };
+    for (name, group) in readers {
+        let key = (partition(cx, draft, &name), cx.engine.group(tenant, &queue, &group));
+        cx.engine.ensure_cursor(state, key, route);
+    }
+    for (mut letter, metadata, (name, message)) in letters {
+        let id = partition(cx, draft, &name);
         let (letter_id, bytes) = (draft.mint(), bytes_of(&letter, &metadata));
         letter.offset = message.and_then(place).map_or(-1, |(_, offset)| offset.0.cast_signed());
         (letter.id, letter.partition, letter.failed) = (letter_id, id, now);

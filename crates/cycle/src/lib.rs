@@ -86,7 +86,7 @@ pub use filters::FilterStats;
 pub use flags::FlagsCommand;
 pub use hashes::hash_window_s;
 pub use idempotency::IDEMPOTENCY_NAMESPACE;
-pub use import::ImportStep;
+pub use import::{ImportStep, import_began};
 pub use kv::KvCommand;
 pub use limits::CycleLimits;
 pub use outcome::wants_digest;

@@ -208,7 +208,7 @@ pub(super) fn needs_applied_state(command: &Command) -> bool {
         | Command::DeleteGroup(_)
         | Command::Resubscribe(_)
         | Command::Seek(_) => true,
-        Command::Import(step, _) => !step.consumed.is_empty() || !step.groups.is_empty(),
+        Command::Import(step, _) => step.changes_groups(),
         Command::Register(command) => command.registration.reset,
         _ => false,
     }

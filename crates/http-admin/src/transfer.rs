@@ -1,7 +1,9 @@
 //! The routes behind `queen export` and `queen import`.
 
+use std::collections::BTreeSet;
+
 use hyper::StatusCode;
-use queen_api::{Api, ImportBatch, ImportStart, Imported, Selection};
+use queen_api::{Api, ImportBatch, ImportReport, ImportStart, Imported, Selection};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::read::Name;
@@ -34,7 +36,8 @@ routes! {
 /// Export a page.
 ///
 /// Returns about 4 MiB of [JSON Lines](../removing.md#the-format). If the last line has the type `more`, leave it out and send its
-/// `cursor` with the same scope. `queen export` does this.
+/// `cursor` with the same scope. `queen export` does this. A partition ends at an open Kafka
+/// transaction, with a warning.
 #[utoipa::path(
     post, path = "/api/v1/export", tag = "removal", operation_id = "Export",
     request_body = ExportBody<'static>,
@@ -50,10 +53,18 @@ async fn export<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     call.some_room().await?;
     let page = call
         .api()?
-        .export(selection, cursor)
+        .export_page(selection, cursor)
         .await?
         .ok_or_else(|| ApiError::not_found("Queue not found"))?;
-    Ok(error::answer(StatusCode::OK, "application/x-ndjson", page.into()))
+    if let Some((first, others)) = page.incomplete.split_first() {
+        let more =
+            if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        warn(format!(
+            "the export stops at an open transaction in partition {}{more}: export again once it has ended",
+            quoted(first)
+        ));
+    }
+    Ok(error::answer(StatusCode::OK, "application/x-ndjson", page.lines.into()))
 }
 
 /// A queue, and exactly one of `partition`, `partitionPrefix` and `all`.
@@ -107,13 +118,24 @@ async fn begin<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let loses_encryption = request.replaces_options
         && !request.was_encrypted
         && call.api()?.is_encrypted(call.tenant, &header.queue);
-    for Group { name, conflation, filter, .. } in header.groups {
+    request.reports = true;
+    for Group { name, conflation, filter, partitions, .. } in header.groups {
+        if let Some(partitions) = partitions {
+            request.positions.push((name, partitions));
+            continue;
+        }
         let filter = filter.map(|source| call.filters.parse(&source, &name)).transpose()?;
         request.groups.push((name, conflation, filter));
     }
-    let begun = call.api()?.begin_import(request, call.deadline()).await?;
+    let begun = report(call.api()?.begin_import(request, call.deadline()).await?)?;
     let queue = quoted(&header.queue);
-    if begun == Imported::BegunWithoutOptions
+    for group in begun.created_groups.iter().filter(|_| begun.was_in_use) {
+        warn(format!(
+            "the import has created group {} in queue {queue}: delete it if nothing will consume it",
+            quoted(group)
+        ));
+    }
+    if begun.lacks_options
         && header.options.iter().any(|(name, value)| name != "preset" || *value != "none")
     {
         warn(format!(
@@ -127,7 +149,7 @@ async fn begin<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
             "queue {queue} was encrypted, and the options of the export turned that off: new payloads are stored in plain text"
         ));
     }
-    wire::ok(&ImportResponse { position: position(begun)? })
+    wire::ok(&ImportResponse::from(begun))
 }
 
 /// Import lines.
@@ -163,20 +185,22 @@ async fn lines<A: Api>(call: &Call<'_, A>, id: &str, body: &[u8]) -> Handled {
     let items = queen_api::offload::offload(body.len(), || items(call.header_limits, body))?;
     let mut batch = ImportBatch::new((call.tenant, queue), export, (from, to.clone()), items);
     batch.redelivers = call.query.boolean("redeliver")?.unwrap_or(false);
-    let position = position(call.api()?.import(batch, call.sub, call.deadline()).await?)?;
-    if position != to {
+    batch.reports = true;
+    let done = report(call.api()?.import(batch, call.sub, call.deadline()).await?)?;
+    if done.position != to {
         return Err(ApiError::conflict(
             "position_mismatch",
-            format!("the import is at {}: another importer may be running", quoted(&position)),
+            format!("the import is at {}: another importer may be running", quoted(&done.position)),
         ));
     }
-    wire::ok(&ImportResponse { position })
+    wire::ok(&ImportResponse::from(done))
 }
 
 fn items(limits: queen_record::headers::HeaderLimits, body: &[u8]) -> Result<Vec<Item>, ApiError> {
     let mut items = Vec::new();
+    let line_end = if body.contains(&b'\n') { b'\n' } else { b'\r' };
     for (number, line) in (1..)
-        .zip(body.split(|byte| *byte == b'\n'))
+        .zip(body.split(|byte| *byte == line_end))
         .filter(|(_, line)| !line.trim_ascii().is_empty())
     {
         if items.len() == LINES_MAX {
@@ -195,10 +219,13 @@ fn items(limits: queen_record::headers::HeaderLimits, body: &[u8]) -> Result<Vec
     Ok(items)
 }
 
-fn position(result: Imported) -> Result<String, ApiError> {
+fn report(result: Imported) -> Result<ImportReport, ApiError> {
     match result {
-        Imported::At(position) => Ok(position),
-        Imported::BegunWithoutOptions => Ok(String::new()),
+        Imported::Report(report) => Ok(*report),
+        Imported::At(position) => Ok(queen_api::build!(ImportReport { position })),
+        Imported::BegunWithoutOptions => {
+            Ok(queen_api::build!(ImportReport { lacks_options: true }))
+        }
         Imported::Busy { partition, group } => Err(ApiError::conflict(
             "partition_busy",
             format!(
@@ -213,6 +240,28 @@ fn position(result: Imported) -> Result<String, ApiError> {
 }
 
 #[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct ImportResponse {
     position: String,
+    /// The groups that this request has created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    created_groups: Option<Vec<String>>,
+    /// The groups that it names, and that the queue neither has nor gets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    skipped_groups: Option<Vec<String>>,
+    /// The number of its dead letters that the queue had already.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    known_dead_letters: Option<u64>,
+}
+
+impl From<ImportReport> for ImportResponse {
+    fn from(report: ImportReport) -> Self {
+        let list = |names: BTreeSet<String>| (!names.is_empty()).then(|| Vec::from_iter(names));
+        Self {
+            position: report.position,
+            created_groups: list(report.created_groups),
+            skipped_groups: list(report.skipped_groups),
+            known_dead_letters: Some(report.known_letters).filter(|count| *count > 0),
+        }
+    }
 }

@@ -12,7 +12,7 @@ use crate::Kind;
 
 const VERSION: u32 = 1;
 
-/// A consumer group that has a subscription.
+/// A consumer group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -25,6 +25,27 @@ pub struct Group {
     /// Its filter, as a list of conditions in JSON.
     #[serde(default, rename = "where", skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
+    /// If set, the group has no subscription. It has a position in these partitions, which have no
+    /// message whose line could show that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partitions: Option<Vec<String>>,
+}
+
+impl Group {
+    fn check(&self, scope: &Partitions) -> Result<(), String> {
+        let Self { name, conflation, filter, partitions: Some(partitions) } = self else {
+            return Ok(());
+        };
+        if *conflation || filter.is_some() {
+            return Err(format!("group {name:?} has partitions, so it cannot conflate or filter"));
+        }
+        match partitions.iter().find(|it| it.is_empty() || !scope.covers(it)) {
+            Some(other) => Err(format!(
+                "partition {other:?} of group {name:?} is not in the scope of the export"
+            )),
+            None => Ok(()),
+        }
+    }
 }
 
 /// The first line.
@@ -92,6 +113,9 @@ impl Header {
             self.partition_prefix.clone(),
             self.all,
         )?;
+        for group in &self.groups {
+            group.check(&partitions)?;
+        }
         Ok((Uuid::parse(&self.id).ok_or("the id of the export is not a UUID")?, partitions))
     }
 

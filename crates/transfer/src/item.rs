@@ -41,6 +41,13 @@ pub struct Item {
     /// The groups whose position is behind this message.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub consumed_by: Vec<String>,
+    /// The groups without a subscription that have still to receive this message, unless an
+    /// earlier line shows their position.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pending_for: Vec<String>,
+    /// The filtered groups that receive this message although their current filter would skip it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub matched_by: Vec<String>,
     /// The only group that receives this replay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub only_for: Option<String>,
@@ -116,8 +123,10 @@ impl Item {
         let is_letter = self.kind == Kind::DeadLetter;
         let of_letter =
             self.consumer_group.is_some() || self.error.is_some() || self.retries.is_some();
-        let of_message = !self.consumed_by.is_empty() || self.only_for.is_some() || self.superseded;
-        let groups = self.consumed_by.iter().chain(&self.only_for).chain(&self.consumer_group);
+        let readers = [&self.consumed_by, &self.pending_for, &self.matched_by];
+        let groups = readers.into_iter().flatten().chain(&self.only_for);
+        let of_message = groups.clone().next().is_some() || self.superseded;
+        let groups = groups.chain(&self.consumer_group);
         let is_json = |text: &String| serde_json::from_str::<&RawValue>(text).is_ok();
         let problems = [
             (

@@ -4,12 +4,14 @@
 //! or change some. An unknown field is an error, because ignoring one of a later release could lose data.
 #![forbid(unsafe_code)]
 
+mod consumed;
 mod header;
 mod item;
 
 use queen_record::ids::Micros;
 use serde::{Deserialize, Serialize};
 
+pub use consumed::ConsumedRuns;
 pub use header::{Group, Header};
 pub use item::Item;
 

@@ -1,14 +1,17 @@
 //! The pages of an export. It goes through the partitions that existed at its start, each up to where it ended when its turn came.
 
+mod groups;
+
 use std::collections::{BTreeMap, VecDeque};
 
-use queen_api::{CallError, Selection};
+use queen_api::{CallError, ExportPage, Selection};
 use queen_model::{MessageMetadata, Refusal, StoredOptions};
 use queen_record::ids::{LogId, Micros, Offset, PartitionId, Uuid};
 use queen_state::{Queue, State};
 use queen_transfer::{End, Group, Header, Item, Kind};
 use serde::{Deserialize, Serialize};
 
+use self::groups::FilterExceptions;
 use crate::Views;
 use crate::stored::{self, Shown};
 use crate::stored_letters::{LoadedLetter, WithMetadata, load_for_replay};
@@ -21,6 +24,16 @@ const PER_HOLD: usize = 256;
 
 /// A dead letter's place in its partition: offset, time and ID.
 type LetterKey = (i64, i64, [u8; 16]);
+
+/// What an export reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ExportSource {
+    /// A running node. A partition ends at an open transaction, which may still commit.
+    Node,
+    /// A backup. An open transaction counts as aborted, as it does after a restore.
+    Backup,
+}
 
 /// Where the next page starts.
 #[derive(Serialize, Deserialize)]
@@ -39,13 +52,18 @@ struct Within {
     end: u64,
     /// The last offset that each group had consumed when the partition's turn came.
     done: BTreeMap<String, i64>,
+    /// The groups without a subscription whose position no line has shown by `consumedBy`.
+    #[serde(default)]
+    pinned: Vec<String>,
     /// The last dead letter that was written.
     letter: Option<LetterKey>,
 }
 
 struct Page<'a> {
     views: &'a Views,
+    source: ExportSource,
     lines: Vec<u8>,
+    incomplete: Vec<String>,
     counts: (u64, u64),
     steps: usize,
 }
@@ -68,20 +86,25 @@ pub fn export(
     id: Uuid,
     cursor: Option<&str>,
 ) -> Result<Option<Vec<u8>>, CallError> {
-    let mut page = Page { views, lines: Vec::new(), counts: (0, 0), steps: 0 };
+    Ok(export_page(views, ExportSource::Node, selection, id, cursor)?.map(|page| page.lines))
+}
+
+/// The same from either source, with the partitions that end at an open transaction.
+pub fn export_page(
+    views: &Views,
+    source: ExportSource,
+    selection: &Selection,
+    id: Uuid,
+    cursor: Option<&str>,
+) -> Result<Option<ExportPage>, CallError> {
+    let mut page =
+        Page { views, source, lines: Vec::new(), incomplete: Vec::new(), counts: (0, 0), steps: 0 };
     let mut cursor: Cursor = if let Some(text) = cursor {
         serde_json::from_str(text)
             .map_err(|_| Refusal::BadRequest("the cursor is invalid".to_owned()))?
     } else {
-        let state = views.state.read();
-        let Some(queue) = state.queue(selection.tenant, &selection.queue) else { return Ok(None) };
-        page.write(&header(queue, selection, (id, state.last_time())))?;
-        Cursor {
-            queue: queue.id.0,
-            partitions: (0, state.next_partition().0),
-            within: None,
-            counts: (0, 0),
-        }
+        let Some(cursor) = page.write_header(selection, id)? else { return Ok(None) };
+        cursor
     };
     page.counts = cursor.counts;
     while cursor.partitions.0 < cursor.partitions.1 && !page.is_full() {
@@ -98,12 +121,8 @@ pub fn export(
         let mut within = within.filter(|_| ids.first() == Some(&from));
         cursor.partitions.0 = next.map_or(end, |next| next.0);
         for id in ids.into_iter().filter(|id| id.0 < end) {
-            let Some(mut source) = Source::open(
-                views,
-                (views.reader.qlog().log_of(route, Some(id)), id),
-                within.take(),
-            )?
-            else {
+            let log = views.reader.qlog().log_of(route, Some(id));
+            let Some(mut source) = Source::open(&mut page, (log, id), within.take())? else {
                 continue;
             };
             if !page.write_partition(&mut source)? {
@@ -130,7 +149,7 @@ pub fn export(
             (Kind::More, Some(serde_json::to_string(&cursor).map_err(|error| not_json(&error))?));
     }
     page.write(&end)?;
-    Ok(Some(page.lines))
+    Ok(Some(queen_api::build!(ExportPage { lines: page.lines, incomplete: page.incomplete })))
 }
 
 fn not_json(error: &serde_json::Error) -> CallError {
@@ -160,11 +179,12 @@ fn queue_of(state: &State, id: PartitionId) -> Option<&Queue> {
 impl Source {
     /// `None` if the partition is gone.
     fn open(
-        views: &Views,
+        page: &mut Page<'_>,
         (log, id): (LogId, PartitionId),
         within: Option<Within>,
     ) -> Result<Option<Self>, CallError> {
         let _fatal = queen_api::panic::fatal();
+        let views = page.views;
         let mut starts = Vec::new();
         let (name, mut at) = {
             let state = views.state.read();
@@ -180,10 +200,19 @@ impl Source {
                     );
                     Some((group.name.to_string(), state.done_by(queue, group, (id, row))?))
                 });
+                // Uncommitted messages are left out when their records are read.
+                let end = match page.source {
+                    ExportSource::Node => state.stable_end(id, row),
+                    ExportSource::Backup => row.next_offset(),
+                };
+                if end < row.next_offset() {
+                    page.incomplete.push(state.partition_name(row).to_owned());
+                }
                 Within {
                     next: 0,
-                    end: state.stable_end(id, row).0,
+                    end: end.0,
                     done: done.collect(),
+                    pinned: groups::pinned_in(&state, queue, id).map(str::to_owned).collect(),
                     letter: None,
                 }
             });
@@ -241,6 +270,27 @@ impl Page<'_> {
         Ok(())
     }
 
+    /// Returns the cursor of the first partition; `None` if the queue does not exist.
+    fn write_header(
+        &mut self,
+        selection: &Selection,
+        id: Uuid,
+    ) -> Result<Option<Cursor>, CallError> {
+        let (mut header, cursor) = {
+            let state = self.views.state.read();
+            let Some(queue) = state.queue(selection.tenant, &selection.queue) else {
+                return Ok(None);
+            };
+            let partitions = (0, state.next_partition().0);
+            let cursor = Cursor { queue: queue.id.0, partitions, within: None, counts: (0, 0) };
+            (header(queue, selection, (id, state.last_time())), cursor)
+        };
+        let end = PartitionId(cursor.partitions.1);
+        header.groups.extend(groups::pinned_in_empty_partitions(self.views, selection, end));
+        self.write(&header)?;
+        Ok(Some(cursor))
+    }
+
     /// Returns whether it has reached the end.
     fn write_partition(&mut self, source: &mut Source) -> Result<bool, CallError> {
         let (views, id) = (self.views, source.id);
@@ -268,11 +318,12 @@ impl Page<'_> {
                 messages.push(shown);
                 true
             })?;
+            let exceptions = FilterExceptions::of(views, source, &record)?;
             for shown in messages {
                 if !self.write_letters(source, shown.message.offset.0)? {
                     return Ok(false);
                 }
-                self.write_message(source, shown)?;
+                self.write_message(source, shown, &exceptions)?;
             }
             source.at.next = end;
         }
@@ -313,6 +364,7 @@ impl Page<'_> {
         &mut self,
         source: &mut Source,
         Shown { message, .. }: Shown,
+        exceptions: &FilterExceptions,
     ) -> Result<(), CallError> {
         let (offset, text) =
             (message.offset, |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned());
@@ -326,13 +378,17 @@ impl Page<'_> {
             )
         };
         let past = source.at.done.iter().filter(|(_, done)| **done >= offset.0.cast_signed());
+        let consumed_by: Vec<_> = past.map(|(group, _)| group.clone()).collect();
+        source.at.pinned.retain(|group| !consumed_by.contains(group));
         let item = queen_api::build!(Item {
             partition: source.name.clone(),
             offset: Some(offset.0),
             transaction_id: text(&message.transaction_id),
             message_id: Some(message.id.to_string()),
             created_at: Some(queen_transfer::time(message.created)),
-            consumed_by: past.map(|(group, _)| group.clone()).collect(),
+            consumed_by,
+            pending_for: source.at.pinned.clone(),
+            matched_by: exceptions.groups_at(offset),
             only_for,
             superseded,
         });

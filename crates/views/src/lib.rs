@@ -59,7 +59,7 @@ pub use control::{cursor_status, held_partitions, is_suspect, pauses};
 pub use dead_letters::{list_dead_letters, listed_letters, oldest_letters};
 pub use demand::{demand, demands, limits, stored_limits};
 pub use depth::{busy, depth};
-pub use export::export;
+pub use export::{ExportSource, export, export_page};
 pub use fetch::{Fetch, numbered_bounds, numbered_readable, offsets};
 pub use filters::{excluded_partitions, group_filter, unread, unread_by_queue};
 pub use groups::{group, groups, positions, positions_in};

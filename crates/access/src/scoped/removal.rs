@@ -6,7 +6,7 @@ use queen_api::{
     Api, CancelRequest, Cancelled, ErasureStatus, LeaseExtension, PurgeRequest, Purged, Renewed,
     Selection,
 };
-use queen_api::{ImportBatch, ImportStart, Imported};
+use queen_api::{ExportPage, ImportBatch, ImportStart, Imported};
 use queen_record::ids::{Tenant, Uuid};
 
 use super::Scoped;
@@ -72,6 +72,16 @@ impl<A: Api> Scoped<'_, A> {
     ) -> Result<Option<Vec<u8>>, Error> {
         self.require(Read, of_selection(&selection))?;
         Ok(self.api.export(selection, cursor).await?)
+    }
+
+    /// As [`Scoped::export`].
+    pub async fn export_page(
+        self,
+        selection: Selection,
+        cursor: Option<String>,
+    ) -> Result<Option<ExportPage>, Error> {
+        self.require(Read, of_selection(&selection))?;
+        Ok(self.api.export_page(selection, cursor).await?)
     }
 
     /// Needs the same as [`Scoped::purge`]. Without `manage` on the whole queue, no options are set and no groups are created.

@@ -1,30 +1,79 @@
 //! Turns the lines of an export into the steps of an import.
 
-use std::collections::BTreeMap;
+mod letters;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use queen_api::{
-    Api, CallError, ImportBatch, ImportStart, Imported, NewMessage, Pushes, QueueChange,
+    Api, CallError, ImportBatch, ImportReport, ImportStart, Imported, NewMessage, Pushes,
+    QueueChange,
 };
 use queen_cycle::{Command, ImportStep};
 use queen_model::{
     DlqInsert, INTERNAL_TENANT, Partitions, Patch, QUEUE_OPTIONS, Refusal, StoredOptions,
 };
-use queen_record::ids::{Micros, PartitionId, Uuid};
+use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::{IMPORTS_NAMESPACE, import_row};
-use queen_transfer::Kind;
+use queen_transfer::{ConsumedRuns, Kind};
 
 use super::{Broker, ROW_COPIES};
 use crate::prepare::Prepared;
 
+/// The positions of the first line that go into one entry.
+const POSITIONS_PER_STEP: usize = 1000;
+
 impl Broker {
     pub(super) async fn prepare_import(
         &self,
-        request: ImportStart,
+        mut request: ImportStart,
         deadline: Duration,
     ) -> Result<Imported, CallError> {
         self.prepare_removal("an import", deadline).await?;
+        let positions = std::mem::take(&mut request.positions);
+        let (tenant, queue) = (request.selection.tenant, request.selection.queue.clone());
+        let (export, reports) = (request.export, request.reports);
+        let Some(mut report) = self.begin_or_resume(request, deadline).await? else {
+            return Ok(Imported::NotBegun);
+        };
+        let mut readers = positions.into_iter().flat_map(|(group, partitions)| {
+            partitions.into_iter().map(move |partition| (partition, group.clone()))
+        });
+        // They are repeated until a line is stored, because an earlier start may have been cut off.
+        while report.position.is_empty() {
+            let readers: Vec<_> = readers.by_ref().take(POSITIONS_PER_STEP).collect();
+            if readers.is_empty() {
+                break;
+            }
+            let mut step = new_step(tenant, queue.clone(), export);
+            (step.from, step.readers) = (Some(String::new()), readers);
+            let Some(done) = self.start_step(step, deadline).await? else {
+                return Ok(Imported::NotBegun);
+            };
+            report.position = done.position;
+            report.created_groups.extend(done.created_groups);
+            report.skipped_groups.extend(done.skipped_groups);
+        }
+        Ok(Imported::of(report, reports))
+    }
+
+    /// Runs a step without messages. `None` if the queue was deleted meanwhile.
+    async fn start_step(
+        &self,
+        step: ImportStep,
+        deadline: Duration,
+    ) -> Result<Option<ImportReport>, CallError> {
+        let done =
+            self.shared.call(deadline, |reply| Command::Import(Box::new(step), reply)).await?;
+        Ok(if let Imported::Report(report) = done { Some(*report) } else { None })
+    }
+
+    async fn begin_or_resume(
+        &self,
+        request: ImportStart,
+        deadline: Duration,
+    ) -> Result<Option<ImportReport>, CallError> {
         let ImportStart {
             selection,
             export,
@@ -51,16 +100,12 @@ impl Broker {
             )
         };
         if let Some(position) = position.filter(|_| !restarts) {
-            return Ok(Imported::At(position));
+            return Ok(Some(queen_api::build!(ImportReport { position })));
         }
-        let mut step = queen_api::build!(ImportStep {
-            tenant: selection.tenant,
-            queue: selection.queue,
-            export
-        });
-        if options.is_some() && (is_new || selection.partitions == Partitions::All) {
-            step.groups = groups;
-        }
+        let mut step = new_step(selection.tenant, selection.queue, export);
+        step.groups = groups;
+        step.keeps_groups =
+            options.is_none() || !(is_new || selection.partitions == Partitions::All);
         let is_encrypted = stored.as_ref().map(|it| it.base.encryption_enabled);
         let is_same = options.as_ref().zip(stored).is_some_and(|(options, stored)| {
             QUEUE_OPTIONS.iter().all(|it| !matches!(options.get(it.name), Patch::Set(value) if value != it.value(&stored)))
@@ -77,13 +122,11 @@ impl Broker {
             change.replace = true;
             self.configure_queue(change, deadline).await?;
         }
-        let begun =
-            self.shared.call(deadline, |reply| Command::Import(Box::new(step), reply)).await?;
-        Ok(if has_options || !matches!(begun, Imported::At(_)) {
-            begun
-        } else {
-            Imported::BegunWithoutOptions
-        })
+        let mut begun = self.start_step(step, deadline).await?;
+        if let Some(report) = &mut begun {
+            (report.lacks_options, report.was_in_use) = (!has_options, !is_new);
+        }
+        Ok(begun)
     }
 
     pub(super) async fn import_batch(
@@ -91,8 +134,11 @@ impl Broker {
         batch: ImportBatch,
         deadline: Duration,
     ) -> Result<Imported, CallError> {
-        let ImportBatch { tenant, queue, export, positions: (from, to), items, redelivers, .. } =
-            batch;
+        let ImportBatch { tenant, queue, export, positions: (from, to), mut items, .. } = batch;
+        let mut runs = ConsumedRuns::default();
+        for item in &mut items {
+            runs.correct(item);
+        }
         let checked: Result<Vec<_>, _> =
             items.iter().map(|item| Ok((item, item.check()?))).collect();
         let checked = checked.map_err(Refusal::BadRequest)?;
@@ -119,17 +165,22 @@ impl Broker {
             from: Some(from),
             to,
             parts,
-            redelivers
+            redelivers: batch.redelivers,
+            reports: batch.reports,
+            known_letters: letters::known(&self.shared.state, (tenant, &queue), export, &items)
         });
         let sealing = self.shared.reader.vault().sealing(&self.shared.state).of(tenant, &queue);
         let (mut places, mut by_offset, mut consumed) =
             (places.into_iter(), BTreeMap::new(), BTreeMap::new());
+        let mut readers = BTreeSet::new();
         for (item, (message_id, metadata)) in checked {
             let source = item.offset.map(|offset| (&item.partition, offset));
             if item.kind == Kind::Message {
                 let Some(place) = places.next() else { break };
                 by_offset.extend(source.zip(Some(place)));
                 consumed.extend(item.consumed_by.iter().map(|group| ((place.0, group), place)));
+                readers.extend(item.pending_for.iter().map(|group| (&item.partition, group)));
+                step.matched.extend(item.matched_by.iter().map(|group| (place, group.clone())));
                 step.addressed.extend(item.only_for.clone().map(|group| (place, group)));
                 step.superseded.extend(item.superseded.then_some(place));
                 continue;
@@ -164,7 +215,13 @@ impl Broker {
         }
         step.consumed =
             consumed.into_iter().map(|((_, group), place)| (place, group.clone())).collect();
+        step.readers =
+            readers.into_iter().map(|(name, group)| (name.clone(), group.clone())).collect();
         step.queue = queue;
         self.shared.call(deadline, |reply| Command::Import(Box::new(step), reply)).await
     }
+}
+
+fn new_step(tenant: Tenant, queue: String, export: Uuid) -> ImportStep {
+    queen_api::build!(ImportStep { tenant, queue, export, reports: true })
 }

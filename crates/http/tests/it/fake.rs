@@ -208,6 +208,14 @@ impl Api for Fake {
         Ok(None)
     }
 
+    async fn export_page(
+        &self,
+        _: queen_api::Selection,
+        _: Option<String>,
+    ) -> Result<Option<queen_api::ExportPage>, CallError> {
+        Ok(None)
+    }
+
     async fn begin_import(
         &self,
         _: queen_api::ImportStart,

@@ -63,6 +63,23 @@ impl Engine {
         self.put_cursor(state, (key, route), (place, None), Reason::Seek);
     }
 
+    /// Gives a group a cursor before the oldest message, unless it has one. The partition may be
+    /// made by this same plan.
+    pub fn ensure_cursor(
+        &mut self,
+        state: &State,
+        key: (PartitionId, EngineGroup),
+        route: QueueId,
+    ) {
+        match self.load_part(state, key, Start::All) {
+            Some(part) if part.is_written() => return self.unload_if_idle(key),
+            Some(_) => {}
+            None => self.parts.insert(key, Part::new(route, Cursor::default())),
+        }
+        self.mark_dirty(key);
+        self.offer_rest(state, key);
+    }
+
     fn put_cursor(
         &mut self,
         state: &State,

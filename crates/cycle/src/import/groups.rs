@@ -1,0 +1,113 @@
+//! The groups of an import: which of them it creates, and which it leaves out.
+//!
+//! A cursor makes its group a consumer, which holds back retention and fills a cap. A group that
+//! the queue does not have therefore gets one only if the import may create groups, and reports it.
+
+use std::collections::BTreeSet;
+
+use queen_api::{ImportReport, QUEUE_MODE};
+use queen_model::Refusal;
+use queen_planner::catalog::{Catalog, GroupTerms};
+use queen_planner::consume::Start;
+use queen_planner::draft::Draft;
+use queen_planner::limits::check_names;
+use queen_planner::overlay::QueueView;
+use queen_state::{Group, Queue, State};
+
+use super::ImportStep;
+use crate::{Context, filters};
+
+fn applied<'s>(
+    cx: &Context,
+    state: &'s State,
+    step: &ImportStep,
+    name: &str,
+) -> Option<(&'s Queue, &'s Group)> {
+    cx.overlay.queue(state, step.tenant, &step.queue).filter(|view| !view.in_flight)?;
+    let queue = state.queue(step.tenant, &step.queue)?;
+    let is_deleted = cx.overlay.is_group_deleted(step.tenant, &step.queue, name);
+    Some((queue, queue.group(name).filter(|_| !is_deleted)?))
+}
+
+fn is_subscribed(cx: &Context, state: &State, step: &ImportStep, name: &str) -> bool {
+    cx.overlay.subscription(state, step.tenant, &step.queue, name).is_some()
+}
+
+/// Creates the queue and the groups with a subscription. They start at the oldest message, and are
+/// moved past what they had consumed.
+pub(super) fn create(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    step: &ImportStep,
+    report: &mut ImportReport,
+) -> Result<QueueView, Refusal> {
+    let (queue, plan) = ((step.tenant, step.queue.as_str()), cx.plans.current());
+    check_names(queue.1, "")?;
+    let view = Catalog { state, overlay: &mut cx.overlay, plan }.queue_or_new(draft, queue);
+    for (group, conflation, filter) in &step.groups {
+        if applied(cx, state, step, group).is_some_and(|(_, it)| it.cursor_count > 0)
+            || is_subscribed(cx, state, step, group)
+        {
+            continue;
+        }
+        if step.keeps_groups {
+            report.skipped_groups.insert(group.clone());
+            continue;
+        }
+        let terms = GroupTerms { start: Start::All, since: draft.now(), conflation: *conflation };
+        match filter {
+            Some(wanted) => {
+                filters::require_filter(cx, state, draft, (queue, group), wanted, Some(terms))?;
+            }
+            None => drop(
+                Catalog { state, overlay: &mut cx.overlay, plan }
+                    .register(draft, queue, group, terms)?,
+            ),
+        }
+        report.created_groups.insert(group.clone());
+    }
+    Ok(view)
+}
+
+/// Removes the positions that the step must not set, and reports the groups that the queue lacks.
+pub(super) fn select_positions(
+    cx: &Context,
+    state: &State,
+    step: &mut ImportStep,
+    keeps_groups: bool,
+    report: &mut ImportReport,
+) {
+    let consumers = step.consumed.iter().map(|(_, group)| group);
+    let named: BTreeSet<_> = consumers.chain(step.readers.iter().map(|(_, group)| group)).collect();
+    let mut subscribed = BTreeSet::new();
+    for name in named {
+        let known = applied(cx, state, step, name);
+        if is_subscribed(cx, state, step, name) {
+            subscribed.insert(name.clone());
+        } else if !known.is_some_and(|(_, group)| group.is_consumer()) {
+            if keeps_groups && !known.is_some_and(has_lost_its_partitions) {
+                report.skipped_groups.insert(name.clone());
+            } else {
+                report.created_groups.insert(name.clone());
+            }
+        }
+    }
+    let is_kept = |group: &String| !report.skipped_groups.contains(group);
+    step.consumed.retain(|(_, group)| is_kept(group));
+    // These read every partition, with or without a cursor.
+    step.readers
+        .retain(|(_, group)| is_kept(group) && !subscribed.contains(group) && group != QUEUE_MODE);
+}
+
+/// Whether a name without cursors is that of a group whose partitions were deleted. The other such
+/// names come from dead letters, which an import may have brought.
+fn has_lost_its_partitions((queue, group): (&Queue, &Group)) -> bool {
+    queue.dead_letters().rev().all(|letter| letter.group != group.number)
+}
+
+/// The number of a group, if it has a filter.
+pub(super) fn filtered(cx: &Context, state: &State, step: &ImportStep, name: &str) -> Option<u32> {
+    let (_, group) = applied(cx, state, step, name)?;
+    group.filter().map(|_| group.number.0.get())
+}

@@ -1,0 +1,94 @@
+//! The two rows of an import in [`IMPORTS_NAMESPACE`]: its position, and its terms.
+//!
+//! The terms are under the key of the position followed by `/terms`. Their value is the time at
+//! which the import began, in microseconds, followed by ` keeps-groups` if it creates no groups.
+//! Earlier releases neither write nor read that row.
+
+use queen_model::INTERNAL_TENANT;
+use queen_planner::draft::Draft;
+use queen_planner::kv::{self, Expiry, KvAction, KvOp, KvResult};
+use queen_record::ids::{Micros, Uuid};
+use queen_state::{IMPORTS_NAMESPACE, State, import_row};
+
+use crate::Context;
+use crate::kv::change_internal_rows;
+
+/// How long the rows are kept after the last step.
+const KEPT_S: i64 = 90 * 86_400;
+const KEEPS_GROUPS: &str = " keeps-groups";
+
+/// What was decided when an import began.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Terms {
+    pub(super) began: Micros,
+    pub(super) keeps_groups: bool,
+}
+
+impl Terms {
+    fn parse(text: &str) -> Option<Self> {
+        let began = Micros(text.trim_end_matches(KEEPS_GROUPS).parse().ok()?);
+        Some(Self { began, keeps_groups: text.ends_with(KEEPS_GROUPS) })
+    }
+
+    fn to_text(self) -> String {
+        format!("{}{}", self.began.0, if self.keeps_groups { KEEPS_GROUPS } else { "" })
+    }
+}
+
+/// When an import into the queue with this ID began; `None` if an earlier release began it.
+pub fn import_began(state: &State, queue: Uuid, export: Uuid) -> Option<Micros> {
+    let row = state.kv(INTERNAL_TENANT, IMPORTS_NAMESPACE, &Rows { queue, export }.terms_key())?;
+    Terms::parse(str::from_utf8(row.value()).ok()?).map(|terms| terms.began)
+}
+
+/// The rows of one import, as the plans in flight leave them.
+#[derive(Clone, Copy)]
+pub(super) struct Rows {
+    pub(super) queue: Uuid,
+    pub(super) export: Uuid,
+}
+
+impl Rows {
+    fn terms_key(self) -> String {
+        format!("{}/terms", import_row(self.queue, self.export))
+    }
+
+    pub(super) fn position(self, cx: &Context, state: &State, draft: &Draft<'_>) -> Option<String> {
+        read(cx, state, draft, import_row(self.queue, self.export))
+    }
+
+    pub(super) fn terms(self, cx: &Context, state: &State, draft: &Draft<'_>) -> Option<Terms> {
+        Terms::parse(&read(cx, state, draft, self.terms_key())?)
+    }
+
+    pub(super) fn write(
+        self,
+        cx: &mut Context,
+        state: &State,
+        draft: &mut Draft<'_>,
+        position: &str,
+        terms: Option<Terms>,
+    ) {
+        let put = |key, text: String| KvAction::Put {
+            key,
+            value: text.into(),
+            expires: Expiry::After(KEPT_S),
+            expect: None,
+        };
+        let mut puts = vec![put(import_row(self.queue, self.export), position.to_owned())];
+        puts.extend(terms.map(|terms| put(self.terms_key(), terms.to_text())));
+        change_internal_rows(cx, state, draft, IMPORTS_NAMESPACE, puts);
+    }
+}
+
+fn read(cx: &Context, state: &State, draft: &Draft<'_>, key: String) -> Option<String> {
+    let ops = [KvOp {
+        namespace: IMPORTS_NAMESPACE.to_owned(),
+        action: KvAction::Get { key },
+        is_required: false,
+    }];
+    match kv::judge(state, &cx.kv, draft, INTERNAL_TENANT, &ops).ok()?.into_results().pop()? {
+        KvResult::Got(row) => Some(String::from_utf8_lossy(&row?.value?).into_owned()),
+        _ => None,
+    }
+}
