@@ -1,6 +1,8 @@
 """Transactions in the log: true offsets, the last stable offset, gaps, timeouts and leader changes."""
 
+import json
 import os
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -17,7 +19,7 @@ from clients import (
     values,
 )
 from confluent_kafka import TopicPartition
-from nodes import Cluster, Node, until
+from nodes import Cluster, Node, binary, until
 from wire import GZIP, Client, Transactional, batch, one, partitions, records
 
 
@@ -83,6 +85,30 @@ def test_http_readers_do_the_same(broker, client, topic):
     assert (second.end(commit=False), pop(broker, topic), first.end()) == (0, [], 0)
     assert (pop(broker, topic), pop(broker, topic), lag()) == ([1], [4, 5], [])
     assert (read(), listed()) == (([0, 1, 4, 5], 6), 4)
+
+
+def export(node, topic, *arguments):
+    """The offsets that `queen export` writes, and its standard error."""
+    done = subprocess.run([binary(), "export", topic, "--all", *arguments], env={"QUEEN_URL": node.url}, capture_output=True, text=True, check=True)
+    lines = [json.loads(line) for line in done.stdout.splitlines()]
+    return [line["offset"] for line in lines if line["type"] == "message"], done.stderr
+
+
+def test_an_export_of_a_backup_counts_open_transactions_as_aborted(broker, client, topic, tmp_path):
+    first, second = interleave(client, topic)
+    backup = tmp_path / "queen.tar"
+    subprocess.run([binary(), "backup", "--to", backup], env={"QUEEN_URL": broker.url}, capture_output=True, check=True)
+    assert (first.end(), second.end()) == (0, 0)
+    assert export(broker, topic, "--backup", backup)[0] == [0, 4]
+
+
+def test_an_export_of_a_node_warns_if_it_stops_at_an_open_transaction(broker, client, topic):
+    first, second = interleave(client, topic)
+    offsets, said = export(broker, topic)
+    assert (offsets, first.end(), second.end(commit=False)) == ([0], 0, 0)
+    assert 'warning: the export stops at an open transaction in partition "0"' in said
+    offsets, said = export(broker, topic)
+    assert (offsets, "warning" in said) == ([0, 1, 4, 5], False)
 
 
 def test_a_conflating_group_gets_the_newest_committed_record(broker, client, topic):

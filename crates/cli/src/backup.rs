@@ -19,6 +19,7 @@ use queen_io::{Disk, RealDisk};
 use super::failure::Failure;
 use super::node::{Call, Connection, Node};
 use super::{counted, note};
+use crate::interrupt::OnSignal;
 use crate::watch::{copying, watched};
 
 /// A node with very many logs takes a while to stage them.
@@ -91,9 +92,13 @@ fn back_up(node: &Node, to: &Path) -> Result<(), Failure> {
     }
     check_free(to, is_file)?;
     let partial = beside(to, "partial")?;
+    // Each guard is dropped before the rename, so a signal cannot damage what gets the name.
+    let guarded = |take: fn(&Path) -> Result<File, Failure>| {
+        OnSignal::remove(|| Ok((partial.clone(), take(&partial)?)))
+    };
     // Held until it has its name: two commands for one name would take it from each other.
     let (manifest, _growing) = if is_file {
-        let mut growing = take_file(&partial)?;
+        let (_on_signal, mut growing) = guarded(take_file)?;
         let written = into_file(node, &mut growing, &partial);
         if written.is_err() {
             std::fs::remove_file(&partial).map_err(said(&partial, "cannot be removed"))?;
@@ -104,7 +109,7 @@ fn back_up(node: &Node, to: &Path) -> Result<(), Failure> {
             let _left = take_dir(&partial)?;
             remove_unpacked(&RealDisk, &partial).map_err(of_archive)?;
         }
-        let growing = take_dir(&partial)?;
+        let (_on_signal, growing) = guarded(take_dir)?;
         let place = Place::new(&RealDisk, &partial).keeping_sums();
         let mut place = place.with_sync_threads().map_err(of_archive)?;
         let mut input = take(node)?;

@@ -19,6 +19,7 @@ use std::io::{self, BufReader, Read};
 use serde_json::value::RawValue;
 
 pub(crate) use self::csv::{CsvArgs, column_named};
+pub(crate) use self::lines::{Line, LineReader};
 use crate::failure::Failure;
 use crate::payload;
 use lines::Lines;
@@ -30,7 +31,7 @@ const BATCH_BYTES: usize = 8 * 1024 * 1024;
 /// The largest request that a node accepts, less the fields around a payload.
 const MESSAGE_BYTES_MAX: usize = 63 * 1024 * 1024;
 
-type Input<'a> = BufReader<Box<dyn Read + 'a>>;
+type Input<'a> = BufReader<encoding::Decoded<Box<dyn Read + 'a>>>;
 
 /// How the input is divided into messages.
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +84,11 @@ impl InputError {
     }
 
     fn too_long(line: u64) -> Self {
-        Self::at(line, format!("starts a message of more than {MESSAGE_BYTES_MAX} bytes"))
+        Self::longer_than(line, MESSAGE_BYTES_MAX)
+    }
+
+    fn longer_than(line: u64, bytes: usize) -> Self {
+        Self::at(line, format!("starts a message of more than {bytes} bytes"))
     }
 }
 
@@ -133,6 +138,7 @@ pub(crate) struct Batches<'a> {
 
 impl<'a> Batches<'a> {
     pub(crate) fn open(input: impl Read + 'a, format: Format<'a>) -> Result<Self, InputError> {
+        let input: Box<dyn Read + 'a> = Box::new(input);
         let input = BufReader::with_capacity(BUFFER_BYTES, encoding::to_utf8(input)?);
         let parser: Box<dyn Parser + 'a> = match format {
             Format::Auto => Box::new(json::Documents::new(Lines::new(input), false)),

@@ -26,6 +26,7 @@ mod group;
 mod groups;
 mod headers;
 mod input;
+pub mod interrupt;
 mod kv;
 mod lag;
 mod limits;

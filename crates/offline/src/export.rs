@@ -11,13 +11,14 @@ use queen_broker::{LeaderClock, PageLimits};
 use queen_cli::Export;
 use queen_cli::backup::said;
 use queen_cli::failure::Failure;
+use queen_cli::interrupt::OnSignal;
 use queen_config::Environment;
 use queen_groups::layout;
 use queen_io::{Disk, RealDisk, ScratchDisk, SystemClock};
 use queen_lookup::Reader;
 use queen_qlog::Damage;
 use queen_record::ids::{Micros, Tenant, Uuid};
-use queen_views::{Storage, Views};
+use queen_views::{ExportSource, Storage, Views};
 
 use crate::examine::doctor;
 use crate::{groups, restore};
@@ -48,13 +49,16 @@ pub fn run(
     let ((queue, partitions), tenant) =
         (args.scope(), tenant.ok_or_else(|| Failure::said("--tenant is not a UUID"))?);
     let selection = Selection::new(tenant, queue.to_owned(), partitions);
-    let unpacked = tempfile::Builder::new()
-        .prefix("queen-export-")
-        .tempdir()
-        .map_err(said(&std::env::temp_dir(), "cannot be written"))?;
-    let (root, missing) = (unpacked.path(), || {
-        Failure::said(format!("the backup has no queue {queue} of tenant {tenant}"))
-    });
+    // The directory is dropped first, so a signal during its removal still finds the guard.
+    let (_on_signal, unpacked) = OnSignal::remove(|| {
+        let created = tempfile::Builder::new().prefix("queen-export-").tempdir();
+        let directory = created.map_err(said(&std::env::temp_dir(), "cannot be written"))?;
+        Ok((directory.path().to_owned(), directory))
+    })?;
+    // One level down, so that unpacking cannot create it again once a signal has removed it.
+    let root = &unpacked.path().join("data");
+    RealDisk.create_dir(root).map_err(said(root, "cannot be created"))?;
+    let missing = || Failure::said(format!("the backup has no queue {queue} of tenant {tenant}"));
     // The settings first: a wrong one costs no copy.
     doctor::target(root, environment)?;
     restore::unpack(from, root)?;
@@ -84,8 +88,10 @@ pub fn run(
             PageLimits::default(),
         );
         return args.write(|cursor| {
-            let page = queen_views::export(&views, &selection, id, cursor.as_deref());
-            page.map_err(|error| Failure::said(error.to_string()))?.ok_or_else(missing)
+            let source = ExportSource::Backup;
+            let page = queen_views::export_page(&views, source, &selection, id, cursor.as_deref());
+            let page = page.map_err(|error| Failure::said(error.to_string()))?;
+            page.map(|page| page.lines).ok_or_else(missing)
         });
     }
     Err(missing())

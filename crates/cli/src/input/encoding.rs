@@ -1,13 +1,31 @@
 //! Removes a byte-order mark and converts UTF-16 to UTF-8. Invalid UTF-16 is an error, never a replacement character.
 
 use std::collections::VecDeque;
-use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::io::{self, BufRead, BufReader, Chain, Cursor, Read};
 
 const UTF8: &[u8] = b"\xef\xbb\xbf";
 const UTF16_LE: &[u8] = b"\xff\xfe";
 const UTF16_BE: &[u8] = b"\xfe\xff";
 
-pub(super) fn to_utf8<'a>(input: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+/// An input as UTF-8.
+pub(crate) struct Decoded<R>(Decoder<R>);
+
+enum Decoder<R> {
+    /// With the bytes that were read in search of a mark.
+    Utf8(Chain<Cursor<Vec<u8>>, BufReader<R>>),
+    Utf16(Utf16<R>),
+}
+
+impl<R: Read> Read for Decoded<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match &mut self.0 {
+            Decoder::Utf8(input) => input.read(buffer),
+            Decoder::Utf16(input) => input.read(buffer),
+        }
+    }
+}
+
+pub(super) fn to_utf8<R: Read>(input: R) -> io::Result<Decoded<R>> {
     let mut input = BufReader::new(input);
     let mut start = Vec::new();
     // Reads only while a mark is possible, so that a short first line of a slow input is not held back.
@@ -17,18 +35,20 @@ pub(super) fn to_utf8<'a>(input: impl Read + 'a) -> io::Result<Box<dyn Read + 'a
     {
         let Some(byte) = input.fill_buf()?.first() else { break };
         if start.is_empty() && byte.is_ascii() {
-            return Ok(Box::new(input));
+            break;
         }
         start.push(*byte);
         input.consume(1);
     }
-    Ok(match &*start {
-        UTF8 => Box::new(input),
-        UTF16_LE | UTF16_BE => {
-            Box::new(Utf16 { input, is_big_endian: start == UTF16_BE, decoded: VecDeque::new() })
-        }
-        _ => Box::new(Cursor::new(start).chain(input)),
-    })
+    Ok(Decoded(match &*start {
+        UTF8 => Decoder::Utf8(Cursor::default().chain(input)),
+        UTF16_LE | UTF16_BE => Decoder::Utf16(Utf16 {
+            input,
+            is_big_endian: start == UTF16_BE,
+            decoded: VecDeque::new(),
+        }),
+        _ => Decoder::Utf8(Cursor::new(start).chain(input)),
+    }))
 }
 
 struct Utf16<R> {

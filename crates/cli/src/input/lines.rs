@@ -1,21 +1,22 @@
 //! Splits UTF-8 input into numbered lines of bounded length.
 
-use std::io::BufRead;
+use std::io::{BufRead, BufReader, Read};
 
-use super::{Input, InputError, MESSAGE_BYTES_MAX};
+use super::encoding::{Decoded, to_utf8};
+use super::{BUFFER_BYTES, InputError, MESSAGE_BYTES_MAX};
 
 #[derive(Debug)]
-pub(super) struct Line {
+pub(crate) struct Line {
     /// From 1.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// Without the line ending.
-    pub(super) text: String,
-    pub(super) ending: &'static str,
+    pub(crate) text: String,
+    pub(crate) ending: &'static str,
 }
 
 impl Line {
     /// Rejects NUL characters, which in JSON or CSV indicate the wrong encoding.
-    pub(super) fn reject_nul(&self) -> Result<(), InputError> {
+    pub(crate) fn reject_nul(&self) -> Result<(), InputError> {
         if self.text.contains('\0') {
             return Err(InputError::at(
                 self.number,
@@ -27,16 +28,25 @@ impl Line {
     }
 }
 
-pub(super) struct Lines<'a> {
-    input: Input<'a>,
+pub(super) type Lines<'a> = LineReader<Box<dyn Read + 'a>>;
+
+pub(crate) struct LineReader<R> {
+    input: BufReader<Decoded<R>>,
     number: u64,
+    bytes_max: usize,
     /// Whether a carriage return ends a line without a line feed.
     ends_at_cr: bool,
 }
 
-impl<'a> Lines<'a> {
-    pub(super) fn new(input: Input<'a>) -> Self {
-        Self { input, number: 0, ends_at_cr: false }
+impl<R: Read> LineReader<R> {
+    pub(super) fn new(input: BufReader<Decoded<R>>) -> Self {
+        Self { input, number: 0, bytes_max: MESSAGE_BYTES_MAX, ends_at_cr: false }
+    }
+
+    /// Reads lines of up to `bytes_max` bytes with any line ending.
+    pub(crate) fn open(input: R, bytes_max: usize) -> Result<Self, InputError> {
+        let input = BufReader::with_capacity(BUFFER_BYTES, to_utf8(input)?);
+        Ok(Self { bytes_max, ..Self::new(input).ending_at_cr() })
     }
 
     /// Also accepts the line endings of "CSV (Macintosh)".
@@ -58,7 +68,7 @@ impl<'a> Lines<'a> {
         self.input.fill_buf().map_err(|error| InputError::of_read(self.number, error))
     }
 
-    pub(super) fn next(&mut self) -> Result<Option<Line>, InputError> {
+    pub(crate) fn next(&mut self) -> Result<Option<Line>, InputError> {
         self.number += 1;
         let mut bytes = Vec::new();
         let mut end = None;
@@ -68,8 +78,8 @@ impl<'a> Lines<'a> {
             let part = end.and_then(|end| buffer.get(..=end)).unwrap_or(buffer);
             bytes.extend_from_slice(part);
             self.input.consume(part.len());
-            if bytes.len() > MESSAGE_BYTES_MAX + "\r\n".len() {
-                return Err(InputError::too_long(self.number));
+            if bytes.len() > self.bytes_max + "\r\n".len() {
+                return Err(InputError::longer_than(self.number, self.bytes_max));
             }
         }
         if bytes.is_empty() {
@@ -84,7 +94,14 @@ impl<'a> Lines<'a> {
             .find(|ending| end.is_some() && bytes.ends_with(ending.as_bytes()))
             .unwrap_or_default();
         bytes.truncate(bytes.len() - ending.len());
-        let text = String::from_utf8(bytes).map_err(|_| InputError::not_utf8(self.number))?;
+        let text = String::from_utf8(bytes).map_err(|error| {
+            // Latin-1 text can also end in the first byte of a UTF-8 character.
+            if end.is_none() && error.utf8_error().error_len().is_none() {
+                InputError::at(self.number, "is not UTF-8, or the input is cut off in a character")
+            } else {
+                InputError::not_utf8(self.number)
+            }
+        })?;
         Ok(Some(Line { number: self.number, text, ending }))
     }
 }

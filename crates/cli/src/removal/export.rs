@@ -11,6 +11,7 @@ use queen_transfer::End;
 use super::Scope;
 use crate::backup::said;
 use crate::failure::Failure;
+use crate::interrupt::OnSignal;
 use crate::node::{Call, Connection, Node};
 use crate::watch::watched;
 use crate::{counted, note, retry};
@@ -78,14 +79,13 @@ impl Export {
         let work = || -> Result<End, Failure> {
             let mut page = read(None)?;
             let create = |path: &PathBuf| {
-                std::fs::File::options()
-                    .write(true)
-                    .create_new(true)
-                    .mode(0o600)
-                    .open(path)
-                    .map_err(said(path, "cannot be created"))
+                let mut options = std::fs::File::options();
+                options.write(true).create_new(true).mode(0o600);
+                OnSignal::remove(|| {
+                    Ok((path.clone(), options.open(path).map_err(said(path, "cannot be created"))?))
+                })
             };
-            let mut file = self.to.as_ref().map(create).transpose()?;
+            let (_on_signal, mut file) = self.to.as_ref().map(create).transpose()?.unzip();
             loop {
                 let last = page
                     .trim_ascii_end()

@@ -1,29 +1,29 @@
 //! `queen import`. Its position is the number of items that are stored and a checksum of their lines, so that it resumes only
 //! the same file.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+mod file;
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use queen_record::hash::Checksum;
-use queen_transfer::{End, Header, Item, Kind};
+use queen_transfer::{ConsumedRuns, Kind};
 use serde::Deserialize;
 
+use self::file::ExportFile;
 use crate::confirm::Confirmation;
 use crate::failure::Failure;
+use crate::interrupt::OnSignal;
 use crate::node::{Call, Connection, Node};
 use crate::output::print_line;
 use crate::watch::watched;
-use crate::{backup, counted, retry};
+use crate::{counted, escape, note, retry};
 
 /// A batch ends at the first message after so many lines or bytes, and in any case at eight times as many.
 const BATCH_LINES: u64 = 1000;
 const BATCH_BYTES: usize = 1 << 20;
-/// More than any node accepts.
-const LINE_BYTES_MAX: u64 = 1 << 30;
-const CUT_OFF: &str = "the export has no last line, so it is incomplete";
 
 /// The arguments of `queen import`.
 #[derive(Debug, clap::Args)]
@@ -40,7 +40,8 @@ pub struct Import {
     /// Give a queue that exists the options of the export. Their retention then applies to the messages that it has.
     #[arg(long)]
     replace_options: bool,
-    /// Start from the first line although this export was imported before, as after a purge.
+    /// Start from the first line although this export was imported before, as after a purge. To
+    /// resume an interrupted run, leave it out.
     #[arg(long)]
     again: bool,
     /// The tenant's ID; the default is that of the token, or the default tenant.
@@ -52,89 +53,60 @@ pub struct Import {
     connection: Connection,
 }
 
-struct Lines {
-    input: Box<dyn BufRead + Send>,
-    line: Vec<u8>,
-    number: u64,
-}
-
-impl Lines {
-    /// Reads the next line that is not blank. Returns whether there is one.
-    fn advance(&mut self) -> Result<bool, Failure> {
-        loop {
-            self.line.clear();
-            self.number += 1;
-            let read = (&mut self.input).take(LINE_BYTES_MAX).read_until(b'\n', &mut self.line);
-            let is_end = read.map_err(|error| self.invalid(&error))? == 0;
-            if is_end || !self.line.trim_ascii().is_empty() {
-                return Ok(!is_end);
-            }
-        }
-    }
-
-    fn invalid(&self, problem: &dyn std::fmt::Display) -> Failure {
-        Failure::said(format!("line {}: {problem}", self.number))
-    }
-
-    /// Reads and checks the next item, and returns its kind; `None` at the last line.
-    fn item(&mut self) -> Result<Option<Kind>, Failure> {
-        if !self.advance()? {
-            return Err(Failure::said(CUT_OFF));
-        }
-        match serde_json::from_slice::<Item>(&self.line) {
-            Ok(item) => {
-                item.check().map(|_| Some(item.kind)).map_err(|problem| self.invalid(&problem))
-            }
-            Err(_) if Kind::of(&self.line).is_ok_and(|kind| kind == Kind::End) => Ok(None),
-            Err(error) => Err(self.invalid(&error)),
-        }
-    }
-}
-
-/// The input, and its counts if it is a regular file.
-fn open(path: &Path) -> Result<(Lines, Option<End>), Failure> {
-    let lines = |input: Box<dyn Read + Send>| Lines {
-        input: Box::new(BufReader::with_capacity(BATCH_BYTES, input)),
-        line: Vec::new(),
-        number: 0,
-    };
-    if path == Path::new("-") {
-        return Ok((lines(Box::new(io::stdin())), None));
-    }
-    let file = backup::open(path)?;
-    let end = last_line(&file).map_err(backup::said(path, "cannot be read"))?.map(|line| {
-        serde_json::from_slice(&line)
-            .ok()
-            .filter(|end: &End| end.kind == Kind::End)
-            .ok_or_else(|| Failure::said(CUT_OFF))
-    });
-    Ok((lines(Box::new(file)), end.transpose()?))
-}
-
-fn last_line(file: &File) -> io::Result<Option<Vec<u8>>> {
-    let (metadata, mut tail) = (file.metadata()?, vec![0; 4096]);
-    if !metadata.is_file() {
-        return Ok(None);
-    }
-    let read = file.read_at(&mut tail, metadata.len().saturating_sub(4096))?;
-    tail.truncate(read);
-    Ok(tail.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().map(<[u8]>::to_vec))
-}
-
-#[derive(Deserialize)]
-struct Position {
+/// The response to one request, or the sum of all.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Report {
     position: String,
+    #[serde(default)]
+    created_groups: BTreeSet<String>,
+    #[serde(default)]
+    skipped_groups: BTreeSet<String>,
+    #[serde(default)]
+    known_dead_letters: u64,
+}
+
+impl Report {
+    fn add(&mut self, other: Self) {
+        self.created_groups.extend(other.created_groups);
+        self.skipped_groups.extend(other.skipped_groups);
+        self.known_dead_letters += other.known_dead_letters;
+    }
+
+    /// What the import has done besides storing lines. Each remark starts with a semicolon.
+    fn remarks(&self) -> String {
+        let mut text = String::new();
+        if self.known_dead_letters > 0 {
+            text = format!("; it had {} already", counted(self.known_dead_letters, "dead letter"));
+        }
+        for (verb, groups, reason) in [
+            ("created", &self.created_groups, ""),
+            ("skipped", &self.skipped_groups, ", which the queue does not have"),
+        ] {
+            if !groups.is_empty() {
+                let names: Vec<_> = groups.iter().map(|name| escape::text(name)).collect();
+                let noun = if names.len() == 1 { "group" } else { "groups" };
+                write!(text, "; {verb} {noun} {}{reason}", names.join(", ")).unwrap_or_default();
+            }
+        }
+        text
+    }
+}
+
+/// How to go on once the import has begun, without storing a line twice.
+fn resume_advice(has_restarted: bool, is_piped: bool) -> String {
+    // Another --again would forget the position, and a new export has no position.
+    let how = if has_restarted { "without --again" } else { "again" };
+    let input = if is_piped { ", with the same export and not a new one" } else { "" };
+    format!("run the import {how} to resume{input}")
 }
 
 pub(super) fn run(args: &Import) -> Result<(), Failure> {
-    let (mut lines, end) = open(&args.file)?;
-    lines.advance()?;
-    let mut header: Header = serde_json::from_slice(&lines.line)
-        .map_err(|error| lines.invalid(&format_args!("this is not an export: {error}")))?;
-    let (id, _) = header.scope().map_err(|problem| lines.invalid(&problem))?;
+    let (mut file, mut header, end) = ExportFile::open(&args.file)?;
+    let (id, _) = header.scope().map_err(|problem| file.invalid(&problem))?;
     header.queue = args.queue.clone().unwrap_or(header.queue);
     let node = Node::new(&args.connection)?;
-    let what = end.map_or_else(
+    let what = end.as_ref().map_or_else(
         || "the input".to_owned(),
         |end| {
             format!(
@@ -155,13 +127,15 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
             .tenant
             .iter()
             .fold(call.repeatable(), |call, tenant| call.header("x-queen-tenant", tenant.clone()));
-        Ok(retry::patiently(|| node.call(&call))?.read::<Position>()?.position)
+        Ok::<Report, Failure>(retry::patiently(|| node.call(&call))?.read()?)
     };
-    let position = send(
+    let mut report = send(
         Call::post(&["api", "v1", "imports"], &header)?
             .query_some("again", args.again.then_some(true))
             .query_some("replaceOptions", args.replace_options.then_some(true)),
     )?;
+    let advice = resume_advice(args.again, end.is_none());
+    let on_signal = OnSignal::say(format!("interrupted: {advice}{}", report.remarks()))?;
     let call = Call::bare_post(&["api", "v1", "imports", &id.to_string(), "lines"])
         .query("queue", &header.queue);
     let call = call.query_some("redeliver", args.redeliver.then_some(true));
@@ -173,25 +147,31 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
             counted(stored.load(Ordering::Relaxed), "line")
         )
     };
-    let (before, counts) = watched(progress, || {
-        copy(&mut lines, position, &stored, |(from, to), batch| {
-            send(call.clone().query("from", from).query("to", to).body(batch)).map(drop)
+    let copied = watched(progress, || {
+        copy(&mut file, std::mem::take(&mut report.position), &stored, |(from, to), batch| {
+            report.add(send(call.clone().query("from", from).query("to", to).body(batch))?);
+            Ok(())
         })
-    })
-    .map_err(|failure| match (failure, stored.load(Ordering::Relaxed)) {
-        (Failure::Said(text), count @ 1..) => Failure::said(format!(
-            "{text} ({} stored: run the import again to resume)",
-            counted(count, "line")
-        )),
-        (failure, _) => failure,
-    })?;
+    });
+    drop(on_signal);
+    let remarks = report.remarks();
+    let (before, counts) =
+        copied.map_err(|failure| match (failure, stored.load(Ordering::Relaxed)) {
+            // The first batch may be stored although its request has failed.
+            (Failure::Said(text), count) if count > 0 || args.again => {
+                let count = counted(count, "line");
+                Failure::said(format!("{text} ({count} stored: {advice}){remarks}"))
+            }
+            (Failure::Said(text), _) => Failure::said(text + &remarks),
+            (failure, _) => failure,
+        })?;
     let resumed = if before > 0 {
         format!("; {} had been imported before", counted(before, "line"))
     } else {
         String::new()
     };
     print_line(&format!(
-        "imported {} and {} into queue {}{resumed}",
+        "imported {} and {} into queue {}{resumed}{remarks}",
         counted(counts.0, "message"),
         counted(counts.1, "dead letter"),
         header.queue
@@ -200,14 +180,14 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
 
 /// Returns the items that were stored before, and the messages and dead letters that it has stored.
 fn copy(
-    lines: &mut Lines,
+    file: &mut ExportFile,
     mut position: String,
     stored: &AtomicU64,
-    send: impl Fn((&str, &str), Vec<u8>) -> Result<(), Failure>,
+    mut send: impl FnMut((&str, &str), Vec<u8>) -> Result<(), Failure>,
 ) -> Result<(u64, (u64, u64)), Failure> {
     let other = || {
         Failure::said(
-            "this export was imported before with other lines: use the same file, or start over with --again",
+            "this export was imported before with other lines: use the same file, or purge what was imported and start over with --again",
         )
     };
     let before: u64 = if position.is_empty() {
@@ -216,9 +196,12 @@ fn copy(
         position.split(':').next().and_then(|count| count.parse().ok()).ok_or_else(other)?
     };
     let (mut sum, mut count, mut counts, mut batch) = (Checksum::new(), 0, (0, 0), Vec::new());
+    let mut runs = ConsumedRuns::default();
+    let mut warned = BTreeSet::new();
     loop {
-        let (kind, here) =
-            (lines.item()?, |sum: &Checksum| format!("{count}:{:016x}", sum.value()));
+        let item = file.item()?;
+        let kind = item.as_ref().map(|item| item.kind);
+        let here = |sum: &Checksum| format!("{count}:{:016x}", sum.value());
         if count == before && before > 0 && here(&sum) != position
             || count < before && kind.is_none()
         {
@@ -237,17 +220,29 @@ fn copy(
             stored.store(count, Ordering::Relaxed);
             position = to;
         }
-        let Some(kind) = kind else { break };
-        let line = lines.line.trim_ascii();
-        sum.update(line);
+        let Some(mut item) = item else { break };
+        sum.update(file.text().as_bytes());
         count += 1;
-        if count > before {
-            batch.extend([line, b"\n"].into_iter().flatten());
-            *if kind == Kind::Message { &mut counts.0 } else { &mut counts.1 } += 1;
+        // The node does the same, but sees only one batch.
+        let behind = runs.correct(&mut item);
+        if count <= before {
+            continue;
+        }
+        if behind.is_empty() {
+            batch.extend_from_slice(file.text().as_bytes());
+        } else {
+            serde_json::to_writer(&mut batch, &item).map_err(|error| file.invalid(&error))?;
+        }
+        batch.push(b'\n');
+        *if item.kind == Kind::Message { &mut counts.0 } else { &mut counts.1 } += 1;
+        for group in behind.into_iter().filter(|group| warned.insert(group.clone())) {
+            note(&format!(
+                "warning: line {}: group {group:?} receives this message and others like it again, because an earlier line of the \
+                 partition lacks the group in consumedBy",
+                file.line.number
+            ));
         }
     }
-    if lines.advance()? {
-        return Err(lines.invalid(&"this follows the last line: import each export by itself"));
-    }
+    file.finish()?;
     Ok((before, counts))
 }

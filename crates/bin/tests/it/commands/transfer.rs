@@ -1,5 +1,9 @@
 //! `queen export` and `queen import`.
 
+mod files;
+mod groups;
+mod random;
+
 use std::process::Command;
 
 use serde_json::{Value, json};
