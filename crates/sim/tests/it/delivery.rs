@@ -14,6 +14,7 @@ mod removal;
 mod script;
 mod shared;
 mod timers;
+mod transfer;
 mod world;
 
 use std::ops::Range;

@@ -26,8 +26,8 @@ use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant};
 use queen_sim::node::{Cutting, DATA, new_disk};
 use queen_sim::rng::Rng;
-use queen_state::State;
-use queen_store::DiskStore;
+use queen_state::{Keyspace, State};
+use queen_store::{Checkpoint, DiskStore};
 use queen_views::{Storage, Views};
 use tokio::sync::oneshot::{Receiver, channel};
 
@@ -80,11 +80,12 @@ impl Replicator for Elected {
     }
 }
 
-struct NoStorage;
+struct Letters(Arc<Mutex<DiskStore>>);
 
-impl Storage for NoStorage {
-    fn letter_rows(&self, _: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, CallError> {
-        Err(CallError::Internal("no view of the test reads a dead letter".to_owned()))
+impl Storage for Letters {
+    fn letter_rows(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, CallError> {
+        let rows = self.0.lock().read_rows(Keyspace::DeadLetters, keys);
+        rows.map_err(|error| CallError::Internal(error.to_string()))
     }
 
     fn report_damage(&self, damage: Damage) -> CallError {
@@ -95,7 +96,7 @@ impl Storage for NoStorage {
 pub(super) struct Node {
     pub(super) views: Arc<Views>,
     disk: SimDisk,
-    store: DiskStore,
+    store: Arc<Mutex<DiskStore>>,
     machine: Machine,
     orders: Arc<Mutex<Orders>>,
     clock: Arc<ManualClock>,
@@ -143,7 +144,8 @@ impl Node {
         let local = LocalReplicator::new(opened.qlog, opened.state.applied());
         let (state, clock) = (Arc::new(RwLock::new(opened.state)), Arc::new(ManualClock::new(now)));
         let time = Arc::new(LeaderClock::new(clock.clone()));
-        let (storage, pages) = (Box::new(NoStorage), PageLimits::default());
+        let store = Arc::new(Mutex::new(store));
+        let (storage, pages) = (Box::new(Letters(store.clone())), PageLimits::default());
         Self {
             views: Arc::new(Views::new(
                 state.clone(),
@@ -174,7 +176,7 @@ impl Node {
         let (state, qlog) = (self.machine.state(), self.machine.reader().qlog());
         if checkpoints {
             let cutting = Cutting::begin(&mut state.write(), qlog);
-            cutting.write(&mut state.write(), &mut self.store, qlog)?;
+            cutting.write(&mut state.write(), &mut *self.store.lock(), qlog)?;
         }
         let (digest, has_key) = (self.state().digest(), self.machine.reader().vault().has_key());
         *self = Self::open(self.disk.clone(), version, has_key, self.now, is_restored);
@@ -314,7 +316,7 @@ impl Node {
             check!(pass.damage.is_none(), "reclaim met {:?}", pass.damage);
             while qlog.background().map_err(|fault| fault.to_string())? {}
             let cutting = Cutting::begin(&mut state.write(), qlog);
-            cutting.write(&mut state.write(), &mut self.store, qlog)?;
+            cutting.write(&mut state.write(), &mut *self.store.lock(), qlog)?;
         }
         Ok(())
     }

@@ -194,6 +194,8 @@ pub(super) enum Step {
     Erase(usize),
     /// Imports messages, of which the group has consumed the first.
     Import(Target, u64),
+    /// Exports the queue, deletes it and imports it.
+    Transfer,
     Retention,
     /// Retention, and then reclaim of the files.
     Reclaim,
@@ -217,9 +219,9 @@ pub(super) struct Script {
 }
 
 /// How often each kind of step is drawn, in the order of [`Dice::step`]. The first four are in every script.
-const WEIGHTS: [u64; 31] = [
+const WEIGHTS: [u64; 32] = [
     12, 20, 16, 10, 3, 2, 1, 1, 2, 1, 1, 2, 3, 2, 3, 1, 1, 1, 1, 6, 5, 1, 5, 3, 8, 2, 3, 3, 5, 6,
-    14,
+    14, 2,
 ];
 
 /// Draws steps from the subset of everything that a seed has chosen.
@@ -424,6 +426,7 @@ impl Dice {
                 Step::Share(self.target(), !self.chance(4), members)
             }
             30 => self.timer(),
+            31 => Step::Transfer,
             _ if self.chance(6) => Step::Restore,
             _ if self.chance(2) => Step::Restart { checkpoints: self.chance(2) },
             _ => Step::LeaderChange,

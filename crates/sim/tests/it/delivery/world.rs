@@ -156,6 +156,7 @@ impl World {
             Step::Cap(total, per_key) => self.cap((total, per_key)),
             Step::Erase(partition) => self.erase(partition),
             Step::Import(target, bits) => self.import(self.choose(target), bits),
+            Step::Transfer => self.transfer(),
             Step::Retention => self.node.retain().and_then(|()| self.note_removals()),
             Step::Reclaim => self
                 .node
