@@ -321,8 +321,9 @@ pub(super) fn advance((view, part): (&View<'_>, &mut Part), settlement: &Settlem
     };
     if let Some(raises_attempt) = settlement.deferral {
         part.uncount_delivery();
-        if raises_attempt {
-            let first = if conflated { high } else { view.log(part).first(part.wanted()) };
+        let first = if conflated { high } else { view.log(part).first(part.wanted()) };
+        // A purge may have removed the whole batch.
+        if raises_attempt && first <= high {
             part.count_delay(view, (first, conflated));
         }
     } else {

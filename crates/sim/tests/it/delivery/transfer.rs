@@ -167,7 +167,7 @@ impl Model {
             );
             if is_consumed {
                 (slot.status, reader.has_cursor) = (Status::Completed, true);
-            } else if is_open {
+            } else if old.receives(key, offset) {
                 let matches = slot.matches.map(|_| true);
                 *slot = Slot { matches, is_own_replay: before.is_own_replay, ..Slot::PENDING };
             }
