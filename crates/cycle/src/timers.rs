@@ -7,6 +7,7 @@
 //!   come first in a plan, before it gets any. Giving them a later time instead would carry the clock ahead, and end leases early.
 //! - F5: a timer waits while a cap would refuse its message, and delays no other partition (`waiting.rs`).
 
+mod hidden;
 mod recurring;
 mod waiting;
 
@@ -77,6 +78,7 @@ pub(super) struct Timers {
     /// The messages that are being pushed.
     firing: Table<Uuid, ()>,
     waiting: waiting::Waiting,
+    hidden: hidden::HiddenLog,
 }
 
 impl Timers {
@@ -311,6 +313,9 @@ pub(super) fn timers_fired(
     part: &PushPart,
     fired: &[Fired],
 ) {
+    if let Some(first) = fired.first() {
+        cx.timers.hidden.fired(state, draft.now(), part, &first.key);
+    }
     for timer in fired {
         let place = (part.tenant, &*part.queue, &*timer.key);
         if let Some(schedule) = &timer.schedule {

@@ -10,6 +10,7 @@ use queen_api::{
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::headers::ShownHeaders;
+use queen_http_core::kafka::HiddenPartition;
 use queen_http_core::read::{self, Lenient, Text};
 use queen_http_core::shared::{Pagination, count, partition_ref, wide};
 use queen_http_core::warning::clamp;
@@ -208,6 +209,9 @@ async fn replay<A: Api>(
         return wire::with_status(StatusCode::NOT_FOUND, &gone);
     };
     queen_http_core::encryption::check(call, std::iter::once(&*replay.queue));
+    if matches!(replay.end, ReplayEnd::Moved(_)) {
+        HiddenPartition::among(call, [(&*replay.queue, &*replay.partition)]).warn();
+    }
     render_replay(&replay)
 }
 

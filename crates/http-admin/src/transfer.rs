@@ -6,6 +6,7 @@ use hyper::StatusCode;
 use queen_api::{Api, ImportBatch, ImportReport, ImportStart, Imported, Selection};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
+use queen_http_core::kafka::HiddenPartition;
 use queen_http_core::read::Name;
 use queen_http_core::warning::{quoted, warn};
 use queen_http_core::wire::{self, ErrorResponse};
@@ -183,6 +184,8 @@ async fn lines<A: Api>(call: &Call<'_, A>, id: &str, body: &[u8]) -> Handled {
         )));
     }
     let items = queen_api::offload::offload(body.len(), || items(call.header_limits, body))?;
+    let messages = items.iter().filter(|item| item.kind == queen_transfer::Kind::Message);
+    let hidden = HiddenPartition::among(call, messages.map(|item| (&*queue, &*item.partition)));
     let mut batch = ImportBatch::new((call.tenant, queue), export, (from, to.clone()), items);
     batch.redelivers = call.query.boolean("redeliver")?.unwrap_or(false);
     batch.reports = true;
@@ -193,6 +196,7 @@ async fn lines<A: Api>(call: &Call<'_, A>, id: &str, body: &[u8]) -> Handled {
             format!("the import is at {}: another importer may be running", quoted(&done.position)),
         ));
     }
+    hidden.warn();
     wire::ok(&ImportResponse::from(done))
 }
 

@@ -27,6 +27,7 @@ pub mod headers;
 pub mod holder;
 pub mod item;
 pub mod json;
+pub mod kafka;
 pub mod link;
 pub mod metrics;
 pub mod options;

@@ -14,6 +14,7 @@ use queen_api::{
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::kafka::HiddenPartition;
 use queen_http_core::routes;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::{self, Digits, ErrorResponse, Id, Payload, TimeMicros};
@@ -225,6 +226,7 @@ async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
             })
         }
         CycleAnswer::Committed { done, pushes } => {
+            HiddenPartition::of(call, Pushes::Items(&items), &[]).warn();
             call.count(|stats| &stats.push_messages, pushes.len());
             CycleResponse::Committed(CycleCommitted {
                 success: true,

@@ -15,6 +15,7 @@ use queen_api::{
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::headers::ShownHeaders;
+use queen_http_core::kafka::HiddenPartition;
 use queen_http_core::routes;
 use queen_http_core::wire::{self, ErrorResponse, Id, Null, TimeMicros};
 use serde::Serialize;
@@ -84,8 +85,10 @@ async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     if !ops.is_empty() {
         let cancels = ops.iter().any(|change| change.op.action == TimerAction::Cancel);
         queen_http_core::encryption::check_timers(call, &ops);
+        let hidden = HiddenPartition::of(call, queen_api::Pushes::Items(&[]), &ops);
         let done = call.api()?.change_timers(call.tenant, ops, call.request, call.deadline()).await;
         results = done.map_err(|error| refused(error, cancels))?;
+        hidden.warn();
     }
     let response = TimersResponse {
         results: names

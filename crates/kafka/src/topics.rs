@@ -33,6 +33,7 @@ pub(crate) type Names = Mutex<BTreeMap<(Tenant, TopicId), String>>;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Row {
+    /// It must stay first, for [`queen_api::kafka::hidden_in`].
     partitions: NonZeroU32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cleanup_policy: Option<String>,

@@ -1,4 +1,5 @@
-//! The names of the KV rows in which the Kafka listener keeps what must outlive a leader.
+//! The KV rows in which the Kafka listener keeps what must outlive a leader, and the partitions
+//! that its clients can see.
 
 use std::time::Duration;
 
@@ -11,6 +12,23 @@ pub const GROUP_REFRESH: Duration = Duration::from_secs(15);
 /// The row that makes a queue a topic. Its partitions are never cleaned up, because their offsets must not start again.
 pub fn topic_key(topic: &str) -> String {
     format!("qk:topiccfg:{topic}")
+}
+
+/// No topic has more partitions.
+const PARTITIONS_MAX: u32 = 100_000;
+
+/// The number by which Kafka clients name a partition, if its topic is wide enough.
+pub fn partition_number(name: &str) -> Option<u32> {
+    name.parse().ok().filter(|number: &u32| *number < PARTITIONS_MAX && number.to_string() == name)
+}
+
+/// The number of partitions of a topic, if `partition` is not one of them. `row` is the value
+/// under [`topic_key`], whose first field is that number.
+pub fn hidden_in(row: &[u8], partition: &str) -> Option<u32> {
+    let rest = row.strip_prefix(br#"{"partitions":"#)?;
+    let digits = rest.split(|byte| !byte.is_ascii_digit()).next()?;
+    let count = str::from_utf8(digits).ok()?.parse().ok()?;
+    partition_number(partition).is_none_or(|number| number >= count).then_some(count)
 }
 
 /// The row with the [`Segments`] of a compacted topic, as a JSON array of their three numbers.

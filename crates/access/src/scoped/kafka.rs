@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use queen_api::kafka::{GROUP_REFRESH, group_key, topic_key};
+use queen_api::kafka::{GROUP_REFRESH, group_key, hidden_in, topic_key};
 use queen_api::{Api, KvRead};
 use queen_record::ids::{Micros, Tenant};
 use serde::{Deserialize, Serialize};
@@ -51,16 +51,7 @@ impl<A: Api> Scoped<'_, A> {
     /// The number of partitions of a topic, if this partition is not one of them. Needs no grant: call it only for a partition
     /// that the caller has used.
     pub fn hidden_from_kafka(self, tenant: Tenant, queue: &str, partition: &str) -> Option<u32> {
-        #[derive(Deserialize)]
-        struct Row {
-            partitions: u32,
-        }
-        let row = self.api.kafka_row(tenant, &topic_key(queue))?.value?;
-        let Row { partitions } = serde_json::from_slice(&row).ok()?;
-        let is_visible = partition
-            .parse()
-            .is_ok_and(|number: u32| number < partitions && number.to_string() == partition);
-        (!is_visible).then_some(partitions)
+        hidden_in(&self.api.kafka_row(tenant, &topic_key(queue))?.value?, partition)
     }
 
     /// Needs no grant: call it only for a group in a listing.

@@ -13,6 +13,7 @@ use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::item::PushRequestItem;
 use queen_http_core::json::Json;
+use queen_http_core::kafka::HiddenPartition;
 use queen_http_core::read::{self, List, Object};
 use queen_http_core::shared::{ITEMS_MAX, wide};
 use queen_http_core::{encryption, fields, routes};
@@ -88,7 +89,7 @@ async fn binary<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
             let (request, deadline) = (call.request, call.push_deadline());
             let answers = call.api()?.produce(call.tenant, batch, request, deadline).await?;
             encryption::check_pushes(call, batch);
-            warn_of_hidden_partition(call, batch);
+            HiddenPartition::of(call, batch, &[]).warn();
             wait_to_render(call, answers.len(), push.wants_counts()).await;
             Ok(answer(
                 call,
@@ -120,31 +121,9 @@ async fn store<A: Api>(
     let (request, deadline) = (call.request, call.push_deadline());
     let answers = call.api()?.produce(call.tenant, batch, request, deadline).await?;
     encryption::check_pushes(call, batch);
-    warn_of_hidden_partition(call, batch);
+    HiddenPartition::of(call, batch, &[]).warn();
     wait_to_render(call, answers.len(), counts).await;
     Ok(answer(call, named, &answers, room, counts))
-}
-
-/// Warns of the first message that went to a Kafka topic, but to none of the partitions that Kafka clients read.
-fn warn_of_hidden_partition<A: Api>(call: &Call<'_, A>, batch: Pushes<'_>) {
-    let (true, Ok(api)) = (call.has_kafka, call.api()) else { return };
-    let mut places: Vec<(&str, &str)> = match batch {
-        Pushes::Items(items) => items.iter().map(|item| (item.queue, item.partition)).collect(),
-        Pushes::Framed(groups, _) => groups.iter().map(|it| (&*it.queue, &*it.partition)).collect(),
-    };
-    places.dedup();
-    for (queue, partition) in places {
-        if let Some(count) = api.hidden_from_kafka(call.tenant, queue, partition) {
-            let (queue, partition) = (
-                queen_http_core::warning::quoted(queue),
-                queen_http_core::warning::quoted(partition),
-            );
-            let last = count.saturating_sub(1);
-            return queen_http_core::warning::warn(format!(
-                "Kafka clients cannot see partition {partition} of {queue}: they read partitions 0 to {last}"
-            ));
-        }
-    }
 }
 
 /// Yields before a large response is rendered. A round completes many pushes at once, which would delay small responses.

@@ -19,6 +19,7 @@ use queen_http_core::budget::Room;
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::json::Json;
+use queen_http_core::kafka::HiddenPartition;
 use queen_http_core::link::{self, LinkSource};
 use queen_http_core::routes;
 use queen_http_core::shared::wide;
@@ -132,6 +133,7 @@ async fn run_as<A: Api>(
     let pushes = Pushes::Items(&items);
     encryption::check_pushes(call, pushes);
     encryption::check_timers(call, &timers);
+    let hidden = HiddenPartition::of(call, pushes, &timers);
     let mut request = CommitRequest::new(call.tenant, pushes, call.request);
     (request.acks, request.positions, request.kv, request.timers) = (acks, positions, kv, timers);
     (request.idempotency_key, request.member) = (idempotency_key, member);
@@ -141,6 +143,7 @@ async fn run_as<A: Api>(
         TransactionAnswer::RolledBack(rollback) => rolled_back(&id, &rollback),
         TransactionAnswer::KeyRefused(refused) => key_refused(&id, &refused, order.len()),
         TransactionAnswer::Committed { acks, pushes, kv, timers } => {
+            hidden.warn();
             call.count(|stats| &stats.push_messages, pushes.len());
             call.count(|stats| &stats.ack_messages, acks.len());
             let queues = items.iter().map(|item| item.queue);

@@ -8,6 +8,7 @@ use queen_api::{
 use queen_history::queues::QueueCount;
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
+use queen_http_core::kafka::HiddenPartition;
 use queen_http_core::options::KvLimits;
 use queen_http_core::{ack_status, encryption};
 use queen_http_state::{kv, timers};
@@ -81,6 +82,7 @@ pub(super) async fn transaction<A: Api>(
     };
     encryption::check_pushes(call, pushes);
     encryption::check_timers(call, &timers);
+    let hidden = HiddenPartition::of(call, pushes, &timers);
     let mut request = CommitRequest::new(call.tenant, pushes, call.request);
     (request.acks, request.positions, request.kv, request.timers) = (acks, positions, kv, timers);
     request.idempotency_key = idempotency_key;
@@ -93,6 +95,7 @@ pub(super) async fn transaction<A: Api>(
         }
         TransactionAnswer::Committed { acks, pushes, kv, timers } => (acks, pushes, kv, timers),
     };
+    hidden.warn();
     call.count(|stats| &stats.push_messages, pushes.len());
     call.count(|stats| &stats.ack_messages, acks.len());
     let queues = groups.iter().map(|group| &*group.queue);
