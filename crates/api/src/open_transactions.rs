@@ -64,12 +64,14 @@ pub struct Readable {
     pub next: u64,
     /// Where the reader must stop and ask again: at the next such replay, or at `stable_end`.
     pub run_end: u64,
+    /// Whether a purge has covered every offset below the log start. Those then count as a gap.
+    pub is_start_purged: bool,
 }
 
 impl Readable {
     /// A reader that can read from `next` to `stable_end`.
     pub fn new(bounds: Bounds, stable_end: u64, next: u64) -> Self {
-        Self { bounds, stable_end, next, run_end: stable_end }
+        Self { bounds, stable_end, next, run_end: stable_end, is_start_purged: false }
     }
 }
 

@@ -54,7 +54,8 @@ impl Part<'_> {
         self.status.is_ok() && !self.is_paused && self.readable.next < self.readable.stable_end
     }
 
-    /// A partition can end in aborted or compacted records. A consumer must still reach its end, as Kafka's markers let it.
+    /// A partition can end in aborted, compacted or purged records. A consumer must still reach
+    /// its end, as Kafka's markers let it.
     fn pass_last_gap(&mut self) {
         let next = signed(self.readable.next);
         if self.status.is_ok() && !self.is_paused && !self.has_records() && next > self.offset {
@@ -162,8 +163,8 @@ async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a FetchTopics) -> Vec
                 topic.check_partition(index)?;
                 if topic.is_stale(known_epoch) { Err(Code::FencedLeaderEpoch) } else { Ok(()) }
             });
-            let is_within =
-                (signed(bounds.log_start)..=signed(bounds.high_watermark)).contains(&offset);
+            let lowest = if readable.is_start_purged { 0 } else { bounds.log_start };
+            let is_within = (signed(lowest)..=signed(bounds.high_watermark)).contains(&offset);
             // A standby may still get those records. If it does not, its promotion changes the epoch.
             let is_ahead = offset > signed(bounds.high_watermark) && call.api.is_standby_cluster();
             let outside = if is_ahead { Code::OffsetNotAvailable } else { Code::OffsetOutOfRange };
@@ -324,9 +325,9 @@ fn encode(part: &mut Part<'_>, fetched: &FetchedMessages, room: usize, is_first:
     (bounds.log_start, bounds.high_watermark) =
         (fetched.bounds.log_start, bounds.high_watermark.max(*stable_end));
     part.status = match fetched.error {
-        None => Ok(()),
+        // The log start has just risen. The next fetch finds out whether a purge did that.
+        None | Some(FetchError::OffsetOutOfRange) => Ok(()),
         Some(FetchError::UnknownQueue) => Err(Code::UnknownTopicOrPartition),
-        Some(FetchError::OffsetOutOfRange) => Err(Code::OffsetOutOfRange),
         Some(FetchError::Damaged) => Err(Code::CorruptMessage),
     };
     let (limit, mut count) = (room.min(part.bytes_max), 0);

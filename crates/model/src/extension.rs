@@ -1,4 +1,5 @@
-//! Effects that were added with cluster versions 8 and 9, and their encoding. Unlike [`crate::Effect`], this enum can grow.
+//! Effects that were added from cluster version 8 on, and their encoding. Unlike
+//! [`crate::Effect`], this enum can grow.
 //!
 //! | kind | body |
 //! | --- | --- |
@@ -16,6 +17,7 @@
 //! | 0x8181 | partition u64, offset u64; version 9 |
 //! | 0x8182 | partition u64, group, offset u64; version 9 |
 //! | 0x8183 | partition u64, offset u64, groups; version 9 |
+//! | 0x8190 | partition u64; version 10 |
 
 use std::sync::Arc;
 
@@ -47,6 +49,7 @@ const CURSOR_AHEAD: u16 = 0x8180;
 const SUPERSEDED: u16 = 0x8181;
 const MATCHES_DROPPED: u16 = 0x8182;
 const CANCELLED: u16 = 0x8183;
+const PURGED: u16 = 0x8190;
 
 /// The encoded size of a [`crate::FailedRange`].
 const RANGE_LEN: usize = 20;
@@ -166,6 +169,12 @@ pub enum ExtensionEffect {
         /// The groups that have settled it, and keep their status.
         settled_by: Vec<Arc<str>>,
     },
+    /// Records that a purge has covered every offset below the log start. Needs
+    /// [`crate::Feature::PurgedOffsets`].
+    Purged {
+        /// The partition.
+        id: PartitionId,
+    },
 }
 
 /// The part of a queue that a pause covers. The default is all of it.
@@ -242,6 +251,7 @@ impl ExtensionEffect {
             | Self::Superseded { id, .. }
             | Self::MatchesDropped { id, .. }
             | Self::Cancelled { id, .. }
+            | Self::Purged { id }
             | Self::Transaction(_, TransactionEffect::Append { id, .. }) => {
                 EffectOwner::of_partition(*id)
             }
@@ -271,6 +281,7 @@ impl ExtensionEffect {
             Self::Superseded { .. } => "superseded copy",
             Self::MatchesDropped { .. } => "dropped filter matches",
             Self::Cancelled { .. } => "cancelled message",
+            Self::Purged { .. } => "purge",
         }
     }
 
@@ -291,6 +302,7 @@ impl ExtensionEffect {
             Self::Superseded { .. } => SUPERSEDED,
             Self::MatchesDropped { .. } => MATCHES_DROPPED,
             Self::Cancelled { .. } => CANCELLED,
+            Self::Purged { .. } => PURGED,
         }
     }
 
@@ -342,6 +354,7 @@ impl ExtensionEffect {
                     out.put_text(group);
                 }
             }
+            Self::Purged { id } => out.put_u64(id.0),
             Self::LetterMetadata { id, letter, metadata } => {
                 out.put_u64(id.0);
                 out.put_uuid(*letter);
@@ -420,6 +433,7 @@ impl ExtensionEffect {
                 offset: Offset(body.u64("offset")?),
                 settled_by: body.list("groups", 1, |body| body.text("group").map(Arc::from))?,
             },
+            PURGED => Self::Purged { id: PartitionId(body.u64("partition id")?) },
             LETTER_METADATA => Self::LetterMetadata {
                 id: PartitionId(body.u64("partition id")?),
                 letter: body.uuid("dead letter id")?,

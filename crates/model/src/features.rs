@@ -77,7 +77,7 @@ pub enum Feature {
 
     /// Kafka producer IDs whose records have the topic and partition in their `transactionId`.
     KafkaRecordIds,
-    /// The rows that record up to which offset a partition was purged.
+    /// The rows that record that a partition was purged up to its log start.
     PurgedOffsets,
     /// The positions of groups that an import creates without a subscription.
     ImportedPositions,

@@ -90,6 +90,9 @@ pub struct Trim {
     pub basis: (Offset, u64),
     /// For `retentionBytes`, the options that it follows; `None` for a client's request.
     pub options: Option<StoredOptions>,
+    /// Whether Kafka consumers continue behind it, as after a purge. Its offsets may then be empty.
+    /// Needs [`queen_model::Feature::PurgedOffsets`].
+    pub marks_purge: bool,
 }
 
 impl Trim {
@@ -171,6 +174,9 @@ impl<'a> RetentionContext<'a> {
         let (oldest, freed) = (trim.oldest, trim.freed);
         let mark = Watermark { id, log_start, txns_start, rows_start, oldest, freed };
         draft.add(Effect::Watermark(mark), Route::Partition(queue.route, id), 70);
+        if trim.marks_purge {
+            draft.add(ExtensionEffect::Purged { id }.into(), Route::Partition(queue.route, id), 16);
+        }
         self.overlay.note_retention(self.plan, id);
         Some(())
     }

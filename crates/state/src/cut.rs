@@ -34,6 +34,7 @@ pub(crate) enum RowKey {
     Gaps(PartitionId, Offset),
     Matches(crate::matches::BlockKey),
     Compaction(PartitionId),
+    Purged(PartitionId),
     Uncommitted(PartitionId, Offset),
     Transaction(OpenTransactionId),
     Dead(PartitionId, Uuid),
@@ -62,6 +63,9 @@ impl RowKey {
             Self::Copy(id, original) => (Keyspace::Cursors, copies::key(id, original)),
             Self::Compaction(id) => {
                 (Keyspace::Cursors, addressed::key_with(id, Offset(0), compaction::KEY_SUFFIX))
+            }
+            Self::Purged(id) => {
+                (Keyspace::Cursors, addressed::key_with(id, Offset(0), crate::purged::KEY_SUFFIX))
             }
             Self::Gaps(id, block) => {
                 (Keyspace::Cursors, addressed::key_with(id, block, gaps::KEY_SUFFIX))

@@ -90,6 +90,10 @@ pub fn describe_row(keyspace: Keyspace, key: &[u8], row: &[u8]) -> Result<Vec<Fi
             let (id, marks) = compaction::from_row(key, row)?;
             Ok(vec![partition_of(id), ("compaction", text(format_args!("{marks:?}")))])
         }
+        Keyspace::Cursors if has_suffix(key, crate::purged::KEY_SUFFIX) => {
+            let id = crate::purged::from_row(key, row)?;
+            Ok(vec![partition_of(id), ("purged", text("up to the log start"))])
+        }
         Keyspace::Cursors if has_suffix(key, gaps::KEY_SUFFIX) => {
             let ((id, block), bitmap) = gaps::from_row(key, row)?;
             Ok(vec![partition_of(id), ("offset", number(block.0)), ("gaps", number(bitmap.len()))])

@@ -1,4 +1,4 @@
-//! Applies and describes the effects of cluster versions 8 and 9.
+//! Applies and describes the effects that were added from cluster version 8 on.
 
 use queen_model::ExtensionEffect;
 
@@ -57,6 +57,7 @@ impl State {
             ExtensionEffect::Cancelled { id, offset, settled_by } => {
                 self.cancel(*id, *offset, settled_by)
             }
+            ExtensionEffect::Purged { id } => self.mark_purged(*id),
             _ => Err("this build cannot apply the effect".to_owned()),
         }
     }
@@ -135,6 +136,7 @@ pub(crate) fn describe(effect: &ExtensionEffect) -> Vec<Field> {
         ExtensionEffect::MatchesDropped { id, group, from } => {
             vec![("partition", number(id.0)), ("group", text(group)), ("offset", number(from.0))]
         }
+        ExtensionEffect::Purged { id } => vec![("partition", number(id.0))],
         _ => Vec::new(),
     }
 }

@@ -41,6 +41,7 @@ mod partition_set;
 mod partition_table;
 mod passed;
 mod pauses;
+mod purged;
 mod queue;
 mod removal;
 mod retry;

@@ -69,6 +69,10 @@ impl State {
                 self.compactions.extend([compaction::from_row(key, value)?]);
                 Ok(())
             }
+            Keyspace::Cursors if addressed::has_suffix(key, crate::purged::KEY_SUFFIX) => {
+                self.purged.insert(crate::purged::from_row(key, value)?);
+                Ok(())
+            }
             Keyspace::Cursors if addressed::has_suffix(key, RUN_SUFFIX) => {
                 transactions::run_from_row(key, value)
                     .map(|(key, run)| self.transactions.insert_run(key, run))

@@ -63,6 +63,9 @@ pub fn stored_again(keyspace: Keyspace, key: &[u8], value: &[u8]) -> Result<Vec<
         Keyspace::Cursors if addressed::has_suffix(key, compaction::KEY_SUFFIX) => {
             compaction::row(&compaction::from_row(key, value)?.1)
         }
+        Keyspace::Cursors if addressed::has_suffix(key, crate::purged::KEY_SUFFIX) => {
+            crate::purged::from_row(key, value).map(|_| crate::purged::row())?
+        }
         Keyspace::Cursors if addressed::has_suffix(key, RUN_SUFFIX) => {
             transactions::run_row(transactions::run_from_row(key, value)?.1)
         }
@@ -119,6 +122,7 @@ impl RowPlace {
             | RowKey::Gaps(id, _)
             | RowKey::Matches((id, ..))
             | RowKey::Compaction(id)
+            | RowKey::Purged(id)
             | RowKey::Uncommitted(id, _)
             | RowKey::Dead(id, _) => id.0 < self.partition,
             RowKey::Keyed(table, name) => {
@@ -252,6 +256,9 @@ impl State {
         }
         if self.compactions.contains_key(&id) {
             shown = show(RowKey::Compaction(id));
+        }
+        if self.is_start_purged(id) {
+            shown = show(RowKey::Purged(id));
         }
         let runs = self.uncommitted_in(id, Offset(0)..Offset(u64::MAX));
         for row in self.gap_rows(id).chain(runs.map(|(run, _)| RowKey::Uncommitted(id, run.start)))

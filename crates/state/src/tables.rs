@@ -60,6 +60,8 @@ pub struct State {
     /// The retained offsets that have no message, by the first offset of each bitmap.
     pub(crate) gaps: BTreeMap<(PartitionId, Offset), roaring::RoaringBitmap>,
     pub(crate) compactions: BTreeMap<PartitionId, queen_model::CompactionMarks>,
+    /// The partitions that were purged up to their log start.
+    pub(crate) purged: BTreeSet<PartitionId>,
     /// The live groups that have a filter, and what they receive.
     pub(crate) filtered: BTreeSet<(QueueNumber, GroupNumber)>,
     pub(crate) matches: BTreeMap<matches::BlockKey, matches::Block>,
@@ -117,6 +119,7 @@ impl State {
             copies: BTreeMap::new(),
             gaps: BTreeMap::new(),
             compactions: BTreeMap::new(),
+            purged: BTreeSet::new(),
             filtered: BTreeSet::new(),
             matches: BTreeMap::new(),
             transactions: Transactions::default(),
@@ -438,6 +441,7 @@ impl State {
             RowKey::Cancelled(id, at) => self.cancelled.get(&(id, at)).map(|it| cancelled::row(it)),
             RowKey::Copy(id, original) => self.copies.get(&(id, original)).map(copies::row),
             RowKey::Compaction(id) => self.compactions.get(&id).map(compaction::row),
+            RowKey::Purged(id) => self.is_start_purged(id).then(crate::purged::row),
             RowKey::Gaps(id, block) => self.gaps.get(&(id, block)).map(gaps::row),
             RowKey::Matches(block) => self.matches.get(&block).map(matches::row),
             RowKey::Uncommitted(id, first) => self.transactions.run_row(id, first),

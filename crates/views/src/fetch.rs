@@ -320,9 +320,12 @@ pub fn numbered_readable(
         let readable = |&(number, offset): &(i32, u64)| {
             let id = state.partition_named(queue?, &number.to_string())?;
             let row = state.partition(id)?;
+            let is_start_purged = state.is_start_purged(id);
+            let from = if is_start_purged { offset.max(row.log_start().0) } else { offset };
             // No group has an empty name.
-            let next = state.next_for_group("", (id, row), Offset(offset));
+            let next = state.next_for_group("", (id, row), Offset(from));
             let mut found = Readable::new(bounds(row), state.stable_end(id, row).0, next.0);
+            found.is_start_purged = is_start_purged;
             if let Some((replay, _)) = state.addressed_from(id, next).next() {
                 found.run_end = found.run_end.min(replay.0);
             }

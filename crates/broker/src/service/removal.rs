@@ -30,6 +30,15 @@ const PURGE_KEPT_S: i64 = 86_400;
 const ERASURES_MAX: usize = 10_000;
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
+/// What a purge does in each partition.
+#[derive(Clone, Copy)]
+struct PurgeTerms {
+    /// The time of the newest message that it removes.
+    cutoff: Micros,
+    /// Whether the cluster version lets it record itself for Kafka consumers.
+    may_mark: bool,
+}
+
 impl Broker {
     pub(super) fn new_id(&self) -> Uuid {
         self.ids.mint(1).pop().unwrap_or_default()
@@ -105,9 +114,10 @@ impl Broker {
             store(row, (now, Removed::default()), Some(0)).await?;
         }
         let (cutoff, before) = stored().unwrap_or((now, Removed::default()));
-        purged.counts = self
-            .purge_until((&selection, queue), cutoff, (!is_dry_run).then_some(deadline))
-            .await?;
+        let features = self.features(Feature::PurgedOffsets, deadline).await?;
+        let terms = PurgeTerms { cutoff, may_mark: features.has(Feature::PurgedOffsets) };
+        purged.counts =
+            self.purge_until((&selection, queue), terms, (!is_dry_run).then_some(deadline)).await?;
         if let Some(row) = row {
             let has_removed = purged.counts != Removed::default();
             purged.counts.add(before);
@@ -122,7 +132,7 @@ impl Broker {
     async fn purge_until(
         &self,
         (selection, queue): (&Selection, Uuid),
-        cutoff: Micros,
+        terms: PurgeTerms,
         deadline: Option<Duration>,
     ) -> Result<Removed, CallError> {
         let (mut sum, mut from) = (Removed::default(), Some(PartitionId(0)));
@@ -139,7 +149,7 @@ impl Broker {
             // A trim is dropped if retention, compaction or a push changes its partition first.
             while !ids.is_empty() {
                 let found;
-                (ids, found) = self.read(move |shared| prepare(shared, ids, cutoff)).await?;
+                (ids, found) = self.read(move |shared| prepare(shared, ids, terms)).await?;
                 let (trims, counts): (Vec<Trim>, Vec<Removed>) = found.into_iter().unzip();
                 for (trim, counts) in trims.iter().zip(counts) {
                     if counted.insert(trim.partition) {
@@ -289,14 +299,26 @@ fn find(
 /// The partitions that still have something to purge, and the trims of those that could be measured.
 type Prepared = (Vec<PartitionId>, Vec<(Trim, Removed)>);
 
-fn prepare(shared: &Shared, ids: Vec<PartitionId>, cutoff: Micros) -> Result<Prepared, CallError> {
+fn prepare(
+    shared: &Shared,
+    ids: Vec<PartitionId>,
+    terms: PurgeTerms,
+) -> Result<Prepared, CallError> {
     let _fatal = queen_api::panic::fatal();
     let (source, (mut left, mut trims)) =
         (Source::new(&shared.state, shared.reader.qlog()), Prepared::default());
     for id in ids {
-        match source.purge(id, cutoff) {
-            Ok(None) => continue,
-            Ok(Some(found)) => trims.push(found),
+        let is_marked = terms.may_mark && is_numbered(&shared.state.read(), id);
+        match source.purge(id, terms.cutoff) {
+            Ok(Some((mut trim, counts))) => {
+                trim.marks_purge = is_marked;
+                trims.push((trim, counts));
+            }
+            Ok(None) => {
+                let mark = is_marked.then(|| mark_only(&shared.state.read(), id, terms.cutoff));
+                let Some(trim) = mark.flatten() else { continue };
+                trims.push((trim, Removed::default()));
+            }
             Err(CleanupError::Overtaken) => {}
             Err(CleanupError::Read(error)) => return Err(shared.damage.report(error)),
             Err(error) => return Err(shared.damage.report(error.to_string())),
@@ -304,6 +326,24 @@ fn prepare(shared: &Shared, ids: Vec<PartitionId>, cutoff: Micros) -> Result<Pre
         left.push(id);
     }
     Ok((left, trims))
+}
+
+fn is_numbered(state: &State, id: PartitionId) -> bool {
+    let name = state.partition(id).map(|row| state.partition_name(row));
+    name.and_then(kafka::partition_number).is_some()
+}
+
+/// The trim that records a purge whose messages had all been removed before.
+fn mark_only(state: &State, id: PartitionId, cutoff: Micros) -> Option<Trim> {
+    let row = state.partition(id)?;
+    let start = row.log_start();
+    let is_emptied = start > Offset(0) && start == row.next_offset() && row.last_created <= cutoff;
+    (is_emptied && !state.is_start_purged(id)).then(|| {
+        let mut trim = Trim::default();
+        (trim.partition, trim.offsets, trim.marks_purge) = (id, start..start, true);
+        trim.basis = Trim::basis(state, id, &trim.offsets);
+        trim
+    })
 }
 
 /// What an erasure would remove now, or why it is refused.

@@ -51,6 +51,7 @@ impl State {
             self.drop_matches_below(moved.id, moved.log_start);
             self.drop_passed_below(moved.id, moved.log_start);
             self.prune_copies(moved.id, Offset(0)..moved.log_start);
+            self.drop_purged(moved.id);
         }
         if let Some(row) = self.partitions.get(moved.id) {
             self.drop_cancelled_below(moved.id, self.cancellations_start(row));
