@@ -38,12 +38,13 @@ impl<'a> Record<'a> {
         Self::read(payload, b"")
     }
 
-    fn read(payload: &'a [u8], transaction_id: &[u8]) -> Option<Self> {
+    pub(crate) fn read(payload: &'a [u8], transaction_id: &[u8]) -> Option<Self> {
         let Object(Envelope { k, v, h, t }) = serde_json::from_slice(payload).ok()?;
         let is_marked = h.is_some();
         let headers = h.into_iter().flatten().map(|Object(it)| (it.k, it.v.0)).collect();
         let record = Self { key: k.0, value: v.0, headers, timestamp: t };
-        (is_marked || !record.needs_mark() || is_producer_id(transaction_id)).then_some(record)
+        (is_marked || !record.needs_mark() || crate::record_id::is_valid(transaction_id))
+            .then_some(record)
     }
 
     /// Whether the envelope would be taken for plain JSON.
@@ -106,14 +107,6 @@ pub fn headers_of(envelope: &[u8]) -> Vec<Header<'_>> {
         &mut serde_json::Deserializer::from_slice(list),
     );
     list.into_iter().flatten().map(|Object(it)| (it.k, it.v.0)).collect()
-}
-
-/// Whether a transaction ID is `kPRODUCER.EPOCH.SEQUENCE`, which the listener gives to the records of an idempotent producer.
-fn is_producer_id(id: &[u8]) -> bool {
-    let Some(numbers) = id.strip_prefix(b"k") else { return false };
-    let is_number = |text: &[u8]| !text.is_empty() && text.iter().all(u8::is_ascii_digit);
-    let mut numbers = numbers.split(|byte| *byte == b'.');
-    numbers.clone().count() == 3 && numbers.all(is_number)
 }
 
 /// Whether the base64 form of these bytes is more likely a word, a number or a hash that happens to be valid base64.

@@ -16,6 +16,7 @@ pub mod compat;
 mod compression;
 pub mod envelope;
 mod reader;
+pub mod record_id;
 pub mod request;
 mod varint;
 

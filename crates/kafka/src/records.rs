@@ -1,9 +1,8 @@
 //! The records of one batch, ready to be pushed.
 
-use std::fmt::Write;
-
 use queen_api::NewMessage;
 use queen_kafka_wire::batch::{Envelopes, Sequence};
+use queen_kafka_wire::record_id;
 use queen_record::headers::Headers;
 
 /// What a record takes in memory beside its envelope, until it is stored.
@@ -31,16 +30,8 @@ impl Records {
         envelopes: Envelopes,
         headers: Vec<Headers>,
     ) -> Self {
-        let mut ids = String::new();
-        if let Some(sequence) = sequence {
-            let prefix = format!("k{}.{}.", sequence.producer, sequence.epoch);
-            ids.reserve((prefix.len() + 11) * count as usize);
-            for position in 0..count {
-                ids.push_str(&prefix);
-                // Writing to a string cannot fail.
-                write!(ids, "{} ", sequence.at(position)).unwrap_or_default();
-            }
-        }
+        let partition = index.to_string();
+        let ids = sequence.map(|it| record_id::of_batch(topic, &partition, it, count));
         Self {
             topic: topic.to_owned(),
             index,
@@ -48,8 +39,8 @@ impl Records {
             sequence,
             envelopes,
             headers,
-            partition: index.to_string(),
-            ids,
+            partition,
+            ids: ids.unwrap_or_default(),
         }
     }
 

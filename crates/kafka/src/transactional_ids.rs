@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use queen_api::kafka::transaction_key;
 use queen_api::{Api, Expiry, KvOp, PositionSet, Pushes, TransactionStep};
+use queen_kafka_wire::record_id;
 use queen_kafka_wire::request::Member;
-use queen_model::OpenTransactionId;
+use queen_model::{Feature, OpenTransactionId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
 
+use crate::call::has;
 use crate::error::{Code, Failure};
 use crate::lead::{Key, Lead};
 use crate::rows::{self, Rows};
@@ -51,16 +53,16 @@ pub(crate) struct Row {
 }
 
 /// A random producer ID. Any node can issue one, and no other client can guess it to suppress its records as duplicates.
-pub(crate) fn new_producer_id() -> i64 {
-    rand::random::<i64>() & i64::MAX
+pub(crate) fn new_producer_id<A: Api>(api: &A) -> i64 {
+    record_id::producer_id(rand::random(), has(api, Feature::KafkaRecordIds))
 }
 
 impl Row {
     /// Fences the current producer.
-    pub(crate) fn next_epoch(self, previous: Option<(i64, i16)>) -> Self {
+    pub(crate) fn next_epoch<A: Api>(self, api: &A, previous: Option<(i64, i16)>) -> Self {
         let next = self.epoch.checked_add(1).filter(|epoch| *epoch < i16::MAX);
         let (producer_id, epoch) =
-            next.map_or_else(|| (new_producer_id(), 0), |epoch| (self.producer_id, epoch));
+            next.map_or_else(|| (new_producer_id(api), 0), |epoch| (self.producer_id, epoch));
         Self { producer_id, epoch, previous, state: State::Empty, transaction: None, ..self }
     }
 
@@ -184,7 +186,7 @@ impl Slot {
         } else if !row.has_timed_out(rows) {
             return Ok(Some((row, version)));
         }
-        let row = row.next_epoch(Some((row.producer_id, row.epoch)));
+        let row = row.next_epoch(rows.api, Some((row.producer_id, row.epoch)));
         Ok(Some((row, self.write(rows, row, version).await?)))
     }
 }

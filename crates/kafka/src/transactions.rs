@@ -122,7 +122,7 @@ pub(crate) async fn init<A: Api>(
     let issued = match &request.transactional_id {
         None => call
             .require(Need::ProduceToAny, Code::ClusterAuthorizationFailed)
-            .map(|()| (new_producer_id(), 0)),
+            .map(|()| (new_producer_id(&*call.api), 0)),
         Some(id) => code(next_epoch(call, id, &request).await, version >= 4),
     };
     let (id, epoch) = issued.unwrap_or((-1, -1));
@@ -147,7 +147,7 @@ async fn next_epoch<A: Api>(
     let abort = found.and_then(|(row, _)| Some((row.open_id()?, TransactionStep::Abort)));
     let truncation = last_truncation(call);
     let new = || Row {
-        producer_id: new_producer_id(),
+        producer_id: new_producer_id(&*call.api),
         epoch: 0,
         previous: None,
         timeout_ms,
@@ -168,7 +168,9 @@ async fn next_epoch<A: Api>(
         (Some((row, _)), Some(own)) if own != (row.producer_id, row.epoch) => {
             return Err(Code::InvalidProducerEpoch.into());
         }
-        (Some((row, version)), own) => (Row { timeout_ms, ..row.next_epoch(own) }, version),
+        (Some((row, version)), own) => {
+            (Row { timeout_ms, ..row.next_epoch(&*call.api, own) }, version)
+        }
     };
     slot.step(&call.rows(), abort, (row, version)).await?;
     Ok((row.producer_id, row.epoch))
@@ -419,7 +421,11 @@ async fn finish<A: Api>(
         (_, false) if raises => (State::Aborted, TransactionStep::Abort),
         _ => return Err(Code::InvalidTxnState.into()),
     };
-    let ended = Row { state, transaction: None, ..if raises { row.next_epoch(own) } else { row } };
+    let ended = Row {
+        state,
+        transaction: None,
+        ..if raises { row.next_epoch(&*call.api, own) } else { row }
+    };
     slot.step(&call.rows(), row.open_id().map(|id| (id, step)), (ended, version)).await?;
     Ok(ended)
 }

@@ -12,6 +12,7 @@ use queen_cycle::{
     Command, DeleteLettersCommand, PartAnswer, PreparedTransaction, ReplayedLetter,
     TransactionOutcome,
 };
+use queen_kafka_wire::record_id;
 use queen_model::{DlqInsert, MessageMetadata, NIL, Refusal};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Tenant, Uuid};
@@ -65,16 +66,24 @@ impl Broker {
         let ReplayRequest { to, is_group_only, .. } = request;
         let queue = to.queue.unwrap_or_else(|| found.letter.queue.clone());
         let partition = to.partition.unwrap_or_else(|| found.partition.clone());
-        if is_group_only && (queue != found.letter.queue || partition != found.partition) {
+        let is_moved = queue != found.letter.queue || partition != found.partition;
+        if is_group_only && is_moved {
             let text = "failedGroupOnly cannot be combined with another queue or partition";
             return Err(Refusal::BadRequest(text.to_owned()).into());
+        }
+        let transaction_id = found.letter.transaction_id.clone();
+        let DlqInsert { queue: source, payload, .. } = &found.letter;
+        if is_moved
+            && let Some(id) = record_id::of_copy(&transaction_id, source, &found.partition, payload)
+            && self.renames_copies(deadline).await?
+        {
+            found.letter.transaction_id = id;
         }
         found.partition.clone_from(&partition);
         let letters = [(found, metadata)];
         let end = self.send_replay((tenant, &queue), &letters, is_group_only, deadline).await?;
         let [(found, _)] = letters;
-        let DlqInsert { id, group, transaction_id, .. } = found.letter;
-        let copy_id = transaction_id.clone();
+        let DlqInsert { id, group, transaction_id: copy_id, .. } = found.letter;
         Ok(end.map(|end| Replay { id, queue, partition, group, transaction_id, copy_id, end }))
     }
 

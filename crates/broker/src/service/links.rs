@@ -10,6 +10,8 @@ use queen_api::{
     StoredMessage,
 };
 use queen_cycle::PreparedTransaction;
+use queen_kafka_wire::record_id;
+use queen_model::Feature;
 use queen_record::headers::{Headers, HeadersBuilder};
 use queen_record::ids::Tenant;
 
@@ -27,6 +29,13 @@ type Source<'a> = (&'a str, &'a str, u64);
 
 fn source_of(link: &Link) -> Option<Source<'_>> {
     link.source.as_ref().map(|(queue, partition)| (&**queue, &**partition, link.offset.0))
+}
+
+/// The `transactionId` for the copies of a message whose own is unique only in its partition.
+fn new_id<'a>((source, message): (&Source<'a>, &StoredMessage)) -> Option<(Source<'a>, String)> {
+    let (queue, partition, _) = *source;
+    let id = str::from_utf8(&message.transaction_id).ok()?;
+    Some((*source, record_id::of_copy(id, queue, partition, &message.data)?))
 }
 
 /// The headers of a message, overridden by those of the item that links it.
@@ -51,6 +60,12 @@ fn merged(
 }
 
 impl Broker {
+    /// Whether copies get the IDs of [`record_id::of_copy`]. A node of an earlier release would
+    /// store the repetition of such a link again.
+    pub(super) async fn renames_copies(&self, deadline: Duration) -> Result<bool, CallError> {
+        Ok(self.features(Feature::KafkaRecordIds, deadline).await?.has(Feature::KafkaRecordIds))
+    }
+
     /// A transaction with these pushes. `Handed::parts` is empty, because the transaction has them.
     pub(super) async fn prepare_transaction(
         &self,
@@ -97,11 +112,18 @@ impl Broker {
             }
         };
         let copies: Result<Vec<_>, Rollback> = items.iter().map(copy).collect();
+        let mut new_ids: BTreeMap<_, _> = sources.iter().flatten().filter_map(new_id).collect();
+        if !new_ids.is_empty() && !self.renames_copies(deadline).await? {
+            new_ids.clear();
+        }
         let mut resolved = items.to_vec();
         for (item, copy) in resolved.iter_mut().zip(copies.iter().flatten()) {
             if let Some((message, headers)) = copy {
                 (item.message_id, item.trace_id) = (Some(message.id), message.trace_id);
                 (item.payload, item.headers) = (&message.data, headers.block());
+                if let Some(id) = item.link.and_then(source_of).and_then(|it| new_ids.get(&it)) {
+                    item.transaction_id = Some(id);
+                }
             }
         }
         let (mut transaction, handed) =

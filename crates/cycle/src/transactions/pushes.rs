@@ -1,5 +1,7 @@
 //! Judges the pushes of a transaction: their size, their duplicates and the caps.
 
+mod links;
+
 use queen_api::{Rollback, RollbackReason};
 use queen_lookup::{Known, Lookup};
 use queen_model::Refusal;
@@ -37,7 +39,15 @@ pub(super) fn judge(
     let (mut context, mut earlier, mut capped) =
         (cx.push_context(state), Earlier::default(), Ok(()));
     for (at, (part, facts)) in pending.parts.iter().enumerate() {
-        let stored = match context.judge(draft.now(), part, facts) {
+        let is_link = |item| {
+            u32::try_from(at).is_ok_and(|at| pending.links.binary_search(&(at, item)).is_ok())
+        };
+        let judged = if pending.links.is_empty() {
+            context.judge(draft.now(), part, facts)
+        } else {
+            links::judge(&context, draft.now(), (part, facts), is_link)
+        };
+        let stored = match judged {
             PushJudged::Decided(stored) => stored,
             PushJudged::Refused(refusal) => return Err(refused(refusal)),
             PushJudged::NeedLog(partition, questions) => {
@@ -52,9 +62,6 @@ pub(super) fn judge(
             duplicates.push(stored);
             continue;
         }
-        let is_link = |item| {
-            u32::try_from(at).is_ok_and(|at| pending.links.binary_search(&(at, item)).is_ok())
-        };
         let mut repeated = (0..).zip(&stored).filter(|(item, it)| it.is_some() && !is_link(*item));
         if let Some((_, Some(original))) = repeated.next() {
             return Err(duplicate(part, *original));
