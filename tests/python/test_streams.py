@@ -2,10 +2,13 @@
 
 import asyncio
 import os
+import time
+import types
 import uuid
 
 import pytest
 from queen.streams import Stream
+from queen.streams.runtime.cycle import StreamsCycleFailed
 from queen.streams.runtime.register import StreamsConfigHashMismatch
 
 URL = os.environ["QUEEN_SERVER_URL"]
@@ -52,6 +55,8 @@ def windows(client, source, sink):
 async def test_every_window_is_counted_once_over_restarts_of_the_runner(client):
     query, source, sink = names()
     window_count, per_window, seen = 12, 25, []
+    # A runner that stops may leave a lease behind.
+    await client.queue(source).config({"leaseTime": 10}).create()
     runner = await windows(client, source, sink).run(query, URL, batch_size=20, max_wait_millis=50, subscription_mode="all")
     for window in range(window_count + 1):
         for lane in ("a", "b"):
@@ -94,6 +99,65 @@ async def test_a_quiet_window_is_flushed_once(client):
     await runner.stop()
     await drain(client, sink, seen)
     assert sum(message["data"]["sum"] for message in seen) == 6
+
+
+async def stepped(stream, query):
+    """A runner whose pops and flushes the test makes itself. Its loop is cancelled before it first runs."""
+    runner = await stream.run(query, URL, batch_size=1, max_partitions=1, subscription_mode="all")
+    runner._loop_task.cancel()
+    return runner
+
+
+async def process_next(runner, client, source, partition):
+    """One leased cycle, for the next message of a partition. Returns the partition's ID."""
+    queue = client.queue(source).partition(partition).group(runner.consumer_group)
+    (group,) = runner._group_by_partition(await queue.subscription_mode("all").batch(1).wait(False).pop())
+    await runner._process_partition_cycle(group)
+    return group["partitionId"]
+
+
+@pytest.mark.parametrize("window", ["tumbling", "session"])
+async def test_a_flush_is_refused_if_another_runner_has_counted_since_its_read(client, window, monkeypatch):
+    query, source, sink = names()
+    interleaved, clock = [], types.SimpleNamespace(time=lambda: 0)
+    monkeypatch.setattr("queen.streams.runtime.runner._time", clock)
+
+    async def emit(total, _context):
+        """A flush calls this between its read and its cycle."""
+        if not interleaved:
+            interleaved.append(total)
+            # No leased cycle closes a window.
+            clock.time = lambda: 0
+            await process_next(second, client, source, "a")
+            # The flushing runner's own loop goes on too, and reads a newer state.
+            for _ in range(2):
+                await process_next(first, client, source, "b")
+        return {"sum": total}
+
+    def counts():
+        stream = Stream.from_(client.queue(source))
+        if window == "tumbling":
+            stream = stream.window_tumbling(seconds=1, idle_flush_ms=0)
+        else:
+            stream = stream.window_session(gap=1, idle_flush_ms=0)
+        return stream.reduce(lambda total, value: total + value["n"], 0).map(emit).to(client.queue(sink))
+
+    # The messages of one push have the same time, so they are in one window.
+    for partition in ("a", "b"):
+        await client.queue(source).partition(partition).push([{"data": {"n": 1}}, {"data": {"n": 10}}])
+    first, second = await stepped(counts(), query), await stepped(counts(), query)
+    partition_id = await process_next(first, client, source, "a")
+    refusals = []
+    for _ in range(3):
+        clock.time = lambda: time.time() + 3600
+        try:
+            await first._flush_partition(partition_id, "a")
+        except StreamsCycleFailed as error:
+            refusals.append(error.body["reason"])
+    await first.stop()
+    await second.stop()
+    assert [message["data"] for message in await drain(client, sink, [])] == [{"sum": 11}]
+    assert (interleaved, refusals) == ([1], ["rejected_ack"])
 
 
 async def test_what_a_gate_refuses_comes_back_in_order(client):

@@ -188,6 +188,10 @@ forward! {
             tenant: Tenant, flush: (QueryCycle, String), pushes: Pushes<'a>, request: RequestId,
             deadline: Duration
         ) -> Result<CycleAnswer, CallError>;
+        fn commit_checked_flush<'a>(
+            tenant: Tenant, flush: CheckedFlush, pushes: Pushes<'a>, request: RequestId,
+            deadline: Duration
+        ) -> Result<CycleAnswer, CallError>;
         fn trace(trace: Trace, request: RequestId, deadline: Duration) -> Result<(), CallError>;
         fn compare_members(limit: Duration) -> Result<Compared, MembersError>;
         fn leader_link_status(limit: Duration) -> Result<LinkStatus, LinkError>;
@@ -206,6 +210,7 @@ forward! {
     sync {
         fn partition_names(tenant: Tenant, id: PartitionId) -> Option<(String, String)>;
         fn is_consumer(tenant: Tenant, queue: &str, group: &str) -> bool;
+        fn applied_time() -> Option<Micros>;
         fn subscribed_at(tenant: Tenant, queue: &str, group: &str) -> Option<Micros>;
         fn numbered_bounds_since(tenant: Tenant, queue: &str, numbers: &[i32], time: Micros)
             -> Vec<Option<Bounds>>;

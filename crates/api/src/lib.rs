@@ -144,7 +144,7 @@ pub use stream_state::{
     StatePartitions, StatePartitionsQuery, WindowEnd,
 };
 pub use streams::{
-    BatchSettle, CycleAnswer, CycleDone, QueryCycle, QueryStateQuery, QueryStateRow,
+    BatchSettle, CheckedFlush, CycleAnswer, CycleDone, QueryCycle, QueryStateQuery, QueryStateRow,
 };
 pub use timers::{TimerDetail, TimerListing, TimerPage, TimerQuery, TimerRow};
 pub use traces::{Trace, TraceName, TraceNames, TracePage, TraceQuery, TracesOf};

@@ -79,6 +79,11 @@ pub trait Reads: Send + Sync + 'static {
         true
     }
 
+    /// The time of the last entry that this node has applied. Every later entry has a later time.
+    fn applied_time(&self) -> Option<queen_record::ids::Micros> {
+        None
+    }
+
     /// When the group subscribed to the queue, from memory only.
     fn subscribed_at(
         &self,

@@ -18,6 +18,25 @@ pub struct QueryCycle {
     pub ops: Vec<StateOp>,
 }
 
+/// A cycle without a lease, from a caller that is known to have read the state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CheckedFlush {
+    /// The cycle.
+    pub cycle: QueryCycle,
+    /// The group that must not have leased the partition. The default is that of the query.
+    pub group: Option<String>,
+    /// [`crate::Reads::applied_time`] before the caller's read.
+    pub read_at: Micros,
+}
+
+impl CheckedFlush {
+    /// A flush with these fields.
+    pub fn new(cycle: QueryCycle, group: Option<String>, read_at: Micros) -> Self {
+        Self { cycle, group, read_at }
+    }
+}
+
 /// What becomes of a leased batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchSettle {

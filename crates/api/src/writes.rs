@@ -544,6 +544,18 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         self.commit_cycle(tenant, flush.0, pushes, request, deadline)
     }
 
+    /// Like [`Api::commit_flush`], and also rolled back if a row that it deletes was written after the caller's read.
+    fn commit_checked_flush(
+        &self,
+        _tenant: Tenant,
+        _flush: crate::CheckedFlush,
+        _pushes: Pushes<'_>,
+        _request: RequestId,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<CycleAnswer, CallError>> + Send {
+        async { Err(fallback::unsupported("checked flushes")) }
+    }
+
     /// Stores a trace.
     fn trace(
         &self,

@@ -224,7 +224,7 @@ impl Api for Broker {
         request: RequestId,
         deadline: Duration,
     ) -> Result<CycleAnswer, CallError> {
-        self.carry_out(tenant, (cycle, None), pushes, request, deadline).await
+        self.carry_out(tenant, (cycle, None, None), pushes, request, deadline).await
     }
 
     async fn commit_flush(
@@ -235,7 +235,19 @@ impl Api for Broker {
         request: RequestId,
         deadline: Duration,
     ) -> Result<CycleAnswer, CallError> {
-        self.carry_out(tenant, (cycle, Some(group)), pushes, request, deadline).await
+        self.carry_out(tenant, (cycle, Some(group), None), pushes, request, deadline).await
+    }
+
+    async fn commit_checked_flush(
+        &self,
+        tenant: Tenant,
+        flush: queen_api::CheckedFlush,
+        pushes: Pushes<'_>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> Result<CycleAnswer, CallError> {
+        let flush = (flush.cycle, flush.group, Some(flush.read_at));
+        self.carry_out(tenant, flush, pushes, request, deadline).await
     }
 
     async fn trace(

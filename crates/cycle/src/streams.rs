@@ -11,7 +11,7 @@ use queen_record::ids::{Micros, Tenant};
 use queen_state::State;
 
 use super::transaction_outcome::{Missing, TransactionOutcome, of_refusal};
-use super::{Context, Ready, Reply, acks};
+use super::{Context, PreparedTransaction, Ready, Reply, acks};
 
 /// A query to be registered.
 #[derive(Debug)]
@@ -75,6 +75,30 @@ pub(super) fn claim_quiet(
         Ok(Some(claimed)) => Ready::Claim(claimed, reply),
         other => Ready::Done(Box::new(move || drop(reply.send(other)))),
     });
+}
+
+/// Marks a flush as rolled back if it would delete a row that was written after its read, and so lose that write.
+pub(super) fn roll_back_stale_flush(
+    cx: &Context,
+    state: &State,
+    flush: &mut PreparedTransaction,
+    read_at: Micros,
+) {
+    let is_own = |cycle: &&QueryCycle| {
+        state.query(cycle.query).is_some_and(|query| query.tenant == flush.tenant)
+    };
+    let Some(cycle) = flush.cycle.as_ref().filter(is_own) else { return };
+    let is_stale = |op: &StateOp| match op {
+        StateOp::Put { .. } => false,
+        StateOp::Delete { key } => {
+            cx.queries.is_written_after(state, (cycle.query, cycle.partition), key, read_at)
+        }
+    };
+    if cycle.ops.iter().any(is_stale) {
+        let error = "cycle rolled back: it has no lease, and a row to be removed was changed after it was read: read the state again";
+        let reason = RollbackReason::RejectedAck;
+        flush.rollback.get_or_insert_with(|| Rollback { reason, error: error.to_owned() });
+    }
 }
 
 /// Judges what a transaction does for a query; changes nothing.

@@ -1,5 +1,6 @@
 //! `/streams/v1`: what stream processors register, keep and commit.
 
+mod last_read;
 pub(super) mod quiet;
 mod read;
 
@@ -9,8 +10,8 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{
-    AckStatus, Api, CycleAnswer, NewMessage, PartitionRef, PushAnswer, PushStatus, Pushes,
-    QueryStateQuery, QueryStateRow, Registered, RollbackReason, escaped_len,
+    AckStatus, Api, CheckedFlush, CycleAnswer, NewMessage, PartitionRef, PushAnswer, PushStatus,
+    Pushes, QueryStateQuery, QueryStateRow, Registered, RollbackReason, escaped_len,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
@@ -22,6 +23,7 @@ use queen_http_core::{ack_status, encryption};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use self::last_read::LastRead;
 use self::read::{Asked, CycleRequest};
 use crate::streams::read::{RegisterRequest, StateRequest};
 
@@ -102,6 +104,8 @@ pub(crate) struct RegisterResponse {
 ///
 /// A row must match all filters. `ripe_at_or_before` selects values whose `windowEnd` is an integer at or below the given time in
 /// milliseconds. If the partition has more than 32 MiB of state, request a subset of its keys.
+///
+/// A response with rows sets a cookie, by which a later cycle without `ack` is [recognized as stale](transactions.md#stream-cycles).
 #[utoipa::path(
     post, path = "/streams/v1/state/get", tag = "streams", operation_id = "QueryState",
     request_body = StateRequest<'static>,
@@ -115,6 +119,9 @@ async fn state<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let missing = || ApiError::not_found("not found");
     let (query, partition) = of.ok_or_else(missing)?;
     let partition = call.api()?.partition_number(call.tenant, partition).ok_or_else(missing)?;
+    let last_read = LastRead::of(call.headers, query, partition);
+    // Before the read, so that every write that it misses is later.
+    let read_at = call.api()?.applied_time();
     let query = QueryStateQuery { tenant: call.tenant, query, partition, keys, prefix };
     let mut rows = call.api()?.query_state(query).await?.ok_or_else(missing)?;
     if let Some(until) = ripe_until {
@@ -135,7 +142,12 @@ async fn state<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
             })
             .collect(),
     };
-    wire::ok_in(room, &response)
+    let mut answer = wire::ok_in(room, &response)?;
+    match read_at.filter(|_| !rows.is_empty()) {
+        Some(read_at) => last_read.set(answer.headers_mut(), read_at),
+        None => last_read.clear(answer.headers_mut()),
+    }
+    Ok(answer)
 }
 
 #[derive(Serialize, ToSchema)]
@@ -160,7 +172,7 @@ pub(crate) struct StateRow<'a> {
 /// - Any `status` other than `completed`, `success`, `acked` or `ok` returns the batch to the queue.
 /// - If the lease has expired, the whole cycle is rejected.
 /// - A cycle without `ack` needs no lease. It is rejected while its group has leased the partition, or if a key that it deletes does
-///   not exist.
+///   not exist. With the cookie of a state read, it is also rejected if such a key was written after that read.
 /// - An item of `push_items` with `link`, which has `offset`, `transactionId` and optionally `partitionId`,
 ///   [copies that message](transactions.md#links). Its own `payload` is ignored.
 #[utoipa::path(
@@ -201,18 +213,17 @@ async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     let room = call.mirror_room(items.iter().map(output).sum()).await?;
     let (pushes, request) = (Pushes::Items(&items), call.request);
     encryption::check_pushes(call, pushes);
-    let answer = match given.group().filter(|_| cycle.settle.is_none()) {
-        Some(group) => {
-            api.commit_flush(
-                call.tenant,
-                (cycle, group.to_owned()),
-                pushes,
-                request,
-                call.deadline(),
-            )
-            .await?
+    let last_read = LastRead::of(call.headers, query, partition);
+    let (tenant, deadline) = (call.tenant, call.deadline());
+    let answer = match (&cycle.settle, last_read.time(), given.group()) {
+        (None, Some(read_at), group) => {
+            let flush = CheckedFlush::new(cycle, group.map(str::to_owned), read_at);
+            api.commit_checked_flush(tenant, flush, pushes, request, deadline).await?
         }
-        None => api.commit_cycle(call.tenant, cycle, pushes, request, call.deadline()).await?,
+        (None, None, Some(group)) => {
+            api.commit_flush(tenant, (cycle, group.to_owned()), pushes, request, deadline).await?
+        }
+        _ => api.commit_cycle(tenant, cycle, pushes, request, deadline).await?,
     };
     let response = match answer {
         CycleAnswer::NoQuery => return Err(ApiError::unsuccessful_missing(NO_QUERY)),
@@ -248,7 +259,12 @@ async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
             })
         }
     };
-    wire::ok_in(room, &response)
+    let mut answer = wire::ok_in(room, &response)?;
+    // A rejected flush keeps the cookie, so that it is rejected again if it is repeated.
+    if matches!(response, CycleResponse::Committed(_)) {
+        last_read.clear(answer.headers_mut());
+    }
+    Ok(answer)
 }
 
 #[derive(Serialize, ToSchema)]

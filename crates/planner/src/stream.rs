@@ -100,6 +100,21 @@ impl QueryOverlay {
         self.kept.retain(|_, (of, _)| *of > plan);
     }
 
+    /// Whether a key of a query was written after the entry of the time `read_at`.
+    pub fn is_written_after(
+        &self,
+        state: &State,
+        of: (Uuid, PartitionId),
+        key: &str,
+        read_at: Micros,
+    ) -> bool {
+        if let Some((_, is_kept)) = self.kept.get(&(of.0, of.1, key.to_owned())) {
+            return *is_kept;
+        }
+        let first = state.query_state_from(of, Bound::Included(key)).next();
+        first.is_some_and(|row| row.key() == key && row.updated() > read_at)
+    }
+
     /// Whether a query keeps something under a key for a partition.
     pub fn keeps(&self, state: &State, of: (Uuid, PartitionId), key: &str) -> bool {
         if !self.kept.is_empty()

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use queen_api::{
-    Api, CycleAnswer, PartitionRef, Pushes, QueryCycle, QueryStateQuery, QueryStateRow,
-    QuerySummary, QuietClaim, QuietClaimed, Registered, Registration, RequestId, StatePartitions,
-    StatePartitionsQuery, WindowEnd,
+    Api, CheckedFlush, CycleAnswer, PartitionRef, Pushes, QueryCycle, QueryStateQuery,
+    QueryStateRow, QuerySummary, QuietClaim, QuietClaimed, Registered, Registration, RequestId,
+    StatePartitions, StatePartitionsQuery, WindowEnd,
 };
-use queen_record::ids::{PartitionId, Tenant};
+use queen_record::ids::{Micros, PartitionId, Tenant};
 
 use super::Scoped;
 use crate::Action::{Consume, Produce, Read};
@@ -71,6 +71,26 @@ impl<A: Api> Scoped<'_, A> {
             Some(missing) => Ok(missing),
             None => Ok(self.api.commit_flush(tenant, flush, pushes, request, deadline).await?),
         }
+    }
+
+    /// Needs the same as [`Scoped::commit_cycle`].
+    pub async fn commit_checked_flush(
+        self,
+        tenant: Tenant,
+        flush: CheckedFlush,
+        pushes: Pushes<'_>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> Result<CycleAnswer, Error> {
+        if let Some(missing) = self.check_cycle(tenant, &flush.cycle, pushes)? {
+            return Ok(missing);
+        }
+        Ok(self.api.commit_checked_flush(tenant, flush, pushes, request, deadline).await?)
+    }
+
+    /// Needs no grant.
+    pub fn applied_time(self) -> Option<Micros> {
+        self.api.applied_time()
     }
 
     /// Returns the response if the query or the partition does not exist.

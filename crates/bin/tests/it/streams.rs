@@ -1,7 +1,11 @@
 //! Stream processors at a running node: what they keep, push and have consumed is one step, over restarts.
 
+use std::time::Duration;
+
+use queen_testkit::http;
 use serde_json::{Value, json};
 
+use crate::cluster::trio::Trio;
 use crate::program::Program;
 
 fn register(node: &Program, hash: &str, reset: bool) -> Value {
@@ -109,4 +113,42 @@ fn a_reset_forgets_what_was_kept_and_a_removed_queue_takes_it_along() {
     let body = json!({"query_id":query,"partition_id":partition}).to_string();
     assert_eq!(node.call("POST", "/streams/v1/state/get", &body).0, 404);
     node.stop();
+}
+
+#[test]
+fn a_stale_flush_is_refused_by_the_next_leader_and_a_fresh_one_is_not() {
+    let mut trio = Trio::start(&[]);
+    let [leader, reader, other] = trio.leader_first();
+    let post = |trio: &Trio, path, body: Value| trio.json(other, "POST", path, &body.to_string());
+    let query = json!({"name": "totals", "source_queue": "in", "config_hash": "h"});
+    let query = post(&trio, "/streams/v1/queries", query)["query_id"].clone();
+    post(&trio, "/api/v1/push", json!({"items": [{"queue": "in", "payload": 1}]}));
+    let popped = trio.json(other, "GET", "/api/v1/pop/queue/in?autoAck=true", "");
+    let partition = &popped["messages"][0]["partitionId"];
+    let cycle =
+        |op: Value| json!({"query_id": query, "partition_id": partition, "state_ops": [op]});
+    let count = |sum: u64| cycle(json!({"type": "upsert", "key": "sum", "value": sum}));
+    let client = |trio: &Trio, node| {
+        http::Client::new(trio.http(node).parse().unwrap(), Duration::from_mins(1))
+    };
+    let read = |trio: &Trio| {
+        let body = json!({"query_id": query, "partition_id": partition});
+        let response = client(trio, reader).post("/streams/v1/state/get", &body).unwrap();
+        let cookie = response.header("set-cookie").next().expect("a read sets a cookie");
+        format!("Cookie: {}\r\n", cookie.split(';').next().unwrap())
+    };
+    let flush = |trio: &Trio, node, cookie: &str| {
+        let body = cycle(json!({"type": "delete", "key": "sum"}));
+        client(trio, node).with_headers(cookie).post("/streams/v1/cycle", &body).unwrap().json()
+    };
+    post(&trio, "/streams/v1/cycle", count(1));
+    let stale = read(&trio);
+    post(&trio, "/streams/v1/cycle", count(2));
+    trio.kill(leader);
+    post(&trio, "/api/v1/push", json!({"items": [{"queue": "in", "payload": 2}]}));
+    // One of the two forwards the flush.
+    for node in [reader, other] {
+        assert_eq!(flush(&trio, node, &stale)["reason"], "rejected_ack");
+    }
+    assert_eq!(flush(&trio, other, &read(&trio))["success"], true);
 }

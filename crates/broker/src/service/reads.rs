@@ -228,6 +228,10 @@ impl Reads for Broker {
             .is_some_and(queen_state::Group::is_consumer)
     }
 
+    fn applied_time(&self) -> Option<queen_record::ids::Micros> {
+        Some(self.shared.state.read().last_now())
+    }
+
     fn subscribed_at(
         &self,
         tenant: Tenant,

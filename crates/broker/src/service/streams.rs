@@ -8,7 +8,7 @@ use queen_api::{
 use queen_cycle::{Command, Missing, PartAnswer, RegisterCommand, TransactionOutcome};
 use queen_model::Refusal;
 use queen_planner::limits::check_names;
-use queen_record::ids::Tenant;
+use queen_record::ids::{Micros, Tenant};
 use queen_state::QUERY_KEY_BYTES_MAX;
 
 use super::{Broker, Handed, push_answer};
@@ -31,7 +31,7 @@ impl Broker {
     pub(super) async fn carry_out(
         &self,
         tenant: Tenant,
-        (cycle, group): (QueryCycle, Option<String>),
+        (cycle, group, read_at): (QueryCycle, Option<String>, Option<Micros>),
         pushes: Pushes<'_>,
         request: RequestId,
         deadline: Duration,
@@ -50,7 +50,10 @@ impl Broker {
         let outcome = self.shared.call(deadline, |reply| {
             (transaction.cycle, transaction.flush_group) = (Some(cycle), group);
             transaction.request = request;
-            Command::Commit(Box::new(transaction), reply)
+            match read_at {
+                Some(read_at) => Command::CheckedFlush(Box::new(transaction), read_at, reply),
+                None => Command::Commit(Box::new(transaction), reply),
+            }
         });
         Ok(match outcome.await? {
             TransactionOutcome::Committed { parts, cycle: Some(done), .. } => {
