@@ -3,7 +3,8 @@
 //! 1. The leader removes what the scope has in the state (`rows.rs`, `traces.rs`), and then the scope from the erasure's row.
 //! 2. Every node that applies that row rewrites its log files and its store (`files.rs`).
 //! 3. Nodes report the highest row version that their files are clean of: followers to their leader, and the leader of a standby
-//!    to its source. When all have reached a row's version, the leader marks it as done.
+//!    to its source. When all have reached a row's version, the leader marks it as done. It also waits for the clusters that only the
+//!    log names, such as a former source.
 //!
 //! Progress is not stored. A node that restarts looks at its files again, which also covers a snapshot that it has received.
 
@@ -38,6 +39,8 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
 /// How long the status of a finished erasure is kept.
 const DONE_KEPT_S: i64 = 90 * 86_400;
 
+const STANDBY_BUSY: &str = "has not finished: the same request to it shows why";
+
 /// How far a node or a standby has come.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
@@ -50,6 +53,13 @@ pub(crate) struct Report {
 impl Report {
     fn new(version: u64, reason: &str) -> Self {
         Self { version, reason: reason.to_owned() }
+    }
+
+    /// The log is kept from a standby's last entry on, so an idle cluster needs another one. A standby that has its own standby
+    /// needs one too, and cannot write it.
+    fn may_need_entry(&self, slowest: u64) -> bool {
+        self.reason.starts_with(files::HELD)
+            || self.reason == STANDBY_BUSY && self.version == slowest
     }
 }
 
@@ -73,7 +83,7 @@ impl Erasures {
         }
     }
 
-    /// The reports that this node answers for, by name: its own and its standbys', and on a leader its followers'.
+    /// The reports that this node answers for, by name: its own and the other clusters', and on a leader its followers'.
     pub(crate) fn reports(&self, lifecycle: &Lifecycle) -> Vec<(String, Report)> {
         let (mut own, since) = self.own.lock().clone();
         if own.reason.is_empty() {
@@ -108,9 +118,11 @@ impl Erasures {
             lifecycle.standby.get().into_iter().flat_map(|it| it.erased_by_standbys())
         {
             let reason = if is_following {
-                "has not finished: the same request to it shows why"
+                STANDBY_BUSY
             } else {
-                "is not following: start it, or wipe its data directories and forget it"
+                "is not following: if it is a standby or was demoted, start it or repair its link; if it is gone for good or was \
+                 the source before a failover, save what you need, wipe the data directories of all its nodes, and then run \
+                 `queen standby forget` with its name"
             };
             reports.push((format!("standby {name}"), Report::new(version, reason)));
         }
@@ -185,8 +197,7 @@ pub(crate) fn run(handles: &Handles, stopped: &Receiver<()>) {
             let ops: Vec<_> = ops.collect();
             if !ops.is_empty() {
                 handles.ask(|reply| rows::command(ops, reply));
-            } else if is_due && reports.iter().any(|(_, it)| it.reason.starts_with(files::HELD)) {
-                // The log is kept from a standby's last entry on, so an idle cluster needs another one.
+            } else if is_due && reports.iter().any(|(_, it)| it.may_need_entry(slowest.version)) {
                 handles.ask(|reply| Command::Trim(Vec::new(), reply));
             }
         } else if !handles.lifecycle.is_leading() {

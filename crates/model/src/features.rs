@@ -85,8 +85,8 @@ pub enum Feature {
     DelayedAttempts,
     /// The rows of cancelled messages that stay while a purged message can be acknowledged.
     LeasedCancels,
-    /// Stream flushes that are refused because their state has changed.
-    StaleFlushes,
+    /// The rows that list the clusters with a copy of the data.
+    LinkedClusters,
 }
 
 impl Feature {
@@ -131,7 +131,7 @@ impl Feature {
             | Self::ImportedPositions
             | Self::DelayedAttempts
             | Self::LeasedCancels
-            | Self::StaleFlushes => 10,
+            | Self::LinkedClusters => 10,
         }
     }
 }

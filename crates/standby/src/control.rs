@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::Standby;
+use crate::linked::{Names, Update};
 use crate::order::{self, Order, accepts_writes};
 use crate::protocol::NodeStatus;
 
@@ -30,6 +31,10 @@ pub(crate) enum Control {
     Fence(Option<NodeStatus>),
     Unfence,
     Forget(String),
+    /// Standbys that the sender knows and the replicated list lacks. It is sent from cluster version 10 on.
+    List(Names),
+    /// How far the sender's standbys have carried out the erasures, by link ID. Also from version 10 on.
+    Erased(Vec<(u32, u64)>),
 }
 
 type Outcome = Result<LinkStatus, LinkError>;
@@ -178,15 +183,26 @@ impl Standby {
         if !self.queue.is_leading() || self.started()?.catch_up().await.is_err() {
             return Err(no_leader());
         }
+        let holds = self.started()?.holds();
         let order = match control {
             Control::Status => return Ok(self.status()),
+            Control::Erased(versions) => {
+                self.erased.lock().hear(versions);
+                return Ok(self.status());
+            }
             Control::Promote(token) => {
                 Order::Promote(token.map(|token| token.parse()).transpose()?)
             }
             Control::Demote => Order::Demote,
             Control::Fence(theirs) => Order::Fence(theirs),
             Control::Unfence => Order::Unfence,
-            Control::Forget(name) => Order::Forget(name),
+            Control::Forget(name) => {
+                let remove = self.clusters_named(holds, &name);
+                Order::Forget(name, Update { remove, ..Update::default() })
+            }
+            // This leader may be about to fence itself. The sender asks again.
+            Control::List(_) if self.queue.refuses_writes() => return Ok(self.status()),
+            Control::List(add) => Order::List(Update { add, remove: self.reseeded(holds) }),
         };
         // An order pauses the copying, so one that would be refused is not passed to the core.
         order::effects(&order, (&self.state.read(), &self.options), (Micros(0), 0))?;
@@ -199,6 +215,11 @@ impl Standby {
                     let text = "no standby with a working link has reported in the last 10 s, so a demotion would leave no cluster that accepts writes; if the standby was promoted, run `queen standby fence`";
                     return Err(LinkError::new("no_standby", text));
                 }
+                // The next source must know every standby, also one that has only just reported.
+                let add = self.unlisted(holds);
+                if !add.is_empty() {
+                    self.order(Order::List(Update { add, ..Update::default() })).await?;
+                }
                 self.announce_demotion().await;
             }
             Order::Promote(None)
@@ -208,9 +229,11 @@ impl Standby {
                 let text = "the other cluster is promoted and accepts writes, so the switchover cannot be aborted: switch back instead";
                 return Err(LinkError::new("fenced", text));
             }
-            Order::Forget(name) => {
-                if !self.started()?.holds().forget(name) {
-                    let text = format!("no standby is named {name:?}: see `queen standby status`");
+            Order::Forget(name, update) => {
+                if !holds.forget(name) && update.is_empty() {
+                    let text = format!(
+                        "no standby is named {name:?}: see `queen standby status`, or `waitingFor` of an erasure"
+                    );
                     return Err(LinkError::new("unknown_standby", text));
                 }
                 // Only a cluster that accepts writes can tell its other nodes through the log.
@@ -220,8 +243,12 @@ impl Standby {
             }
             _ => {}
         }
-        let lost = |_| LinkError::new("timeout", "the leader changed");
-        self.queue.order(order).await.map_err(lost)??;
+        self.order(order).await?;
         Ok(self.status())
+    }
+
+    async fn order(&self, order: Order) -> Result<(), LinkError> {
+        let lost = |_| LinkError::new("timeout", "the leader changed");
+        self.queue.order(order).await.map_err(lost)?
     }
 }

@@ -12,6 +12,7 @@
 //! - L3: a cluster that is, or is to become, a standby plans nothing of its own until a promotion is applied.
 //! - L4: a demotion is the source's last entry. A standby that has it loses nothing, and the source can follow from there.
 //! - L5: a cluster that hears of a later promotion than its own commits a fence, and asks for one before it first accepts writes.
+//! - L6: a cluster that has a copy of the data stays in the replicated list of `linked.rs` until it is forgotten or seeded again.
 #![forbid(unsafe_code)]
 
 mod changes;
@@ -20,6 +21,7 @@ mod erased;
 mod failback;
 mod fence;
 mod follower;
+mod linked;
 mod mirror;
 mod options;
 mod order;
@@ -129,6 +131,8 @@ impl Standby {
                     remote.listen(&options.token),
                 ));
                 remote.spawn(source::hold_for_former_source(self.clone(), remote.clone()));
+                remote.spawn(linked::run(self.clone(), remote.clone()));
+                remote.spawn(erased::relay_to_leader(self.clone()));
             }
             for address in &options.sources {
                 remote.spawn(probe::run(self.clone(), remote.clone(), address.clone()));

@@ -10,6 +10,7 @@ use queen_record::ids::{Micros, PartitionId, Uuid};
 use queen_state::{LINK_NOTE_VERSION, LinkNote, State};
 
 use crate::Standby;
+use crate::linked::{self, Update};
 use crate::order::{self, Order, accepts_writes};
 use crate::protocol::{Fetched, Problem};
 use crate::queue::{Reply, Wanted};
@@ -113,21 +114,28 @@ impl Mirror {
     pub fn observe(&self, state: &State, entry: &Entry) {
         let standby = &*self.standby;
         match entry.effects.iter().rev().find(|effect| **effect != Effect::Noop) {
-            Some(Effect::Link(
-                LinkEffect::Mirrored { .. } | LinkEffect::SkipKeyVersions { .. },
-            )) => {}
+            Some(Effect::Link(LinkEffect::SkipKeyVersions { .. })) => {}
+            Some(Effect::Link(LinkEffect::Mirrored { .. })) => self.forget(entry, false),
             Some(Effect::Link(effect)) => {
                 standby.peer.lock().pause.applied(effect, state.fence().is_some());
                 standby.forget_other();
                 standby.changes.announce();
             }
-            _ => {
-                if let (Some(LinkNote::Forget(name)), Some(remote)) =
-                    (LinkNote::of(entry), standby.remote.get())
-                {
-                    remote.holds().forget(&name);
-                }
-            }
+            _ => self.forget(entry, true),
+        }
+    }
+
+    /// Drops this node's record of the standbys that an entry forgets. A name counts only in the cluster where it was given.
+    fn forget(&self, entry: &Entry, is_own_cluster: bool) {
+        let (Some(LinkNote::Forget(name)), Some(remote)) =
+            (LinkNote::of(entry), self.standby.remote.get())
+        else {
+            return;
+        };
+        let holds = remote.holds();
+        let listed = linked::removed_by(entry).filter_map(|id| Some(holds.get(id)?.name));
+        for name in listed.chain(is_own_cluster.then_some(name)) {
+            holds.forget(&name);
         }
     }
 
@@ -209,16 +217,26 @@ impl Mirror {
         // While a member is of version 7, a fence is a plain demotion, and each node forgets a standby only when it is told.
         let note =
             order.note().filter(|_| Features::of(conditions.version).has(Feature::LinkNotes));
-        let keeps_role = matches!(order, Order::Forget(_))
-            && note.is_some()
-            && accepts_writes(self.standby.options.role(state));
+        let options = &self.standby.options;
+        let listed = effects.as_ref().map_or_else(
+            |_| Update::default(),
+            |effects| linked::changes((&order, effects), state, options, conditions.version),
+        );
+        let keeps_role = matches!(order, Order::Forget(..) | Order::List(_))
+            && (note.is_some() || !listed.is_empty())
+            && accepts_writes(options.role(state));
         let result = match effects {
             Ok(effects) if effects.is_empty() && !keeps_role => Ok(()),
             Ok(effects) if is_supported => {
                 (self.changing, self.keeps_role) = (Some(vec![reply]), keeps_role);
                 let truncates = order.truncates(state)
                     && Features::of(conditions.version).has(Feature::Truncations);
-                return Some(noted(state, conditions.now, (truncates, effects), note));
+                return Some(own_with(
+                    state,
+                    conditions.now,
+                    effects,
+                    Extras { truncates, listed, note },
+                ));
             }
             Ok(_) => Err(LinkError::new(
                 "upgrading",
@@ -333,16 +351,20 @@ fn mirrored(Fetched { index, term, mut entry, .. }: Fetched) -> Entry {
 
 /// An entry that changes the role.
 pub(crate) fn own(state: &State, now: Micros, effects: Vec<LinkEffect>) -> Entry {
-    noted(state, now, (false, effects), None)
+    own_with(state, now, effects, Extras::default())
 }
 
-/// The same with a truncation or a note, or an entry that has only the note.
-fn noted(
-    state: &State,
-    now: Micros,
-    (truncates, effects): (bool, Vec<LinkEffect>),
+/// What an entry records besides its link effects.
+#[derive(Default)]
+struct Extras {
+    truncates: bool,
+    listed: Update,
     note: Option<LinkNote>,
-) -> Entry {
+}
+
+/// An entry that changes the role, or has only extras.
+fn own_with(state: &State, now: Micros, effects: Vec<LinkEffect>, extras: Extras) -> Entry {
+    let Extras { truncates, listed, note } = extras;
     let now = match effects.last() {
         Some(LinkEffect::Follow { .. }) => state.last_now(),
         _ => now.max(Micros(state.last_time().0 + 1)),
@@ -352,11 +374,16 @@ fn noted(
         Entry { now, pid_base, kv_version_base, commands: Vec::new(), effects: Vec::new() };
     let version = if note.is_some() { LINK_NOTE_VERSION } else { LINK_VERSION };
     let version = if truncates { Feature::Truncations.version() } else { version };
+    let version = if listed.is_empty() { version } else { Feature::LinkedClusters.version() };
     if state.catalogue() < version {
         append(&mut entry, Effect::CatalogueSet { version });
     }
     if truncates {
         state.truncation_effects(now).into_iter().for_each(|effect| append(&mut entry, effect));
+    }
+    // A truncation writes one key.
+    for effect in listed.effects(state, now, kv_version_base + u64::from(truncates)) {
+        append(&mut entry, effect);
     }
     for effect in effects {
         append(&mut entry, Effect::Link(effect));

@@ -5,6 +5,7 @@ use queen_model::{LinkEffect, LinkRole, LogPosition};
 use queen_record::ids::Micros;
 use queen_state::{Fence, LinkNote, State};
 
+use crate::linked::Update;
 use crate::protocol::NodeStatus;
 use crate::{LinkOptions, fence};
 
@@ -21,7 +22,9 @@ pub(crate) enum Order {
     /// By an operator, or because of this report of a promotion.
     Fence(Option<NodeStatus>),
     Unfence,
-    Forget(String),
+    /// The name of a standby, and the listed clusters that it stands for.
+    Forget(String, Update),
+    List(Update),
 }
 
 impl Order {
@@ -43,7 +46,7 @@ impl Order {
                 let copied = theirs.promotion.map_or(0, |promotion| promotion.copied);
                 Some(LinkNote::Fence(Fence::Superseded { copied }))
             }
-            Self::Forget(name) => Some(LinkNote::Forget(name.clone())),
+            Self::Forget(name, _) => Some(LinkNote::Forget(name.clone())),
             _ => None,
         }
     }
@@ -72,7 +75,7 @@ pub(crate) fn effects(
                 refuse("upgrading", "this standby is still starting: retry")
             }
             Order::Demote => Ok(vec![LinkEffect::Demote { id }]),
-            Order::Unfence | Order::Forget(_) => Ok(Vec::new()),
+            Order::Unfence | Order::Forget(..) | Order::List(_) => Ok(Vec::new()),
             _ => refuse("not_standby", "this cluster is a primary, not a standby"),
         };
     };
@@ -83,7 +86,7 @@ pub(crate) fn effects(
         (Order::Demote, LinkRole::Promoted) => Ok(vec![LinkEffect::Demote { id: link.id }]),
         (Order::Demote, LinkRole::Demoted)
         | (Order::Promote(None) | Order::Unfence, LinkRole::Promoted)
-        | (Order::Fence(_) | Order::Forget(_), _) => Ok(Vec::new()),
+        | (Order::Fence(_) | Order::Forget(..) | Order::List(_), _) => Ok(Vec::new()),
         // The other cluster has already made the step of a failover, from about the same version.
         (Order::Unfence, LinkRole::Demoted) => promote(state.versions_lost_in_restore(now)),
         (Order::Promote(None), _) if state.fence().is_some() => refuse(

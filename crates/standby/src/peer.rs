@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use queen_cluster_types::OtherCluster;
 use queen_model::{KINDS_VERSION, LinkRole};
-use queen_raft::remote::Channel;
+use queen_raft::remote::{Channel, Remote};
 use tokio::time::{Instant, sleep};
 
 use crate::order::accepts_writes;
-use crate::protocol::{self, NodeStatus, Problem, Promotion, Request, SILENCE_MAX, WATCH_MAX};
+use crate::protocol::{
+    self, NodeStatus, Problem, Promotion, Request, SILENCE_MAX, WATCH_MAX, Watch,
+};
 use crate::{Standby, fence, pause};
 
 /// How long a report about the other cluster's role is believed.
@@ -32,7 +34,9 @@ impl Peer {
 impl Standby {
     /// This node as it describes itself.
     pub(crate) fn node_status(&self) -> NodeStatus {
+        let others_read = self.remote.get().map(Remote::others_read);
         let state = self.state.read();
+        let version = state.reads().min(KINDS_VERSION);
         let link = self.options.link(&state);
         let promoted = link.filter(|link| link.role == LinkRole::Promoted);
         let peer = self.peer.lock();
@@ -40,8 +44,9 @@ impl Standby {
             applied: state.applied().0,
             is_leader: self.queue.is_leading(),
             promoted_id: promoted.map(|link| link.id),
-            version: state.reads().min(KINDS_VERSION),
+            version,
             cluster_version: state.catalogue(),
+            members_version: others_read.map(|others| others.min(version).max(state.catalogue())),
             now_us: state.last_now().0,
             id: link.map(|link| link.id),
             accepts_writes: accepts_writes(self.options.role(&state)),
@@ -84,7 +89,7 @@ impl Standby {
             peer.fence.superseded_by = Some(*theirs);
             self.superseded.notify_one();
         }
-        let holds = self.remote.get().map(queen_raft::remote::Remote::holds);
+        let holds = self.remote.get().map(Remote::holds);
         let id = theirs.id.filter(|id| holds.is_some_and(|holds| holds.has(*id)));
         if peer.fence.answered(theirs, id, address) {
             self.queue.wake();
@@ -107,7 +112,8 @@ impl Standby {
             sleep(interval).await;
             return Ok(None);
         }
-        let request = Request::Watch(self.node_status());
+        let erased_by_standbys = self.erased.lock().relayed();
+        let request = Request::Watch(Watch { node: self.node_status(), erased_by_standbys });
         protocol::ask_status(channel, &request, WATCH_MAX + SILENCE_MAX).await.map(Some)
     }
 }

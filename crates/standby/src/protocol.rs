@@ -71,7 +71,16 @@ pub(crate) enum Request {
     /// The response is `Snapshot`, followed by pieces.
     Snapshot,
     /// Describes the sender. The response is `Node`, sent when the role changes or after [`WATCH_MAX`].
-    Watch(NodeStatus),
+    Watch(Watch),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Watch {
+    #[serde(flatten)]
+    pub(crate) node: NodeStatus,
+    /// From version 10: the link ID and [`NodeStatus::erased`] of each cluster that follows the sender's, directly or not.
+    #[serde(default)]
+    pub(crate) erased_by_standbys: Vec<(u32, u64)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -100,6 +109,8 @@ pub(crate) struct NodeStatus {
     /// The newest cluster version that it supports, and the one in use.
     pub(crate) version: u32,
     pub(crate) cluster_version: u32,
+    /// From a leader of version 10: the newest cluster version that all of its members support.
+    pub(crate) members_version: Option<u32>,
     /// The time of its last entry.
     pub(crate) now_us: i64,
     /// Its link ID. A primary has none.

@@ -3,18 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_model::{LinkRole, LogPosition};
+use queen_cluster_types::ClusterRole;
+use queen_model::{LINK_VERSION, LinkRole, LogPosition};
 use queen_raft::remote::{Channel, Hold, LogReader, Remote, Visitor};
 use queen_record::ids::EntryIndex;
+use queen_state::State;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 
-use crate::Standby;
 use crate::options::default_name;
 use crate::protocol::{
     self, BATCH, Greeting, HEARTBEAT, Marks, NodeStatus, PIECE, Position, Problem, Request,
     Response, WATCH_MAX,
 };
+use crate::{Standby, linked};
 
 const CONNECTIONS_MAX: usize = 256;
 const BATCH_BYTES: usize = 1 << 20;
@@ -42,6 +44,7 @@ pub(crate) async fn serve(
             greeting,
             channel,
             is_verified: false,
+            is_standby: false,
             changes_seen: standby.changes.count(),
         };
         remote.spawn(async move {
@@ -51,30 +54,39 @@ pub(crate) async fn serve(
     }
 }
 
+impl Standby {
+    /// The source that recently handed over without loss, and the entry from which it will follow.
+    pub(crate) fn former_source(&self, state: &State) -> Option<(u32, u64)> {
+        let options = &self.options;
+        let age = |since: i64| Duration::from_micros(state.last_now().0.abs_diff(since));
+        let link = options.link(state).filter(|link| match link.role {
+            LinkRole::Promoted => age(link.since.0) < options.hold,
+            // The promotion and this demotion may both have been applied since the last check.
+            LinkRole::Demoted => age(link.copy.now.0) < options.hold,
+            LinkRole::Standby => false,
+        })?;
+        let id = link.former_source.filter(|_| !options.token.is_empty())?;
+        let listed = linked::listed(state);
+        let is_forgotten = !listed.is_empty() && !listed.contains_key(&id);
+        (!is_forgotten).then_some((id, link.copy.index))
+    }
+}
+
 /// After a promotion without loss, holds the log for the former source, which may be down at that moment.
 pub(crate) async fn hold_for_former_source(standby: Arc<Standby>, remote: Remote) {
-    let mut held = None;
     loop {
-        let due = {
-            let state = standby.state.read();
-            let age = |since: i64| Duration::from_micros(state.last_now().0.abs_diff(since));
-            let link = standby.options.link(&state).filter(|link| match link.role {
-                LinkRole::Promoted => age(link.since.0) < standby.options.hold,
-                // The promotion and this demotion may both have been applied since the last check.
-                LinkRole::Demoted => age(link.copy.now.0) < standby.options.hold,
-                LinkRole::Standby => false,
-            });
-            link.and_then(|link| Some((link.former_source?, link.copy.index)))
-        };
-        if let Some((id, after)) = due.filter(|_| due != held) {
-            held = due;
+        let due = standby.former_source(&standby.state.read());
+        if let Some((id, after)) = due.filter(|_| due != standby.erased.lock().held_source) {
+            let name = linked::listed(&standby.state.read()).remove(&id);
+            let name = name.unwrap_or_else(|| default_name(id));
             // A lagging node of that cluster may have reported a position from before its promotion, which is listed as broken.
             let is_due = |hold: Hold| !hold.is_held() && after >= remote.log().purged();
             if remote.holds().get(id).is_none_or(is_due)
-                && let Err(error) = remote.holds().report(id, &default_name(id), after).await
+                && let Err(error) = remote.holds().report(id, &name, after).await
             {
                 tracing::warn!("{error}");
             }
+            standby.erased.lock().held_source = due;
         }
         sleep(HEARTBEAT).await;
     }
@@ -87,6 +99,8 @@ struct Session {
     channel: Channel,
     /// Whether the standby has reported a position that is in this log.
     is_verified: bool,
+    /// Whether its last report had a position.
+    is_standby: bool,
     /// The number of role changes that the last response included.
     changes_seen: u64,
 }
@@ -127,8 +141,10 @@ impl Session {
         self.check_greeting()?;
         Ok(Some(match request {
             Request::Report(after) => {
-                if let Some(after) = after {
-                    self.report(after.into()).await?;
+                self.is_standby = after.is_some();
+                match after {
+                    Some(after) => self.report(after.into()).await?,
+                    None => self.check_failback(self.greeting.node.as_ref())?,
                 }
                 self.node_status()
             }
@@ -137,9 +153,13 @@ impl Session {
                 self.hold(applied).await?;
                 self.node_status()
             }
-            Request::Watch(node) => {
-                self.standby.hear_erased(self.greeting.id, &node);
-                self.standby.hear(&node, None);
+            Request::Watch(watch) => {
+                // A fenced cluster has its own history, in which the same versions stand for other erasures.
+                if self.is_standby {
+                    self.standby.hear_erased(self.greeting.id, &watch);
+                }
+                self.standby.hear(&watch.node, None);
+                self.check_failback(Some(&watch.node))?;
                 drop(timeout(WATCH_MAX, self.standby.changes.after(self.changes_seen)).await);
                 self.node_status()
             }
@@ -183,6 +203,25 @@ impl Session {
             return Ok(());
         };
         Err(Problem::Waiting(problem))
+    }
+
+    /// Fails the failback check of a source that could not follow this standby, because a promoted cluster takes the newest version
+    /// that its members support. The source shows the refusal as its `failbackError`, whatever its release, if every node of the
+    /// standby refuses. Only its leader is refused: a node that starts needs a response before it may plan writes.
+    fn check_failback(&self, theirs: Option<&NodeStatus>) -> Result<(), Problem> {
+        let supported = match theirs {
+            Some(node) if !(node.is_leader && node.accepts_writes) => return Ok(()),
+            Some(node) => node.members_version.unwrap_or(node.version),
+            None => LINK_VERSION,
+        };
+        let role = self.standby.options.role(&self.standby.state.read());
+        let version = self.standby.node_status().version;
+        if role != ClusterRole::Standby || version <= supported {
+            return Ok(());
+        }
+        Err(Problem::Waiting(format!(
+            "the standby would use cluster version {version} after its promotion, and the source supports only {supported}: upgrade and start every member of the source"
+        )))
     }
 
     async fn hold(&self, after: u64) -> Result<(), Problem> {

@@ -2,8 +2,8 @@
 //! one that is gone.
 
 mod damage;
-mod full;
-mod full_cluster;
+pub(crate) mod full;
+pub(crate) mod full_cluster;
 mod hung;
 mod kills;
-mod volume;
+pub(crate) mod volume;

@@ -10,6 +10,7 @@ mod seed;
 mod site;
 mod switchover;
 mod tokens;
+mod versions;
 
 use site::Site;
 

@@ -144,7 +144,7 @@ fn check_group(old: &Group, new: &Group, args: &Args) -> Result<(), Obstacle> {
     }
     if let Some(error) = old.failback_error.as_ref().filter(|_| !args.no_failback) {
         return temporary(&format!(
-            "the source could not follow the standby afterwards ({error}): check the source's QUEEN_LINK_SOURCE, and that its QUEEN_LINK_SOURCE_TOKEN is the standby's QUEEN_LINK_TOKEN, or use --no-failback"
+            "the source could not follow the standby afterwards ({error}): correct that, or use --no-failback; the source reaches the standby through its QUEEN_LINK_SOURCE, and its QUEEN_LINK_SOURCE_TOKEN must be the standby's QUEEN_LINK_TOKEN"
         ));
     }
     if follower.lag_ms > args.max_lag {

@@ -82,6 +82,11 @@ impl Remote {
         &self.holds
     }
 
+    /// The newest cluster version that all other members support; 0 while one of them has not said.
+    pub fn others_read(&self) -> u32 {
+        self.caller.store.others_read(self.node)
+    }
+
     /// The last applied entry.
     pub fn applied(&self) -> watch::Receiver<EntryIndex> {
         self.caller.store.applied.subscribe()

@@ -32,12 +32,12 @@ use crate::client::call_at;
 use crate::cluster::trio::eventually;
 use crate::logs::{assert_logged, capture, captured};
 
-pub(super) const MIB: u64 = 1 << 20;
+pub(crate) const MIB: u64 = 1 << 20;
 /// How often the node looks at the volume.
 const EVERY: Duration = Duration::from_millis(2);
 
 /// A node that serves HTTP.
-pub(super) struct Served {
+pub(crate) struct Served {
     node: Node,
     address: SocketAddr,
     runtime: Runtime,
@@ -51,12 +51,20 @@ impl Served {
     }
 
     pub(super) fn with_options(volume: &Volume, options: &NodeOptions) -> Self {
+        Self::with_extended_options(volume, options, &ExtendedOptions::default())
+    }
+
+    pub(crate) fn with_extended_options(
+        volume: &Volume,
+        options: &NodeOptions,
+        extended: &ExtendedOptions,
+    ) -> Self {
         let dir = &options.dir;
         let disk: Arc<dyn Disk> = Arc::new(volume.clone());
         disk.create_dir(dir).unwrap();
         let store = Box::new(DiskStore::open(disk.clone(), &dir.join("store")).unwrap());
         let parts = NodeParts { disk, clock: Arc::new(SystemClock::new()), store, ids: None };
-        let node = Node::start(options, &ExtendedOptions::default(), parts, &NoopRecorder).unwrap();
+        let node = Node::start(options, extended, parts, &NoopRecorder).unwrap();
         let runtime = Runtime::new().unwrap();
         let member = options.cluster.as_ref().map(|cluster| &*cluster.peers[&cluster.node].http);
         let listener =
@@ -84,11 +92,11 @@ impl Served {
         self.runtime.block_on(may_read) == Ok(false)
     }
 
-    pub(super) fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    pub(super) fn ask(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
+    pub(crate) fn ask(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
         let (status, body) = call_at(&self.address.to_string(), "", (method, path, body));
         let body = if body.is_empty() { Value::Null } else { serde_json::from_str(&body).unwrap() };
         (status, body)
@@ -156,7 +164,7 @@ impl Served {
     }
 
     /// Ends it; why it had failed, if it had.
-    pub(super) fn stop(self) -> Result<(), String> {
+    pub(crate) fn stop(self) -> Result<(), String> {
         drop(self.stop);
         let done = self.node.stop();
         self.runtime.shutdown_timeout(Duration::from_secs(10));
@@ -164,7 +172,7 @@ impl Served {
     }
 }
 
-pub(super) fn node_options(dir: PathBuf, space: SpaceLimits) -> NodeOptions {
+pub(crate) fn node_options(dir: PathBuf, space: SpaceLimits) -> NodeOptions {
     NodeOptions {
         cluster: None,
         skips: Vec::new(),

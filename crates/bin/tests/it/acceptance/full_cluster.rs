@@ -16,6 +16,27 @@ use crate::cluster::trio::{wait, wait_or};
 /// Below the default byte limit of the raft log, so that only the lack of space can release the log.
 const VOLUME_BYTES: u64 = 16 * MIB;
 
+/// The options of one member of the cluster that has these ports.
+pub(crate) fn member_options(node: usize, ports: &[Ports]) -> ClusterOptions {
+    let member = |ports: &Ports| Member::at(ports.raft().to_string(), ports.http().to_string());
+    ClusterOptions {
+        dir: "/data".into(),
+        node: node as u64 + 1,
+        peers: (1..).zip(ports.iter().map(member)).collect(),
+        listen: Some(ports[node].raft()),
+        token: "token".to_owned(),
+        join: false,
+        force_recover: false,
+        heartbeat: Duration::from_millis(100),
+        election: Duration::from_secs(1),
+        cache_bytes_max: 1 << 20,
+        promote_lag_max: 1000,
+        log_keep: 4096,
+        purge_hold: Duration::from_hours(6),
+        catalogue: queen_model::KINDS_VERSION,
+    }
+}
+
 pub(super) struct Members {
     pub(super) volumes: [Volume; 3],
     pub(super) nodes: BTreeMap<usize, Served>,
@@ -32,23 +53,7 @@ impl Members {
     }
 
     fn start(&mut self, node: usize) {
-        let member = |ports: &Ports| Member::at(ports.raft().to_string(), ports.http().to_string());
-        let cluster = ClusterOptions {
-            dir: "/data".into(),
-            node: node as u64 + 1,
-            peers: (1..).zip(self.ports.iter().map(member)).collect(),
-            listen: Some(self.ports[node].raft()),
-            token: "token".to_owned(),
-            join: false,
-            force_recover: false,
-            heartbeat: Duration::from_millis(100),
-            election: Duration::from_secs(1),
-            cache_bytes_max: 1 << 20,
-            promote_lag_max: 1000,
-            log_keep: 4096,
-            purge_hold: Duration::from_hours(6),
-            catalogue: queen_model::KINDS_VERSION,
-        };
+        let cluster = member_options(node, &self.ports);
         // The marks leave room for a checkpoint on so small a volume.
         let space =
             SpaceLimits { high_percent: 50, low_percent: 45, every: Duration::from_millis(10) };

@@ -11,7 +11,7 @@ const ENOSPC: i32 = 28;
 
 /// The volume. Clones are handles of one.
 #[derive(Clone)]
-pub(super) struct Volume {
+pub(crate) struct Volume {
     sim: SimDisk,
     size: Arc<AtomicU64>,
     /// Bytes that others hold.
@@ -44,7 +44,7 @@ struct VolumeFile {
 }
 
 impl Volume {
-    pub(super) fn new(size: u64) -> Self {
+    pub(crate) fn new(size: u64) -> Self {
         let (others, looks, refused, hang) = Default::default();
         Self { sim: SimDisk::new(), size: Arc::new(size.into()), others, looks, refused, hang }
     }

@@ -192,6 +192,11 @@ impl Holds {
         self.table.lock().holds.get(&id).cloned()
     }
 
+    /// The time since a standby's last report.
+    pub fn silence(&self, id: u32) -> Option<Duration> {
+        self.table.lock().holds.get(&id).map(|hold| self.idle(hold))
+    }
+
     /// Removes the standbys with this name. Returns whether there was one.
     pub fn forget(&self, name: &str) -> bool {
         let mut table = self.table.lock();
