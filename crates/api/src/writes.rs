@@ -544,7 +544,8 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         self.commit_cycle(tenant, flush.0, pushes, request, deadline)
     }
 
-    /// Like [`Api::commit_flush`], and also rolled back if a row that it deletes was written after the caller's read.
+    /// Like [`Api::commit_flush`], and also rolled back if a row that it deletes was written after
+    /// the caller's read.
     fn commit_checked_flush(
         &self,
         _tenant: Tenant,

@@ -3,8 +3,8 @@
 //! 1. The leader removes what the scope has in the state (`rows.rs`, `traces.rs`), and then the scope from the erasure's row.
 //! 2. Every node that applies that row rewrites its log files and its store (`files.rs`).
 //! 3. Nodes report the highest row version that their files are clean of: followers to their leader, and the leader of a standby
-//!    to its source. When all have reached a row's version, the leader marks it as done. It also waits for the clusters that only the
-//!    log names, such as a former source.
+//!    to its source. When all have reached a row's version, the leader marks it as done. It also
+//!    waits for the clusters that only the log names, such as a former source.
 //!
 //! Progress is not stored. A node that restarts looks at its files again, which also covers a snapshot that it has received.
 
@@ -55,8 +55,8 @@ impl Report {
         Self { version, reason: reason.to_owned() }
     }
 
-    /// The log is kept from a standby's last entry on, so an idle cluster needs another one. A standby that has its own standby
-    /// needs one too, and cannot write it.
+    /// The log is kept from a standby's last entry on, so an idle cluster needs another one. A
+    /// standby that has its own standby needs one too, and cannot write it.
     fn may_need_entry(&self, slowest: u64) -> bool {
         self.reason.starts_with(files::HELD)
             || self.reason == STANDBY_BUSY && self.version == slowest
@@ -83,7 +83,8 @@ impl Erasures {
         }
     }
 
-    /// The reports that this node answers for, by name: its own and the other clusters', and on a leader its followers'.
+    /// The reports that this node answers for, by name: its own and the other clusters', and on a
+    /// leader its followers'.
     pub(crate) fn reports(&self, lifecycle: &Lifecycle) -> Vec<(String, Report)> {
         let (mut own, since) = self.own.lock().clone();
         if own.reason.is_empty() {

@@ -64,7 +64,8 @@ pub enum Command {
     Import(Box<crate::ImportStep>, Reply<queen_api::Imported>),
     /// A transaction.
     Commit(Box<PreparedTransaction>, Reply<TransactionOutcome>),
-    /// A transaction with a stream cycle, which is rolled back if a row that it deletes was written after this time.
+    /// A transaction with a stream cycle, which is rolled back if a row that it deletes was written
+    /// after this time.
     CheckedFlush(Box<PreparedTransaction>, queen_record::ids::Micros, Reply<TransactionOutcome>),
     /// Leases partitions that a stream query has read to the end.
     Claim(QuietClaim, Reply<Option<QuietClaimed>>),

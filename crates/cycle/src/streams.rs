@@ -77,7 +77,8 @@ pub(super) fn claim_quiet(
     });
 }
 
-/// Marks a flush as rolled back if it would delete a row that was written after its read, and so lose that write.
+/// Marks a flush as rolled back if it would delete a row that was written after its read, and so
+/// lose that write.
 pub(super) fn roll_back_stale_flush(
     cx: &Context,
     state: &State,

@@ -181,8 +181,8 @@ async fn unfence<A: Api>(call: &Call<'_, A>) -> Handled {
 
 /// Remove a standby from the list of its source.
 ///
-/// The source no longer reports the standby or keeps its log for it, and erasures no longer wait for it. A standby that still
-/// runs is listed again with its next report.
+/// The source no longer reports the standby or keeps its log for it, and erasures no longer wait
+/// for it. A standby that still runs is listed again with its next report.
 #[utoipa::path(
     post, path = "/api/v1/system/link/forget", tag = "cluster", operation_id = "ForgetStandby",
     params(("name" = String, Query, description = "The standby's name in `readers`, or in `waitingFor` of an erasure"), ChangeTimeout),

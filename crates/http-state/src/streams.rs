@@ -105,7 +105,8 @@ pub(crate) struct RegisterResponse {
 /// A row must match all filters. `ripe_at_or_before` selects values whose `windowEnd` is an integer at or below the given time in
 /// milliseconds. If the partition has more than 32 MiB of state, request a subset of its keys.
 ///
-/// A response with rows sets a cookie, by which a later cycle without `ack` is [recognized as stale](transactions.md#stream-cycles).
+/// A response with rows sets a cookie, by which a later cycle without `ack` is [recognized as
+/// stale](transactions.md#stream-cycles).
 #[utoipa::path(
     post, path = "/streams/v1/state/get", tag = "streams", operation_id = "QueryState",
     request_body = StateRequest<'static>,
@@ -172,7 +173,8 @@ pub(crate) struct StateRow<'a> {
 /// - Any `status` other than `completed`, `success`, `acked` or `ok` returns the batch to the queue.
 /// - If the lease has expired, the whole cycle is rejected.
 /// - A cycle without `ack` needs no lease. It is rejected while its group has leased the partition, or if a key that it deletes does
-///   not exist. With the cookie of a state read, it is also rejected if such a key was written after that read.
+///   not exist. With the cookie of a state read, it is also rejected if such a key was written
+///   after that read.
 /// - An item of `push_items` with `link`, which has `offset`, `transactionId` and optionally `partitionId`,
 ///   [copies that message](transactions.md#links). Its own `payload` is ignored.
 #[utoipa::path(

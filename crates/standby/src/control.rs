@@ -31,9 +31,11 @@ pub(crate) enum Control {
     Fence(Option<NodeStatus>),
     Unfence,
     Forget(String),
-    /// Standbys that the sender knows and the replicated list lacks. It is sent from cluster version 10 on.
+    /// Standbys that the sender knows and the replicated list lacks. It is sent from cluster
+    /// version 10 on.
     List(Names),
-    /// How far the sender's standbys have carried out the erasures, by link ID. Also from version 10 on.
+    /// How far the sender's standbys have carried out the erasures, by link ID. Also from version
+    /// 10 on.
     Erased(Vec<(u32, u64)>),
 }
 

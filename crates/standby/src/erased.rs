@@ -1,4 +1,5 @@
-//! How far other clusters have carried out this one's erasures. All identify an erasure by the version of its row.
+//! How far other clusters have carried out this one's erasures. All identify an erasure by the
+//! version of its row.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,14 +21,16 @@ const RELAY_EVERY: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(crate) struct Erased {
     pub(crate) own: u64,
-    /// What the leader of each standby has reported and when, by link ID. It may have come through a follower or another standby.
+    /// What the leader of each standby has reported and when, by link ID. It may have come through
+    /// a follower or another standby.
     reported: BTreeMap<u32, (u64, Instant)>,
     /// The former source and its position, once this node holds its log for it.
     pub(crate) held_source: Option<(u32, u64)>,
 }
 
 impl Erased {
-    /// The versions of the standbys that are reporting, which a follower passes on to its leader, and a standby to its source.
+    /// The versions of the standbys that are reporting, which a follower passes on to its leader,
+    /// and a standby to its source.
     pub(crate) fn relayed(&self) -> Vec<(u32, u64)> {
         let recent = self.reported.iter().filter(|(_, (_, at))| at.elapsed() < SILENCE_MAX);
         recent.map(|(id, (version, _))| (*id, *version)).collect()
@@ -59,7 +62,8 @@ impl Standby {
         }
     }
 
-    /// The clusters that an erasure waits for on this node, each with its name, its version, and whether it is reporting.
+    /// The clusters that an erasure waits for on this node, each with its name, its version, and
+    /// whether it is reporting.
     pub fn erased_by_standbys(&self) -> Vec<(String, u64, bool)> {
         let Some(holds) = self.remote.get().map(Remote::holds) else { return Vec::new() };
         let (mut names, former_source) = {
@@ -67,7 +71,8 @@ impl Standby {
             (self.other_clusters(&state), self.former_source(&state))
         };
         let mut erased = self.erased.lock();
-        // Below cluster version 10 only its hold stands for the former source, and that begins a moment after the promotion.
+        // Below cluster version 10 only its hold stands for the former source, and that begins a
+        // moment after the promotion.
         if let Some((id, _)) = former_source.filter(|_| former_source != erased.held_source) {
             names.entry(id).or_insert_with(|| default_name(id));
         }
@@ -84,7 +89,8 @@ impl Standby {
     }
 }
 
-/// The leader waits for every listed standby, so a follower passes on the reports of one that may not reach the leader.
+/// The leader waits for every listed standby, so a follower passes on the reports of one that may
+/// not reach the leader.
 pub(crate) async fn relay_to_leader(standby: Arc<Standby>) {
     loop {
         sleep(RELAY_EVERY).await;

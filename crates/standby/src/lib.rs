@@ -12,7 +12,8 @@
 //! - L3: a cluster that is, or is to become, a standby plans nothing of its own until a promotion is applied.
 //! - L4: a demotion is the source's last entry. A standby that has it loses nothing, and the source can follow from there.
 //! - L5: a cluster that hears of a later promotion than its own commits a fence, and asks for one before it first accepts writes.
-//! - L6: a cluster that has a copy of the data stays in the replicated list of `linked.rs` until it is forgotten or seeded again.
+//! - L6: a cluster that has a copy of the data stays in the replicated list of `linked.rs` until it
+//!   is forgotten or seeded again.
 #![forbid(unsafe_code)]
 
 mod changes;

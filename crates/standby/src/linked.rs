@@ -1,8 +1,10 @@
-//! The replicated list of the clusters that have a copy of the data, so that every later leader knows whom an erasure waits for.
+//! The replicated list of the clusters that have a copy of the data, so that every later leader
+//! knows whom an erasure waits for.
 //!
-//! Each is a KV row of the internal tenant: the key is its link ID in hex, and the value its name. Only the cluster that accepts
-//! writes changes the rows, and it always lists itself. A standby copies them, so after its promotion it knows the former source
-//! and that cluster's other standbys.
+//! Each is a KV row of the internal tenant: the key is its link ID in hex, and the value its name.
+//! Only the cluster that accepts writes changes the rows, and it always lists itself. A standby
+//! copies them, so after its promotion it knows the former source and that cluster's other
+//! standbys.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -100,14 +102,16 @@ fn after_order(
     names
 }
 
-/// The rows that an order changes. `version` is the newest cluster version that every member supports.
+/// The rows that an order changes. `version` is the newest cluster version that every member
+/// supports.
 pub(crate) fn changes(
     (order, effects): (&Order, &[LinkEffect]),
     state: &State,
     options: &LinkOptions,
     version: u32,
 ) -> Update {
-    // Only a promotion raises the version for these rows. A demotion must stay readable for the standby.
+    // Only a promotion raises the version for these rows. A demotion must stay readable for the
+    // standby.
     let is_promotion = matches!(effects.last(), Some(LinkEffect::Promote { .. }));
     let version = if is_promotion { version } else { state.catalogue() };
     if !Features::of(version).has(Feature::LinkedClusters) {
@@ -164,7 +168,8 @@ pub(crate) fn removed_by(entry: &Entry) -> impl Iterator<Item = u32> {
 }
 
 impl Standby {
-    /// The other listed clusters. A follower or a standby answers only for those that report to it, so it gets none.
+    /// The other listed clusters. A follower or a standby answers only for those that report to it,
+    /// so it gets none.
     pub(crate) fn other_clusters(&self, state: &State) -> Names {
         if !self.queue.is_leading() || !accepts_writes(self.options.role(state)) {
             return Names::new();
@@ -184,7 +189,8 @@ impl Standby {
         if gone.is_empty() { following } else { gone }
     }
 
-    /// The listed clusters that were seeded again under the same name. Seeding needs empty directories.
+    /// The listed clusters that were seeded again under the same name. Seeding needs empty
+    /// directories.
     pub(crate) fn reseeded(&self, holds: &Holds) -> Vec<u32> {
         let state = self.state.read();
         let own = own_id(&state, &self.options);

@@ -125,7 +125,8 @@ impl Mirror {
         }
     }
 
-    /// Drops this node's record of the standbys that an entry forgets. A name counts only in the cluster where it was given.
+    /// Drops this node's record of the standbys that an entry forgets. A name counts only in the
+    /// cluster where it was given.
     fn forget(&self, entry: &Entry, is_own_cluster: bool) {
         let (Some(LinkNote::Forget(name)), Some(remote)) =
             (LinkNote::of(entry), self.standby.remote.get())

@@ -78,7 +78,8 @@ pub(crate) enum Request {
 pub(crate) struct Watch {
     #[serde(flatten)]
     pub(crate) node: NodeStatus,
-    /// From version 10: the link ID and [`NodeStatus::erased`] of each cluster that follows the sender's, directly or not.
+    /// From version 10: the link ID and [`NodeStatus::erased`] of each cluster that follows the
+    /// sender's, directly or not.
     #[serde(default)]
     pub(crate) erased_by_standbys: Vec<(u32, u64)>,
 }

@@ -154,7 +154,8 @@ impl Session {
                 self.node_status()
             }
             Request::Watch(watch) => {
-                // A fenced cluster has its own history, in which the same versions stand for other erasures.
+                // A fenced cluster has its own history, in which the same versions stand for other
+                // erasures.
                 if self.is_standby {
                     self.standby.hear_erased(self.greeting.id, &watch);
                 }
@@ -205,9 +206,10 @@ impl Session {
         Err(Problem::Waiting(problem))
     }
 
-    /// Fails the failback check of a source that could not follow this standby, because a promoted cluster takes the newest version
-    /// that its members support. The source shows the refusal as its `failbackError`, whatever its release, if every node of the
-    /// standby refuses. Only its leader is refused: a node that starts needs a response before it may plan writes.
+    /// Fails the failback check of a source that could not follow this standby, because a promoted
+    /// cluster takes the newest version that its members support. The source shows the refusal as
+    /// its `failbackError`, whatever its release, if every node of the standby refuses. Only its
+    /// leader is refused: a node that starts needs a response before it may plan writes.
     fn check_failback(&self, theirs: Option<&NodeStatus>) -> Result<(), Problem> {
         let supported = match theirs {
             Some(node) if !(node.is_leader && node.accepts_writes) => return Ok(()),

@@ -1,8 +1,9 @@
 //! A cookie that tells a flush when its runner read the state.
 //!
-//! Clients before Queen MQ 2.7 flush without a lease, and nothing in the body says which state the flush was computed from. Each
-//! runner of the Python client has its own cookie jar, and does not read a partition again between a flush's read and its cycle.
-//! The cookie needs no memory on a node, so any node can set it and any leader can check it.
+//! Clients before Queen MQ 2.7 flush without a lease, and nothing in the body says which state the
+//! flush was computed from. Each runner of the Python client has its own cookie jar, and does not
+//! read a partition again between a flush's read and its cycle. The cookie needs no memory on a
+//! node, so any node can set it and any leader can check it.
 //!
 //! ```text
 //! queen-read-{query}-{partition} = {sequence number}.{time of the last entry before the read}
@@ -13,7 +14,8 @@ use hyper::header::{COOKIE, HeaderValue, SET_COOKIE};
 use queen_record::ids::{Micros, PartitionId, Uuid};
 
 const PREFIX: &str = "queen-read-";
-/// The cookies that a client keeps. A runner needs two at a time: one for its flush, and one for its leased cycle.
+/// The cookies that a client keeps. A runner needs two at a time: one for its flush, and one for
+/// its leased cycle.
 const COOKIES_MAX: usize = 8;
 
 struct Cookie<'a> {
@@ -52,7 +54,8 @@ impl<'a> LastRead<'a> {
         self.cookies.iter().find(|cookie| cookie.name == self.name).map(|cookie| cookie.read_at)
     }
 
-    /// Records a read, and removes the oldest cookies. Most reads of a flush are followed by no cycle that would remove theirs.
+    /// Records a read, and removes the oldest cookies. Most reads of a flush are followed by no
+    /// cycle that would remove theirs.
     pub(super) fn set(&self, response: &mut HeaderMap, read_at: Micros) {
         let sequence = self.cookies.first().map_or(0, |newest| newest.sequence.saturating_add(1));
         append(response, &format!("{}={sequence}.{}", self.name, read_at.0));
@@ -93,7 +96,8 @@ mod tests {
     struct Jar(BTreeMap<String, String>);
 
     impl Jar {
-        /// Sends a request about a partition, and stores the cookies that `respond` sets. Returns the time that it sent.
+        /// Sends a request about a partition, and stores the cookies that `respond` sets. Returns
+        /// the time that it sent.
         fn send(
             &mut self,
             partition: u64,

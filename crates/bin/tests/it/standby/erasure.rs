@@ -55,7 +55,8 @@ fn erase(site: &Site, node: usize) -> String {
     format!("/api/v1/erasures/{}", begun["id"].as_str().unwrap())
 }
 
-/// Waits until an erasure waits for exactly these clusters, and requires that it is not done meanwhile.
+/// Waits until an erasure waits for exactly these clusters, and requires that it is not done
+/// meanwhile.
 #[track_caller]
 fn wait_only_for(site: &Site, node: usize, path: &str, names: &[&str]) -> Value {
     let status = || site.call_json(node, "GET", path, "").1;

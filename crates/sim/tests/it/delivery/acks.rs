@@ -214,7 +214,8 @@ impl Model {
             self.give_back(key);
             let (at, delays) = self.delays(key, rejected[0].0);
             let was_delivered = lease.is_some_and(|it| it.messages.last() >= Some(&at));
-            self.progress(key).delays = (self.version >= 10 && was_delivered).then_some((at, delays + 1));
+            self.progress(key).delays =
+                (self.version >= 10 && was_delivered).then_some((at, delays + 1));
         } else if head.is_some()
             || lease.is_some_and(|it| {
                 let is_awaited =
