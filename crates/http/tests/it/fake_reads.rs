@@ -278,7 +278,7 @@ impl Reads for Fake {
     unscripted! {
         [async] state_partitions(StatePartitionsQuery) -> Called<Option<StatePartitions>> =
             Ok(None);
-        [] applied_time() -> Option<queen_record::ids::Micros> = None;
+        [] applied_time() -> Option<Micros> = None;
         [async] stream_queries(Tenant, WindowEnd) -> Called<Vec<QuerySummary>> = Ok(Vec::new());
         [async] consumer_activity(Tenant) -> Called<ConsumerActivity> =
             Ok(ConsumerActivity::default());
