@@ -21,6 +21,7 @@ pub struct ExportPage {
 /// Prepares a queue for an import, unless the import has begun before.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "independent options of a request")]
 pub struct ImportStart {
     /// The queue to import into, and the scope of the export.
     pub selection: Selection,

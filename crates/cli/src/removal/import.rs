@@ -127,7 +127,7 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
             .tenant
             .iter()
             .fold(call.repeatable(), |call, tenant| call.header("x-queen-tenant", tenant.clone()));
-        Ok::<Report, Failure>(retry::patiently(|| node.call(&call))?.read()?)
+        retry::patiently(|| node.call(&call))?.read::<Report>()
     };
     let mut report = send(
         Call::post(&["api", "v1", "imports"], &header)?

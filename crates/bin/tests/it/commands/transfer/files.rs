@@ -67,7 +67,7 @@ fn an_export_is_read_in_every_encoding_and_a_refusal_names_its_cause() {
 #[test]
 fn the_advice_of_an_interrupted_second_import_stores_each_line_once() {
     let rig = Fresh::new(&[]);
-    rig.push("q", "a", &["0"; 3000]);
+    rig.push("q", "a", &vec!["0"; 3000]);
     let export = rig.cli("export q --all").out;
     let cut = export.split_inclusive('\n').take(1500).collect::<String>();
     let follow = |advice: &str| {

@@ -125,7 +125,7 @@ fn a_live_queue_gets_no_group_unless_the_import_says_so() {
     rig.push_ids("a", &["1"]);
     rig.ack(&rig.pop_from("a", 1)["messages"][0], "dlq");
     // The group's dead letter is stored a batch before its last position.
-    rig.push("q", "a", &["0"; 1100]);
+    rig.push("q", "a", &vec!["0"; 1100]);
     rig.drain("q", "g");
     rig.push("live", "b", &["0"]);
     rig.drain("live", "own");

@@ -202,11 +202,16 @@ fn set_retention(rig: &Fresh, queue: &str, is_on: bool) {
 /// Lets retention remove what all groups have consumed. It reaches the newest partition last.
 fn run_retention(rig: &Fresh, histories: &[History<'_>]) {
     let queues = || histories.iter().map(|history| &*history.queue).chain(["probe"]);
+    let count = |queue: &str| {
+        rows(&rig.node.get(&format!("/api/v1/messages?queue={queue}"))["messages"]).count()
+    };
+    let before: usize = queues().map(count).sum();
     rig.push("probe", "p", &["0"]);
     rig.drain("probe", "g");
     queues().for_each(|queue| set_retention(rig, queue, true));
-    eventually(|| rig.node.get("/api/v1/messages?queue=probe")["messages"] == json!([]));
+    eventually(|| count("probe") == 0);
     queues().for_each(|queue| set_retention(rig, queue, false));
+    assert!(queues().map(count).sum::<usize>() < before, "retention has removed nothing");
 }
 
 /// The dead letters, and what each group receives once every partition has one more message.
@@ -241,7 +246,7 @@ fn observe(rig: &Fresh, kafka: &mut Kafka, queue: &str) -> BTreeMap<String, Vec<
         let Some(next) = kafka.committed(queue, partition) else { continue };
         let is_read = |line: &&Value| {
             line["type"] == "message"
-                && line["partition"] == partition.to_string()
+                && line["partition"].as_str() == Some(&partition.to_string())
                 && line["offset"].as_u64() >= Some(next)
                 && line["onlyFor"].is_null()
         };
