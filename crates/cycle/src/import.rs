@@ -7,7 +7,7 @@ mod rows;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use queen_api::{ImportReport, Imported, WantedFilter};
+use queen_api::{ImportReport, Imported, QUEUE_MODE, WantedFilter};
 use queen_model::{
     DlqInsert, Effect, Evaluated, ExtensionEffect, Feature, MessageMetadata, PassReason, Refusal,
 };
@@ -74,6 +74,11 @@ impl ImportStep {
             && self.consumed.is_empty()
             && self.readers.is_empty()
             && self.matched.is_empty())
+            || self.has_letter_of_queue_mode()
+    }
+
+    fn has_letter_of_queue_mode(&self) -> bool {
+        self.letters.iter().any(|(letter, ..)| letter.group == QUEUE_MODE)
     }
 }
 
@@ -136,7 +141,12 @@ fn plan(
         replay::remove_letter(cx, state, draft, (step.tenant, &step.queue), id, PassReason::Purged);
     }
     let reports = step.reports;
+    let removal = groups::removal_of_queue_mode(cx, state, &step, &view);
+    let removal_bytes = 120 + step.queue.len();
     carry_out(cx, state, draft, view, step);
+    if let Some((effect, route)) = removal {
+        draft.add(effect, route, removal_bytes);
+    }
     Ok(Imported::of(report, reports))
 }
 

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use queen_api::{ImportReport, QUEUE_MODE};
-use queen_model::Refusal;
+use queen_model::{Effect, Refusal};
 use queen_planner::catalog::{Catalog, GroupTerms};
 use queen_planner::consume::Start;
-use queen_planner::draft::Draft;
+use queen_planner::draft::{Draft, Route};
 use queen_planner::limits::check_names;
 use queen_planner::overlay::QueueView;
 use queen_state::{Group, Queue, State};
@@ -104,6 +104,25 @@ pub(super) fn select_positions(
 /// names come from dead letters, which an import may have brought.
 fn has_lost_its_partitions((queue, group): (&Queue, &Group)) -> bool {
     queue.dead_letters().rev().all(|letter| letter.group != group.number)
+}
+
+/// The effect that must follow the step's dead letters if they would create the group of queue
+/// mode. Unlike other groups, that one is a consumer as soon as a dead letter names it.
+pub(super) fn removal_of_queue_mode(
+    cx: &Context,
+    state: &State,
+    step: &ImportStep,
+    view: &QueueView,
+) -> Option<(Effect, Route)> {
+    let is_unwanted = step.has_letter_of_queue_mode()
+        && applied(cx, state, step, QUEUE_MODE).is_none()
+        && !is_subscribed(cx, state, step, QUEUE_MODE)
+        && step.consumed.iter().all(|(_, group)| group != QUEUE_MODE);
+    is_unwanted.then(|| {
+        let (queue, group) = (step.queue.clone(), QUEUE_MODE.to_owned());
+        let effect = Effect::GroupDelete { tenant: step.tenant, queue, group, metadata: true };
+        (effect, Route::Queue(view.route))
+    })
 }
 
 /// The number of a group, if it has a filter.

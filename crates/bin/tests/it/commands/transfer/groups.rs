@@ -143,6 +143,21 @@ fn a_live_queue_gets_no_group_unless_the_import_says_so() {
 }
 
 #[test]
+fn a_dead_letter_of_queue_mode_creates_no_group() {
+    let rig = Fresh::new(&[]);
+    rig.push_ids("a", &["1"]);
+    rig.ack(&rig.pop_from("a", 1)["messages"][0], "dlq");
+    rig.push("q", "a", &vec!["0"; 1100]);
+    rig.drain("q", "g");
+    rig.push("live", "b", &["0"]);
+    let export = rig.cli("export q --partition a").out.replace(r#""g""#, r#""__QUEUE_MODE__""#);
+    let imported = rig.import("--queue live", &export);
+    let groups = rig.node.ask("GET", "/api/v1/consumer-groups", "");
+    assert!(!groups.contains(r#""live""#), "{groups}");
+    assert_eq!((imported.code, rig.letter_count("live")), (Some(0), 1), "{imported:?}");
+}
+
+#[test]
 fn a_group_that_lost_its_only_partition_gets_its_position_back() {
     let rig = Fresh::new(&[]);
     rig.push_ids("a", &["1", "2"]);
