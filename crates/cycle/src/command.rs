@@ -64,9 +64,6 @@ pub enum Command {
     Import(Box<crate::ImportStep>, Reply<queen_api::Imported>),
     /// A transaction.
     Commit(Box<PreparedTransaction>, Reply<TransactionOutcome>),
-    /// A transaction with a stream cycle, which is rolled back if a row that it deletes was written
-    /// after this time.
-    CheckedFlush(Box<PreparedTransaction>, queen_record::ids::Micros, Reply<TransactionOutcome>),
     /// Leases partitions that a stream query has read to the end.
     Claim(QuietClaim, Reply<Option<QuietClaimed>>),
     /// Operations on keys.
@@ -153,7 +150,7 @@ impl Command {
             Self::Consume(..) => "pop",
             Self::Acknowledge(..) | Self::ReleaseLease(..) => "ack",
             Self::ExtendLease(..) | Self::RenewLease(..) => "extend",
-            Self::Commit(..) | Self::CheckedFlush(..) | Self::Import(..) => "transaction",
+            Self::Commit(..) | Self::Import(..) => "transaction",
             Self::Claim(..) => "claim",
             Self::Kv(_) => "kv",
             Self::Timers(..) => "timers",

@@ -70,10 +70,6 @@ impl Cycle {
             Command::Commit(request, reply) => {
                 self.transactions.transaction(cx, state, draft, *request, reply);
             }
-            Command::CheckedFlush(mut request, read_at, reply) => {
-                streams::roll_back_stale_flush(cx, state, &mut request, read_at);
-                self.transactions.transaction(cx, state, draft, *request, reply);
-            }
             Command::Claim(request, reply) => {
                 streams::claim_quiet(cx, state, draft, &request, reply);
             }

@@ -11,7 +11,7 @@ use queen_record::ids::{Micros, Tenant};
 use queen_state::State;
 
 use super::transaction_outcome::{Missing, TransactionOutcome, of_refusal};
-use super::{Context, PreparedTransaction, Ready, Reply, acks};
+use super::{Context, Ready, Reply, acks};
 
 /// A query to be registered.
 #[derive(Debug)]
@@ -77,29 +77,14 @@ pub(super) fn claim_quiet(
     });
 }
 
-/// Marks a flush as rolled back if it would delete a row that was written after its read, and so
-/// lose that write.
-pub(super) fn roll_back_stale_flush(
-    cx: &Context,
-    state: &State,
-    flush: &mut PreparedTransaction,
-    read_at: Micros,
-) {
-    let is_own = |cycle: &&QueryCycle| {
-        state.query(cycle.query).is_some_and(|query| query.tenant == flush.tenant)
-    };
-    let Some(cycle) = flush.cycle.as_ref().filter(is_own) else { return };
-    let is_stale = |op: &StateOp| match op {
+/// Whether a flush would delete a row that was written after its read, and so lose that write.
+fn is_stale(cx: &Context, state: &State, cycle: &QueryCycle, read_at: Micros) -> bool {
+    cycle.ops.iter().any(|op| match op {
         StateOp::Put { .. } => false,
         StateOp::Delete { key } => {
             cx.queries.is_written_after(state, (cycle.query, cycle.partition), key, read_at)
         }
-    };
-    if cycle.ops.iter().any(is_stale) {
-        let error = "cycle rolled back: it has no lease, and a row to be removed was changed after it was read: read the state again";
-        let reason = RollbackReason::RejectedAck;
-        flush.rollback.get_or_insert_with(|| Rollback { reason, error: error.to_owned() });
-    }
+    })
 }
 
 /// Judges what a transaction does for a query; changes nothing.
@@ -108,7 +93,7 @@ pub(super) fn judge_cycle(
     state: &State,
     now: Micros,
     tenant: Tenant,
-    (cycle, flush_group): (&QueryCycle, Option<&str>),
+    (cycle, flush_group, read_at): (&QueryCycle, Option<&str>, Option<Micros>),
 ) -> Result<JudgedCycle, TransactionOutcome> {
     // Queries are never removed, and nobody knows the id of one that is not applied.
     let Some(query) = state.query(cycle.query).filter(|query| query.tenant == tenant) else {
@@ -118,6 +103,12 @@ pub(super) fn judge_cycle(
     let Some((queue, _)) = cx.queue_of_partition(state, tenant, partition) else {
         return Err(TransactionOutcome::NotThere(Missing::Partition));
     };
+    if read_at.is_some_and(|read_at| is_stale(cx, state, cycle, read_at)) {
+        let error = "cycle rolled back: it has no lease, and a row to be removed was changed after \
+                     it was read: read the state again";
+        let (reason, error) = (RollbackReason::RejectedAck, error.to_owned());
+        return Err(TransactionOutcome::RolledBack(Rollback { reason, error }));
+    }
     let mut judged = JudgedCycle { queue: queue.to_owned(), batch: None };
     if let Some(settle) = &cycle.settle {
         check_names(queue, &settle.group)

@@ -22,7 +22,7 @@ use queen_planner::limits::{check_names, check_note};
 use queen_planner::overlay::Original;
 use queen_planner::push::{PushFacts, PushPart};
 use queen_planner::timer::TimerChange;
-use queen_record::ids::{PartitionId, Tenant};
+use queen_record::ids::{Micros, PartitionId, Tenant};
 use queen_state::State;
 
 use super::acks::{self, AckFact, AckGroup};
@@ -70,6 +70,8 @@ pub struct PreparedTransaction {
     pub links: Vec<(u32, u32)>,
     /// The group of a `cycle` without a lease. The default is that of the query.
     pub flush_group: Option<String>,
+    /// When the state was read for such a cycle. It must delete no row that was written later.
+    pub flush_read_at: Option<Micros>,
     /// Its outcome, unless it repeats a transaction that has committed.
     pub rollback: Option<Rollback>,
     /// Its place among the transactions of a shared request.
@@ -98,6 +100,7 @@ impl PreparedTransaction {
             positions_may_pass_end: false,
             links: Vec::new(),
             flush_group: None,
+            flush_read_at: None,
             rollback: None,
             member: None,
         }
@@ -133,6 +136,7 @@ struct PendingTransaction {
     positions_may_pass_end: bool,
     links: Vec<(u32, u32)>,
     flush_group: Option<String>,
+    flush_read_at: Option<Micros>,
     member: Option<RequestMember>,
     /// Answers of the log that are still to come.
     open: usize,
@@ -193,6 +197,7 @@ impl Transactions {
             positions_may_pass_end,
             links,
             flush_group,
+            flush_read_at,
             rollback,
             member,
         } = transaction;
@@ -242,6 +247,7 @@ impl Transactions {
             positions_may_pass_end,
             links,
             flush_group,
+            flush_read_at,
             member,
             open: 0,
             asked_at: None,
@@ -382,7 +388,7 @@ fn judge_transaction(
             state,
             draft.now(),
             pending.tenant,
-            (cycle, pending.flush_group.as_deref()),
+            (cycle, pending.flush_group.as_deref(), pending.flush_read_at),
         )
     {
         return Judged::Ends(outcome);
@@ -542,7 +548,7 @@ fn carry_out_transaction(
             state,
             draft.now(),
             tenant,
-            (&cycle, pending.flush_group.as_deref()),
+            (&cycle, pending.flush_group.as_deref(), pending.flush_read_at),
         );
         judged.map(|judged| (cycle, judged))
     });

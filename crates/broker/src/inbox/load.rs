@@ -38,7 +38,7 @@ impl Load {
             Command::Push(queen_cycle::PushCommand { parts, .. }) | Command::Produce(parts, _) => {
                 Self::of_parts(parts.first().map(|part| part.tenant), parts, 0)
             }
-            Command::Commit(commit, _) | Command::CheckedFlush(commit, ..) => {
+            Command::Commit(commit, _) => {
                 let rows = commit.acks.len()
                     + commit.positions.len()
                     + commit.kv.len()

@@ -49,11 +49,8 @@ impl Broker {
             self.prepare_transaction(tenant, pushes, deadline).await?;
         let outcome = self.shared.call(deadline, |reply| {
             (transaction.cycle, transaction.flush_group) = (Some(cycle), group);
-            transaction.request = request;
-            match read_at {
-                Some(read_at) => Command::CheckedFlush(Box::new(transaction), read_at, reply),
-                None => Command::Commit(Box::new(transaction), reply),
-            }
+            (transaction.request, transaction.flush_read_at) = (request, read_at);
+            Command::Commit(Box::new(transaction), reply)
         });
         Ok(match outcome.await? {
             TransactionOutcome::Committed { parts, cycle: Some(done), .. } => {
