@@ -79,8 +79,6 @@ pub enum Feature {
     KafkaRecordIds,
     /// The rows that record that a partition was purged up to its log start.
     PurgedOffsets,
-    /// The positions of groups that an import creates without a subscription.
-    ImportedPositions,
     /// Deliveries that a key delay has ended.
     DelayedAttempts,
     /// The rows of cancelled messages that stay while a purged message can be acknowledged.
@@ -128,7 +126,6 @@ impl Feature {
             | Self::KafkaSegments => 9,
             Self::KafkaRecordIds
             | Self::PurgedOffsets
-            | Self::ImportedPositions
             | Self::DelayedAttempts
             | Self::LeasedCancels
             | Self::LinkedClusters => 10,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-use queen_model::{Failure, FailureCounts, Feature, OnRetriesExhausted};
+use queen_model::{Failure, FailureCounts, Feature, Features, OnRetriesExhausted};
 use queen_record::ids::{Micros, Offset};
 
 use super::part::Part;
@@ -31,8 +31,7 @@ pub(super) struct FailureRules {
     are_stored: bool,
     /// Whether a message can be settled alone.
     pub(super) has_lookahead: bool,
-    /// Whether a delivery can raise the attempt without counting towards `maxDeliveries`.
-    has_delays: bool,
+    features: Features,
     /// Whether an exhausted message holds the partition.
     pub(super) holds: bool,
     error_bytes_max: usize,
@@ -97,11 +96,12 @@ impl Settlement {
             }
         }
         let is_deferred = |item: &&MessageAck| item.delays_key && item.delay_ms.is_some();
-        // Below cluster version 10 there is one count, which a queue without the limit uses for the attempt.
-        let is_deferral = (rules.has_delays || view.max_deliveries().is_some())
+        // Below cluster version 10 there is one count, which is the attempt if there is no limit.
+        let has_delays = rules.features.has(Feature::DelayedAttempts);
+        let is_deferral = (has_delays || view.max_deliveries().is_some())
             && rejected.values().next().is_some_and(is_deferred)
             && rejected.values().all(|item| item.verdict == Verdict::Retry);
-        settlement.deferral = is_deferral.then_some(rules.has_delays);
+        settlement.deferral = is_deferral.then_some(has_delays);
         settlement.rejects_removed =
             rules.are_stored && rejected.range(..view.start).next().is_some();
         let Some((&offset, blocker)) = rejected.range(view.start..).next() else {
@@ -271,7 +271,7 @@ impl Engine {
         FailureRules {
             are_stored: self.features.has(Feature::DeliveryDetails),
             has_lookahead: self.features.has(Feature::Lookahead),
-            has_delays: self.features.has(Feature::DelayedAttempts),
+            features: self.features,
             holds: holds(view),
             error_bytes_max: if is_large { SHORT_ERROR_BYTES_MAX } else { ERROR_BYTES_MAX },
         }

@@ -123,7 +123,10 @@ impl World {
             // The model has no dead letter without an offset, so these lines are dropped.
             let Some(at) = lines.iter().position(|it| it.offset == line.offset) else { continue };
             let key = (group_named(line.consumer_group.as_ref().unwrap()), partition);
-            self.model.letters.push(Letter { key, offset: at, life: 0 });
+            // A dead letter must not make queue mode a consumer, so it belongs to a deleted group.
+            let is_orphan = key.0 == 0 && self.model.groups[0].start.is_none();
+            let life = if is_orphan { u32::MAX } else { 0 };
+            self.model.letters.push(Letter { key, offset: at, life });
             let place = (name.clone(), Some((0, u32::try_from(at).unwrap())));
             step.letters.push((letter_of(line), MessageMetadata::new(None, None), place));
         }
