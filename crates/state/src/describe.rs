@@ -48,81 +48,7 @@ pub fn describe_row(keyspace: Keyspace, key: &[u8], row: &[u8]) -> Result<Vec<Fi
         Keyspace::Queues => queue(key, row),
         Keyspace::Groups => group(key, row),
         Keyspace::Partitions => partition(key, row),
-        Keyspace::Cursors if crate::addressed::is_key(key) => {
-            let (id, offset, group) = crate::addressed::from_row(key, row)?;
-            Ok(vec![partition_of(id), ("offset", number(offset.0)), ("onlyGroup", text(group))])
-        }
-        Keyspace::Cursors if crate::ahead::is_key(key) => {
-            let ((id, group), ahead) = crate::ahead::from_row(key, row)?;
-            let ahead = text(format_args!("{ahead:?}"));
-            Ok(vec![
-                ("partition", number(id.0)),
-                ("group", number(group.0.get())),
-                ("ahead", ahead),
-            ])
-        }
-        Keyspace::Cursors if has_suffix(key, crate::ahead::SUPERSEDED_SUFFIX) => {
-            let (id, offset) = crate::addressed::split_key(key)?;
-            Ok(vec![("partition", number(id.0)), ("superseded", number(offset.0))])
-        }
-        Keyspace::Cursors if has_suffix(key, crate::cancelled::KEY_SUFFIX) => {
-            let (id, offset) = crate::addressed::split_key(key)?;
-            Ok(vec![("partition", number(id.0)), ("cancelled", number(offset.0))])
-        }
-        Keyspace::Cursors if crate::passed::is_key(key) => {
-            let ((id, group), ranges) = crate::passed::from_row(key, row)?;
-            Ok(vec![
-                partition_of(id),
-                ("group", number(group.0.get())),
-                ("passed", text(format_args!("{ranges:?}"))),
-            ])
-        }
-        Keyspace::Cursors if crate::matches::is_key(key) => matches(key, row),
-        Keyspace::Cursors if crate::copies::is_key(key) => {
-            let ((id, original), copy) = crate::copies::from_row(key, row)?;
-            Ok(vec![
-                partition_of(id),
-                ("offset", number(original.0)),
-                ("copyOffset", number(copy.offset.0)),
-            ])
-        }
-        Keyspace::Cursors if has_suffix(key, compaction::KEY_SUFFIX) => {
-            let (id, marks) = compaction::from_row(key, row)?;
-            Ok(vec![partition_of(id), ("compaction", text(format_args!("{marks:?}")))])
-        }
-        Keyspace::Cursors if has_suffix(key, crate::purged::KEY_SUFFIX) => {
-            let id = crate::purged::from_row(key, row)?;
-            Ok(vec![partition_of(id), ("purged", text("up to the log start"))])
-        }
-        Keyspace::Cursors if has_suffix(key, gaps::KEY_SUFFIX) => {
-            let ((id, block), bitmap) = gaps::from_row(key, row)?;
-            Ok(vec![partition_of(id), ("offset", number(block.0)), ("gaps", number(bitmap.len()))])
-        }
-        Keyspace::Cursors if has_suffix(key, transactions::RUN_SUFFIX) => {
-            let ((id, first), (end, transaction)) = transactions::run_from_row(key, row)?;
-            Ok(vec![
-                partition_of(id),
-                ("offset", number(first.0)),
-                ("end", number(end.0)),
-                ("transaction", number(transaction.0)),
-            ])
-        }
-        Keyspace::Cursors if has_suffix(key, transactions::TRANSACTION_SUFFIX) => {
-            let (id, open) = transactions::from_row(key, row)?;
-            Ok(vec![
-                ("transaction", number(id.0)),
-                ("tenant", text(open.tenant)),
-                ("owner", text(&open.owner)),
-                ("deadlineUs", number(open.deadline.0)),
-                ("positions", number(open.positions().len() as u64)),
-            ])
-        }
-        Keyspace::Cursors => {
-            let cursor = rows::cursor_from_row(row)?;
-            let mut fields = vec![partition_of(rows::split_partition(key)?.0)];
-            cursor_fields(&cursor, &mut fields);
-            Ok(fields)
-        }
+        Keyspace::Cursors => of_cursors(key, row),
         Keyspace::DeadLetters => dead_letter(row),
         Keyspace::Kv => kv(key, row),
         Keyspace::Queries | Keyspace::QueryState => {
@@ -142,6 +68,87 @@ pub fn describe_row(keyspace: Keyspace, key: &[u8], row: &[u8]) -> Result<Vec<Fi
         Keyspace::Flags => {
             let flag = flags::from_row(key, row)?;
             Ok(vec![("flag", text(flag.name())), ("on", FieldValue::Flag(false))])
+        }
+    }
+}
+
+/// The table `cursors` has many kinds of rows, which their keys tell apart.
+fn of_cursors(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
+    match key {
+        _ if crate::addressed::is_key(key) => {
+            let (id, offset, group) = crate::addressed::from_row(key, row)?;
+            Ok(vec![partition_of(id), ("offset", number(offset.0)), ("onlyGroup", text(group))])
+        }
+        _ if crate::ahead::is_key(key) => {
+            let ((id, group), ahead) = crate::ahead::from_row(key, row)?;
+            let ahead = text(format_args!("{ahead:?}"));
+            Ok(vec![
+                ("partition", number(id.0)),
+                ("group", number(group.0.get())),
+                ("ahead", ahead),
+            ])
+        }
+        _ if has_suffix(key, crate::ahead::SUPERSEDED_SUFFIX) => {
+            let (id, offset) = crate::addressed::split_key(key)?;
+            Ok(vec![("partition", number(id.0)), ("superseded", number(offset.0))])
+        }
+        _ if has_suffix(key, crate::cancelled::KEY_SUFFIX) => {
+            let (id, offset) = crate::addressed::split_key(key)?;
+            Ok(vec![("partition", number(id.0)), ("cancelled", number(offset.0))])
+        }
+        _ if crate::passed::is_key(key) => {
+            let ((id, group), ranges) = crate::passed::from_row(key, row)?;
+            Ok(vec![
+                partition_of(id),
+                ("group", number(group.0.get())),
+                ("passed", text(format_args!("{ranges:?}"))),
+            ])
+        }
+        _ if crate::matches::is_key(key) => matches(key, row),
+        _ if crate::copies::is_key(key) => {
+            let ((id, original), copy) = crate::copies::from_row(key, row)?;
+            Ok(vec![
+                partition_of(id),
+                ("offset", number(original.0)),
+                ("copyOffset", number(copy.offset.0)),
+            ])
+        }
+        _ if has_suffix(key, compaction::KEY_SUFFIX) => {
+            let (id, marks) = compaction::from_row(key, row)?;
+            Ok(vec![partition_of(id), ("compaction", text(format_args!("{marks:?}")))])
+        }
+        _ if has_suffix(key, crate::purged::KEY_SUFFIX) => {
+            let id = crate::purged::from_row(key, row)?;
+            Ok(vec![partition_of(id), ("purged", text("up to the log start"))])
+        }
+        _ if has_suffix(key, gaps::KEY_SUFFIX) => {
+            let ((id, block), bitmap) = gaps::from_row(key, row)?;
+            Ok(vec![partition_of(id), ("offset", number(block.0)), ("gaps", number(bitmap.len()))])
+        }
+        _ if has_suffix(key, transactions::RUN_SUFFIX) => {
+            let ((id, first), (end, transaction)) = transactions::run_from_row(key, row)?;
+            Ok(vec![
+                partition_of(id),
+                ("offset", number(first.0)),
+                ("end", number(end.0)),
+                ("transaction", number(transaction.0)),
+            ])
+        }
+        _ if has_suffix(key, transactions::TRANSACTION_SUFFIX) => {
+            let (id, open) = transactions::from_row(key, row)?;
+            Ok(vec![
+                ("transaction", number(id.0)),
+                ("tenant", text(open.tenant)),
+                ("owner", text(&open.owner)),
+                ("deadlineUs", number(open.deadline.0)),
+                ("positions", number(open.positions().len() as u64)),
+            ])
+        }
+        _ => {
+            let cursor = rows::cursor_from_row(row)?;
+            let mut fields = vec![partition_of(rows::split_partition(key)?.0)];
+            cursor_fields(&cursor, &mut fields);
+            Ok(fields)
         }
     }
 }

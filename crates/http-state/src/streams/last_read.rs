@@ -121,6 +121,10 @@ mod tests {
         }
     }
 
+    fn clear(read: &LastRead<'_>, response: &mut HeaderMap) {
+        read.clear(response);
+    }
+
     #[test]
     fn the_cookie_of_a_flush_outlasts_other_cycles_and_the_jar_stays_small() {
         let mut jar = Jar::default();
@@ -130,9 +134,9 @@ mod tests {
         assert_eq!(jar.0.len(), COOKIES_MAX);
         for partition in 100..200 {
             jar.send(partition, |read, response| read.set(response, Micros(6)));
-            assert_eq!(jar.send(partition, |read, response| read.clear(response)), Some(Micros(6)));
+            assert_eq!(jar.send(partition, clear), Some(Micros(6)));
         }
-        assert_eq!(jar.send(1, |read, response| read.clear(response)), Some(Micros(5)));
+        assert_eq!(jar.send(1, clear), Some(Micros(5)));
         assert_eq!(jar.send(1, |_, _| ()), None);
     }
 }

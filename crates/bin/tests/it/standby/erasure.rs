@@ -41,7 +41,9 @@ fn push_customer(source: &Site) {
 fn start_with_customer(source: &mut Site, standbys: &mut [&mut Site]) {
     source.start_healthy();
     push_customer(source);
-    standbys.iter_mut().for_each(|standby| standby.start_healthy());
+    for standby in standbys.iter_mut() {
+        standby.start_healthy();
+    }
     eventually(|| standbys.iter().all(|standby| has_marker(standby)));
     source.wait_link(|link| {
         link["readers"].as_array().is_some_and(|all| all.len() == standbys.len())

@@ -22,9 +22,9 @@ fn start_source(volume: &Volume, ports: &[Ports], standby: &Site, version: u32) 
         ..node_options("/data".into(), SpaceLimits::default())
     };
     let mut extended = ExtendedOptions::default();
-    extended.link.token = "link token 0".to_owned();
+    extended.link.token = "link token 0".into();
     extended.link.sources = vec![standby.raft(0)];
-    extended.link.source_token = "link token 1".to_owned();
+    extended.link.source_token = "link token 1".into();
     extended.link.placement = queen_groups::Placement::new(1, "").unwrap().text_of(0);
     Served::with_extended_options(volume, &options, &extended)
 }
