@@ -129,12 +129,16 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
             .fold(call.repeatable(), |call, tenant| call.header("x-queen-tenant", tenant.clone()));
         retry::patiently(|| node.call(&call))?.read::<Report>()
     };
+    // The node may not have restarted the import yet, so `--again` is still needed.
+    let starting =
+        OnSignal::say("interrupted before the first line: run the same command again".into())?;
     let mut report = send(
         Call::post(&["api", "v1", "imports"], &header)?
             .query_some("again", args.again.then_some(true))
             .query_some("replaceOptions", args.replace_options.then_some(true)),
     )?;
     let advice = resume_advice(args.again, end.is_none());
+    drop(starting);
     let on_signal = OnSignal::say(format!("interrupted: {advice}{}", report.remarks()))?;
     let call = Call::bare_post(&["api", "v1", "imports", &id.to_string(), "lines"])
         .query("queue", &header.queue);
