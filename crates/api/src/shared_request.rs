@@ -5,13 +5,12 @@
 //! early and names the one that it has to wait for, and the request then submits it again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::Excluded;
 use std::sync::{Arc, OnceLock};
 
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Offset, PartitionId, TxHash};
 
-use crate::{PositionSet, Rollback, RollbackReason};
+use crate::{Rollback, RollbackReason};
 
 /// The members that name each message or position.
 type Owners<K> = BTreeMap<K, Vec<usize>>;
@@ -21,6 +20,8 @@ struct Cursors {
     acks: BTreeMap<PartitionId, BTreeMap<String, Owners<TxHash>>>,
     /// By queue, partition and group.
     positions: BTreeMap<[String; 3], Owners<Offset>>,
+    /// Pairs of a member and the last earlier one that names the same ID on the same cursor.
+    namesakes: BTreeSet<(usize, usize)>,
 }
 
 /// The transactions of one request, numbered from 0. Describe them all, and then submit the
@@ -30,6 +31,7 @@ pub struct SharedRequest {
     cursors: Arc<Cursors>,
     /// The last attempt of each member.
     attempts: Vec<RequestMember>,
+    committed: BTreeSet<usize>,
     count: usize,
     turns: usize,
 }
@@ -39,21 +41,32 @@ pub struct SharedRequest {
 pub struct RequestMember {
     index: usize,
     cursors: Arc<Cursors>,
-    /// The members that had their outcome when the attempt began.
-    ended: Arc<BTreeSet<usize>>,
+    /// The members that had their outcome when the attempt began, and whether they had committed.
+    ended: Arc<BTreeMap<usize, bool>>,
     waits_for: Arc<OnceLock<usize>>,
 }
 
 impl SharedRequest {
     /// A request with so many transactions.
     pub fn new(count: usize) -> Self {
-        Self { cursors: Arc::default(), attempts: Vec::new(), count, turns: 0 }
+        Self {
+            cursors: Arc::default(),
+            attempts: Vec::new(),
+            committed: BTreeSet::new(),
+            count,
+            turns: 0,
+        }
     }
 
-    /// Notes an ack of a member, also if that member is invalid.
+    /// Notes an ack of a member, also if that member is invalid. Members must ascend.
     pub fn add_ack(&mut self, member: usize, (id, group): (PartitionId, String), message: &str) {
-        let groups = Arc::make_mut(&mut self.cursors).acks.entry(id).or_default();
-        groups.entry(group).or_default().entry(tx_hash(message)).or_default().push(member);
+        let Cursors { acks, namesakes, .. } = Arc::make_mut(&mut self.cursors);
+        let messages = acks.entry(id).or_default().entry(group).or_default();
+        let owners = messages.entry(tx_hash(message)).or_default();
+        if owners.last() != Some(&member) {
+            namesakes.extend(owners.last().map(|earlier| (member, *earlier)));
+            owners.push(member);
+        }
     }
 
     /// Notes a position of a member. The cursor is named by queue, partition and group.
@@ -62,13 +75,18 @@ impl SharedRequest {
         offsets.entry(offset).or_default().push(member);
     }
 
+    /// Notes that a member of the last turn has committed.
+    pub fn set_committed(&mut self, member: usize) {
+        self.committed.insert(member);
+    }
+
     /// The members to submit now, in this order. Call it when those of the last turn have their
     /// responses. A member's last response is its outcome.
     pub fn next_turn(&mut self) -> Vec<RequestMember> {
         self.turns += 1;
         let has_ended = |it: &&RequestMember| it.waits_for.get().is_none();
-        let ended: BTreeSet<_> =
-            self.attempts.iter().filter(has_ended).map(|it| it.index).collect();
+        let outcome = |it: &RequestMember| (it.index, self.committed.contains(&it.index));
+        let ended: BTreeMap<_, _> = self.attempts.iter().filter(has_ended).map(outcome).collect();
         let due = if self.turns == 1 {
             self.forget_unshared();
             (0..self.count).collect()
@@ -93,12 +111,12 @@ impl SharedRequest {
     }
 
     /// The members whose wait is over. Members that wait for each other are never among them.
-    fn released_by(&self, ended: &BTreeSet<usize>) -> Vec<usize> {
+    fn released_by(&self, ended: &BTreeMap<usize, bool>) -> Vec<usize> {
         let waiting_for = |is_awaited: &dyn Fn(&usize) -> bool| {
             let all = self.attempts.iter().filter(|it| it.waits_for.get().is_some_and(is_awaited));
             all.map(|it| it.index).collect::<Vec<_>>()
         };
-        let mut due = waiting_for(&|other| ended.contains(other));
+        let mut due = waiting_for(&|other| ended.contains_key(other));
         // Whole chains follow in order, so that they can share an entry. That is tried only once,
         // because members that read the log overtake each other again.
         let mut next = 0;
@@ -111,12 +129,12 @@ impl SharedRequest {
         due
     }
 
+    /// Most requests have one member for each cursor, which the leader then need not examine.
     fn forget_unshared(&mut self) {
-        let Cursors { acks, positions } = Arc::make_mut(&mut self.cursors);
-        for groups in acks.values_mut() {
-            groups.retain(|_, owners| is_shared(owners));
+        let Cursors { acks, positions, .. } = Arc::make_mut(&mut self.cursors);
+        if positions.is_empty() {
+            acks.retain(|_, groups| groups.values().any(is_shared));
         }
-        positions.retain(|_, owners| is_shared(owners));
     }
 }
 
@@ -131,25 +149,24 @@ impl RequestMember {
         self.index
     }
 
-    /// The members that acknowledge each message of a cursor, if several use that cursor.
-    pub fn acks_of(&self, id: PartitionId, group: &str) -> Option<&BTreeMap<TxHash, Vec<usize>>> {
-        self.cursors.acks.get(&id)?.get(group)
+    /// Whether several members of its request may move one cursor.
+    pub fn shares_cursors(&self) -> bool {
+        !(self.cursors.acks.is_empty() && self.cursors.positions.is_empty())
     }
 
-    /// The members that set a lower position than this one, which the cursor has not reached.
-    /// `current` returns the next offset of the cursor.
-    pub fn positions_before(
+    /// The members that acknowledge each message of a cursor, and those that set each position.
+    /// `names` are its queue, partition and group.
+    pub fn others(
         &self,
-        set: &PositionSet,
-        current: impl FnOnce() -> Offset,
-    ) -> impl Iterator<Item = &Vec<usize>> {
-        let cursor = [&set.queue, &set.partition, &set.group].map(String::clone);
-        let shared = self.cursors.positions.get(&cursor).zip(set.offset);
-        let between = shared.and_then(|(owners, own)| {
-            let current = current();
-            (current < own).then(|| owners.range((Excluded(current), Excluded(own))))
-        });
-        between.into_iter().flatten().map(|(_, members)| members)
+        id: Option<PartitionId>,
+        names @ [_, _, group]: [&str; 3],
+    ) -> (Option<&Owners<TxHash>>, Option<&Owners<Offset>>) {
+        let Cursors { acks, positions, .. } = &*self.cursors;
+        let positions = Some(positions).filter(|all| !all.is_empty());
+        (
+            id.and_then(|id| acks.get(&id)?.get(group)),
+            positions.and_then(|all| all.get(&names.map(str::to_owned))),
+        )
     }
 
     /// Decides whether it may commit now. `earlier` has the members of each unsettled message
@@ -167,8 +184,17 @@ impl RequestMember {
             ),
         };
         let mut awaited = None;
+        // An ID means its first unsettled message, so members that name the same one take turns.
+        let own = (self.index, 0)..(self.index, usize::MAX);
+        for (_, other) in self.cursors.namesakes.range(own) {
+            match self.ended.get(other) {
+                None => awaited = Some(*other),
+                Some(false) => return Err(rollback(*other)),
+                Some(true) => {}
+            }
+        }
         for (members, completes) in earlier.iter().filter(|it| !it.0.contains(&self.index)) {
-            match (members.iter().find(|it| !self.ended.contains(it)), members.first()) {
+            match (members.iter().find(|it| !self.ended.contains_key(it)), members.first()) {
                 (Some(other), _) => awaited = Some(*other),
                 (None, Some(failed)) if *completes => return Err(rollback(*failed)),
                 (None, _) => {}

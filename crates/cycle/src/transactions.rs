@@ -125,6 +125,8 @@ struct PendingTransaction {
     groups: Vec<(AckGroup, AckFacts)>,
     parts: Vec<(PushPart, PushFacts)>,
     positions: Vec<PositionSet>,
+    /// Where the messages of the request's other transactions are, for some positions.
+    position_facts: Table<usize, AckFacts>,
     kv: Vec<KvOp>,
     timers: Vec<TimerChange>,
     cycle: Option<QueryCycle>,
@@ -236,6 +238,7 @@ impl Transactions {
             groups: groups.into_iter().map(|group| (group, AckFacts::default())).collect(),
             parts: parts.into_iter().map(|part| (part, PushFacts::default())).collect(),
             positions,
+            position_facts: Table::default(),
             kv,
             timers,
             cycle,
@@ -328,7 +331,10 @@ impl Transactions {
     ) {
         let Some(mut pending) = self.0.remove(&ticket) else { return };
         let added = match fact {
-            Fact::Ack(fact) => pending.groups.get_mut(at).map(|(_, facts)| fact.add_to(facts)),
+            Fact::Ack(fact) => Some(fact.add_to(match pending.groups.get_mut(at) {
+                Some((_, facts)) => facts,
+                None => pending.position_facts.entry(at).or_default(),
+            })),
             Fact::Push(found) => {
                 pending.parts.get_mut(at).map(|(_, facts)| found.map(|it| facts.extend(it)))
             }

@@ -69,6 +69,7 @@ use groups::{ANY, GroupSet, Groups};
 use leases::Leases;
 pub use letter::DeadMessage;
 use letter::Letters;
+pub use order::{CursorMove, Unsettled};
 use part::Part;
 use parts::Parts;
 pub use poison::Exhausted;

@@ -1,13 +1,30 @@
 //! Keeps a transaction from overtaking another one of the same request.
 
+use std::collections::BTreeMap;
+use std::ops::Bound::Excluded;
+
 use queen_api::{RequestMember, Rollback};
 use queen_lookup::{Known, Lookup};
-use queen_planner::consume::{AckFacts, BundleStep, GroupAcks};
-use queen_record::ids::{Micros, Offset};
+use queen_planner::consume::{AckFacts, BundleStep, CursorMove, GroupAcks, Unsettled};
+use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::State;
 
 use super::PendingTransaction;
 use crate::Context;
+
+/// One cursor that a transaction moves.
+#[derive(Clone, Copy)]
+struct Moved<'a> {
+    /// `None` if the partition does not exist.
+    id: Option<PartitionId>,
+    /// Queue, partition and group.
+    names: [&'a str; 3],
+    step: CursorMove<'a>,
+    /// The index of its facts, and the facts.
+    facts: (usize, &'a AckFacts),
+    /// The decision on its acks.
+    decided: Option<&'a BundleStep>,
+}
 
 /// Returns the lookups that it needs first. With none, the transaction may go on.
 pub(super) fn judge(
@@ -17,31 +34,72 @@ pub(super) fn judge(
     (acks, steps): (&[(GroupAcks, AckFacts)], &[BundleStep]),
 ) -> Result<Vec<Lookup>, Rollback> {
     let (mut earlier, mut lookups) = (Vec::new(), Vec::new());
-    for (at, ((ack, facts), step)) in acks.iter().zip(steps).enumerate() {
-        let (id, (_, _, group)) = (ack.call.partition, cx.engine.names(ack.group));
-        let Some(others) = member.acks_of(id, &group) else { continue };
-        match cx.engine.unsettled_before((state, now), (ack, facts, step), others) {
-            Ok(found) => earlier.extend(found),
-            Err(question) => {
-                lookups.push(Lookup::Ack { ack: (ticket, at), of: Known::of(state, id), question });
-            }
-        }
-    }
-    if !lookups.is_empty() {
+    if !member.shares_cursors() {
         return Ok(lookups);
     }
-    for set in &pending.positions {
-        let (tenant, queue) = (pending.tenant, &*set.queue);
-        let current = || {
-            let view = cx.overlay.queue(state, tenant, queue);
-            let id = view
-                .and_then(|view| cx.overlay.partition(state, tenant, queue, &view, &set.partition));
-            id.map_or(Offset(0), |id| {
-                let group = cx.engine.group(tenant, queue, &set.group);
-                cx.engine.position(state, (id, group))
-            })
+    let (none, no_facts) = (BTreeMap::new(), AckFacts::default());
+    for moved in cursors(cx, state, pending, (acks, steps), &no_facts) {
+        let (Moved { step, facts: (at, facts), .. }, [queue, _, group]) = (moved, moved.names);
+        let (messages, positions) = member.others(moved.id, moved.names);
+        let found = match moved.id {
+            _ if messages.is_none() && positions.is_none() => continue,
+            None => Unsettled::before_first(step, None),
+            Some(id) => {
+                let own = ((id, cx.engine.group(pending.tenant, queue, group)), step, facts);
+                match cx.engine.unsettled_before((state, now), own, messages.unwrap_or(&none)) {
+                    Ok(found) => found,
+                    Err(question) => {
+                        let of = Known::of(state, id);
+                        lookups.push(Lookup::Ack { ack: (ticket, at), of, question });
+                        continue;
+                    }
+                }
+            }
         };
-        earlier.extend(member.positions_before(set, current).map(|members| (members, true)));
+        let passes = |offset: Offset| moved.decided.is_none_or(|it| it.passes(offset));
+        let Unsettled { offsets, messages, .. } = found;
+        if let Some(positions) = positions.filter(|_| !offsets.is_empty()) {
+            let lower = positions.range((Excluded(offsets.start), Excluded(offsets.end)));
+            earlier.extend(lower.map(|(_, members)| (members, passes(offsets.start))));
+        }
+        earlier.extend(messages.into_iter().map(|(members, at)| (members, at.is_some_and(passes))));
     }
-    member.check_turn(&earlier).map(|()| lookups)
+    if lookups.is_empty() {
+        member.check_turn(&earlier)?;
+    }
+    Ok(lookups)
+}
+
+/// The facts of its positions are numbered after those of its acks.
+fn cursors<'a>(
+    cx: &Context,
+    state: &'a State,
+    pending: &'a PendingTransaction,
+    (acks, steps): (&'a [(GroupAcks, AckFacts)], &'a [BundleStep]),
+    no_facts: &'a AckFacts,
+) -> Vec<Moved<'a>> {
+    let calls = acks.iter().zip(steps).zip(&pending.groups).enumerate();
+    let by_acks = calls.filter_map(|(at, (((ack, facts), step), (group, _)))| {
+        let row = state.partition(ack.call.partition)?;
+        let queue = &*state.queue_by_number(row.queue)?.name;
+        Some(Moved {
+            id: Some(ack.call.partition),
+            names: [queue, state.partition_name(row), group.name.as_deref()?],
+            step: CursorMove::Acks(&ack.call),
+            facts: (at, facts),
+            decided: Some(step),
+        })
+    });
+    let by_positions = (acks.len()..).zip(&pending.positions).filter_map(|(at, set)| {
+        let (tenant, queue) = (pending.tenant, &*set.queue);
+        let view = cx.overlay.queue(state, tenant, queue);
+        Some(Moved {
+            id: view.and_then(|it| cx.overlay.partition(state, tenant, queue, &it, &set.partition)),
+            names: [queue, &set.partition, &set.group],
+            step: CursorMove::Position(set.offset?),
+            facts: (at, pending.position_facts.get(&at).unwrap_or(no_facts)),
+            decided: None,
+        })
+    });
+    by_acks.chain(by_positions).collect()
 }

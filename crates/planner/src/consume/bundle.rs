@@ -69,7 +69,7 @@ pub struct BundleStep {
 
 impl BundleStep {
     /// Whether it moves the cursor beyond an offset.
-    pub(super) fn passes(&self, offset: Offset) -> bool {
+    pub fn passes(&self, offset: Offset) -> bool {
         offset.0.cast_signed() <= self.settlement.decided.decision.committed
     }
 }

@@ -3,82 +3,126 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use queen_model::Lease;
 use queen_record::ids::{Micros, Offset, PartitionId, TxHash};
 use queen_state::State;
 
 use super::ack::{RECOGNISED_BELOW, last_named, places};
 use super::part::Part;
 use super::view::View;
-use super::{AckFacts, AckQuestion, BundleStep, Engine, EngineGroup, GroupAcks, Start};
+use super::{AckFacts, AckQuestion, Engine, EngineGroup, MessageAck, PartitionAcks, Start};
 use crate::ack::Place;
 
+/// How a transaction moves a cursor.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum CursorMove<'a> {
+    /// By these acknowledgments.
+    Acks(&'a PartitionAcks),
+    /// To this position.
+    Position(Offset),
+}
+
+/// What lies between a cursor and the messages of a [`CursorMove`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Unsettled<'w, T> {
+    /// From the cursor to the last message that is acknowledged, or to the position.
+    pub offsets: std::ops::Range<Offset>,
+    /// The wanted messages there, ascending. Each has its offset, unless it was cancelled.
+    pub messages: Vec<(&'w T, Option<Offset>)>,
+}
+
 impl Engine {
-    /// The values of `wanted` whose messages are unsettled and lie before the last message of a
-    /// call, ascending. Each comes with whether `step` passes its message. Changes nothing.
+    /// Finds the messages of `wanted` that a move would overtake. Changes nothing.
     ///
     /// # Errors
     /// The log must be asked first.
     pub fn unsettled_before<'w, T>(
         &mut self,
         (state, now): (&State, Micros),
-        (ack, facts, step): (&GroupAcks, &AckFacts, &BundleStep),
+        (key, step, facts): ((PartitionId, EngineGroup), CursorMove<'_>, &AckFacts),
         wanted: &'w BTreeMap<TxHash, T>,
-    ) -> Result<Vec<(&'w T, bool)>, AckQuestion> {
-        let key = (ack.call.partition, ack.group);
-        let found = match (self.view(state, key), self.load_current(state, key, Start::Stored, now))
-        {
-            (Some(view), Some(part)) => unsettled_before((&view, part), (ack, facts), wanted),
-            _ => Ok(BTreeMap::new()),
+    ) -> Result<Unsettled<'w, T>, AckQuestion> {
+        let start =
+            if matches!(step, CursorMove::Position(_)) { Start::All } else { Start::Stored };
+        let found = match (self.view(state, key), self.load_current(state, key, start, now)) {
+            (Some(view), Some(part)) => unsettled_before((&view, part), (step, facts), wanted),
+            _ => Ok(Unsettled::before_first(step, self.parts.get(key).map(Part::wanted))),
         };
         self.unload_if_idle(key);
-        Ok(found?.into_iter().map(|(offset, value)| (value, step.passes(offset))).collect())
+        found
     }
+}
 
-    /// The first offset that a cursor has not passed. Without a cursor, that is the oldest one.
-    pub fn position(&mut self, state: &State, key: (PartitionId, EngineGroup)) -> Offset {
-        let wanted = self.load_part(state, key, Start::All).map_or(Offset(0), |part| part.wanted());
-        self.unload_if_idle(key);
-        wanted
+impl<T> Unsettled<'_, T> {
+    /// In a partition that has no applied message. Its cursor, if any, is at `current`.
+    pub fn before_first(step: CursorMove<'_>, current: Option<Offset>) -> Self {
+        let end = if let CursorMove::Position(end) = step { end } else { Offset(0) };
+        Self { offsets: current.unwrap_or_default()..end, messages: Vec::new() }
     }
 }
 
 fn unsettled_before<'w, T>(
     (view, part): (&View<'_>, &Part),
-    (ack, facts): (&GroupAcks, &AckFacts),
+    (step, facts): (CursorMove<'_>, &AckFacts),
     wanted: &'w BTreeMap<TxHash, T>,
-) -> Result<BTreeMap<Offset, &'w T>, AckQuestion> {
+) -> Result<Unsettled<'w, T>, AckQuestion> {
     let (log, known_from) = (view.log_from(Offset(0), part), view.row.hashes_start());
     let conflated = part.lease.is_some_and(|lease| lease.conflated);
-    let span = (known_from, last_named(view, part));
-    let own = places((view, part), (&ack.call, facts), span, (conflated, &log))?;
-    let in_range = |place: &Place| if let Place::InRange(at) = place { Some(*at) } else { None };
-    let own: BTreeSet<Offset> = own.iter().filter_map(in_range).collect();
+    let (items, own, end): (&[MessageAck], BTreeSet<Offset>, _) = match step {
+        CursorMove::Position(end) => (&[], BTreeSet::new(), end),
+        CursorMove::Acks(call) => {
+            let span = (known_from, last_named(view, part));
+            let places = places((view, part), (call, facts), span, (conflated, &log))?;
+            let open =
+                |place: &Place| if let Place::InRange(at) = place { Some(*at) } else { None };
+            let own: BTreeSet<_> = places.iter().filter_map(open).collect();
+            let end = own.last().map_or(Offset(0), |last| Offset(last.0 + 1));
+            (&call.items, own, end)
+        }
+    };
+    let mut unsettled = Unsettled { offsets: part.wanted()..end, messages: Vec::new() };
     let mut first = log.first(part.wanted());
     while own.contains(&first) {
         first = log.first(Offset(first.0 + 1));
     }
-    let from = first.max(known_from);
-    let Some(&last) = own.last().filter(|last| **last > from) else { return Ok(BTreeMap::new()) };
-    let is_between = |(offset, _): &(Offset, &T)| {
-        (from..last).contains(offset) && !own.contains(offset) && log.skip(*offset).is_none()
+    // The holder of a lease still reports on its cancelled messages.
+    let cancelled = part.lease.and_then(|_| view.first_cancelled(part.wanted()..first));
+    let between = cancelled.unwrap_or(first).max(known_from)..end.min(view.row.next_offset());
+    if between.is_empty() {
+        return Ok(unsettled);
+    }
+    let is_leased = |it: &Lease| !conflated && between.end.0 <= it.batch_end.0 + 1;
+    let found: BTreeMap<Offset, &T> = match &part.keys {
+        Some(keys) if part.lease.as_ref().is_some_and(is_leased) => {
+            let batch = (0..).map(|at| part.offset_at(part.lease_low, at)).zip(keys.iter());
+            let batch = batch.skip_while(|it| it.0 < between.start);
+            let batch = batch.take_while(|it| it.0 < between.end);
+            batch.filter_map(|(offset, hash)| Some((offset, wanted.get(hash)?))).collect()
+        }
+        _ => {
+            let own: BTreeSet<TxHash> = items.iter().map(|item| item.hash).collect();
+            let is_unknown = |it: &&TxHash| !facts.offsets.contains_key(*it) && !own.contains(it);
+            let hashes: Vec<TxHash> = wanted.keys().filter(is_unknown).copied().collect();
+            if !hashes.is_empty() {
+                // A seek may move the cursor back before the answer arrives.
+                let from = Offset(between.start.0.saturating_sub(RECOGNISED_BELOW)).max(known_from);
+                let to = Offset(between.end.0 - 1);
+                return Err(AckQuestion::Offsets { route: part.route, hashes, from, to });
+            }
+            let offsets = wanted.iter().flat_map(|(hash, value)| {
+                facts.offsets.get(hash).into_iter().flatten().map(move |offset| (*offset, value))
+            });
+            offsets.filter(|it| between.contains(&it.0)).collect()
+        }
     };
-    if let Some(keys) = part.keys.as_deref().filter(|_| !conflated) {
-        let batch =
-            keys.iter().enumerate().map(|(at, it)| (part.offset_at(part.lease_low, at), it));
-        let before = batch.skip_while(|it| it.0 < from).take_while(|it| it.0 < last);
-        let named = before.filter_map(|(offset, hash)| Some((offset, wanted.get(hash)?)));
-        return Ok(named.filter(is_between).collect());
+    for (offset, value) in found.into_iter().filter(|it| !own.contains(&it.0)) {
+        if view.is_cancelled(offset) {
+            unsettled.messages.extend(part.lease.map(|_| (value, None)));
+        } else if log.skip(offset).is_none() {
+            unsettled.messages.push((value, Some(offset)));
+        }
     }
-    let own: BTreeSet<TxHash> = ack.call.items.iter().map(|item| item.hash).collect();
-    let unknown = wanted.keys().filter(|it| !facts.offsets.contains_key(*it) && !own.contains(it));
-    let hashes: Vec<TxHash> = unknown.copied().collect();
-    if !hashes.is_empty() {
-        // A seek may move the cursor back before the answer arrives.
-        let from = Offset(from.0.saturating_sub(RECOGNISED_BELOW)).max(known_from);
-        return Err(AckQuestion::Offsets { route: part.route, hashes, from, to: last });
-    }
-    let offsets = wanted.iter().flat_map(|(hash, value)| {
-        facts.offsets.get(hash).into_iter().flatten().map(move |offset| (*offset, value))
-    });
-    Ok(offsets.filter(is_between).collect())
+    Ok(unsettled)
 }

@@ -171,14 +171,69 @@ fn transactions_for_one_partition_commit_in_the_order_of_their_messages() {
 fn no_position_passes_that_of_a_failed_transaction() {
     let mut rig = Rig::with_messages("q", 0..3);
     rig.push("out", "Default", 0..1);
-    let step = |offset: u32, id: &str| {
-        json!({"positions": [{"queue": "q", "partition": "p", "consumerGroup": "g", "offset": offset}],
-            "operations": [{"type": "push", "items": [{"queue": "out", "transactionId": id, "payload": 1}]}]})
-    };
-    let body = json!({"transactions": [step(3, "c"), step(2, "Default-0"), step(1, "a")]});
+    let body =
+        json!({"transactions": [position(3, "c"), position(2, "Default-0"), position(1, "a")]});
     assert_eq!(
         summary(&rig.client.post(BATCH, &body)),
         json!([[200, false, "rejected_ack"], [200, false, "duplicate"], [200, true, null]])
     );
     assert_eq!(numbers(&rig.pop("q", WHOLE_POP)), [1, 2]);
+}
+
+/// A transaction that sets a position. It fails as a duplicate if `id` is `Default-0`.
+fn position(offset: u32, id: &str) -> Value {
+    json!({"positions": [{"queue": "q", "partition": "p", "consumerGroup": "g", "offset": offset}],
+        "operations": [{"type": "push", "items": [{"queue": "out", "transactionId": id, "payload": 1}]}]})
+}
+
+/// Whether each transaction of a batch commits.
+fn commits(rig: &mut Rig, transactions: &[Value]) -> Vec<bool> {
+    let outcomes = rig.client.post(BATCH, &json!({"transactions": transactions}));
+    rows(&outcomes).map(|it| it["body"]["success"] == true).collect()
+}
+
+#[test]
+fn acks_and_positions_of_one_partition_are_ordered_together() {
+    for restarts in [false, true] {
+        let mut rig = Rig::with_messages("q", 0..4);
+        rig.push("out", "Default", 0..1);
+        let popped = rig.pop("q", WHOLE_POP);
+        let mut rig = if restarts { rig.restarted(&[]) } else { rig };
+        let [first, failing, third] =
+            [(0, "a"), (1, "Default-0"), (2, "c")].map(|(at, id)| forward(&popped[at], id));
+        assert_eq!(commits(&mut rig, &[position(4, "d"), failing, first]), [false, false, true]);
+        assert_eq!(commits(&mut rig, &[third.clone(), position(2, "Default-0")]), [false; 2]);
+        assert_eq!(
+            commits(&mut rig, &[position(4, "d"), third, forward(&popped[1], "b")]),
+            [true; 3]
+        );
+    }
+}
+
+#[test]
+fn transactions_that_name_the_same_id_take_turns() {
+    let mut rig = Rig::with_queue("q", &json!({"dedupWindowSeconds": 0}));
+    rig.push("out", "Default", 0..1);
+    for _ in 0..3 {
+        rig.push("q", "p", 0..1);
+    }
+    let popped = rig.pop("q", WHOLE_POP);
+    let [first, failing, second, third] =
+        ["a", "Default-0", "b", "c"].map(|id| forward(&popped[0], id));
+    assert_eq!(commits(&mut rig, &[first, failing, third.clone()]), [true, false, false]);
+    assert_eq!(commits(&mut rig, &[second, third]), [true; 2]);
+}
+
+#[test]
+fn the_transaction_of_a_cancelled_message_keeps_its_turn_and_blocks_no_other() {
+    let mut rig = Rig::with_messages("q", 0..4);
+    rig.push("out", "Default", 0..1);
+    let popped = rig.pop("q", WHOLE_POP);
+    for id in ["p-0", "p-2"] {
+        rig.client
+            .post("/api/v1/cancel", &json!({"queue": "q", "partition": "p", "transactionId": id}));
+    }
+    let reversed =
+        [(3, "d"), (2, "Default-0"), (1, "b"), (0, "a")].map(|(at, id)| forward(&popped[at], id));
+    assert_eq!(commits(&mut rig, &reversed), [true, false, true, true]);
 }

@@ -63,11 +63,13 @@ routes! {
 /// Takes up to 256 transactions. Each commits or fails on its own, and the response has an element for each, with the `status` and the
 /// `body` that `/api/v1/transaction` would return.
 ///
-/// - Transactions whose acks are for the same partition and group run in the order of their messages. One whose ack would also complete the
-///   message of a failed transaction is rolled back with `rejected_ack`, which spends no retry. The same holds among `positions`. Other
-///   transactions have no order.
+/// - Transactions whose acks or `positions` are for the same partition and group run in offset order. One that would also complete the
+///   message of a failed transaction is rolled back with `rejected_ack`, which spends no retry. A negative ack ends the lease for those
+///   behind it. Other transactions have no order.
 /// - **Check `status`, and then `success`, in each element.** After a `status` of 503, that transaction may or may not have committed.
-/// - If the whole request gets 503 or no response, any of its transactions may have committed. Each can be [sent again](transactions.md#resending-a-transaction), alone or in another batch.
+/// - If the whole request gets 503 or no response, any of its transactions may have committed, and they can be
+///   [sent again](transactions.md#resending-a-transaction).
+/// - **Send the failed transactions of one partition again together**, because the order holds only within a request.
 #[utoipa::path(
     post, path = "/api/v1/transaction/batch", tag = "transactions", operation_id = "TransactionBatch",
     request_body = TransactionBatch<'static>,
@@ -107,6 +109,9 @@ pub(crate) async fn run<A: Api>(
     {
         let ended = commit_all(call, (&bodies, &members), pop_group).await;
         for (member, outcome) in members.iter().zip(ended) {
+            if outcome.as_ref().is_ok_and(has_committed) {
+                shared.set_committed(member.index());
+            }
             if let Some(slot) = outcomes.get_mut(member.index()) {
                 *slot = outcome;
             }
@@ -120,7 +125,7 @@ pub(crate) async fn run<A: Api>(
     for outcome in outcomes {
         let response = outcome.unwrap_or_else(ApiError::into_answer);
         let status = response.status();
-        is_rejected |= !status.is_success() || response.extensions().get::<Rejected>().is_some();
+        is_rejected |= !has_committed(&response);
         json.next().raw("{").field("status").u64(status.as_u16().into());
         json.field("body").verbatim(&next::body_of(response).await?).raw("}");
     }
@@ -130,6 +135,10 @@ pub(crate) async fn run<A: Api>(
         response.extensions_mut().insert(Rejected);
     }
     Ok(response)
+}
+
+fn has_committed(response: &Answer) -> bool {
+    response.status().is_success() && response.extensions().get::<Rejected>().is_none()
 }
 
 /// Transactions can be refused for the response budget that others of their batch hold. They follow when those have ended.

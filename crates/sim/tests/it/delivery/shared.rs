@@ -81,20 +81,23 @@ impl World {
             let mut replies = Vec::new();
             for member in turn.into_iter().filter(|it| members[it.index()].1.fate != Fate::Invalid)
             {
-                let (offset, Member { item, fate }) = members[member.index()];
+                let index = member.index();
+                let (offset, Member { item, fate }) = members[index];
                 let mut transaction = PreparedTransaction::new(T, Vec::new());
                 let ack = GroupAck::new(group.into(), self.ack_of((key.1, offset), lease, item));
                 (transaction.acks, transaction.member) = (vec![ack], Some(member));
                 transaction.positions.extend((fate == Fate::Refused).then(missing_position));
                 let (reply, pending) = channel();
                 self.node.send(Command::Commit(Box::new(transaction), reply));
-                replies.push((offset, pending));
+                replies.push((index, offset, pending));
             }
             self.node.settle()?;
-            for (offset, mut pending) in replies {
+            for (index, offset, mut pending) in replies {
                 let outcome = pending.try_recv().unwrap().map_err(|error| error.to_string())?;
-                outcomes.get_mut(&offset).unwrap().1 =
-                    matches!(outcome, TransactionOutcome::Committed { .. });
+                if matches!(outcome, TransactionOutcome::Committed { .. }) {
+                    request.set_committed(index);
+                    outcomes.get_mut(&offset).unwrap().1 = true;
+                }
             }
         }
         Ok(outcomes)
