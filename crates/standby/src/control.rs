@@ -238,6 +238,8 @@ impl Standby {
                     );
                     return Err(LinkError::new("unknown_standby", text));
                 }
+                // A hold that came back after a crash would be listed again.
+                holds.flush().await.map_err(|text| LinkError::new("timeout", text))?;
                 // Only a cluster that accepts writes can tell its other nodes through the log.
                 if !accepts_writes(status.role) {
                     return Ok(self.status());

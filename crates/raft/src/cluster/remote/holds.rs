@@ -208,6 +208,14 @@ impl Holds {
         is_removed
     }
 
+    /// Makes every change so far durable.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub async fn flush(&self) -> Result<(), String> {
+        self.save(Duration::ZERO).await
+    }
+
     /// Whether there is a hold with this ID.
     pub fn has(&self, id: u32) -> bool {
         self.table.lock().holds.contains_key(&id)
