@@ -30,6 +30,11 @@ pub(crate) fn ineffective(settings: &NodeSettings, environment: &Environment) ->
     if settings.raft_join && settings.replicator == Replicator::Local {
         warnings.push("QUEEN_RAFT_JOIN has no effect without QUEEN_RAFT_REPLICATOR=openraft: this is a single node".into());
     }
+    if settings.tenancy_header && (!settings.jwt_enabled || settings.jwt_tenant_claim.is_empty()) {
+        let text = "without JWT_TENANT_CLAIM, a tenant's admin can change its own quota: make the \
+                    proxy block PUT and DELETE on /api/v1/quota for all but operators";
+        warnings.push(text.to_owned());
+    }
     warnings.extend(authentication(settings));
     warnings
 }
@@ -86,6 +91,18 @@ mod tests {
         let environment = Environment::new([("QUEEN_RAFT_JOIN".into(), "true".into())]).unwrap();
         let warnings = ineffective(&NodeSettings::read(&environment).unwrap(), &environment);
         assert!(warnings.concat().contains("without QUEEN_RAFT_REPLICATOR=openraft"));
+    }
+
+    #[test]
+    fn a_proxy_without_a_tenant_claim() {
+        let proxy = [("QUEEN_TENANCY_HEADER", "true"), ("QUEEN_KV_TRUSTED_PROXY", "true")];
+        let claim = [("JWT_ENABLED", "true"), ("JWT_SECRET", "s"), ("JWT_TENANT_CLAIM", "org")];
+        for (more, warns) in [(&[][..], true), (&claim, false)] {
+            let pairs = proxy.iter().chain(more).map(|it| (it.0.to_owned(), it.1.to_owned()));
+            let environment = Environment::new(pairs).unwrap();
+            let warnings = ineffective(&NodeSettings::read(&environment).unwrap(), &environment);
+            assert_eq!(warnings.concat().contains("/api/v1/quota"), warns);
+        }
     }
 
     #[test]

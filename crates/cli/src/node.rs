@@ -36,8 +36,29 @@ pub(super) struct Connection {
     /// Bearer token, if the node requires one; prefer the environment variable to the flag.
     #[arg(long, global = true, env = "QUEEN_TOKEN", value_name = "TOKEN", hide_env_values = true)]
     token: Option<Token>,
+    /// The tenant's name or UUID; needs an operator's token or a proxy. The default is the token's tenant.
+    #[arg(id = "named_tenant", long = "tenant", global = true, value_name = "TENANT",
+        value_parser = tenant_id)]
+    tenant: Option<String>,
     #[command(flatten)]
     tls: TlsFiles,
+}
+
+impl Connection {
+    /// The UUID of the tenant that the user has named.
+    pub(super) fn tenant(&self) -> Option<&str> {
+        self.tenant.as_deref()
+    }
+}
+
+/// A name has the UUID that it has in a token's claim.
+fn tenant_id(name: &str) -> Result<String, &'static str> {
+    let derived = || uuid::Uuid::new_v5(&uuid::Uuid::NAMESPACE_URL, name.as_bytes()).to_string();
+    match queen_record::ids::Uuid::parse(name) {
+        Some(id) => Ok(id.to_string()),
+        None if name.is_empty() || name == "*" => Err("name one tenant"),
+        None => Ok(derived()),
+    }
 }
 
 /// A token; it is never shown.
@@ -66,11 +87,23 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// With several URLs, this asks each node for its health. With one, nothing is sent yet.
+    /// With several URLs or a tenant, this asks for the nodes' health. Otherwise nothing is sent yet.
     ///
     /// # Errors
-    /// A URL or the token is invalid, or a certificate for https is missing or invalid.
+    /// A URL or the token is invalid, a certificate for https is missing or invalid, or a node might
+    /// ignore the tenant.
     pub(super) fn new(connection: &Connection) -> Result<Self, Failure> {
+        let node = Self::of_any_release(connection)?;
+        if connection.tenant.is_some() && !node.health()?.obeys_named_tenants() {
+            return Err(Failure::said(
+                "--tenant needs cluster version 10 for this command: upgrade every node, or use a token of that tenant",
+            ));
+        }
+        Ok(node)
+    }
+
+    /// Like [`Node::new`], for quotas, exports and imports, whose tenant every release obeys.
+    pub(super) fn of_any_release(connection: &Connection) -> Result<Self, Failure> {
         let urls = if connection.url.is_empty() { address::DEFAULT } else { &connection.url };
         Self::other(connection, ("--url, QUEEN_URL", urls), None)
     }
@@ -86,7 +119,8 @@ impl Node {
     ) -> Result<Self, Failure> {
         let urls = address::list(flag, urls)?;
         let token = token.or(connection.token.as_ref()).filter(|token| !token.0.is_empty());
-        let mut http = Arc::new(Http::new(urls, &connection.tls, token.map(header).transpose()?)?);
+        let http = Http::new(urls, &connection.tls, token.map(header).transpose()?)?;
+        let mut http = Arc::new(http.with_tenant(connection.tenant.clone()));
         let runtime = Arc::new(Runtime::start()?);
         if http.is_list() {
             let ranked = runtime.handle.block_on(health::rank(Arc::clone(&http)));

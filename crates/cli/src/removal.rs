@@ -131,9 +131,6 @@ pub struct Erasure {
 /// The arguments of `queen quota`. Without a limit, it only prints.
 #[derive(Debug, clap::Args)]
 pub struct Quota {
-    /// The tenant's ID; the default is that of the token.
-    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
-    tenant: Option<String>,
     /// Set the limit on retained bytes and dead letters.
     #[arg(long, value_name = "N")]
     max_bytes: Option<u64>,
@@ -320,16 +317,8 @@ fn quota(args: &Quota) -> Result<(), Failure> {
         bytes: u64,
         partitions: u64,
     }
-    let (node, path) = (Node::new(&args.connection)?, ["api", "v1", "quota"]);
-    let call = |call: Call| -> Result<Used, Failure> {
-        node.call(
-            &args
-                .tenant
-                .iter()
-                .fold(call, |call, tenant| call.header("x-queen-tenant", tenant.clone())),
-        )?
-        .read()
-    };
+    let (node, path) = (Node::of_any_release(&args.connection)?, ["api", "v1", "quota"]);
+    let call = |call: Call| -> Result<Used, Failure> { node.call(&call)?.read() };
     let mut used = call(if args.delete { Call::delete(&path) } else { Call::get(&path) })?;
     if args.max_bytes.or(args.max_partitions).is_some() {
         let limits = json!({"maxBytes": args.max_bytes.or(used.max_bytes), "maxPartitions": args.max_partitions.or(used.max_partitions)});

@@ -1,7 +1,6 @@
 //! Whose queues a request is about.
 //!
-//! The header is the word of a proxy in front of this node that has checked it; so it counts only where the operator
-//! says that there is one. Everywhere else it is a header like any other, and there is one tenant.
+//! A proxy or an operator's token vouches for the header. `queen_http` checks that for all routes.
 
 use hyper::header::{HeaderMap, HeaderName};
 use queen_record::ids::{Tenant, Uuid};

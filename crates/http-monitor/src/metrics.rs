@@ -23,7 +23,7 @@ use queues::Series;
 
 routes! {
     json(), prometheus().await {
-        access: ReadOnly, scope: Node, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
+        access: ReadOnly, scope: Operator, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
     }
     status() {
         access: ReadOnly, scope: Nothing, effect: Reads, retry: Safe, locality: ThisNode, load: Light,

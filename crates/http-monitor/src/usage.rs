@@ -24,7 +24,7 @@ const OBSERVED_S_MIN: u64 = 10;
 
 routes! {
     usage().await {
-        access: ReadOnly, scope: Node, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
+        access: ReadOnly, scope: Operator, effect: Reads, retry: Safe, locality: ThisNode, load: Light,
     }
 }
 

@@ -12,6 +12,7 @@ use queen_http_core::error::ApiError;
 use queen_http_core::route::Route;
 use queen_http_core::route::rules::Scope;
 use queen_http_core::{body, tenancy};
+use queen_model::Feature;
 use queen_record::ids::Tenant;
 
 use crate::app::App;
@@ -60,11 +61,12 @@ pub(crate) async fn authorize<A: Api>(
     };
     let sub = principal.as_ref().and_then(|principal| principal.sub.clone());
     let audit = route.and_then(|route| Audit::begin(route, parts, sub.as_deref()));
-    let header = tenant_in_header(app, parts, route);
+    let header = named_tenant(app, parts, route);
     let decided = match &principal {
-        Some(principal) => decide(app, principal, (parts, route, level), header),
+        Some(principal) => decide(app, principal, (route, level), header),
         // Without a token, only a proxy can vouch for the header.
-        None => header.and_then(|tenant| {
+        None => header.and_then(|named| {
+            let tenant = named.unwrap_or(Tenant::DEFAULT);
             let is_trusted = tenant == Tenant::DEFAULT || options.tenancy_header;
             is_trusted
                 .then_some((tenant, None))
@@ -80,41 +82,51 @@ pub(crate) async fn authorize<A: Api>(
     decided.map(|(tenant, grants)| Caller { tenant, sub, grants, audit })
 }
 
-/// Whether `x-queen-tenant` counts. An operator sets quotas and moves data for a tenant, also without a proxy.
-fn reads_header<A>(app: &App<A>, route: Option<&Route>) -> bool {
-    let paths = ["/api/v1/quota", "/api/v1/export", "/api/v1/imports"];
-    app.options.tenancy_header
-        || route.is_some_and(|route| paths.iter().any(|path| route.path.starts_with(path)))
-}
-
-fn tenant_in_header<A>(
+/// The tenant that a request names, if any. It then acts on that tenant, or is refused.
+fn named_tenant<A: Api>(
     app: &App<A>,
     parts: &Parts,
     route: Option<&Route>,
-) -> Result<Tenant, ApiError> {
-    let tenant = tenancy::of_request(&parts.headers, reads_header(app, route))?;
-    let has_tenants =
-        app.options.tenancy_header || app.options.auth.is_some() && app.access.has_tenant_claim();
+) -> Result<Option<Tenant>, ApiError> {
+    let has_proxy = app.options.tenancy_header;
+    let has_no_data = route.is_some_and(|route| route.rules.scope == Scope::Nothing);
+    if !parts.headers.contains_key(tenancy::HEADER) || has_no_data && !has_proxy {
+        return Ok(None);
+    }
+    let tenant = tenancy::of_request(&parts.headers, true)?;
+    let has_tenants = has_proxy || app.options.auth.is_some() && app.access.has_tenant_claim();
     if tenant != Tenant::DEFAULT && !has_tenants {
         return Err(ApiError::bad_request(
             "the request names a tenant, but neither JWT_TENANT_CLAIM nor QUEEN_TENANCY_HEADER is set",
         ));
     }
-    Ok(tenant)
+    Ok(Some(tenant))
+}
+
+/// Without a proxy, a leader of an earlier release reads the header on these routes only, and
+/// would act on the default tenant.
+fn check_leader_obeys<A: Api>(app: &App<A>, route: Option<&Route>) -> Result<(), ApiError> {
+    let paths = ["/api/v1/quota", "/api/v1/export", "/api/v1/imports"];
+    if route.is_some_and(|route| paths.iter().any(|path| route.path.starts_with(path))) {
+        return Ok(());
+    }
+    app.gate.all()?;
+    let health = app.gate.health();
+    if health.is_clustered {
+        health.features().require(Feature::NamedTenants, "x-queen-tenant on this route")?;
+    }
+    Ok(())
 }
 
 fn decide<A: Api>(
     app: &App<A>,
     principal: &Principal,
-    (parts, route, level): (&Parts, Option<&Route>, Level),
-    header: Result<Tenant, ApiError>,
+    (route, level): (Option<&Route>, Level),
+    header: Result<Option<Tenant>, ApiError>,
 ) -> Result<(Tenant, Option<Arc<Grants>>), ApiError> {
     let grants = app.access.grants(principal, level)?;
     let (header, claimed) = (header?, app.access.tenant(principal)?);
-    if claimed.is_some_and(|claimed| claimed != header)
-        && reads_header(app, route)
-        && parts.headers.contains_key(tenancy::HEADER)
-    {
+    if claimed.zip(header).is_some_and(|(claimed, named)| claimed != named) {
         return Err(ApiError::forbidden("x-queen-tenant differs from the tenant of the token"));
     }
     match route.map(|route| route.rules.scope) {
@@ -131,7 +143,11 @@ fn decide<A: Api>(
         check_cluster_version(&app.gate.health())
             .map_err(|text| ApiError::unavailable("retry", text.to_owned()))?;
     }
-    Ok((claimed.unwrap_or(header), grants.map(Arc::new)))
+    let tenant = claimed.or(header).unwrap_or(Tenant::DEFAULT);
+    if claimed.is_none() && tenant != Tenant::DEFAULT && !app.options.tenancy_header {
+        check_leader_obeys(app, route)?;
+    }
+    Ok((tenant, grants.map(Arc::new)))
 }
 
 /// Refuses a tenant the routes that are for operators.

@@ -83,6 +83,8 @@ pub enum Feature {
     DelayedAttempts,
     /// The rows of cancelled messages that stay while a purged message can be acknowledged.
     LeasedCancels,
+    /// An operator's `x-queen-tenant` on every route, also without a proxy.
+    NamedTenants,
     /// The rows that list the clusters with a copy of the data.
     LinkedClusters,
 }
@@ -128,6 +130,7 @@ impl Feature {
             | Self::PurgedOffsets
             | Self::DelayedAttempts
             | Self::LeasedCancels
+            | Self::NamedTenants
             | Self::LinkedClusters => 10,
         }
     }

@@ -8,6 +8,7 @@ mod parameters;
 mod removal;
 mod routes;
 mod setup;
+mod tenants;
 mod tokens;
 
 use serde_json::{Value, json};

@@ -52,6 +52,7 @@ pub(super) struct Http {
     /// The files to read again after a failure; `None` for plain HTTP.
     tls: Option<TlsFiles>,
     authorization: Option<HeaderValue>,
+    tenant: Option<String>,
     /// The warnings that were printed: a command that repeats a request shows each once.
     warned: Mutex<Vec<HeaderValue>>,
 }
@@ -75,12 +76,17 @@ impl Http {
     ) -> Self {
         let urls = urls.into_iter().map(|url| (url, AtomicBool::new(false))).collect();
         let (responding, warned) = Default::default();
-        Self { urls, responding, pool: Mutex::new(pool), tls, authorization, warned }
+        Self { urls, responding, pool: Mutex::new(pool), tls, authorization, tenant: None, warned }
     }
 
     /// The same connections, certificates and token for other URLs.
     pub(super) fn with_urls(&self, urls: Vec<String>) -> Self {
         Self::of(urls, lock(&self.pool).clone(), self.tls.clone(), self.authorization.clone())
+            .with_tenant(self.tenant.clone())
+    }
+
+    pub(super) fn with_tenant(self, tenant: Option<String>) -> Self {
+        Self { tenant, ..self }
     }
 
     /// As [`Http::with_urls`], for nodes that were just asked for their health.
@@ -141,6 +147,9 @@ impl Http {
         }
         if let Some(token) = &self.authorization {
             builder = builder.header(AUTHORIZATION, token);
+        }
+        if let Some(tenant) = &self.tenant {
+            builder = builder.header("x-queen-tenant", tenant);
         }
         if let Some(body) = &request.body {
             // hyper omits the length of an empty body, which some proxies require of a POST.

@@ -32,9 +32,6 @@ pub struct Export {
     /// Read a backup instead of a node: a file, a directory, or `-` for standard input. It is unpacked below TMPDIR.
     #[arg(long, value_name = "FILE.tar|DIR|-")]
     backup: Option<PathBuf>,
-    /// The tenant's ID; the default is that of the token, or the default tenant.
-    #[arg(long)]
-    tenant: Option<String>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -42,7 +39,7 @@ pub struct Export {
 impl Export {
     /// The backup to read, if any, and the tenant.
     pub fn backup(&self) -> Option<(&Path, Option<&str>)> {
-        Some((self.backup.as_deref()?, self.tenant.as_deref()))
+        Some((self.backup.as_deref()?, self.connection.tenant()))
     }
 
     /// The queue and its partitions.
@@ -52,14 +49,10 @@ impl Export {
 
     /// Exports from a running node.
     pub fn run(&self) -> Result<(), Failure> {
-        let node = Node::new(&self.connection)?;
+        let node = Node::of_any_release(&self.connection)?;
         self.write(|cursor| {
             let call = Call::post(&["api", "v1", "export"], &self.scope.body("cursor", cursor))?
                 .repeatable();
-            let call = self
-                .tenant
-                .iter()
-                .fold(call, |call, tenant| call.header("x-queen-tenant", tenant.clone()));
             Ok(retry::patiently(|| node.call(&call))?.into_body())
         })
     }

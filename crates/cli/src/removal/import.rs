@@ -44,9 +44,6 @@ pub struct Import {
     /// resume an interrupted run, leave it out.
     #[arg(long)]
     again: bool,
-    /// The tenant's ID; the default is that of the token, or the default tenant.
-    #[arg(long)]
-    tenant: Option<String>,
     #[command(flatten)]
     confirmation: Confirmation,
     #[command(flatten)]
@@ -105,7 +102,7 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
     let (mut file, mut header, end) = ExportFile::open(&args.file)?;
     let (id, _) = header.scope().map_err(|problem| file.invalid(&problem))?;
     header.queue = args.queue.clone().unwrap_or(header.queue);
-    let node = Node::new(&args.connection)?;
+    let node = Node::of_any_release(&args.connection)?;
     let what = end.as_ref().map_or_else(
         || "the input".to_owned(),
         |end| {
@@ -123,10 +120,7 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
     };
     args.confirmation.ask(&format!("this imports {what} into queue {}{options}", header.queue))?;
     let send = |call: Call| {
-        let call = args
-            .tenant
-            .iter()
-            .fold(call.repeatable(), |call, tenant| call.header("x-queen-tenant", tenant.clone()));
+        let call = call.repeatable();
         retry::patiently(|| node.call(&call))?.read::<Report>()
     };
     // The node may not have restarted the import yet, so `--again` is still needed.

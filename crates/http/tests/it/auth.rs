@@ -161,24 +161,19 @@ async fn a_token_longer_than_a_head_may_be_is_refused() {
 }
 
 #[tokio::test]
-async fn the_tenant_is_the_headers_where_it_counts() {
+async fn a_request_that_names_a_tenant_acts_on_it_or_is_refused() {
     let tenant = "7f1c0f6e-2d1b-4c7e-9a53-0b6f3e5d8c21";
     let header = format!("X-Queen-Tenant: {tenant}\r\n");
     let malformed = json!({"error": "invalid x-queen-tenant header (must be a UUID)"});
     for is_on in [true, false] {
         let node = start(false, is_on).await;
         assert_eq!(push(&node, "").await.status, 201);
-        assert_eq!(push(&node, &header).await.status, 201);
+        assert_eq!(push(&node, &header).await.status, if is_on { 201 } else { 400 });
         let tenants: Vec<_> = pushed(&node).iter().map(|item| item.tenant.to_string()).collect();
         let default = Tenant::DEFAULT.to_string();
-        assert_eq!(tenants, [&*default, if is_on { tenant } else { &default }]);
-        let reply = push(&node, "X-Queen-Tenant: acme\r\n").await;
-        if is_on {
-            reply.assert_json(400, &malformed);
-            assert_eq!(pushed(&node), []);
-        } else {
-            assert_eq!(reply.status, 201);
-        }
+        assert_eq!(tenants, [&*default, tenant][..=is_on.into()]);
+        push(&node, "X-Queen-Tenant: acme\r\n").await.assert_json(400, &malformed);
+        assert_eq!(pushed(&node), []);
     }
 }
 

@@ -329,6 +329,12 @@ fn an_operator_names_a_tenant_without_a_proxy_and_nobody_else_can() {
         rig.cli(&format!("{line} --token {}", token.trim()))
     };
     as_tenant("*", &quota).printed();
+    for tenant in ["*", "acme"] {
+        as_tenant(tenant, "push q 1").printed();
+    }
+    as_tenant("*", "purge q --all -y --tenant acme").printed();
+    assert_eq!(as_tenant("acme", "pop q").out, "");
+    assert_ne!(as_tenant("*", "pop q").out, "");
     assert!(as_tenant(OTHER, "quota").printed().contains("of 10"));
     assert!(!as_tenant("*", "quota").printed().contains("of 10"));
     assert!(

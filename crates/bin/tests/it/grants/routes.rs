@@ -42,13 +42,13 @@ fn every_route_has_a_rule() {
 }
 
 /// One of everything, all under one name.
-struct Seeded {
+pub(super) struct Seeded {
     name: &'static str,
     ids: Vec<(&'static str, String)>,
 }
 
 impl Seeded {
-    fn new(admin: &Caller, name: &'static str) -> Self {
+    pub(super) fn new(admin: &Caller, name: &'static str) -> Self {
         let mut seeded = Self { name, ids: Vec::new() };
         let item =
             |id| json!({"queue": name, "partition": name, "transactionId": id, "payload": 1});
@@ -79,7 +79,7 @@ impl Seeded {
         seeded
     }
 
-    fn fill(&self, request: &str) -> String {
+    pub(super) fn fill(&self, request: &str) -> String {
         let named = request.replace('$', self.name);
         self.ids.iter().fold(named, |request, (key, id)| request.replace(key, id))
     }
