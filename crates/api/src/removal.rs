@@ -85,12 +85,14 @@ pub struct PurgeRequest {
     pub is_dry_run: bool,
     /// A later request with the same key and selection spares what was pushed after this one.
     pub idempotency_key: Option<String>,
+    /// Whether an erasure must leave the limits of its keys.
+    pub keeps_limits: bool,
 }
 
 impl PurgeRequest {
     /// One without an idempotency key.
     pub fn new(selection: Selection, is_dry_run: bool) -> Self {
-        Self { selection, is_dry_run, idempotency_key: None }
+        Self { selection, is_dry_run, idempotency_key: None, keeps_limits: false }
     }
 }
 

@@ -31,6 +31,8 @@ pub struct ImportStart {
     pub options: Option<OptionChanges>,
     /// Whether they also replace those of a queue that exists.
     pub replaces_options: bool,
+    /// The groups that it must never create, because the export hides their filters.
+    pub hidden_groups: Vec<String>,
     /// Whether the exported queue was encrypted. The import is then refused unless this one is.
     pub was_encrypted: bool,
     /// Each group's name, whether it conflates, and its filter. Those that exist stay as they are.
@@ -52,6 +54,7 @@ impl ImportStart {
             export,
             options: None,
             replaces_options: false,
+            hidden_groups: Vec::new(),
             was_encrypted: false,
             groups: Vec::new(),
             restarts: false,

@@ -17,6 +17,7 @@ use queen_planner::draft::{Draft, Route};
 use queen_planner::limits::check_names;
 use queen_planner::overlay::QueueView;
 use queen_planner::push::{PushPart, PushVerdict};
+use queen_record::hash::tx_hash;
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
 use queen_state::State;
 
@@ -45,6 +46,8 @@ pub struct ImportStep {
     pub groups: Vec<(String, bool, Option<WantedFilter>)>,
     /// Whether the import that this step begins creates no groups, now or in later steps.
     pub keeps_groups: bool,
+    /// The groups that the import that this step begins never creates.
+    pub hidden_groups: Vec<String>,
     /// The messages.
     pub parts: Vec<PushPart>,
     /// The last message that a group has consumed, once for each part and group.
@@ -114,12 +117,13 @@ fn plan(
             Some((view, _)) => (view, rows(&view).terms(cx, state, draft)),
         }
     } else {
-        let terms = Terms { began: draft.now(), keeps_groups: step.keeps_groups };
+        step.hidden_groups.iter().try_for_each(|name| check_names(&step.queue, name))?;
+        let hidden = step.hidden_groups.iter().map(|name| tx_hash(name)).collect();
+        let terms = Terms { began: draft.now(), keeps_groups: step.keeps_groups, hidden };
         (groups::create(cx, state, draft, &step, &mut report)?, Some(terms))
     };
     let rows = rows(&view);
-    let keeps_groups = terms.is_some_and(|terms| terms.keeps_groups);
-    groups::select_positions(cx, state, &mut step, keeps_groups, &mut report);
+    groups::select_positions(cx, state, &mut step, terms.as_ref(), &mut report);
     let (kept, replaced) = select_letters(cx, state, &mut step);
     report.known_letters = kept + replaced.len() as u64;
     check(cx, state, &step)?;

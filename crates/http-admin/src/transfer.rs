@@ -120,7 +120,11 @@ async fn begin<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
         && !request.was_encrypted
         && call.api()?.is_encrypted(call.tenant, &header.queue);
     request.reports = true;
-    for Group { name, conflation, filter, partitions, .. } in header.groups {
+    for Group { name, conflation, filter, is_filter_hidden, partitions, .. } in header.groups {
+        if is_filter_hidden {
+            request.hidden_groups.push(name);
+            continue;
+        }
         if let Some(partitions) = partitions {
             request.positions.push((name, partitions));
             continue;

@@ -3,6 +3,8 @@
 //! ```text
 //! version u8 | tenant | queue | opt (opt partition, opt prefix) | counts, 6 x u64 | requested i64
 //! ```
+//!
+//! The version is 2 if the erasure keeps the limits, and otherwise 1.
 
 use queen_record::ids::{Micros, Tenant};
 
@@ -10,6 +12,7 @@ use crate::Partitions;
 use crate::codec::{DecodeError, Put, Take};
 
 const VERSION: u8 = 1;
+const VERSION_KEEPING_LIMITS: u8 = 2;
 
 /// What a purge or an erasure removes. A purge removes no dead letters and no timers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -73,6 +76,8 @@ pub struct Erasure {
     pub counts: Removed,
     /// When that was.
     pub requested: Micros,
+    /// Whether the limits of erased keys stay. Needs [`crate::Feature::KeptLimits`].
+    pub keeps_limits: bool,
 }
 
 impl Erasure {
@@ -82,12 +87,12 @@ impl Erasure {
         counts: Removed,
         requested: Micros,
     ) -> Self {
-        Self { tenant, queue, partitions: Some(partitions), counts, requested }
+        Self { tenant, queue, partitions: Some(partitions), counts, requested, keeps_limits: false }
     }
 
     /// The stored form.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let mut out = vec![VERSION];
+        let mut out = vec![if self.keeps_limits { VERSION_KEEPING_LIMITS } else { VERSION }];
         out.put_tenant(self.tenant);
         out.put_text(&self.queue);
         out.put_bool(self.partitions.is_some());
@@ -107,7 +112,7 @@ impl Erasure {
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut body = Take::new(bytes);
         let version = body.u8("version")?;
-        if version != VERSION {
+        if !matches!(version, VERSION | VERSION_KEEPING_LIMITS) {
             return Err(DecodeError::Unknown {
                 what: "version of an erasure",
                 found: version.into(),
@@ -124,6 +129,7 @@ impl Erasure {
             })?,
             counts: Removed::take(&mut body)?,
             requested: Micros(body.i64("time")?),
+            keeps_limits: version == VERSION_KEEPING_LIMITS,
         };
         body.end("erasure").map(|()| erasure)
     }
@@ -139,7 +145,8 @@ mod tests {
         for partitions in scopes.into_iter().map(Some).chain([None]) {
             let counts = Removed { messages: 2, timers: 3, ..Removed::default() };
             let (tenant, queue) = (Tenant::DEFAULT, "q".to_owned());
-            let erasure = Erasure { tenant, queue, partitions, counts, requested: Micros(4) };
+            let (requested, keeps_limits) = (Micros(4), partitions.is_some());
+            let erasure = Erasure { tenant, queue, partitions, counts, requested, keeps_limits };
             let bytes = erasure.to_bytes();
             assert_eq!(Erasure::from_bytes(&bytes), Ok(erasure));
             assert!((0..bytes.len()).all(|end| Erasure::from_bytes(&bytes[..end]).is_err()));

@@ -85,6 +85,8 @@ pub enum Feature {
     LeasedCancels,
     /// An operator's `x-queen-tenant` on every route, also without a proxy.
     NamedTenants,
+    /// Erasures that remove no limits.
+    KeptLimits,
     /// The rows that list the clusters with a copy of the data.
     LinkedClusters,
 }
@@ -131,6 +133,7 @@ impl Feature {
             | Self::DelayedAttempts
             | Self::LeasedCancels
             | Self::NamedTenants
+            | Self::KeptLimits
             | Self::LinkedClusters => 10,
         }
     }

@@ -25,6 +25,9 @@ pub struct Group {
     /// Its filter, as a list of conditions in JSON.
     #[serde(default, rename = "where", skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
+    /// Whether it has a filter that the exporter may not see. No import creates such a group.
+    #[serde(default, rename = "whereHidden", skip_serializing_if = "std::ops::Not::not")]
+    pub is_filter_hidden: bool,
     /// If set, the group has no subscription. It has a position in these partitions, which have no
     /// message whose line could show that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -33,10 +36,12 @@ pub struct Group {
 
 impl Group {
     fn check(&self, scope: &Partitions) -> Result<(), String> {
-        let Self { name, conflation, filter, partitions: Some(partitions) } = self else {
+        let Self { name, conflation, filter, is_filter_hidden, partitions: Some(partitions) } =
+            self
+        else {
             return Ok(());
         };
-        if *conflation || filter.is_some() {
+        if *conflation || filter.is_some() || *is_filter_hidden {
             return Err(format!("group {name:?} has partitions, so it cannot conflate or filter"));
         }
         match partitions.iter().find(|it| it.is_empty() || !scope.covers(it)) {

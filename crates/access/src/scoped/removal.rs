@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use queen_api::{
-    Api, CancelRequest, Cancelled, ErasureStatus, LeaseExtension, PurgeRequest, Purged, Renewed,
-    Selection,
+    Api, CallError, CancelRequest, Cancelled, ErasureStatus, LeaseExtension, PurgeRequest, Purged,
+    Renewed, Selection,
 };
 use queen_api::{ExportPage, ImportBatch, ImportStart, Imported};
 use queen_record::ids::{Tenant, Uuid};
+use queen_transfer::Header;
 
 use super::Scoped;
 use crate::Action::{Manage, Read};
@@ -44,22 +45,27 @@ impl<A: Api> Scoped<'_, A> {
         Ok(self.api.purge(request, deadline).await?)
     }
 
-    /// Needs the same as [`Scoped::purge`].
+    /// Needs the same as [`Scoped::purge`]. It removes limits only if the caller may change them.
     pub async fn erase(
         self,
-        request: PurgeRequest,
+        mut request: PurgeRequest,
         deadline: Duration,
     ) -> Result<ErasureStatus, Error> {
         self.require(Manage, of_selection(&request.selection))?;
+        let queue = Resource::queue(&request.selection.queue).groups(None);
+        request.keeps_limits |= !self.allows(Manage, queue);
         Ok(self.api.erase(request, deadline).await?)
     }
 
-    /// `None` without `manage` on some partition of its queue. Its partitions are erased, so they cannot be checked.
+    /// `None` without `manage` for all groups on some partition of its queue. Its partitions are erased, so they cannot be checked.
     pub fn erasure(self, tenant: Tenant, id: Uuid) -> Option<ErasureStatus> {
         self.api.erasure(tenant, id).filter(|status| {
             self.allows(
                 Manage,
-                Resource { partition: Names::Irrelevant, ..Resource::queue(&status.erasure.queue) },
+                Resource {
+                    partition: Names::Irrelevant,
+                    ..Resource::queue(&status.erasure.queue).groups(None)
+                },
             )
         })
     }
@@ -71,7 +77,9 @@ impl<A: Api> Scoped<'_, A> {
         cursor: Option<String>,
     ) -> Result<Option<Vec<u8>>, Error> {
         self.require(Read, of_selection(&selection))?;
-        Ok(self.api.export(selection, cursor).await?)
+        let queue = cursor.is_none().then(|| selection.queue.clone());
+        let lines = self.api.export(selection, cursor).await?;
+        lines.map(|lines| self.hide_filters(queue.as_deref(), lines)).transpose()
     }
 
     /// As [`Scoped::export`].
@@ -81,7 +89,27 @@ impl<A: Api> Scoped<'_, A> {
         cursor: Option<String>,
     ) -> Result<Option<ExportPage>, Error> {
         self.require(Read, of_selection(&selection))?;
-        Ok(self.api.export_page(selection, cursor).await?)
+        let queue = cursor.is_none().then(|| selection.queue.clone());
+        let Some(mut page) = self.api.export_page(selection, cursor).await? else {
+            return Ok(None);
+        };
+        page.lines = self.hide_filters(queue.as_deref(), page.lines)?;
+        Ok(Some(page))
+    }
+
+    /// Marks the filters that [`Scoped::group_filter`] would not return. `queue` is given for the
+    /// first page, which names the groups.
+    fn hide_filters(self, queue: Option<&str>, mut lines: Vec<u8>) -> Result<Vec<u8>, Error> {
+        let Some(queue) = queue.filter(|_| self.grants.is_some()) else { return Ok(lines) };
+        let failed = |error| CallError::Internal(format!("the first line of an export: {error}"));
+        let end = lines.iter().position(|byte| *byte == b'\n').unwrap_or(lines.len());
+        let rest = lines.split_off(end);
+        let mut header: Header = serde_json::from_slice(&lines).map_err(failed)?;
+        for group in &mut header.groups {
+            let is_shown = self.sees_cursors(Resource::queue(queue).group(&group.name));
+            group.is_filter_hidden = group.filter.take_if(|_| !is_shown).is_some();
+        }
+        Ok([serde_json::to_vec(&header).map_err(failed)?, rest].concat())
     }
 
     /// Needs the same as [`Scoped::purge`]. Without `manage` on the whole queue, no options are set and no groups are created.

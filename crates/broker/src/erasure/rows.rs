@@ -83,7 +83,7 @@ pub(super) fn remove(
         goes_on()?;
     }
     traces::remove(handles, scope, &goes_on)?;
-    remove_names(handles, scope)?;
+    remove_names(handles, scope, erasure.keeps_limits)?;
     // A deleted queue of this name may still have rows.
     (!handles.state.read().has_garbage()).then_some(())?;
     let row = put((ERASURES_NAMESPACE, id), erasure.to_bytes(), Expiry::Never, None);
@@ -116,8 +116,12 @@ fn remove_partitions(
     Some(Some(first))
 }
 
-/// Removes the pauses and the limits that name a partition of the scope.
-fn remove_names(handles: &Handles, (tenant, name, partitions): Scope<'_>) -> Option<()> {
+/// Removes the pauses that name a partition of the scope, and the limits of the keys that it covers.
+fn remove_names(
+    handles: &Handles,
+    (tenant, name, partitions): Scope<'_>,
+    keeps_limits: bool,
+) -> Option<()> {
     let (pauses, limits): (Vec<_>, Vec<_>) = {
         let state = handles.state.read();
         let Some(queue) = state.queue(tenant, name) else { return Some(()) };
@@ -125,9 +129,12 @@ fn remove_names(handles: &Handles, (tenant, name, partitions): Scope<'_>) -> Opt
             .pauses
             .all()
             .filter(|(it, _)| it.partition.as_ref().is_some_and(|it| partitions.covers(it)));
-        let limits = state.all_limits(queue).filter_map(|(group, limits)| {
-            Some(((!group.is_empty()).then(|| group.to_owned()), without_keys(limits, partitions)?))
-        });
+        let exists = |partition: &str| state.partition_named(queue, partition).is_some();
+        let limits =
+            state.all_limits(queue).filter(|_| !keeps_limits).filter_map(|(group, limits)| {
+                let group = (!group.is_empty()).then(|| group.to_owned());
+                Some((group, without_keys(limits, partitions, exists)?))
+            });
         (pauses.collect(), limits.collect())
     };
     for (scope, _) in pauses {
@@ -142,11 +149,32 @@ fn remove_names(handles: &Handles, (tenant, name, partitions): Scope<'_>) -> Opt
     Some(())
 }
 
-/// The limits without the keys whose partitions the scope covers; `None` if they have none.
-fn without_keys(mut limits: DeliveryLimits, partitions: &Partitions) -> Option<DeliveryLimits> {
-    let (before, separator) = (limits.keys.len(), limits.separator.as_deref().unwrap_or_default());
-    limits.keys.retain(|key, _| {
-        !partitions.covers(key) && !partitions.covers(&format!("{key}{separator}"))
+/// The limits without the keys that the scope covers whole; `None` if they have none. With a
+/// separator, a key is a prefix, and the partition of its own name if that `exists`.
+fn without_keys(
+    mut limits: DeliveryLimits,
+    partitions: &Partitions,
+    exists: impl Fn(&str) -> bool,
+) -> Option<DeliveryLimits> {
+    let (before, separator) = (limits.keys.len(), limits.separator.as_deref());
+    limits.keys.retain(|key, _| match separator {
+        None => !partitions.covers(key),
+        Some(_) if matches!(partitions, Partitions::One(_)) => true,
+        Some(separator) => !partitions.covers(&format!("{key}{separator}")) || exists(key),
     });
     (limits.keys.len() < before).then_some(limits)
+}
+
+/// Whether a leader of an earlier release would remove limits with an erasure.
+pub(crate) fn touches_limits(state: &State, erasure: &Erasure) -> bool {
+    let queue = state.queue(erasure.tenant, &erasure.queue);
+    queue.zip(erasure.partitions.as_ref()).is_some_and(|(queue, partitions)| {
+        state.all_limits(queue).any(|(_, limits)| {
+            let separator = limits.separator.as_deref().unwrap_or_default();
+            let mut keys = limits.keys.keys();
+            keys.any(|key| {
+                partitions.covers(key) || partitions.covers(&format!("{key}{separator}"))
+            })
+        })
+    })
 }

@@ -168,7 +168,7 @@ impl Broker {
 
     pub(super) async fn begin_erasure(
         &self,
-        PurgeRequest { selection, is_dry_run, idempotency_key, .. }: PurgeRequest,
+        PurgeRequest { selection, is_dry_run, idempotency_key, keeps_limits, .. }: PurgeRequest,
         deadline: Duration,
     ) -> Result<ErasureStatus, CallError> {
         let (tenant, started) = (selection.tenant, Instant::now());
@@ -188,7 +188,14 @@ impl Broker {
                 shared.clock.now(),
             ))
         });
-        let erasure = erasure.await?;
+        let mut erasure = erasure.await?;
+        if keeps_limits {
+            let features = self.features(Feature::KeptLimits, deadline).await?;
+            erasure.keeps_limits = features.has(Feature::KeptLimits);
+            if rows::touches_limits(&self.shared.state.read(), &erasure) {
+                features.require(Feature::KeptLimits, "erasing a limited key with this token")?;
+            }
+        }
         if is_dry_run {
             return Ok(ErasureStatus::new(None, erasure, Vec::new()));
         }

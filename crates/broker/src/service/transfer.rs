@@ -79,6 +79,7 @@ impl Broker {
             export,
             options,
             replaces_options,
+            hidden_groups,
             was_encrypted,
             groups,
             restarts,
@@ -103,7 +104,7 @@ impl Broker {
             return Ok(Some(queen_api::build!(ImportReport { position })));
         }
         let mut step = new_step(selection.tenant, selection.queue, export);
-        step.groups = groups;
+        (step.groups, step.hidden_groups) = (groups, hidden_groups);
         step.keeps_groups =
             options.is_none() || !(is_new || selection.partitions == Partitions::All);
         let is_encrypted = stored.as_ref().map(|it| it.base.encryption_enabled);

@@ -12,9 +12,11 @@ use queen_planner::consume::Start;
 use queen_planner::draft::{Draft, Route};
 use queen_planner::limits::check_names;
 use queen_planner::overlay::QueueView;
+use queen_record::hash::tx_hash;
 use queen_state::{Group, Queue, State};
 
 use super::ImportStep;
+use super::rows::Terms;
 use crate::{Context, filters};
 
 fn applied<'s>(
@@ -67,6 +69,8 @@ pub(super) fn create(
         }
         report.created_groups.insert(group.clone());
     }
+    let missing = step.hidden_groups.iter().filter(|name| !is_subscribed(cx, state, step, name));
+    report.skipped_groups.extend(missing.cloned());
     Ok(view)
 }
 
@@ -75,7 +79,7 @@ pub(super) fn select_positions(
     cx: &Context,
     state: &State,
     step: &mut ImportStep,
-    keeps_groups: bool,
+    terms: Option<&Terms>,
     report: &mut ImportReport,
 ) {
     let consumers = step.consumed.iter().map(|(_, group)| group);
@@ -86,7 +90,11 @@ pub(super) fn select_positions(
         if is_subscribed(cx, state, step, name) {
             subscribed.insert(name.clone());
         } else if !known.is_some_and(|(_, group)| group.is_consumer()) {
-            if keeps_groups && !known.is_some_and(has_lost_its_partitions) {
+            let is_skipped = |terms: &Terms| {
+                terms.hidden.contains(&tx_hash(name))
+                    || terms.keeps_groups && !known.is_some_and(has_lost_its_partitions)
+            };
+            if terms.is_some_and(is_skipped) {
                 report.skipped_groups.insert(name.clone());
             } else {
                 report.created_groups.insert(name.clone());

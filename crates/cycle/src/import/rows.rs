@@ -1,13 +1,15 @@
 //! The two rows of an import in [`IMPORTS_NAMESPACE`]: its position, and its terms.
 //!
 //! The terms are under the key of the position followed by `/terms`. Their value is the time at
-//! which the import began, in microseconds, followed by ` keeps-groups` if it creates no groups.
-//! Earlier releases neither write nor read that row.
+//! which the import began, in microseconds, followed by ` keeps-groups` if it creates no groups,
+//! and by the hash of each group that it must not create, as a UUID. Earlier releases neither write nor read that row.
+
+use std::collections::BTreeSet;
 
 use queen_model::INTERNAL_TENANT;
 use queen_planner::draft::Draft;
 use queen_planner::kv::{self, Expiry, KvAction, KvOp, KvResult};
-use queen_record::ids::{Micros, Uuid};
+use queen_record::ids::{Micros, TxHash, Uuid};
 use queen_state::{IMPORTS_NAMESPACE, State, import_row};
 
 use crate::Context;
@@ -15,23 +17,32 @@ use crate::kv::change_internal_rows;
 
 /// How long the rows are kept after the last step.
 const KEPT_S: i64 = 90 * 86_400;
-const KEEPS_GROUPS: &str = " keeps-groups";
+const KEEPS_GROUPS: &str = "keeps-groups";
 
 /// What was decided when an import began.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Terms {
     pub(super) began: Micros,
     pub(super) keeps_groups: bool,
+    /// The hashes of the groups whose filters the export hides.
+    pub(super) hidden: BTreeSet<TxHash>,
 }
 
 impl Terms {
     fn parse(text: &str) -> Option<Self> {
-        let began = Micros(text.trim_end_matches(KEEPS_GROUPS).parse().ok()?);
-        Some(Self { began, keeps_groups: text.ends_with(KEEPS_GROUPS) })
+        let mut words = text.split(' ');
+        Some(Self {
+            began: Micros(words.next()?.parse().ok()?),
+            keeps_groups: words.clone().any(|word| word == KEEPS_GROUPS),
+            hidden: words.filter_map(Uuid::parse).map(|it| TxHash(it.0)).collect(),
+        })
     }
 
-    fn to_text(self) -> String {
-        format!("{}{}", self.began.0, if self.keeps_groups { KEEPS_GROUPS } else { "" })
+    fn to_text(&self) -> String {
+        let mut words = vec![self.began.0.to_string()];
+        words.extend(self.keeps_groups.then(|| KEEPS_GROUPS.to_owned()));
+        words.extend(self.hidden.iter().map(|hash| Uuid(hash.0).to_string()));
+        words.join(" ")
     }
 }
 
