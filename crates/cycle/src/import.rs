@@ -204,7 +204,7 @@ fn check(cx: &mut Context, state: &State, step: &ImportStep) -> Result<(), Refus
         empty.remove(&part.partition);
     }
     for partition in empty {
-        context.check_letter((step.tenant, &step.queue, partition), (0, true), &mut earlier)?;
+        context.check_partition((step.tenant, &step.queue, partition), &mut earlier)?;
     }
     step.letters.iter().try_for_each(|(letter, _, (partition, message))| {
         let place = (step.tenant, step.queue.as_str(), partition.as_str());

@@ -7,7 +7,7 @@ use queen_planner::consume::{BatchDecision, EngineGroup};
 use queen_planner::draft::Draft;
 use queen_planner::limits::check_names;
 use queen_planner::stream::{self, Registered, Registration, StateOp};
-use queen_record::ids::{Micros, Tenant};
+use queen_record::ids::{Micros, Offset, Tenant};
 use queen_state::State;
 
 use super::transaction_outcome::{Missing, TransactionOutcome, of_refusal};
@@ -28,6 +28,13 @@ pub struct RegisterCommand {
 pub(super) struct JudgedCycle {
     queue: String,
     batch: Option<(EngineGroup, BatchDecision)>,
+}
+
+impl JudgedCycle {
+    /// The group whose batch it settles, and that group's next offset afterwards.
+    pub(super) fn moved(&self) -> Option<(EngineGroup, Offset)> {
+        self.batch.as_ref().map(|(group, decision)| (*group, decision.next_offset()))
+    }
 }
 
 pub(super) fn register_query(

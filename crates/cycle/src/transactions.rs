@@ -388,17 +388,15 @@ fn judge_transaction(
     ) {
         return Judged::Ends(outcome);
     }
-    if let Some(cycle) = &pending.cycle
-        && let Err(outcome) = streams::judge_cycle(
-            cx,
-            state,
-            draft.now(),
-            pending.tenant,
-            (cycle, pending.flush_group.as_deref(), pending.flush_read_at),
-        )
-    {
-        return Judged::Ends(outcome);
-    }
+    let counted = pending.cycle.as_ref().map(|cycle| {
+        let own = (cycle, pending.flush_group.as_deref(), pending.flush_read_at);
+        let judged = streams::judge_cycle(cx, state, draft.now(), pending.tenant, own);
+        judged.map(|judged| judged.moved().map(|(group, next)| ((cycle.partition, group), next)))
+    });
+    let counted = match counted.transpose() {
+        Ok(counted) => counted.flatten(),
+        Err(outcome) => return Judged::Ends(outcome),
+    };
     if let Some(step) = &pending.step
         && let Err(refusal) = open_transactions::judge_step(
             cx,
@@ -448,7 +446,12 @@ fn judge_transaction(
     // While the log is asked about acks, these only ask too: whatever is wrong with the acks is said first.
     let are_acks_open = !lookups.is_empty();
     let mut duplicates = Duplicates::new();
-    let pushes = pushes::judge(cx, state, draft, ticket, pending, (&mut lookups, &mut duplicates));
+    let moves = || {
+        let cursors = acks.iter().map(|(ack, _)| (ack.call.partition, ack.group));
+        cursors.zip(steps.iter().map(BundleStep::next_offset)).chain(counted).collect()
+    };
+    let found = (&mut lookups, &mut duplicates);
+    let pushes = pushes::judge(cx, (state, draft), (ticket, pending), moves, found);
     if let Err(outcome) = pushes
         .and_then(|()| judge_positions(cx, state, pending).map_err(TransactionOutcome::RolledBack))
         && !are_acks_open

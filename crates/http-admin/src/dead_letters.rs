@@ -230,7 +230,7 @@ fn render_replay(replay: &Replay) -> Handled {
             let refused = ReplayRefused {
                 success: false,
                 error: &rollback.error,
-                reason: rollback.reason.code(),
+                reason: rollback.code(),
                 dlq_row_removed: false,
             };
             return wire::with_status(StatusCode::CONFLICT, &refused);

@@ -12,7 +12,7 @@ use queen_model::{
     TransactionEffect,
 };
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
-use queen_state::{LIMITS_NAMESPACE, QUOTAS_NAMESPACE, State};
+use queen_state::{Group, LIMITS_NAMESPACE, Partition, QUOTAS_NAMESPACE, Queue, State};
 
 use crate::consume::Claim;
 use crate::overlay::Overlay;
@@ -43,6 +43,10 @@ pub struct Earlier {
     partitions: u64,
     /// Whether only quotas apply.
     ignores_backlogs: bool,
+    /// What the transaction's acks take off the backlogs, under the keys of `messages`.
+    freed: Table<(Uuid, Option<TxHash>), u64>,
+    /// Whether it may exceed a quota by one part in [`quotas::MARGIN`].
+    has_margin: bool,
 }
 
 impl Earlier {
@@ -61,6 +65,35 @@ pub struct Caps {
 }
 
 impl Caps {
+    /// For a transaction whose acks lower the backlogs of these partitions by so much. With
+    /// `is_balanced`, it pushes no more messages than it completes. It may then exceed a quota by a
+    /// tenth, because acks free none of it.
+    pub fn after_acks(
+        &self,
+        state: &State,
+        freed: impl IntoIterator<Item = (PartitionId, u64)>,
+        is_balanced: bool,
+    ) -> Earlier {
+        let mut earlier = Earlier { has_margin: is_balanced, ..Earlier::default() };
+        for (id, count) in freed {
+            for key in self.backlogs.counters_of(state, id).into_iter().flatten() {
+                *earlier.freed.entry(key).or_default() += count;
+            }
+        }
+        earlier
+    }
+
+    /// Like [`State::done_by`], with the start of the group if the log has been asked for it.
+    pub(crate) fn done_by(
+        &self,
+        (state, queue): (&State, &Queue),
+        group: &Group,
+        partition: (PartitionId, &Partition),
+    ) -> Option<i64> {
+        let starts = self.backlogs.starts_in(queue, partition.0);
+        backlogs::done_by((state, queue), group, partition, starts)
+    }
+
     /// Whether nothing is capped.
     #[inline]
     pub fn is_empty(&self) -> bool {

@@ -35,6 +35,7 @@ mod poison;
 mod polls;
 mod position;
 mod quiet;
+mod relief;
 mod removal;
 mod retention;
 mod throttle;

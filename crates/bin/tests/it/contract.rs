@@ -5,6 +5,7 @@ mod activity;
 mod backlog;
 mod bounds;
 mod cancels;
+mod caps;
 mod compaction;
 mod consume;
 mod dead_letters;

@@ -2,26 +2,53 @@
 
 mod links;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use queen_api::{Rollback, RollbackReason};
 use queen_lookup::{Known, Lookup};
 use queen_model::Refusal;
 use queen_planner::caps::Earlier;
+use queen_planner::consume::EngineGroup;
 use queen_planner::draft::Draft;
 use queen_planner::overlay::Original;
-use queen_planner::push::{PushJudged, PushPart};
+use queen_planner::push::{PushContext, PushJudged, PushPart};
 use queen_record::hash::queue_id;
+use queen_record::ids::{Offset, PartitionId};
 use queen_state::State;
 
 use super::{Duplicates, PendingTransaction};
 use crate::transaction_outcome::{TransactionOutcome, of_refusal};
 use crate::{Context, streams, timers};
 
+/// `moves` returns where its acks move cursors. They are measured only if a cap would refuse it.
 pub(super) fn judge(
     cx: &mut Context,
-    state: &State,
-    draft: &Draft<'_>,
-    ticket: u64,
-    pending: &PendingTransaction,
+    (state, draft): (&State, &Draft<'_>),
+    (ticket, pending): (u64, &PendingTransaction),
+    moves: impl FnOnce() -> BTreeMap<(PartitionId, EngineGroup), Offset>,
+    (lookups, duplicates): (&mut Vec<Lookup>, &mut Duplicates),
+) -> Result<(), TransactionOutcome> {
+    let own = (ticket, pending);
+    let first = judge_after(cx, (state, draft), own, Earlier::default(), (lookups, duplicates));
+    let is_capped = |it: &Rollback| Refusal::cap_code(&it.error).is_some();
+    if !matches!(&first, Err(TransactionOutcome::RolledBack(rollback)) if is_capped(rollback)) {
+        return first;
+    }
+    let (freed, passed) = cx.engine.relief((state, cx.overlay.caps()), &moves());
+    if passed == 0 {
+        return first;
+    }
+    let pushed: usize = pending.parts.iter().map(|(part, _)| part.items.len()).sum();
+    let earlier = cx.overlay.caps().after_acks(state, freed, pushed as u64 <= passed);
+    duplicates.clear();
+    judge_after(cx, (state, draft), own, earlier, (lookups, duplicates))
+}
+
+fn judge_after(
+    cx: &mut Context,
+    (state, draft): (&State, &Draft<'_>),
+    (ticket, pending): (u64, &PendingTransaction),
+    mut earlier: Earlier,
     (lookups, duplicates): (&mut Vec<Lookup>, &mut Duplicates),
 ) -> Result<(), TransactionOutcome> {
     let refused = |refusal: Refusal| TransactionOutcome::RolledBack(of_refusal(&refusal));
@@ -32,12 +59,13 @@ pub(super) fn judge(
     if bytes > max {
         return Err(refused(Refusal::TooLarge { bytes, max }));
     }
-    // A replay only moves messages, so no cap refuses it.
+    let (mut context, mut capped) = (cx.push_context(state), Ok(()));
     if !pending.copies.is_empty() {
-        return Ok(());
+        // A replay restores a backlog, so only the quota applies.
+        let (mut earlier, mut parts) = (Earlier::ignoring_backlogs(), pending.parts.iter());
+        let fits = parts.try_for_each(|(part, _)| context.check_caps(part, &[], &mut earlier));
+        return fits.map_err(refused);
     }
-    let (mut context, mut earlier, mut capped) =
-        (cx.push_context(state), Earlier::default(), Ok(()));
     for (at, (part, facts)) in pending.parts.iter().enumerate() {
         let is_link = |item| {
             u32::try_from(at).is_ok_and(|at| pending.links.binary_search(&(at, item)).is_ok())
@@ -69,7 +97,29 @@ pub(super) fn judge(
         duplicates.extend((!pending.links.is_empty()).then_some(stored));
     }
     // A duplicate is reported first, because it shows that the transaction has committed before.
-    if lookups.is_empty() { capped.map_err(refused) } else { Ok(()) }
+    if !lookups.is_empty() {
+        return Ok(());
+    }
+    capped.and_then(|()| check_new_partitions(&mut context, pending, &mut earlier)).map_err(refused)
+}
+
+/// A position creates its partition. Those of Kafka are exempt, because a topic has a fixed number.
+fn check_new_partitions(
+    context: &mut PushContext<'_>,
+    pending: &PendingTransaction,
+    earlier: &mut Earlier,
+) -> Result<(), Refusal> {
+    if pending.positions.is_empty() || pending.positions_may_pass_end || pending.step.is_some() {
+        return Ok(());
+    }
+    let positions = pending.positions.iter().filter(|set| set.offset.is_some());
+    let mut places: BTreeSet<_> = positions.map(|set| (&*set.queue, &*set.partition)).collect();
+    for (part, _) in &pending.parts {
+        places.remove(&(&*part.queue, &*part.partition));
+    }
+    places.into_iter().try_for_each(|(queue, partition)| {
+        context.check_partition((pending.tenant, queue, partition), earlier)
+    })
 }
 
 fn duplicate(part: &PushPart, original: Original) -> TransactionOutcome {

@@ -1,11 +1,11 @@
-//! The backlogs of capped queues and their keys: for each partition that of its slowest group, as `depth` counts it.
+//! The backlogs of capped queues and their keys: for each partition that of its slowest group.
 //!
 //! A push only adds its messages. Any other change of a partition counts that partition again, and a change of the groups all of them.
 
 use queen_model::{DeliveryLimits, INTERNAL_TENANT, Refusal};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
-use queen_state::{Group, LIMITS_NAMESPACE, Partition, Queue, QueueNumber, State};
+use queen_state::{Group, LIMITS_NAMESPACE, Partition, QUEUE_MODE, Queue, QueueNumber, State};
 use smallvec::SmallVec;
 
 use super::{Addition, Earlier, Table};
@@ -41,6 +41,18 @@ pub(super) struct Backlogs {
     latest_start: Micros,
     probes: Vec<Claim>,
     probes_outstanding: usize,
+}
+
+/// The last offset that a group has consumed, given what is known of the `starts`.
+pub(super) fn done_by(
+    (state, queue): (&State, &Queue),
+    group: &Group,
+    partition: (PartitionId, &Partition),
+    starts: &[(Micros, Option<Offset>)],
+) -> Option<i64> {
+    let time = state.unresolved_start(group, partition);
+    let first = starts.iter().find(|(other, _)| Some(*other) == time).and_then(|it| it.1);
+    first.map(|it| it.0.cast_signed() - 1).or_else(|| state.done_by(queue, group, partition))
 }
 
 impl Capped {
@@ -91,14 +103,12 @@ impl Capped {
                 starts.push(found.copied().unwrap_or((time, None)));
             }
         }
-        let done_by = |group: &Group| {
-            let time = state.unresolved_start(group, partition);
-            let first = starts.iter().find(|(other, _)| Some(*other) == time).and_then(|it| it.1);
-            first
-                .map(|it| it.0.cast_signed() - 1)
-                .or_else(|| state.done_by(queue, group, partition))
-        };
-        let pending = state.counts_with(queue, partition, Micros(0), done_by).0.pending;
+        let done_by = |group: &Group| done_by((state, queue), group, partition, &starts);
+        let of_depth = state.counts_with(queue, partition, Micros(0), done_by).0.pending;
+        // `depth` leaves out the consumers without a group if there is a named one.
+        let unnamed = queue.group(QUEUE_MODE).and_then(done_by);
+        let unnamed = unnamed.map(|done| state.group_backlog(QUEUE_MODE, partition, done, None));
+        let pending = unnamed.map_or(of_depth, |it| it.pending.max(of_depth));
         if !starts.is_empty() {
             self.starts.insert(id, starts);
         }
@@ -125,11 +135,16 @@ impl Backlogs {
         else {
             return Ok(());
         };
-        let (adding, mut sums) = (addition.messages, earlier.map(|it| &mut it.messages));
-        let mut with_earlier = |key| {
-            sums.as_mut().map_or(adding, |sums| {
-                *sums.entry((id, key)).and_modify(|sum| *sum += adding).or_insert(adding)
-            })
+        let mut earlier = earlier;
+        // The backlog without what the transaction acknowledges, and all that it adds so far.
+        let mut excess = |key, backlog: u64, max: u64| {
+            let (adding, freed) = earlier.as_mut().map_or((addition.messages, 0), |earlier| {
+                let sum = earlier.messages.entry((id, key)).or_default();
+                *sum += addition.messages;
+                (*sum, earlier.freed.get(&(id, key)).copied().unwrap_or(0))
+            });
+            let backlog = backlog.saturating_sub(freed);
+            (adding > freed && backlog + adding > max).then_some(((backlog, max), adding))
         };
         let limits = &capped.limits;
         if capped.caps_keys {
@@ -137,23 +152,32 @@ impl Backlogs {
             let own = limits.keys.get(name).and_then(|key| key.limit.max_backlog);
             if let Some(max) = own.or(limits.per_key.max_backlog) {
                 let key = tx_hash(name);
-                let (backlog, adding) =
-                    (capped.keys.get(&key).copied().unwrap_or(0), with_earlier(Some(key)));
-                if backlog + adding > max {
-                    return Err(Refusal::backlog_full(
-                        &format!("key {name:?}"),
-                        (backlog, max),
-                        adding,
-                    ));
+                let backlog = capped.keys.get(&key).copied().unwrap_or(0);
+                if let Some((backlog, adding)) = excess(Some(key), backlog, max) {
+                    return Err(Refusal::backlog_full(&format!("key {name:?}"), backlog, adding));
                 }
             }
         }
-        match limits.total.max_backlog.map(|max| (max, with_earlier(None))) {
-            Some((max, adding)) if capped.total + adding > max => {
-                Err(Refusal::backlog_full("the queue", (capped.total, max), adding))
-            }
-            _ => Ok(()),
+        match limits.total.max_backlog.and_then(|max| excess(None, capped.total, max)) {
+            Some((backlog, adding)) => Err(Refusal::backlog_full("the queue", backlog, adding)),
+            None => Ok(()),
         }
+    }
+
+    pub(super) fn starts_in(&self, queue: &Queue, id: PartitionId) -> &[(Micros, Option<Offset>)] {
+        self.queues.get(&queue.id).and_then(|it| it.starts.get(&id)).map_or(&[], |starts| starts)
+    }
+
+    /// The queue and the key that a partition counts for, if its queue is capped.
+    pub(super) fn counters_of(
+        &self,
+        state: &State,
+        id: PartitionId,
+    ) -> Option<[(Uuid, Option<TxHash>); 2]> {
+        let row = state.partition(id)?;
+        let queue = state.queue_by_number(row.queue)?.id;
+        let key = tx_hash(self.queues.get(&queue)?.limits.key_of(state.partition_name(row)));
+        Some([(queue, None), (queue, Some(key))])
     }
 
     pub(super) fn add(&mut self, id: PartitionId, addition: &Addition<'_>) {

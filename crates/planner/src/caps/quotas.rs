@@ -8,6 +8,9 @@ use queen_state::State;
 
 use super::{Addition, Earlier, Table};
 
+/// A job that pushes no more than it acknowledges may exceed a quota by one part in so many.
+pub(super) const MARGIN: u64 = 10;
+
 /// Bytes and partitions.
 type Amount = (u64, u64);
 
@@ -49,6 +52,7 @@ impl Quotas {
     ) -> Result<(), Refusal> {
         let (tenant, mut adding) =
             (addition.tenant, (addition.bytes, addition.is_new_partition.into()));
+        let has_margin = earlier.as_ref().is_some_and(|it| it.has_margin);
         if let Some(earlier) = earlier {
             adding = (adding.0 + earlier.bytes, adding.1 + earlier.partitions);
             (earlier.bytes, earlier.partitions) = adding;
@@ -57,7 +61,9 @@ impl Quotas {
             return Ok(());
         };
         let exceeded = |name, max: Option<u64>, used: u64, adding: u64| {
-            let max = max.filter(|max| adding > 0 && used + adding > *max)?;
+            let margin = |max: u64| if has_margin { max.div_ceil(MARGIN) } else { 0 };
+            let max =
+                max.filter(|max| adding > 0 && used + adding > max.saturating_add(margin(*max)))?;
             Some(Refusal::quota_exceeded(name, (used, max), adding))
         };
         let refusal = exceeded("maxBytes", quota.max_bytes, used.0, adding.0)
@@ -66,7 +72,8 @@ impl Quotas {
             return refusal.map_or(Ok(()), Err);
         }
         self.load(state, tenant);
-        let mut sum = Earlier { bytes: adding.0, partitions: adding.1, ..Earlier::default() };
+        let mut sum =
+            Earlier { bytes: adding.0, partitions: adding.1, has_margin, ..Earlier::default() };
         self.check(
             state,
             &Addition { bytes: 0, is_new_partition: false, ..*addition },

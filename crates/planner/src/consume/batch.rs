@@ -32,6 +32,13 @@ pub struct BatchSettled {
 #[derive(Debug)]
 pub struct BatchDecision(Settlement);
 
+impl BatchDecision {
+    /// The first offset that the cursor has not passed afterwards.
+    pub fn next_offset(&self) -> Offset {
+        self.0.next_offset()
+    }
+}
+
 impl Engine {
     /// Judges a step of whoever holds a partition under `lease`; nothing when that lease is not live, or when
     /// it is no longer known which messages the step counts. Changes nothing.

@@ -68,9 +68,14 @@ pub struct BundleStep {
 }
 
 impl BundleStep {
+    /// The first offset that the cursor has not passed afterwards.
+    pub fn next_offset(&self) -> Offset {
+        self.settlement.next_offset()
+    }
+
     /// Whether it moves the cursor beyond an offset.
     pub fn passes(&self, offset: Offset) -> bool {
-        offset.0.cast_signed() <= self.settlement.decided.decision.committed
+        offset < self.next_offset()
     }
 }
 

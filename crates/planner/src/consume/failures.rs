@@ -133,6 +133,11 @@ impl Settlement {
         settlement
     }
 
+    /// The first offset that the cursor has not passed afterwards.
+    pub(super) fn next_offset(&self) -> Offset {
+        Offset((self.decided.decision.committed + 1).cast_unsigned())
+    }
+
     /// The message at which the call stops the partition.
     pub(super) fn held(&self) -> Option<Offset> {
         self.last.as_ref().filter(|last| last.is_held).map(|last| last.offset)

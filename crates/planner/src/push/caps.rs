@@ -61,6 +61,25 @@ impl PushContext<'_> {
         self.overlay.caps.check(self.state, &addition, Some(earlier))
     }
 
+    /// Checks that the tenant's quota allows an empty partition, unless it exists.
+    ///
+    /// # Errors
+    /// The code is `quota_exceeded`.
+    pub fn check_partition(
+        &mut self,
+        (tenant, queue, partition): (Tenant, &str, &str),
+        earlier: &mut Earlier,
+    ) -> Result<(), Refusal> {
+        let place = self.place_of(tenant, queue, partition);
+        let addition =
+            Addition { queue: None, bytes: 0, ..addition(place, (tenant, partition), (0, 0)) };
+        if addition.is_new_partition {
+            self.overlay.caps.check(self.state, &addition, Some(earlier))
+        } else {
+            Ok(())
+        }
+    }
+
     /// Whether the caps allow so many more messages, whose frames have at most so many bytes.
     pub fn has_room(
         &mut self,

@@ -188,7 +188,7 @@ impl Model {
                         || status.is_none() && Some(offset) < last_completed
                     {
                         self.settle_before(key, offset + 1, None);
-                    } else if self.is_open(key, offset) {
+                    } else if self.pending(key).contains(&offset) {
                         break;
                     }
                 }
@@ -218,8 +218,10 @@ impl Model {
                 (self.version >= 10 && was_delivered).then_some((at, delays + 1));
         } else if head.is_some()
             || lease.is_some_and(|it| {
-                let is_awaited =
-                    |at: &usize| Some(*at) > done && *at >= self.partitions[key.1].forgotten;
+                // A forgotten cancel looks like a message, unless a filter skips it.
+                let first =
+                    if GROUPS[key.0].is_filtered { self.partitions[key.1].forgotten } else { 0 };
+                let is_awaited = |at: &usize| Some(*at) > done && *at >= first;
                 !it.messages.iter().any(|at| self.is_open(key, *at))
                     && !it.cancelled.iter().any(is_awaited)
             })

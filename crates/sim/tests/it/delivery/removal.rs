@@ -1,7 +1,7 @@
 //! Cancels, purges, caps, erasures and imports.
 
-use queen_broker::api::{Ack, AckStatus, Acks, Imported, LimitScope};
-use queen_broker::cycle::{Command, ImportStep};
+use queen_broker::api::{Ack, AckStatus, Acks, GroupAck, Imported, LimitScope};
+use queen_broker::cycle::{Command, ImportStep, PreparedTransaction};
 use queen_model::DeliveryLimits;
 use queen_record::ids::{Micros, Offset};
 
@@ -120,6 +120,38 @@ impl World {
         Ok(())
     }
 
+    /// A job completes a message, and pushes `count` others in the same transaction.
+    pub(super) fn forward(
+        &mut self,
+        key: Key,
+        pick: u64,
+        (partition, count): (usize, u64),
+    ) -> Result<(), String> {
+        let lease = self.model.progress(key).lease.as_ref().map(|it| it.id);
+        let Some(offset) = lease.and_then(|_| choose(&self.model.acknowledgeable(key), pick))
+        else {
+            return Ok(());
+        };
+        // A poll would be served between the ack and the pushes.
+        self.abandon(|_| true)?;
+        // These bits repeat no ID.
+        let messages = self.new_messages(partition, (count, 0x0203_0401), Presence::Stored);
+        let item = Item { pick, status: AckStatus::Completed, delay_ms: None, delays_key: false };
+        let mut transaction = PreparedTransaction::new(T, self.prepare(partition, &messages).parts);
+        let ack = self.ack_of((key.1, offset), lease, item);
+        transaction.acks = vec![GroupAck::new(GROUPS[key.0].name.into(), ack)];
+        let room = self.model.room_after(partition, Some((key, offset)));
+        let has_committed = self.commit(transaction)?;
+        check!(has_committed == (count <= room), "{count} with room for {room}: {has_committed}");
+        if has_committed {
+            self.model.acknowledge(key, &[(offset, item)].into(), true);
+            for message in messages {
+                self.model.append(partition, message);
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn erase(&mut self, partition: usize) -> Result<(), String> {
         let Some(id) = self.id_of(partition) else { return Ok(()) };
         let result = self.node.try_ask(|reply| Command::Erase(vec![id], reply))?;
@@ -180,20 +212,30 @@ impl Model {
         self.acknowledge(key, &[(offset, item)].into(), true);
     }
 
-    /// The backlog of the slowest named group, or else of queue mode, or else all messages.
-    fn backlog(&self, partition: usize) -> u64 {
-        let of =
-            |group| self.reads((group, partition)).then(|| self.pending((group, partition)).len());
+    /// The backlog of the slowest group, or else all messages. With `acked`, as it would be once
+    /// that group has completed that message.
+    fn backlog(&self, partition: usize, acked: Option<(Key, usize)>) -> u64 {
+        let of = |key: Key| {
+            let is_left = |offset: &usize| acked.is_none_or(|it| it.0 != key || *offset > it.1);
+            self.reads(key).then(|| self.pending(key).into_iter().filter(is_left).count())
+        };
         let Partition { messages, start, .. } = &self.partitions[partition];
         let all = || messages[*start..].iter().filter(|it| it.presence != Presence::Gone).count();
-        (1..GROUPS.len()).filter_map(of).max().or_else(|| of(0)).unwrap_or_else(all) as u64
+        keys().filter(|key| key.1 == partition).filter_map(of).max().unwrap_or_else(all) as u64
     }
 
     /// The messages that the caps allow in a partition.
     pub(super) fn room(&self, partition: usize) -> u64 {
+        self.room_after(partition, None)
+    }
+
+    /// The same for a transaction with an ack. It may always replace what it completes.
+    pub(super) fn room_after(&self, partition: usize, acked: Option<(Key, usize)>) -> u64 {
         let left = |max: Option<u64>, is_counted: &dyn Fn(&usize) -> bool| {
-            let sum = (0..PARTITIONS.len()).filter(is_counted).map(|it| self.backlog(it)).sum();
-            max.map_or(u64::MAX, |max| max.saturating_sub(sum))
+            let [before, after]: [u64; 2] = [None, acked].map(|acked| {
+                (0..PARTITIONS.len()).filter(is_counted).map(|it| self.backlog(it, acked)).sum()
+            });
+            max.map_or(u64::MAX, |max| max.max(before) - after)
         };
         left(self.caps.0, &|_| true)
             .min(left(self.caps.1, &|other| self.key_name(*other) == self.key_name(partition)))

@@ -191,6 +191,8 @@ pub(super) enum Step {
     Purge(usize, u64),
     /// The `maxBacklog` of the queue and of each key.
     Cap(Option<u64>, Option<u64>),
+    /// Completes the chosen message, and pushes so many to a partition with it.
+    Forward(Target, u64, (usize, u64)),
     Erase(usize),
     /// Imports messages, of which the group has consumed the first.
     Import(Target, u64),
@@ -220,7 +222,7 @@ pub(super) struct Script {
 
 /// How often each kind of step is drawn, in the order of [`Dice::step`]. The first four are in every script.
 const WEIGHTS: [u64; 32] = [
-    12, 20, 16, 10, 3, 2, 1, 1, 2, 1, 1, 2, 3, 2, 3, 1, 1, 1, 1, 6, 5, 1, 5, 3, 8, 2, 3, 3, 5, 6,
+    12, 20, 16, 10, 3, 2, 1, 1, 2, 1, 1, 2, 3, 2, 3, 1, 1, 1, 1, 6, 5, 1, 5, 3, 8, 2, 12, 3, 5, 6,
     14, 2,
 ];
 
@@ -418,7 +420,8 @@ impl Dice {
             }
             24 => Step::Cancel(self.target(), number),
             25 => Step::Purge(self.partition(), self.pick(&[0, 0, 10])),
-            26 => self.cap(),
+            26 if self.chance(3) => self.cap(),
+            26 => Step::Forward(self.target(), number, (self.partition(), 1 + self.rng.below(3))),
             27 if self.chance(2) => Step::Erase(self.partition()),
             27 => Step::Import(self.target(), number),
             29 => {

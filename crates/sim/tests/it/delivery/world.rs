@@ -154,6 +154,7 @@ impl World {
             Step::AckCancelled(target, status) => self.ack_cancelled(self.choose(target), status),
             Step::Purge(partition, ago) => self.purge(partition, ago),
             Step::Cap(total, per_key) => self.cap((total, per_key)),
+            Step::Forward(target, pick, to) => self.forward(self.choose(target), pick, to),
             Step::Erase(partition) => self.erase(partition),
             Step::Import(target, bits) => self.import(self.choose(target), bits),
             Step::Transfer => self.transfer(),
