@@ -8,18 +8,18 @@ use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::kafka::HiddenPartition;
 use queen_http_core::read::Name;
+use queen_http_core::shared::ITEMS_MAX;
 use queen_http_core::warning::{quoted, warn};
 use queen_http_core::wire::{self, ErrorResponse};
 use queen_http_core::{encryption, headers, routes};
 use queen_record::ids::Uuid;
-use queen_transfer::{Group, Header, Item};
+use queen_transfer::{GROUPS_MAX, Group, Header, Item};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::removal::{given, object, selection};
 
 const LINES_MAX: usize = 10_000;
-const GROUPS_MAX: usize = 10_000;
 const POSITION_BYTES_MAX: usize = 128;
 
 routes! {
@@ -205,7 +205,7 @@ async fn lines<A: Api>(call: &Call<'_, A>, id: &str, body: &[u8]) -> Handled {
 }
 
 fn items(limits: queen_record::headers::HeaderLimits, body: &[u8]) -> Result<Vec<Item>, ApiError> {
-    let mut items = Vec::new();
+    let (mut items, mut readers) = (Vec::new(), 0);
     let line_end = if body.contains(&b'\n') { b'\n' } else { b'\r' };
     for (number, line) in (1..)
         .zip(body.split(|byte| *byte == line_end))
@@ -222,7 +222,16 @@ fn items(limits: queen_record::headers::HeaderLimits, body: &[u8]) -> Result<Vec
         headers::check_block(limits, metadata.headers.block())?;
         serde_json::from_slice::<queen_http_core::read::Raw<'_>>(item.payload())
             .map_err(|error| invalid(&error))?;
+        // Each can move a cursor, as an ack does.
+        readers += item.readers().count();
+        if readers > ITEMS_MAX {
+            return Err(ApiError::too_many("group names in these lines", ITEMS_MAX));
+        }
         items.push(item);
+    }
+    let groups: BTreeSet<_> = items.iter().flat_map(Item::readers).collect();
+    if groups.len() > GROUPS_MAX {
+        return Err(ApiError::too_many("groups", GROUPS_MAX));
     }
     Ok(items)
 }

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use queen_model::MessageMetadata;
 use queen_record::headers::{HeaderLimits, HeadersBuilder};
 use queen_record::ids::Uuid;
+use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use crate::Kind;
+use crate::{GROUPS_MAX, Kind};
 
 /// A message or a dead letter.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -39,14 +40,14 @@ pub struct Item {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     headers: BTreeMap<String, String>,
     /// The groups whose position is behind this message.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "group_names", skip_serializing_if = "Vec::is_empty")]
     pub consumed_by: Vec<String>,
     /// The groups without a subscription that have still to receive this message, unless an
     /// earlier line shows their position.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "group_names", skip_serializing_if = "Vec::is_empty")]
     pub pending_for: Vec<String>,
     /// The filtered groups that receive this message although their current filter would skip it.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "group_names", skip_serializing_if = "Vec::is_empty")]
     pub matched_by: Vec<String>,
     /// The only group that receives this replay.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -70,6 +71,34 @@ pub struct Item {
     payload_text: Option<String>,
 }
 
+/// Stops at the first name that is too many, so that a long list takes no memory.
+fn group_names<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    struct Names;
+
+    impl<'de> Visitor<'de> for Names {
+        type Value = Vec<String>;
+
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("an array of group names")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Self::Value, A::Error> {
+            let mut names = Vec::new();
+            while let Some(name) = array.next_element()? {
+                if names.len() == GROUPS_MAX {
+                    return Err(A::Error::custom(format_args!(
+                        "a list has more than {GROUPS_MAX} groups"
+                    )));
+                }
+                names.push(name);
+            }
+            Ok(names)
+        }
+    }
+
+    from.deserialize_seq(Names)
+}
+
 fn even_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Deserialize::deserialize(from).map(Some)
 }
@@ -79,6 +108,11 @@ fn uuid(name: &str, text: Option<&str>) -> Result<Option<Uuid>, String> {
 }
 
 impl Item {
+    /// The groups whose positions or matches it shows.
+    pub fn readers(&self) -> impl Iterator<Item = &String> + Clone {
+        [&self.consumed_by, &self.pending_for, &self.matched_by].into_iter().flatten()
+    }
+
     /// Sets the payload, whose bytes an import will store unchanged.
     ///
     /// # Errors
@@ -123,8 +157,7 @@ impl Item {
         let is_letter = self.kind == Kind::DeadLetter;
         let of_letter =
             self.consumer_group.is_some() || self.error.is_some() || self.retries.is_some();
-        let readers = [&self.consumed_by, &self.pending_for, &self.matched_by];
-        let groups = readers.into_iter().flatten().chain(&self.only_for);
+        let groups = self.readers().chain(&self.only_for);
         let of_message = groups.clone().next().is_some() || self.superseded;
         let groups = groups.chain(&self.consumer_group);
         let is_json = |text: &String| serde_json::from_str::<&RawValue>(text).is_ok();

@@ -15,6 +15,9 @@ pub use consumed::ConsumedRuns;
 pub use header::{Group, Header};
 pub use item::Item;
 
+/// The groups that an export, or one list of a line, may name.
+pub const GROUPS_MAX: usize = 10_000;
+
 /// The `type` of a line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

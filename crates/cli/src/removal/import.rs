@@ -24,6 +24,8 @@ use crate::{counted, escape, note, retry};
 /// A batch ends at the first message after so many lines or bytes, and in any case at eight times as many.
 const BATCH_LINES: u64 = 1000;
 const BATCH_BYTES: usize = 1 << 20;
+/// It also ends after so many group names. A node takes twice as many.
+const BATCH_NAMES: usize = 1 << 16;
 
 /// The arguments of `queen import`.
 #[derive(Debug, clap::Args)]
@@ -195,7 +197,7 @@ fn copy(
     };
     let (mut sum, mut count, mut counts, mut batch) = (Checksum::new(), 0, (0, 0), Vec::new());
     let mut runs = ConsumedRuns::default();
-    let mut warned = BTreeSet::new();
+    let (mut warned, mut names) = (BTreeSet::new(), 0);
     loop {
         let item = file.item()?;
         let kind = item.as_ref().map(|item| item.kind);
@@ -211,12 +213,13 @@ fn copy(
         // A dead letter stays with its message.
         let times = if kind == Some(Kind::DeadLetter) { 8_u8 } else { 1 };
         let is_full = count - stored.load(Ordering::Relaxed) >= u64::from(times) * BATCH_LINES
-            || batch.len() >= usize::from(times) * BATCH_BYTES;
+            || batch.len() >= usize::from(times) * BATCH_BYTES
+            || names >= usize::from(times) * BATCH_NAMES;
         if !batch.is_empty() && (is_full || kind.is_none()) {
             let to = here(&sum);
             send((&position, &to), std::mem::take(&mut batch))?;
             stored.store(count, Ordering::Relaxed);
-            position = to;
+            (position, names) = (to, 0);
         }
         let Some(mut item) = item else { break };
         sum.update(file.text().as_bytes());
@@ -232,6 +235,7 @@ fn copy(
             serde_json::to_writer(&mut batch, &item).map_err(|error| file.invalid(&error))?;
         }
         batch.push(b'\n');
+        names += item.readers().count();
         *if item.kind == Kind::Message { &mut counts.0 } else { &mut counts.1 } += 1;
         for group in behind.into_iter().filter(|group| warned.insert(group.clone())) {
             note(&format!(

@@ -341,3 +341,31 @@ fn an_operator_names_a_tenant_without_a_proxy_and_nobody_else_can() {
         as_tenant("a", &format!("export q --all --tenant {OTHER}")).failed().contains("differs")
     );
 }
+
+#[test]
+fn an_import_refuses_a_line_that_is_too_large_and_names_the_limit() {
+    let rig = Fresh::new(&[]);
+    rig.push_ids("a", &["1"]);
+    let export = rig.cli("export q --all").out;
+    let header = export.lines().next().unwrap();
+    assert_eq!(rig.node.call("POST", "/api/v1/imports", header).0, 200);
+    let path =
+        format!("/api/v1/imports/{}/lines?queue=q&to=1", crate::program::field(header, "id"));
+    let line = |names: std::ops::Range<u32>| {
+        let names: Vec<_> = names.map(|name| name.to_string()).collect();
+        let line = json!({"type": "message", "partition": "b", "transactionId": "t", "payload": 1, "consumedBy": names});
+        format!("{line}\n")
+    };
+    for (body, limit) in [
+        (line(0..10_001), "10000"),
+        (line(0..6000) + &line(6000..12_000), "10000"),
+        (line(0..10_000).repeat(14), "131072"),
+    ] {
+        let (status, refused) = rig.node.call("POST", &path, &body);
+        assert!(matches!(status, 400 | 413) && refused.contains(limit), "{status} {refused:.200}");
+    }
+
+    let input = [header.as_bytes(), b"\n", &vec![b'x'; 257 << 20]].concat();
+    let done = super::run(&rig.url(), &["import", "-", "-y"], &input);
+    assert!(done.failed().contains("268435456 bytes"), "{}", done.said);
+}

@@ -12,8 +12,8 @@ use crate::failure::Failure;
 use crate::input::{Line, LineReader};
 use crate::{backup, payload};
 
-/// More than any node accepts.
-const LINE_BYTES_MAX: usize = 1 << 30;
+/// Four times what a node accepts by default. A line is held in memory several times.
+const LINE_BYTES_MAX: usize = 256 << 20;
 const TAIL_BYTES: u16 = 4096;
 const CUT_OFF: &str = "the export has no last line, so it is incomplete";
 
