@@ -309,8 +309,13 @@ pub(super) fn advance((view, part): (&View<'_>, &mut Part), settlement: &Settlem
     }
     if part.lease.is_some() && part.wanted() > before && decision.marker != Some(Marker::Reset) {
         // The next message is in its own first delivery, unless it has failed before.
-        let attempts = part.failure_counts().of(part.wanted()).saturating_add(1);
-        (part.attempt_offset, part.attempts) = (Some(part.wanted()), attempts);
+        let mut next = part.wanted();
+        if view.is_cancelled(next) {
+            let is_leased = |it: &Offset| part.lease.is_some_and(|lease| *it <= lease.batch_end);
+            next = Some(view.log(part).first(next)).filter(is_leased).unwrap_or(next);
+        }
+        let attempts = part.failure_counts().of(next).saturating_add(1);
+        (part.attempt_offset, part.attempts) = (Some(next), attempts);
     }
     part.retries = decision.retries;
     is_changed |= settlement.record_failures(view, part) || part.retries != retries;

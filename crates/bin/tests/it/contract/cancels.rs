@@ -92,3 +92,12 @@ fn cancelling_a_conflated_message_delivers_the_one_before_it() {
         assert_eq!(popped[0]["deliveryAttempt"], 1, "{status}");
     }
 }
+
+#[test]
+fn a_message_behind_a_cancelled_one_keeps_its_attempt() {
+    let mut rig = Rig::with_messages("q", 0..3);
+    let popped = rig.pop("q", &format!("{G}&{ALL_BUT_ONE}"));
+    rig.cancel_number(1);
+    assert!(all_succeed(&rig.ack_each(Some("g"), &popped, &["completed", "retry"])));
+    assert_eq!(rig.pop("q", G)[0]["deliveryAttempt"], 2);
+}
