@@ -33,6 +33,7 @@ class Sites:
                     "QUEEN_LINK_SOURCE": ",".join(f"{HOST}:{it.raft_port}" for it in other.nodes),
                     "QUEEN_LINK_SOURCE_TOKEN": other.nodes[0].settings["QUEEN_LINK_TOKEN"],
                     "QUEEN_LINK_STANDBY": str(own is self.standby).lower(),
+                    "QUEEN_LINK_HOLD_DISK_PCT": "100",
                 }
 
     def start(self) -> Self:
