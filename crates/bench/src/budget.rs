@@ -158,8 +158,11 @@ fn take_counts(node: &Node, dumps: &Path) -> anyhow::Result<[Counted; THREADS.le
         let path = file?.path();
         let counted = read(&fs::read_to_string(&path)?);
         fs::remove_file(path)?;
-        let runs = |(_, mark): &(&str, &str)| counted.keys().any(|name| name.contains(mark));
-        let Some(at) = THREADS.iter().position(runs) else { continue };
+        // With v0 mangling a method is `<Type>::name`, and symbols include their type arguments.
+        // Those give a lookup thread the core's mark too, so its own is tried first.
+        let names: Vec<String> = counted.keys().map(|name| name.replace(">::", "::")).collect();
+        let runs = |(_, mark): &(&str, &str)| names.iter().any(|name| name.contains(mark));
+        let Some(at) = [2, 0, 1].into_iter().find(|at| runs(&THREADS[*at])) else { continue };
         for (name, [cost, calls]) in counted {
             let sum = threads[at].entry(name).or_default();
             *sum = [sum[0] + cost, sum[1] + calls];
