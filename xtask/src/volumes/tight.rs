@@ -69,20 +69,31 @@ pub(super) fn take_over(
     (old, new): (&Path, &Path),
     content: Content,
 ) -> Result<String> {
+    // The old release fails only if a checkpoint meets its copy, so it gets several attempts.
+    let stuck = (0..3).find_map(|it| jam(&base.join(it.to_string()), old, content).transpose());
+    let Some((volume, options, id)) = stuck.transpose()? else {
+        anyhow::bail!("the old release still serves");
+    };
+    let left_percent = volume.percent()?;
+    let options = NodeOptions { binary: new.to_owned(), ..options };
+    let node = Node::start(&options)?;
+    let message = || std::iter::once(("kept".to_owned(), "text".to_owned()));
+    until("a push is accepted", || Session::new(&options).push("q0", message()))?;
+    Ok(format!("left at {left_percent}%; {}", serves_through(&volume, node, &id)?))
+}
+
+/// Runs an erasure on the old release. If that stops its checkpoints, kills it and returns the
+/// volume, the node's options and the erasure's ID.
+fn jam(base: &Path, old: &Path, content: Content) -> Result<Option<(Volume, NodeOptions, String)>> {
+    std::fs::create_dir_all(base)?;
     let volume = Volume::mount(base, Kind::Tmpfs, content.mib * MIB)?;
     let options = volume.node(base, old)?;
     let (node, id) = content.prepare(&volume, &options)?;
     let signs = ["cannot write a checkpoint", "the checkpoint failed"];
     let is_stuck = || signs.iter().any(|sign| node.log().contains(sign)).then_some(());
     let stuck = poll(Duration::from_mins(1), is_stuck);
-    ensure!(stuck.is_some(), "the old release still serves, at {}%", volume.percent()?);
-    let left_percent = volume.percent()?;
     node.kill();
-    let options = NodeOptions { binary: new.to_owned(), ..options };
-    let node = Node::start(&options)?;
-    let message = || std::iter::once(("kept".to_owned(), "text".to_owned()));
-    until("a push is accepted", || Session::new(&options).push("q0", message()))?;
-    Ok(format!("left at {left_percent}%; {}", serves_through(&volume, node, &id)?))
+    Ok(stuck.map(|()| (volume, options, id)))
 }
 
 fn serves_through(volume: &Volume, node: Node, erasure: &str) -> Result<String> {
