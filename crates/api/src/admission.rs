@@ -109,8 +109,7 @@ impl Admissions {
     /// [`CallError::Overloaded`] if no room became free in time, or none is expected to.
     pub async fn take_for(&self, tenant: Tenant, bytes: usize) -> Result<Admission, CallError> {
         let Some(room) = &self.room else { return Ok(Admission::unlimited()) };
-        let units = bytes.div_ceil(UNIT_BYTES).clamp(1, self.units_max);
-        let units = u32::try_from(units).unwrap_or(u32::MAX);
+        let units = self.units_of(bytes);
         let permit = if let Ok(permit) = room.clone().try_acquire_many_owned(units) {
             permit
         } else {
@@ -123,6 +122,25 @@ impl Admissions {
         let admitted = self.series.admitted.clone();
         admitted.increment(bytes_of(&permit));
         Ok(Admission(Some(Taken { permit, admitted })))
+    }
+
+    /// Grows an admission to `bytes` if there is room now. Otherwise give it back before waiting
+    /// for more: writes that wait while they hold room can block each other.
+    pub fn try_grow(&self, admission: &mut Admission, bytes: usize) -> bool {
+        let Some(room) = &self.room else { return true };
+        let held = admission.0.as_ref().map_or(0, |taken| taken.permit.num_permits());
+        let more = self.units_of(bytes).saturating_sub(u32::try_from(held).unwrap_or(u32::MAX));
+        let Ok(permit) = room.clone().try_acquire_many_owned(more) else { return false };
+        self.series.admitted.increment(bytes_of(&permit));
+        match &mut admission.0 {
+            Some(taken) => taken.permit.merge(permit),
+            none => *none = Some(Taken { permit, admitted: self.series.admitted.clone() }),
+        }
+        true
+    }
+
+    fn units_of(&self, bytes: usize) -> u32 {
+        u32::try_from(bytes.div_ceil(UNIT_BYTES).clamp(1, self.units_max)).unwrap_or(u32::MAX)
     }
 
     async fn wait(
@@ -195,6 +213,19 @@ mod tests {
         let small = room.take_for(Tenant::DEFAULT, 100).await.unwrap();
         drop((first, small));
         room.take_for(Tenant::DEFAULT, 600).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn an_admission_grows_only_into_free_room() {
+        let (room, mut first) = (room(6400), Admission::unlimited());
+        assert!(room.try_grow(&mut first, 3200));
+        let second = room.take_for(Tenant::DEFAULT, 1600).await.unwrap();
+        assert!(room.try_grow(&mut first, 4800) && room.try_grow(&mut first, 64));
+        assert!(!room.try_grow(&mut first, 4801));
+        drop(second);
+        assert!(room.try_grow(&mut first, 1 << 30));
+        drop(first);
+        room.take_for(Tenant::DEFAULT, 6400).await.unwrap();
     }
 
     #[tokio::test]

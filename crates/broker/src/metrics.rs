@@ -5,6 +5,7 @@ mod core;
 mod ephemeral;
 
 use metrics::{Counter, Gauge, Histogram, Key, Label, Level, Metadata, Recorder};
+use queen_api::admission::AdmissionSeries;
 use queen_cycle::RetentionDone;
 
 pub(crate) use self::core::CoreMetrics;
@@ -187,6 +188,14 @@ fn summary(recorder: &dyn Recorder, key: &Key) -> Histogram {
 }
 
 impl BrokerMetrics {
+    pub(crate) fn admission_series(&self) -> AdmissionSeries {
+        AdmissionSeries {
+            admitted: self.admit_bytes.clone(),
+            waiting: self.admit_waiting.clone(),
+            refused: self.admit_refused.clone(),
+        }
+    }
+
     /// Counts what retention did in one round.
     pub(crate) fn retained(&self, done: &RetentionDone) {
         self.removed_messages.increment(done.messages);

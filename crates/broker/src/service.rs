@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use queen_api::admission::{AdmissionSeries, Admissions};
+use queen_api::admission::Admissions;
 use queen_api::panic::fatal_future;
 use queen_api::{
     AckAnswer, Acks, Admission, Api, Backup, CallError, ClusterStats, CommitRequest, Compared,
@@ -81,6 +81,7 @@ pub struct Broker {
     ids: Arc<dyn MintIds>,
     options: BrokerOptions,
     admissions: Admissions,
+    link_room: links::LinkRoom,
     reads: Arc<Semaphore>,
     tokens: AtomicU64,
 }
@@ -98,16 +99,12 @@ impl Broker {
     }
 
     pub(crate) fn new(shared: Arc<Shared>, ids: Arc<dyn MintIds>, options: BrokerOptions) -> Self {
-        let metrics = &shared.metrics;
-        let series = AdmissionSeries {
-            admitted: metrics.admit_bytes.clone(),
-            waiting: metrics.admit_waiting.clone(),
-            refused: metrics.admit_refused.clone(),
-        };
         let BrokerOptions { admit_bytes_max, admit_hold, .. } = options;
-        let admissions = Admissions::new(admit_bytes_max, admit_hold, series);
+        let room = |bytes| Admissions::new(bytes, admit_hold, shared.metrics.admission_series());
+        let (admissions, link_room) =
+            (room(admit_bytes_max), links::LinkRoom::new(room(admit_bytes_max / 2)));
         let reads = Arc::new(Semaphore::new(READS_MAX));
-        Self { shared, ids, options, admissions, reads, tokens: AtomicU64::new(1) }
+        Self { shared, ids, options, admissions, link_room, reads, tokens: AtomicU64::new(1) }
     }
 }
 

@@ -182,6 +182,26 @@ fn consumers_and_deletes_continue_under_memory_pressure() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_small_request_with_large_links_stays_within_the_memory_limit() {
+    const LIMIT_BYTES: u64 = 256 << 20;
+    let node = Program::fresh(&[("QUEEN_MEMORY_LIMIT_BYTES", &LIMIT_BYTES.to_string())]);
+    let item = json!({"queue": "q", "partition": "p", "transactionId": "t", "payload": "x".repeat(2 << 20)});
+    node.post("/api/v1/push", &json!({"items": [item]}));
+    let from = json!({"queue": "q", "partition": "p", "offset": 0, "transactionId": "t"});
+    let link =
+        |n| json!({"type": "link", "queue": "out", "partition": format!("p{n}"), "from": from});
+    let transactions: Vec<_> = (0..160).map(|n| json!({"operations": [link(n)]})).collect();
+    let outcomes = node.post("/api/v1/transaction/batch", &json!({"transactions": transactions}));
+    for outcome in outcomes.as_array().unwrap() {
+        assert_eq!(outcome["body"]["success"], true, "{outcome}");
+    }
+    assert_eq!(node.get("/api/v1/resources/queues/out")["totals"]["total"], 160);
+    let peak = node.peak_resident_bytes();
+    assert!(peak < LIMIT_BYTES, "{peak}");
+}
+
+#[test]
 fn a_write_to_another_partition_ends_an_empty_fetch() {
     let node = Program::fresh(&[]);
     node.ask("POST", "/api/v1/push", PUSH);

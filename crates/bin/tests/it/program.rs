@@ -124,6 +124,13 @@ impl Program {
         queen_testkit::http::metric(&self.ask("GET", "/metrics/prometheus", ""), series)
     }
 
+    #[cfg(target_os = "linux")]
+    pub(crate) fn peak_resident_bytes(&self) -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.node.id())).unwrap();
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+        peak.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
+    }
+
     pub(crate) fn signal(&self, signal: Signal) {
         send_signal(&self.node, signal);
     }

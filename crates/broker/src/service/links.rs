@@ -2,12 +2,13 @@
 //!
 //! The source is read before the transaction is planned. A message never changes, so it does not matter if it is removed between the two.
 
+mod sources;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use queen_api::{
-    CallError, FetchEntry, FetchRequest, Link, NewMessage, Pushes, Reads, Rollback, RollbackReason,
-    StoredMessage,
+    Admission, CallError, Link, NewMessage, Pushes, Rollback, RollbackReason, StoredMessage,
 };
 use queen_cycle::PreparedTransaction;
 use queen_kafka_wire::record_id;
@@ -17,19 +18,8 @@ use queen_record::ids::Tenant;
 
 use super::Broker;
 use super::handed::{Handed, hand_over};
-
-/// Links to messages this close to each other share a read of up to so many bytes.
-const NEAR_OFFSETS: u64 = 64;
-const READ_BYTES: u64 = 256 << 10;
-/// The copies of one transaction. The size of its request says nothing about them.
-const LINKED_BYTES_MAX: usize = 32 << 20;
-
-/// Queue, partition and offset.
-type Source<'a> = (&'a str, &'a str, u64);
-
-fn source_of(link: &Link) -> Option<Source<'_>> {
-    link.source.as_ref().map(|(queue, partition)| (&**queue, &**partition, link.offset.0))
-}
+pub(super) use sources::LinkRoom;
+use sources::{Source, source_of};
 
 /// The `transactionId` for the copies of a message whose own is unique only in its partition.
 fn new_id<'a>((source, message): (&Source<'a>, &StoredMessage)) -> Option<(Source<'a>, String)> {
@@ -67,17 +57,21 @@ impl Broker {
     }
 
     /// A transaction with these pushes. `Handed::parts` is empty, because the transaction has them.
+    /// The admission is that of its links. Keep it until the transaction has ended.
     pub(super) async fn prepare_transaction(
         &self,
         tenant: Tenant,
         pushes: Pushes<'_>,
         deadline: Duration,
-    ) -> Result<(PreparedTransaction, Handed), CallError> {
+    ) -> Result<(PreparedTransaction, Handed, Admission), CallError> {
         match pushes {
             Pushes::Items(items) if items.iter().any(|item| item.link.is_some()) => {
                 Box::pin(self.prepare_links(tenant, items, deadline)).await
             }
-            _ => self.prepare_plain(tenant, pushes, deadline).await,
+            _ => {
+                let (transaction, handed) = self.prepare_plain(tenant, pushes, deadline).await?;
+                Ok((transaction, handed, Admission::unlimited()))
+            }
         }
     }
 
@@ -99,8 +93,8 @@ impl Broker {
         tenant: Tenant,
         items: &[NewMessage<'a>],
         deadline: Duration,
-    ) -> Result<(PreparedTransaction, Handed), CallError> {
-        let sources = self.read_sources(tenant, items).await?;
+    ) -> Result<(PreparedTransaction, Handed, Admission), CallError> {
+        let (sources, admission) = self.link_room.read(self, tenant, items).await?;
         let copy = |item: &NewMessage<'a>| {
             let Some(link) = item.link else { return Ok(None) };
             let sources = sources.as_ref().map_err(Rollback::clone)?;
@@ -133,52 +127,6 @@ impl Broker {
         transaction.links.sort_unstable();
         // It is still planned, because it may repeat a transaction that committed while its sources existed.
         transaction.rollback = copies.err();
-        Ok((transaction, handed))
-    }
-
-    /// The linked messages. The inner error rolls the transaction back.
-    async fn read_sources<'a>(
-        &self,
-        tenant: Tenant,
-        items: &[NewMessage<'a>],
-    ) -> Result<Result<BTreeMap<Source<'a>, StoredMessage>, Rollback>, CallError> {
-        let mut wanted: BTreeMap<Source<'a>, usize> = BTreeMap::new();
-        for source in items.iter().filter_map(|item| source_of(item.link?)) {
-            *wanted.entry(source).or_default() += 1;
-        }
-        let (mut found, mut bytes, max) = (BTreeMap::new(), 0, LINKED_BYTES_MAX);
-        while let Some((&first @ (queue, partition, offset), _)) = wanted.first_key_value() {
-            let near =
-                wanted.range(first..=(queue, partition, offset.saturating_add(NEAR_OFFSETS)));
-            let bytes_max = if near.count() > 1 { READ_BYTES } else { 1 };
-            let entries = vec![FetchEntry {
-                queue: queue.to_owned(),
-                partition: partition.to_owned(),
-                offset,
-                bytes_max,
-            }];
-            let request =
-                FetchRequest { tenant, entries, bytes_max, wait: Duration::ZERO, bytes_min: 0 };
-            let fetched = self.fetch_messages(request).await?.pop().unwrap_or_default();
-            for message in fetched.messages {
-                let source = (queue, partition, message.offset.0);
-                let Some(copies) = wanted.remove(&source) else { continue };
-                bytes += copies * (message.data.len() + message.headers.block().as_bytes().len());
-                found.insert(source, message);
-            }
-            if bytes > max {
-                let error =
-                    format!("transaction rolled back: its links copy more than {max} bytes");
-                return Ok(Err(Rollback { reason: RollbackReason::TooLarge, error }));
-            }
-            if wanted.contains_key(&first) {
-                let link = items
-                    .iter()
-                    .filter_map(|item| item.link)
-                    .find(|link| source_of(link) == Some(first));
-                return Ok(link.map_or(Ok(found), |link| Err(Rollback::of_link(link, false))));
-            }
-        }
-        Ok(Ok(found))
+        Ok((transaction, handed, admission))
     }
 }

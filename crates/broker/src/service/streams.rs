@@ -45,7 +45,7 @@ impl Broker {
                 return Err(Refusal::NameTooLong { bytes, max }.into());
             }
         }
-        let (mut transaction, Handed { minted, places, .. }) =
+        let (mut transaction, Handed { minted, places, .. }, _admission) =
             self.prepare_transaction(tenant, pushes, deadline).await?;
         let outcome = self.shared.call(deadline, |reply| {
             (transaction.cycle, transaction.flush_group) = (Some(cycle), group);

@@ -38,7 +38,7 @@ impl Broker {
                 .map(|set| Some(ROW_COPIES * set.note.as_ref()?.len()).filter(|n| *n > 0)),
         ))?;
         self.prepare_timers(tenant, &mut timers)?;
-        let (mut transaction, Handed { minted, places, .. }) =
+        let (mut transaction, Handed { minted, places, .. }, _admission) =
             self.prepare_transaction(tenant, pushes, deadline).await?;
         (transaction.acks, transaction.positions) = (acks, positions);
         (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
