@@ -96,7 +96,8 @@ async def test_a_job_whose_writes_are_refused_waits_longer_each_time(connect, ad
     async def without_delay(seen, forward):
         body = seen.json
         for ack in body["acknowledgments"]:
-            delays.append((ack["status"], ack.pop("delayMs")))
+            delays.append((ack["status"], ack["delayMs"]))
+            ack["delayMs"] = 0
         if len(delays) == 8:
             await cap(admin, out, 1)
         return await proxy.upstream.post(seen.path, json=body)
@@ -106,7 +107,7 @@ async def test_a_job_whose_writes_are_refused_waits_longer_each_time(connect, ad
         job.push(out, job.data)
 
     out, delays, attempts = f"{queue}-out", [], []
-    await admin.configure(queue, {"retryLimit": 0})
+    await admin.configure(queue, {"retryLimit": 0, "maxDeliveries": 2})
     await cap(admin, out, 0)
     await admin.push(queue, 0)
     proxy.hook = lambda seen, forward: without_delay(seen, forward) if "/v1/ack/" in seen.path else forward()

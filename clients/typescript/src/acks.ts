@@ -206,8 +206,9 @@ export class Acks {
     else this.#owner.rolledBack(ack, error);
   }
 
-  #fields({ message: { transactionId, partitionId }, lane, outcome: { status, error, delayMs, delayKey } }: Ack): object {
-    return { transactionId, partitionId, leaseId: lane.lease.id, status, error, delayMs, delayKey };
+  #fields({ message: { transactionId, partitionId }, lane, outcome }: Ack): object {
+    const { status, error, delayMs, delayKey, waitingForRoom } = outcome;
+    return { transactionId, partitionId, leaseId: lane.lease.id, status, error, delayMs, delayKey, waitingForRoom };
   }
 
   async #settle(acks: Ack[]): Promise<void> {

@@ -363,8 +363,9 @@ export class Consumer<T> implements Owner {
     const isFull = error instanceof FullError;
     if (!isFull && (!isNew || this.#hasCommitted)) return this.#reject(lane, failure(describe(error)), Boolean(ack.others));
     this.#report(message, `is tried again, because its writes were refused: ${describe(error)}`);
-    const doublings = isFull ? Math.min(lane.messages[lane.next]!.deliveryAttempt - 1, FULL_DOUBLINGS_MAX) : 0;
-    this.#reject(lane, { status: "retry", delayMs: REFUSAL_DELAY_MS * 2 ** doublings });
+    if (!isFull) return this.#reject(lane, { status: "retry", delayMs: REFUSAL_DELAY_MS });
+    const delayMs = REFUSAL_DELAY_MS * 2 ** Math.min(lane.messages[lane.next]!.deliveryAttempt - 1, FULL_DOUBLINGS_MAX);
+    this.#reject(lane, { status: "retry", delayMs, waitingForRoom: true, error: error.message });
   }
 
   lost({ lane, message }: Ack, error: QueenError): void {

@@ -21,6 +21,7 @@ export interface Outcome {
   error?: string;
   delayMs?: number;
   delayKey?: boolean;
+  waitingForRoom?: boolean;
 }
 
 /** @internal */

@@ -77,13 +77,13 @@ describe("a cap", limits, () => {
       if (!path.startsWith("ack")) return undefined;
       const [{ delayMs, ...ack }] = body.acknowledgments;
       if (delays.push([ack.status, delayMs]) === 8) await cap(client, out, 1);
-      const init = { method: "POST", body: JSON.stringify({ ...body, acknowledgments: [ack] }) };
+      const init = { method: "POST", body: JSON.stringify({ ...body, acknowledgments: [{ ...ack, delayMs: 0 }] }) };
       return fetch(`${url}/api/v1/${path}?${new URLSearchParams(query)}`, init);
     };
     const test = setup(t, { intercept: withoutDelay });
     const { client, queue } = test;
     const out = `${queue}-out`;
-    await client.configure(queue, { retryLimit: 0 });
+    await client.configure(queue, { retryLimit: 0, maxDeliveries: 2 });
     await cap(client, out, 0);
     await client.push(queue, 0);
     await work(test, 9, (job) => job.push(out, job.data));

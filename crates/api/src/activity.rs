@@ -74,6 +74,8 @@ pub enum LagReason {
     NoConsumer,
     /// The message can be delivered, and consumers are polling.
     Ready,
+    /// A cap or quota refused the writes of the message's job, which is retried at this time.
+    WaitingForRoom(Micros),
 }
 
 /// The backlog of one consumer group in one partition.

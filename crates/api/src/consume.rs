@@ -246,6 +246,9 @@ pub struct Ack {
     pub delay_ms: Option<u32>,
     /// Whether that delay applies to every partition of the same key.
     pub delays_key: bool,
+    /// Whether a `retry` with a delay is for lack of room under a cap or quota. The delivery then
+    /// does not count towards `maxDeliveries`.
+    pub waits_for_room: bool,
     /// The start of the request's status word, if it is not a documented one and [`Ack::status`] was inferred from it.
     pub unknown_status: Option<String>,
 }
@@ -267,6 +270,7 @@ impl Ack {
             error: None,
             delay_ms: None,
             delays_key: false,
+            waits_for_room: false,
             unknown_status: None,
         }
     }

@@ -306,6 +306,7 @@ pub(super) fn group_items(
             let (hash, verdict) = (tx_hash(&item.transaction_id), verdict(item.status, is_full));
             let mut ack = MessageAck::new(hash, verdict, item.error);
             (ack.delay_ms, ack.delays_key) = (item.delay_ms, item.delays_key);
+            ack.waits_for_room = item.waits_for_room;
             group.call.items.push(ack);
         }
     }

@@ -53,7 +53,7 @@ export function blockerNotes({ lastError, leaseHolder }) {
  */
 export function unblockButtons(row, changed) {
   const { queue, consumerGroup, partition, offset, reason } = row;
-  const canRetry = ["held", "backoff", "key_delayed"].includes(reason);
+  const canRetry = ["held", "backoff", "waiting_for_room", "key_delayed"].includes(reason);
   const canGiveUp = Boolean(row.lastError || row.expiredLeases) || reason === "leased";
   /** @type {(action: string) => Promise<unknown>} */
   const send = (action) => post("unblock", { queue, consumerGroup, partition, action, offset });

@@ -41,6 +41,7 @@ const REASONS = {
   leased: ["leased", ""],
   held: ["held", "bad"],
   paused: ["paused", "fair"],
+  waiting_for_room: ["waiting for room", "fair"],
   backoff: ["in backoff", "fair"],
   delayed: ["delayed", ""],
   key_delayed: ["key delayed", "fair"],

@@ -77,6 +77,7 @@ pub(crate) struct ActivityRow<'a> {
 /// - `held`: it has run out of retries, and waits to be unblocked.
 /// - `paused`: an operator has paused the queue, the group or the partition.
 /// - `open_transaction`: the message is in or behind an open Kafka transaction, which times out at `until`.
+/// - `waiting_for_room`: a cap or quota refused the writes of its job, which is retried at `until`.
 /// - `backoff`: the message failed and is retried at `until`.
 /// - `delayed`: `delayedProcessing` or `windowBuffer` holds it until `until`.
 /// - `key_delayed`: a consumer has delayed its key until `until`.
@@ -188,6 +189,11 @@ fn row<'a>(
             };
             (Reason::Backoff, Some(at), format!("In retry backoff until {}.{why}", time(at)))
         }
+        LagReason::WaitingForRoom(at) => (
+            Reason::WaitingForRoom,
+            Some(at),
+            format!("A cap or quota refused the job's writes. It is retried at {}.", time(at)),
+        ),
         LagReason::OpenTransaction(at) => (
             Reason::OpenTransaction,
             Some(at),
@@ -321,6 +327,7 @@ enum Reason {
     Held,
     Paused,
     OpenTransaction,
+    WaitingForRoom,
     Backoff,
     Delayed,
     KeyDelayed,

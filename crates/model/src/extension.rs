@@ -466,6 +466,10 @@ impl ExtensionEffect {
     }
 }
 
+const FAILURE_PLAIN: u8 = 0;
+const FAILURE_HELD: u8 = 1;
+const FAILURE_WAITS_FOR_ROOM: u8 = 2;
+
 /// Appends the encoding that the log and the checkpoint share.
 pub fn failures_to_bytes(failures: &Failures, out: &mut Vec<u8>) {
     out.put_u32(length(failures.counts.ranges().len()));
@@ -480,7 +484,11 @@ pub fn failures_to_bytes(failures: &Failures, out: &mut Vec<u8>) {
         out.put_u32(last.attempt);
         out.put_i64(last.at.0);
         out.put_text(&last.error);
-        out.put_bool(last.is_held);
+        out.put_u8(match (last.is_held, last.waits_for_room) {
+            (true, _) => FAILURE_HELD,
+            (false, true) => FAILURE_WAITS_FOR_ROOM,
+            (false, false) => FAILURE_PLAIN,
+        });
     }
 }
 
@@ -501,13 +509,21 @@ fn take_failures(body: &mut Take<'_>) -> Result<Failures, DecodeError> {
         Ok(())
     })?;
     failures.last = body.option("last failure", |body| {
-        Ok(Failure {
-            offset: Offset(body.u64("offset")?),
-            attempt: body.u32("attempt")?,
-            at: Micros(body.i64("time")?),
-            error: body.text("error")?.into(),
-            is_held: body.bool("held")?,
-        })
+        let (offset, attempt) = (Offset(body.u64("offset")?), body.u32("attempt")?);
+        let (at, error) = (Micros(body.i64("time")?), body.text("error")?.into());
+        let mut failure = Failure::new(offset, attempt, at, error);
+        match body.u8("kind of a failure")? {
+            FAILURE_PLAIN => {}
+            FAILURE_HELD => failure.is_held = true,
+            FAILURE_WAITS_FOR_ROOM => failure.waits_for_room = true,
+            found => {
+                return Err(DecodeError::Unknown {
+                    what: "kind of a failure",
+                    found: found.into(),
+                });
+            }
+        }
+        Ok(failure)
     })?;
     Ok(failures)
 }

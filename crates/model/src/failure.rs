@@ -48,12 +48,15 @@ pub struct Failure {
     pub error: Arc<str>,
     /// Whether the partition delivers nothing to the group until it is unblocked.
     pub is_held: bool,
+    /// Whether a cap or quota refused the job's writes. Never set with `is_held`. Needs
+    /// [`crate::Feature::RoomWaits`].
+    pub waits_for_room: bool,
 }
 
 impl Failure {
     /// A failure that does not hold its partition.
     pub fn new(offset: Offset, attempt: u32, at: Micros, error: Arc<str>) -> Self {
-        Self { offset, attempt, at, error, is_held: false }
+        Self { offset, attempt, at, error, is_held: false, waits_for_room: false }
     }
 }
 

@@ -85,6 +85,8 @@ pub enum Feature {
     LeasedCancels,
     /// An operator's `x-queen-tenant` on every route, also without a proxy.
     NamedTenants,
+    /// Failures that record that a job waits for room.
+    RoomWaits,
     /// Erasures that remove no limits.
     KeptLimits,
     /// The rows that list the clusters with a copy of the data.
@@ -133,6 +135,7 @@ impl Feature {
             | Self::DelayedAttempts
             | Self::LeasedCancels
             | Self::NamedTenants
+            | Self::RoomWaits
             | Self::KeptLimits
             | Self::LinkedClusters => 10,
         }

@@ -38,11 +38,15 @@ fn explain(
         let (progress, mut terms) = (log.progress(cursor, done), Terms::of(now, &queue.options));
         terms.appended = Some((log.first(progress.wanted), row.oldest..=row.oldest));
         let last_poll = views.polls.last(queue, &row.group, Some(&row.partition));
+        let failure = progress.failure(partition.log_start());
         let reason = match log.next(&progress, &terms).next {
             Next::Leased(until) => LagReason::Leased(until),
             Next::Held => LagReason::Held,
             Next::Paused => LagReason::Paused,
             Next::OpenTransaction(deadline) => LagReason::OpenTransaction(deadline),
+            Next::Backoff(until) if failure.is_some_and(|it| it.waits_for_room) => {
+                LagReason::WaitingForRoom(until)
+            }
             Next::Backoff(until) => LagReason::Backoff(until),
             Next::Delayed(until) => LagReason::Delayed(until),
             _ if last_poll.is_polling => LagReason::Ready,

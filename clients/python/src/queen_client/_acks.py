@@ -11,7 +11,7 @@ from . import _results, _state, _transaction
 from ._core import Core
 from ._encoding import array, encode, milliseconds, present, route
 from ._errors import NotFound, QueenError, Unauthorized, Unavailable
-from ._job import DeadLetter, Job, Retry
+from ._job import DeadLetter, Job, Retry, WaitForRoom
 from ._lease import Claim
 from ._options import WorkerSettings
 from ._pops import PARTITIONS_MAX, Popped, Pops
@@ -260,6 +260,8 @@ def _outcome(status: int, body: Any) -> object:
 def _failure(outcome: BaseException, has_traceback: bool) -> dict[str, object]:
     if isinstance(outcome, Retry):
         delay = milliseconds("delay", outcome.delay)
+        if isinstance(outcome, WaitForRoom):
+            return {"status": "retry", "delayMs": delay, "waitingForRoom": True, "error": outcome.refusal}
         return present(status="retry", delayMs=delay, delayKey=outcome.whole_key or None)
     is_dead = isinstance(outcome, DeadLetter)
     lines = [_describe(outcome, is_named=not is_dead)]

@@ -25,6 +25,14 @@ class Retry(Exception):
         self.whole_key = whole_key
 
 
+class WaitForRoom(Retry):
+    """The retry of a job whose writes a cap or quota has refused. It does not count towards `maxDeliveries`."""
+
+    def __init__(self, delay: float, refusal: str) -> None:
+        super().__init__(delay)
+        self.refusal = refusal
+
+
 class DeadLetter(Exception):
     """Makes the message a dead letter at once."""
 

@@ -10,7 +10,7 @@ from typing import Any
 from ._acks import Ack, Acks
 from ._core import Core
 from ._errors import Conflict, Forbidden, Full, Invalid, NotFound, QueenError, Unavailable
-from ._job import DeadLetter, Job, Retry, TimeLimitExceeded
+from ._job import DeadLetter, Job, Retry, TimeLimitExceeded, WaitForRoom
 from ._lease import Claim, Lease
 from ._options import WorkerSettings
 from ._pops import PARTITIONS_MAX, Popped, Pops
@@ -386,7 +386,8 @@ class Consumer:
         claim.is_acking = False
         if isinstance(error, Full):
             warn(self._runtime, "the writes of %r were refused, and it is tried again: %s", ack.job, error)
-            self._settle(claim, Retry(_REFUSAL_DELAY * 2 ** min(ack.job.attempt - 1, _FULL_DOUBLINGS_MAX)))
+            delay = _REFUSAL_DELAY * 2 ** min(ack.job.attempt - 1, _FULL_DOUBLINGS_MAX)
+            self._settle(claim, WaitForRoom(delay, str(error)))
             return
         is_new = isinstance(error, Forbidden) and claim.partition_id not in self._refused
         if is_new:

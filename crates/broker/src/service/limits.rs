@@ -37,9 +37,10 @@ impl Broker {
                 (LagReason::Ready | LagReason::NoConsumer, Some(throttle)) => {
                     row.reason = LagReason::Limited(throttle);
                 }
-                (LagReason::Backoff(at), Some(throttle @ Throttle::KeyDelay(until)))
-                    if until >= at =>
-                {
+                (
+                    LagReason::Backoff(at) | LagReason::WaitingForRoom(at),
+                    Some(throttle @ Throttle::KeyDelay(until)),
+                ) if until >= at => {
                     row.reason = LagReason::Limited(throttle);
                 }
                 _ => {}

@@ -39,18 +39,27 @@ pub(super) fn writes(worker: &Running, job: &Job) -> Result<Transaction, Error> 
     Ok(writes)
 }
 
+/// The outcome of a message whose writes were not committed.
+pub(super) enum Uncommitted {
+    /// The same as if the handler had returned this.
+    Outcome(JobError),
+    /// A cap or quota has refused them with this error, and the job waits for room.
+    Full(Duration, String),
+}
+
 /// The inner error is the message's outcome instead of its completion. The outer one ends the worker.
 pub(super) async fn complete(
     worker: &Arc<Running>,
     job: &Job,
     writes: Transaction,
     (mut may_pop, slot): (bool, &mut Option<Slot>),
-) -> Result<Result<Settled, JobError>, Error> {
+) -> Result<Result<Settled, Uncommitted>, Error> {
+    let failed = |error: Error| Err(Uncommitted::Outcome(JobError::Failed(error.message)));
     let is_only_result = worker.options.result_ttl.is_some() && writes.len() == 1;
     let ack = serde_json::to_value(Ack::new(job, &Ok(()))).map_err(|error| not_json(&error));
     let commit = match ack.and_then(|ack| writes.with_ack(ack, &worker.options.group)) {
         Ok(body) => Commit(body.into()),
-        Err(error) => return Ok(Err(JobError::Failed(error.message))),
+        Err(error) => return Ok(failed(error)),
     };
     let mut retries = Retries::new(worker, job, ACK_PATIENCE);
     let response = loop {
@@ -61,11 +70,11 @@ pub(super) async fn complete(
             // No message is at fault, so none may use up its retries.
             Err(error) if error.code.as_deref() == Some("cluster_version") => return Err(error),
             Err(error) if error.kind == ErrorKind::Forbidden => {
-                return Ok(forbidden(worker, job, error, is_only_result));
+                return Ok(
+                    forbidden(worker, job, error, is_only_result).map_err(Uncommitted::Outcome)
+                );
             }
-            Err(error) if error.is_about_content() => {
-                return Ok(Err(JobError::Failed(error.message)));
-            }
+            Err(error) if error.is_about_content() => return Ok(failed(error)),
             Err(error) if retries.again(&error).await? => {}
             Err(_) => return Ok(Ok(Settled::LeaseEnded)),
         }
@@ -83,11 +92,10 @@ pub(super) async fn complete(
         }
         Err(error) if error.kind == ErrorKind::Full => {
             worker.emit(&Event::WritesRefused { message: job.message(), error: &error });
-            Err(JobError::retry(
-                REFUSAL_DELAY * (1 << job.attempt().saturating_sub(1).min(FULL_DOUBLINGS_MAX)),
-            ))
+            let doublings = job.attempt().saturating_sub(1).min(FULL_DOUBLINGS_MAX);
+            Err(Uncommitted::Full(REFUSAL_DELAY * (1 << doublings), error.message))
         }
-        Err(error) => Err(JobError::Failed(error.message)),
+        Err(error) => failed(error),
     })
 }
 

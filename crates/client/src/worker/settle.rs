@@ -9,12 +9,13 @@ use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::{sleep, timeout};
 
+use super::Running;
+use super::commit::{self, Uncommitted};
 use super::event::Event;
 use super::handler::JobError;
 use super::job::Job;
 use super::line::{self, Item, Line};
 use super::poll::Slot;
-use super::{Running, commit};
 use crate::clock::{self, Moment};
 use crate::connection::Backoff;
 use crate::error::Error;
@@ -64,6 +65,7 @@ pub(super) async fn settle(
     if is_last {
         job.lease().leave(job.partition());
     }
+    let mut no_room = None;
     if result.is_ok() {
         match commit::writes(worker, job) {
             Ok(writes) if writes.is_empty() => {}
@@ -71,7 +73,10 @@ pub(super) async fn settle(
             Ok(writes) => {
                 match Box::pin(commit::complete(worker, job, writes, (is_last, slot))).await? {
                     Ok(settled) => return Ok(settled),
-                    Err(outcome) => result = Err(outcome),
+                    Err(Uncommitted::Outcome(outcome)) => result = Err(outcome),
+                    Err(Uncommitted::Full(delay, error)) => {
+                        (result, no_room) = (Err(JobError::retry(delay)), Some(error));
+                    }
                 }
             }
             Err(error) => result = Err(JobError::Failed(error.message)),
@@ -86,7 +91,10 @@ pub(super) async fn settle(
     if result.is_err() {
         job.lease().leave(job.partition());
     }
-    let ack = Ack::new(job, &result);
+    let mut ack = Ack::new(job, &result);
+    if no_room.is_some() {
+        (ack.error, ack.waits_for_room) = (no_room, true);
+    }
     let Some(acked) = send(worker, (job, &ack), is_last || result.is_err(), slot).await? else {
         return Ok(Settled::LeaseEnded);
     };
@@ -260,6 +268,7 @@ pub(super) struct Ack {
     error: Option<String>,
     delay_ms: Option<u64>,
     delays_key: bool,
+    waits_for_room: bool,
 }
 
 impl Ack {
@@ -270,6 +279,7 @@ impl Ack {
             error: None,
             delay_ms: None,
             delays_key: false,
+            waits_for_room: false,
         };
         let cut = |error: &str| {
             Some(error.split_at(error.floor_char_boundary(ERROR_BYTES_MAX)).0.to_owned())
@@ -303,6 +313,9 @@ impl Serialize for Ack {
         }
         if self.delays_key {
             fields.serialize_entry("delayKey", &true)?;
+        }
+        if self.waits_for_room {
+            fields.serialize_entry("waitingForRoom", &true)?;
         }
         fields.end()
     }

@@ -46,6 +46,7 @@ routes! {
 /// - An ack that reports no success, for example with an unknown status or with `"success": false`, is
 ///   [treated as failed](input.md#ack-status). A queue with the recommended preset refuses an unknown status with 400.
 /// - `delayMs` sets the [retry delay](retries.md) of a `failed` or `retry` ack. With `delayKey`, it [delays the whole key](limits.md#delay-a-key-after-a-429).
+/// - `waitingForRoom` marks a `retry` with `delayMs` whose job [waits for room](removing.md#jobs-that-wait-for-room).
 /// - A dead letter keeps the first 8 KiB of the ack's `error`.
 /// - In a batch, `"answer":"counts"` returns three counts and the first error instead of the list.
 /// - A request with more than 131,072 acks is rejected with 413, and none is applied.
@@ -232,6 +233,7 @@ impl<'a> Body<'a> {
                     error,
                     delay,
                     delays_key,
+                    waits_for_room,
                     ..
                 } = &self.single;
                 if transaction_id.is_some()
@@ -247,6 +249,7 @@ impl<'a> Body<'a> {
                     report: item.report.or_batch(report),
                     delay: item.delay.or(*delay),
                     delays_key: item.delays_key.or(*delays_key),
+                    waits_for_room: item.waits_for_room.or(*waits_for_room),
                     ..item
                 };
                 Ok(list.items.into_iter().map(with_defaults).collect())
@@ -279,6 +282,8 @@ pub(crate) struct Acknowledgment<'a> {
     pub(super) delay: Option<Delay>,
     #[serde(rename = "delayKey")]
     pub(super) delays_key: Option<bool>,
+    #[serde(rename = "waitingForRoom")]
+    pub(super) waits_for_room: Option<bool>,
 }
 
 impl<'de> Fields<'de> for Acknowledgment<'de> {
@@ -292,6 +297,7 @@ impl<'de> Fields<'de> for Acknowledgment<'de> {
             "consumerGroup" => self.group = map.next_value()?,
             "delayMs" => self.delay = map.next_value()?,
             "delayKey" => self.delays_key = map.next_value()?,
+            "waitingForRoom" => self.waits_for_room = map.next_value()?,
             "error" => {
                 self.error = map.next_value()?;
                 self.report.note_error(self.error);
@@ -309,8 +315,14 @@ impl<'de> Fields<'de> for Acknowledgment<'de> {
 
 impl Acknowledgment<'_> {
     pub(super) fn check_delay(&self) -> Result<(), &'static str> {
-        let is_missing = self.delays_key == Some(true) && self.delay.is_none();
-        if is_missing { Err("delayKey needs delayMs") } else { Ok(()) }
+        if self.delays_key == Some(true) && self.delay.is_none() {
+            return Err("delayKey needs delayMs");
+        }
+        let is_delayed_retry = || self.delay.is_some() && self.report.status() == AckStatus::Retry;
+        if self.waits_for_room == Some(true) && !is_delayed_retry() {
+            return Err("waitingForRoom needs the status retry and delayMs");
+        }
+        Ok(())
     }
 
     pub(super) fn into_item(self) -> Ack {
@@ -327,6 +339,7 @@ impl Acknowledgment<'_> {
             .with_error(error)
             .with_delay_ms(self.delay.map(|delay| delay.0));
         ack.delays_key = self.delays_key == Some(true);
+        ack.waits_for_room = self.waits_for_room == Some(true);
         ack.unknown_status = self.report.unknown_word().map(str::to_owned);
         ack
     }

@@ -37,12 +37,14 @@ pub struct MessageAck {
     pub delay_ms: Option<u32>,
     /// Whether that delay applies to every partition of the same key.
     pub delays_key: bool,
+    /// Whether that delay is for room under a cap or quota.
+    pub waits_for_room: bool,
 }
 
 impl MessageAck {
     /// An acknowledgment without a delay.
     pub fn new(hash: TxHash, verdict: Verdict, error: Option<String>) -> Self {
-        Self { hash, verdict, error, delay_ms: None, delays_key: false }
+        Self { hash, verdict, error, delay_ms: None, delays_key: false, waits_for_room: false }
     }
 }
 

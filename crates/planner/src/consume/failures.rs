@@ -49,8 +49,8 @@ pub(super) struct Settlement {
     pub(super) delay_ms: Option<u32>,
     /// How often the first `failed` message that is delivered again has failed now.
     pub(super) failures: Option<u32>,
-    /// Set if the call only delays the key, so that the delivery does not count towards
-    /// `maxDeliveries`. The value says whether it still raises the attempt.
+    /// Set if the call only delays the key or waits for room, so that the delivery does not count
+    /// towards `maxDeliveries`. The value says whether it still raises the attempt.
     pub(super) deferral: Option<bool>,
     /// Whether the call rejects a message that a purge or retention has removed.
     rejects_removed: bool,
@@ -95,7 +95,9 @@ impl Settlement {
                 }
             }
         }
-        let is_deferred = |item: &&MessageAck| item.delays_key && item.delay_ms.is_some();
+        let is_deferred = |item: &&MessageAck| {
+            (item.delays_key || item.waits_for_room) && item.delay_ms.is_some()
+        };
         // Below cluster version 10 there is one count, which is the attempt if there is no limit.
         let has_delays = rules.features.has(Feature::DelayedAttempts);
         let is_deferral = (has_delays || view.max_deliveries().is_some())
@@ -128,6 +130,10 @@ impl Settlement {
                 Failure::new(offset, attempts.max(earlier.saturating_add(1)), now, error.into());
             failure.is_held = rules.holds && is_failed && earlier >= part.retry_limit(view, queue)
                 || part.held(view).is_some_and(|held| decided.leaves(held));
+            failure.waits_for_room = is_deferral
+                && blocker.waits_for_room
+                && !failure.is_held
+                && rules.features.has(Feature::RoomWaits);
             settlement.last = Some(failure);
         }
         settlement

@@ -273,7 +273,7 @@ impl Part {
         if conflated && max.is_none() { self.wanted() } else { first }
     }
 
-    /// A key delay has ended the delivery that starts with `first`.
+    /// A key delay or a wait for room has ended the delivery that starts with `first`.
     pub(super) fn count_delay(&mut self, view: &View<'_>, delivery: (Offset, bool)) {
         let at = self.counted_at(delivery, view.max_deliveries());
         (self.retry.delays, self.retry.delayed) = (self.retry.delays_of(at).saturating_add(1), at);

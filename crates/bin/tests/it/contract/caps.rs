@@ -49,6 +49,38 @@ fn a_job_that_does_not_raise_the_backlog_commits_above_the_cap() {
 }
 
 #[test]
+fn waiting_for_room_spends_no_delivery_and_shows_in_lag() {
+    let wait = |message: &Value, delay_ms: u64| {
+        json!({"transactionId": message["transactionId"], "partitionId": message["partitionId"],
+            "leaseId": message["leaseId"], "consumerGroup": "g", "status": "retry",
+            "delayMs": delay_ms, "waitingForRoom": true, "error": "backlog_full: out"})
+    };
+    let mut rig = Rig::with_queue("q", &json!({"retryLimit": 0, "maxDeliveries": 1}));
+    rig.put("/api/v1/limits/q", &json!({"perKey": {"separator": "/", "maxInFlight": 9}}));
+    rig.push("q", "acme/1", 0..1);
+    for (attempt, delay_ms) in (1..).zip([0, 1, 1, 3_600_000]) {
+        let popped = rig.pop("q", &format!("{G}&wait=true&timeout=20000"));
+        assert_eq!(popped[0]["deliveryAttempt"], attempt);
+        let results = rig.client.post("/api/v1/ack", &wait(&popped[0], delay_ms));
+        assert_eq!((&results[0]["success"], &results[0]["dlq"]), (&json!(true), &json!(false)));
+    }
+    let mut rig = rig.restarted(&[]);
+    let lag = rig.client.get("/api/v1/resources/partition-lag?queue=q")["partitions"][0].take();
+    assert_eq!(lag["reason"], "waiting_for_room");
+    assert_eq!(lag["lastError"]["error"], "backlog_full: out");
+    // The other partitions of the key may be the ones that make room.
+    rig.push("q", "acme/2", 1..2);
+    let popped = rig.pop("q", G);
+    assert_eq!(popped[0]["partition"], "acme/2");
+    for (field, value) in [("status", json!("failed")), ("delayMs", Value::Null)] {
+        let mut ack = wait(&popped[0], 1);
+        ack[field] = value;
+        assert_eq!(rig.client.send("POST", "/api/v1/ack", &ack.to_string()).0, 400);
+    }
+    assert!(rig.letters("q").is_empty());
+}
+
+#[test]
 fn a_job_that_pushes_no_more_than_it_acks_may_pass_a_quota_by_a_tenth() {
     let mut rig = Rig::with_messages("q", 0..100);
     let max = rig.used_bytes();

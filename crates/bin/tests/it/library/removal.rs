@@ -62,6 +62,7 @@ async fn a_full_key_takes_what_fits_and_fails_the_rest_at_once() {
 async fn a_job_whose_push_meets_a_cap_is_retried_without_a_failure() {
     let node = Arc::new(Program::fresh(&[]));
     node.ask("PUT", "/api/v1/limits/out", r#"{"maxBacklog":0}"#);
+    node.ask("POST", "/api/v1/configure", r#"{"queue":"q","options":{"maxDeliveries":1}}"#);
     let client = Client::new([node.url()]).unwrap();
     client.push(Push::new("q", &1)).await.unwrap();
     let handler = async |job: Job| {
