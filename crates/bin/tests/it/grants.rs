@@ -10,6 +10,7 @@ mod routes;
 mod setup;
 mod tenants;
 mod tokens;
+mod versions;
 
 use serde_json::{Value, json};
 

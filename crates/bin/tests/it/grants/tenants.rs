@@ -27,7 +27,7 @@ const STATE: [&str; 9] = [
 ];
 
 impl Caller {
-    fn naming(mut self, tenant: &str) -> Self {
+    pub(super) fn naming(mut self, tenant: &str) -> Self {
         self.header = format!("{}x-queen-tenant: {tenant}\r\n", self.header);
         self
     }

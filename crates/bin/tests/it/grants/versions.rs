@@ -1,0 +1,86 @@
+//! What a cluster refuses or leaves out while a member supports only cluster version 9.
+
+use std::time::Duration;
+
+use queen_broker::{ExtendedOptions, NodeOptions, SpaceLimits};
+use queen_raft::Member;
+use queen_testkit::ports::Ports;
+use serde_json::json;
+
+use super::{AUTH, Caller, push};
+use crate::acceptance::full::{MIB, Served, node_options};
+use crate::acceptance::full_cluster::member_options;
+use crate::acceptance::volume::Volume;
+use crate::cluster::trio::{Trio, eventually};
+
+const SHOP: &str = "7f1c0f6e-2d1b-4c7e-9a53-0b6f3e5d8c21";
+
+/// The third member runs in this process, because the program always supports the newest version.
+/// It checks no tokens, so it must not become the leader.
+fn start_third(trio: &Trio, volume: &Volume, version: u32) -> Served {
+    let mut cluster = member_options(0, &[Ports::reserve().unwrap()]);
+    let peer = |node| Member::at(trio.raft(node), trio.http(node));
+    cluster.node = 3;
+    cluster.peers = (1..).zip((0..3).map(peer)).collect();
+    cluster.listen = Some(trio.raft(2).parse().unwrap());
+    cluster.token = "one of three".to_owned();
+    cluster.election = Duration::from_mins(10);
+    cluster.catalogue = version;
+    let defaults = node_options("/data".into(), SpaceLimits::default());
+    let options = NodeOptions { cluster: Some(cluster), ..defaults };
+    Served::with_extended_options(volume, &options, &ExtendedOptions::default())
+}
+
+#[test]
+fn named_tenants_kept_limits_and_the_mark_of_a_wait_for_room_need_version_10() {
+    let mut trio = Trio::new(&[&AUTH[..], &[("JWT_TENANT_CLAIM", "org")]].concat());
+    trio.restart(0);
+    trio.restart(1);
+    let volume = Volume::new(256 * MIB);
+    let third = start_third(&trio, &volume, 9);
+    let await_version = |version: u32| {
+        let has_it = |node| trio.health(node).1["raft"]["clusterVersion"] == version;
+        eventually(|| has_it(0) && has_it(1));
+    };
+    await_version(9);
+    let address = trio.http(trio.leader());
+    let admin = Caller::new(&address, &json!({"sub": "a", "role": "admin", "org": SHOP}));
+    let grants = "manage queue=q partition=acme/*";
+    let narrow = Caller::new(&address, &json!({"sub": "n", "queen_grants": grants, "org": SHOP}));
+    let operator = Caller::new(&address, &json!({"role": "admin", "org": "*"})).naming(SHOP);
+    admin.ok(&push(&[("q", "acme/1"), ("q", "globex/1"), ("jobs", "p")]));
+    admin.ok(r#"POST /api/v1/configure {"queue":"jobs","options":{"maxDeliveries":1}}"#);
+    let limits = r#"{"perKey":{"separator":"/"},"keys":{"acme":{"maxBacklog":5}}}"#;
+    admin.ok(&format!("PUT /api/v1/limits/q {limits}"));
+    let purge = r#"POST /api/v1/purge {"queue":"q","partition":"globex/1"}"#;
+    let erase = r#"POST /api/v1/erasures {"queue":"q","partitionPrefix":"acme/"}"#;
+    let wait_for_room = || {
+        let mut ack = super::ack_of(&admin.pop("jobs", "p"));
+        ack["status"] = json!("retry");
+        ack["delayMs"] = json!(3_600_000);
+        ack["waitingForRoom"] = json!(true);
+        assert_eq!(admin.ok(&format!("POST /api/v1/ack {ack}"))[0]["dlq"], false);
+        let lag = admin.ok("GET /api/v1/resources/partition-lag?queue=jobs");
+        let retry =
+            json!({"queue": "jobs", "consumerGroup": "g", "partition": "p", "action": "retry"});
+        admin.ok(&format!("POST /api/v1/unblock {retry}"));
+        lag["partitions"][0]["reason"].clone()
+    };
+
+    for (caller, request) in [(&operator, purge), (&narrow, erase)] {
+        let (status, body) = caller.send(request);
+        assert!(status >= 400 && body.contains("cluster_version"), "{request}: {status} {body}");
+    }
+    assert_eq!(admin.ok("GET /api/v1/resources/queues/q")["totals"]["total"], 2);
+    assert_eq!(wait_for_room(), "backoff");
+
+    third.stop().unwrap();
+    let third = start_third(&trio, &volume, 10);
+    await_version(10);
+    assert_eq!(wait_for_room(), "waiting_for_room");
+    operator.ok(purge);
+    narrow.ok(erase);
+    eventually(|| admin.ok("GET /api/v1/resources/queues/q")["totals"]["total"] == 0);
+    assert_eq!(admin.ok("GET /api/v1/limits/q")["keys"]["acme"]["maxBacklog"], 5);
+    third.stop().unwrap();
+}
