@@ -185,7 +185,12 @@ fn consumers_and_deletes_continue_under_memory_pressure() {
 #[cfg(target_os = "linux")]
 fn a_small_request_with_large_links_stays_within_the_memory_limit() {
     const LIMIT_BYTES: u64 = 256 << 20;
-    let node = Program::fresh(&[("QUEEN_MEMORY_LIMIT_BYTES", &LIMIT_BYTES.to_string())]);
+    // Without compression, copies are made faster than they are written.
+    let limit = LIMIT_BYTES.to_string();
+    let node = Program::fresh(&[
+        ("QUEEN_MEMORY_LIMIT_BYTES", &limit),
+        ("QUEEN_RAFT_QLOG_ZSTD_LEVEL", "0"),
+    ]);
     let item = json!({"queue": "q", "partition": "p", "transactionId": "t", "payload": "x".repeat(2 << 20)});
     node.post("/api/v1/push", &json!({"items": [item]}));
     let from = json!({"queue": "q", "partition": "p", "offset": 0, "transactionId": "t"});
