@@ -316,6 +316,7 @@ fn carry_out(
         let (letter_id, bytes) = (draft.mint(), bytes_of(&letter, &metadata));
         letter.offset = message.and_then(place).map_or(-1, |(_, offset)| offset.0.cast_signed());
         (letter.id, letter.partition, letter.failed) = (letter_id, id, now);
+        cx.overlay.caps_mut().add_bytes(plan, tenant, letter.payload.len() as u64);
         draft.add(Effect::DlqInsert(letter), Route::Queue(route), bytes);
         if metadata != MessageMetadata::new(None, None) {
             draft.add(

@@ -118,6 +118,11 @@ impl Caps {
         self.quotas.add(plan, addition.tenant, (addition.bytes, 0));
     }
 
+    /// A plan stores bytes that count for no backlog.
+    pub fn add_bytes(&mut self, plan: u64, tenant: Tenant, bytes: u64) {
+        self.quotas.add(plan, tenant, (bytes, 0));
+    }
+
     /// A plan creates a partition.
     pub(crate) fn add_partition(&mut self, plan: u64, tenant: Tenant) {
         self.quotas.add(plan, tenant, (0, 1));

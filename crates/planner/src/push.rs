@@ -487,7 +487,9 @@ impl PushContext<'_> {
         };
         let bytes = bytes + items.len() * MESSAGE_OVERHEAD + APPEND_OVERHEAD;
         let append = Append { id, bucket: 0, base, created, hashes, payload };
-        if !self.overlay.caps.is_empty() {
+        if self.overlay.caps.is_empty() {
+            self.overlay.caps.add_bytes(self.plan, part.tenant, append.retained().into());
+        } else {
             let size = (append.count().into(), 0);
             let mut added =
                 caps::addition((Some(*queue), Some(id)), (part.tenant, &part.partition), size);

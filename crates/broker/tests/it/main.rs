@@ -23,6 +23,7 @@ mod member;
 mod model;
 mod overlap;
 mod pipeline;
+mod quotas;
 mod read_limits;
 mod read_waits;
 mod reads;

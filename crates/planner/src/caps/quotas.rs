@@ -24,7 +24,7 @@ struct Account {
 #[derive(Default)]
 pub(super) struct Quotas {
     tenants: Table<Tenant, Account>,
-    /// What each plan in flight adds.
+    /// What each plan in flight adds, for every tenant: an earlier plan may set its first quota.
     in_flight: VecDeque<(u64, Tenant, Amount)>,
 }
 
@@ -82,8 +82,9 @@ impl Quotas {
     }
 
     pub(super) fn add(&mut self, plan: u64, tenant: Tenant, (bytes, partitions): Amount) {
-        let Some(Account { used, .. }) = self.tenants.get_mut(&tenant) else { return };
-        *used = (used.0 + bytes, used.1 + partitions);
+        if let Some(Account { used, .. }) = self.tenants.get_mut(&tenant) {
+            *used = (used.0 + bytes, used.1 + partitions);
+        }
         match self.in_flight.back_mut().filter(|(last, of, _)| (*last, *of) == (plan, tenant)) {
             Some((.., sum)) => *sum = (sum.0 + bytes, sum.1 + partitions),
             None => self.in_flight.push_back((plan, tenant, (bytes, partitions))),

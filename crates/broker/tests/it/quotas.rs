@@ -1,0 +1,76 @@
+//! Quotas, one plan at a time.
+
+use queen_broker::api::{Expiry, KvAction, KvOp, build};
+use queen_broker::cycle::{Command, ImportStep, KvCommand};
+use queen_model::{DlqInsert, INTERNAL_TENANT, KINDS_VERSION, MessageMetadata, Quota};
+use queen_record::ids::{Micros, PartitionId, Uuid};
+use queen_state::QUOTAS_NAMESPACE;
+use tokio::sync::oneshot::channel;
+
+use crate::member::{Member, push_command};
+use crate::support::{T, item};
+
+fn max_bytes(max: u64) -> Command {
+    let value = Quota::new(Some(max), None).to_bytes().into();
+    let action = KvAction::Put { key: T.to_string(), value, expires: Expiry::Never, expect: None };
+    let ops = vec![KvOp { namespace: QUOTAS_NAMESPACE.to_owned(), action, is_required: false }];
+    Command::Kv(KvCommand { tenant: INTERNAL_TENANT, ops, request: None, reply: channel().0 })
+}
+
+/// Plans and applies one command in each second.
+fn lead(mut member: Member, commands: impl IntoIterator<Item = Command>) -> Member {
+    member.cycle.others_read(KINDS_VERSION);
+    for (seconds, command) in (1..).zip([Command::Progress].into_iter().chain(commands)) {
+        let entry = member.plan(seconds, command).0.unwrap();
+        member.apply(&entry, true);
+    }
+    member
+}
+
+#[test]
+fn a_first_quota_counts_the_pushes_in_flight() {
+    let push = |member: &mut Member, seconds, id| {
+        member.plan(seconds, push_command(&[item("q", "p", Some(id))]).0).0
+    };
+    let mut member = lead(Member::new(), []);
+    // It has room for one message.
+    let quota = member.plan(5, max_bytes(100)).0.unwrap();
+    let first = push(&mut member, 6, "a").unwrap();
+    member.apply(&quota, true);
+    assert!(push(&mut member, 7, "b").is_none());
+    member.apply(&first, true);
+    assert!(push(&mut member, 8, "c").is_none());
+    assert!((51..=100).contains(&member.state.quota_use(T).0));
+}
+
+#[test]
+fn imported_dead_letters_count_while_they_are_in_flight() {
+    let begin = || build!(ImportStep { tenant: T, queue: "q".to_owned() });
+    let import = |step| Command::Import(Box::new(step), channel().0);
+    let with_letter = || {
+        let letter = DlqInsert {
+            id: Uuid::default(),
+            tenant: T,
+            queue: "q".to_owned(),
+            partition: PartitionId(0),
+            group: "g".to_owned(),
+            offset: -1,
+            message_id: None,
+            transaction_id: "a".to_owned(),
+            payload: vec![b'1'; 600].into(),
+            encrypted: false,
+            error: String::new(),
+            retries: 0,
+            failed: Micros(0),
+        };
+        let mut step = begin();
+        step.from = Some(String::new());
+        step.letters.push((letter, MessageMetadata::new(None, None), ("p".to_owned(), None)));
+        import(step)
+    };
+    let mut member = lead(Member::new(), [max_bytes(1000), import(begin())]);
+    let first = member.plan(5, with_letter()).0.unwrap();
+    assert!(member.plan(6, with_letter()).0.is_none());
+    member.apply(&first, true);
+    assert_eq!(member.state.quota_use(T), (600, 1));
+}
