@@ -182,7 +182,7 @@ pub(super) fn fire_timers(
     let mut places: Vec<(Tenant, &str, &str)> = Vec::new();
     let mut due: Table<(Tenant, &str, &str), Vec<StoredTimer<'_>>> = Table::default();
     let (mut count, mut bytes, mut held, mut runs_max) = (0, 0, 0, RUNS_MAX);
-    let (admitted, has_more) = waiting::admit(cx, state, now);
+    let (admitted, has_more) = waiting::admit(cx, state, vault, now);
     let all = admitted.is_none().then(|| state.stored_timers_due(now));
     for (tenant, queue, stored) in admitted.into_iter().flatten().chain(all.into_iter().flatten()) {
         let timer = stored.view;
@@ -197,10 +197,7 @@ pub(super) fn fire_timers(
             }
             continue;
         }
-        let is_sealed_now =
-            !timer.encrypted && vault.sealing_of(state.queue(tenant, queue)).is_due();
-        let payload = timer.payload.len();
-        let payload = if is_sealed_now { sealed_len_max(payload) } else { payload };
+        let payload = payload_len_max(state, vault, (tenant, queue), &stored);
         let own_bytes =
             payload + timer.transaction_id.len() + stored.options.bytes() + OVERHEAD_BYTES;
         if count == FIRED_MAX || (count > 0 && bytes + own_bytes > bytes_max) {
@@ -248,6 +245,18 @@ pub(super) fn fire_timers(
         }
     }
     pushes.push(cx, state, draft, (parts, PushReply::Nobody), timers_of_parts);
+}
+
+/// The most bytes that a timer's payload has in its message, which may have to be sealed.
+fn payload_len_max(
+    state: &State,
+    vault: &Vault,
+    (tenant, queue): (Tenant, &str),
+    stored: &StoredTimer<'_>,
+) -> usize {
+    let timer = &stored.view;
+    let is_sealed_now = !timer.encrypted && vault.sealing_of(state.queue(tenant, queue)).is_due();
+    if is_sealed_now { sealed_len_max(timer.payload.len()) } else { timer.payload.len() }
 }
 
 /// Whether a partition has a message of this millisecond, or a later one.

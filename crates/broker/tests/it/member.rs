@@ -48,9 +48,13 @@ pub(crate) struct Member {
 
 impl Member {
     pub(crate) fn new() -> Self {
+        Self::with_vault(Vault::without_key())
+    }
+
+    pub(crate) fn with_vault(vault: Vault) -> Self {
         let opened = open_empty(&queen_qlog::Options::new(dir().join("qlog")));
         let cycle = Cycle::new(&opened.state, DuplicateFilter::default(), CycleLimits::default());
-        let reader = Reader::new(opened.qlog, Arc::new(Vault::without_key()));
+        let reader = Reader::new(opened.qlog, Arc::new(vault));
         Self { state: opened.state, reader, cycle }
     }
 

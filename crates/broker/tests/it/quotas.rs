@@ -1,14 +1,18 @@
 //! Quotas, one plan at a time.
 
-use queen_broker::api::{Expiry, KvAction, KvOp, build};
-use queen_broker::cycle::{Command, ImportStep, KvCommand};
-use queen_model::{DlqInsert, INTERNAL_TENANT, KINDS_VERSION, MessageMetadata, Quota};
+use metrics::Counter;
+use queen_broker::api::{Expiry, KvAction, KvOp, QueueChange, build};
+use queen_broker::cipher::{EncryptionKey, Vault, VaultCounters};
+use queen_broker::cycle::{Command, ImportStep, KvCommand, TimerChanges};
+use queen_model::{
+    DlqInsert, INTERNAL_TENANT, KINDS_VERSION, MessageMetadata, OptionChanges, Quota,
+};
 use queen_record::ids::{Micros, PartitionId, Uuid};
 use queen_state::QUOTAS_NAMESPACE;
 use tokio::sync::oneshot::channel;
 
-use crate::member::{Member, push_command};
-use crate::support::{T, item};
+use crate::member::{Member, SECOND, push_command};
+use crate::support::{T, item, timer};
 
 fn max_bytes(max: u64) -> Command {
     let value = Quota::new(Some(max), None).to_bytes().into();
@@ -73,4 +77,28 @@ fn imported_dead_letters_count_while_they_are_in_flight() {
     assert!(member.plan(6, with_letter()).0.is_none());
     member.apply(&first, true);
     assert_eq!(member.state.quota_use(T), (600, 1));
+}
+
+#[test]
+fn a_timer_that_fits_only_unsealed_waits_without_keeping_the_leader_busy() {
+    let key = EncryptionKey::parse(&"5a".repeat(32)).unwrap();
+    let [sealed, opened, failed] = std::array::from_fn(|_| Counter::noop());
+    let vault = Vault::new(Some(&key), VaultCounters { sealed, opened, failed });
+    let set = TimerChanges::new(T, vec![timer("k", 10 * SECOND, &"1".repeat(600))], None);
+    let encrypt =
+        QueueChange::new(T, "q".into(), OptionChanges::default().encryption_enabled(true));
+    let commands = [
+        Command::Timers(set, channel().0),
+        Command::ConfigureQueue(encrypt, channel().0),
+        max_bytes(800),
+    ];
+    let mut member = lead(Member::with_vault(vault), commands);
+    assert!(member.plan(20, Command::Progress).0.is_none());
+    assert!(member.cycle.next_due() > Some(Micros(20 * SECOND)));
+
+    let raise = member.plan(21, max_bytes(1200)).0.unwrap();
+    member.apply(&raise, true);
+    let fired = member.plan(22, Command::Progress).0.unwrap();
+    member.apply(&fired, true);
+    assert!((801..=1200).contains(&member.state.quota_use(T).0));
 }

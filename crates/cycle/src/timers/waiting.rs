@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use queen_cipher::Vault;
 use queen_model::{DeliveryEffect, Effect, Entry, ExtensionEffect};
 use queen_record::ids::{Micros, Tenant};
 use queen_state::{State, StoredTimer, TimerPlace};
 
-use super::{FIRED_MAX, HELD_MAX, PAUSE_US};
+use super::{FIRED_MAX, HELD_MAX, PAUSE_US, payload_len_max};
 use crate::{Context, Table};
 
 /// The due timers that one plan looks at, and the partitions with waiting timers.
@@ -62,13 +63,13 @@ impl Waiting {
 }
 
 /// The timers that fit the caps, with the messages and bytes that they add to each partition.
-#[derive(Default)]
-struct Admitted<'s> {
+struct Admitted<'s, 'v> {
+    vault: &'v Vault,
     timers: Vec<Due<'s>>,
     sizes: Table<(Tenant, &'s str, &'s str), (u64, u64)>,
 }
 
-impl<'s> Admitted<'s> {
+impl<'s> Admitted<'s, '_> {
     /// Returns false if the timer has to wait.
     fn add(&mut self, cx: &mut Context, state: &State, (tenant, queue, stored): Due<'s>) -> bool {
         let timer = stored.view;
@@ -79,7 +80,9 @@ impl<'s> Admitted<'s> {
         }
         let place = (tenant, queue, timer.partition);
         let texts = timer.transaction_id.len() + timer.producer_sub.map_or(0, str::len);
-        let bytes = timer.payload.len() + stored.options.bytes() + texts + FRAME_BYTES;
+        // With too low an estimate, every plan would admit the timer and then refuse its push.
+        let payload = payload_len_max(state, self.vault, (tenant, queue), &stored);
+        let bytes = payload + stored.options.bytes() + texts + FRAME_BYTES;
         let size = self.sizes.entry(place).or_default();
         let wanted = (size.0 + 1, size.1 + bytes as u64);
         let has_room = cx.push_context(state).has_room(place, wanted);
@@ -95,13 +98,15 @@ impl<'s> Admitted<'s> {
 pub(super) fn admit<'s>(
     cx: &mut Context,
     state: &'s State,
+    vault: &Vault,
     now: Micros,
 ) -> (Option<Vec<Due<'s>>>, bool) {
     if cx.overlay.caps().is_empty() {
         cx.timers.waiting = Waiting::default();
         return (None, false);
     }
-    let (mut waiting, mut admitted) = (std::mem::take(&mut cx.timers.waiting), Admitted::default());
+    let mut waiting = std::mem::take(&mut cx.timers.waiting);
+    let mut admitted = Admitted { vault, timers: Vec::new(), sizes: Table::default() };
     if now >= waiting.next_turns {
         take_turns(cx, state, &mut waiting, &mut admitted);
         waiting.next_turns = Micros(now.0 + if admitted.timers.is_empty() { PAUSE_US } else { 0 });
@@ -139,7 +144,7 @@ fn take_turns<'s>(
     cx: &mut Context,
     state: &'s State,
     waiting: &mut Waiting,
-    admitted: &mut Admitted<'s>,
+    admitted: &mut Admitted<'s, '_>,
 ) {
     let from = waiting.last.take().map_or(Bound::Unbounded, Bound::Excluded);
     let mut emptied = Vec::new();
