@@ -4,15 +4,20 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
 mod acks;
+mod cases;
 mod compare;
+mod jobs;
 mod limits;
 mod model;
 mod node;
 mod operators;
 mod pops;
+mod pushes;
+mod quotas;
 mod removal;
 mod script;
 mod shared;
+mod tenants;
 mod timers;
 mod transfer;
 mod world;
@@ -21,6 +26,7 @@ use std::ops::Range;
 use std::panic::catch_unwind;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cases::Cases;
 use parking_lot::Mutex;
 use queen_model::QUEUE_OPTIONS;
 use script::Script;
@@ -39,14 +45,14 @@ macro_rules! check {
 }
 use check;
 
-/// The step that fails, and why.
-fn run(script: &Script) -> Result<(), (usize, String)> {
+/// The cases that the script has reached, or the step that fails, and why.
+fn run(script: &Script) -> Result<Cases, (usize, String)> {
     let mut world = world::World::new(script);
     for (at, step) in script.steps.iter().enumerate() {
         let result = catch_unwind(std::panic::AssertUnwindSafe(|| world.step(step)));
         result.unwrap_or_else(|_| Err("panicked".to_owned())).map_err(|why| (at, why))?;
     }
-    Ok(())
+    Ok(world.cases)
 }
 
 /// Removes steps for as long as the script fails without them.
@@ -77,6 +83,7 @@ fn seeds() -> Range<u64> {
 #[test]
 fn the_cycle_agrees_with_the_model() {
     let (seeds, failures) = (seeds(), Mutex::new(Vec::new()));
+    let cases = Mutex::new(Cases::default());
     let next = AtomicU64::new(seeds.start);
     let work = || {
         while let seed = next.fetch_add(1, Ordering::Relaxed)
@@ -84,9 +91,12 @@ fn the_cycle_agrees_with_the_model() {
             && failures.lock().len() < FAILURES_MAX
         {
             let script = Script::new(seed);
-            if let Err(failure) = run(&script) {
-                let report = shrink(script, failure);
-                failures.lock().push(format!("seed {seed}, {report}"));
+            match run(&script) {
+                Ok(reached) => cases.lock().add(reached),
+                Err(failure) => {
+                    let report = shrink(script, failure);
+                    failures.lock().push(format!("seed {seed}, {report}"));
+                }
             }
         }
     };
@@ -98,6 +108,12 @@ fn the_cycle_agrees_with_the_model() {
     let mut failures = failures.into_inner();
     failures.sort_by_key(String::len);
     assert!(failures.is_empty(), "{} seeds failed\n{}", failures.len(), failures.join("\n"));
+    let cases = cases.into_inner();
+    println!("{cases:?}");
+    // A few seeds need not reach every case.
+    if seeds.end - seeds.start >= SEEDS.end - SEEDS.start {
+        assert_eq!(cases.missing(), [], "no script has reached these cases");
+    }
 }
 
 #[test]

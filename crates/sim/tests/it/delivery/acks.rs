@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 use queen_broker::api::{Ack, AckStatus, Acks, BatchSettle, BatchStep, GroupAck, QueryCycle};
 use queen_broker::cycle::{Command, PreparedTransaction, TransactionOutcome};
 use queen_model::RetryPolicy;
+use queen_planner::push::PushVerdict;
 use queen_record::ids::{PartitionId, Uuid};
 use queen_state::SkipReason;
 
+use super::cases::Case;
 use super::check;
 use super::model::{GROUPS, Key, Lease, Model, Partition};
+use super::quotas::Full;
 use super::script::{Item, Route};
-use super::world::{T, World, choose};
+use super::world::{World, choose};
 
 /// What a call says about each message.
 type Verdicts = BTreeMap<usize, Item>;
@@ -40,17 +43,19 @@ impl World {
         let acks = verdicts.iter().map(|(at, item)| self.ack_of((key.1, *at), presented, *item));
         let (acks, group): (Vec<_>, _) = (acks.collect(), GROUPS[key.0].name);
         let is_accepted = if route == Route::Transaction {
-            let mut transaction = PreparedTransaction::new(T, Vec::new());
+            let mut transaction = PreparedTransaction::new(self.tenant, Vec::new());
             transaction.acks =
                 acks.into_iter().map(|ack| GroupAck::new(group.into(), ack)).collect();
             self.commit(transaction)?
         } else {
-            let acks = Acks::new(T, group.into(), acks);
+            let acks = Acks::new(self.tenant, group.into(), acks);
             self.node.ask(|reply| Command::Acknowledge(acks, reply))?.iter().all(Result::is_ok)
         };
         let expected = route != Route::StaleLease
             && self.model.acknowledge(key, &verdicts, presented.is_some());
         check!(is_accepted == expected, "{key:?}: {verdicts:?} was accepted: {is_accepted}");
+        let is_at_quota = is_accepted && route == Route::Transaction && self.account.is_full();
+        self.cases.note_if(is_at_quota, Case::AckTransactionAtQuota);
         Ok(())
     }
 
@@ -68,9 +73,22 @@ impl World {
         ack
     }
 
+    /// For a transaction that writes nothing, so that no cap or quota may refuse it.
     pub(super) fn commit(&mut self, transaction: PreparedTransaction) -> Result<bool, String> {
         let outcome = self.node.ask(|reply| Command::Commit(Box::new(transaction), reply))?;
+        check!(Full::of(&outcome).is_none(), "a transaction without writes ended as {outcome:?}");
         Ok(matches!(outcome, TransactionOutcome::Committed { .. }))
+    }
+
+    /// For a transaction that only a cap or a quota may refuse. Returns the verdicts on its parts.
+    pub(super) fn try_commit(
+        &mut self,
+        transaction: PreparedTransaction,
+    ) -> Result<Result<Vec<Vec<PushVerdict>>, Full>, String> {
+        match self.node.ask(|reply| Command::Commit(Box::new(transaction), reply))? {
+            TransactionOutcome::Committed { parts, .. } => Ok(Ok(parts)),
+            other => Full::of(&other).map(Err).ok_or_else(|| format!("it ended as {other:?}")),
+        }
     }
 
     /// A stream processor completes some messages as it has received them, or gives the batch back.
@@ -88,7 +106,7 @@ impl World {
         let step = if completes { BatchStep::Messages(count) } else { BatchStep::Back };
         let settle =
             Some(BatchSettle { group: GROUPS[key.0].name.into(), lease: Some(lease.id), step });
-        let mut transaction = PreparedTransaction::new(T, Vec::new());
+        let mut transaction = PreparedTransaction::new(self.tenant, Vec::new());
         transaction.cycle =
             Some(QueryCycle { query: self.query, partition, settle, ops: Vec::new() });
         if !self.commit(transaction)? {

@@ -6,7 +6,7 @@ use queen_state::{DeliveryStatus as Status, SkipReason};
 
 use super::check;
 use super::model::{GROUPS, Key, Letter, Next, PARTITIONS, Presence, keys};
-use super::world::{QUEUE, T, World};
+use super::world::{QUEUE, World};
 
 /// The node's times are a few rounds after the step's.
 fn is_near(found: Micros, expected: i64) -> bool {
@@ -16,7 +16,9 @@ fn is_near(found: Micros, expected: i64) -> bool {
 impl World {
     pub(super) fn compare(&self) -> Result<(), String> {
         self.compare_letters()?;
-        let query = PartitionLagQuery { tenant: T, limit: 100, ..PartitionLagQuery::default() };
+        self.compare_usage()?;
+        let query =
+            PartitionLagQuery { tenant: self.tenant, limit: 100, ..PartitionLagQuery::default() };
         let lags = queen_views::partition_lag(&self.node.views, &query).unwrap().value;
         for key in keys() {
             let is_its = |row: &&PartitionLag| {
@@ -37,7 +39,7 @@ impl World {
 
     fn compare_letters(&self) -> Result<(), String> {
         let state = self.node.state();
-        let queue = state.queue(T, QUEUE).unwrap();
+        let queue = state.queue(self.tenant, QUEUE).unwrap();
         for (partition, name) in PARTITIONS.iter().enumerate() {
             let rows = state
                 .partition_named(queue, name)
@@ -62,7 +64,7 @@ impl World {
     fn compare_statuses(&self, key: Key) -> Result<(), String> {
         let Some(id) = self.id_of(key.1) else { return Ok(()) };
         let (state, model) = (self.node.state(), &self.model);
-        let (queue, row) = (state.queue(T, QUEUE).unwrap(), state.partition(id).unwrap());
+        let (queue, row) = (state.queue(self.tenant, QUEUE).unwrap(), state.partition(id).unwrap());
         let (group, reader) = (queue.group(GROUPS[key.0].name).unwrap(), model.reader(key));
         let messages =
             model.partitions[key.1].messages.iter().enumerate().skip(model.partitions[key.1].start);
@@ -142,7 +144,7 @@ impl World {
             _ => false,
         };
         check!(agrees, "{key:?} waits for {:?}, expected {next:?}", row.reason);
-        let name = CursorName::new(T, QUEUE, PARTITIONS[key.1], GROUPS[key.0].name);
+        let name = CursorName::new(self.tenant, QUEUE, PARTITIONS[key.1], GROUPS[key.0].name);
         let shown = queen_views::cursor_status(&self.node.views, &name).and_then(|it| it.offset);
         let blocking = self.model.blocking(key).map(|offset| Offset(offset as u64));
         check!(
@@ -164,13 +166,16 @@ impl World {
             demand.1 += u64::from(matches!(model.next(key), Next::Ready(_)));
             is_limited |= model.allowance(key).0 < usize::MAX;
         }
-        let found =
-            queen_views::depth(&self.node.views, T, QUEUE, Some(name), 0).unwrap().unwrap().total;
+        let found = queen_views::depth(&self.node.views, self.tenant, QUEUE, Some(name), 0)
+            .unwrap()
+            .unwrap()
+            .total;
         check!(
             (found.pending, found.processing) == depth,
             "{name} has {found:?}, expected {depth:?}"
         );
-        let found = queen_views::demand(&self.node.views, T, QUEUE, name).unwrap().unwrap();
+        let found =
+            queen_views::demand(&self.node.views, self.tenant, QUEUE, name).unwrap().unwrap();
         is_limited |= model.limits.set != queen_model::DeliveryLimits::default();
         let agrees = (found.leased, found.ready + found.limited) == demand
             && (is_limited || found.limited == 0);

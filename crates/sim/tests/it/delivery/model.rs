@@ -67,6 +67,11 @@ pub(super) struct Partition {
     /// Those before this one were removed below cluster version 10, which forgets their cancels.
     pub(super) forgotten: usize,
     pub(super) cancelled: BTreeSet<usize>,
+    /// The end of each append, and the bytes that it counts.
+    pub(super) appends: Vec<(usize, u64)>,
+    /// Whether a position has created it.
+    pub(super) was_created_empty: bool,
+    pub(super) may_be_compacted: bool,
 }
 
 /// One message for one group.

@@ -178,7 +178,7 @@ impl Node {
             let cutting = Cutting::begin(&mut state.write(), qlog);
             cutting.write(&mut state.write(), &mut *self.store.lock(), qlog)?;
         }
-        let (digest, has_key) = (self.state().digest(), self.machine.reader().vault().has_key());
+        let (digest, has_key) = (self.state().digest(), self.has_key());
         *self = Self::open(self.disk.clone(), version, has_key, self.now, is_restored);
         check!(self.state().digest() == digest, "the state differs after a restart");
         self.send(Command::Progress);
@@ -200,6 +200,10 @@ impl Node {
 
     pub(super) fn state(&self) -> RwLockReadGuard<'_, State> {
         self.machine.state().read()
+    }
+
+    pub(super) fn has_key(&self) -> bool {
+        self.machine.reader().vault().has_key()
     }
 
     pub(super) fn now(&self) -> Micros {
@@ -261,9 +265,9 @@ impl Node {
         self.try_ask(command)?.map_err(|error| format!("refused: {error}"))
     }
 
-    pub(super) fn prepare(&self, items: &[NewMessage<'_>]) -> Prepared {
+    pub(super) fn prepare(&self, tenant: Tenant, items: &[NewMessage<'_>]) -> Prepared {
         let sealing = self.machine.reader().vault().sealing(self.machine.state());
-        prepare_pushes(Tenant::DEFAULT, Pushes::Items(items), &self.ids, 0, sealing).unwrap()
+        prepare_pushes(tenant, Pushes::Items(items), &self.ids, 0, sealing).unwrap()
     }
 
     /// When a message was appended, if it has this transactionId.
@@ -294,7 +298,10 @@ impl Node {
         });
         let visits = scanner.walk(&self.state(), self.now(), usize::MAX);
         let look = |visit| scanner.look(self.machine.reader().qlog(), visit, self.now()).unwrap();
-        let proposals = visits.iter().filter_map(look).collect();
+        let mut proposals: Vec<_> = visits.iter().filter_map(look).collect();
+        for proposal in &mut proposals {
+            self.source().correct(proposal).map_err(|error| error.to_string())?;
+        }
         self.send(Command::Retention(proposals));
         self.settle()
     }
@@ -321,13 +328,14 @@ impl Node {
         Ok(())
     }
 
-    pub(super) fn resume_expiry(&mut self) -> Result<(), String> {
+    pub(super) fn resume_expiry(&mut self, tenant: Tenant) -> Result<(), String> {
         let delete = |queue: &queen_state::Queue| KvOp {
             namespace: queen_state::SUSPENDED_EXPIRY_NAMESPACE.to_owned(),
             action: KvAction::Delete { key: queue.suspension_key(), expect: None },
             is_required: false,
         };
-        let ops: Vec<_> = self.state().suspended_queues().map(delete).collect();
+        let ops: Vec<_> =
+            self.state().suspended_queues().filter(|it| it.tenant == tenant).map(delete).collect();
         self.ask(|reply| {
             Command::Kv(KvCommand {
                 tenant: queen_model::INTERNAL_TENANT,

@@ -5,20 +5,22 @@ use queen_broker::api::{
 };
 use queen_broker::cycle::{
     Command, DeleteGroupCommand, DeleteLettersCommand, PreparedTransaction, ReplayedLetter,
-    ResubscribeCommand, SeekCommand,
+    ResubscribeCommand, SeekCommand, TransactionOutcome,
 };
 use queen_model::{DeliveryLimits, PauseScope};
 use queen_planner::consume::Place;
 use queen_record::ids::{Micros, Offset, Uuid};
 use queen_state::{DeliveryStatus as Status, SkipReason};
 
+use super::cases::Way;
 use super::check;
 use super::model::{
     GROUPS, Key, Lease, Letter, Message, Model, PARTITIONS, Presence, Progress, Reader, Slot,
 };
 use super::pops::wanted;
+use super::quotas::Full;
 use super::script::{Limit, index};
-use super::world::{QUEUE, T, World, choose};
+use super::world::{QUEUE, World, choose};
 
 impl World {
     pub(super) fn pause(
@@ -31,7 +33,7 @@ impl World {
             scope.1.map(|it| PARTITIONS[it].into()),
         );
         self.node.ask(|reply| {
-            Command::Pause(PauseChange::new(T, QUEUE.into(), names, is_paused), reply)
+            Command::Pause(PauseChange::new(self.tenant, QUEUE.into(), names, is_paused), reply)
         })?;
         self.model.pauses.remove(&scope);
         self.model.pauses.extend(is_paused.then_some(scope));
@@ -62,8 +64,12 @@ impl World {
         let filters = &mut self.model.groups[group].filters;
         filters.push((self.model.now, 1 - color));
         filters.drain(..filters.len().saturating_sub(8));
-        let change =
-            FilterChange::new(T, QUEUE.into(), GROUPS[group].name.into(), wanted(1 - color));
+        let change = FilterChange::new(
+            self.tenant,
+            QUEUE.into(),
+            GROUPS[group].name.into(),
+            wanted(1 - color),
+        );
         self.node.ask(|reply| Command::SetFilter(change.into(), reply)).map(drop)
     }
 
@@ -87,7 +93,7 @@ impl World {
         let places = found.iter().map(|(_, id, offset)| (*id, to(*offset))).collect();
         let (queue, name) = (QUEUE.into(), GROUPS[group].name.into());
         let result = self.node.try_ask(|reply| {
-            Command::Seek(SeekCommand { tenant: T, queue, group: name, places, reply })
+            Command::Seek(SeekCommand { tenant: self.tenant, queue, group: name, places, reply })
         })?;
         let filters = &mut self.model.groups[group].filters;
         let refilters = filters.len() > 1
@@ -119,13 +125,15 @@ impl World {
         Ok(())
     }
 
-    /// Commits a position, as Kafka consumers do.
+    /// Commits a position, as Kafka consumers do. It creates a missing partition.
     pub(super) fn position(&mut self, key: Key, place: Option<u64>) -> Result<(), String> {
-        if self.usable(key).is_none() {
+        if !self.is_usable(key.0) {
             return Ok(());
         }
         let offset = self.offset_in(key.1, place);
-        let mut transaction = PreparedTransaction::new(T, Vec::new());
+        let mut write = self.write(Way::Position);
+        write.partitions = u64::from(!self.model.exists(key.1));
+        let mut transaction = PreparedTransaction::new(self.tenant, Vec::new());
         transaction.positions = vec![PositionSet {
             queue: QUEUE.into(),
             partition: PARTITIONS[key.1].into(),
@@ -134,7 +142,12 @@ impl World {
             note: None,
             subscribe: None,
         }];
-        check!(self.commit(transaction)?, "the position was refused");
+        if let Err(full) = self.try_commit(transaction)? {
+            check!(full == Full::Quota, "a cap has refused a position");
+            return self.check_refused(&write);
+        }
+        self.check_admitted(&write)?;
+        self.model.partitions[key.1].was_created_empty |= write.partitions > 0;
         self.model.move_to(key, offset, None);
         self.model.reader_mut(key).was_positioned = true;
         Ok(())
@@ -143,7 +156,12 @@ impl World {
     pub(super) fn resubscribe(&mut self, group: usize, ago: u64) -> Result<(), String> {
         let (time, name) = (Micros(self.ago(ago)), GROUPS[group].name.into());
         self.node.ask(|reply| {
-            Command::Resubscribe(ResubscribeCommand { tenant: T, group: name, time, reply })
+            Command::Resubscribe(ResubscribeCommand {
+                tenant: self.tenant,
+                group: name,
+                time,
+                reply,
+            })
         })?;
         if let Some(start) = self.model.groups[group].start.as_mut().filter(|_| group > 0) {
             *start = time.0;
@@ -156,7 +174,7 @@ impl World {
         let (name, queue) = (GROUPS[group].name.into(), Some(QUEUE.into()));
         self.node.ask(|reply| {
             Command::DeleteGroup(DeleteGroupCommand {
-                tenant: T,
+                tenant: self.tenant,
                 group: name,
                 queue,
                 metadata,
@@ -200,7 +218,7 @@ impl World {
                         }))
                 || is_leased && names_offset
                 || is_retry && (model.is_key_delayed(key) || progress.not_before > model.now);
-        let name = CursorName::new(T, QUEUE, PARTITIONS[key.1], GROUPS[key.0].name);
+        let name = CursorName::new(self.tenant, QUEUE, PARTITIONS[key.1], GROUPS[key.0].name);
         let named = blocker.filter(|_| names_offset).map(|offset| Offset(offset as u64));
         let result = self
             .node
@@ -235,7 +253,7 @@ impl World {
         let letter = choose(&self.model.letters, pick)?;
         let (id, offset) = (self.id_of(letter.key.1)?, i64::try_from(letter.offset).unwrap());
         let state = self.node.state();
-        let queue = state.queue(T, QUEUE)?;
+        let queue = state.queue(self.tenant, QUEUE)?;
         let group = queue.group(GROUPS[letter.key.0].name).map(|group| group.number);
         let is_current = letter.life == self.model.groups[letter.key.0].life;
         let row = queue.dead_letters_at(id, offset..=offset).find(|row| {
@@ -249,7 +267,7 @@ impl World {
         let Some((letter, id)) = self.letter(pick) else { return Ok(()) };
         let (queue, ids) = (QUEUE.into(), vec![id]);
         self.node.ask(|reply| {
-            Command::DeleteLetters(DeleteLettersCommand { tenant: T, queue, ids, reply })
+            Command::DeleteLetters(DeleteLettersCommand { tenant: self.tenant, queue, ids, reply })
         })?;
         self.model.remove_letter(letter, Status::Purged);
         Ok(())
@@ -265,7 +283,8 @@ impl World {
         }
         let original = model.partitions[key.1].messages[offset].clone();
         let prepared = self.prepare(key.1, std::slice::from_ref(&original));
-        let mut transaction = PreparedTransaction::new(T, prepared.parts);
+        let write = self.write_of(Way::Replay, &prepared.parts);
+        let mut transaction = PreparedTransaction::new(self.tenant, prepared.parts);
         let only_for = is_group_only.then(|| (kind.name.to_owned(), (0, 0)));
         transaction.letters = vec![ReplayedLetter { queue: QUEUE.into(), id, only_for }];
         transaction.copies = prepared.places;
@@ -280,8 +299,12 @@ impl World {
             .messages
             .iter()
             .any(|it| it.copy_of == Some(offset) && it.only_for.is_none());
-        if !self.commit(transaction)? {
-            check!(may_refuse, "the replay of {letter:?} was refused");
+        let outcome = self.node.ask(|reply| Command::Commit(Box::new(transaction), reply))?;
+        if Full::of(&outcome) == Some(Full::Quota) {
+            return self.check_refused(&write);
+        }
+        if !matches!(outcome, TransactionOutcome::Committed { .. }) {
+            check!(may_refuse, "the replay of {letter:?} ended as {outcome:?}");
             return Ok(());
         }
         let (partition, end) =
@@ -305,10 +328,9 @@ impl World {
         if is_stored {
             let (created, presence, copy_of) = (self.model.now, Presence::Stored, Some(offset));
             let is_superseded = is_superseded && only_for.is_none() && self.model.version >= 9;
-            self.model.append(
-                key.1,
-                Message { created, presence, only_for, copy_of, is_superseded, ..original },
-            );
+            self.check_admitted(&write)?;
+            let copy = Message { created, presence, only_for, copy_of, is_superseded, ..original };
+            self.model.append_all(key.1, vec![copy], write.bytes);
             let is_filtered = !self.model.groups[key.0].filters.is_empty();
             self.model.reader_mut(key).slots[end].is_own_replay = is_filtered && !is_outdated;
         }

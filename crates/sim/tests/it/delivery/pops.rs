@@ -10,11 +10,12 @@ use queen_broker::cycle::{ClaimData, Command, PopGranted};
 use queen_record::ids::{Micros, Uuid};
 use queen_state::SkipReason;
 
+use super::cases::Case;
 use super::check;
 use super::model::{GROUPS, Key, Lease, Next, PARTITIONS, SECOND, keys};
 use super::node::Pending;
 use super::script::{Pop, Source, Start, index};
-use super::world::{QUEUE, T, World};
+use super::world::{QUEUE, World};
 
 const TIMEOUT_SECONDS: i64 = 20;
 
@@ -63,7 +64,7 @@ impl World {
             (pop.lease_seconds, pop.waits) = (Some(2), false);
         }
         let mut request = ConsumeRequest::from(PopRequest {
-            tenant: T,
+            tenant: self.tenant,
             target: match pop.source {
                 Source::Queue => PopTarget::Queue(QUEUE.into()),
                 Source::Partition(at) => {
@@ -85,8 +86,7 @@ impl World {
         });
         request.per_partition = pop.per_partition;
         request.group_filter = creates_filter.then(|| wanted(0));
-        self.counter += 1;
-        let token = self.counter;
+        let token = self.new_token();
         let pending = self.node.start(|reply| Command::Consume(token, request, reply))?;
         // A group without a subscription has nothing else to remember its start by.
         if let (Source::Partition(at), None) = (pop.source, self.model.groups[pop.group].start) {
@@ -152,7 +152,8 @@ impl World {
         for key in keys() {
             let id = self.id_of(key.1);
             let state = self.node.state();
-            let group = state.queue(T, QUEUE).and_then(|queue| queue.group(GROUPS[key.0].name));
+            let group =
+                state.queue(self.tenant, QUEUE).and_then(|queue| queue.group(GROUPS[key.0].name));
             let exists =
                 id.zip(group).is_some_and(|(id, it)| state.cursor(id, it.number).is_some());
             let reader = self.model.reader_mut(key);
@@ -204,6 +205,7 @@ impl World {
             total <= pop.batch as usize && granted.claims.len() <= pop.partitions as usize,
             "{pop:?} got too much"
         );
+        self.cases.note_if(self.account.is_full(), Case::PopAtQuota);
         for claim in &granted.claims {
             let (key, batch) = self.check_claim(pop, claim, is_alone)?;
             let model = &mut self.model;
@@ -288,7 +290,7 @@ impl World {
 
     pub(super) fn extend(&mut self, key: Key) -> Result<(), String> {
         let Some((id, covered)) = self.lease_of(key) else { return Ok(()) };
-        let request = LeaseExtension::new(T, id.to_string(), 3);
+        let request = LeaseExtension::new(self.tenant, id.to_string(), 3);
         let response = self.node.ask(|reply| Command::RenewLease(request, reply))?;
         let renewed = response.extended.renewed;
         for key in &covered {
@@ -316,7 +318,7 @@ impl World {
 
     pub(super) fn release(&mut self, key: Key) -> Result<(), String> {
         let Some((id, covered)) = self.lease_of(key) else { return Ok(()) };
-        self.node.ask(|reply| Command::ReleaseLease(LeaseRelease::new(T, id), reply))?;
+        self.node.ask(|reply| Command::ReleaseLease(LeaseRelease::new(self.tenant, id), reply))?;
         for key in covered {
             self.model.give_back(key);
         }
@@ -328,9 +330,18 @@ impl World {
         else {
             return Ok(());
         };
+        // A lease needs an offset.
+        if self.model.partitions[key.1].messages.is_empty() {
+            return Ok(());
+        }
         let (query, group) = (self.query, Some(GROUPS[key.0].name.to_owned()));
-        let request =
-            QuietClaim { tenant: T, query, partitions: vec![id], group, lease_seconds: 1 };
+        let request = QuietClaim {
+            tenant: self.tenant,
+            query,
+            partitions: vec![id],
+            group,
+            lease_seconds: 1,
+        };
         let claimed = self.node.ask(|reply| Command::Claim(request, reply))?.unwrap();
         let is_quiet = self.model.next(key) == Next::Nothing && !self.model.is_paused(key);
         let (status, (certain, possible)) = (claimed.partitions[0].1, self.model.allowance(key));

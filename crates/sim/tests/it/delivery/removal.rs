@@ -1,16 +1,18 @@
 //! Cancels, purges, caps, erasures and imports.
 
-use queen_broker::api::{Ack, AckStatus, Acks, GroupAck, Imported, LimitScope};
-use queen_broker::cycle::{Command, ImportStep, PreparedTransaction};
+use queen_broker::api::{Ack, AckStatus, Acks, CallError, Imported, LimitScope};
+use queen_broker::cycle::{Command, ImportStep};
 use queen_model::DeliveryLimits;
 use queen_record::ids::{Micros, Offset};
 
 use queen_state::DeliveryStatus as Status;
 
+use super::cases::Way;
 use super::check;
 use super::model::{GROUPS, Key, Model, PARTITIONS, Partition, Presence, Reader, keys};
+use super::quotas::{Full, Write};
 use super::script::Item;
-use super::world::{QUEUE, T, World, choose};
+use super::world::{QUEUE, World, choose};
 
 impl World {
     pub(super) fn cancel(&mut self, (_, partition): Key, pick: u64) -> Result<(), String> {
@@ -24,7 +26,7 @@ impl World {
         let offsets: Vec<_> =
             stored.into_iter().filter(|at| messages[*at].id == messages[chosen].id).collect();
         let named = offsets.iter().map(|at| Offset(*at as u64)).collect();
-        let result = self.node.try_ask(|reply| Command::Cancel(T, (id, named), reply))?;
+        let result = self.node.try_ask(|reply| Command::Cancel(self.tenant, (id, named), reply))?;
         check!(result.is_ok() == (self.model.version >= 9), "the cancel ended as {result:?}");
         let Ok(held_by) = result else { return Ok(()) };
         let mut holders = Vec::new();
@@ -72,7 +74,7 @@ impl World {
         };
         let ack =
             Ack::new(messages[offset].id.clone(), Some(id), Some(lease.id.to_string()), status);
-        let acks = Acks::new(T, GROUPS[key.0].name.into(), vec![ack]);
+        let acks = Acks::new(self.tenant, GROUPS[key.0].name.into(), vec![ack]);
         let results = self.node.ask(|reply| Command::Acknowledge(acks, reply))?;
         check!(
             results[0].as_ref().is_ok_and(|done| !done.dead_lettered),
@@ -111,43 +113,11 @@ impl World {
         (limits.total.max_backlog, limits.per_key.max_backlog) = caps;
         let is_allowed = self.model.version >= 9 || !limits.has_caps();
         let limits = (limits != DeliveryLimits::default()).then(|| Box::new(limits));
-        let scope = LimitScope::new(T, QUEUE.into(), None);
+        let scope = LimitScope::new(self.tenant, QUEUE.into(), None);
         let result = self.node.try_ask(|reply| Command::SetLimits(scope, limits, reply))?;
         check!(result.is_ok() == is_allowed, "the limits ended as {result:?}");
         if is_allowed {
             self.model.caps = caps;
-        }
-        Ok(())
-    }
-
-    /// A job completes a message, and pushes `count` others in the same transaction.
-    pub(super) fn forward(
-        &mut self,
-        key: Key,
-        pick: u64,
-        (partition, count): (usize, u64),
-    ) -> Result<(), String> {
-        let lease = self.model.progress(key).lease.as_ref().map(|it| it.id);
-        let Some(offset) = lease.and_then(|_| choose(&self.model.acknowledgeable(key), pick))
-        else {
-            return Ok(());
-        };
-        // A poll would be served between the ack and the pushes.
-        self.abandon(|_| true)?;
-        // These bits repeat no ID.
-        let messages = self.new_messages(partition, (count, 0x0203_0401), Presence::Stored);
-        let item = Item { pick, status: AckStatus::Completed, delay_ms: None, delays_key: false };
-        let mut transaction = PreparedTransaction::new(T, self.prepare(partition, &messages).parts);
-        let ack = self.ack_of((key.1, offset), lease, item);
-        transaction.acks = vec![GroupAck::new(GROUPS[key.0].name.into(), ack)];
-        let room = self.model.room_after(partition, Some((key, offset)));
-        let has_committed = self.commit(transaction)?;
-        check!(has_committed == (count <= room), "{count} with room for {room}: {has_committed}");
-        if has_committed {
-            self.model.acknowledge(key, &[(offset, item)].into(), true);
-            for message in messages {
-                self.model.append(partition, message);
-            }
         }
         Ok(())
     }
@@ -173,13 +143,15 @@ impl World {
             return Ok(());
         }
         let messages = self.new_messages(key.1, (2, bits), Presence::Stored);
-        let begin = || queen_broker::api::build!(ImportStep { tenant: T, queue: QUEUE.into() });
+        let begin =
+            || queen_broker::api::build!(ImportStep { tenant: self.tenant, queue: QUEUE.into() });
         let (first, mut second) = (begin(), begin());
         (second.from, second.to) = (Some(String::new()), "2".into());
         (second.parts, second.consumed) =
             (self.prepare(key.1, &messages).parts, vec![((0, 0), GROUPS[key.0].name.into())]);
         self.node.ask(|reply| Command::Import(Box::new(first), reply))?;
-        let result = self.node.ask(|reply| Command::Import(Box::new(second), reply))?;
+        let write = self.write_of(Way::Import, &second.parts);
+        let Some(result) = self.try_import(second, &write)? else { return Ok(()) };
         let is_busy = !self.model.pending(key).is_empty()
             || self.model.stable_end(key.1) < self.model.partitions[key.1].messages.len();
         if result != Imported::At("2".into()) {
@@ -193,12 +165,27 @@ impl World {
         }
         check!(self.model.pending(key).is_empty(), "{key:?} has skipped a message");
         let first = self.model.partitions[key.1].messages.len();
-        for message in messages {
-            self.model.append(key.1, message);
-        }
+        self.model.append_all(key.1, messages, write.bytes);
         self.model.move_to(key, first + 1, None);
         self.model.reader_mut(key).was_positioned = true;
         Ok(())
+    }
+
+    /// `None` if the quota has refused the step.
+    pub(super) fn try_import(
+        &mut self,
+        step: ImportStep,
+        write: &Write,
+    ) -> Result<Option<Imported>, String> {
+        match self.node.try_ask(|reply| Command::Import(Box::new(step), reply))? {
+            Ok(result @ Imported::At(_)) => self.check_admitted(write).map(|()| Some(result)),
+            Ok(result) => Ok(Some(result)),
+            Err(CallError::Refused(refusal)) => {
+                check!(Full::of_refusal(&refusal)? == Full::Quota, "a cap has refused an import");
+                self.check_refused(write).map(|()| None)
+            }
+            Err(error) => Err(error.to_string()),
+        }
     }
 }
 
@@ -208,8 +195,7 @@ impl Model {
         let is_withdrawn = GROUPS[key.0].conflates && !self.is_first(key, offset);
         let status =
             if completes && !is_withdrawn { AckStatus::Completed } else { AckStatus::Retry };
-        let item = Item { pick: 0, status, delay_ms: None, delays_key: false };
-        self.acknowledge(key, &[(offset, item)].into(), true);
+        self.acknowledge(key, &[(offset, Item::plain(status))].into(), true);
     }
 
     /// The backlog of the slowest group, or else all messages. With `acked`, as it would be once
@@ -226,18 +212,32 @@ impl Model {
 
     /// The messages that the caps allow in a partition.
     pub(super) fn room(&self, partition: usize) -> u64 {
-        self.room_after(partition, None)
+        self.caps_of(partition)
+            .map(|(max, counted)| self.left(max, &counted, None))
+            .min()
+            .unwrap_or(u64::MAX)
     }
 
-    /// The same for a transaction with an ack. It may always replace what it completes.
-    pub(super) fn room_after(&self, partition: usize, acked: Option<(Key, usize)>) -> u64 {
-        let left = |max: Option<u64>, is_counted: &dyn Fn(&usize) -> bool| {
-            let [before, after]: [u64; 2] = [None, acked].map(|acked| {
-                (0..PARTITIONS.len()).filter(is_counted).map(|it| self.backlog(it, acked)).sum()
-            });
-            max.map_or(u64::MAX, |max| max.max(before) - after)
-        };
-        left(self.caps.0, &|_| true)
-            .min(left(self.caps.1, &|other| self.key_name(*other) == self.key_name(partition)))
+    /// Whether the caps allow a transaction that adds so many messages to these partitions.
+    pub(super) fn fits_caps(&self, counts: &[(usize, u64)], acked: Option<(Key, usize)>) -> bool {
+        counts.iter().flat_map(|(partition, _)| self.caps_of(*partition)).all(|(max, counted)| {
+            let added = counts.iter().filter(|it| counted.contains(&it.0)).map(|it| it.1);
+            added.sum::<u64>() <= self.left(max, &counted, acked)
+        })
+    }
+
+    /// The caps that apply to a partition, each with all partitions that it counts.
+    fn caps_of(&self, partition: usize) -> impl Iterator<Item = (u64, Vec<usize>)> {
+        let all = || 0..PARTITIONS.len();
+        let of_key = all().filter(|other| self.key_name(*other) == self.key_name(partition));
+        let total = self.caps.0.map(|max| (max, all().collect()));
+        total.into_iter().chain(self.caps.1.map(|max| (max, of_key.collect())))
+    }
+
+    /// The room below one cap. A transaction with an ack may always replace what it completes.
+    fn left(&self, max: u64, counted: &[usize], acked: Option<(Key, usize)>) -> u64 {
+        let [before, after]: [u64; 2] =
+            [None, acked].map(|acked| counted.iter().map(|it| self.backlog(*it, acked)).sum());
+        max.max(before) - after
     }
 }

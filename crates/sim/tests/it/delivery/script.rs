@@ -89,6 +89,12 @@ pub(super) struct Item {
     pub(super) delays_key: bool,
 }
 
+impl Item {
+    pub(super) fn plain(status: AckStatus) -> Self {
+        Self { pick: 0, status, delay_ms: None, delays_key: false }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Route {
     Ack,
@@ -117,8 +123,26 @@ pub(super) enum Fate {
 /// A rate with its burst, and a number of leases.
 pub(super) type Limit = (Option<(u32, Option<u32>)>, Option<u32>);
 
+/// A quota that leaves so much free, or with a negative number is exceeded. `None` is no limit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct QuotaChange {
+    pub(super) free_bytes: Option<i64>,
+    pub(super) free_partitions: Option<i64>,
+}
+
+/// What a job writes.
+#[derive(Clone, Debug)]
+pub(super) enum Writes {
+    /// So many messages to each of these partitions, which differ.
+    Pushes(Vec<(usize, u64)>),
+    /// A link of its message to this partition.
+    Link(usize),
+}
+
 #[derive(Clone, Debug)]
 pub(super) enum Step {
+    /// The following steps are this tenant's.
+    Tenant(usize),
     Configure(Vec<(&'static str, &'static str)>),
     /// `bits` chooses the header, the key and the form of each message.
     Push {
@@ -127,6 +151,8 @@ pub(super) enum Step {
         bits: u64,
         is_uncommitted: bool,
     },
+    /// A change of the quota and pushes of so many messages, which are all in flight together.
+    Race(Option<QuotaChange>, Vec<(usize, u64)>),
     EndTransaction {
         commits: bool,
     },
@@ -191,8 +217,9 @@ pub(super) enum Step {
     Purge(usize, u64),
     /// The `maxBacklog` of the queue and of each key.
     Cap(Option<u64>, Option<u64>),
-    /// Completes the chosen message, and pushes so many to a partition with it.
-    Forward(Target, u64, (usize, u64)),
+    Quota(QuotaChange),
+    /// Completes the chosen message, and writes others with it.
+    Forward(Target, u64, Writes),
     Erase(usize),
     /// Imports messages, of which the group has consumed the first.
     Import(Target, u64),
@@ -221,9 +248,9 @@ pub(super) struct Script {
 }
 
 /// How often each kind of step is drawn, in the order of [`Dice::step`]. The first four are in every script.
-const WEIGHTS: [u64; 32] = [
+const WEIGHTS: [u64; 34] = [
     12, 20, 16, 10, 3, 2, 1, 1, 2, 1, 1, 2, 3, 2, 3, 1, 1, 1, 1, 6, 5, 1, 5, 3, 8, 2, 12, 3, 5, 6,
-    14, 2,
+    14, 2, 8, 3,
 ];
 
 /// Draws steps from the subset of everything that a seed has chosen.
@@ -257,10 +284,20 @@ impl Script {
             rng,
         };
         let (version, has_key) = (dice.pick(&[8, 9, 10, 10, 10]), dice.chance(4));
-        let all = dice.options.clone().into_iter();
-        let first = Step::Configure(all.map(|(name, values)| (name, dice.pick(values))).collect());
-        let rest = (0..20 + dice.rng.below(60)).map(|_| dice.step());
-        Self { version, has_key, steps: [first].into_iter().chain(rest).collect() }
+        let mut steps = vec![dice.configure_all()];
+        let has_two_tenants = dice.chance(3);
+        if has_two_tenants {
+            steps.extend([Step::Tenant(1), dice.configure_all()]);
+        }
+        let (count, mut tenant) = (21 + index(dice.rng.below(60)), 1);
+        while steps.len() < count {
+            if has_two_tenants && dice.chance(8) {
+                tenant = 1 - tenant;
+                steps.push(Step::Tenant(tenant));
+            }
+            steps.push(dice.step());
+        }
+        Self { version, has_key, steps }
     }
 }
 
@@ -288,6 +325,11 @@ impl Dice {
 
     fn target(&mut self) -> Target {
         Target { group: self.group(), partition: self.partition(), is_busy: !self.chance(5) }
+    }
+
+    fn configure_all(&mut self) -> Step {
+        let all = self.options.clone().into_iter();
+        Step::Configure(all.map(|(name, values)| (name, self.pick(values))).collect())
     }
 
     fn pop(&mut self) -> Pop {
@@ -359,6 +401,29 @@ impl Dice {
         Step::Cap(total, self.pick(&[None, Some(0), Some(3), Some(5)]))
     }
 
+    /// A push of one message counts about 150 bytes.
+    fn quota(&mut self) -> QuotaChange {
+        let bytes = self.pick(&[None, None, Some(-150), Some(0), Some(100), Some(300), Some(900)]);
+        QuotaChange {
+            free_bytes: bytes.map(|bytes| bytes + self.rng.below(100).cast_signed()),
+            free_partitions: self.pick(&[None, None, None, Some(-1), Some(0), Some(0), Some(1)]),
+        }
+    }
+
+    fn pushes(&mut self, count: usize) -> Vec<(usize, u64)> {
+        (0..count).map(|_| (self.partition(), self.pick(&[1, 1, 2, 3]))).collect()
+    }
+
+    fn writes(&mut self) -> Writes {
+        if self.chance(4) {
+            return Writes::Link(self.partition());
+        }
+        let count = self.pick(&[1, 1, 2]);
+        let mut pushes = self.pushes(count);
+        pushes.dedup_by_key(|(partition, _)| *partition);
+        Writes::Pushes(pushes)
+    }
+
     fn limit(&mut self) -> Limit {
         let rate = self.pick(&[None, None, Some((1, None)), Some((1, Some(3))), Some((5, None))]);
         (rate, self.pick(&[None, None, Some(1), Some(2)]))
@@ -421,7 +486,7 @@ impl Dice {
             24 => Step::Cancel(self.target(), number),
             25 => Step::Purge(self.partition(), self.pick(&[0, 0, 10])),
             26 if self.chance(3) => self.cap(),
-            26 => Step::Forward(self.target(), number, (self.partition(), 1 + self.rng.below(3))),
+            26 => Step::Forward(self.target(), number, self.writes()),
             27 if self.chance(2) => Step::Erase(self.partition()),
             27 => Step::Import(self.target(), number),
             29 => {
@@ -430,6 +495,11 @@ impl Dice {
             }
             30 => self.timer(),
             31 => Step::Transfer,
+            32 => Step::Quota(self.quota()),
+            33 => Step::Race(
+                (self.weights[32] > 0 && self.chance(2)).then(|| self.quota()),
+                self.pushes(3),
+            ),
             _ if self.chance(6) => Step::Restore,
             _ if self.chance(2) => Step::Restart { checkpoints: self.chance(2) },
             _ => Step::LeaderChange,

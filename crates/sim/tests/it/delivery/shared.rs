@@ -10,7 +10,7 @@ use tokio::sync::oneshot::channel;
 use super::check;
 use super::model::{GROUPS, Key};
 use super::script::{Fate, Member};
-use super::world::{T, World, choose};
+use super::world::{World, choose};
 
 impl World {
     /// The members must have the effect that they would have one by one, in offset order.
@@ -83,7 +83,7 @@ impl World {
             {
                 let index = member.index();
                 let (offset, Member { item, fate }) = members[index];
-                let mut transaction = PreparedTransaction::new(T, Vec::new());
+                let mut transaction = PreparedTransaction::new(self.tenant, Vec::new());
                 let ack = GroupAck::new(group.into(), self.ack_of((key.1, offset), lease, item));
                 (transaction.acks, transaction.member) = (vec![ack], Some(member));
                 transaction.positions.extend((fate == Fate::Refused).then(missing_position));

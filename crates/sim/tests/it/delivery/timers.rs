@@ -3,13 +3,19 @@
 
 use queen_broker::api::TimerChange;
 use queen_broker::cycle::{Command, FlagsCommand, TimerChanges};
-use queen_model::{Flag, TimerSchedule};
+use queen_model::{Flag, Quota, TimerSchedule};
 use queen_planner::timer::{TimerAction, TimerOp, TimerResult};
+use queen_record::headers::Headers;
 use queen_record::ids::{Micros, Offset, PartitionId};
 
+use super::cases::{Case, Way};
 use super::check;
 use super::model::{Message, PARTITIONS, Presence, SECOND};
-use super::world::{QUEUE, STEP, T, TENTH, World};
+use super::quotas::{APPEND_BYTES, Write};
+use super::world::{QUEUE, STEP, TENTH, World};
+
+/// By how much the node may overestimate the frame of a timer's message.
+const SLACK_BYTES: u64 = 64;
 
 #[derive(Clone, Debug)]
 pub(super) struct Timer {
@@ -17,6 +23,8 @@ pub(super) struct Timer {
     due: i64,
     is_recurring: bool,
     message: Message,
+    /// Its payload and its headers.
+    content: (String, Headers),
 }
 
 impl Timer {
@@ -41,7 +49,7 @@ impl World {
     }
 
     fn change_timer(&mut self, change: TimerChange) -> Result<TimerResult, String> {
-        let changes = TimerChanges::new(T, vec![change], None);
+        let changes = TimerChanges::new(self.tenant, vec![change], None);
         Ok(self.node.ask(|reply| Command::Timers(changes, reply))?.remove(0))
     }
 
@@ -53,7 +61,8 @@ impl World {
     ) -> Result<(), String> {
         let mut message = self.new_messages(partition, (1, bits), Presence::Stored).remove(0);
         message.id = format!("t{}", self.counter);
-        let (payload, headers) = self.content(&message);
+        let content = self.content(&message);
+        let (payload, headers) = content.clone();
         let delay_us = delay.unwrap_or(0).cast_signed() * TENTH;
         let action = TimerAction::Set {
             delay_us,
@@ -80,7 +89,8 @@ impl World {
             matches!(result, TimerResult::Set { is_new, due: found, .. } if is_new == old.is_none() && (due..due + STEP).contains(&found.0)),
             "timer {key} ended as {result:?}, expected it at {due} after {old:?}"
         );
-        self.timers.insert(key, Timer { partition, due, is_recurring: delay.is_none(), message });
+        self.timers
+            .insert(key, Timer { partition, due, is_recurring: delay.is_none(), message, content });
         Ok(())
     }
 
@@ -97,10 +107,14 @@ impl World {
     pub(super) fn fire(&mut self, commit_tenths: u64) -> Result<(), String> {
         let is_slow = commit_tenths > 0 && self.has_spare_tick();
         if is_slow {
-            self.abandon(|_| true)?;
+            self.for_each_tenant(|world| world.abandon(|_| true))?;
             self.node.hold_commits(true);
         }
-        let rooms: Vec<_> = (0..PARTITIONS.len()).map(|it| self.model.room(it)).collect();
+        let mut all_rooms = Vec::new();
+        self.for_each_tenant(|world| {
+            all_rooms.push(std::array::from_fn(|partition| world.model.room(partition)));
+            Ok(())
+        })?;
         self.switch_timers(true);
         self.node.settle()?;
         if is_slow {
@@ -110,33 +124,60 @@ impl World {
         }
         self.switch_timers(false);
         self.node.settle()?;
+        self.for_each_tenant(|world| world.check_fired(all_rooms.remove(0), is_slow))
+    }
+
+    /// `rooms` is what the caps allowed in each partition before the timers were switched on.
+    fn check_fired(&mut self, rooms: [u64; PARTITIONS.len()], is_slow: bool) -> Result<(), String> {
         let mut has_fired = [false; PARTITIONS.len()];
         for partition in 0..PARTITIONS.len() {
-            while self.note_fired(partition)? {
+            while self.note_fired(partition, has_fired[partition])? {
                 check!(rooms[partition] > 0 || is_slow, "a timer fired into the full {partition}");
                 has_fired[partition] = true;
             }
         }
+        // The bound of the quota is checked after the step.
+        let is_limited = self.account.quota != Quota::default();
+        self.cases
+            .note_if(is_limited && has_fired.contains(&true), Case::AdmittedByQuota(Way::Timer));
         if is_slow {
             return Ok(());
         }
         // A partition gets one append in a millisecond.
-        for timer in self.timers.values().filter(|it| it.due < self.model.now) {
-            let may_wait = has_fired[timer.partition] || self.model.room(timer.partition) == 0;
-            check!(may_wait, "{timer:?} is due and has room");
+        for partition in (0..PARTITIONS.len()).filter(|it| !has_fired[*it]) {
+            let is_due =
+                |timer: &&Timer| timer.partition == partition && timer.due < self.model.now;
+            let due: Vec<_> = self.timers.values().filter(is_due).collect();
+            if due.is_empty() || self.model.room(partition) == 0 {
+                continue;
+            }
+            // The others wait behind a timer that does not fit.
+            let write =
+                due.iter().map(|timer| self.write_of_timer(timer)).find(Write::may_be_refused);
+            let Some(write) = write else { return Err(format!("{due:?} are due and have room")) };
+            self.check_refused(&write)?;
         }
         Ok(())
     }
 
+    fn write_of_timer(&self, timer: &Timer) -> Write {
+        let message = Message { id: timer.id(), ..timer.message.clone() };
+        let contents = std::slice::from_ref(&timer.content);
+        let parts = self.prepare_contents(timer.partition, &[message], contents).parts;
+        let mut write = self.write_of(Way::Timer, &parts);
+        write.slack = SLACK_BYTES;
+        write
+    }
+
     /// Adds the partition's next message to the model, if the node has one. Returns whether it has.
-    fn note_fired(&mut self, partition: usize) -> Result<bool, String> {
+    fn note_fired(&mut self, partition: usize, has_fired: bool) -> Result<bool, String> {
         let offset = Offset(self.model.partitions[partition].messages.len() as u64);
         let has_it =
             |id: &PartitionId| offset < self.node.state().partition(*id).unwrap().next_offset();
         let Some(id) = self.id_of(partition).filter(has_it) else { return Ok(false) };
-        let found = self.timers.iter_mut().find_map(|(key, timer)| {
+        let found = self.timers.iter().find_map(|(key, timer)| {
             let time = self.node.time_of((id, offset), &timer.id())?.0;
-            Some((*key, timer, time - time % STEP))
+            Some((*key, timer.clone(), time - time % STEP))
         });
         let Some((key, timer, created)) = found else {
             return Err(format!("{offset} of partition {partition} is the message of no timer"));
@@ -145,10 +186,14 @@ impl World {
             timer.partition == partition && timer.due <= created,
             "{timer:?} fired at {created}"
         );
-        self.model.append(partition, Message { id: timer.id(), created, ..timer.message.clone() });
-        timer.due = next_second(created);
-        if !timer.is_recurring {
-            self.timers.remove(&key);
+        let last = self.model.partitions[partition].messages.last();
+        let shares_append = has_fired && last.is_some_and(|it| it.created == created);
+        let bytes = self.write_of_timer(&timer).bytes - APPEND_BYTES * u64::from(shares_append);
+        let message = Message { id: timer.id(), created, ..timer.message.clone() };
+        self.model.append_all(partition, vec![message], bytes);
+        self.timers.remove(&key);
+        if timer.is_recurring {
+            self.timers.insert(key, Timer { due: next_second(created), ..timer });
         }
         Ok(true)
     }

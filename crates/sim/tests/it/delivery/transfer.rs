@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use queen_broker::api::{Imported, QueueChange, Selection, build};
 use queen_broker::cycle::{Command, DeleteQueueCommand, ImportStep};
-use queen_model::{DlqInsert, MessageMetadata, Partitions};
-use queen_record::ids::{Micros, PartitionId, Uuid};
+use queen_model::{DlqInsert, MessageMetadata, Partitions, Quota};
+use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::DeliveryStatus as Status;
 use queen_transfer::{Header, Item, Kind};
 
+use super::cases::Way;
 use super::check;
 use super::model::{GROUPS, Key, Letter, Message, Model, PARTITIONS, Presence, Slot, keys};
 use super::pops::wanted;
+use super::quotas::{APPEND_BYTES, bytes_of};
 use super::script::index;
-use super::world::{QUEUE, T, World};
+use super::world::{QUEUE, World};
 
 fn group_named(name: &str) -> usize {
     GROUPS.iter().position(|kind| kind.name == name).unwrap()
@@ -23,6 +25,15 @@ fn offset_of(item: &Item) -> usize {
     index(item.offset.unwrap())
 }
 
+/// What an export has about one partition.
+struct Lines<'a> {
+    partition: usize,
+    messages: Vec<&'a Item>,
+    letters: Vec<&'a Item>,
+    /// The groups that the first line lists for it.
+    pinned: Vec<&'a String>,
+}
+
 impl World {
     pub(super) fn transfer(&mut self) -> Result<(), String> {
         if self.model.version < 9 {
@@ -30,8 +41,10 @@ impl World {
         }
         self.abandon(|_| true)?;
         let (header, items) = self.export()?;
-        self.node
-            .ask(|reply| Command::DeleteQueue(DeleteQueueCommand((T, QUEUE.into()), reply)))?;
+        self.node.ask(|reply| {
+            Command::DeleteQueue(DeleteQueueCommand((self.tenant, QUEUE.into()), reply))
+        })?;
+        self.check_bound(false)?;
         let Model { now, version, ref options, .. } = self.model;
         let copy = Model { now, version, options: options.clone(), ..Model::default() };
         let old = std::mem::replace(&mut self.model, copy);
@@ -51,24 +64,29 @@ impl World {
             let expected = old.letters.iter().filter(|letter| letter.key.1 == partition).count();
             check!(letters.len() == expected, "{name} is exported with {letters:?}");
 
-            for offset in &offsets {
-                let message = Message { created: now, copy_of: None, ..messages[*offset].clone() };
-                self.model.append(partition, message);
-            }
+            let copy =
+                |at: &usize| Message { created: now, copy_of: None, ..messages[*at].clone() };
+            let copies = offsets.iter().map(copy).collect();
             let pinned = header
                 .groups
                 .iter()
                 .filter(|it| it.partitions.iter().flatten().any(|it| it == name));
-            self.import_lines(partition, (&lines, &letters), pinned.map(|it| &it.name).collect())?;
+            let lines = Lines {
+                partition,
+                messages: lines,
+                letters,
+                pinned: pinned.map(|it| &it.name).collect(),
+            };
+            self.import_lines(&lines, copies)?;
             for key in keys().filter(|key| key.1 == partition && old.reads(*key)) {
-                self.model.inherit(&old, key, &lines)?;
+                self.model.inherit(&old, key, &lines.messages)?;
             }
         }
         Ok(())
     }
 
     fn export(&self) -> Result<(Header, Vec<Item>), String> {
-        let selection = Selection::new(T, QUEUE.into(), Partitions::All);
+        let selection = Selection::new(self.tenant, QUEUE.into(), Partitions::All);
         let page = queen_views::export(&self.node.views, &selection, Uuid::default(), None);
         let text = String::from_utf8(page.map_err(|error| error.to_string())?.unwrap()).unwrap();
         let mut lines = text.lines();
@@ -78,9 +96,9 @@ impl World {
     }
 
     fn begin_import(&mut self, old: &Model, header: &Header) -> Result<(), String> {
-        let change = QueueChange::new(T, QUEUE.into(), header.options()?);
+        let change = QueueChange::new(self.tenant, QUEUE.into(), header.options()?);
         self.node.ask(|reply| Command::ConfigureQueue(change, reply))?;
-        let mut step = build!(ImportStep { tenant: T, queue: QUEUE.into() });
+        let mut step = build!(ImportStep { tenant: self.tenant, queue: QUEUE.into() });
         for (group, kind) in GROUPS.iter().enumerate() {
             let line =
                 header.groups.iter().find(|it| it.name == kind.name && it.partitions.is_none());
@@ -97,17 +115,39 @@ impl World {
         self.node.ask(|reply| Command::Import(Box::new(step), reply)).map(drop)
     }
 
-    /// Imports one partition, whose messages the model has already.
-    fn import_lines(
-        &mut self,
-        partition: usize,
-        (lines, letters): (&[&Item], &[&Item]),
-        pinned: Vec<&String>,
-    ) -> Result<(), String> {
+    /// Imports one partition. If the quota refuses it, it is lifted for a second attempt.
+    fn import_lines(&mut self, lines: &Lines<'_>, messages: Vec<Message>) -> Result<(), String> {
+        let (step, letters) = self.import_step(lines, &messages);
+        let mut write = self.write(Way::Import);
+        let message_bytes = step.parts.iter().map(|part| bytes_of(part, 0)).sum();
+        let letter_bytes = step.letters.iter().map(|(letter, ..)| letter.payload.len() as u64);
+        write.bytes = message_bytes + letter_bytes.sum::<u64>();
+        write.partitions = u64::from(!step.parts.is_empty() || !step.readers.is_empty());
+        // The node counts each dead letter as an append.
+        write.slack = APPEND_BYTES * letters.len() as u64;
+        let Some(result) = self.try_import(step, &write)? else {
+            let quota = self.account.quota;
+            self.set_quota(Quota::default())?;
+            self.import_lines(lines, messages)?;
+            return self.set_quota(quota);
+        };
+        check!(result == Imported::At(String::new()), "the import ended as {result:?}");
+        self.model.partitions[lines.partition].was_created_empty = write.partitions > 0;
+        self.model.append_all(lines.partition, messages, message_bytes);
+        self.model.letters.extend(letters);
+        Ok(())
+    }
+
+    /// Also returns the step's dead letters as the model has them.
+    fn import_step(&self, lines: &Lines<'_>, messages: &[Message]) -> (ImportStep, Vec<Letter>) {
+        let Lines { partition, messages: ref lines, ref letters, ref pinned } = *lines;
         let (name, mut consumed) = (PARTITIONS[partition].to_owned(), BTreeMap::new());
-        let mut step =
-            build!(ImportStep { tenant: T, queue: QUEUE.into(), from: Some(String::new()) });
-        step.parts = self.prepare(partition, &self.model.partitions[partition].messages).parts;
+        let mut step = build!(ImportStep {
+            tenant: self.tenant,
+            queue: QUEUE.into(),
+            from: Some(String::new())
+        });
+        step.parts = self.prepare(partition, messages).parts;
         step.parts.iter_mut().flat_map(|part| &mut part.items).for_each(|item| item.leader = None);
         for (place, line) in (0..).map(|at| (0, at)).zip(lines) {
             consumed.extend(line.consumed_by.iter().map(|group| (group.clone(), place)));
@@ -116,9 +156,10 @@ impl World {
             step.superseded.extend(line.superseded.then_some(place));
         }
         let readers: BTreeSet<_> =
-            lines.iter().flat_map(|line| &line.pending_for).chain(pinned).collect();
+            lines.iter().flat_map(|line| &line.pending_for).chain(pinned.iter().copied()).collect();
         step.readers = readers.into_iter().map(|group| (name.clone(), group.clone())).collect();
         step.consumed = consumed.into_iter().map(|(group, place)| (place, group)).collect();
+        let mut filed = Vec::new();
         for line in letters {
             // The model has no dead letter without an offset, so these lines are dropped.
             let Some(at) = lines.iter().position(|it| it.offset == line.offset) else { continue };
@@ -126,20 +167,22 @@ impl World {
             // A dead letter must not make queue mode a consumer, so it belongs to a deleted group.
             let is_orphan = key.0 == 0 && self.model.groups[0].start.is_none();
             let life = if is_orphan { u32::MAX } else { 0 };
-            self.model.letters.push(Letter { key, offset: at, life });
+            filed.push(Letter { key, offset: at, life });
             let place = (name.clone(), Some((0, u32::try_from(at).unwrap())));
-            step.letters.push((letter_of(line), MessageMetadata::new(None, None), place));
+            step.letters.push((
+                letter_of(self.tenant, line),
+                MessageMetadata::new(None, None),
+                place,
+            ));
         }
-        let result = self.node.ask(|reply| Command::Import(Box::new(step), reply))?;
-        check!(result == Imported::At(String::new()), "the import ended as {result:?}");
-        Ok(())
+        (step, filed)
     }
 }
 
-fn letter_of(line: &Item) -> DlqInsert {
+fn letter_of(tenant: Tenant, line: &Item) -> DlqInsert {
     DlqInsert {
         id: Uuid::default(),
-        tenant: T,
+        tenant,
         queue: QUEUE.into(),
         partition: PartitionId(0),
         group: line.consumer_group.clone().unwrap(),

@@ -1,37 +1,40 @@
-//! The node and the model side by side, and the steps of producers and of the node itself.
+//! The node and the model side by side, and the steps of the node itself.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use queen_broker::api::{NewMessage, QueueChange, Registered, Registration, TransactionStep};
-use queen_broker::cycle::{
-    Command, DeleteQueueCommand, PreparedTransaction, RegisterCommand, TransactionOutcome,
-};
+use queen_broker::api::{NewMessage, QueueChange, Registered, Registration};
+use queen_broker::cycle::{Command, DeleteQueueCommand, RegisterCommand};
 use queen_broker::prepare::Prepared;
 use queen_model::{
     OpenTransactionId, OptionChanges, OptionValue, Patch, QueueOption, StoredOptions,
 };
-use queen_planner::push::PushVerdict;
 use queen_record::headers::{HeaderLimits, Headers, HeadersBuilder};
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
 use queen_sim::node::EPOCH;
 
+use super::cases::Cases;
 use super::check;
 use super::model::{GROUPS, Key, Message, Model, Next, PARTITIONS, Presence, SECOND, keys};
 use super::node::Node;
 use super::pops::Poll;
+use super::quotas::Account;
 use super::script::{Script, Step, Target, index};
+use super::tenants::{IdleTenant, TENANTS};
 use super::timers::Timer;
 
-pub(super) const T: Tenant = Tenant::DEFAULT;
 pub(super) const QUEUE: &str = "q";
 pub(super) const TENTH: i64 = SECOND / 10;
 /// Each step takes this long. All durations are in tenths of a second, so no deadline coincides with a step.
 pub(super) const STEP: i64 = 1000;
-const TRANSACTION_SECONDS: i64 = 4;
 
 pub(super) struct World {
     pub(super) node: Node,
+    pub(super) cases: Cases,
+    /// How often the time may still move without a step, before a deadline could coincide with one.
+    spare_ticks: usize,
+    pub(super) idle: Option<IdleTenant>,
+    /// The tenant whose turn it is. The following fields are its own.
+    pub(super) tenant: Tenant,
     pub(super) model: Model,
     pub(super) polls: Vec<Poll>,
     /// Counts tokens, IDs and transactions.
@@ -39,33 +42,43 @@ pub(super) struct World {
     pub(super) query: Uuid,
     /// They outlive their queue.
     pub(super) timers: BTreeMap<usize, Timer>,
-    /// How often the time may still move without a step, before a deadline could coincide with one.
-    spare_ticks: usize,
     /// The open transaction, and its deadline.
-    transaction: Option<(OpenTransactionId, i64)>,
+    pub(super) transaction: Option<(OpenTransactionId, i64)>,
+    pub(super) account: Account,
 }
 
 impl World {
     pub(super) fn new(script: &Script) -> Self {
-        let model = Model { now: EPOCH, version: script.version, ..Model::default() };
-        let mut node = Node::new(script.version, script.has_key, EPOCH);
-        let (name, source, config_hash) = ("query".into(), QUEUE.into(), "1".into());
-        let registration = Registration { name, source, sink: None, config_hash, reset: false };
-        let command = |reply| Command::Register(RegisterCommand { tenant: T, registration, reply });
-        let Ok(Registered::Fresh(query)) = node.ask(command) else { panic!("no query") };
         let mut world = Self {
-            node,
-            model,
+            node: Node::new(script.version, script.has_key, EPOCH),
+            cases: Cases::default(),
+            spare_ticks: 99 - script.steps.len(),
+            idle: None,
+            tenant: TENANTS[0],
+            model: Model { now: EPOCH, version: script.version, ..Model::default() },
             polls: Vec::new(),
             counter: 0,
-            query,
+            query: Uuid::default(),
             timers: BTreeMap::new(),
-            spare_ticks: 99 - script.steps.len(),
             transaction: None,
+            account: Account::default(),
         };
         world.switch_timers(false);
-        world.configure(&[]).unwrap();
+        world.set_up_tenant();
+        if script.steps.iter().any(|step| matches!(step, Step::Tenant(_))) {
+            world.add_second_tenant();
+        }
         world
+    }
+
+    pub(super) fn set_up_tenant(&mut self) {
+        let (name, source, config_hash) = ("query".into(), QUEUE.into(), "1".into());
+        let registration = Registration { name, source, sink: None, config_hash, reset: false };
+        let tenant = self.tenant;
+        let command = |reply| Command::Register(RegisterCommand { tenant, registration, reply });
+        let Ok(Registered::Fresh(query)) = self.node.ask(command) else { panic!("no query") };
+        self.query = query;
+        self.configure(&[]).unwrap();
     }
 
     pub(super) fn step(&mut self, step: &Step) -> Result<(), String> {
@@ -75,10 +88,13 @@ impl World {
             Step::Fire(_) => 1,
             _ => 0,
         })?;
-        self.check_polls()?;
+        self.for_each_tenant(Self::check_polls)?;
         self.carry_out(step)?;
-        self.check_polls()?;
-        self.compare()
+        self.for_each_tenant(|world| {
+            world.check_polls()?;
+            world.check_bound(false)?;
+            world.compare()
+        })
     }
 
     pub(super) fn has_spare_tick(&mut self) -> bool {
@@ -86,11 +102,22 @@ impl World {
     }
 
     pub(super) fn pass_time(&mut self, tenths: u64) -> Result<(), String> {
-        let tenths = tenths.cast_signed();
-        if self
-            .transaction
-            .is_some_and(|(_, deadline)| deadline < self.model.now + STEP + tenths * TENTH)
-        {
+        let now = self.model.now + STEP + tenths.cast_signed() * TENTH;
+        self.for_each_tenant(|world| world.abandon_before_abort(now))?;
+        self.node.begin_step(now);
+        self.node.settle()?;
+        self.for_each_tenant(|world| {
+            world.model.limits.refill(now - world.model.now);
+            world.model.now = now;
+            if world.transaction.take_if(|(_, deadline)| *deadline < now).is_some() {
+                world.end_uncommitted(Presence::Gone);
+            }
+            Ok(())
+        })
+    }
+
+    fn abandon_before_abort(&mut self, now: i64) -> Result<(), String> {
+        if self.transaction.is_some_and(|(_, deadline)| deadline < now) {
             // A poll that something else wakes in the same step may be served before the abort, or after it.
             let waits =
                 |key: Key| !matches!(self.model.next(key), Next::Nothing | Next::Uncommitted);
@@ -99,22 +126,20 @@ impl World {
                 || !self.model.key_delays.is_empty();
             self.abandon(|poll| is_limited || groups.contains(&poll.pop.group))?;
         }
-        self.model.now += STEP + tenths * TENTH;
-        self.model.limits.refill(STEP + tenths * TENTH);
-        self.node.begin_step(self.model.now);
-        self.node.settle()?;
-        if self.transaction.take_if(|(_, deadline)| *deadline < self.model.now).is_some() {
-            self.end_uncommitted(Presence::Gone);
-        }
         Ok(())
     }
 
     fn carry_out(&mut self, step: &Step) -> Result<(), String> {
         match *step {
+            Step::Tenant(index) => {
+                self.select_tenant(index);
+                Ok(())
+            }
             Step::Configure(ref options) => self.configure(options),
             Step::Push { partition, count, bits, is_uncommitted } => {
                 self.push(partition, (count, bits), is_uncommitted)
             }
+            Step::Race(change, ref pushes) => self.race(change, pushes),
             Step::EndTransaction { commits } => self.end_transaction(commits),
             Step::Pop(pop) => self.pop(pop),
             Step::AbandonPoll => self.abandon(|_| true),
@@ -154,38 +179,51 @@ impl World {
             Step::AckCancelled(target, status) => self.ack_cancelled(self.choose(target), status),
             Step::Purge(partition, ago) => self.purge(partition, ago),
             Step::Cap(total, per_key) => self.cap((total, per_key)),
-            Step::Forward(target, pick, to) => self.forward(self.choose(target), pick, to),
+            Step::Quota(change) => self.set_quota(self.quota_of(change)),
+            Step::Forward(target, pick, ref writes) => {
+                self.forward(self.choose(target), pick, writes)
+            }
             Step::Erase(partition) => self.erase(partition),
             Step::Import(target, bits) => self.import(self.choose(target), bits),
             Step::Transfer => self.transfer(),
-            Step::Retention => self.node.retain().and_then(|()| self.note_removals()),
-            Step::Reclaim => self
-                .node
-                .retain()
-                .and_then(|()| self.note_removals())
-                .and_then(|()| self.node.reclaim()),
+            Step::Retention => self.retain(),
+            Step::Reclaim => self.retain().and_then(|()| self.node.reclaim()),
             Step::ResumeExpiry => {
                 self.model.is_expiry_suspended = false;
-                self.node.resume_expiry()
+                self.node.resume_expiry(self.tenant)
             }
             Step::Restore => self.restore(),
-            Step::Cleanup => self.node.clean().and_then(|()| self.note_removals()),
-            Step::Restart { .. } | Step::Upgrade | Step::LeaderChange => {
-                self.polls.clear();
-                self.model.change_leader();
-                match *step {
-                    Step::Restart { checkpoints } => {
-                        self.node.restart(self.model.version, checkpoints, false)
-                    }
-                    Step::Upgrade => {
-                        self.model.version =
-                            (self.model.version + 1).min(queen_model::KINDS_VERSION);
-                        self.node.restart(self.model.version, false, false)
-                    }
-                    _ => self.node.change_leader(),
-                }
+            Step::Cleanup => {
+                self.node.clean().and_then(|()| self.for_each_tenant(Self::note_removals))
+            }
+            Step::Restart { checkpoints } => {
+                self.lose_leader(self.model.version)?;
+                self.node.restart(self.model.version, checkpoints, false)
+            }
+            Step::Upgrade => {
+                self.lose_leader((self.model.version + 1).min(queen_model::KINDS_VERSION))?;
+                self.node.restart(self.model.version, false, false)
+            }
+            Step::LeaderChange => {
+                self.lose_leader(self.model.version)?;
+                self.node.change_leader()
             }
         }
+    }
+
+    /// The next leader has this cluster version.
+    fn lose_leader(&mut self, version: u32) -> Result<(), String> {
+        self.for_each_tenant(|world| {
+            world.polls.clear();
+            world.model.change_leader();
+            world.model.version = version;
+            Ok(())
+        })
+    }
+
+    fn retain(&mut self) -> Result<(), String> {
+        self.node.retain()?;
+        self.for_each_tenant(Self::note_removals)
     }
 
     fn choose(&self, Target { group, partition, is_busy }: Target) -> Key {
@@ -199,13 +237,17 @@ impl World {
 
     pub(super) fn id_of(&self, partition: usize) -> Option<PartitionId> {
         let state = self.node.state();
-        state.partition_named(state.queue(T, QUEUE)?, PARTITIONS[partition])
+        state.partition_named(state.queue(self.tenant, QUEUE)?, PARTITIONS[partition])
     }
 
     /// The partition, unless an operation on it would create a group without its conflation or filter.
     pub(super) fn usable(&self, (group, partition): Key) -> Option<PartitionId> {
+        self.id_of(partition).filter(|_| self.is_usable(group))
+    }
+
+    pub(super) fn is_usable(&self, group: usize) -> bool {
         let is_plain = !GROUPS[group].conflates && !GROUPS[group].is_filtered && group > 0;
-        self.id_of(partition).filter(|_| is_plain || self.model.groups[group].start.is_some())
+        is_plain || self.model.groups[group].start.is_some()
     }
 
     /// A time between two steps.
@@ -223,10 +265,10 @@ impl World {
             };
             changes.set(QueueOption::named(name).unwrap(), Patch::Set(value)).unwrap();
         }
-        let change = QueueChange::new(T, QUEUE.into(), changes);
+        let change = QueueChange::new(self.tenant, QUEUE.into(), changes);
         self.node.ask(|reply| Command::ConfigureQueue(change, reply))?;
         let state = self.node.state();
-        let queue = state.queue(T, QUEUE).unwrap();
+        let queue = state.queue(self.tenant, QUEUE).unwrap();
         self.model.options = StoredOptions::new(queue.options.clone(), queue.retry);
         Ok(())
     }
@@ -247,8 +289,17 @@ impl World {
     }
 
     pub(super) fn prepare(&self, partition: usize, messages: &[Message]) -> Prepared {
-        let parts: Vec<_> = messages.iter().map(|message| self.content(message)).collect();
-        let items = messages.iter().zip(&parts).map(|(message, (payload, headers))| {
+        let contents: Vec<_> = messages.iter().map(|message| self.content(message)).collect();
+        self.prepare_contents(partition, messages, &contents)
+    }
+
+    pub(super) fn prepare_contents(
+        &self,
+        partition: usize,
+        messages: &[Message],
+        contents: &[(String, Headers)],
+    ) -> Prepared {
+        let items = messages.iter().zip(contents).map(|(message, (payload, headers))| {
             queen_broker::api::build!(NewMessage {
                 queue: QUEUE,
                 partition: PARTITIONS[partition],
@@ -257,50 +308,7 @@ impl World {
                 headers: headers.block(),
             })
         });
-        self.node.prepare(&items.collect::<Vec<_>>())
-    }
-
-    fn push(
-        &mut self,
-        partition: usize,
-        (count, bits): (u64, u64),
-        is_uncommitted: bool,
-    ) -> Result<(), String> {
-        if is_uncommitted && self.transaction.is_none() {
-            self.counter += 1;
-            let deadline = self.model.now + TRANSACTION_SECONDS * SECOND;
-            let timeout = Duration::from_secs(TRANSACTION_SECONDS.cast_unsigned());
-            self.transaction = Some((OpenTransactionId(self.counter), deadline));
-            self.transact(Vec::new(), TransactionStep::Begin("producer".into(), timeout))?;
-        }
-        let presence = if is_uncommitted { Presence::Uncommitted } else { Presence::Stored };
-        let messages = self.new_messages(partition, (count, bits), presence);
-        let parts = self.prepare(partition, &messages).parts;
-        let room = self.model.room(partition);
-        let result = if is_uncommitted {
-            // Whether the first message is a duplicate is not reported.
-            self.transact(parts, TransactionStep::Add)?
-                .map(|mut parts| parts.remove(0))
-                .ok_or(count)
-        } else {
-            let mut produced = self.node.ask(|reply| Command::Produce(parts, reply))?;
-            produced.parts.remove(0).map_err(|_| count - produced.duplicates.len() as u64)
-        };
-        let verdicts = match result {
-            Ok(verdicts) => verdicts,
-            Err(new) => {
-                check!(new > room, "{new} messages were refused with room for {room}");
-                return Ok(());
-            }
-        };
-        let is_new =
-            |(_, verdict): &(Message, PushVerdict)| matches!(verdict, PushVerdict::Queued { .. });
-        let new: Vec<_> = messages.into_iter().zip(verdicts).filter(is_new).collect();
-        check!(new.len() as u64 <= room, "{} messages were stored with room for {room}", new.len());
-        for (message, _) in new {
-            self.model.append(partition, message);
-        }
-        Ok(())
+        self.node.prepare(self.tenant, &items.collect::<Vec<_>>())
     }
 
     pub(super) fn new_messages(
@@ -328,61 +336,36 @@ impl World {
         (0..count).map(message).collect()
     }
 
-    /// `None` if a cap has refused it.
-    fn transact(
-        &mut self,
-        parts: Vec<queen_planner::push::PushPart>,
-        step: TransactionStep,
-    ) -> Result<Option<Vec<Vec<PushVerdict>>>, String> {
-        let mut transaction = PreparedTransaction::new(T, parts);
-        transaction.step = self.transaction.map(|(id, _)| (id, step));
-        match self.node.ask(|reply| Command::Commit(Box::new(transaction), reply))? {
-            TransactionOutcome::Committed { parts, .. } => Ok(Some(parts)),
-            TransactionOutcome::RolledBack(it) if it.code() == "backlog_full" => Ok(None),
-            other => Err(format!("a step of a transaction ended as {other:?}")),
-        }
-    }
-
-    fn end_transaction(&mut self, commits: bool) -> Result<(), String> {
-        if self.transaction.is_some() {
-            let step = if commits { TransactionStep::Commit } else { TransactionStep::Abort };
-            self.transact(Vec::new(), step)?;
-            self.transaction = None;
-            self.end_uncommitted(if commits { Presence::Stored } else { Presence::Gone });
-        }
-        Ok(())
-    }
-
-    fn end_uncommitted(&mut self, presence: Presence) {
-        let messages = self.model.partitions.iter_mut().flat_map(|it| &mut it.messages);
-        for message in messages.filter(|it| it.presence == Presence::Uncommitted) {
-            message.presence = presence;
-        }
-    }
-
     fn delete_queue(&mut self) -> Result<(), String> {
         self.abandon(|_| true)?;
-        self.node
-            .ask(|reply| Command::DeleteQueue(DeleteQueueCommand((T, QUEUE.into()), reply)))?;
+        self.node.ask(|reply| {
+            Command::DeleteQueue(DeleteQueueCommand((self.tenant, QUEUE.into()), reply))
+        })?;
         self.model = Model { now: self.model.now, version: self.model.version, ..Model::default() };
         self.configure(&[])
     }
 
     /// A restore aborts the open transaction. The retention that follows removes no pending message by its age.
     fn restore(&mut self) -> Result<(), String> {
-        if self.model.version >= 9 && self.transaction.take().is_some() {
-            self.end_uncommitted(Presence::Gone);
-        }
-        self.polls.clear();
-        self.model.change_leader();
+        self.for_each_tenant(|world| {
+            if world.model.version >= 9 && world.transaction.take().is_some() {
+                world.end_uncommitted(Presence::Gone);
+            }
+            Ok(())
+        })?;
+        self.lose_leader(self.model.version)?;
         self.node.restart(self.model.version, false, true)?;
         if self.model.version < 7 {
             return Ok(());
         }
-        self.model.is_expiry_suspended = true;
-        self.node.retain().and_then(|()| self.note_removals())?;
-        self.model.is_expiry_suspended = self.node.state().suspended_queues().next().is_some();
-        Ok(())
+        self.node.retain()?;
+        self.for_each_tenant(|world| {
+            world.model.is_expiry_suspended = true;
+            world.note_removals()?;
+            world.model.is_expiry_suspended =
+                world.node.state().suspended_queues().any(|queue| queue.tenant == world.tenant);
+            Ok(())
+        })
     }
 
     /// Learns from the node what it has removed, and checks that an option allowed it.
@@ -405,6 +388,7 @@ impl World {
             }
             self.model.trim(partition, start);
             let partition = &mut self.model.partitions[partition];
+            partition.may_be_compacted |= retry.cleanup.compaction;
             for (offset, message) in (0..).zip(&mut partition.messages) {
                 if message.presence != Presence::Gone && state.is_gap(id, Offset(offset)) {
                     check!(retry.cleanup.compaction, "{offset} has vanished");

@@ -1,0 +1,85 @@
+//! The cases around caps, quotas and tenants that a run must reach, so that no check is idle.
+
+use std::collections::BTreeMap;
+
+/// A way in which a tenant's bytes or partitions grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Way {
+    Push,
+    /// A push that is planned before the earlier ones are committed.
+    RacingPush,
+    /// A push in an open transaction, as a Kafka producer makes it.
+    UncommittedPush,
+    Transaction,
+    Link,
+    Timer,
+    Replay,
+    Import,
+    Position,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Case {
+    AdmittedByQuota(Way),
+    RefusedForBytes(Way),
+    RefusedForPartitions(Way),
+    JobWithinMargin,
+    JobBeyondMargin,
+    JobAtCap,
+    JobRefusedByCap,
+    PopAtQuota,
+    AckTransactionAtQuota,
+    DeadLetterAtQuota,
+    DeletionAtQuota,
+    /// A tenant has written while the other one was at its quota.
+    WriteBesideFullTenant,
+}
+
+/// How often each case has occurred.
+#[derive(Debug, Default)]
+pub(super) struct Cases(BTreeMap<Case, u64>);
+
+impl Cases {
+    pub(super) fn note(&mut self, case: Case) {
+        *self.0.entry(case).or_default() += 1;
+    }
+
+    pub(super) fn note_if(&mut self, has_occurred: bool, case: Case) {
+        if has_occurred {
+            self.note(case);
+        }
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        for (case, count) in other.0 {
+            *self.0.entry(case).or_default() += count;
+        }
+    }
+
+    pub(super) fn missing(&self) -> Vec<Case> {
+        use Way::{
+            Import, Link, Position, Push, RacingPush, Replay, Timer, Transaction, UncommittedPush,
+        };
+        let mut all = vec![
+            Case::JobWithinMargin,
+            Case::JobBeyondMargin,
+            Case::JobAtCap,
+            Case::JobRefusedByCap,
+            Case::PopAtQuota,
+            Case::AckTransactionAtQuota,
+            Case::DeadLetterAtQuota,
+            Case::DeletionAtQuota,
+            Case::WriteBesideFullTenant,
+        ];
+        let ways =
+            [Push, RacingPush, UncommittedPush, Transaction, Link, Timer, Replay, Import, Position];
+        for way in ways {
+            all.push(Case::AdmittedByQuota(way));
+            // A position stores no bytes, and the model replays into the same partition.
+            all.extend((way != Position).then_some(Case::RefusedForBytes(way)));
+            all.extend((way != Replay).then_some(Case::RefusedForPartitions(way)));
+        }
+        all.retain(|case| !self.0.contains_key(case));
+        all
+    }
+}

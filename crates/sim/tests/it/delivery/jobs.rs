@@ -1,0 +1,100 @@
+//! Jobs: transactions that complete a message and write others, under caps and quotas.
+
+use queen_broker::api::{AckStatus, GroupAck};
+use queen_broker::cycle::PreparedTransaction;
+use queen_planner::push::PushVerdict;
+
+use super::cases::{Case, Way};
+use super::check;
+use super::model::{GROUPS, Key, Message, Presence};
+use super::quotas::{Full, Write, bytes_of};
+use super::script::{Item, Writes};
+use super::world::{World, choose};
+
+/// Bits for [`World::new_messages`] that repeat no ID.
+pub(super) const UNIQUE_IDS: u64 = 0x0203_0401;
+
+/// The messages for one partition.
+type Output = (usize, Vec<Message>);
+
+impl World {
+    /// Completes a leased message, if there is one, and writes in the same transaction.
+    pub(super) fn forward(&mut self, key: Key, pick: u64, writes: &Writes) -> Result<(), String> {
+        let lease = self.model.progress(key).lease.as_ref().map(|it| it.id);
+        let input = lease.and_then(|_| choose(&self.model.acknowledgeable(key), pick));
+        let outputs = self.outputs(writes, input.map(|offset| (key.1, offset)));
+        if outputs.is_empty() {
+            return Ok(());
+        }
+        // A poll would be served between the ack and the pushes.
+        self.abandon(|_| true)?;
+        let parts = outputs.iter().flat_map(|(to, messages)| self.prepare(*to, messages).parts);
+        let mut transaction = PreparedTransaction::new(self.tenant, parts.collect());
+        let item = Item::plain(AckStatus::Completed);
+        let ack = input.map(|offset| self.ack_of((key.1, offset), lease, item));
+        transaction.acks.extend(ack.map(|ack| GroupAck::new(GROUPS[key.0].name.into(), ack)));
+        let is_link = matches!(writes, Writes::Link(_));
+        transaction.links.extend(is_link.then_some((0, 0)));
+
+        let counts: Vec<_> = outputs.iter().map(|(to, it)| (*to, it.len() as u64)).collect();
+        let sizes: Vec<_> = transaction.parts.iter().map(|part| bytes_of(part, 0)).collect();
+        let way = if is_link { Way::Link } else { Way::Transaction };
+        let mut write = self.write_of(way, &transaction.parts);
+        // An ack also completes the messages before its own.
+        let completed = self.model.pending(key).into_iter().filter(|at| Some(*at) <= input).count();
+        write.has_margin = counts.iter().map(|it| it.1).sum::<u64>() <= completed as u64;
+        let fits_caps = self.model.fits_caps(&counts, input.map(|offset| (key, offset)));
+
+        let verdicts = match self.try_commit(transaction)? {
+            Ok(verdicts) => verdicts,
+            Err(full) => return self.check_refused_job(full, &write, fits_caps),
+        };
+        let is_duplicate = matches!(verdicts[0][0], PushVerdict::Duplicate(_));
+        if !is_duplicate {
+            check!(fits_caps, "{counts:?} was committed beyond a cap");
+            self.check_admitted(&write)?;
+            self.cases.note_if(!self.model.fits_caps(&counts, None), Case::JobAtCap);
+            self.cases.note_if(write.needs_margin(), Case::JobWithinMargin);
+        }
+        if let Some(offset) = input {
+            self.model.acknowledge(key, &[(offset, item)].into(), true);
+        }
+        for ((to, messages), bytes) in outputs.into_iter().zip(sizes).filter(|_| !is_duplicate) {
+            self.model.append_all(to, messages, bytes);
+        }
+        self.check_bound(write.has_margin)
+    }
+
+    /// `input` is the partition and the offset of the job's message.
+    fn outputs(&mut self, writes: &Writes, input: Option<(usize, usize)>) -> Vec<Output> {
+        match *writes {
+            Writes::Pushes(ref pushes) => {
+                let output = |&(to, count): &(usize, u64)| {
+                    (to, self.new_messages(to, (count, UNIQUE_IDS), Presence::Stored))
+                };
+                pushes.iter().map(output).collect()
+            }
+            Writes::Link(to) => Vec::from_iter(input.map(|(partition, offset)| {
+                let new = self.new_messages(to, (1, UNIQUE_IDS), Presence::Stored).remove(0);
+                let Message { id, color, bits, .. } =
+                    self.model.partitions[partition].messages[offset].clone();
+                (to, vec![Message { id, color, bits, ..new }])
+            })),
+        }
+    }
+
+    fn check_refused_job(
+        &mut self,
+        full: Full,
+        write: &Write,
+        fits_caps: bool,
+    ) -> Result<(), String> {
+        if full == Full::Backlog {
+            check!(!fits_caps, "a cap has refused {write:?}, which fits");
+            self.cases.note(Case::JobRefusedByCap);
+            return Ok(());
+        }
+        self.cases.note_if(write.has_margin, Case::JobBeyondMargin);
+        self.check_refused(write)
+    }
+}
