@@ -70,6 +70,7 @@ impl World {
             Ack::new(name, self.id_of(partition), lease.map(|it| it.to_string()), item.status);
         (ack.error, ack.delay_ms, ack.delays_key) =
             (Some("boom".into()), item.delay_ms, item.delays_key);
+        ack.waits_for_room = item.waits_for_room;
         ack
     }
 
@@ -223,10 +224,9 @@ impl Model {
         let rejected =
             verdicts.iter().filter(|it| it.1.status != Completed && self.is_open(key, *it.0));
         let rejected: Vec<_> = rejected.map(|(offset, item)| (*offset, *item)).collect();
+        let delays_only = only_delays(&rejected);
         self.reject(key, &rejected, limit);
         self.delay_key(key, verdicts);
-        let delays_only = rejected.iter().all(|(_, item)| item.status != Failed)
-            && rejected.first().is_some_and(|(_, item)| delays_key(item).is_some());
         let is_uncounted = self.version >= 10 || self.options.retry.max_deliveries > 0;
         if delays_only && lease.is_some() && is_uncounted {
             self.give_back(key);
@@ -281,9 +281,11 @@ impl Model {
             .filter_map(|it| it.1.delay_ms);
         let delay = asked.max().map(|millis| i64::from(millis) * 1000);
         let delay = delay.or(failed.map(|(at, _)| policy.delay_us(slots[*at].failures, || 0)));
+        let waits_for_room = item.waits_for_room && only_delays(rejected) && self.version >= 10;
         let now = self.now;
         let progress = self.progress(key);
         progress.blocker = Some((offset, is_held));
+        progress.waits_for_room = waits_for_room && !is_held;
         if is_held {
             progress.last_chance = None;
         } else if let Some(delay) = delay.filter(|delay| *delay > 0) {
@@ -297,6 +299,16 @@ impl Model {
             *until = (self.now + i64::from(millis) * 1000).max(*until);
         }
     }
+}
+
+/// Whether a call only delays the key or waits for room, so that its delivery does not count.
+fn only_delays(rejected: &[(usize, Item)]) -> bool {
+    let is_delay = |item: &Item| {
+        let waits = item.waits_for_room && item.status == AckStatus::Retry;
+        delays_key(item).is_some() || waits && item.delay_ms.is_some()
+    };
+    rejected.iter().all(|(_, item)| item.status != AckStatus::Failed)
+        && rejected.first().is_some_and(|(_, item)| is_delay(item))
 }
 
 fn delays_key(item: &Item) -> Option<u32> {

@@ -136,6 +136,7 @@ impl World {
         let agrees = match (row.reason, &next) {
             (LagReason::Leased(found), Next::Leased(time))
             | (LagReason::Backoff(found), Next::Backoff(time))
+            | (LagReason::WaitingForRoom(found), Next::WaitingForRoom(time))
             | (LagReason::Delayed(found), Next::Delayed(time)) => is_near(found, *time),
             (LagReason::Held, Next::Held)
             | (LagReason::Paused, Next::Paused)

@@ -1,12 +1,12 @@
 //! Jobs: transactions that complete a message and write others, under caps and quotas.
 
-use queen_broker::api::{AckStatus, GroupAck};
-use queen_broker::cycle::PreparedTransaction;
+use queen_broker::api::{AckStatus, Acks, GroupAck};
+use queen_broker::cycle::{Command, PreparedTransaction};
 use queen_planner::push::PushVerdict;
 
 use super::cases::{Case, Way};
 use super::check;
-use super::model::{GROUPS, Key, Message, Presence};
+use super::model::{GROUPS, Key, Message, Next, Presence};
 use super::quotas::{Full, Write, bytes_of};
 use super::script::{Item, Writes};
 use super::world::{World, choose};
@@ -47,7 +47,10 @@ impl World {
 
         let verdicts = match self.try_commit(transaction)? {
             Ok(verdicts) => verdicts,
-            Err(full) => return self.check_refused_job(full, &write, fits_caps),
+            Err(full) => {
+                self.check_refused_job(full, &write, fits_caps)?;
+                return input.map_or(Ok(()), |offset| self.wait_for_room(key, offset));
+            }
         };
         let is_duplicate = matches!(verdicts[0][0], PushVerdict::Duplicate(_));
         if !is_duplicate {
@@ -57,12 +60,45 @@ impl World {
             self.cases.note_if(write.needs_margin(), Case::JobWithinMargin);
         }
         if let Some(offset) = input {
+            self.cases.note_if(self.has_waited_long(key, offset), Case::CommitAfterLongWait);
             self.model.acknowledge(key, &[(offset, item)].into(), true);
         }
         for ((to, messages), bytes) in outputs.into_iter().zip(sizes).filter(|_| !is_duplicate) {
             self.model.append_all(to, messages, bytes);
         }
         self.check_bound(write.has_margin)
+    }
+
+    /// What the libraries do when a job is refused. However often that happens, its message must
+    /// stay pending: `check_attempt` lets no such delivery count for a later one either.
+    fn wait_for_room(&mut self, key: Key, offset: usize) -> Result<(), String> {
+        let item =
+            Item { delay_ms: Some(700), waits_for_room: true, ..Item::plain(AckStatus::Retry) };
+        let lease = self.model.progress(key).lease.as_ref().map(|it| it.id);
+        let ack = self.ack_of((key.1, offset), lease, item);
+        let acks = Acks::new(self.tenant, GROUPS[key.0].name.into(), vec![ack]);
+        let results = self.node.ask(|reply| Command::Acknowledge(acks, reply))?;
+        check!(
+            results[0].as_ref().is_ok_and(|done| !done.dead_lettered),
+            "{key:?}: the wait of {offset} ended as {results:?}"
+        );
+        self.model.acknowledge(key, &[(offset, item)].into(), true);
+        // The comparison after the step shows that the node has done the same.
+        self.model.tidy();
+        let next = self.model.next(key);
+        check!(
+            self.model.is_open(key, offset) && next != Next::Held,
+            "{key:?}: waiting for room has given up {offset}, and left {next:?}"
+        );
+        self.model.reader_mut(key).slots[offset].waits += 1;
+        self.cases.note_if(self.has_waited_long(key, offset), Case::LongWait);
+        self.cases.note_if(matches!(next, Next::WaitingForRoom(_)), Case::LagShowsWait);
+        Ok(())
+    }
+
+    fn has_waited_long(&self, key: Key, offset: usize) -> bool {
+        let waits = self.model.reader(key).slots[offset].waits;
+        (1..waits).contains(&self.model.options.retry.max_deliveries)
     }
 
     /// `input` is the partition and the offset of the job's message.

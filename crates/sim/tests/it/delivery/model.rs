@@ -81,6 +81,8 @@ pub(super) struct Slot {
     pub(super) skipped: Option<SkipReason>,
     pub(super) failures: u32,
     pub(super) deliveries: u32,
+    /// The deliveries that ended because its job found no room.
+    pub(super) waits: u32,
     /// The result of the group's filter, once it is fixed.
     pub(super) matches: Option<bool>,
     /// Whether it is a replay that the group gets in any case.
@@ -93,6 +95,7 @@ impl Slot {
         skipped: None,
         failures: 0,
         deliveries: 0,
+        waits: 0,
         matches: None,
         is_own_replay: false,
     };
@@ -120,12 +123,14 @@ pub(super) struct Progress {
     /// The message that failed last, and whether it holds the partition.
     pub(super) blocker: Option<(usize, bool)>,
     pub(super) not_before: i64,
+    /// Whether the blocker's job waits for room.
+    pub(super) waits_for_room: bool,
     /// The last message of any batch that was not completed.
     pub(super) unfinished: Option<usize>,
     pub(super) has_expired: bool,
     /// The first message of the last delivery, and its attempt.
     pub(super) attempt: Option<(usize, u32)>,
-    /// A message, and how many of its deliveries a key delay has ended.
+    /// A message, and how many of its deliveries a key delay or a wait for room has ended.
     pub(super) delays: Option<(usize, u32)>,
     /// A message that was delivered alone at `maxDeliveries`, and its attempt.
     pub(super) last_chance: Option<(usize, u32)>,
@@ -171,6 +176,7 @@ pub(super) enum Next {
     Paused,
     Uncommitted,
     Backoff(i64),
+    WaitingForRoom(i64),
     Delayed(i64),
     /// The longest batch.
     Ready(Vec<usize>),
@@ -317,6 +323,11 @@ impl Model {
             Next::Paused
         } else if first >= end {
             Next::Uncommitted
+        } else if progress.not_before > self.now
+            && progress.waits_for_room
+            && progress.blocker.is_some()
+        {
+            Next::WaitingForRoom(progress.not_before)
         } else if progress.not_before > self.now {
             Next::Backoff(progress.not_before)
         } else if due > self.now {

@@ -259,7 +259,8 @@ impl World {
         let earlier = before.filter(|(offset, _)| *offset == first).map_or(0, |(_, it)| it);
         // A conflating group counts the deliveries of whatever stood for the same messages.
         let range = if GROUPS[key.0].conflates {
-            slot.failures + 1..=u32::MAX
+            let deliveries = self.model.reader(key).slots.iter().map(|slot| slot.deliveries);
+            slot.failures + 1..=deliveries.sum::<u32>() + 1
         } else {
             slot.failures.max(earlier) + 1..=slot.deliveries + 1
         };

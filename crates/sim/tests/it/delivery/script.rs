@@ -87,11 +87,12 @@ pub(super) struct Item {
     pub(super) status: AckStatus,
     pub(super) delay_ms: Option<u32>,
     pub(super) delays_key: bool,
+    pub(super) waits_for_room: bool,
 }
 
 impl Item {
     pub(super) fn plain(status: AckStatus) -> Self {
-        Self { pick: 0, status, delay_ms: None, delays_key: false }
+        Self { pick: 0, status, delay_ms: None, delays_key: false, waits_for_room: false }
     }
 }
 
@@ -290,7 +291,12 @@ impl Script {
             steps.extend([Step::Tenant(1), dice.configure_all()]);
         }
         let (count, mut tenant) = (21 + index(dice.rng.below(60)), 1);
+        let mut has_waiting_job = dice.chance(6);
         while steps.len() < count {
+            if has_waiting_job && steps.len() < 60 && dice.chance(15) {
+                steps.extend(dice.waiting_job());
+                has_waiting_job = false;
+            }
             if has_two_tenants && dice.chance(8) {
                 tenant = 1 - tenant;
                 steps.push(Step::Tenant(tenant));
@@ -368,6 +374,7 @@ impl Dice {
             status: self.pick(&self.statuses.clone()),
             delay_ms: self.pick(&[None, None, None, Some(700)]),
             delays_key: self.chance(2),
+            waits_for_room: self.chance(4),
         }
     }
 
@@ -422,6 +429,49 @@ impl Dice {
         let mut pushes = self.pushes(count);
         pushes.dedup_by_key(|(partition, _)| *partition);
         Writes::Pushes(pushes)
+    }
+
+    /// A job that finds no room several times in a row, which single steps would rarely make. It
+    /// has at most 26 steps.
+    fn waiting_job(&mut self) -> Vec<Step> {
+        let target = Target { is_busy: false, ..self.target() };
+        let (group, partition) = (target.group, target.partition);
+        let no_quota = QuotaChange { free_bytes: None, free_partitions: None };
+        let quota = match self.rng.below(4) {
+            0 => QuotaChange { free_partitions: Some(-1), ..no_quota },
+            1 => self.quota(),
+            _ => QuotaChange { free_bytes: Some(0), ..no_quota },
+        };
+        let (fill, free) = if self.chance(3) {
+            (Step::Cap(Some(0), None), Step::Cap(None, None))
+        } else {
+            (Step::Quota(quota), Step::Quota(no_quota))
+        };
+        let source = Source::Partition(partition);
+        let pop =
+            Pop { group, source, start: Start::All, commits: false, waits: false, ..self.pop() };
+        let to = index(self.rng.below(PARTITIONS.len() as u64));
+        let writes = match self.rng.below(3) {
+            0 => Writes::Link(to),
+            count => Writes::Pushes(vec![(to, count)]),
+        };
+        let job = Step::Forward(target, 0, writes);
+        let mut steps = vec![
+            Step::Configure(vec![("maxDeliveries", self.pick(&["1", "2"]))]),
+            Step::Push {
+                partition,
+                count: 2,
+                bits: self.rng.below(1 << 32),
+                is_uncommitted: false,
+            },
+            fill,
+        ];
+        for _ in 0..3 + self.rng.below(3) {
+            steps.extend([Step::Pop(pop), job.clone(), Step::Advance(10)]);
+            steps.extend(self.chance(3).then(|| self.step()));
+        }
+        steps.extend([free, Step::Pop(pop), job]);
+        steps
     }
 
     fn limit(&mut self) -> Limit {
