@@ -34,25 +34,38 @@ pub(crate) struct Addition<'a> {
     pub(crate) bytes: u64,
 }
 
+/// Messages by queue and key; without a key, for the whole queue.
+type Counts = Table<(Uuid, Option<TxHash>), u64>;
+
+/// The limit that a write may exceed, and by how much.
+#[derive(Clone, Debug, Default)]
+enum Exemption {
+    /// Every limit applies.
+    #[default]
+    None,
+    /// A replay or an import restores a backlog. It may exceed a `maxBacklog` by all that it
+    /// stores, which only the quota bounds.
+    RestoredBacklog,
+    /// A transaction pushes no more messages than it completes. It may exceed a quota by one part
+    /// in [`quotas::MARGIN`].
+    BalancedJob,
+}
+
 /// What the earlier parts of a transaction would add.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Earlier {
-    /// By queue and key; without a key, for the whole queue.
-    messages: Table<(Uuid, Option<TxHash>), u64>,
+    messages: Counts,
     bytes: u64,
     partitions: u64,
-    /// Whether only quotas apply.
-    ignores_backlogs: bool,
-    /// What the transaction's acks take off the backlogs, under the keys of `messages`.
-    freed: Table<(Uuid, Option<TxHash>), u64>,
-    /// Whether it may exceed a quota by one part in [`quotas::MARGIN`].
-    has_margin: bool,
+    /// What the transaction's acks take off the backlogs.
+    freed: Counts,
+    exemption: Exemption,
 }
 
 impl Earlier {
     /// For messages that no `maxBacklog` refuses.
     pub fn ignoring_backlogs() -> Self {
-        Self { ignores_backlogs: true, ..Self::default() }
+        Self { exemption: Exemption::RestoredBacklog, ..Self::default() }
     }
 }
 
@@ -74,13 +87,23 @@ impl Caps {
         freed: impl IntoIterator<Item = (PartitionId, u64)>,
         is_balanced: bool,
     ) -> Earlier {
-        let mut earlier = Earlier { has_margin: is_balanced, ..Earlier::default() };
-        for (id, count) in freed {
+        let exemption = if is_balanced { Exemption::BalancedJob } else { Exemption::None };
+        Earlier { freed: self.sum_by_cap(state, freed), exemption, ..Earlier::default() }
+    }
+
+    /// Adds up the counts of partitions for the capped queues and their keys.
+    fn sum_by_cap(
+        &self,
+        state: &State,
+        counts: impl IntoIterator<Item = (PartitionId, u64)>,
+    ) -> Counts {
+        let mut sums = Counts::default();
+        for (id, count) in counts {
             for key in self.backlogs.counters_of(state, id).into_iter().flatten() {
-                *earlier.freed.entry(key).or_default() += count;
+                *sums.entry(key).or_default() += count;
             }
         }
-        earlier
+        sums
     }
 
     /// Like [`State::done_by`], with the start of the group if the log has been asked for it.
@@ -106,7 +129,7 @@ impl Caps {
         addition: &Addition<'_>,
         mut earlier: Option<&mut Earlier>,
     ) -> Result<(), Refusal> {
-        if !earlier.as_ref().is_some_and(|it| it.ignores_backlogs) {
+        if !earlier.as_ref().is_some_and(|it| matches!(it.exemption, Exemption::RestoredBacklog)) {
             self.backlogs.check(addition, earlier.as_deref_mut())?;
         }
         self.quotas.check(state, addition, earlier)

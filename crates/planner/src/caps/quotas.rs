@@ -6,7 +6,7 @@ use queen_model::{Effect, Entry, Quota, Refusal};
 use queen_record::ids::Tenant;
 use queen_state::State;
 
-use super::{Addition, Earlier, Table};
+use super::{Addition, Earlier, Exemption, Table};
 
 /// A job that pushes no more than it acknowledges may exceed a quota by one part in so many.
 pub(super) const MARGIN: u64 = 10;
@@ -52,7 +52,8 @@ impl Quotas {
     ) -> Result<(), Refusal> {
         let (tenant, mut adding) =
             (addition.tenant, (addition.bytes, addition.is_new_partition.into()));
-        let has_margin = earlier.as_ref().is_some_and(|it| it.has_margin);
+        let has_margin =
+            earlier.as_ref().is_some_and(|it| matches!(it.exemption, Exemption::BalancedJob));
         if let Some(earlier) = earlier {
             adding = (adding.0 + earlier.bytes, adding.1 + earlier.partitions);
             (earlier.bytes, earlier.partitions) = adding;
@@ -72,8 +73,9 @@ impl Quotas {
             return refusal.map_or(Ok(()), Err);
         }
         self.load(state, tenant);
+        let exemption = if has_margin { Exemption::BalancedJob } else { Exemption::None };
         let mut sum =
-            Earlier { bytes: adding.0, partitions: adding.1, has_margin, ..Earlier::default() };
+            Earlier { bytes: adding.0, partitions: adding.1, exemption, ..Earlier::default() };
         self.check(
             state,
             &Addition { bytes: 0, is_new_partition: false, ..*addition },
