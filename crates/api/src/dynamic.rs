@@ -117,6 +117,9 @@ forward! {
         fn backup() -> Result<Backup, CallError>;
         fn produce<'a>(tenant: Tenant, batch: Pushes<'a>, request: RequestId, deadline: Duration)
             -> Result<Vec<PushAnswer>, CallError>;
+        fn produce_batches<'a>(
+            tenant: Tenant, batches: Pushes<'a>, action: BatchAction, deadline: Duration
+        ) -> Result<Vec<BatchAnswer>, CallError>;
         fn commit<'a>(request: CommitRequest<'a>, deadline: Duration)
             -> Result<TransactionAnswer, CallError>;
         fn consume(request: ConsumeRequest) -> Result<Consumed, CallError>;

@@ -108,7 +108,9 @@ pub use open_transactions::{
     History, OpenTransactionQuery, OpenTransactionView, Readable, TransactionStep,
 };
 pub use overview::{Label, LabelSummary, Overview, Spread};
-pub use push::{FramedGroup, Link, NewMessage, PushAnswer, PushStatus, Pushes};
+pub use push::{
+    BatchAction, BatchAnswer, FramedGroup, Link, NewMessage, PushAnswer, PushStatus, Pushes,
+};
 pub use queen_cluster_types::{
     ClusterRole, Compared, DemotionToken, Digested, FenceStatus, FollowerState, FollowerStatus,
     LinkChange, LinkDetail, LinkError, LinkStatus, OtherCluster, PeerStats, ReaderStatus, Refused,

@@ -118,6 +118,21 @@ impl Pushes<'_> {
     }
 }
 
+/// What [`Api::produce_batches`](crate::Api::produce_batches) does with the batches that fit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum BatchAction {
+    /// Stores them.
+    Store,
+    /// Stores them as uncommitted messages of an open transaction.
+    AddTo(queen_model::OpenTransactionId),
+    /// Stores nothing.
+    Check,
+}
+
+/// The offset of a batch's first message, which is `None` after [`BatchAction::Check`].
+pub type BatchAnswer = Result<Option<Offset>, Refusal>;
+
 /// The verdict on one item, in input order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PushAnswer {

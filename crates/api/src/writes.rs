@@ -76,6 +76,24 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         fallback::produce(self, tenant, batch, request, deadline)
     }
 
+    /// Like [`Api::produce`] for Kafka batches, on the leader only. The items of each partition
+    /// are one batch, which may exceed a nonzero `maxBacklog` while that backlog is empty. Returns
+    /// one answer per partition, in the order of their first items.
+    ///
+    /// A batch that cannot fit beside the messages of its own transaction gets a `bad_request`.
+    ///
+    /// # Errors
+    /// [`CallError::Refused`] if the transaction is not open.
+    fn produce_batches(
+        &self,
+        _tenant: Tenant,
+        _batches: Pushes<'_>,
+        _action: crate::BatchAction,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<Vec<crate::BatchAnswer>, CallError>> + Send {
+        async { Err(fallback::unsupported("Kafka batches")) }
+    }
+
     /// Does all of a transaction or nothing.
     fn commit(
         &self,

@@ -12,6 +12,7 @@ mod limits;
 mod link;
 mod links;
 mod moves;
+mod options;
 mod pops;
 mod pushes;
 mod reads;
@@ -59,21 +60,7 @@ use crate::prepare::MintIds;
 use crate::shared::Shared;
 use handed::{Handed, hand_over, push_answer};
 use keys::{ROW_COPIES, growth, sum_of};
-
-/// Settings of the front door.
-#[derive(Clone, Copy, Debug)]
-pub struct BrokerOptions {
-    /// Compression level of payloads; 0 turns it off.
-    pub zstd_level: i32,
-    /// Bytes of pushes and transactions admitted and not answered; 0 sets no limit.
-    pub admit_bytes_max: usize,
-    /// How long a push waits for room before it is refused.
-    pub admit_hold: Duration,
-    /// Seconds for which traces are kept.
-    pub traces_kept_s: i32,
-    /// From when on a command is told of as slow; zero for never.
-    pub slow_after: Duration,
-}
+pub use options::BrokerOptions;
 
 /// The broker's [`Api`].
 pub struct Broker {
@@ -149,6 +136,16 @@ impl Api for Broker {
         deadline: Duration,
     ) -> impl Future<Output = Result<Vec<PushAnswer>, CallError>> + Send {
         self.push_batch(tenant, batch, request, deadline)
+    }
+
+    async fn produce_batches(
+        &self,
+        tenant: Tenant,
+        batches: Pushes<'_>,
+        action: queen_api::BatchAction,
+        deadline: Duration,
+    ) -> Result<Vec<queen_api::BatchAnswer>, CallError> {
+        self.push_kafka_batches(tenant, batches, action, deadline).await
     }
 
     async fn commit(

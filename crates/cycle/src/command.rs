@@ -28,6 +28,8 @@ pub enum Command {
     Push(PushCommand),
     /// The same with a reply that has the duplicates among refused messages.
     Produce(Vec<PushPart>, Reply<Produced>),
+    /// [`queen_api::Api::produce_batches`]: each part is one Kafka batch.
+    ProduceBatches(Vec<PushPart>, queen_api::BatchAction, Reply<Vec<super::PartAnswer>>),
     /// A pop. Its token ascends with arrival, and names it in [`Command::Abandon`].
     Consume(u64, ConsumeRequest, Reply<PopGranted>),
     /// The caller of a pop is gone.
@@ -146,7 +148,7 @@ impl Command {
     /// The label of the command in metrics and log lines.
     pub fn kind(&self) -> &'static str {
         match self {
-            Self::Push(_) | Self::Produce(..) => "push",
+            Self::Push(_) | Self::Produce(..) | Self::ProduceBatches(..) => "push",
             Self::Consume(..) => "pop",
             Self::Acknowledge(..) | Self::ReleaseLease(..) => "ack",
             Self::ExtendLease(..) | Self::RenewLease(..) => "extend",

@@ -29,6 +29,9 @@ impl Cycle {
             Command::Produce(parts, reply) => {
                 self.pushes.push(cx, state, draft, (parts, PushReply::Whole(reply)), Vec::new());
             }
+            Command::ProduceBatches(parts, action, reply) => {
+                self.pushes.push_batches(cx, state, draft, parts, action, reply);
+            }
             Command::Consume(token, request, reply) => {
                 self.pops.pop(cx, state, reader, draft, (token, request), reply);
             }

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use queen_api::CallError;
+use queen_api::{BatchAction, CallError, TransactionStep};
 use queen_lookup::{Known, Lookup, LookupError};
-use queen_model::Refusal;
+use queen_model::{OpenTransactionId, Refusal};
+use queen_planner::caps::Earlier;
 use queen_planner::draft::Draft;
 use queen_planner::overlay::Original;
 use queen_planner::push::{PushFacts, PushJudged, PushPart, PushPlan, PushVerdict};
 use queen_state::State;
 
 use super::timers::Fired;
-use super::{Context, Ready, Reply, Table, spare_parts, timers};
+use super::{Context, Ready, Reply, Table, open_transactions, spare_parts, timers};
 
 /// Parts whose rows are loaded together. With their buckets of the duplicate filter they fit the first-level cache.
 const WARMED_PARTS: usize = 32;
@@ -56,12 +57,21 @@ pub(super) struct PendingPush {
     parts: Vec<PushPart>,
     /// For each part, the timers whose messages these are, in the order of the items. Empty for the push of a client.
     timers: Vec<Vec<Fired>>,
+    /// Set if each part is one Kafka batch.
+    batches: Option<Box<Batches>>,
     /// The parts that are not decided, by position.
     waiting: BTreeMap<usize, Asked>,
     answers: Vec<Option<PartAnswer>>,
     duplicates: BTreeMap<(u32, u32), Original>,
     failed: Option<CallError>,
     reply: PushReply,
+}
+
+/// What the Kafka batches of one push share.
+struct Batches {
+    /// Each batch is checked with its own copy, because the caps count those that are planned.
+    earlier: Earlier,
+    transaction: Option<OpenTransactionId>,
 }
 
 /// What a part has learned from the log, and the last applied entry when it first asked.
@@ -72,6 +82,12 @@ struct Asked {
 }
 
 impl PendingPush {
+    fn new(parts: Vec<PushPart>, reply: PushReply) -> Self {
+        let answers = vec![None; parts.len()];
+        let (timers, batches, waiting, duplicates, failed) = Default::default();
+        Self { parts, timers, batches, waiting, answers, duplicates, failed, reply }
+    }
+
     pub(super) fn answer(self) {
         let answer = match self.failed {
             Some(error) => Err(error),
@@ -103,9 +119,42 @@ impl Pushes {
         (parts, reply): (Vec<PushPart>, PushReply),
         timers: Vec<Vec<Fired>>,
     ) {
-        let (count, ticket) = (parts.len(), cx.lookups.ticket());
-        let (answers, (waiting, duplicates, failed)) = (vec![None; count], Default::default());
-        let mut push = PendingPush { parts, timers, waiting, answers, duplicates, failed, reply };
+        self.start(cx, state, draft, PendingPush { timers, ..PendingPush::new(parts, reply) });
+    }
+
+    pub(super) fn push_batches(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        draft: &mut Draft<'_>,
+        parts: Vec<PushPart>,
+        action: BatchAction,
+        reply: Reply<Vec<PartAnswer>>,
+    ) {
+        let transaction = if let BatchAction::AddTo(id) = action { Some(id) } else { None };
+        let earlier = cx.overlay.caps().for_batch(state, transaction);
+        let mut push = PendingPush::new(parts, PushReply::Parts(reply));
+        if action == BatchAction::Check {
+            let mut context = cx.push_context(state);
+            for (part, answer) in push.parts.iter().zip(&mut push.answers) {
+                let checked = context.check_caps(part, &[], &mut earlier.clone());
+                *answer = Some(checked.map(|()| Vec::new()));
+            }
+            push.answer();
+        } else {
+            push.batches = Some(Box::new(Batches { earlier, transaction }));
+            self.start(cx, state, draft, push);
+        }
+    }
+
+    fn start(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        draft: &mut Draft<'_>,
+        mut push: PendingPush,
+    ) {
+        let (count, ticket) = (push.parts.len(), cx.lookups.ticket());
         draft.reserve(count);
         for at in 0..count {
             if at % WARMED_PARTS == 0 && count - at > 2 {
@@ -172,8 +221,22 @@ fn plan_part(
         return cx.decided(asked.at);
     }
     let timers = push.timers.get(at);
-    let answer = match cx.push_context(state).plan(draft, part, &asked.facts) {
+    let transaction = push.batches.as_ref().and_then(|batches| batches.transaction);
+    // Checked for each part, because the transaction can end while the log is read.
+    if let Some(step) = transaction.map(|id| (id, TransactionStep::Add))
+        && let Err(refusal) =
+            open_transactions::judge_step(cx, state, (part.tenant, draft.now()), &step, &[])
+    {
+        push.failed = Some(refusal.into());
+        return cx.decided(asked.at);
+    }
+    let mut earlier = push.batches.as_ref().map(|batches| batches.earlier.clone());
+    let plan = cx.push_context(state).plan_after(draft, part, &asked.facts, earlier.as_mut());
+    let answer = match plan {
         PushPlan::Done(verdicts) => {
+            if let Some(id) = transaction {
+                open_transactions::add_uncommitted(cx, state, draft, id, (part, &verdicts));
+            }
             if let Some(timers) = timers {
                 timers::timers_fired(cx, state, draft, part, timers);
             }

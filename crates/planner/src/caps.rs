@@ -5,11 +5,13 @@
 mod backlogs;
 mod quotas;
 
+use std::sync::Arc;
+
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_model::{
-    DeliveryEffect, Effect, Entry, ExtensionEffect, INTERNAL_TENANT, KvPut, Refusal,
-    TransactionEffect,
+    DeliveryEffect, Effect, Entry, ExtensionEffect, INTERNAL_TENANT, KvPut, OpenTransactionId,
+    Refusal, TransactionEffect,
 };
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_state::{Group, LIMITS_NAMESPACE, Partition, QUOTAS_NAMESPACE, Queue, State};
@@ -49,6 +51,13 @@ enum Exemption {
     /// A transaction pushes no more messages than it completes. It may exceed a quota by one part
     /// in [`quotas::MARGIN`].
     BalancedJob,
+    /// The write is one Kafka batch, which its producer cannot split. It may exceed a nonzero
+    /// `maxBacklog` while that backlog is empty, so the backlog is at most the larger of the cap
+    /// and one batch.
+    OneBatch {
+        /// What its open transaction has stored. No consumer can make room by reading that.
+        uncommitted: Arc<Counts>,
+    },
 }
 
 /// What the earlier parts of a transaction would add.
@@ -89,6 +98,20 @@ impl Caps {
     ) -> Earlier {
         let exemption = if is_balanced { Exemption::BalancedJob } else { Exemption::None };
         Earlier { freed: self.sum_by_cap(state, freed), exemption, ..Earlier::default() }
+    }
+
+    /// For one Kafka batch, which may exceed a nonzero `maxBacklog` on an empty backlog. If it
+    /// cannot fit before its open `transaction` ends, the refusal is not a [`Refusal::is_cap`].
+    pub fn for_batch(&self, state: &State, transaction: Option<OpenTransactionId>) -> Earlier {
+        let runs = transaction.into_iter().flat_map(|id| state.transaction_runs(id));
+        let lengths = runs.filter_map(|(id, first)| {
+            let (run, _) = state.uncommitted_in(id, first..Offset(first.0 + 1)).next()?;
+            // Retention does not wait for a transaction.
+            let start = run.start.max(state.partition(id)?.log_start());
+            Some((id, run.end.0.saturating_sub(start.0)))
+        });
+        let uncommitted = Arc::new(self.sum_by_cap(state, lengths));
+        Earlier { exemption: Exemption::OneBatch { uncommitted }, ..Earlier::default() }
     }
 
     /// Adds up the counts of partitions for the capped queues and their keys.

@@ -20,6 +20,7 @@ use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, UUID_TEXT_L
 use queen_state::State;
 use smallvec::SmallVec;
 
+use crate::caps::Earlier;
 use crate::draft::{Draft, Route};
 use crate::filter::{Band, DuplicateFilter};
 use crate::limits::{Limits, check_names};
@@ -241,12 +242,24 @@ pub struct PushContext<'a> {
 
 impl PushContext<'_> {
     /// Plans one part.
+    #[inline]
     pub fn plan(&mut self, draft: &mut Draft<'_>, part: &PushPart, facts: &PushFacts) -> PushPlan {
+        self.plan_after(draft, part, facts, None)
+    }
+
+    /// Plans one part, which the caps check with `earlier`.
+    pub fn plan_after(
+        &mut self,
+        draft: &mut Draft<'_>,
+        part: &PushPart,
+        facts: &PushFacts,
+        earlier: Option<&mut Earlier>,
+    ) -> PushPlan {
         let place = self.known_place(part);
         let mut judged = self.judge_in(place, draft.now(), part, facts);
         if let PushJudged::Decided(stored) = &judged
             && !self.overlay.caps.is_empty()
-            && let Err(refusal) = self.check_caps_in(place, part, stored, None)
+            && let Err(refusal) = self.check_caps_in(place, part, stored, earlier)
         {
             judged = PushJudged::Refused(refusal);
         }

@@ -38,6 +38,12 @@ impl Load {
             Command::Push(queen_cycle::PushCommand { parts, .. }) | Command::Produce(parts, _) => {
                 Self::of_parts(parts.first().map(|part| part.tenant), parts, 0)
             }
+            Command::ProduceBatches(parts, action, _) => {
+                let load = Self::of_parts(parts.first().map(|part| part.tenant), parts, 0);
+                // Like the step of a commit, it must not be overtaken by its transaction's end.
+                let is_step = matches!(action, queen_api::BatchAction::AddTo(_));
+                Self { queue: load.queue.filter(|_| !is_step), ..load }
+            }
             Command::Commit(commit, _) => {
                 let rows = commit.acks.len()
                     + commit.positions.len()

@@ -7,7 +7,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use queen_api::panic::fatal_future;
-use queen_api::{CallError, Place, PushAnswer, PushStatus, Pushes, RequestId};
+use queen_api::{
+    BatchAction, BatchAnswer, CallError, Place, PushAnswer, PushStatus, Pushes, RequestId,
+};
 use queen_cycle::{Command, PartAnswer, Produced};
 use queen_planner::push::{PushPart, PushVerdict, is_stored_as};
 use queen_record::ids::{Micros, Tenant, Uuid};
@@ -102,6 +104,27 @@ impl Broker {
             let caught_up = Box::pin(self.catch_up(until)).await;
             caught_up.map_err(|error| after_attempts(error, is_unsure))?;
         }
+    }
+
+    /// Neither forwarded nor repeated: the producer retries with the next leader.
+    pub(super) async fn push_kafka_batches(
+        &self,
+        tenant: Tenant,
+        batches: Pushes<'_>,
+        action: BatchAction,
+        deadline: Duration,
+    ) -> Result<Vec<BatchAnswer>, CallError> {
+        if batches.has_headers() {
+            Box::pin(self.require_headers(deadline)).await?;
+        }
+        let parts = self.prepare(tenant, batches)?.parts;
+        let command = |reply| Command::ProduceBatches(parts, action, reply);
+        let base_offset = |verdicts: Vec<PushVerdict>| match verdicts.first()? {
+            PushVerdict::Queued { offset, .. } => Some(*offset),
+            PushVerdict::Duplicate(original) => Some(original.offset),
+        };
+        let answers = self.shared.call(deadline, command).await?;
+        Ok(answers.into_iter().map(|answer| answer.map(base_offset)).collect())
     }
 
     /// Waits for the queues' current options, and checks that they still deduplicate a push that began `before` earlier than `came`.

@@ -8,7 +8,7 @@ use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_state::{Group, LIMITS_NAMESPACE, Partition, QUEUE_MODE, Queue, QueueNumber, State};
 use smallvec::SmallVec;
 
-use super::{Addition, Earlier, Table};
+use super::{Addition, Earlier, Exemption, Table};
 use crate::consume::{Claim, ClaimFrom};
 use crate::overlay::Overlay;
 
@@ -53,6 +53,52 @@ pub(super) fn done_by(
     let time = state.unresolved_start(group, partition);
     let first = starts.iter().find(|(other, _)| Some(*other) == time).and_then(|it| it.1);
     first.map(|it| it.0.cast_signed() - 1).or_else(|| state.done_by(queue, group, partition))
+}
+
+/// The `maxBacklog` of a queue or a key, with its backlog.
+struct Cap {
+    counter: (Uuid, Option<TxHash>),
+    backlog: u64,
+    max: u64,
+}
+
+impl Cap {
+    /// Checks that so many more messages fit. `owner` names the queue or the key in a refusal.
+    fn check(
+        self,
+        messages: u64,
+        mut earlier: Option<&mut Earlier>,
+        owner: impl FnOnce() -> String,
+    ) -> Result<(), Refusal> {
+        let Self { counter, backlog, max } = self;
+        // All that the transaction adds so far, and what it acknowledges.
+        let (adding, freed) = earlier.as_mut().map_or((messages, 0), |earlier| {
+            let sum = earlier.messages.entry(counter).or_default();
+            *sum += messages;
+            (*sum, earlier.freed.get(&counter).copied().unwrap_or(0))
+        });
+        let backlog = backlog.saturating_sub(freed);
+        if adding <= freed || backlog + adding <= max {
+            return Ok(());
+        }
+        if let Some(Earlier { exemption: Exemption::OneBatch { uncommitted }, .. }) = earlier
+            && max > 0
+        {
+            if backlog == 0 {
+                return Ok(());
+            }
+            let own = uncommitted.get(&counter).copied().unwrap_or(0);
+            if own > 0 && own + adding > max {
+                return Err(Refusal::BadRequest(format!(
+                    "the transaction would have {} records in {}, which has a maxBacklog of \
+                     {max}: abort it, and use smaller transactions or raise the cap",
+                    own + adding,
+                    owner()
+                )));
+            }
+        }
+        Err(Refusal::backlog_full(&owner(), (backlog, max), adding))
+    }
 }
 
 impl Capped {
@@ -129,22 +175,11 @@ impl Backlogs {
     pub(super) fn check(
         &self,
         addition: &Addition<'_>,
-        earlier: Option<&mut Earlier>,
+        mut earlier: Option<&mut Earlier>,
     ) -> Result<(), Refusal> {
         let Some((id, capped)) = addition.queue.and_then(|id| Some((id, self.queues.get(&id)?)))
         else {
             return Ok(());
-        };
-        let mut earlier = earlier;
-        // The backlog without what the transaction acknowledges, and all that it adds so far.
-        let mut excess = |key, backlog: u64, max: u64| {
-            let (adding, freed) = earlier.as_mut().map_or((addition.messages, 0), |earlier| {
-                let sum = earlier.messages.entry((id, key)).or_default();
-                *sum += addition.messages;
-                (*sum, earlier.freed.get(&(id, key)).copied().unwrap_or(0))
-            });
-            let backlog = backlog.saturating_sub(freed);
-            (adding > freed && backlog + adding > max).then_some(((backlog, max), adding))
         };
         let limits = &capped.limits;
         if capped.caps_keys {
@@ -153,15 +188,13 @@ impl Backlogs {
             if let Some(max) = own.or(limits.per_key.max_backlog) {
                 let key = tx_hash(name);
                 let backlog = capped.keys.get(&key).copied().unwrap_or(0);
-                if let Some((backlog, adding)) = excess(Some(key), backlog, max) {
-                    return Err(Refusal::backlog_full(&format!("key {name:?}"), backlog, adding));
-                }
+                let cap = Cap { counter: (id, Some(key)), backlog, max };
+                cap.check(addition.messages, earlier.as_deref_mut(), || format!("key {name:?}"))?;
             }
         }
-        match limits.total.max_backlog.and_then(|max| excess(None, capped.total, max)) {
-            Some((backlog, adding)) => Err(Refusal::backlog_full("the queue", backlog, adding)),
-            None => Ok(()),
-        }
+        let Some(max) = limits.total.max_backlog else { return Ok(()) };
+        let cap = Cap { counter: (id, None), backlog: capped.total, max };
+        cap.check(addition.messages, earlier, || "the queue".to_owned())
     }
 
     pub(super) fn starts_in(&self, queue: &Queue, id: PartitionId) -> &[(Micros, Option<Offset>)] {
