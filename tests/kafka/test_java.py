@@ -31,3 +31,11 @@ def test_another_process_commits_a_transaction_after_a_transfer(brokers, clients
 
 def test_a_member_commits_after_a_transfer(brokers, clients):
     run([*clients, "commit"], brokers.transfer)
+
+
+def test_a_full_partition_keeps_its_order_across_a_transfer(brokers):
+    if brokers.cluster is None:
+        pytest.skip("Apache Kafka has no maxBacklog")
+    topic = create_topic(brokers.bootstrap, 2)
+    assert brokers.cluster.leader().http("PUT", f"/api/v1/limits/{topic}", {"perKey": {"maxBacklog": 20}})[0] == 200
+    run([*java("Clients", profile=""), brokers.bootstrap, topic, "full"], brokers.transfer)

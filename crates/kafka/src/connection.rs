@@ -7,11 +7,12 @@ use queen_api::Api;
 use queen_kafka_wire::request::Incoming;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{mpsc, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep_until, timeout};
 
 use crate::call::Call;
 use crate::error::Closed;
 use crate::frames::{self, Frame, Limits};
+use crate::holds::Holds;
 use crate::login::{self, Caller};
 use crate::produce::{self, Pending};
 use crate::{Server, dispatch, standby};
@@ -101,8 +102,17 @@ impl<A: Api> Connection<'_, A> {
     /// `Ok` if the broker ends the connection in order.
     async fn handle_all(&mut self, writer: &mut (impl AsyncWrite + Unpin)) -> Result<(), Closed> {
         let server = self.server;
+        let mut holds = Holds::default();
         loop {
-            let Frame { header, request, epochs, size, share } = self.receive().await?;
+            let received = match holds.deadline() {
+                None => self.receive().await,
+                Some(deadline) => tokio::select! {
+                    biased;
+                    () = sleep_until(deadline) => return Ok(()),
+                    received = self.receive() => received,
+                },
+            };
+            let Frame { header, request, epochs, size, share } = received?;
             server.metrics.count(header.api);
             self.caller.check_token(server).await?;
             let redirect =
@@ -112,7 +122,8 @@ impl<A: Api> Connection<'_, A> {
                 (response, false)
             } else if let Incoming::Produce(request) = request {
                 let pending = self.merge(Pending { header, request, size, _share: share });
-                produce::handle(&Call::new(server, &self.caller, self.peer)?, &pending).await?
+                let call = Call::new(server, &self.caller, self.peer)?;
+                produce::handle(&call, &mut holds, &pending).await?
             } else {
                 let call = Call::new(server, &self.caller, self.peer)?;
                 let waits = matches!(

@@ -19,16 +19,33 @@ impl Closed {
     }
 }
 
+/// What a cap or a quota has to do with a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// Nothing.
+    Other,
+    /// It has refused the write.
+    Cap,
+    /// It has refused this batch or an earlier one, and a hold keeps them in order (K2).
+    Hold,
+}
+
 /// An error code, as a partition's leader returns it, and its message.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     pub(crate) code: Code,
     pub(crate) message: Option<String>,
+    pub(crate) cause: Cause,
 }
 
 impl Failure {
     pub(crate) fn new(code: Code, message: impl std::fmt::Display) -> Self {
-        Self { code, message: Some(message.to_string()) }
+        Self { code, message: Some(message.to_string()), cause: Cause::Other }
+    }
+
+    /// The refusal by a cap or a quota. Clients retry it, like a full disk.
+    pub(crate) fn of_cap(message: impl std::fmt::Display) -> Self {
+        Self { cause: Cause::Cap, ..Self::new(Code::KafkaStorageError, message) }
     }
 
     /// The code from a group or transaction coordinator.
@@ -48,7 +65,7 @@ impl Failure {
 
 impl From<Code> for Failure {
     fn from(code: Code) -> Self {
-        Self { code, message: None }
+        Self { code, message: None, cause: Cause::Other }
     }
 }
 
@@ -67,8 +84,7 @@ impl From<CallError> for Failure {
             CallError::StorageFull | CallError::NoRoom(_) | CallError::Internal(_) => {
                 Code::KafkaStorageError
             }
-            // Clients retry it, like a full disk.
-            CallError::Refused(refusal) if refusal.is_cap() => Code::KafkaStorageError,
+            CallError::Refused(refusal) if refusal.is_cap() => return Self::of_cap(refusal),
             CallError::Refused(Refusal::TooLarge { .. }) => Code::MessageTooLarge,
             CallError::Refused(_) | CallError::Disabled(_) => Code::InvalidRequest,
         };

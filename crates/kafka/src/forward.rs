@@ -62,7 +62,7 @@ async fn ask<A: Api>(call: &Call<'_, A>, task: Task, limit: Duration) -> Result<
     let request = serde_json::to_vec(&request).map_err(unreadable)?;
     let response = call.api.forward_kafka(request, limit).await?;
     let Response { code, message } = serde_json::from_slice(&response).map_err(unreadable)?;
-    Code::try_from_code(code).map_or(Ok(()), |code| Err(Failure { code, message }))
+    Code::try_from_code(code).map_or(Ok(()), |code| Err(Failure { message, ..code.into() }))
 }
 
 /// A request is forwarded once: a node that no longer leads refuses it.

@@ -6,8 +6,9 @@
 //!
 //! Invariants:
 //! - K1: a produce or commit is durable before its response.
-//! - K2: a connection's requests are handled, and its batches stored, in order. After a retriable produce error the connection
-//!   is closed, so that no later batch overtakes the retry.
+//! - K2: a connection's requests are handled, and its batches stored, in order. After a retriable
+//!   produce error the connection is closed or holds that partition (`holds.rs`), so that no later
+//!   batch overtakes the retry.
 //! - K3: an idempotent record's transaction ID is made of its producer ID, epoch and sequence number, so the log stores it once.
 //! - K4: a transaction's records and offsets are in the log when they are acknowledged, and one entry makes all of them visible.
 //! - K5: every change of a transaction's state is a conditional write of its row.
@@ -34,6 +35,7 @@ mod group_admin;
 mod group_start;
 mod group_store;
 mod headers;
+mod holds;
 mod lead;
 mod list_offsets;
 mod login;

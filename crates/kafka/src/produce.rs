@@ -1,12 +1,14 @@
 //! `Produce`: the requests that wait on a connection become one push.
 
-use std::collections::BTreeSet;
+mod push;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use queen_access::Need;
 use queen_api::offload::offload;
-use queen_api::{Api, CallError, PushStatus, Pushes, TransactionStep};
+use queen_api::{Api, BatchAction};
 use queen_kafka_coordinator::{Order, Sequences};
 use queen_kafka_wire::batch::{Batch, BatchError, Limits, Sequence};
 use queen_kafka_wire::request::{Header, Produce};
@@ -15,13 +17,14 @@ use queen_record::hash::queue_id;
 
 use crate::budget::Share;
 use crate::call::{Call, now_ms};
-use crate::error::{Closed, Code, Failure};
+use crate::error::{Cause, Closed, Code, Failure};
+use crate::holds::{BatchId, Holds, Turn};
 use crate::lead::{Lead, StreamKey};
 use crate::records::Records;
 use crate::response::{Response, message, signed, topic_name};
 use crate::topic_configs::{AFTER_MAX, BEFORE_MAX, DIFFERENCE_MAX, MESSAGE_BYTES};
 use crate::transactions::{self, Destination};
-use crate::{rows, stage, topics};
+use crate::{stage, topics};
 
 /// What one request may decompress to, and the size of its envelopes.
 const DECODED_BYTES_MAX: usize = 64 << 20;
@@ -67,6 +70,7 @@ type Outcome = Result<i64, Failure>;
 /// Returns the responses, and whether the connection must be closed after them (K2).
 pub(crate) async fn handle<A: Api>(
     call: &Call<'_, A>,
+    holds: &mut Holds,
     mut pending: &[Pending],
 ) -> Result<(Response, bool), Closed> {
     let mut responses = Response::default();
@@ -74,7 +78,7 @@ pub(crate) async fn handle<A: Api>(
         let (decoded, _share) = decode_some(call, pending).await;
         let mut must_close = false;
         let mut time = AppendTime { millis: now_ms(), topics: BTreeSet::new() };
-        for outcomes in store(call, pending.iter().zip(decoded), &mut time).await {
+        for outcomes in store(call, holds, pending.iter().zip(decoded), &mut time).await {
             let Some(request) = pending.split_off_first() else { break };
             let mut failures = request
                 .partitions()
@@ -83,13 +87,11 @@ pub(crate) async fn handle<A: Api>(
             let is_answered = request.request.acks != 0;
             // A client that expects no response learns of an error only this way.
             must_close |=
-                failures.clone().any(|(_, failure)| failure.code.is_retriable() || !is_answered);
+                failures.clone().any(|(_, failure)| could_be_overtaken(failure) || !is_answered);
             if let Some(((topic, partition, _), failure)) =
                 failures.find(|(_, it)| !needs_no_log(it))
             {
-                let topic = topic.get(..topic.floor_char_boundary(256));
-                let reason = failure.message.clone().unwrap_or_else(|| failure.code.to_string());
-                tracing::warn!(peer = %call.peer, topic, partition, "rejected a Kafka produce request: {reason}");
+                log_failure(call, topic, partition, failure);
             }
             if is_answered {
                 responses.append(Response::new(
@@ -106,13 +108,25 @@ pub(crate) async fn handle<A: Api>(
     Ok((responses, false))
 }
 
-/// A redirect is routine, and a refusal has been logged with its reason.
+/// Whether the client will retry the batch, and only a close keeps later ones behind it (K2).
+fn could_be_overtaken(failure: &Failure) -> bool {
+    failure.code.is_retriable() && failure.cause != Cause::Hold
+}
+
+fn log_failure<A>(call: &Call<'_, A>, topic: &str, partition: i32, failure: &Failure) {
+    let topic = topic.get(..topic.floor_char_boundary(256));
+    let reason = failure.message.clone().unwrap_or_else(|| failure.code.to_string());
+    tracing::warn!(peer = %call.peer, topic, partition, "rejected a Kafka produce request: {reason}");
+}
+
+/// A redirect is routine, a refusal has been logged with its reason, and a hold when it began.
 fn needs_no_log(failure: &Failure) -> bool {
     use Code::{NotLeaderOrFollower, TopicAuthorizationFailed, TransactionalIdAuthorizationFailed};
-    matches!(
-        failure.code,
-        NotLeaderOrFollower | TopicAuthorizationFailed | TransactionalIdAuthorizationFailed
-    ) && failure.message.is_none()
+    failure.cause == Cause::Hold
+        || matches!(
+            failure.code,
+            NotLeaderOrFollower | TopicAuthorizationFailed | TransactionalIdAuthorizationFailed
+        ) && failure.message.is_none()
 }
 
 /// Decodes the first request, and as many of the following ones as need no more memory than expected.
@@ -185,21 +199,44 @@ fn failure(error: BatchError) -> Failure {
     Failure::new(code, error)
 }
 
+/// The position of an outcome: its request, and its partition in that request.
+type Place = (usize, usize);
+
 /// Records that wait for the push, with the place of their outcome.
 struct Accepted {
-    place: (usize, usize),
+    place: Place,
     stream: Option<(StreamKey, Sequence)>,
     transaction: Option<OpenTransactionId>,
     records: Records,
 }
 
-/// Returns the outcomes of each request, up to the first one that has a retriable error before the push.
+/// The failure of a batch that is not stored because a cap has refused an earlier one.
+fn behind_refused(cause: Cause) -> Failure {
+    let reason = "a maxBacklog or a quota has refused an earlier batch for this partition";
+    Failure { cause, ..Failure::of_cap(reason) }
+}
+
+fn batch_id<A>(call: &Call<'_, A>, records: &Records) -> BatchId {
+    let Records { topic, index, sequence, count, .. } = records;
+    BatchId {
+        topic: queue_id(call.tenant, topic),
+        partition: *index,
+        sequence: *sequence,
+        count: *count,
+    }
+}
+
+/// Returns the outcomes of each request, up to the first one that must close the connection before
+/// the push.
 async fn store<A: Api>(
     call: &Call<'_, A>,
+    holds: &mut Holds,
     requests: impl Iterator<Item = (&Pending, Vec<Part>)>,
     time: &mut AppendTime,
 ) -> Vec<Vec<Outcome>> {
     let (lead, mut all, mut accepted) = (call.lead().await, Vec::new(), Vec::new());
+    // The first batch of each partition that is held without sequence numbers.
+    let mut unordered = BTreeMap::new();
     for (pending, parts) in requests {
         let mut outcomes = Vec::with_capacity(parts.len());
         for (Part { stream, records }, (.., batch)) in parts.into_iter().zip(pending.partitions()) {
@@ -212,7 +249,10 @@ async fn store<A: Api>(
                     }
                     invalid => invalid,
                 };
-                if let (Err(_), Some((key, sequence))) = (&records, &stream) {
+                // The retry of a held batch must not look older than this one.
+                if let (Err(_), Some((key, sequence))) = (&records, &stream)
+                    && !holds.contains(*key)
+                {
                     lead.sequences.lock().announce(key, *sequence)?;
                 }
                 let records = records?;
@@ -233,44 +273,102 @@ async fn store<A: Api>(
                         }
                     }
                 }
+                let (id, place) = (batch_id(call, &records), (all.len(), outcomes.len()));
+                match holds.take_turn(id, transaction) {
+                    Turn::Now => {}
+                    Turn::Later => return Err(behind_refused(Cause::Hold)),
+                    Turn::Abandoned => return Err(behind_refused(Cause::Cap)),
+                    Turn::Never => {
+                        let code = Code::PolicyViolation;
+                        return Err(Failure { code, ..behind_refused(Cause::Hold) });
+                    }
+                    Turn::Unknown => {
+                        unordered.entry((id.topic, id.partition)).or_insert((place, records));
+                        return Err(behind_refused(Cause::Hold));
+                    }
+                }
                 let order = stream.map(|(key, sequence)| {
                     lead.sequences.lock().accept(&key, sequence, records.count)
                 });
                 if let Some(Order::Repeated(Some(offset))) = order.transpose()? {
                     return Ok(offset);
                 }
-                accepted.push(Accepted {
-                    place: (all.len(), outcomes.len()),
-                    stream,
-                    transaction,
-                    records,
-                });
+                accepted.push(Accepted { place, stream, transaction, records });
                 // Replaced after the push.
                 Err(Code::UnknownServerError.into())
             };
             let outcome: Outcome = outcome.await;
             outcomes.push(outcome);
         }
-        let is_last =
-            outcomes.iter().any(|outcome| outcome.as_ref().is_err_and(|it| it.code.is_retriable()));
+        let is_last = outcomes.iter().any(|it| it.as_ref().is_err_and(could_be_overtaken));
         all.push(outcomes);
         if is_last {
             break;
         }
     }
     if let (Ok(lead), false) = (&lead, accepted.is_empty()) {
-        for (batch, outcome) in accepted.iter().zip(push_all(call, &accepted).await) {
+        for (batch, mut outcome) in accepted.iter().zip(push::push_all(call, &accepted).await) {
             if let Some((key, sequence)) = &batch.stream {
                 record(&mut lead.sequences.lock(), (key, *sequence), &outcome);
             }
-            if let Some(slot) =
-                all.get_mut(batch.place.0).and_then(|outcomes| outcomes.get_mut(batch.place.1))
-            {
-                *slot = outcome;
+            if let Err(failure) = &mut outcome {
+                hold(call, holds, batch, failure);
             }
+            set_outcome(&mut all, batch.place, outcome);
         }
     }
+    if !unordered.is_empty() {
+        Box::pin(check_room(call, unordered.into_values().collect(), &mut all)).await;
+    }
     all
+}
+
+fn set_outcome(all: &mut [Vec<Outcome>], (request, part): Place, outcome: Outcome) {
+    if let Some(slot) = all.get_mut(request).and_then(|outcomes| outcomes.get_mut(part)) {
+        *slot = outcome;
+    }
+}
+
+/// If a cap has refused the batch, holds back later ones, so that the connection can stay open.
+fn hold<A>(call: &Call<'_, A>, holds: &mut Holds, batch: &Accepted, failure: &mut Failure) {
+    if failure.cause != Cause::Cap {
+        return;
+    }
+    let id = batch_id(call, &batch.records);
+    let held = match batch.transaction.filter(|_| !failure.code.is_retriable()) {
+        Some(transaction) => holds.fail(id, transaction),
+        None => holds.refuse(id),
+    };
+    let Some(is_new) = held else {
+        // The producer retries on a new connection, which has no holds.
+        failure.code = Code::KafkaStorageError;
+        return;
+    };
+    failure.cause = Cause::Hold;
+    if is_new || !failure.code.is_retriable() {
+        log_failure(call, &batch.records.topic, batch.records.index, failure);
+    }
+}
+
+/// Closes the connection if a held batch without sequence numbers would fit. On the next
+/// connection, the producer starts with its oldest batch.
+async fn check_room<A: Api>(
+    call: &Call<'_, A>,
+    batches: Vec<(Place, Records)>,
+    all: &mut [Vec<Outcome>],
+) {
+    let records: Vec<_> = batches.iter().map(|(_, records)| records).collect();
+    let checked = push::push_each(call, &records, BatchAction::Check).await;
+    for ((place, _), outcome) in batches.iter().zip(checked) {
+        let failure = match outcome {
+            Err(failure) if failure.cause == Cause::Cap => {
+                Failure { cause: Cause::Hold, ..failure }
+            }
+            Err(failure) => failure,
+            Ok(_) => behind_refused(Cause::Cap),
+        };
+        set_outcome(all, *place, Err(failure));
+    }
 }
 
 async fn check_topic<A: Api>(
@@ -336,82 +434,6 @@ fn record(
         Err(Code::MessageTooLarge) => sequences.rewind(key, sequence),
         Err(_) => sequences.forget(key),
     }
-}
-
-/// Pushes the batches of one transaction at a time. None overtakes one that has a retriable error.
-async fn push_all<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Vec<Outcome> {
-    let mut outcomes: Vec<Outcome> = Vec::with_capacity(accepted.len());
-    for batches in accepted.chunk_by(|one, next| one.transaction == next.transaction) {
-        if let Some(failed) =
-            outcomes.iter().find(|it| it.as_ref().is_err_and(|it| it.code.is_retriable()))
-        {
-            outcomes.resize(accepted.len(), failed.clone());
-            break;
-        }
-        outcomes.extend(push_splitting(call, batches).await);
-    }
-    outcomes
-}
-
-/// Batches that are too large for one entry together are pushed again, one at a time.
-async fn push_splitting<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Vec<Outcome> {
-    let mut outcomes = push(call, accepted).await;
-    let (mut broken, mut interrupted) = (BTreeSet::new(), None);
-    for (batch, outcome) in accepted.iter().zip(&mut outcomes) {
-        if accepted.len() == 1
-            || !outcome.as_ref().is_err_and(|it| it.code == Code::MessageTooLarge)
-        {
-            continue;
-        }
-        let stream = batch.stream.map(|(key, _)| key);
-        *outcome = if stream.is_some_and(|key| broken.contains(&key)) {
-            Err(Code::OutOfOrderSequenceNumber.into())
-        } else if let Some(failure) = interrupted.clone() {
-            Err(failure)
-        } else {
-            push(call, std::slice::from_ref(batch)).await.remove(0)
-        };
-        match outcome {
-            Ok(_) => {}
-            Err(failure) if failure.code.is_retriable() => interrupted = Some(failure.clone()),
-            Err(_) => broken.extend(stream),
-        }
-    }
-    outcomes
-}
-
-async fn push<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Vec<Outcome> {
-    let subject = call.caller.subject.as_deref();
-    let mut items =
-        Vec::with_capacity(accepted.iter().map(|batch| batch.records.count as usize).sum());
-    for batch in accepted {
-        items.extend(batch.records.items(subject));
-    }
-    let pushed = async {
-        let batch = Pushes::Items(&items);
-        let _admitted = call.api.admit_for(call.tenant, batch.bytes()).await?;
-        if let Some(id) = accepted.first().and_then(|batch| batch.transaction) {
-            return call.rows().step((id, TransactionStep::Add), batch, Vec::new(), None).await;
-        }
-        Ok(call
-            .api
-            .produce(call.tenant, batch, rows::request_id(), call.server.options.write_timeout)
-            .await?)
-    };
-    let (results, mut first) = (pushed.await, 0);
-    let outcome = |batch: &Accepted| {
-        let result =
-            results.as_ref().map_err(Failure::clone)?.get(first).ok_or(Code::UnknownServerError)?;
-        first += batch.records.count as usize;
-        match &result.status {
-            PushStatus::Queued(offset) | PushStatus::Duplicate(offset) => {
-                call.server.metrics.produced.increment(batch.records.count.into());
-                Ok(signed(offset.0))
-            }
-            PushStatus::Refused(refusal) => Err(CallError::from(refusal.clone()).into()),
-        }
-    };
-    accepted.iter().map(outcome).collect()
 }
 
 fn response(pending: &Pending, outcomes: Vec<Outcome>, time: &AppendTime) -> ProduceResponse {

@@ -85,7 +85,7 @@ impl<A: Api> Rows<'_, A> {
             TransactionAnswer::RolledBack(it)
                 if queen_model::Refusal::cap_code(&it.error).is_some() =>
             {
-                Err(Failure::new(Code::KafkaStorageError, it.error))
+                Err(Failure::of_cap(it.error))
             }
             // It timed out, or a newer producer has aborted it.
             TransactionAnswer::RolledBack(it)

@@ -7,13 +7,17 @@ import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import java.util.Set;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
 import org.apache.kafka.clients.consumer.ConsumerGroupMetadata;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.PolicyViolationException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 import org.apache.kafka.common.utils.ProducerIdAndEpoch;
@@ -31,6 +35,7 @@ public class Clients {
             case "prepare" -> prepare();
             case "resume" -> resume(new ProducerIdAndEpoch(Long.parseLong(arguments[3]), Short.parseShort(arguments[4])));
             case "commit" -> commit();
+            case "full" -> fullPartition();
             case "late" -> lateAbort();
             case "truncation" -> truncation();
             case "both" -> bothClusters();
@@ -100,6 +105,53 @@ public class Clients {
             expect(List.of("1:b"), take(consumer, 1));
             expect(before, consumer.groupMetadata());
         }
+    }
+
+    /** Each partition has a cap of 20. The leader changes while several batches wait for room in partition 0. */
+    static void fullPartition() throws Exception {
+        var options = Map.of("batch.size", "128", "retry.backoff.ms", "10", "retry.backoff.max.ms", "50");
+        try (var producer = producer(options); var consumer = consumer()) {
+            List<Future<RecordMetadata>> sent = new ArrayList<>();
+            for (int number = 0; number < 60; number++) {
+                sent.add(producer.send(new ProducerRecord<>(topic, 0, null, "" + number)));
+            }
+            while (metric(producer, "record-retry-total") < 100) {
+                Thread.sleep(10);
+            }
+            producer.send(new ProducerRecord<>(topic, 1, null, "neighbour")).get();
+            expect(0.0, metric(producer, "connection-close-total"));
+            disrupt();
+            var partition = new TopicPartition(topic, 0);
+            consumer.unsubscribe();
+            consumer.assign(List.of(partition));
+            for (int number = 0; number < 60; number++) {
+                expect((long) number, sent.get(number).get().offset());
+                consumer.commitSync(Map.of(partition, new OffsetAndMetadata(number + 1)));
+            }
+        }
+        try (var producer = producer(Map.of("transactional.id", topic))) {
+            producer.initTransactions();
+            producer.beginTransaction();
+            int stored = 0;
+            try {
+                for (; stored < 30; stored++) {
+                    send(producer, "aborted");
+                }
+            } catch (ExecutionException error) {
+                expect(PolicyViolationException.class, error.getCause().getClass());
+            }
+            expect(20, stored);
+            producer.abortTransaction();
+            producer.beginTransaction();
+            send(producer, "next");
+            producer.commitTransaction();
+        }
+    }
+
+    static double metric(KafkaProducer<String, String> producer, String name) {
+        return (double) producer.metrics().values().stream()
+            .filter(it -> it.metricName().group().equals("producer-metrics") && it.metricName().name().equals(name))
+            .findAny().orElseThrow().metricValue();
     }
 
     /** The test holds the first attempt to abort back, and delivers it in the second transaction. */
