@@ -254,6 +254,7 @@ fn carry_out(
     let (plan, now, route) = (cx.plans.current(), draft.now(), view.route);
     let mut stored = Vec::with_capacity(parts.len());
     for part in &parts {
+        #[expect(clippy::disallowed_methods, reason = "the step has passed the quota")]
         let verdicts = cx.push_context(state).carry_out(draft, part, &[]);
         stored
             .push((cx.overlay.partition(state, tenant, &queue, &view, &part.partition), verdicts));
@@ -300,6 +301,7 @@ fn carry_out(
     }
     let partition = |cx: &mut Context, draft: &mut Draft<'_>, name: &str| {
         let id = cx.overlay.partition(state, tenant, &queue, &view, name);
+        #[expect(clippy::disallowed_methods, reason = "the step has passed the quota")]
         let id = id.unwrap_or_else(|| {
             cx.push_context(state).make_partition(draft, tenant, (&queue, &view), name)
         });

@@ -581,6 +581,7 @@ fn carry_out_transaction(
     let mut parts = Vec::with_capacity(pending.parts.len());
     for (at, (part, _)) in (0_u32..).zip(&pending.parts) {
         let stored = duplicates.get(at as usize).map_or_else(|| copies.stored(at), Vec::as_slice);
+        #[expect(clippy::disallowed_methods, reason = "`pushes::judge` has checked it")]
         let verdicts = cx.push_context(state).carry_out(draft, part, stored);
         if let Some(id) = pending.adds_to() {
             open_transactions::add_uncommitted(cx, state, draft, id, (part, &verdicts));
@@ -622,6 +623,7 @@ fn set_position(
     let now = draft.now();
     match (offset, known) {
         (Some(offset), known) => {
+            #[expect(clippy::disallowed_methods, reason = "`pushes::judge` has checked it")]
             let id = known.unwrap_or_else(|| {
                 cx.push_context(state).make_partition(draft, tenant, (&queue, &view), &partition)
             });

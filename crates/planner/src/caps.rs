@@ -1,6 +1,21 @@
 //! Refuses pushes beyond a `maxBacklog` or a tenant's quota. The counts are the leader's own, and follow from the state.
 //!
 //! A push adds to them when it is planned, so racing pushes cannot pass a cap together. A cap applies once its entry is applied.
+//!
+//! These are all the ways in which a tenant's bytes or partitions grow. Each passes `Caps::check`.
+//! `clippy.toml` forbids new callers of the two functions that store without it.
+//!
+//! | way | checked in | exemption |
+//! |---|---|---|
+//! | a push, also forwarded or from a timer | `PushContext::plan` | none |
+//! | a Kafka batch | `PushContext::plan_after` | `OneBatch` |
+//! | a push or link of a transaction or stream cycle | `cycle::transactions::pushes` | `BalancedJob` |
+//! | a position in a new partition | the same | `KafkaOffsets` |
+//! | a replay | the same | `RestoredBacklog` |
+//! | an imported message, dead letter or position | `cycle::import` | `RestoredBacklog` |
+//!
+//! Filing a dead letter is counted but never refused, because it ends a delivery. It adds at most
+//! one copy of each message for each group.
 
 mod backlogs;
 mod quotas;
@@ -51,6 +66,9 @@ enum Exemption {
     /// A transaction pushes no more messages than it completes. It may exceed a quota by one part
     /// in [`quotas::MARGIN`].
     BalancedJob,
+    /// A Kafka consumer commits its offsets, which must work while it writes nothing. That may
+    /// exceed `maxPartitions` by the partitions of its topics that have no message.
+    KafkaOffsets,
     /// The write is one Kafka batch, which its producer cannot split. It may exceed a nonzero
     /// `maxBacklog` while that backlog is empty, so the backlog is at most the larger of the cap
     /// and one batch.
@@ -75,6 +93,11 @@ impl Earlier {
     /// For messages that no `maxBacklog` refuses.
     pub fn ignoring_backlogs() -> Self {
         Self { exemption: Exemption::RestoredBacklog, ..Self::default() }
+    }
+
+    /// For the offsets that a Kafka consumer commits, which no limit refuses.
+    pub fn for_kafka_offsets() -> Self {
+        Self { exemption: Exemption::KafkaOffsets, ..Self::default() }
     }
 }
 
@@ -152,8 +175,13 @@ impl Caps {
         addition: &Addition<'_>,
         mut earlier: Option<&mut Earlier>,
     ) -> Result<(), Refusal> {
-        if !earlier.as_ref().is_some_and(|it| matches!(it.exemption, Exemption::RestoredBacklog)) {
-            self.backlogs.check(addition, earlier.as_deref_mut())?;
+        match earlier.as_ref().map(|it| &it.exemption) {
+            Some(Exemption::KafkaOffsets) => {
+                assert_eq!(addition.bytes, 0, "an offset stores no message");
+                return Ok(());
+            }
+            Some(Exemption::RestoredBacklog) => {}
+            _ => self.backlogs.check(addition, earlier.as_deref_mut())?,
         }
         self.quotas.check(state, addition, earlier)
     }

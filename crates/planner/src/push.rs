@@ -423,6 +423,7 @@ impl PushContext<'_> {
         let queue = queue.unwrap_or_else(|| {
             create_queue(self.overlay, self.plan, draft, (part.tenant, &part.queue))
         });
+        #[expect(clippy::disallowed_methods, reason = "it is checked with its first message")]
         let id = partition.unwrap_or_else(|| {
             self.make_partition(draft, part.tenant, (&part.queue, &queue), &part.partition)
         });

@@ -103,15 +103,17 @@ fn judge_after(
     capped.and_then(|()| check_new_partitions(&mut context, pending, &mut earlier)).map_err(refused)
 }
 
-/// A position creates its partition. Those of Kafka are exempt, because a topic has a fixed number.
+/// A position creates its partition.
 fn check_new_partitions(
     context: &mut PushContext<'_>,
     pending: &PendingTransaction,
     earlier: &mut Earlier,
 ) -> Result<(), Refusal> {
-    if pending.positions.is_empty() || pending.positions_may_pass_end || pending.step.is_some() {
+    if pending.positions.is_empty() || context.overlay.caps().is_empty() {
         return Ok(());
     }
+    let is_kafka = pending.positions_may_pass_end || pending.step.is_some();
+    let earlier = if is_kafka { &mut Earlier::for_kafka_offsets() } else { earlier };
     let positions = pending.positions.iter().filter(|set| set.offset.is_some());
     let mut places: BTreeSet<_> = positions.map(|set| (&*set.queue, &*set.partition)).collect();
     for (part, _) in &pending.parts {

@@ -1,4 +1,5 @@
 //! Transactions of a story: judged in the order acks, pushes, positions, and carried out only when all of it holds.
+#![expect(clippy::disallowed_methods, reason = "stories have no caps")]
 
 use queen_model::Refusal;
 use queen_planner::catalog::{Catalog, GroupTerms};
