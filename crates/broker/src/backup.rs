@@ -20,7 +20,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use crossbeam_channel::{Receiver, Sender, unbounded};
 use futures_util::future::BoxFuture;
 use queen_api::{Backup, CallError};
 use queen_archive::{Inspect, Pack, PackError, Source, Stopped};
@@ -33,7 +32,8 @@ use queen_record::ids::EntryIndex;
 use queen_record::passing::Passing;
 use queen_space::{Account, Claim, NoRoom};
 use queen_store::{Checkpoint, CopyError, StoreError};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::checkpoint::Handles;
 use crate::damage::DamageReporter;
@@ -149,8 +149,10 @@ pub fn clear(disk: &dyn Disk, dir: &Path) -> Result<(), StageError> {
 pub(crate) struct Backups {
     lifecycle: Arc<Lifecycle>,
     damage: Arc<DamageReporter>,
-    requests: Sender<Request>,
+    requests: UnboundedSender<Request>,
     is_taken: Arc<AtomicBool>,
+    /// Without threads, a backup is packed whole before its first piece is taken.
+    has_threads: bool,
 }
 
 /// What the checkpoint thread needs for a backup.
@@ -158,7 +160,7 @@ pub(crate) struct Stager {
     pub(crate) clock: Arc<LeaderClock>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dir: PathBuf,
-    pub(crate) requests: Receiver<Request>,
+    pub(crate) requests: UnboundedReceiver<Request>,
     /// Whether the staging of a finished backup could not be removed.
     pub(crate) has_leftover: Arc<AtomicBool>,
 }
@@ -217,9 +219,10 @@ impl Backups {
     pub(crate) fn new(
         lifecycle: Arc<Lifecycle>,
         damage: Arc<DamageReporter>,
-    ) -> (Self, Receiver<Request>) {
-        let (requests, receiver) = unbounded();
-        (Self { lifecycle, damage, requests, is_taken: Arc::default() }, receiver)
+        has_threads: bool,
+    ) -> (Self, UnboundedReceiver<Request>) {
+        let (requests, receiver) = mpsc::unbounded_channel();
+        (Self { lifecycle, damage, requests, is_taken: Arc::default(), has_threads }, receiver)
     }
 
     /// A place for a backup; `None` while there is another.
@@ -348,9 +351,15 @@ async fn take_with_term(
         CallError::Internal(format!("backup failed: {error}"))
     })?;
     let (index, bytes, term) = (staged.pack.manifest().index, staged.pack.bytes(), staged.term);
+    if !backups.has_threads {
+        let (sender, pieces) = mpsc::channel(Semaphore::MAX_PERMITS);
+        send(backups, staged, must_be_sound, &|piece| sender.try_send(piece).map_err(|_| Stopped));
+        return Ok((Backup { index, bytes, pieces }, term));
+    }
     let (sender, pieces) = mpsc::channel(PIECES_WAITING);
     let backups = Arc::clone(backups);
-    let send = move || send(&backups, staged, must_be_sound, &sender);
+    let hand_over = move |piece| sender.blocking_send(piece).map_err(|_| Stopped);
+    let send = move || send(&backups, staged, must_be_sound, &hand_over);
     let spawned = std::thread::Builder::new().name("queen-backup".to_owned()).spawn(send);
     spawned.map_err(|error| {
         CallError::Internal(format!("backup failed: cannot start a thread: {error}"))
@@ -405,7 +414,7 @@ fn send(
     backups: &Backups,
     staged: Staged,
     must_be_sound: bool,
-    sender: &mpsc::Sender<Result<Bytes, String>>,
+    hand_over: &dyn Fn(Result<Bytes, String>) -> Result<(), Stopped>,
 ) {
     let Staged { pack, staging, .. } = staged;
     let data = staging.dir.parent().map(Path::to_path_buf).unwrap_or_default();
@@ -416,13 +425,13 @@ fn send(
     let mut take = |piece: Vec<u8>| {
         stops = backups.lifecycle.is_stopping();
         let before = last.replace(Bytes::from(piece)).filter(|_| !stops);
-        let sent = before.map_or(Ok(()), |piece| sender.blocking_send(Ok(piece)));
+        let sent = before.map_or(Ok(()), |piece| hand_over(Ok(piece)));
         if stops || sent.is_err() { Err(Stopped) } else { Ok(()) }
     };
     let written = pack.write(&*staging.disk, &mut records, &mut take);
     drop(staging);
     let written = written.and_then(|()| {
-        let sent = last.map_or(Ok(()), |piece| sender.blocking_send(Ok(piece)));
+        let sent = last.map_or(Ok(()), |piece| hand_over(Ok(piece)));
         sent.map_err(|_| PackError::Stopped)
     });
     let told = match written {
@@ -446,5 +455,5 @@ fn send(
         }
     };
     // Nobody to tell: the backup is short, and its reader knows.
-    drop(sender.blocking_send(Err(told)));
+    let _is_told = hand_over(Err(told));
 }

@@ -1,153 +1,267 @@
-//! The checkpoint thread: writes what changed to the store, off the answer path.
+//! The checkpoint job: writes what changed to the store, off the answer path.
 //!
 //! One durable point: take the logs' synced ends and the cut of the state together, write the cut in one transaction,
 //! and only then call its entry durable. A point is written without new entries when reclaim wants its plans recorded.
 //! Every applied entry is synced already, so the store is never ahead of the logs.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::task::{Context, Poll};
+use std::time::Duration;
 
-use crossbeam_channel::Receiver;
-use parking_lot::RwLock;
-use queen_qlog::DurablePoint;
-use queen_qlog::Qlog;
+use parking_lot::{Mutex, RwLock};
+use queen_qlog::{DurablePoint, Qlog};
 use queen_space::{Account, Claim, NoRoom, Purpose};
 use queen_state::State;
-use queen_state::StoredRow;
-use queen_store::{Change, Checkpoint, Merged, StoreError};
+use queen_store::{Checkpoint, Merged, StoreError};
+use tokio::sync::mpsc::Receiver;
+use tokio::time::Instant;
 
-use crate::backup::Stager;
+use crate::backup::{Request, Stager};
+use crate::erasure::Erasures;
+use crate::jobs::Job;
 use crate::lifecycle::Lifecycle;
 use crate::metrics::BrokerMetrics;
+use crate::shared::{Progress, Shared};
 use crate::space::{merge_bytes, pending_row_bytes, point_overhead_bytes};
 
 mod copies;
+mod cut;
 mod pace;
 mod scrub;
 
 use copies::Copies;
+pub use cut::Cut;
 pub(crate) use pace::Goals;
 use pace::{Pace, ReplayLoad};
 use scrub::StoreScrub;
 pub use scrub::StoreScrubPace;
 pub(crate) use scrub::whole as scrub_whole;
 
-/// Rows encoded under one hold of the state's lock: about a tenth of a millisecond.
-const ROWS_PER_HOLD: usize = 256;
-
 /// What this job uses of the node.
 pub(crate) struct Handles {
-    pub(crate) state: Arc<RwLock<State>>,
+    state: Arc<RwLock<State>>,
     pub(crate) qlog: Qlog,
-    pub(crate) metrics: Arc<BrokerMetrics>,
+    metrics: Arc<BrokerMetrics>,
     pub(crate) lifecycle: Arc<Lifecycle>,
-    pub(crate) durable: Arc<AtomicU64>,
-    pub(crate) apply_us: Arc<AtomicU64>,
+    progress: Arc<Progress>,
     pub(crate) account: Account,
-    pub(crate) store_bytes: Arc<AtomicU64>,
-    pub(crate) erasures: Arc<crate::erasure::Erasures>,
+    pub(crate) erasures: Arc<Erasures>,
 }
 
-/// Writes durable points when they are due until the sender of `asked` is gone, then a last one. Between them the store
-/// goes on with what it put off.
-pub(crate) fn run(
-    handles: &Handles,
-    store: &parking_lot::Mutex<Box<dyn Checkpoint>>,
-    asked: &Receiver<()>,
-    goals: Goals,
-    scrub: StoreScrubPace,
-    stager: &Stager,
-) {
-    let started = Instant::now();
-    let (mut pace, mut scrub) = (Pace::new(goals), StoreScrub::new(scrub));
-    let has_burst_room = || handles.account.check(Purpose::Backup, 2 * goals.burst_bytes).is_ok();
-    let mut told_of_room = None;
-    let mut copies = Copies::new();
-    loop {
-        let now = started.elapsed();
-        let (is_last, backup) = crossbeam_channel::select! {
-            recv(asked) -> told => {
-                if told.is_ok() {
-                    pace.ask();
-                }
-                (told.is_err(), None)
+impl Handles {
+    pub(crate) fn of(shared: &Shared) -> Self {
+        Self {
+            state: shared.data.state.clone(),
+            qlog: shared.data.reader.qlog().clone(),
+            metrics: shared.metrics.clone(),
+            lifecycle: shared.node.lifecycle.clone(),
+            progress: shared.progress.clone(),
+            account: shared.node.disk_gate.account.clone(),
+            erasures: shared.erasures.clone(),
+        }
+    }
+}
+
+/// Writes checkpoints when they are due until the core drops the sender of `asked`, and then a last
+/// one. Between them it merges, scrubs and copies the store.
+pub(crate) struct Checkpoints {
+    handles: Handles,
+    store: Arc<Mutex<Box<dyn Checkpoint>>>,
+    asked: Receiver<()>,
+    stager: Stager,
+    /// The times of the pace, the scrub and the copies count from here.
+    started: Instant,
+    pace: Pace,
+    burst_bytes: u64,
+    scrub: StoreScrub,
+    copies: Copies,
+    /// Until then, only a request is a reason to work.
+    idle_until: Instant,
+    /// The checkpoint that the next step writes.
+    begun: Option<Begun>,
+    is_last: bool,
+    told_of_room: Option<Instant>,
+}
+
+/// A checkpoint between its cut and its write.
+struct Begun {
+    cut: Cut,
+    claim: Claim,
+    at: Duration,
+    load: ReplayLoad,
+    /// The backup that waits for it. No other checkpoint comes before that is staged.
+    backup: Option<Request>,
+}
+
+impl Checkpoints {
+    pub(crate) fn new(
+        handles: Handles,
+        store: Arc<Mutex<Box<dyn Checkpoint>>>,
+        asked: Receiver<()>,
+        stager: Stager,
+        goals: Goals,
+        scrub: StoreScrubPace,
+    ) -> Self {
+        let started = Instant::now();
+        Self {
+            handles,
+            store,
+            asked,
+            stager,
+            started,
+            pace: Pace::new(goals),
+            burst_bytes: goals.burst_bytes,
+            scrub: StoreScrub::new(scrub),
+            copies: Copies::new(),
+            idle_until: started,
+            begun: None,
+            is_last: false,
+            told_of_room: None,
+        }
+    }
+
+    /// Ready when there is work, with the request if that is a backup.
+    fn poll_work(&mut self, now: Instant, cx: &mut Context<'_>) -> Poll<Option<Request>> {
+        if self.begun.is_some() {
+            return Poll::Ready(None);
+        }
+        match self.asked.poll_recv(cx) {
+            Poll::Ready(Some(())) => self.pace.ask(),
+            Poll::Ready(None) => self.is_last = true,
+            Poll::Pending => match self.stager.requests.poll_recv(cx) {
+                Poll::Ready(Some(request)) => return Poll::Ready(Some(request)),
+                _ if now < self.idle_until => return Poll::Pending,
+                _ => {}
             },
-            recv(stager.requests) -> request => (false, request.ok()),
-            default(pace.wait(now).min(scrub.wait(now))) => (false, None),
-        };
-        if handles.lifecycle.failed.lock().is_some() {
-            return;
         }
-        if is_last && let Err(fault) = handles.qlog.seal_damaged() {
-            handles.lifecycle.fail_of_storage(&fault.to_string());
-            return;
-        }
+        Poll::Ready(None)
+    }
+
+    fn work(&mut self, backup: Option<Request>) -> Result<(), StoreError> {
         // Reads of dead letters use the store between the steps.
+        let store = Arc::clone(&self.store);
         let store = &mut **store.lock();
-        let load = replay_load(handles);
-        let store_bytes = store.map_bytes().map_or(0, |map| map.used);
-        handles.store_bytes.store(store_bytes, Ordering::Relaxed);
-        let done = if let Some(request) = backup {
-            let claim = match claim_for_point(handles) {
-                Ok(claim) => claim,
-                Err(no_room) => {
-                    request.refuse(no_room);
-                    continue;
-                }
-            };
-            // A point of its own: the request is older than it, and no other comes before it is staged.
-            let begun = started.elapsed();
-            let written = write_point(handles, &mut *store);
-            drop(claim);
-            pace.point_written(begun, started.elapsed(), &load);
-            written.and_then(|(point, term, bytes)| {
-                pace.schedule_merge(bytes, has_burst_room);
-                stager.serve(handles, (&point, term), &mut *store, request)
-            })
-        } else if is_last || pace.is_due(started.elapsed(), &load) {
-            let begun = started.elapsed();
-            let written = durable_point(handles, &mut *store, &mut told_of_room);
-            pace.point_written(begun, started.elapsed(), &load);
-            written.map(|bytes| pace.schedule_merge(bytes, has_burst_room))
-        } else if pace.may_merge(started.elapsed()) {
-            let begun = started.elapsed();
-            let merged =
-                match handles.account.claim(Purpose::StoreMerge, merge_bytes(&handles.account)) {
-                    Ok(_claim) => store.merge(),
-                    // The next checkpoint schedules it again.
-                    Err(_) => Ok(Merged::default()),
-                };
-            let ended = started.elapsed();
-            merged.map(|merged| {
-                if merged.rows > 0 {
-                    handles
-                        .metrics
-                        .store_merge_seconds
-                        .record(ended.saturating_sub(begun).as_secs_f64());
-                }
-                pace.merged(begun, ended, merged.more);
-            })
-        } else {
-            scrub.tick(started.elapsed(), handles, &mut *store)
-        };
-        let done = done.and_then(|()| {
-            if is_last {
-                return Ok(());
-            }
-            stager.remove_leftover();
-            copies.step(started.elapsed(), handles, store)
-        });
-        if let Err(error) = done {
-            return fail(handles, &error);
+        match self.begun.take() {
+            Some(begun) => self.write(begun, store)?,
+            None => self.begin_work(backup, store)?,
         }
-        if is_last {
-            return;
+        if self.begun.is_some() || self.is_last {
+            return Ok(());
         }
+        self.stager.remove_leftover();
+        self.copies.step(self.started.elapsed(), &self.handles, store)?;
         if queen_memory::release_if_requested() {
             store.release_memory();
         }
+        let now = self.started.elapsed();
+        self.idle_until = self.started + now + self.pace.wait(now).min(self.scrub.wait(now));
+        Ok(())
+    }
+
+    fn begin_work(
+        &mut self,
+        backup: Option<Request>,
+        store: &mut dyn Checkpoint,
+    ) -> Result<(), StoreError> {
+        let load = replay_load(&self.handles);
+        let store_bytes = store.map_bytes().map_or(0, |map| map.used);
+        self.handles.progress.store_bytes.store(store_bytes, Ordering::Relaxed);
+        let now = self.started.elapsed();
+        if let Some(request) = backup {
+            // A backup gets its own checkpoint, which is younger than the request.
+            match claim_for_point(&self.handles) {
+                Ok(claim) => self.cut(claim, load, Some(request)),
+                Err(no_room) => request.refuse(no_room),
+            }
+        } else if self.is_last || self.pace.is_due(now, &load) {
+            if let Some(claim) = self.claim_if_changed() {
+                self.cut(claim, load, None);
+            } else {
+                self.written(now, &load, 0);
+            }
+        } else if self.pace.may_merge(now) {
+            self.merge(store)?;
+        } else {
+            self.scrub.tick(now, &self.handles, store)?;
+        }
+        Ok(())
+    }
+
+    /// `None` if nothing was applied since the last checkpoint and nothing is planned, or if there
+    /// is no room.
+    fn claim_if_changed(&mut self) -> Option<Claim> {
+        let Handles { state, progress, qlog, .. } = &self.handles;
+        let is_written = state.read().applied().0 == progress.durable.load(Ordering::Acquire);
+        if is_written && !qlog.wants_point() {
+            return None;
+        }
+        let claim = claim_for_point(&self.handles);
+        claim.map_err(|no_room| tell_of_room(&mut self.told_of_room, no_room)).ok()
+    }
+
+    fn cut(&mut self, claim: Claim, load: ReplayLoad, backup: Option<Request>) {
+        let at = self.started.elapsed();
+        let cut = Cut::begin(&mut self.handles.state.write(), &self.handles.qlog);
+        self.begun = Some(Begun { cut, claim, at, load, backup });
+    }
+
+    fn write(&mut self, begun: Begun, store: &mut dyn Checkpoint) -> Result<(), StoreError> {
+        let Begun { cut, claim, at, load, backup } = begun;
+        let term = cut.term();
+        let (point, bytes) = write_point(&self.handles, cut, store)?;
+        drop(claim);
+        let took = self.started.elapsed().saturating_sub(at);
+        self.handles.metrics.durable_point_seconds.record(took.as_secs_f64());
+        self.written(at, &load, bytes);
+        match backup {
+            Some(request) => self.stager.serve(&self.handles, (&point, term), store, request),
+            None => Ok(()),
+        }
+    }
+
+    /// Tells the pace of a checkpoint, which may have been left out.
+    fn written(&mut self, begun: Duration, load: &ReplayLoad, bytes: u64) {
+        self.pace.point_written(begun, self.started.elapsed(), load);
+        let has_room = || self.handles.account.check(Purpose::Backup, 2 * self.burst_bytes).is_ok();
+        self.pace.schedule_merge(bytes, has_room);
+    }
+
+    fn merge(&mut self, store: &mut dyn Checkpoint) -> Result<(), StoreError> {
+        let Handles { account, metrics, .. } = &self.handles;
+        let begun = self.started.elapsed();
+        let merged = match account.claim(Purpose::StoreMerge, merge_bytes(account)) {
+            Ok(_claim) => store.merge()?,
+            // The next checkpoint schedules it again.
+            Err(_) => Merged::default(),
+        };
+        let ended = self.started.elapsed();
+        if merged.rows > 0 {
+            metrics.store_merge_seconds.record(ended.saturating_sub(begun).as_secs_f64());
+        }
+        self.pace.merged(begun, ended, merged.more);
+        Ok(())
+    }
+}
+
+impl Job for Checkpoints {
+    fn step(&mut self, now: Instant, cx: &mut Context<'_>) -> Option<Duration> {
+        let Poll::Ready(backup) = self.poll_work(now, cx) else {
+            return Some(self.idle_until - now);
+        };
+        if self.handles.lifecycle.has_failed() {
+            return None;
+        }
+        if self.is_last
+            && self.begun.is_none()
+            && let Err(fault) = self.handles.qlog.seal_damaged()
+        {
+            self.handles.lifecycle.fail_of_storage(&fault.to_string());
+            return None;
+        }
+        self.work(backup).map_err(|error| fail(&self.handles, &error)).ok()?;
+        // The next step looks for requests before it waits.
+        (!self.is_last || self.begun.is_some()).then_some(Duration::ZERO)
     }
 }
 
@@ -169,7 +283,7 @@ fn fail(handles: &Handles, error: &StoreError) {
 
 /// What the next checkpoint may write.
 fn point_bytes(handles: &Handles) -> u64 {
-    let overhead = point_overhead_bytes(handles.store_bytes.load(Ordering::Relaxed));
+    let overhead = point_overhead_bytes(handles.progress.store_bytes.load(Ordering::Relaxed));
     pending_row_bytes(&handles.state, &handles.account).saturating_add(overhead)
 }
 
@@ -211,100 +325,36 @@ fn tell_of_room(told: &mut Option<Instant>, no_room: NoRoom) {
 fn replay_load(handles: &Handles) -> ReplayLoad {
     ReplayLoad {
         log_bytes: handles.qlog.counters().appended_bytes,
-        apply: Duration::from_micros(handles.apply_us.load(Ordering::Relaxed)),
+        apply: Duration::from_micros(handles.progress.apply_us.load(Ordering::Relaxed)),
         dirty_rows: handles.state.read().dirty_rows(),
     }
 }
 
-/// Writes one durable point, unless nothing was applied since the last and nothing is planned, or
-/// there is no room. Returns its bytes.
-///
-/// # Errors
-/// The store's; the node must stop.
-fn durable_point(
-    handles: &Handles,
-    store: &mut dyn Checkpoint,
-    told_of_room: &mut Option<Instant>,
-) -> Result<u64, StoreError> {
-    let is_written = handles.state.read().applied().0 == handles.durable.load(Ordering::Acquire);
-    if is_written && !handles.qlog.wants_point() {
-        return Ok(0);
-    }
-    match claim_for_point(handles) {
-        Ok(_claim) => write_point(handles, store).map(|(.., bytes)| bytes),
-        Err(no_room) => {
-            tell_of_room(told_of_room, no_room);
-            Ok(0)
-        }
-    }
-}
-
-/// Writes a durable point of everything applied. Returns the point, the term of its entry, and the bytes written.
+/// Writes a cut, and reports it as durable. Returns its point and the bytes written.
 fn write_point(
     handles: &Handles,
+    cut: Cut,
     store: &mut dyn Checkpoint,
-) -> Result<(DurablePoint, u64, u64), StoreError> {
-    let started = Instant::now();
-    let qlog = &handles.qlog;
-    let (index, term, point, meta) = {
-        let mut state = handles.state.write();
-        let (index, term) = (state.applied(), state.term());
-        let point = qlog.durable_point(index);
-        let mut bytes = Vec::new();
-        point.encode(&mut bytes);
-        (index, term, point, state.begin_cut(&bytes))
-    };
-    let mut rows = Rows { handles, batch: meta.into_iter(), done: false };
-    let written = store.write(&mut rows)?;
-    handles.state.write().finish_cut();
-    qlog.point_written(&point);
-    handles.durable.store(index.0, Ordering::Release);
+) -> Result<(DurablePoint, u64), StoreError> {
+    let term = cut.term();
+    let (point, written) = cut.write(&handles.state, store, &handles.qlog)?;
+    let index = point.index;
+    handles.progress.durable.store(index.0, Ordering::Release);
     if let Some(cluster) = handles.lifecycle.cluster.get() {
         cluster.checkpointed(index, term);
     }
     let metrics = &handles.metrics;
-    #[expect(clippy::cast_precision_loss, reason = "histogram samples")]
+    #[expect(clippy::cast_precision_loss, reason = "metrics are floating point")]
     {
         metrics.checkpoint_rows.record(written.rows as f64);
         metrics.store_commit_seconds.record(written.commit_us as f64 / 1e6);
-    }
-    {
         let state = handles.state.read();
         let [partitions, dirty] = &metrics.ram_rows;
-        #[expect(clippy::cast_precision_loss, reason = "gauges are floating point")]
-        {
-            partitions.set(state.partition_count() as f64);
-            dirty.set(state.dirty_rows() as f64);
-        }
+        partitions.set(state.partition_count() as f64);
+        dirty.set(state.dirty_rows() as f64);
     }
     show_map(metrics, store);
     metrics.checkpoint_bytes.increment(written.bytes);
-    metrics.durable_point_seconds.record(started.elapsed().as_secs_f64());
     tracing::debug!(index = index.0, rows = written.rows, bytes = written.bytes, "checkpoint");
-    Ok((point, term, written.bytes))
-}
-
-/// The rows of a cut, encoded a few at a time.
-struct Rows<'a> {
-    handles: &'a Handles,
-    batch: std::vec::IntoIter<StoredRow>,
-    done: bool,
-}
-
-impl Iterator for Rows<'_> {
-    type Item = Change;
-
-    fn next(&mut self) -> Option<Change> {
-        loop {
-            if let Some(row) = self.batch.next() {
-                return Some(Change { keyspace: row.keyspace, key: row.key, value: row.value });
-            }
-            if self.done {
-                return None;
-            }
-            let batch = self.handles.state.read().take_cut_rows(ROWS_PER_HOLD);
-            self.done = batch.is_empty();
-            self.batch = batch.into_iter();
-        }
-    }
+    Ok((point, written.bytes))
 }

@@ -12,6 +12,7 @@ use queen_record::hash::queue_id;
 use queen_record::ids::{EntryIndex, Micros, PartitionId, QueueId};
 use queen_state::State;
 
+use crate::lifecycle::Lifecycle;
 use crate::readiness::Readiness;
 use crate::shared::Shared;
 pub(crate) use members::{change_members, compare_members, members, stats, transfer_leadership};
@@ -41,28 +42,28 @@ impl Owners for StateOwners {
 }
 
 /// Where calls are served now.
-pub(crate) fn place(shared: &Shared) -> Place {
-    let Some(cluster) = shared.lifecycle.cluster.get() else { return Place::Here };
+pub(crate) fn place(lifecycle: &Lifecycle) -> Place {
+    let Some(cluster) = lifecycle.cluster.get() else { return Place::Here };
     // Also when it leads: what it takes would be on top of a history that lacks something.
     if is_refusing(cluster) {
         return Place::Nowhere;
     }
-    if shared.lifecycle.is_leading() && quorum_answers(cluster) {
+    if lifecycle.is_leading() && quorum_answers(cluster) {
         return Place::Here;
     }
     cluster.leader().map_or(Place::Nowhere, |leader| Place::At(leader.http))
 }
 
 /// The same, waiting for a leader no longer than `limit`.
-pub(crate) async fn place_within(shared: &Shared, limit: Duration) -> Place {
-    if shared.lifecycle.cluster.get().is_none() {
+pub(crate) async fn place_within(lifecycle: &Lifecycle, limit: Duration) -> Place {
+    if lifecycle.cluster.get().is_none() {
         return Place::Here;
     }
     let until = tokio::time::Instant::now() + limit;
     loop {
-        let place = place(shared);
-        let is_refused = shared.lifecycle.cluster.get().is_some_and(is_refusing);
-        let has_failed = shared.lifecycle.failed.lock().is_some();
+        let place = place(lifecycle);
+        let is_refused = lifecycle.cluster.get().is_some_and(|it| is_refusing(it));
+        let has_failed = lifecycle.failed.lock().is_some();
         let is_over = tokio::time::Instant::now() >= until || has_failed || is_refused;
         if place != Place::Nowhere || is_over {
             return place;
@@ -75,13 +76,13 @@ pub(crate) async fn place_within(shared: &Shared, limit: Duration) -> Place {
 ///
 /// # Errors
 /// When there is no leader, or this node does not come as far in time; nothing was done.
-pub(crate) async fn ready_to_read(shared: &Shared, limit: Duration) -> Result<(), CallError> {
-    let Some(cluster) = shared.lifecycle.cluster.get() else { return Ok(()) };
-    if is_refusing(cluster) || shared.lifecycle.failed.lock().is_some() {
+pub(crate) async fn ready_to_read(lifecycle: &Lifecycle, limit: Duration) -> Result<(), CallError> {
+    let Some(cluster) = lifecycle.cluster.get() else { return Ok(()) };
+    if is_refusing(cluster) || lifecycle.failed.lock().is_some() {
         return Err(CallError::NoLeader);
     }
     // A follower applies nothing while its disk is stalled, so the leader serves the read sooner.
-    if cluster.disk_stall().is_some() && !shared.lifecycle.is_leading() {
+    if cluster.disk_stall().is_some() && !lifecycle.is_leading() {
         return Err(CallError::NoLeader);
     }
     match tokio::time::timeout(limit, cluster.ready_to_read()).await {
@@ -150,7 +151,7 @@ impl Readiness {
 
 /// How the node stands; one alone leads in term 1.
 pub(crate) fn standing(shared: &Shared, applied: u64) -> Standing {
-    let Some(cluster) = shared.lifecycle.cluster.get() else {
+    let Some(cluster) = shared.node.lifecycle.cluster.get() else {
         return Standing {
             role: "leader",
             term: 1,
@@ -158,19 +159,19 @@ pub(crate) fn standing(shared: &Shared, applied: u64) -> Standing {
             has_leader: true,
             lag: Duration::ZERO,
             quorum_ack: None,
-            reason: shared.round.stall(shared.clock.monotonic_us()).map(disk_problem),
+            reason: shared.health.round.stall(shared.data.clock.monotonic_us()).map(disk_problem),
         };
     };
     let view = cluster.view();
     let committed = view.committed.0.max(applied);
     let behind = committed - applied;
-    let lag = if shared.lifecycle.is_leading() {
+    let lag = if shared.node.lifecycle.is_leading() {
         Duration::ZERO
     } else {
-        let age_us = shared.clock.now().0 - shared.state.read().last_now().0;
-        shared.readiness.lag(behind, age_us)
+        let age_us = shared.data.clock.now().0 - shared.data.state.read().last_now().0;
+        shared.health.readiness.lag(behind, age_us)
     };
-    let moved = shared.moved.age(behind, applied, Micros(shared.clock.monotonic_us()));
+    let moved = shared.health.moved.age(behind, applied, Micros(shared.data.clock.monotonic_us()));
     let (role, reason) = role(shared, cluster, &view, (behind, lag));
     // How long a node may be without a leader is for `Readiness` to say.
     let cut_off = cluster.cut_off().filter(|cause| *cause != CutOff::NoLeader);
@@ -182,9 +183,14 @@ pub(crate) fn standing(shared: &Shared, applied: u64) -> Standing {
         role,
         term: view.term,
         committed,
-        has_leader: leader(shared, &view, view.is_leader && place(shared) == Place::Here).is_some(),
+        has_leader: leader(
+            shared,
+            &view,
+            view.is_leader && place(&shared.node.lifecycle) == Place::Here,
+        )
+        .is_some(),
         lag,
-        quorum_ack: if shared.lifecycle.is_leading() { view.quorum_age } else { view.heard },
+        quorum_ack: if shared.node.lifecycle.is_leading() { view.quorum_age } else { view.heard },
         reason,
     }
 }
@@ -192,7 +198,7 @@ pub(crate) fn standing(shared: &Shared, applied: u64) -> Standing {
 /// Who leads, as far as the node knows; `leads` says whether it serves as the leader itself. One that nobody answers is none,
 /// nor is one that calls nobody any more.
 fn leader(shared: &Shared, view: &View, leads: bool) -> Option<u64> {
-    let is_heard = view.heard.is_some_and(|age| age < shared.readiness.heard_max);
+    let is_heard = view.heard.is_some_and(|age| age < shared.health.readiness.heard_max);
     view.leader.filter(|leader| leads || (*leader != view.node && is_heard))
 }
 
@@ -207,7 +213,7 @@ fn role(
     if let Some(reason) = cluster.refused() {
         return ("learner", Some(reason));
     }
-    if shared.lifecycle.is_leading() {
+    if shared.node.lifecycle.is_leading() {
         return ("leader", leader_problem(quorum_answers(cluster), cluster.commit_stall()));
     }
     let Some(own) = own else {
@@ -221,12 +227,12 @@ fn role(
     if view.leader.is_none() || view.is_leader {
         return ("candidate", Some("there is no leader".to_owned()));
     }
-    if view.heard.is_none_or(|age| age >= shared.readiness.heard_max) {
+    if view.heard.is_none_or(|age| age >= shared.health.readiness.heard_max) {
         let reason = "no contact from a leader: check the logs of this node and the leader";
         return ("candidate", Some(reason.to_owned()));
     }
     let role = if own.is_voter { "follower" } else { "learner" };
-    (role, shared.readiness.refusal(behind, lag))
+    (role, shared.health.readiness.refusal(behind, lag))
 }
 
 /// Why a leader is not healthy. Heartbeats can succeed while entries do not commit, so both are checked.

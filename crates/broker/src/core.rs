@@ -5,13 +5,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crossbeam_channel::Sender;
 use queen_clock::{ClockMonitor, ClockReading};
 use queen_cycle::Command;
 use queen_lookup::{FilterRead, Lookup};
 use queen_record::ids::Micros;
+use tokio::time::Instant;
 
 use crate::cluster::standing;
 use crate::machine::{Machine, MachineError, Round};
@@ -49,10 +50,12 @@ pub(crate) struct Core {
     pub(crate) machine: Machine,
     /// `None` in a cluster, whose replicator decides about its pipeline.
     pub(crate) overlap: Option<Overlap>,
+    /// Whether a round may wait for its entry. A member without threads must not.
+    pub(crate) may_block: bool,
     pub(crate) lookups: Sender<Lookup>,
     pub(crate) filter_reads: Sender<FilterRead>,
     pub(crate) entropy: Box<dyn FnMut() -> u64 + Send>,
-    pub(crate) checkpoint_due: Sender<()>,
+    pub(crate) checkpoint_due: tokio::sync::mpsc::Sender<()>,
     pub(crate) checkpoint_bytes: u64,
     pub(crate) seen: Seen,
     pub(crate) metrics: crate::metrics::CoreMetrics,
@@ -85,69 +88,111 @@ pub(crate) struct Seen {
     expiry_due_us: i64,
 }
 
+/// The commands of the next round.
+#[derive(Default)]
+pub(crate) struct Inputs {
+    commands: Vec<Command>,
+    /// Whether requests were left in the inbox for a quiet neighbor's sake.
+    is_limited: bool,
+}
+
+/// What the core does next.
+pub(crate) enum Work {
+    Round,
+    /// Nothing, for at most this long.
+    Sleep(Duration),
+    /// It serves what is under way, because the node is stopping.
+    Finish,
+    /// Nothing ever again, because the node has failed.
+    End,
+}
+
+/// What a round did.
+pub(crate) struct Turn {
+    answered: usize,
+    pub(crate) role_changed: bool,
+    /// Whether its inputs still wait, because no entry may be planned yet.
+    pub(crate) is_held: bool,
+}
+
 impl Core {
     /// Runs until the node stops or fails.
     pub(crate) fn run(mut self) {
-        self.shared.inbox.receive_here();
-        let (mut inputs, mut is_limited) = (Vec::new(), false);
+        self.shared.node.inbox.receive_here();
+        let mut inputs = Inputs::default();
         loop {
-            let (is_syncing, has_news) = (self.is_syncing(), self.shared.inbox.take_notice());
-            // While planning is held up, requests stay in the inbox, which has a limit.
-            if (inputs.is_empty() || self.machine.plan_delay().is_zero())
-                && (!is_syncing || self.shared.inbox.is_urgent())
-            {
-                is_limited = self.take(&mut inputs);
-            }
-            let due = self.machine.next_due();
-            let reading = self.read_clock();
-            let now = reading.now;
-            let idle = inputs.is_empty()
-                && !(is_syncing && has_news)
-                && due.is_none_or(|due| due > now)
-                && !self.machine.has_work();
-            if self.shared.lifecycle.failed.lock().is_some() {
-                return;
-            }
-            if self.shared.inbox.is_refusing() {
-                self.finish(&mut inputs);
-                return;
-            }
-            if idle {
-                self.expire_hashes(reading);
-                self.report();
-                let wait = due.map_or(SLEEP_MAX, |due| {
-                    Duration::from_micros(u64::try_from(due.0 - now.0).unwrap_or(0).max(1))
-                });
-                if is_syncing {
-                    self.shared.inbox.sleep_until_urgent(wait.min(SLEEP_MAX));
-                } else {
+            match self.next_work(&mut inputs) {
+                Work::End => return,
+                Work::Finish => return self.finish(&mut inputs.commands),
+                Work::Sleep(wait) if self.is_syncing() => {
+                    self.shared.node.inbox.sleep_until_urgent(wait);
+                }
+                Work::Sleep(wait) => {
                     queen_memory::release_if_requested();
-                    self.shared.inbox.sleep(Some(wait.min(SLEEP_MAX)));
+                    self.shared.node.inbox.sleep(Some(wait));
                 }
-                continue;
-            }
-            let started = Instant::now();
-            match self.turn(&mut inputs) {
-                Ok(answered) => {
-                    if answered > 1 && !is_limited && !self.is_syncing() {
-                        self.shared.inbox.gather(started.elapsed());
+                Work::Round => {
+                    let started = Instant::now();
+                    let Some(turn) = self.round(&mut inputs) else { return };
+                    if turn.answered > 1 && !inputs.is_limited && !self.is_syncing() {
+                        self.shared.node.inbox.gather(started.elapsed());
                     }
-                }
-                Err(error) => {
-                    let reason = error.to_string();
-                    if let RoundError::Machine(MachineError::Refused(refused)) = error {
-                        tracing::error!("{reason}");
-                        let _is_first = self.shared.refused.set(*refused);
-                    } else if matches!(error, RoundError::Machine(MachineError::TooNew(..))) {
-                        tracing::error!("{reason}");
-                    } else {
-                        tracing::error!("raft log writer poisoned: {reason}");
-                    }
-                    self.shared.lifecycle.fail(&reason);
-                    return;
                 }
             }
         }
+    }
+
+    /// Takes what has arrived, and decides what to do.
+    pub(crate) fn next_work(&mut self, inputs: &mut Inputs) -> Work {
+        let is_syncing = self.is_syncing();
+        let has_news = self.shared.node.inbox.take_notice();
+        // While planning is held up, requests stay in the inbox, which has a limit.
+        if (inputs.commands.is_empty() || self.machine.plan_delay().is_zero())
+            && (!is_syncing || self.shared.node.inbox.is_urgent())
+        {
+            inputs.is_limited = self.take(&mut inputs.commands);
+        }
+        let due = self.machine.next_due();
+        let reading = self.read_clock();
+        let now = reading.now;
+        let is_idle = inputs.commands.is_empty()
+            && !(is_syncing && has_news)
+            && due.is_none_or(|due| due > now)
+            && !self.machine.has_work();
+        if self.shared.node.lifecycle.has_failed() {
+            return Work::End;
+        }
+        if self.shared.node.inbox.is_refusing() {
+            return Work::Finish;
+        }
+        if !is_idle {
+            return Work::Round;
+        }
+        self.expire_hashes(reading);
+        self.report();
+        let wait = due.map_or(SLEEP_MAX, |due| {
+            Duration::from_micros(u64::try_from(due.0 - now.0).unwrap_or(0).max(1))
+        });
+        Work::Sleep(wait.min(SLEEP_MAX))
+    }
+
+    /// Runs one round. `None` if it has failed, which stops the node.
+    pub(crate) fn round(&mut self, inputs: &mut Inputs) -> Option<Turn> {
+        let error = match self.turn(&mut inputs.commands) {
+            Ok(turn) => return Some(turn),
+            Err(error) => error,
+        };
+        let reason = error.to_string();
+        if let RoundError::Machine(MachineError::Refused(refused)) = error {
+            tracing::error!("{reason}");
+            let _is_first = self.shared.health.refused.set(*refused);
+        } else if matches!(error, RoundError::Machine(MachineError::TooNew(..))) {
+            tracing::error!("{reason}");
+        } else {
+            tracing::error!("raft log writer poisoned: {reason}");
+        }
+        self.shared.node.lifecycle.fail(&reason);
+        None
     }
 
     /// Whether the log thread of a single node has entries.
@@ -158,7 +203,7 @@ impl Core {
     /// Takes the inputs of a round, and chooses who writes it. Returns whether requests wait for a quiet neighbor's sake.
     fn take(&mut self, inputs: &mut Vec<Command>) -> bool {
         let was_held = !inputs.is_empty();
-        let taken = self.shared.inbox.take(inputs, self.machine.cycle().is_behind());
+        let taken = self.shared.node.inbox.take(inputs, self.machine.cycle().is_behind());
         if taken.is_limited {
             self.shared.metrics.limited_rounds.increment(1);
         }
@@ -176,11 +221,16 @@ impl Core {
         now: Micros,
         inputs: &mut Vec<Command>,
     ) -> Result<Round, MachineError> {
-        let Shared { round: timer, clock, .. } = &*self.shared;
+        let timer = &self.shared.health.round;
+        let clock = &self.shared.data.clock;
         let since_us = self.overlap.as_ref().and_then(|overlap| overlap.syncing_since_us);
         let since_us = since_us.unwrap_or_else(|| clock.monotonic_us());
         timer.begin(since_us);
-        let round = self.machine.round_of(now, &mut *self.entropy, inputs);
+        let round = if self.may_block {
+            self.machine.round_of(now, &mut *self.entropy, inputs)
+        } else {
+            self.machine.try_round_of(now, &mut *self.entropy, inputs)
+        };
         let has_applied = round.as_ref().is_ok_and(|round| round.applied > 0);
         let since_us = (self.is_syncing() && round.is_ok())
             .then(|| if has_applied { clock.monotonic_us() } else { since_us });
@@ -200,32 +250,31 @@ impl Core {
         let until = Instant::now() + FINISH_MAX;
         while Instant::now() < until
             && (!inputs.is_empty()
-                || self.shared.inbox.depth() > 0
+                || self.shared.node.inbox.depth() > 0
                 || self.is_syncing()
                 || self.machine.cycle().is_busy())
         {
-            self.shared.inbox.take(inputs, false);
+            self.shared.node.inbox.take(inputs, false);
             let is_waiting = self.machine.in_flight() > 0 || !self.machine.cycle().has_answers();
             if inputs.is_empty() && is_waiting {
-                self.shared.inbox.sleep(Some(Duration::from_millis(10)));
+                self.shared.node.inbox.sleep(Some(Duration::from_millis(10)));
             }
             if let Err(error) = self.turn(inputs) {
-                self.shared.lifecycle.fail(&error.to_string());
+                self.shared.node.lifecycle.fail(&error.to_string());
                 return;
             }
         }
-        self.shared.inbox.close("the node is stopping");
+        self.shared.node.inbox.close("the node is stopping");
     }
 
-    /// One round; returns how many answers left.
-    fn turn(&mut self, inputs: &mut Vec<Command>) -> Result<usize, RoundError> {
-        let retry_delay_ms = self.shared.default_retry_delay_ms.load(Ordering::Acquire);
-        self.machine.set_queue_defaults((retry_delay_ms, *self.shared.default_preset.lock()));
+    fn turn(&mut self, inputs: &mut Vec<Command>) -> Result<Turn, RoundError> {
+        let retry_delay_ms = self.shared.defaults.retry_delay_ms.load(Ordering::Acquire);
+        self.machine.set_queue_defaults((retry_delay_ms, *self.shared.defaults.preset.lock()));
         let now = self.read_clock().now;
         #[expect(clippy::cast_precision_loss, reason = "a histogram sample")]
         self.shared.metrics.drain_commands.record(inputs.len() as f64);
-        self.machine.set_budgets(self.shared.memory.budgets());
-        self.machine.hold_growth(self.shared.disk_gate.is_closed());
+        self.machine.set_budgets(self.shared.node.memory.budgets());
+        self.machine.hold_growth(self.shared.node.disk_gate.is_closed());
         let round = self.timed_round(now, inputs)?;
         let metrics = &self.shared.metrics;
         metrics.plan_seconds.record(round.took.plan.as_secs_f64());
@@ -233,20 +282,20 @@ impl Core {
             metrics.write_seconds.record(round.took.write.as_secs_f64());
         }
         if round.applied > 0 {
-            self.shared.inbox.committed(round.took.sync);
+            self.shared.node.inbox.committed(round.took.sync);
             metrics.fsync_seconds.record(round.took.sync.as_secs_f64());
             metrics.apply_seconds.record(round.took.apply.as_secs_f64());
             let apply_us = u64::try_from(round.took.apply.as_micros()).unwrap_or(u64::MAX);
-            self.shared.apply_us.fetch_add(apply_us, Ordering::Relaxed);
+            self.shared.progress.apply_us.fetch_add(apply_us, Ordering::Relaxed);
             metrics.proposals.increment(round.applied);
-            self.shared.applied.fetch_add(round.applied, Ordering::AcqRel);
-            self.shared.clock.keep_up(self.shared.state.read().last_time());
+            self.shared.progress.applied.fetch_add(round.applied, Ordering::AcqRel);
+            self.shared.data.clock.keep_up(self.shared.data.state.read().last_time());
         }
         if let Some(mark) =
             self.restored.take_if(|_| !self.machine.cycle().is_skipping_key_versions())
         {
-            self.shared.lifecycle.is_restoring.store(false, Ordering::Release);
-            mark.remove(self.shared.state.read().kv_version_next());
+            self.shared.node.lifecycle.is_restoring.store(false, Ordering::Release);
+            mark.remove(self.shared.data.state.read().kv_version_next());
         }
         if round.role_changed {
             self.role_changed();
@@ -259,7 +308,7 @@ impl Core {
             self.filter_reads.send(read).map_err(|_| RoundError::LookupsGone)?;
         }
         if round.retention.judged > 0 {
-            let waiting = &self.shared.proposals_waiting;
+            let waiting = &self.shared.progress.proposals_waiting;
             waiting.fetch_sub(
                 round.retention.judged.min(waiting.load(Ordering::Acquire)),
                 Ordering::AcqRel,
@@ -273,14 +322,15 @@ impl Core {
         if ended - *self.seen.unreported_since.get_or_insert(ended) >= REPORT_EVERY {
             self.report();
         }
-        Ok(round.answered)
+        let Round { answered, role_changed, is_held, .. } = round;
+        Ok(Turn { answered, role_changed, is_held })
     }
 
     fn ask_for_checkpoint(&mut self) {
-        let appended = self.shared.reader.qlog().counters().appended_bytes;
-        let has_letters = self.shared.state.read().letter_bytes_to_unload()
-            >= self.shared.memory.checkpoint_letter_bytes()
-            && !self.shared.disk_gate.is_closed();
+        let appended = self.shared.data.reader.qlog().counters().appended_bytes;
+        let has_letters = self.shared.data.state.read().letter_bytes_to_unload()
+            >= self.shared.node.memory.checkpoint_letter_bytes()
+            && !self.shared.node.disk_gate.is_closed();
         if has_letters || appended - self.seen.checkpoint_at >= self.checkpoint_bytes {
             self.seen.checkpoint_at = appended;
             // A full channel means that one is due already.
@@ -300,7 +350,8 @@ impl Core {
         if reading.monotonic_us >= self.seen.expiry_due_us {
             self.seen.expiry_due_us = reading.monotonic_us + EXPIRE_EVERY_US;
             // A member that is cut off or behind may not know that a window was raised.
-            let standing = standing(&self.shared, self.shared.applied.load(Ordering::Relaxed));
+            let standing =
+                standing(&self.shared, self.shared.progress.applied.load(Ordering::Relaxed));
             if standing.has_leader && standing.reason.is_none() {
                 self.machine.expire_hashes(reading);
                 self.report_counters();
@@ -309,11 +360,11 @@ impl Core {
     }
 
     fn read_clock(&mut self) -> ClockReading {
-        let reading = self.shared.clock.follow_wall();
+        let reading = self.shared.data.clock.follow_wall();
         self.machine.observe_clock(reading);
         let ahead_us =
             if self.machine.is_planning() { 0 } else { self.machine.cycle().ahead_of_log_us() };
-        self.clock_monitor.observe(&self.shared.clock, reading, ahead_us);
+        self.clock_monitor.observe(&self.shared.data.clock, reading, ahead_us);
         reading
     }
 
@@ -321,16 +372,20 @@ impl Core {
         let (leads, plans) = (self.machine.is_leading(), self.machine.is_planning());
         if plans {
             // Before calls come here.
-            self.shared.ephemeral.begin(&self.shared.state.read());
-            self.shared.views.restart_polls();
+            self.shared.ephemeral.begin(&self.shared.data.state.read());
+            self.shared.data.views.restart_polls();
         }
-        self.shared.lifecycle.leads.store(leads, Ordering::Release);
+        self.shared.node.lifecycle.leads.store(leads, Ordering::Release);
         if !plans {
             self.shared.ephemeral.end();
         }
         // What waited to be judged went with the plan.
-        self.shared.proposals_waiting.store(0, Ordering::Release);
-        tracing::info!(leads, applied = self.shared.applied.load(Ordering::Relaxed), "role");
+        self.shared.progress.proposals_waiting.store(0, Ordering::Release);
+        tracing::info!(
+            leads,
+            applied = self.shared.progress.applied.load(Ordering::Relaxed),
+            "role"
+        );
     }
 
     /// This visits every log, so it gets at most a hundredth of the thread's time.
@@ -343,7 +398,7 @@ impl Core {
         if self.seen.sizes_due.is_some_and(|due| started < due) {
             return;
         }
-        let stats = self.shared.reader.qlog().stats();
+        let stats = self.shared.data.reader.qlog().stats();
         let [files, bytes] = &self.shared.metrics.log_storage;
         files.set(stats.files as f64);
         bytes.set(stats.bytes as f64);
@@ -354,20 +409,20 @@ impl Core {
     #[expect(clippy::cast_precision_loss, reason = "gauges are floating point")]
     fn report_counters(&mut self) {
         let metrics = &self.shared.metrics;
-        let stats = self.shared.reader.qlog().counters();
+        let stats = self.shared.data.reader.qlog().counters();
         metrics.syncs.increment(stats.syncs - self.seen.syncs);
         metrics.appended_bytes.increment(stats.appended_bytes - self.seen.appended);
         (self.seen.syncs, self.seen.appended) = (stats.syncs, stats.appended_bytes);
         metrics.groups.absolute(stats.groups);
         let [log, committed, applied, durable] = &metrics.index;
-        let at = self.shared.applied.load(Ordering::Relaxed) as f64;
+        let at = self.shared.progress.applied.load(Ordering::Relaxed) as f64;
         log.set(at);
         committed.set(at);
         applied.set(at);
-        durable.set(self.shared.durable.load(Ordering::Relaxed) as f64);
+        durable.set(self.shared.progress.durable.load(Ordering::Relaxed) as f64);
         self.metrics.pipelined.absolute(self.machine.pipelined_entries());
         metrics.in_flight.set(self.machine.in_flight() as f64);
-        metrics.queue_depth.set(self.shared.inbox.depth() as f64);
+        metrics.queue_depth.set(self.shared.node.inbox.depth() as f64);
         let engine = self.machine.cycle().engine_stats();
         let [groups, parts] = &metrics.engine;
         groups.set(engine.groups as f64);
@@ -382,6 +437,7 @@ impl Core {
         metrics.filter_matched.absolute(filters.matched);
         metrics.filter_scans.set(filters.scanning as f64);
         self.shared
+            .usage
             .filter_bytes
             .store(self.machine.cycle().filter_bytes() as u64, Ordering::Relaxed);
         metrics.filter_bytes.set(self.machine.cycle().filter_bytes() as f64);

@@ -1,55 +1,67 @@
 //! Digests of a member's rows, which its cluster compares with those of the others.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::task::Context;
+use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError};
 use parking_lot::RwLock;
 use queen_cycle::Command;
 use queen_raft::Digested;
-use queen_state::DIGEST_FORMAT;
-use queen_state::State;
+use queen_service::Node;
+use queen_state::{DIGEST_FORMAT, State};
+use tokio::time::Instant;
 
-use crate::inbox::Inbox;
-use crate::lifecycle::Lifecycle;
+use crate::jobs::Job;
+use crate::local::LocalNode;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Rows counted under one hold of the state's lock, and the pause after it.
 const ROWS_PER_HOLD: usize = 256;
 const PAUSE: Duration = Duration::from_micros(200);
 
-/// What this job uses of the node.
-pub(crate) struct Handles {
-    pub(crate) state: Arc<RwLock<State>>,
-    pub(crate) inbox: Arc<Inbox>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
+/// Computes a digest whenever an entry has asked for one. On the leader it also asks.
+pub(crate) struct Digests {
+    state: Arc<RwLock<State>>,
+    node: Arc<LocalNode>,
+    /// The time between two requests; zero is never.
+    every: Duration,
+    due: Instant,
+    is_counting: bool,
 }
 
-/// Counts whenever an entry has asked for it, until the sender of `stopped` is gone. While this node leads it asks for a
-/// digest every `every`; zero is never.
-pub(crate) fn run(handles: &Handles, every: Duration, stopped: &Receiver<()>) {
-    let mut due = Instant::now() + every;
-    let goes_on = |wait| matches!(stopped.recv_timeout(wait), Err(RecvTimeoutError::Timeout));
-    while goes_on(LOOK_EVERY) {
-        let now = Instant::now();
-        if !handles.lifecycle.is_planning() || every.is_zero() {
-            due = now + every;
-        } else if now >= due {
-            due = now + every;
-            // A node that takes nothing more has ended.
-            drop(handles.inbox.send_now(Command::Digest));
+impl Digests {
+    pub(crate) fn new(state: Arc<RwLock<State>>, node: Arc<LocalNode>, every: Duration) -> Self {
+        Self { state, node, every, due: Instant::now() + every, is_counting: false }
+    }
+
+    fn ask_if_due(&mut self, now: Instant) {
+        if !self.node.lifecycle.is_planning() || self.every.is_zero() {
+            self.due = now + self.every;
+        } else if now >= self.due {
+            self.due = now + self.every;
+            self.node.submit_own(Command::Digest);
         }
-        while handles.state.read().is_digesting() {
-            let counted = handles.state.write().next_of_digest(ROWS_PER_HOLD);
-            if let (Some((index, tables)), Some(cluster)) =
-                (counted, handles.lifecycle.cluster.get())
-            {
-                let (format, tables) = (DIGEST_FORMAT, tables.to_vec());
-                cluster.digested(Digested { index, format, tables });
-            }
-            if !goes_on(PAUSE) {
-                return;
-            }
+    }
+}
+
+impl Job for Digests {
+    fn first_wait(&self) -> Duration {
+        LOOK_EVERY
+    }
+
+    fn step(&mut self, now: Instant, _: &mut Context<'_>) -> Option<Duration> {
+        // A new request would restart the digest that is under way.
+        if !self.is_counting {
+            self.ask_if_due(now);
         }
+        self.is_counting = self.state.read().is_digesting();
+        if !self.is_counting {
+            return Some(LOOK_EVERY);
+        }
+        let counted = self.state.write().next_of_digest(ROWS_PER_HOLD);
+        if let Some(((index, tables), cluster)) = counted.zip(self.node.lifecycle.cluster.get()) {
+            cluster.digested(Digested { index, format: DIGEST_FORMAT, tables: tables.to_vec() });
+        }
+        Some(PAUSE)
     }
 }

@@ -12,8 +12,9 @@ mod fair;
 mod load;
 mod shares;
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::task::{Wake, Waker};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
@@ -38,7 +39,7 @@ const LINGER: Duration = Duration::from_millis(1);
 pub(crate) struct Inbox {
     queue: Mutex<Queue>,
     len: AtomicUsize,
-    core: OnceLock<Thread>,
+    core: OnceLock<Waker>,
     sleeping: AtomicBool,
     /// Whether the core has taken inputs since its last sleep.
     has_taken: AtomicBool,
@@ -88,6 +89,23 @@ pub(crate) enum NotTaken {
     Full,
 }
 
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+/// Tokio's time, which a simulation controls.
+fn now() -> Instant {
+    tokio::time::Instant::now().into_std()
+}
+
 impl Inbox {
     pub(crate) fn new(max: usize, size: RoundSize) -> Self {
         Self {
@@ -113,7 +131,13 @@ impl Inbox {
 
     /// Names the receiving thread: the caller's.
     pub(crate) fn receive_here(&self) {
-        self.core.get_or_init(std::thread::current);
+        self.core.get_or_init(|| Arc::new(Unpark(std::thread::current())).into());
+    }
+
+    /// For a core without a thread: the next input wakes `waker`, which must stay the same.
+    pub(crate) fn wake_on_input(&self, waker: &Waker) {
+        self.core.get_or_init(|| waker.clone());
+        self.sleeping.store(true, Ordering::SeqCst);
     }
 
     /// Hands in a request. From a serving thread it may wait for what else that thread hands in.
@@ -145,7 +169,7 @@ impl Inbox {
         {
             return Err(NotTaken::Closed(reason.clone()));
         }
-        let now = Instant::now();
+        let now = now();
         match load {
             Some(load) if !queue.requests.has_room(&load) => return Err(NotTaken::Full),
             Some(load) => queue.requests.push(input, load, now),
@@ -177,7 +201,7 @@ impl Inbox {
         if self.sleeping.swap(false, Ordering::SeqCst)
             && let Some(core) = self.core.get()
         {
-            core.unpark();
+            core.wake_by_ref();
         }
     }
 
@@ -202,7 +226,7 @@ impl Inbox {
             return Taken::default();
         }
         self.has_taken.store(true, Ordering::Relaxed);
-        let (mut queue, now) = (self.queue.lock(), Instant::now());
+        let (mut queue, now) = (self.queue.lock(), now());
         let is_limited = queue.requests.take(into, now, is_behind);
         // Last, so that a pop is not abandoned before it is planned.
         into.append(&mut queue.events);
@@ -276,7 +300,7 @@ impl Inbox {
     /// Wakes the core from this sleep or the next one: it may be about to begin one, and nothing will arrive.
     fn rouse(&self) {
         if let Some(core) = self.core.get() {
-            core.unpark();
+            core.wake_by_ref();
         }
     }
 

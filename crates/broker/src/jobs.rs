@@ -1,225 +1,175 @@
-//! Starts the background threads, and gives each the handles that it needs.
+//! The background jobs of a node, and the thread that drives one.
+//!
+//! A job is a value with a `step`. The simulator calls the same steps (`stepped.rs`), so a job
+//! reads only Tokio's time and the node's clock, and draws no random numbers.
+
+mod logs;
 
 use std::io;
 use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crossbeam_channel::Receiver;
+use crossbeam_channel::{Receiver, Sender, bounded, select_biased};
 use metrics::Recorder;
-use parking_lot::Mutex;
-use queen_cycle::Command;
+use queen_cycle::{Command, Reply};
 use queen_io::{Clock, Disk};
-use queen_lookup::{FilterRead, Lookup, Reader};
-use queen_qlog::Qlog;
 use queen_qlog::SealedLogFile;
 use queen_reclaim::{Reclaimer, StateView};
-use queen_store::Checkpoint;
+use queen_service::Node;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 
-use crate::backup::Stager;
 use crate::cleanup::Cleaner;
-use crate::damage::DamageReporter;
-use crate::letter_limits::{self, LetterLimits};
-use crate::lifecycle::Lifecycle;
+use crate::digest::Digests;
+use crate::erasure::Eraser;
+use crate::erasure::files::Sweeper;
+use crate::letter_limits::LetterLimits;
+use crate::local::LocalNode;
 use crate::metrics::CompactionMetrics;
 use crate::options::NodeOptions;
-use crate::retention::{self};
-use crate::scrub::{self};
+use crate::reclaim::Reclaim;
+use crate::retention::Retention;
+use crate::scrub::LogScrub;
 use crate::shared::Shared;
-use crate::space::{self};
+use crate::space::{Ballast, SpaceWatch};
 use crate::storage::StorageOptions;
-use crate::{checkpoint, digest, erasure, reclaim};
+use crate::{erasure, reclaim, retention, scrub, space};
+use logs::LogUpkeep;
 
-/// The background threads of a starting node.
-pub(crate) struct Jobs<'a> {
+/// The wait of a job that has nothing to do until it is woken.
+pub(crate) const UNTIL_WOKEN: Duration = Duration::from_hours(1);
+
+/// Background work in steps. A step never waits for another thread.
+pub(crate) trait Job: Send {
+    /// The time before the first step.
+    fn first_wait(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Returns the time until the next step, or `None` if the job has ended. The next step comes
+    /// sooner only if `cx` is woken.
+    fn step(&mut self, now: Instant, cx: &mut Context<'_>) -> Option<Duration>;
+}
+
+/// A job with the name of its thread.
+pub(crate) type NamedJob = (&'static str, Box<dyn Job>);
+
+/// The reply to a command of a job.
+pub(crate) struct Awaited<T>(oneshot::Receiver<Result<T, queen_api::CallError>>);
+
+impl<T> Awaited<T> {
+    pub(crate) fn ask(node: &LocalNode, command: impl FnOnce(Reply<T>) -> Command) -> Self {
+        let (reply, response) = oneshot::channel();
+        node.submit_own(command(reply));
+        Self(response)
+    }
+
+    /// The result is `None` if this node has stopped leading. The next leader continues.
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<T>> {
+        std::pin::Pin::new(&mut self.0).poll(cx).map(|reply| reply.ok()?.ok())
+    }
+}
+
+/// What the jobs of a starting node are made of. The checkpoint job is made apart.
+pub(crate) struct JobParts<'a> {
     pub(crate) shared: &'a Shared,
     pub(crate) options: &'a NodeOptions,
     pub(crate) storage: &'a StorageOptions,
-    /// Disconnects when the node stops.
-    pub(crate) stopped: Receiver<()>,
-    pub(crate) threads: Vec<JoinHandle<()>>,
+    pub(crate) recorder: &'a dyn Recorder,
 }
 
-impl Jobs<'_> {
-    fn start(
-        &mut self,
-        name: &str,
-        run: impl FnOnce(&Receiver<()>) + Send + 'static,
-    ) -> io::Result<()> {
-        let stopped = self.stopped.clone();
-        self.threads.push(spawn(name, move || run(&stopped))?);
-        Ok(())
-    }
-
-    /// Ends, after a last checkpoint, when the core drops the sender of `due`.
-    pub(crate) fn start_checkpoints(
-        &mut self,
-        store: Arc<Mutex<Box<dyn Checkpoint>>>,
-        due: Receiver<()>,
-        stager: Stager,
-    ) -> io::Result<()> {
-        let handles = checkpoint_handles(self.shared);
-        let goals =
-            checkpoint::Goals::new(self.options.durable_every, self.storage.memory_limit_bytes);
-        let pace = self.options.store_scrub;
-        self.start("checkpoint", move |_| {
-            checkpoint::run(&handles, &store, &due, goals, pace, &stager);
-        })
-    }
-
-    /// These end when the core drops the sender.
-    pub(crate) fn start_lookups(
-        &mut self,
-        lookups: &Receiver<Lookup>,
-        filter_reads: &Receiver<FilterRead>,
-    ) -> io::Result<()> {
-        self.start_readers("lookup", lookups, |reader, it| Command::Answer(reader.look_up(it)))?;
-        self.start_readers("filter", filter_reads, |reader, it| {
-            Command::FilterAnswer(reader.read_filtered(it))
-        })
-    }
-
-    fn start_readers<Q: Send + 'static>(
-        &mut self,
-        name: &str,
-        questions: &Receiver<Q>,
-        answer: fn(&Reader, Q) -> Command,
-    ) -> io::Result<()> {
-        (0..self.options.lookup_threads.max(1)).try_for_each(|_| {
-            let (reader, inbox) = (self.shared.reader.clone(), self.shared.inbox.clone());
-            let questions = questions.clone();
-            self.start(name, move |_| {
-                while let Some(question) = queen_memory::receive(&questions)
-                    && inbox.send_now(answer(&reader, question)).is_ok()
-                {}
-            })
-        })
-    }
-
-    /// Compares the state with other members, and reads the logs to find damage.
-    pub(crate) fn start_verification(&mut self, unverified: Vec<SealedLogFile>) -> io::Result<()> {
+impl JobParts<'_> {
+    /// The jobs that prepare log files, watch free space and reclaim it.
+    pub(crate) fn disk_upkeep(&self, disk: Arc<dyn Disk>, clock: Arc<dyn Clock>) -> Vec<NamedJob> {
         let Self { shared, options, storage, .. } = *self;
+        let qlog = shared.data.reader.qlog();
+        let lifecycle = &shared.node.lifecycle;
+        let logs = LogUpkeep {
+            qlog: qlog.clone(),
+            damage: shared.damage.clone(),
+            lifecycle: lifecycle.clone(),
+        };
+        let handles = space::Handles {
+            state: shared.data.state.clone(),
+            gate: shared.node.disk_gate.clone(),
+            progress: shared.progress.clone(),
+            disk: disk.clone(),
+        };
+        let space =
+            SpaceWatch::new(handles, storage.has_ballast.then(|| Ballast::of(&options.dir)));
+        let view = StateView::new(shared.data.state.clone(), qlog.layout());
+        let reclaimer = Reclaimer::new(qlog.clone(), Box::new(view), clock, options.reclaim)
+            .reporting_to(shared.usage.id_bytes.clone());
+        let sweeper = Sweeper::new(
+            shared.data.state.clone(),
+            shared.erasures.clone(),
+            (disk, options.dir.clone()),
+        );
+        let handles = reclaim::Handles {
+            clock: shared.data.clock.clone(),
+            metrics: shared.metrics.clone(),
+            lifecycle: lifecycle.clone(),
+            damage: shared.damage.clone(),
+        };
+        vec![
+            ("qlog-background", Box::new(logs)),
+            ("disk-space", Box::new(space)),
+            ("reclaim", Box::new(Reclaim::new(handles, reclaimer, sweeper))),
+        ]
+    }
+
+    /// The jobs that compare the state with other members, and read the logs to find damage.
+    pub(crate) fn verification(&self, unverified: Vec<SealedLogFile>) -> Vec<NamedJob> {
+        let Self { shared, options, storage, .. } = *self;
+        let mut jobs: Vec<NamedJob> = Vec::new();
         if options.cluster.is_some() {
-            let handles = digest::Handles {
-                state: shared.state.clone(),
-                inbox: shared.inbox.clone(),
-                lifecycle: shared.lifecycle.clone(),
-            };
-            let every = options.digest_every;
-            self.start("digest", move |stopped| digest::run(&handles, every, stopped))?;
+            let state = shared.data.state.clone();
+            let digests = Digests::new(state, shared.node.clone(), options.digest_every);
+            jobs.push(("digest", Box::new(digests)));
         }
-        let pace = options.scrub;
-        if pace.bytes_per_second > 0 {
+        if options.scrub.bytes_per_second > 0 {
             let handles = scrub::Handles {
-                qlog: shared.reader.qlog().clone(),
+                qlog: shared.data.reader.qlog().clone(),
                 metrics: shared.metrics.clone(),
                 damage: shared.damage.clone(),
             };
-            let rate = storage.verify_bytes_per_second.max(pace.bytes_per_second);
-            self.start("scrub", move |stopped| {
-                scrub::verify_remaining(&handles, unverified, rate, stopped);
-                scrub::run(&handles, pace, stopped);
-            })?;
+            let rate = storage.verify_bytes_per_second;
+            jobs.push(("scrub", Box::new(LogScrub::new(handles, options.scrub, unverified, rate))));
         }
-        Ok(())
+        jobs
     }
 
-    /// Expires dead letters, messages and ephemeral leases, and carries out erasures.
-    pub(crate) fn start_expiry(&mut self, recorder: &dyn Recorder) -> io::Result<()> {
-        let Self { shared, options, storage, .. } = *self;
-        if let Some(limits) = LetterLimits::new(storage, recorder) {
-            let handles = letter_limits::Handles {
-                state: shared.state.clone(),
-                clock: shared.clock.clone(),
-                inbox: shared.inbox.clone(),
-                lifecycle: shared.lifecycle.clone(),
-            };
-            self.start("dlq-limits", move |stopped| limits.run(&handles, stopped))?;
+    /// The jobs that expire dead letters and messages, and carry out erasures.
+    pub(crate) fn expiry(&self) -> Vec<NamedJob> {
+        let Self { shared, options, storage, recorder } = *self;
+        let mut jobs: Vec<NamedJob> = Vec::new();
+        let (data, node) = (&shared.data, &shared.node);
+        if let Some(limits) = LetterLimits::new(data.clone(), node.clone(), storage, recorder) {
+            jobs.push(("dlq-limits", Box::new(limits)));
         }
         if let Some(retention) = options.retention {
             let handles = retention::Handles {
-                reader: shared.reader.clone(),
-                state: shared.state.clone(),
-                clock: shared.clock.clone(),
+                data: data.clone(),
+                node: node.clone(),
                 metrics: shared.metrics.clone(),
                 compaction: CompactionMetrics::new(recorder),
-                inbox: shared.inbox.clone(),
-                lifecycle: shared.lifecycle.clone(),
                 damage: shared.damage.clone(),
-                proposals_waiting: shared.proposals_waiting.clone(),
+                progress: shared.progress.clone(),
             };
             let scanner = retention.scanner(&options.cycle);
             let cleaner = Cleaner::new(retention.interval, options.cycle.retention_terms());
-            self.start("retention", move |stopped| {
-                retention::run(&handles, scanner, cleaner, stopped);
-            })?;
+            jobs.push(("retention", Box::new(Retention::new(handles, scanner, cleaner))));
         }
         let handles = erasure::Handles {
-            state: shared.state.clone(),
-            reader: shared.reader.clone(),
-            inbox: shared.inbox.clone(),
-            lifecycle: shared.lifecycle.clone(),
-            damage: shared.damage.clone(),
+            state: data.state.clone(),
+            service: shared.service.clone(),
+            lifecycle: node.lifecycle.clone(),
             erasures: shared.erasures.clone(),
-            ids: crate::prepare::ClockIds::new(
-                shared.clock.clone(),
-                shared.state.read().last_time(),
-            ),
         };
-        self.start("erasure", move |stopped| erasure::run(&handles, stopped))?;
-        let ephemeral = shared.ephemeral.clone();
-        self.start("ephemeral", move |_| ephemeral.tend())
-    }
-
-    /// Prepares log files, watches free space and reclaims it.
-    pub(crate) fn start_disk_upkeep(
-        &mut self,
-        disk: Arc<dyn Disk>,
-        clock: Arc<dyn Clock>,
-    ) -> io::Result<()> {
-        let Self { shared, options, .. } = *self;
-        let qlog = shared.reader.qlog().clone();
-        let view = StateView::new(shared.state.clone(), qlog.layout());
-        let reclaimer = Reclaimer::new(qlog.clone(), Box::new(view), clock, options.reclaim)
-            .reporting_to(shared.id_bytes.clone());
-        let (damage, lifecycle) = (shared.damage.clone(), shared.lifecycle.clone());
-        self.start("qlog-background", move |stopped| {
-            background(&qlog, &damage, &lifecycle, stopped);
-        })?;
-        let sweeper = erasure::files::Sweeper::new(
-            shared.state.clone(),
-            shared.erasures.clone(),
-            (disk.clone(), options.dir.clone()),
-        );
-        let handles = space::Handles {
-            state: shared.state.clone(),
-            gate: shared.disk_gate.clone(),
-            store_bytes: shared.store_bytes.clone(),
-            disk,
-            ballast: self.storage.has_ballast.then(|| space::Ballast::of(&options.dir)),
-        };
-        self.start("disk-space", move |stopped| space::run(handles, stopped))?;
-        let handles = reclaim::Handles {
-            clock: shared.clock.clone(),
-            metrics: shared.metrics.clone(),
-            lifecycle: shared.lifecycle.clone(),
-            damage: shared.damage.clone(),
-        };
-        self.start("reclaim", move |stopped| reclaim::run(&handles, reclaimer, sweeper, stopped))
-    }
-}
-
-pub(crate) fn checkpoint_handles(shared: &Shared) -> checkpoint::Handles {
-    checkpoint::Handles {
-        store_bytes: shared.store_bytes.clone(),
-        erasures: shared.erasures.clone(),
-        state: shared.state.clone(),
-        qlog: shared.reader.qlog().clone(),
-        metrics: shared.metrics.clone(),
-        lifecycle: shared.lifecycle.clone(),
-        durable: shared.durable.clone(),
-        apply_us: shared.apply_us.clone(),
-        account: shared.disk_gate.account.clone(),
+        jobs.push(("erasure", Box::new(Eraser::new(handles))));
+        jobs
     }
 }
 
@@ -227,40 +177,26 @@ pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Resu
     std::thread::Builder::new().name(format!("queen-{name}")).spawn(run)
 }
 
-/// Makes next files ahead and writes side files; a node that appends nothing makes nothing.
-fn background(
-    qlog: &Qlog,
-    reporter: &DamageReporter,
-    lifecycle: &Lifecycle,
-    stopped: &Receiver<()>,
-) {
-    const EVERY: Duration = Duration::from_millis(20);
-    /// A pass visits every log, which takes milliseconds with thousands of queues.
-    const REST_TIMES: u32 = 100;
-    const PAUSE_MAX: Duration = Duration::from_millis(250);
-    loop {
-        let started = Instant::now();
-        let did = qlog.background();
-        let pause = (started.elapsed() * REST_TIMES).clamp(EVERY, PAUSE_MAX);
-        for damage in qlog.damage_met() {
-            drop(reporter.report(damage));
+/// Steps a job on this thread until it ends, or the sender of `stopped` is dropped.
+pub(crate) fn run(mut job: Box<dyn Job>, stopped: &Receiver<()>) {
+    let (signal, woken) = bounded(1);
+    let waker = Waker::from(Arc::new(Signal(signal)));
+    let mut next = Some(job.first_wait());
+    while let Some(wait) = next {
+        select_biased! {
+            recv(stopped) -> _ => return,
+            recv(woken) -> _ => {}
+            default(wait) => {}
         }
-        match did {
-            Ok(true) => match stopped.try_recv() {
-                Err(crossbeam_channel::TryRecvError::Empty) => continue,
-                _ => return,
-            },
-            Ok(false) => {}
-            Err(fault) => {
-                tracing::error!("raft log writer poisoned: {fault}");
-                lifecycle.fail_of_storage(&fault.to_string());
-                return;
-            }
-        }
-        queen_memory::release_if_requested();
-        match stopped.recv_timeout(pause) {
-            Err(crossbeam_channel::RecvTimeoutError::Timeout) => {}
-            _ => return,
-        }
+        next = job.step(Instant::now(), &mut Context::from_waker(&waker));
+    }
+}
+
+struct Signal(Sender<()>);
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        // A full channel wakes the thread already, and a closed one has none.
+        let _is_sent = self.0.try_send(());
     }
 }

@@ -25,8 +25,8 @@ pub(crate) async fn forward(
     request: &[u8],
     limit: Duration,
 ) -> Result<Vec<u8>, CallError> {
-    let is_understood = Features::of(shared.state.read().catalogue()).has(Feature::KafkaState);
-    let cluster = shared.lifecycle.cluster.get().filter(|_| is_understood);
+    let is_understood = Features::of(shared.data.state.read().catalogue()).has(Feature::KafkaState);
+    let cluster = shared.node.lifecycle.cluster.get().filter(|_| is_understood);
     let sent = cluster.ok_or(CallError::NoLeader)?.errand([PREFIX, request].concat().into());
     match tokio::time::timeout(limit, sent).await {
         Ok(Ok(response)) if !response.is_empty() => Ok(response.to_vec()),
@@ -38,7 +38,7 @@ pub(crate) async fn forward(
 
 pub(crate) async fn respond(shared: Option<&Shared>, request: Vec<u8>) -> Vec<u8> {
     let (reply, response) = oneshot::channel();
-    match shared.and_then(|shared| shared.lifecycle.kafka.get()) {
+    match shared.and_then(|shared| shared.node.lifecycle.kafka.get()) {
         Some(listener) if listener.try_send((request, reply)).is_ok() => {
             response.await.unwrap_or_default()
         }

@@ -1,21 +1,20 @@
 //! Deletes the oldest dead letters of queues that exceed the configured count, size or age. Runs on the leader.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::task::{Context, Poll};
+use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError};
 use metrics::{Counter, Recorder};
-use parking_lot::RwLock;
-use queen_clock::LeaderClock;
 use queen_cycle::{Command, DeleteLettersCommand};
-use queen_record::ids::{Micros, Uuid};
-use queen_state::State;
+use queen_record::ids::{Micros, Tenant, Uuid};
+use queen_service::Data;
 use queen_state::{LetterEntry, Queue};
-use tokio::sync::oneshot;
+use tokio::time::Instant;
 
-use crate::inbox::Inbox;
-use crate::lifecycle::Lifecycle;
+use crate::jobs::{Awaited, Job, UNTIL_WOKEN};
+use crate::local::LocalNode;
 use crate::storage::StorageOptions;
 
 /// Dead letters that one pass deletes from a queue.
@@ -23,24 +22,28 @@ const PASS_ROWS: usize = 1024;
 const PASS_EVERY: Duration = Duration::from_millis(250);
 const LOG_EVERY: Duration = Duration::from_mins(1);
 
-/// What this job uses of the node.
-pub(crate) struct Handles {
-    pub(crate) state: Arc<RwLock<State>>,
-    pub(crate) clock: Arc<LeaderClock>,
-    pub(crate) inbox: Arc<Inbox>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-}
-
 pub(crate) struct LetterLimits {
+    data: Arc<Data>,
+    node: Arc<LocalNode>,
     rows: u64,
     bytes: u64,
     age_s: u64,
     deleted: Counter,
+    /// What the current pass has still to delete.
+    due: VecDeque<(Tenant, String, Vec<Uuid>)>,
+    /// The deletion that is under way, with its queue.
+    pending: Option<(String, Awaited<u64>)>,
+    logged: Option<Instant>,
 }
 
 impl LetterLimits {
     /// `None` if no limit is set.
-    pub(crate) fn new(options: &StorageOptions, recorder: &dyn Recorder) -> Option<Self> {
+    pub(crate) fn new(
+        data: Arc<Data>,
+        node: Arc<LocalNode>,
+        options: &StorageOptions,
+        recorder: &dyn Recorder,
+    ) -> Option<Self> {
         let deleted = metrics::with_local_recorder(recorder, || {
             metrics::describe_counter!(
                 "queen_dlq_evicted_total",
@@ -50,45 +53,39 @@ impl LetterLimits {
         });
         let limits = [options.dlq_max_rows, options.dlq_max_bytes, options.dlq_max_age_s];
         let [rows, bytes, age_s] = limits.map(|limit| if limit == 0 { u64::MAX } else { limit });
-        (limits != [0; 3]).then_some(Self { rows, bytes, age_s, deleted })
+        (limits != [0; 3]).then(|| Self {
+            data,
+            node,
+            rows,
+            bytes,
+            age_s,
+            deleted,
+            due: VecDeque::new(),
+            pending: None,
+            logged: None,
+        })
     }
 
-    /// Runs until the sender of `stopped` is dropped.
-    pub(crate) fn run(&self, handles: &Handles, stopped: &Receiver<()>) {
-        let mut logged: Option<Instant> = None;
-        while stopped.recv_timeout(PASS_EVERY) == Err(RecvTimeoutError::Timeout) {
-            if !handles.lifecycle.is_planning()
-                || handles.lifecycle.is_restoring.load(Ordering::Acquire)
-            {
-                continue;
-            }
-            let now = handles.clock.own();
-            let state = handles.state.read();
-            let excess = |queue: &Queue| {
-                let ages = queue.dead_letter_count() > 0 && !state.is_expiry_suspended(queue);
-                let ids = self.excess(queue, ages.then_some(now));
-                (!ids.is_empty()).then(|| (queue.tenant, queue.name.clone(), ids))
-            };
-            let due: Vec<_> = state.all_queues().filter_map(excess).collect();
-            drop(state);
-            for (tenant, queue, ids) in due {
-                let (reply, response) = oneshot::channel();
-                let command = DeleteLettersCommand { tenant, queue: queue.to_string(), ids, reply };
-                if handles.inbox.send_now(Command::DeleteLetters(command)).is_err() {
-                    return;
-                }
-                // Without a response this node is no longer the leader. The next leader continues.
-                let Ok(Ok(count)) = response.blocking_recv() else { break };
-                self.deleted.increment(count);
-                if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
-                    logged = Some(Instant::now());
-                    tracing::warn!(
-                        queue = &*queue,
-                        count,
-                        "deleted dead letters beyond a QUEEN_DLQ_MAX_* limit"
-                    );
-                }
-            }
+    fn begin_pass(&mut self) {
+        let lifecycle = &self.node.lifecycle;
+        if !lifecycle.is_planning() || lifecycle.is_restoring.load(Ordering::Acquire) {
+            return;
+        }
+        let now = self.data.clock.own();
+        let state = self.data.state.read();
+        let excess = |queue: &Queue| {
+            let ages = queue.dead_letter_count() > 0 && !state.is_expiry_suspended(queue);
+            let ids = self.excess(queue, ages.then_some(now));
+            (!ids.is_empty()).then(|| (queue.tenant, queue.name.to_string(), ids))
+        };
+        self.due = state.all_queues().filter_map(excess).collect();
+    }
+
+    fn report(&mut self, queue: &str, count: u64, now: Instant) {
+        self.deleted.increment(count);
+        if self.logged.is_none_or(|at| now - at >= LOG_EVERY) {
+            self.logged = Some(now);
+            tracing::warn!(queue, count, "deleted dead letters beyond a QUEEN_DLQ_MAX_* limit");
         }
     }
 
@@ -109,5 +106,32 @@ impl LetterLimits {
             .take_while(is_excess)
             .map(|entry| entry.header().id)
             .collect()
+    }
+}
+
+impl Job for LetterLimits {
+    fn first_wait(&self) -> Duration {
+        PASS_EVERY
+    }
+
+    fn step(&mut self, now: Instant, cx: &mut Context<'_>) -> Option<Duration> {
+        match self.pending.take() {
+            None => self.begin_pass(),
+            Some((queue, mut reply)) => match reply.poll(cx) {
+                Poll::Ready(Some(count)) => self.report(&queue, count, now),
+                Poll::Ready(None) => self.due.clear(),
+                Poll::Pending => {
+                    self.pending = Some((queue, reply));
+                    return Some(UNTIL_WOKEN);
+                }
+            },
+        }
+        let Some((tenant, queue, ids)) = self.due.pop_front() else { return Some(PASS_EVERY) };
+        let reply = Awaited::ask(&self.node, |reply| {
+            let queue = queue.clone();
+            Command::DeleteLetters(DeleteLettersCommand { tenant, queue, ids, reply })
+        });
+        self.pending = Some((queue, reply));
+        Some(Duration::ZERO)
     }
 }

@@ -31,7 +31,7 @@ pub enum End {
 /// The handle with which any thread learns the node's role or stops the node.
 pub(crate) struct Lifecycle {
     /// Empty on a single node.
-    pub(crate) cluster: OnceLock<Cluster>,
+    pub(crate) cluster: OnceLock<Arc<Cluster>>,
     /// Empty on a single node.
     pub(crate) standby: OnceLock<Arc<Standby>>,
     /// Empty without a Kafka listener.
@@ -72,6 +72,10 @@ impl Lifecycle {
             arrivals,
             ephemeral,
         }
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failed.lock().is_some()
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

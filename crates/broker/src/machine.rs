@@ -6,7 +6,7 @@ mod compat;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{RwLock, RwLockWriteGuard};
 use queen_clock::ClockReading;
@@ -21,6 +21,7 @@ use queen_record::ids::{EntryIndex, LogId, Micros};
 use queen_record::layout::SYSTEM_LOG;
 use queen_standby::{Conditions, Mirror};
 use queen_state::{ApplyError, State};
+use tokio::time::Instant;
 
 /// A node's moving parts.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts about the node")]

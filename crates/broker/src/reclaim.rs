@@ -1,14 +1,16 @@
-//! The reclaim thread: steps the passes, reports what they did. What a pass plans waits for the next checkpoint.
+//! The reclaim job: runs the passes, reports what they did. What a pass plans waits for the next checkpoint.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::task::Context;
+use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError};
 use queen_clock::LeaderClock;
 use queen_reclaim::{Pass, Reclaimer};
+use tokio::time::Instant;
 
 use crate::damage::DamageReporter;
 use crate::erasure::files::Sweeper;
+use crate::jobs::Job;
 use crate::lifecycle::Lifecycle;
 use crate::metrics::BrokerMetrics;
 
@@ -25,30 +27,40 @@ pub(crate) struct Handles {
     pub(crate) damage: Arc<DamageReporter>,
 }
 
-/// Runs passes until the sender of `stopped` is gone or the node fails.
-pub(crate) fn run(
-    handles: &Handles,
-    mut reclaimer: Reclaimer,
-    mut sweeper: Sweeper,
-    stopped: &Receiver<()>,
-) {
-    while stopped.recv_timeout(if sweeper.is_busy() { SWEEP_EVERY } else { EVERY })
-        == Err(RecvTimeoutError::Timeout)
-    {
-        if handles.lifecycle.failed.lock().is_some() {
-            return;
+/// An erasure's sweep is part of this job, because it rewrites the same files.
+pub(crate) struct Reclaim {
+    handles: Handles,
+    reclaimer: Reclaimer,
+    sweeper: Sweeper,
+}
+
+impl Reclaim {
+    pub(crate) fn new(handles: Handles, reclaimer: Reclaimer, sweeper: Sweeper) -> Self {
+        Self { handles, reclaimer, sweeper }
+    }
+}
+
+impl Job for Reclaim {
+    fn first_wait(&self) -> Duration {
+        EVERY
+    }
+
+    fn step(&mut self, now: Instant, _: &mut Context<'_>) -> Option<Duration> {
+        let Self { handles, reclaimer, sweeper } = self;
+        if handles.lifecycle.has_failed() {
+            return None;
         }
-        let started = Instant::now();
-        let passed = reclaimer
-            .pass(handles.clock.now())
-            .map(|pass| report(handles, &pass, started.elapsed()));
-        if let Err(fault) =
-            passed.and_then(|()| sweeper.step(&mut reclaimer, &handles.lifecycle, &handles.damage))
-        {
+        let passed = reclaimer.pass(handles.clock.now());
+        let swept = passed.and_then(|pass| {
+            report(handles, &pass, now.elapsed());
+            sweeper.step(reclaimer, &handles.lifecycle, &handles.damage)
+        });
+        if let Err(fault) = swept {
             tracing::error!("reclaim failed: {fault}");
             handles.lifecycle.fail_of_storage(&format!("reclaim failed: {fault}"));
-            return;
+            return None;
         }
+        Some(if sweeper.is_busy() { SWEEP_EVERY } else { EVERY })
     }
 }
 

@@ -1,13 +1,15 @@
 //! The scrub of the sealed logs, at a bounded rate, again and again.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::task::Context;
+use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError};
 use queen_qlog::Qlog;
 use queen_qlog::{ReadError, Scrub, Scrubbed, SealedLogFile};
+use tokio::time::Instant;
 
 use crate::damage::DamageReporter;
+use crate::jobs::Job;
 use crate::metrics::BrokerMetrics;
 
 /// How fast and how often.
@@ -29,6 +31,8 @@ impl Default for ScrubPace {
 const STEP: Duration = Duration::from_millis(100);
 /// How often the age of the last round is shown.
 const SHOW: Duration = Duration::from_secs(1);
+/// What one step reads of the files that the start left out.
+const REMAINING_STEP_BYTES_MAX: u64 = 4 << 20;
 
 /// What this job uses of the node.
 pub(crate) struct Handles {
@@ -37,71 +41,105 @@ pub(crate) struct Handles {
     pub(crate) damage: Arc<DamageReporter>,
 }
 
-/// Verifies the sealed files that the start left out. Returns early when the sender of `stopped` is gone.
-pub(crate) fn verify_remaining(
-    handles: &Handles,
-    files: Vec<SealedLogFile>,
+/// Verifies the sealed files that the start left out, and then all of them in rounds.
+pub(crate) struct LogScrub {
+    handles: Handles,
+    pace: ScrubPace,
+    remaining: Option<Remaining>,
+    /// `None` until the remaining files are verified.
+    rounds: Option<Rounds>,
+}
+
+struct Remaining {
+    scrub: Scrub,
     bytes_per_second: u64,
-    stopped: &Receiver<()>,
-) {
-    const STEP_BYTES_MAX: u64 = 4 << 20;
-    let count = files.len();
-    if count == 0 {
-        return;
+    files: usize,
+    damaged: u64,
+}
+
+struct Rounds {
+    scrub: Scrub,
+    /// When the last round ended; until one has, when the first began.
+    ended: Instant,
+    begun: Instant,
+    due: Instant,
+}
+
+impl LogScrub {
+    /// The `unverified` files are read at `bytes_per_second`, or at the pace if that is faster.
+    pub(crate) fn new(
+        handles: Handles,
+        pace: ScrubPace,
+        unverified: Vec<SealedLogFile>,
+        bytes_per_second: u64,
+    ) -> Self {
+        let remaining = (!unverified.is_empty()).then(|| Remaining {
+            files: unverified.len(),
+            scrub: Scrub::of_files(handles.qlog.clone(), unverified),
+            bytes_per_second: bytes_per_second.max(pace.bytes_per_second).max(1),
+            damaged: 0,
+        });
+        Self { handles, pace, remaining, rounds: None }
     }
-    let mut scrub = Scrub::of_files(handles.qlog.clone(), files);
-    let (mut due, mut damaged) = (Instant::now(), 0);
-    while stopped.recv_deadline(due) == Err(RecvTimeoutError::Timeout) {
-        due = Instant::now();
-        match scrub.step((bytes_per_second / 10).clamp(1, STEP_BYTES_MAX)) {
+}
+
+impl Remaining {
+    /// Returns the time until the next step; `None` once all files are verified.
+    fn step(&mut self, handles: &Handles, now: Instant) -> Option<Duration> {
+        match self.scrub.step((self.bytes_per_second / 10).clamp(1, REMAINING_STEP_BYTES_MAX)) {
             Scrubbed::Sound(bytes) => {
                 handles.metrics.scrub_bytes.increment(bytes);
-                due += Duration::from_micros(
-                    bytes.saturating_mul(1_000_000) / bytes_per_second.max(1),
-                );
+                let share_us = bytes.saturating_mul(1_000_000) / self.bytes_per_second;
+                Some(Duration::from_micros(share_us).saturating_sub(now.elapsed()))
             }
             Scrubbed::Damaged { file, offset, reason } => {
-                damaged += 1;
+                self.damaged += 1;
                 drop(handles.damage.report(ReadError::Damage { file, offset, reason }));
+                Some(Duration::ZERO)
             }
             Scrubbed::Round => {
-                tracing::info!(files = count, damaged, "remaining sealed files verified");
-                return;
+                let Self { files, damaged, .. } = self;
+                tracing::info!(files, damaged, "remaining sealed files verified");
+                None
             }
         }
     }
 }
 
-/// Scrubs until the sender of `stopped` is gone.
-pub(crate) fn run(handles: &Handles, pace: ScrubPace, stopped: &Receiver<()>) {
-    let mut scrub = Scrub::new(handles.qlog.clone());
-    let step_bytes = (pace.bytes_per_second / 10).max(1);
-    // Until a round has ended, its age is that of the node.
-    let mut ended = Instant::now();
-    let mut begun = ended;
-    let mut due = begun + STEP;
-    loop {
-        let wait = due.saturating_duration_since(Instant::now()).min(SHOW);
-        match stopped.recv_timeout(wait) {
-            Err(RecvTimeoutError::Timeout) => {}
-            _ => return,
+impl Rounds {
+    fn step(&mut self, handles: &Handles, pace: ScrubPace, now: Instant) {
+        handles.metrics.scrub_age.set(now.duration_since(self.ended).as_secs_f64());
+        if now < self.due {
+            return;
         }
-        let now = Instant::now();
-        handles.metrics.scrub_age.set(now.duration_since(ended).as_secs_f64());
-        if now < due {
-            continue;
-        }
-        due = now + STEP;
-        match scrub.step(step_bytes) {
+        self.due = now + STEP;
+        match self.scrub.step((pace.bytes_per_second / 10).max(1)) {
             Scrubbed::Sound(bytes) => handles.metrics.scrub_bytes.increment(bytes),
             Scrubbed::Damaged { file, offset, reason } => {
                 drop(handles.damage.report(ReadError::Damage { file, offset, reason }));
             }
             Scrubbed::Round => {
-                ended = now;
-                due = due.max(begun + pace.every);
-                begun = due;
+                self.ended = now;
+                self.due = self.due.max(self.begun + pace.every);
+                self.begun = self.due;
             }
         }
+    }
+}
+
+impl Job for LogScrub {
+    fn step(&mut self, now: Instant, _: &mut Context<'_>) -> Option<Duration> {
+        if let Some(wait) = self.remaining.as_mut().and_then(|it| it.step(&self.handles, now)) {
+            return Some(wait);
+        }
+        self.remaining = None;
+        let rounds = self.rounds.get_or_insert_with(|| Rounds {
+            scrub: Scrub::new(self.handles.qlog.clone()),
+            ended: now,
+            begun: now,
+            due: now + STEP,
+        });
+        rounds.step(&self.handles, self.pace, now);
+        Some(rounds.due.saturating_duration_since(Instant::now()).min(SHOW))
     }
 }

@@ -1,30 +1,18 @@
 //! The front door: turns calls into commands, waits for their answers, decodes what was granted.
 
-mod checks;
 mod delete_records;
 mod ephemeral;
+mod erasures;
 mod flags;
-mod handed;
 mod health;
-mod keys;
-mod letters;
 mod limits;
 mod link;
-mod links;
-mod moves;
 mod options;
 mod pops;
-mod pushes;
 mod reads;
-mod removal;
 mod retries;
 mod storage_failure;
-mod streams;
 mod tenants;
-mod timers;
-mod traces;
-mod transactions;
-mod transfer;
 mod usage;
 
 use std::pin::pin;
@@ -32,7 +20,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use queen_api::admission::Admissions;
 use queen_api::panic::fatal_future;
 use queen_api::{
     AckAnswer, Acks, Admission, Api, Backup, CallError, ClusterStats, CommitRequest, Compared,
@@ -46,52 +33,31 @@ use queen_api::{
 use queen_api::{
     CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Purged, Renewed, Selection,
 };
-use queen_api::{ExportPage, ImportBatch, ImportStart, Imported};
-use queen_cycle::{
-    Command, DeleteGroupCommand, DeleteQueueCommand, ResubscribeCommand, TimerChanges,
-};
+use queen_api::{ExportPage, ImportBatch, ImportStart, Imported, QuotaUse};
+use queen_cycle::{Command, DeleteGroupCommand, DeleteQueueCommand, ResubscribeCommand};
 use queen_model::{Quota, RetryPolicy};
 use queen_record::ids::{Micros, Tenant, Uuid};
-use tokio::sync::Semaphore;
+use queen_service::Node;
 
 use crate::backup;
 use crate::cluster;
-use crate::prepare::MintIds;
 use crate::shared::Shared;
-use handed::{Handed, hand_over, push_answer};
-use keys::{ROW_COPIES, growth, sum_of};
 pub use options::BrokerOptions;
 
 /// The broker's [`Api`].
 pub struct Broker {
     shared: Arc<Shared>,
-    ids: Arc<dyn MintIds>,
-    options: BrokerOptions,
-    admissions: Admissions,
-    link_room: links::LinkRoom,
-    reads: Arc<Semaphore>,
     tokens: AtomicU64,
 }
-
-/// Reads that run at once; each may hold some tens of megabytes.
-const READS_MAX: usize = 8;
-
-/// One caller's idempotency keys may take the memory limit divided by this.
-const KEYS_SHARE: usize = 8;
 
 impl Broker {
     /// Passes the requests of [`Api::forward_kafka`] to this node's listener. Only the first call counts.
     pub fn set_kafka_listener(&self, listener: crate::kafka_relay::Listener) {
-        self.shared.lifecycle.kafka.get_or_init(|| listener);
+        self.shared.node.lifecycle.kafka.get_or_init(|| listener);
     }
 
-    pub(crate) fn new(shared: Arc<Shared>, ids: Arc<dyn MintIds>, options: BrokerOptions) -> Self {
-        let BrokerOptions { admit_bytes_max, admit_hold, .. } = options;
-        let room = |bytes| Admissions::new(bytes, admit_hold, shared.metrics.admission_series());
-        let (admissions, link_room) =
-            (room(admit_bytes_max), links::LinkRoom::new(room(admit_bytes_max / 2)));
-        let reads = Arc::new(Semaphore::new(READS_MAX));
-        Self { shared, ids, options, admissions, link_room, reads, tokens: AtomicU64::new(1) }
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self { shared, tokens: AtomicU64::new(1) }
     }
 }
 
@@ -103,25 +69,25 @@ impl Api for Broker {
     queen_api::forward_superseded!(Api);
 
     async fn place(&self, limit: Duration) -> Place {
-        fatal_future(pin!(cluster::place_within(&self.shared, limit))).await
+        self.shared.node.find_leader(limit).await
     }
 
     fn cut_off(&self) -> Option<String> {
-        Some(self.shared.lifecycle.cluster.get()?.cut_off()?.to_string())
+        Some(self.shared.node.lifecycle.cluster.get()?.cut_off()?.to_string())
     }
 
     fn leader_address(&self) -> Option<String> {
-        Some(self.shared.lifecycle.cluster.get()?.leader()?.http)
+        Some(self.shared.node.lifecycle.cluster.get()?.leader()?.http)
     }
 
     fn leader_probed(&self, address: &str, took: Duration, result: Result<(), String>) {
-        if let Some(cluster) = self.shared.lifecycle.cluster.get() {
+        if let Some(cluster) = self.shared.node.lifecycle.cluster.get() {
             cluster.leader_probed(address, took, result);
         }
     }
 
     async fn admit_for(&self, tenant: Tenant, bytes: usize) -> Result<Admission, CallError> {
-        fatal_future(pin!(self.admissions.take_for(tenant, bytes))).await
+        fatal_future(pin!(self.shared.service.admit(tenant, bytes))).await
     }
 
     async fn backup(&self) -> Result<Backup, CallError> {
@@ -135,7 +101,7 @@ impl Api for Broker {
         request: RequestId,
         deadline: Duration,
     ) -> impl Future<Output = Result<Vec<PushAnswer>, CallError>> + Send {
-        self.push_batch(tenant, batch, request, deadline)
+        self.shared.service.push(tenant, batch, request, deadline)
     }
 
     async fn produce_batches(
@@ -145,7 +111,7 @@ impl Api for Broker {
         action: queen_api::BatchAction,
         deadline: Duration,
     ) -> Result<Vec<queen_api::BatchAnswer>, CallError> {
-        self.push_kafka_batches(tenant, batches, action, deadline).await
+        self.shared.service.push_kafka_batches(tenant, batches, action, deadline).await
     }
 
     async fn commit(
@@ -153,7 +119,7 @@ impl Api for Broker {
         request: CommitRequest<'_>,
         deadline: Duration,
     ) -> Result<TransactionAnswer, CallError> {
-        self.commit_transaction(request, deadline).await
+        self.shared.service.commit(request, deadline).await
     }
 
     fn consume(
@@ -172,9 +138,10 @@ impl Api for Broker {
         mut acks: Acks,
         deadline: Duration,
     ) -> Result<Vec<AckAnswer>, CallError> {
-        acks.request = acks.request.and_then(|request| self.shared_request(request));
-        self.throttle_failures(&acks.items, |item| item.status).await;
-        let results = self.shared.call(deadline, |reply| Command::Acknowledge(acks, reply)).await?;
+        acks.request = acks.request.and_then(|request| self.shared.service.shared_request(request));
+        self.shared.service.throttle_failures(&acks.items, |item| item.status).await;
+        let results =
+            self.shared.service.call(deadline, |reply| Command::Acknowledge(acks, reply)).await?;
         Ok(results.into_iter().map(|result| AckAnswer { result }).collect())
     }
 
@@ -185,20 +152,23 @@ impl Api for Broker {
         request: RequestId,
         deadline: Duration,
     ) -> Result<KvOutcome, CallError> {
-        self.call_keys(tenant, ops, request, deadline).await
+        if !ops.iter().any(KvOp::is_write) {
+            self.shared.node.read_barrier(deadline).await?;
+            if self.shared.node.lifecycle.is_standby() {
+                return Box::pin(self.read_keys(tenant, ops)).await;
+            }
+        }
+        self.shared.service.kv(tenant, ops, request, deadline).await
     }
 
     async fn change_timers(
         &self,
         tenant: Tenant,
-        mut ops: Vec<TimerChange>,
+        ops: Vec<TimerChange>,
         request: RequestId,
         deadline: Duration,
     ) -> Result<Vec<TimerResult>, CallError> {
-        let request = self.shared_request(request);
-        self.prepare_timers(tenant, &mut ops)?;
-        let command = |reply| Command::Timers(TimerChanges::new(tenant, ops, request), reply);
-        self.shared.call(deadline, command).await
+        self.shared.service.change_timers(tenant, ops, request, deadline).await
     }
 
     async fn register(
@@ -207,7 +177,7 @@ impl Api for Broker {
         registration: Registration,
         deadline: Duration,
     ) -> Result<Registered, CallError> {
-        self.register_query(tenant, registration, deadline).await
+        self.shared.service.register_query(tenant, registration, deadline).await
     }
 
     async fn commit_cycle(
@@ -218,7 +188,10 @@ impl Api for Broker {
         request: RequestId,
         deadline: Duration,
     ) -> Result<CycleAnswer, CallError> {
-        self.carry_out(tenant, (cycle, None, None), pushes, request, deadline).await
+        self.shared
+            .service
+            .commit_cycle(tenant, (cycle, None, None), pushes, request, deadline)
+            .await
     }
 
     async fn commit_flush(
@@ -229,7 +202,10 @@ impl Api for Broker {
         request: RequestId,
         deadline: Duration,
     ) -> Result<CycleAnswer, CallError> {
-        self.carry_out(tenant, (cycle, Some(group), None), pushes, request, deadline).await
+        self.shared
+            .service
+            .commit_cycle(tenant, (cycle, Some(group), None), pushes, request, deadline)
+            .await
     }
 
     async fn commit_checked_flush(
@@ -241,7 +217,7 @@ impl Api for Broker {
         deadline: Duration,
     ) -> Result<CycleAnswer, CallError> {
         let flush = (flush.cycle, flush.group, Some(flush.read_at));
-        self.carry_out(tenant, flush, pushes, request, deadline).await
+        self.shared.service.commit_cycle(tenant, flush, pushes, request, deadline).await
     }
 
     async fn trace(
@@ -250,7 +226,7 @@ impl Api for Broker {
         request: RequestId,
         deadline: Duration,
     ) -> Result<(), CallError> {
-        self.keep_trace(trace, request, deadline).await
+        self.shared.service.keep_trace(trace, request, deadline).await
     }
 
     async fn extend_lease(
@@ -258,7 +234,7 @@ impl Api for Broker {
         request: LeaseExtension,
         deadline: Duration,
     ) -> Result<Extended, CallError> {
-        self.shared.call(deadline, |reply| Command::ExtendLease(request, reply)).await
+        self.shared.service.call(deadline, |reply| Command::ExtendLease(request, reply)).await
     }
 
     async fn renew_lease(
@@ -266,7 +242,7 @@ impl Api for Broker {
         request: LeaseExtension,
         deadline: Duration,
     ) -> Result<Renewed, CallError> {
-        self.shared.call(deadline, |reply| Command::RenewLease(request, reply)).await
+        self.shared.service.call(deadline, |reply| Command::RenewLease(request, reply)).await
     }
 
     async fn cancel(
@@ -274,7 +250,7 @@ impl Api for Broker {
         request: CancelRequest,
         deadline: Duration,
     ) -> Result<Option<Cancelled>, CallError> {
-        self.cancel_message(request, deadline).await
+        self.shared.service.cancel(request, deadline).await
     }
 
     async fn purge(
@@ -282,7 +258,7 @@ impl Api for Broker {
         request: PurgeRequest,
         deadline: Duration,
     ) -> Result<Option<Purged>, CallError> {
-        self.purge_partitions(request, deadline).await
+        self.shared.service.purge(request, deadline).await
     }
 
     async fn erase(
@@ -310,12 +286,14 @@ impl Api for Broker {
         selection: Selection,
         cursor: Option<String>,
     ) -> Result<Option<ExportPage>, CallError> {
-        let id = self.new_id();
-        self.read(move |shared| {
-            let source = queen_views::ExportSource::Node;
-            queen_views::export_page(&shared.views, source, &selection, id, cursor.as_deref())
-        })
-        .await
+        let id = self.shared.service.new_id();
+        self.shared
+            .service
+            .read(move |data| {
+                let source = queen_views::ExportSource::Node;
+                queen_views::export_page(&data.views, source, &selection, id, cursor.as_deref())
+            })
+            .await
     }
 
     async fn begin_import(
@@ -323,11 +301,11 @@ impl Api for Broker {
         request: ImportStart,
         deadline: Duration,
     ) -> Result<Imported, CallError> {
-        self.prepare_import(request, deadline).await
+        self.shared.service.begin_import(request, deadline).await
     }
 
     async fn import(&self, batch: ImportBatch, deadline: Duration) -> Result<Imported, CallError> {
-        self.import_batch(batch, deadline).await
+        self.shared.service.import(batch, deadline).await
     }
 
     async fn set_quota(
@@ -336,11 +314,14 @@ impl Api for Broker {
         quota: Quota,
         deadline: Duration,
     ) -> Result<(), CallError> {
-        self.store_quota(tenant, quota, deadline).await
+        self.shared.service.set_quota(tenant, quota, deadline).await
     }
 
-    fn quota(&self, tenant: Tenant) -> queen_api::QuotaUse {
-        removal::quota_use(&self.shared.state.read(), tenant)
+    fn quota(&self, tenant: Tenant) -> QuotaUse {
+        let state = self.shared.data.state.read();
+        let quota = state.quota(tenant).unwrap_or_default();
+        let (bytes, partitions) = state.quota_use(tenant);
+        queen_api::build!(QuotaUse { quota, bytes, partitions })
     }
 
     async fn release_lease(
@@ -348,7 +329,7 @@ impl Api for Broker {
         request: LeaseRelease,
         deadline: Duration,
     ) -> Result<u32, CallError> {
-        self.shared.call(deadline, |reply| Command::ReleaseLease(request, reply)).await
+        self.shared.service.call(deadline, |reply| Command::ReleaseLease(request, reply)).await
     }
 
     async fn pause(
@@ -356,7 +337,7 @@ impl Api for Broker {
         request: PauseChange,
         deadline: Duration,
     ) -> Result<Option<PauseChanged>, CallError> {
-        self.shared.call(deadline, |reply| Command::Pause(request, reply)).await
+        self.shared.service.call(deadline, |reply| Command::Pause(request, reply)).await
     }
 
     async fn set_limits(
@@ -366,6 +347,7 @@ impl Api for Broker {
         deadline: Duration,
     ) -> Result<queen_api::LimitsChanged, CallError> {
         self.shared
+            .service
             .call(deadline, |reply| Command::SetLimits(scope, limits.map(Box::new), reply))
             .await
     }
@@ -375,7 +357,7 @@ impl Api for Broker {
         change: queen_api::FilterChange,
         deadline: Duration,
     ) -> Result<bool, CallError> {
-        self.shared.call(deadline, |reply| Command::SetFilter(change.into(), reply)).await
+        self.shared.service.call(deadline, |reply| Command::SetFilter(change.into(), reply)).await
     }
 
     fn group_filter(
@@ -384,18 +366,21 @@ impl Api for Broker {
         queue: &str,
         group: &str,
     ) -> Option<Arc<queen_api::Filter>> {
-        queen_views::group_filter(&self.shared.state.read(), tenant, queue, group)
+        queen_views::group_filter(&self.shared.data.state.read(), tenant, queue, group)
     }
 
     async fn unread(&self, tenant: Tenant, queue: String) -> Result<Option<u64>, CallError> {
-        if !self.shared.state.read().has_filters() {
+        if !self.shared.data.state.read().has_filters() {
             return Ok(None);
         }
-        self.read(move |shared| Ok(queen_views::unread(&shared.views, tenant, &queue))).await
+        self.shared
+            .service
+            .read(move |data| Ok(queen_views::unread(&data.views, tenant, &queue)))
+            .await
     }
 
     fn limits(&self, scope: &queen_api::LimitScope) -> Option<queen_model::DeliveryLimits> {
-        queen_views::limits(&self.shared.state.read(), scope)
+        queen_views::limits(&self.shared.data.state.read(), scope)
     }
 
     fn stored_limits(
@@ -403,21 +388,24 @@ impl Api for Broker {
         tenant: Tenant,
         queue: Option<&str>,
     ) -> queen_api::Limited<Vec<queen_api::StoredLimits>> {
-        queen_views::stored_limits(&self.shared.state.read(), tenant, queue)
+        queen_views::stored_limits(&self.shared.data.state.read(), tenant, queue)
     }
 
     async fn unread_by_queue(
         &self,
         tenant: Tenant,
     ) -> Result<std::collections::BTreeMap<String, u64>, CallError> {
-        if !self.shared.state.read().has_filters() {
+        if !self.shared.data.state.read().has_filters() {
             return Ok(std::collections::BTreeMap::new());
         }
-        self.read(move |shared| Ok(queen_views::unread_by_queue(&shared.views, tenant))).await
+        self.shared
+            .service
+            .read(move |data| Ok(queen_views::unread_by_queue(&data.views, tenant)))
+            .await
     }
 
     fn excluded_partitions(&self, tenant: Tenant, queue: &str, partitions: &[&str]) -> Vec<bool> {
-        queen_views::excluded_partitions(&self.shared.state.read(), tenant, queue, partitions)
+        queen_views::excluded_partitions(&self.shared.data.state.read(), tenant, queue, partitions)
     }
 
     fn kv_expiry(
@@ -428,6 +416,7 @@ impl Api for Broker {
         version: u64,
     ) -> Option<Micros> {
         self.shared
+            .data
             .state
             .read()
             .kv(tenant, namespace, key)
@@ -441,16 +430,21 @@ impl Api for Broker {
         queue: String,
         group: String,
     ) -> Result<Option<queen_api::Demand>, CallError> {
-        self.read(move |shared| queen_views::demand(&shared.views, tenant, &queue, &group)).await
+        self.shared
+            .service
+            .read(move |data| queen_views::demand(&data.views, tenant, &queue, &group))
+            .await
     }
 
     async fn usage(&self) -> Result<queen_api::usage::Usage, CallError> {
         let laggard = self.laggard();
-        self.read(move |shared| usage::of_node(shared, laggard)).await
+        let shared = self.shared.clone();
+        self.shared.service.read(move |_| usage::of_node(&shared, laggard)).await
     }
 
     fn suspended_expiry(&self) -> Vec<(Tenant, String)> {
         self.shared
+            .data
             .state
             .read()
             .suspended_queues()
@@ -468,11 +462,11 @@ impl Api for Broker {
     }
 
     async fn demands(&self) -> Result<Vec<queen_api::GroupDemand>, CallError> {
-        self.read(|shared| queen_views::demands(&shared.views)).await
+        self.shared.service.read(|data| queen_views::demands(&data.views)).await
     }
 
     async fn unblock(&self, request: Unblock, deadline: Duration) -> Result<Unblocked, CallError> {
-        self.shared.call(deadline, |reply| Command::Unblock(request, reply)).await
+        self.shared.service.call(deadline, |reply| Command::Unblock(request, reply)).await
     }
 
     async fn delete_records(
@@ -482,24 +476,24 @@ impl Api for Broker {
         ends: Vec<(String, Option<u64>)>,
         deadline: Duration,
     ) -> Result<Vec<Option<u64>>, CallError> {
-        self.trim_partitions((tenant, &queue), &ends, deadline).await
+        self.shared.service.delete_records((tenant, &queue), &ends, deadline).await
     }
 
     fn consumed_end(&self, tenant: Tenant, queue: &str, partition: &str) -> u64 {
-        delete_records::consumed_end(&self.shared.state.read(), (tenant, queue), partition)
+        delete_records::consumed_end(&self.shared.data.state.read(), (tenant, queue), partition)
             .unwrap_or(0)
     }
 
     fn cursor_status(&self, cursor: &CursorName) -> Option<CursorStatus> {
-        queen_views::cursor_status(&self.shared.views, cursor)
+        queen_views::cursor_status(&self.shared.data.views, cursor)
     }
 
     fn held_partitions(&self, query: &StopQuery) -> Vec<HeldGroup> {
-        queen_views::held_partitions(&self.shared.state.read(), query)
+        queen_views::held_partitions(&self.shared.data.state.read(), query)
     }
 
     fn pauses(&self, query: &StopQuery) -> Vec<Pause> {
-        queen_views::pauses(&self.shared.state.read(), query)
+        queen_views::pauses(&self.shared.data.state.read(), query)
     }
 
     fn retry_policy(&self, tenant: Tenant, queue: &str) -> Option<RetryPolicy> {
@@ -515,13 +509,7 @@ impl Api for Broker {
         request: QueueChange,
         deadline: Duration,
     ) -> Result<Configured, CallError> {
-        let name = request.queue.clone();
-        let command = |reply| Command::ConfigureQueue(request, reply);
-        let configured = self.shared.call(deadline, command).await?;
-        if configured.options.encryption_enabled {
-            self.shared.reader.vault().warn_of_plain_text(&name);
-        }
-        Ok(configured)
+        self.shared.service.configure_queue(request, deadline).await
     }
 
     async fn forward_kafka(
@@ -539,6 +527,7 @@ impl Api for Broker {
         deadline: Duration,
     ) -> Result<bool, CallError> {
         self.shared
+            .service
             .call(deadline, |reply| {
                 Command::DeleteQueue(DeleteQueueCommand((tenant, queue), reply))
             })
@@ -554,6 +543,7 @@ impl Api for Broker {
         deadline: Duration,
     ) -> Result<GroupDeleted, CallError> {
         self.shared
+            .service
             .call(deadline, |reply| {
                 let command = DeleteGroupCommand { tenant, group, queue, metadata, reply };
                 Command::DeleteGroup(command)
@@ -566,7 +556,9 @@ impl Api for Broker {
         request: ReplayRequest,
         deadline: Duration,
     ) -> Result<Option<Replay>, CallError> {
-        self.replay_one(request, deadline).await
+        let apply_preset =
+            |request: &mut ReplayRequest, origin: &_| request.apply_preset(self, origin);
+        self.shared.service.replay_one(request, apply_preset, deadline).await
     }
 
     async fn replay_matching(
@@ -574,7 +566,7 @@ impl Api for Broker {
         request: queen_api::BulkReplay,
         deadline: Duration,
     ) -> Result<queen_api::BulkReplayed, CallError> {
-        self.replay_in_bulk(request, deadline).await
+        self.shared.service.replay_in_bulk(request, deadline).await
     }
 
     async fn delete_listed_letters(
@@ -582,7 +574,7 @@ impl Api for Broker {
         filter: queen_api::DeadLetterQuery,
         deadline: Duration,
     ) -> Result<u64, CallError> {
-        self.remove_listed(filter, deadline).await
+        self.shared.service.remove_listed(filter, deadline).await
     }
 
     async fn claim_quiet(
@@ -599,7 +591,7 @@ impl Api for Broker {
         select: LetterSelect,
         deadline: Duration,
     ) -> Result<u64, CallError> {
-        self.remove_letters(tenant, select, deadline).await
+        self.shared.service.remove_letters(tenant, select, deadline).await
     }
 
     async fn resubscribe(
@@ -610,6 +602,7 @@ impl Api for Broker {
         deadline: Duration,
     ) -> Result<u64, CallError> {
         self.shared
+            .service
             .call(deadline, |reply| {
                 Command::Resubscribe(ResubscribeCommand { tenant, group, time, reply })
             })
@@ -617,11 +610,11 @@ impl Api for Broker {
     }
 
     async fn seek(&self, seek: Seek, deadline: Duration) -> Result<Option<u64>, CallError> {
-        self.seek_group(seek, deadline).await
+        self.shared.service.seek(seek, deadline).await
     }
 
     fn memory_pressure(&self) -> queen_api::MemoryPressure {
-        self.shared.memory.pressure()
+        self.shared.node.memory.pressure()
     }
 
     fn health(&self) -> Health {
@@ -673,7 +666,7 @@ impl Api for Broker {
     }
 
     async fn may_read(&self, limit: Duration) -> bool {
-        fatal_future(pin!(cluster::ready_to_read(&self.shared, limit))).await.is_ok()
+        self.shared.node.read_barrier(limit).await.is_ok()
     }
 
     async fn compare_members(&self, limit: Duration) -> Result<Compared, MembersError> {

@@ -14,18 +14,21 @@ use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
+use std::task::Context;
+use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError};
 use metrics::Gauge;
 use parking_lot::{Mutex, RwLock};
 use queen_api::usage::Volume;
 use queen_io::{Disk, OpenMode, Space};
-use queen_space::{Account, Marks, Purpose, Usage};
+use queen_space::{Account, CheckpointReserve, Marks, Purpose, Usage};
 use queen_state::State;
+use tokio::time::Instant;
 
+use crate::jobs::Job;
 use crate::options::NodeOptions;
+use crate::shared::Progress;
 
 /// The ballast's file below the data directory.
 const BALLAST: &str = "ballast";
@@ -238,49 +241,68 @@ pub(crate) fn merge_bytes(account: &Account) -> u64 {
 pub(crate) struct Handles {
     pub(crate) state: Arc<RwLock<State>>,
     pub(crate) gate: Arc<DiskGate>,
-    pub(crate) store_bytes: Arc<AtomicU64>,
+    pub(crate) progress: Arc<Progress>,
     pub(crate) disk: Arc<dyn Disk>,
-    /// `None` if another group keeps the ballast.
-    pub(crate) ballast: Option<Ballast>,
 }
 
-/// Looks at the volume until the sender of `stopped` says so or is gone.
-pub(crate) fn run(handles: Handles, stopped: &Receiver<()>) {
-    let Handles { state, gate, store_bytes, disk, mut ballast } = handles;
-    let account = &gate.account;
-    let reserve = account.reserve_for_checkpoints();
-    let (mut complained, mut is_settled, mut is_closed) = (false, false, false);
-    loop {
-        let overhead = point_overhead_bytes(store_bytes.load(Ordering::Relaxed));
-        reserve.set(pending_row_bytes(&state, account), overhead);
-        match account.measure() {
-            Ok(None) => return,
-            Ok(Some(usage)) => {
-                is_closed = gate.show(usage, is_closed);
-                if ballast.is_some()
-                    && !is_closed
-                    && let Ok(_claim) = account.claim(Purpose::Lasting, wanted(usage.space))
-                    // Once: a volume that cannot keep room does without, and the gate works all the same.
-                    && let Some(Err(error)) = ballast.take().map(|it| it.take(&*disk, usage.space))
-                {
-                    tracing::warn!("cannot reserve space for the ballast file: {error}");
-                }
-                // The ballast is no growth.
-                if std::mem::replace(&mut is_settled, true) {
-                    gate.record(usage.space);
-                }
-                complained = false;
-            }
+/// Measures the volume, and reserves the space of the next checkpoint.
+pub(crate) struct SpaceWatch {
+    handles: Handles,
+    reserve: CheckpointReserve,
+    /// `None` once it was taken, or if another group keeps it.
+    ballast: Option<Ballast>,
+    has_complained: bool,
+    has_measured: bool,
+    is_closed: bool,
+}
+
+impl SpaceWatch {
+    pub(crate) fn new(handles: Handles, ballast: Option<Ballast>) -> Self {
+        let reserve = handles.gate.account.reserve_for_checkpoints();
+        Self {
+            handles,
+            reserve,
+            ballast,
+            has_complained: false,
+            has_measured: false,
+            is_closed: false,
+        }
+    }
+
+    fn measured(&mut self, usage: Usage) {
+        let Handles { gate, disk, .. } = &self.handles;
+        self.is_closed = gate.show(usage, self.is_closed);
+        if self.ballast.is_some()
+            && !self.is_closed
+            && let Ok(_claim) = gate.account.claim(Purpose::Lasting, wanted(usage.space))
+            // It is tried once: the gate also works on a volume that cannot reserve space.
+            && let Some(Err(error)) = self.ballast.take().map(|it| it.take(&**disk, usage.space))
+        {
+            tracing::warn!("cannot reserve space for the ballast file: {error}");
+        }
+        // The first measurement is left out, so that the ballast does not count as growth.
+        if std::mem::replace(&mut self.has_measured, true) {
+            gate.record(usage.space);
+        }
+        self.has_complained = false;
+    }
+}
+
+impl Job for SpaceWatch {
+    fn step(&mut self, _: Instant, _: &mut Context<'_>) -> Option<Duration> {
+        let Handles { state, gate, progress, .. } = &self.handles;
+        let overhead = point_overhead_bytes(progress.store_bytes.load(Ordering::Relaxed));
+        self.reserve.set(pending_row_bytes(state, &gate.account), overhead);
+        match gate.account.measure() {
+            // A volume without a known size needs no watch.
+            Ok(usage) => self.measured(usage?),
             Err(error) => {
-                if !std::mem::replace(&mut complained, true) {
+                if !std::mem::replace(&mut self.has_complained, true) {
                     tracing::warn!("cannot determine disk usage: {error}");
                 }
             }
         }
-        match stopped.recv_timeout(gate.limits.every) {
-            Err(RecvTimeoutError::Timeout) => {}
-            _ => return,
-        }
+        Some(self.handles.gate.limits.every)
     }
 }
 

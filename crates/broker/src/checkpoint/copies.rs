@@ -4,9 +4,10 @@
 //! fails, is tried again later.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use queen_store::{Checkpoint, CopyError, StoreError};
+use tokio::time::Instant;
 
 use super::{Handles, show_map};
 use crate::erasure::files::StoreHindrance;
@@ -84,7 +85,7 @@ fn rewrite_for_erasure(
     store: &mut dyn Checkpoint,
 ) -> Result<Option<StoreHindrance>, StoreError> {
     let asked = *handles.erasures.store.lock();
-    let durable = handles.durable.load(Ordering::Acquire);
+    let durable = handles.progress.durable.load(Ordering::Acquire);
     if asked.done >= asked.wanted || asked.wanted > durable {
         return Ok(None);
     }

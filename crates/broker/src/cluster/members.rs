@@ -15,13 +15,13 @@ use crate::shared::Shared;
 
 /// What the node knows of its cluster; `None` for a node alone.
 pub(crate) fn members(shared: &Shared) -> Option<Members> {
-    let cluster = shared.lifecycle.cluster.get()?;
-    let serves = place(shared) == Place::Here;
+    let cluster = shared.node.lifecycle.cluster.get()?;
+    let serves = place(&shared.node.lifecycle) == Place::Here;
     let view = cluster.view();
     let leads = serves && view.is_leader;
-    let applied = shared.applied.load(Ordering::Relaxed);
-    let has_failed = shared.lifecycle.failed.lock().is_some();
-    let stats = shared.reader.qlog().stats();
+    let applied = shared.progress.applied.load(Ordering::Relaxed);
+    let has_failed = shared.node.lifecycle.failed.lock().is_some();
+    let stats = shared.data.reader.qlog().stats();
     Some(Members {
         node: view.node,
         role: if has_failed { "stopped" } else { standing(shared, applied).role },
@@ -35,7 +35,7 @@ pub(crate) fn members(shared: &Shared) -> Option<Members> {
         last: view.last.0,
         committed: view.committed.0.max(applied),
         applied,
-        durable: shared.durable.load(Ordering::Relaxed),
+        durable: shared.progress.durable.load(Ordering::Relaxed),
         logs: (stats.files, stats.bytes),
         heard: view.heard,
         live_within: cluster.live_within(),
@@ -47,7 +47,7 @@ pub(crate) fn members(shared: &Shared) -> Option<Members> {
 
 /// Replication and network statistics; `None` for a single node.
 pub(crate) fn stats(shared: &Shared) -> Option<ClusterStats> {
-    shared.lifecycle.cluster.get().map(|cluster| ClusterStats {
+    shared.node.lifecycle.cluster.get().map(|cluster| ClusterStats {
         commit_stall: cluster.commit_stall(),
         leader_changes: cluster.leader_changes(),
         traffic: cluster.traffic(),
@@ -87,17 +87,17 @@ pub(crate) async fn compare_members(
     shared: &Shared,
     limit: Duration,
 ) -> Result<Compared, MembersError> {
-    let cluster = shared.lifecycle.cluster.get().ok_or_else(unsupported)?;
+    let cluster = shared.node.lifecycle.cluster.get().ok_or_else(unsupported)?;
     let mut compared = cluster.compared();
-    let before = shared.applied.load(Ordering::Acquire);
+    let before = shared.progress.applied.load(Ordering::Acquire);
     let error = |code, text: &str| MembersError { code, text: text.to_owned() };
-    if shared.lifecycle.is_standby() {
+    if shared.node.lifecycle.is_standby() {
         return Err(error(
             "standby",
             "request the digest on the source: a standby then compares its members too",
         ));
     }
-    if shared.inbox.send_now(Command::Digest).is_err() {
+    if shared.node.inbox.send_now(Command::Digest).is_err() {
         return Err(error("no_leader", "this node is no longer accepting requests: retry"));
     }
     let is_new = |found: &Option<Compared>| found.as_ref().is_some_and(|it| it.index.0 > before);
@@ -118,12 +118,12 @@ pub(crate) async fn change_members(
     change: MembersChange,
     limit: Duration,
 ) -> Result<(), MembersError> {
-    if shared.lifecycle.cluster.get().is_none() {
+    if shared.node.lifecycle.cluster.get().is_none() {
         return Err(unsupported());
     }
     let shared = shared.clone();
     let changing = tokio::spawn(async move {
-        match shared.lifecycle.cluster.get() {
+        match shared.node.lifecycle.cluster.get() {
             Some(cluster) => cluster.change(change_of(change), limit).await,
             None => Ok(()),
         }
@@ -143,7 +143,7 @@ pub(crate) async fn transfer_leadership(
     to: u64,
     limit: Duration,
 ) -> Result<(), MembersError> {
-    let cluster = shared.lifecycle.cluster.get().ok_or_else(unsupported)?;
+    let cluster = shared.node.lifecycle.cluster.get().ok_or_else(unsupported)?;
     let transferred = cluster.transfer_leadership(to, limit).await;
     transferred.map_err(|NotChanged { code, text }| MembersError { code, text })
 }

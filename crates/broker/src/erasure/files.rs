@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Instant;
 
 use parking_lot::RwLock;
 use queen_io::Disk;
@@ -10,15 +9,12 @@ use queen_qlog::Fault;
 use queen_reclaim::{Reclaimer, Sweep, Unswept};
 use queen_space::NoRoom;
 use queen_state::State;
+use tokio::time::Instant;
 
-use super::{Erasures, Report};
+use super::{Erasures, Report, Waiting};
 use crate::backup::STAGING;
 use crate::damage::DamageReporter;
 use crate::lifecycle::Lifecycle;
-
-pub(super) const HELD: &str =
-    "keeps log files until a checkpoint, a member or a standby has passed them";
-const SENDING: &str = "is sending a backup or a snapshot";
 
 /// What the reclaim thread asks of the checkpoint thread.
 #[derive(Clone, Copy, Default)]
@@ -103,33 +99,33 @@ impl Sweeper {
             lifecycle.cluster.get().inspect(|cluster| cluster.purge_through(applied));
         }
         let reason = match (unswept, round.sweep.no_room()) {
-            (Some(Unswept::Held), _) => Some(HELD.to_owned()),
-            (Some(Unswept::NoRoom), Some(no_room)) => Some(lacks("rewrite a log file", no_room)),
-            (Some(Unswept::Damaged), _) => {
-                Some("has a damaged log file: see its health".to_owned())
+            (Some(Unswept::Held), _) => Some(Waiting::HeldLogs),
+            (Some(Unswept::NoRoom), Some(no_room)) => {
+                Some(Waiting::NoRoom("rewrite a log file", no_room))
             }
-            (Some(Unswept::Failed), _) => Some(failed("copy or remove a log file")),
+            (Some(Unswept::Damaged), _) => Some(Waiting::DamagedLog),
+            (Some(Unswept::Failed), _) => Some(Waiting::Failed("copy or remove a log file")),
             (Some(_), _) if round.sweep.awaits_turn() && self.has_files(STAGING) => {
-                Some(SENDING.to_owned())
+                Some(Waiting::Sending)
             }
-            (Some(_), _) => Some("is rewriting log files".to_owned()),
+            (Some(_), _) => Some(Waiting::RewritingLogs),
             (None, _) => self.after_logs(&mut round),
         };
         let refusal = self.erasures.store.lock().checkpoint_refusal.filter(|it| !it.is_busy());
-        let reason =
-            reason.map(|reason| refusal.map_or(reason, |it| lacks("write a checkpoint", it)));
+        let reason = reason
+            .map(|reason| refusal.map_or(reason, |it| Waiting::NoRoom("write a checkpoint", it)));
         let mut own = self.erasures.own.lock();
         if let Some(reason) = reason {
-            (own.0, self.round) = (Report::new(clean, &reason), Some(round));
+            (own.0, self.round) = (Report::new(clean, reason), Some(round));
         } else {
             tracing::info!(index = round.index, "the files of this node have no erased data");
-            *own = (Report::new(round.version, ""), Some(Instant::now()));
+            *own = (Report::new(round.version, Waiting::NotBegun), Some(Instant::now()));
         }
         Ok(())
     }
 
     /// What is left to do once the logs are clean.
-    fn after_logs(&self, round: &mut Round) -> Option<String> {
+    fn after_logs(&self, round: &mut Round) -> Option<Waiting> {
         let store = {
             let mut store = self.erasures.store.lock();
             store.wanted = round.index;
@@ -137,18 +133,20 @@ impl Sweeper {
         };
         if store.done < round.index {
             return Some(match store.hindrance {
-                Some(StoreHindrance::NoRoom(it)) if !it.is_busy() => lacks("rewrite its store", it),
-                Some(StoreHindrance::Failed) => failed("copy its store"),
-                Some(StoreHindrance::NoRoom(_)) if self.has_files(STAGING) => SENDING.to_owned(),
-                _ => "is rewriting its store".to_owned(),
+                Some(StoreHindrance::NoRoom(it)) if !it.is_busy() => {
+                    Waiting::NoRoom("rewrite its store", it)
+                }
+                Some(StoreHindrance::Failed) => Waiting::Failed("copy its store"),
+                Some(StoreHindrance::NoRoom(_)) if self.has_files(STAGING) => Waiting::Sending,
+                _ => Waiting::RewritingStore,
             });
         }
         // Backups that follow each other without a pause must not hold the erasure for ever.
         let may_be_old = *round.stagings.get_or_insert(store.stagings) == store.stagings;
         if may_be_old && self.has_files(STAGING) {
-            Some(SENDING.to_owned())
+            Some(Waiting::Sending)
         } else {
-            self.has_files(queen_raft::SNAPSHOTS).then(|| "is receiving a snapshot".to_owned())
+            self.has_files(queen_raft::SNAPSHOTS).then_some(Waiting::Receiving)
         }
     }
 
@@ -158,12 +156,4 @@ impl Sweeper {
         self.disk.exists(&dir).unwrap_or(true)
             && !self.disk.list(&dir).is_ok_and(|all| all.is_empty())
     }
-}
-
-fn lacks(work: &str, no_room: NoRoom) -> String {
-    format!("has no room to {work}: free disk space, at least {}", no_room.missing())
-}
-
-fn failed(work: &str) -> String {
-    format!("could not {work}, and tries again: see its log")
 }

@@ -1,6 +1,5 @@
 //! The front door of ephemeral queues.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +13,7 @@ use queen_cycle::{Command, DeclareCommand};
 use queen_ephemeral::{Engine, Push};
 use queen_model::{EphemeralOptions, Flag};
 use queen_record::ids::{Micros, Tenant};
+use queen_service::Data;
 
 use super::Broker;
 use crate::shared::Shared;
@@ -24,7 +24,7 @@ const HELD_VERDICTS: usize = 1000;
 
 /// Does something with the queues, if this node has them.
 fn act<T>(shared: &Shared, act: impl FnOnce(&mut Engine, Micros) -> T) -> Result<T, CallError> {
-    shared.ephemeral.act(act).map_err(|_| shared.lifecycle.gone())
+    shared.ephemeral.act(act).map_err(|_| shared.node.lifecycle.gone())
 }
 
 impl Broker {
@@ -36,7 +36,7 @@ impl Broker {
     ) -> Result<Vec<Delivered>, EphemeralError> {
         self.shared.check_flag(Flag::Ephemeral)?;
         let popped = self.shared.ephemeral.pop(pop, wait).await;
-        Ok(popped.map_err(|_| self.shared.lifecycle.gone())??)
+        Ok(popped.map_err(|_| self.shared.node.lifecycle.gone())??)
     }
 
     /// Declares a queue, or declares it no more; whether it was.
@@ -48,7 +48,7 @@ impl Broker {
         deadline: Duration,
     ) -> Result<bool, CallError> {
         let command = |reply| Command::Declare(DeclareCommand { tenant, queue, options, reply });
-        self.shared.call(deadline, command).await
+        self.shared.service.call(deadline, command).await
     }
 }
 
@@ -60,7 +60,7 @@ impl EphemeralQueues for Broker {
     fn ephemeral_push(&self, push: EphemeralPush<'_>) -> Result<(), EphemeralError> {
         self.shared.check_flag(Flag::Ephemeral)?;
         // Only a consumer frees this memory, so these pushes stop one level before the durable ones.
-        if self.shared.memory.pressure() != queen_api::MemoryPressure::None {
+        if self.shared.node.memory.pressure() != queen_api::MemoryPressure::None {
             return Err(CallError::memory_pressure().into());
         }
         let EphemeralPush { tenant, queue, partition, payloads } = push;
@@ -142,11 +142,12 @@ impl EphemeralQueues for Broker {
     }
 
     async fn ephemeral_queues(&self, tenant: Tenant) -> Result<EphemeralList, EphemeralError> {
-        let read = move |shared: &Arc<Shared>| {
+        let shared = self.shared.clone();
+        let read = move |_: &Data| {
             let mut list = EphemeralList::default();
             loop {
                 let last = list.queues.last().map(|row| row.queue.clone());
-                let (page, node_bytes) = act(shared, |engine, now| {
+                let (page, node_bytes) = act(&shared, |engine, now| {
                     let page = engine.queues(now, tenant, last.as_deref(), HELD_QUEUES);
                     (page, engine.bytes())
                 })?;
@@ -158,7 +159,7 @@ impl EphemeralQueues for Broker {
                 }
             }
         };
-        Ok(self.read(read).await?)
+        Ok(self.shared.service.read(read).await?)
     }
 
     async fn ephemeral_depth(
@@ -167,8 +168,9 @@ impl EphemeralQueues for Broker {
         queue: String,
         group: Option<String>,
     ) -> Result<Option<Depth>, EphemeralError> {
-        let depth = self.read(move |shared| {
-            act(shared, |engine, now| engine.depth(now, tenant, &queue, group.as_deref()))
+        let shared = self.shared.clone();
+        let depth = self.shared.service.read(move |_| {
+            act(&shared, |engine, now| engine.depth(now, tenant, &queue, group.as_deref()))
         });
         Ok(depth.await?)
     }

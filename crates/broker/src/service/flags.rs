@@ -18,10 +18,13 @@ impl Switches for Broker {
         set: Vec<(Flag, bool)>,
         deadline: Duration,
     ) -> Result<Flags, CallError> {
-        self.shared.call(deadline, |reply| Command::Flags(FlagsCommand { set, reply })).await
+        self.shared
+            .service
+            .call(deadline, |reply| Command::Flags(FlagsCommand { set, reply }))
+            .await
     }
 
     fn flags(&self) -> Flags {
-        self.shared.state.read().flags()
+        self.shared.data.state.read().flags()
     }
 }

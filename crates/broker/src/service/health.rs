@@ -10,11 +10,11 @@ use crate::cluster;
 impl Broker {
     pub(super) fn own_health(&self) -> Health {
         let _fatal = queen_api::panic::fatal();
-        let failed = self.shared.lifecycle.failed.lock().clone();
-        let damage = self.shared.damage.met.shown(self.shared.reader.qlog());
+        let failed = self.shared.node.lifecycle.failed.lock().clone();
+        let damage = self.shared.damage.met.shown(self.shared.data.reader.qlog());
         let unknown = damage.as_ref().filter(|damage| !damage.is_accepted);
         let unknown = unknown.map(|damage| damage.text.clone());
-        let applied = self.shared.applied.load(Ordering::Relaxed);
+        let applied = self.shared.progress.applied.load(Ordering::Relaxed);
         let standing = cluster::standing(&self.shared, applied);
         Health {
             role: if failed.is_some() { "stopped" } else { standing.role },
@@ -22,16 +22,16 @@ impl Broker {
             serving: failed.is_none() && unknown.is_none() && standing.reason.is_none(),
             applied,
             committed: standing.committed,
-            is_clustered: self.shared.lifecycle.cluster.get().is_some(),
+            is_clustered: self.shared.node.lifecycle.cluster.get().is_some(),
             has_leader: standing.has_leader,
             lag: standing.lag,
             quorum_ack: standing.quorum_ack,
-            catalogue: self.shared.state.read().catalogue(),
+            catalogue: self.shared.data.state.read().catalogue(),
             storage_ready: failed.is_none(),
             reason: failed.or(unknown).or(standing.reason),
             damage: damage.filter(|damage| damage.is_lost).map(|damage| damage.text),
-            refused: self.shared.refused.get().cloned(),
-            skipped: self.shared.skipped.clone(),
+            refused: self.shared.health.refused.get().cloned(),
+            skipped: self.shared.health.skipped.clone(),
         }
     }
 }

@@ -18,7 +18,8 @@ impl Broker {
         rows: &mut [PartitionLag],
     ) -> Result<(), CallError> {
         let is_used = |(name, _)| [LIMITS_NAMESPACE, KEY_DELAYS_NAMESPACE].contains(&name);
-        if rows.is_empty() || !self.shared.state.read().kv_namespaces(INTERNAL_TENANT).any(is_used)
+        if rows.is_empty()
+            || !self.shared.data.state.read().kv_namespaces(INTERNAL_TENANT).any(is_used)
         {
             return Ok(());
         }
@@ -26,12 +27,16 @@ impl Broker {
             .iter()
             .map(|row| CursorName::new(tenant, &row.queue, &row.partition, &row.group))
             .collect();
-        let throttles =
-            match self.shared.call(DEADLINE, |reply| Command::ExplainLimits(names, reply)).await {
-                // A standby grants no leases, so no limit applies there.
-                Err(error) if error.is_standby() => return Ok(()),
-                throttles => throttles?,
-            };
+        let throttles = match self
+            .shared
+            .service
+            .call(DEADLINE, |reply| Command::ExplainLimits(names, reply))
+            .await
+        {
+            // A standby grants no leases, so no limit applies there.
+            Err(error) if error.is_standby() => return Ok(()),
+            throttles => throttles?,
+        };
         for (row, throttle) in rows.iter_mut().zip(throttles) {
             match (row.reason, throttle) {
                 (LagReason::Ready | LagReason::NoConsumer, Some(throttle)) => {

@@ -16,7 +16,7 @@ impl Broker {
     pub(super) fn standby(&self) -> Result<&Arc<Standby>, LinkError> {
         let text =
             "this is a single node, not a standby: a link needs QUEEN_RAFT_REPLICATOR=openraft";
-        self.shared.lifecycle.standby.get().ok_or_else(|| LinkError::new("not_standby", text))
+        self.shared.node.lifecycle.standby.get().ok_or_else(|| LinkError::new("not_standby", text))
     }
 
     pub(super) fn own_link_status(&self) -> LinkStatus {
@@ -32,7 +32,7 @@ impl Broker {
     /// A node that stops holds nothing.
     pub(super) fn hold_write(&self, held: Duration) -> WriteHold {
         let _fatal = queen_api::panic::fatal();
-        let standby = self.standby().ok().filter(|_| !self.shared.lifecycle.is_stopping());
+        let standby = self.standby().ok().filter(|_| !self.shared.node.lifecycle.is_stopping());
         standby.map_or(WriteHold::Refuse, |standby| standby.write_hold(held))
     }
 
@@ -43,16 +43,20 @@ impl Broker {
         ops: Vec<KvOp>,
     ) -> Result<KvOutcome, CallError> {
         self.shared.check_flag(Flag::Kv)?;
-        self.read(move |shared| {
-            let (now, mut overlay) = (shared.clock.now(), KvOverlay::default());
-            let state = shared.state.read();
-            let stamp = Stamp { now, entropy: &mut || 0 };
-            let mut draft = Draft::new(stamp, state.next_partition(), state.kv_version_next());
-            Ok(match kv::judge(&state, &overlay, &draft, tenant, &ops) {
-                Ok(plan) => KvOutcome::Done(plan.carry_out(&mut draft, &mut overlay, 0, tenant)),
-                Err(refused) => KvOutcome::Refused(refused),
+        self.shared
+            .service
+            .read(move |data| {
+                let (now, mut overlay) = (data.clock.now(), KvOverlay::default());
+                let state = data.state.read();
+                let stamp = Stamp { now, entropy: &mut || 0 };
+                let mut draft = Draft::new(stamp, state.next_partition(), state.kv_version_next());
+                Ok(match kv::judge(&state, &overlay, &draft, tenant, &ops) {
+                    Ok(plan) => {
+                        KvOutcome::Done(plan.carry_out(&mut draft, &mut overlay, 0, tenant))
+                    }
+                    Err(refused) => KvOutcome::Refused(refused),
+                })
             })
-        })
-        .await
+            .await
     }
 }

@@ -35,14 +35,14 @@ impl Drop for PopGuard<'_> {
     fn drop(&mut self) {
         if !self.answered {
             // A closed inbox has no pops any more.
-            drop(self.shared.inbox.send(Command::Abandon(self.token)));
+            drop(self.shared.node.inbox.send(Command::Abandon(self.token)));
         }
     }
 }
 
 pub(super) fn give_back(shared: &Shared, lease: Uuid) {
     // If the inbox is closed, the lease expires.
-    drop(shared.inbox.send_now(Command::GiveBack(lease)));
+    drop(shared.node.inbox.send_now(Command::GiveBack(lease)));
 }
 
 /// Gives back a claim that arrived but was not taken. The core does so for one that arrives later.
@@ -69,14 +69,15 @@ impl Broker {
         let (reply, claimed) = oneshot::channel();
         let mut guard = ClaimGuard { shared: &self.shared, claimed };
         self.shared
+            .node
             .send_and_wait(deadline, Command::Claim(request, reply), &mut guard.claimed)
             .await
     }
 
     /// A new group adds a cursor to each partition, so it is refused like new data. Existing groups go on draining.
     fn check_new_group(&self, pop: &PopRequest) -> Result<(), CallError> {
-        let Err(refusal) = self.shared.memory.check_growth() else { return Ok(()) };
-        let state = self.shared.state.read();
+        let Err(refusal) = self.shared.node.memory.check_growth() else { return Ok(()) };
+        let state = self.shared.data.state.read();
         let has_group = |queue: &queen_state::Queue| queue.group(&pop.group).is_some();
         let is_new = match &pop.target {
             // The first cursor of a partition takes no further memory.
@@ -91,7 +92,7 @@ impl Broker {
     pub(super) async fn pop_guarded(&self, request: ConsumeRequest) -> Result<Consumed, CallError> {
         self.check_new_group(&request.pop)?;
         let token = self.tokens.fetch_add(1, Ordering::Relaxed);
-        let _poll = self.shared.views.poll(&request.pop);
+        let _poll = self.shared.data.views.poll(&request.pop);
         let (frames, waits, commits) =
             (request.pop.frames, request.pop.wait, request.pop.commit_on_delivery);
         let deadline = request.pop.timeout + Duration::from_millis(500);
@@ -99,13 +100,16 @@ impl Broker {
         let filtered = self.filtered_group(&request);
         let group = CompactString::new(&request.pop.group);
         let mut guard = PopGuard { shared: &self.shared, token, answered: false };
-        let granted =
-            self.shared.call(deadline, |reply| Command::Consume(token, request, reply)).await;
+        let granted = self
+            .shared
+            .service
+            .call(deadline, |reply| Command::Consume(token, request, reply))
+            .await;
         guard.answered = !matches!(granted, Err(CallError::Timeout(_)));
         let is_suspect = granted.as_ref().is_ok_and(|granted| match &granted.claims[..] {
             [only] if granted.lease.is_some() => {
                 let message = (only.partition, only.first);
-                queen_views::is_suspect(&self.shared.views, &group, message, only.attempt)
+                queen_views::is_suspect(&self.shared.data.views, &group, message, only.attempt)
             }
             _ => false,
         });
@@ -131,7 +135,8 @@ impl Broker {
         }?;
         (consumed.is_filtered, consumed.is_suspect) = (filtered.is_some(), is_suspect);
         if let Some(names) = filtered.filter(|_| consumed.claims.is_empty()) {
-            let asked = self.shared.call(SCAN_QUERY, |reply| Command::IsScanning(names, reply));
+            let asked =
+                self.shared.service.call(SCAN_QUERY, |reply| Command::IsScanning(names, reply));
             // Without an answer, the caller must not conclude that the group has nothing left.
             consumed.is_scanning = asked.await.unwrap_or(true);
         }

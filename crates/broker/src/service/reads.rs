@@ -1,7 +1,6 @@
 //! The reads of the front door: each runs off the serving threads, over the applied state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use queen_api::{
     BusyPartitions, CallError, Changed, ChangedQuery, DeadLetterQuery, FETCH_WAIT_MAX,
@@ -22,38 +21,16 @@ use queen_views::{self as views, Fetch};
 use tokio::time::{Instant, timeout_at};
 
 use super::Broker;
-use crate::shared::Shared;
 
 impl Broker {
     /// Sets the number of cursors above which [`LagReport::exceeds_cursor_limit`] is set.
     pub fn set_lag_cursors_max(&self, cursors: u64) {
-        self.shared.views.set_lag_cursors_max(cursors);
-    }
-
-    /// Runs a read of the state off the serving threads.
-    pub(super) async fn read<T: Send + 'static>(
-        &self,
-        read: impl FnOnce(&Arc<Shared>) -> Result<T, CallError> + Send + 'static,
-    ) -> Result<T, CallError> {
-        let shared = self.shared.clone();
-        let permit = self.reads.clone().acquire_owned().await;
-        let permit = permit.map_err(|error| CallError::Internal(error.to_string()))?;
-        let run = move || {
-            // A caller that leaves does not end the read, so its place is taken until it has.
-            let _permit = permit;
-            read(&shared)
-        };
-        let result = tokio::task::spawn_blocking(queen_api::panic::inherit(run)).await;
-        result.unwrap_or_else(|error| match error.try_into_panic() {
-            // The request fails as if its handler had panicked.
-            Ok(panic) => std::panic::resume_unwind(panic),
-            Err(error) => Err(CallError::Internal(error.to_string())),
-        })
+        self.shared.data.views.set_lag_cursors_max(cursors);
     }
 
     /// Reads on as far as there are messages.
     async fn pass(&self, mut fetch: Fetch) -> Result<Fetch, CallError> {
-        self.read(move |shared| fetch.pass(&shared.views).map(|()| fetch)).await
+        self.shared.service.read(move |data| fetch.pass(&data.views).map(|()| fetch)).await
     }
 }
 
@@ -65,14 +42,14 @@ impl Reads for Broker {
     queen_api::forward_superseded!(Reads);
 
     async fn queues(&self, tenant: Tenant, counts: bool) -> Result<Vec<QueueSummary>, CallError> {
-        self.read(move |shared| views::queues(&shared.views, tenant, counts)).await
+        self.shared.service.read(move |data| views::queues(&data.views, tenant, counts)).await
     }
 
     async fn state_partitions(
         &self,
         query: queen_api::StatePartitionsQuery,
     ) -> Result<Option<queen_api::StatePartitions>, CallError> {
-        self.read(move |shared| Ok(views::state_partitions(&shared.views, query))).await
+        self.shared.service.read(move |data| Ok(views::state_partitions(&data.views, query))).await
     }
 
     async fn stream_queries(
@@ -80,11 +57,17 @@ impl Reads for Broker {
         tenant: Tenant,
         window_end: queen_api::WindowEnd,
     ) -> Result<Vec<queen_api::QuerySummary>, CallError> {
-        self.read(move |shared| Ok(views::query_summaries(&shared.views, tenant, window_end))).await
+        self.shared
+            .service
+            .read(move |data| Ok(views::query_summaries(&data.views, tenant, window_end)))
+            .await
     }
 
     async fn consumer_activity(&self, tenant: Tenant) -> Result<ConsumerActivity, CallError> {
-        self.read(move |shared| Ok(views::consumer_activity(&shared.views, tenant))).await
+        self.shared
+            .service
+            .read(move |data| Ok(views::consumer_activity(&data.views, tenant)))
+            .await
     }
 
     async fn partition_lag(
@@ -92,17 +75,18 @@ impl Reads for Broker {
         query: PartitionLagQuery,
     ) -> Result<Limited<Vec<PartitionLag>>, CallError> {
         let tenant = query.tenant;
-        let mut lag = self.read(move |shared| views::partition_lag(&shared.views, &query)).await?;
+        let mut lag =
+            self.shared.service.read(move |data| views::partition_lag(&data.views, &query)).await?;
         self.explain_limits(tenant, &mut lag.value).await?;
         Ok(lag)
     }
 
     async fn search_messages(&self, query: SearchQuery) -> Result<Option<SearchHits>, CallError> {
-        self.read(move |shared| views::search_messages(&shared.views, &query)).await
+        self.shared.service.read(move |data| views::search_messages(&data.views, &query)).await
     }
 
     fn stored(&self, tenant: Tenant) -> Stored {
-        let state = self.shared.state.read();
+        let state = self.shared.data.state.read();
         let (keys, timers) = (state.kv_totals(tenant), state.timer_totals(tenant));
         Stored {
             keys: keys.rows,
@@ -113,7 +97,7 @@ impl Reads for Broker {
     }
 
     fn dead_letter_counts(&self) -> Vec<(Tenant, String, u64)> {
-        let state = self.shared.state.read();
+        let state = self.shared.data.state.read();
         let queues = state.all_queues().filter(|queue| queue.dead_letter_count() > 0);
         queues
             .map(|queue| (queue.tenant, queue.name.to_string(), queue.dead_letter_count()))
@@ -121,15 +105,18 @@ impl Reads for Broker {
     }
 
     async fn queue_tallies(&self) -> Result<Vec<QueueTally>, CallError> {
-        self.read(|shared| {
-            let _fatal = queen_api::panic::fatal();
-            Ok(shared.tallies.all(&shared.state.read()))
-        })
-        .await
+        let tallies = self.shared.tallies.clone();
+        self.shared
+            .service
+            .read(move |data| {
+                let _fatal = queen_api::panic::fatal();
+                Ok(tallies.all(&data.state.read()))
+            })
+            .await
     }
 
     async fn liveness(&self, tenant: Tenant) -> Result<Vec<QueueLiveness>, CallError> {
-        self.read(move |shared| views::liveness(&shared.views, tenant)).await
+        self.shared.service.read(move |data| views::liveness(&data.views, tenant)).await
     }
 
     async fn queue_with_totals(
@@ -138,11 +125,14 @@ impl Reads for Broker {
         queue: String,
         partitions_max: usize,
     ) -> Result<Option<(QueueDetail, QueueTotals)>, CallError> {
-        self.read(move |shared| views::queue(&shared.views, tenant, &queue, partitions_max)).await
+        self.shared
+            .service
+            .read(move |data| views::queue(&data.views, tenant, &queue, partitions_max))
+            .await
     }
 
     async fn list_dead_letters(&self, query: DeadLetterQuery) -> Result<ListedLetters, CallError> {
-        self.read(move |shared| views::list_dead_letters(&shared.views, &query)).await
+        self.shared.service.read(move |data| views::list_dead_letters(&data.views, &query)).await
     }
 
     async fn message_report(
@@ -151,10 +141,12 @@ impl Reads for Broker {
         partition: PartitionRef,
         transaction_id: String,
     ) -> Result<Option<MessageReport>, CallError> {
-        self.read(move |shared| {
-            views::message_report(&shared.views, tenant, partition, &transaction_id)
-        })
-        .await
+        self.shared
+            .service
+            .read(move |data| {
+                views::message_report(&data.views, tenant, partition, &transaction_id)
+            })
+            .await
     }
 
     async fn list_messages(
@@ -162,7 +154,10 @@ impl Reads for Broker {
         query: MessageQuery,
         status: Option<DeliveryStatus>,
     ) -> Result<Limited<MessageList>, CallError> {
-        self.read(move |shared| views::list_messages(&shared.views, &query, status)).await
+        self.shared
+            .service
+            .read(move |data| views::list_messages(&data.views, &query, status))
+            .await
     }
 
     fn partition_numbers(
@@ -170,19 +165,19 @@ impl Reads for Broker {
         tenant: Tenant,
         uuids: &BTreeSet<Uuid>,
     ) -> BTreeMap<Uuid, PartitionId> {
-        views::partition_numbers(&self.shared.views, tenant, uuids)
+        views::partition_numbers(&self.shared.data.views, tenant, uuids)
     }
 
     async fn kv_namespaces(&self, tenant: Tenant) -> Result<Vec<KvNamespace>, CallError> {
         self.shared.check_flag(Flag::Kv)?;
-        self.read(move |shared| Ok(views::kv_namespaces(&shared.views, tenant))).await
+        self.shared.service.read(move |data| Ok(views::kv_namespaces(&data.views, tenant))).await
     }
 
     async fn kv_page(&self, query: KvQuery) -> Result<KvPage, CallError> {
         if query.tenant != queen_api::INTERNAL_TENANT {
             self.shared.check_flag(Flag::Kv)?;
         }
-        self.read(move |shared| Ok(views::kv_page(&shared.views, &query))).await
+        self.shared.service.read(move |data| Ok(views::kv_page(&data.views, &query))).await
     }
 
     async fn describe_timer(
@@ -191,11 +186,14 @@ impl Reads for Broker {
         queue: String,
         key: String,
     ) -> Result<Option<TimerDetail>, CallError> {
-        self.read(move |shared| views::describe_timer(&shared.views, tenant, &queue, &key)).await
+        self.shared
+            .service
+            .read(move |data| views::describe_timer(&data.views, tenant, &queue, &key))
+            .await
     }
 
     async fn list_timers(&self, query: TimerQuery) -> Result<TimerListing, CallError> {
-        self.read(move |shared| Ok(views::list_timers(&shared.views, &query))).await
+        self.shared.service.read(move |data| Ok(views::list_timers(&data.views, &query))).await
     }
 
     async fn timer_count(
@@ -204,7 +202,9 @@ impl Reads for Broker {
         queue: String,
         prefix: String,
     ) -> Result<u64, CallError> {
-        self.read(move |shared| Ok(views::timer_count(&shared.views, tenant, &queue, &prefix)))
+        self.shared
+            .service
+            .read(move |data| Ok(views::timer_count(&data.views, tenant, &queue, &prefix)))
             .await
     }
 
@@ -212,16 +212,16 @@ impl Reads for Broker {
         &self,
         query: QueryStateQuery,
     ) -> Result<Option<Vec<QueryStateRow>>, CallError> {
-        self.read(move |shared| views::query_state(&shared.views, &query)).await
+        self.shared.service.read(move |data| views::query_state(&data.views, &query)).await
     }
 
     fn partition_names(&self, tenant: Tenant, id: PartitionId) -> Option<(String, String)> {
-        let found = views::traced(&self.shared.views, tenant, PartitionRef::Number(id));
+        let found = views::traced(&self.shared.data.views, tenant, PartitionRef::Number(id));
         found.map(|(_, queue, name)| (queue, name))
     }
 
     fn is_consumer(&self, tenant: Tenant, queue: &str, group: &str) -> bool {
-        let state = self.shared.state.read();
+        let state = self.shared.data.state.read();
         state
             .queue(tenant, queue)
             .and_then(|queue| queue.group(group))
@@ -229,7 +229,7 @@ impl Reads for Broker {
     }
 
     fn applied_time(&self) -> Option<queen_record::ids::Micros> {
-        Some(self.shared.state.read().last_now())
+        Some(self.shared.data.state.read().last_now())
     }
 
     fn subscribed_at(
@@ -238,7 +238,7 @@ impl Reads for Broker {
         queue: &str,
         group: &str,
     ) -> Option<queen_record::ids::Micros> {
-        let state = self.shared.state.read();
+        let state = self.shared.data.state.read();
         Some(state.queue(tenant, queue)?.group(group)?.subscription.as_ref()?.registered)
     }
 
@@ -250,7 +250,7 @@ impl Reads for Broker {
         time: queen_record::ids::Micros,
     ) -> Vec<Option<queen_api::Bounds>> {
         let since = |number: &i32| {
-            let state = self.shared.state.read();
+            let state = self.shared.data.state.read();
             let id = state.partition_named(state.queue(tenant, queue)?, &number.to_string());
             let Some(row) = id.and_then(|id| state.partition(id)) else {
                 return Some(queen_api::Bounds::default());
@@ -264,10 +264,10 @@ impl Reads for Broker {
 
     fn history(&self) -> History {
         // It is cleared after the entry is applied, so it is read before the state.
-        let lifecycle = &self.shared.lifecycle;
+        let lifecycle = &self.shared.node.lifecycle;
         let is_restoring = lifecycle.is_restoring.load(std::sync::atomic::Ordering::Acquire)
             && lifecycle.is_planning();
-        let state = self.shared.state.read();
+        let state = self.shared.data.state.read();
         let version =
             if lifecycle.cluster.get().is_none() { state.reads() } else { state.catalogue() };
         queen_api::build!(History {
@@ -281,25 +281,25 @@ impl Reads for Broker {
     }
 
     fn is_standby_cluster(&self) -> bool {
-        self.shared.lifecycle.is_standby()
+        self.shared.node.lifecycle.is_standby()
     }
 
     fn queue_options(&self, tenant: Tenant, queue: &str) -> Option<queen_model::QueueOptions> {
-        self.shared.state.read().queue(tenant, queue).map(|queue| queue.options.clone())
+        self.shared.data.state.read().queue(tenant, queue).map(|queue| queue.options.clone())
     }
 
     fn queue_definition(&self, tenant: Tenant, queue: &str) -> Option<queen_api::QueueDefinition> {
-        let state = self.shared.state.read();
+        let state = self.shared.data.state.read();
         let queue = state.queue(tenant, queue)?;
         let (identity, options) = ((queue.id, queue.created), queue.options.clone());
         // A single node raises its version with its next write.
-        let is_alone = self.shared.lifecycle.cluster.get().is_none();
+        let is_alone = self.shared.node.lifecycle.cluster.get().is_none();
         let version = if is_alone { state.reads() } else { state.catalogue() };
         Some(queen_api::QueueDefinition::new(identity, options, queue.retry, version))
     }
 
     fn queue_names(&self, tenant: Tenant, ids: &BTreeSet<Uuid>) -> BTreeMap<Uuid, String> {
-        let state = self.shared.state.read();
+        let state = self.shared.data.state.read();
         let queues = state.queues(tenant).filter(|queue| ids.contains(&queue.id));
         queues.map(|queue| (queue.id, queue.name.to_string())).collect()
     }
@@ -310,7 +310,7 @@ impl Reads for Broker {
         queue: &str,
         numbers: &[i32],
     ) -> Vec<queen_api::Bounds> {
-        views::numbered_bounds(&self.shared.views, tenant, queue, numbers)
+        views::numbered_bounds(&self.shared.data.views, tenant, queue, numbers)
     }
 
     fn numbered_readable(
@@ -319,11 +319,11 @@ impl Reads for Broker {
         queue: &str,
         readers: &[(i32, u64)],
     ) -> Vec<queen_api::Readable> {
-        views::numbered_readable(&self.shared.views, tenant, queue, readers)
+        views::numbered_readable(&self.shared.data.views, tenant, queue, readers)
     }
 
     fn is_transaction_open(&self, tenant: Tenant, id: queen_model::OpenTransactionId) -> bool {
-        self.shared.state.read().open_transaction(id).is_some_and(|open| open.tenant == tenant)
+        self.shared.data.state.read().open_transaction(id).is_some_and(|open| open.tenant == tenant)
     }
 
     fn open_transactions(
@@ -331,11 +331,11 @@ impl Reads for Broker {
         tenant: Tenant,
         query: queen_api::OpenTransactionQuery<'_>,
     ) -> Vec<queen_api::OpenTransactionView> {
-        views::open_transactions(&self.shared.views, tenant, query)
+        views::open_transactions(&self.shared.data.views, tenant, query)
     }
 
     fn kafka_row(&self, tenant: Tenant, key: &str) -> Option<queen_api::KvRead> {
-        let (now, state) = (self.shared.clock.now(), self.shared.state.read());
+        let (now, state) = (self.shared.data.clock.now(), self.shared.data.state.read());
         let row = state.kv(tenant, queen_api::kafka::NAMESPACE, key)?;
         row.expires().is_none_or(|at| at > now).then(|| queen_api::KvRead {
             key: key.to_owned(),
@@ -351,17 +351,17 @@ impl Reads for Broker {
         tenant: Tenant,
         queue: &str,
     ) -> Option<queen_api::encryption::EncryptionGap> {
-        let shared = &self.shared;
-        shared.encryption.gap(&shared.state, shared.reader.vault(), (tenant, queue))
+        let data = &self.shared.data;
+        self.shared.encryption.gap(&data.state, data.reader.vault(), (tenant, queue))
     }
 
     fn query_source_by_id(&self, tenant: Tenant, id: Uuid) -> Option<String> {
-        let state = self.shared.state.read();
+        let state = self.shared.data.state.read();
         state.query(id).filter(|query| query.tenant == tenant).map(|query| query.source.to_owned())
     }
 
     fn query_source(&self, tenant: Tenant, name: &str) -> Option<String> {
-        self.shared.state.read().query_named(tenant, name).map(|query| query.source.to_owned())
+        self.shared.data.state.read().query_named(tenant, name).map(|query| query.source.to_owned())
     }
 
     async fn locate_letter(
@@ -369,7 +369,7 @@ impl Reads for Broker {
         tenant: Tenant,
         letter: queen_api::LetterRef,
     ) -> Result<Option<queen_api::LetterOrigin>, CallError> {
-        self.letter_origin(tenant, letter).await
+        self.shared.service.letter_origin(tenant, letter).await
     }
 
     async fn traced(
@@ -377,11 +377,14 @@ impl Reads for Broker {
         tenant: Tenant,
         partition: PartitionRef,
     ) -> Result<Option<(PartitionId, String, String)>, CallError> {
-        self.read(move |shared| Ok(views::traced(&shared.views, tenant, partition))).await
+        self.shared
+            .service
+            .read(move |data| Ok(views::traced(&data.views, tenant, partition)))
+            .await
     }
 
     async fn traces(&self, query: TraceQuery) -> Result<TracePage, CallError> {
-        self.read(move |shared| views::traces(&shared.views, &query)).await
+        self.shared.service.read(move |data| views::traces(&data.views, &query)).await
     }
 
     async fn trace_names(
@@ -390,7 +393,10 @@ impl Reads for Broker {
         offset: usize,
         limit: usize,
     ) -> Result<TraceNames, CallError> {
-        self.read(move |shared| views::trace_names(&shared.views, tenant, (offset, limit))).await
+        self.shared
+            .service
+            .read(move |data| views::trace_names(&data.views, tenant, (offset, limit)))
+            .await
     }
 
     async fn depth(
@@ -400,10 +406,12 @@ impl Reads for Broker {
         group: Option<String>,
         partitions_max: usize,
     ) -> Result<Option<QueueDepth>, CallError> {
-        self.read(move |shared| {
-            views::depth(&shared.views, tenant, &queue, group.as_deref(), partitions_max)
-        })
-        .await
+        self.shared
+            .service
+            .read(move |data| {
+                views::depth(&data.views, tenant, &queue, group.as_deref(), partitions_max)
+            })
+            .await
     }
 
     async fn busy_partitions(
@@ -412,19 +420,22 @@ impl Reads for Broker {
         queue: Option<String>,
         limit: usize,
     ) -> Result<BusyPartitions, CallError> {
-        self.read(move |shared| views::busy(&shared.views, tenant, queue.as_deref(), limit)).await
+        self.shared
+            .service
+            .read(move |data| views::busy(&data.views, tenant, queue.as_deref(), limit))
+            .await
     }
 
     async fn labels(&self, tenant: Tenant, label: Label) -> Result<Vec<LabelSummary>, CallError> {
-        self.read(move |shared| views::labels(&shared.views, tenant, label)).await
+        self.shared.service.read(move |data| views::labels(&data.views, tenant, label)).await
     }
 
     async fn overview(&self, tenant: Tenant) -> Result<Overview, CallError> {
-        self.read(move |shared| views::overview(&shared.views, tenant)).await
+        self.shared.service.read(move |data| views::overview(&data.views, tenant)).await
     }
 
     async fn groups(&self, tenant: Tenant) -> Result<Vec<GroupSummary>, CallError> {
-        self.read(move |shared| views::groups(&shared.views, tenant)).await
+        self.shared.service.read(move |data| views::groups(&data.views, tenant)).await
     }
 
     async fn group_limited(
@@ -433,7 +444,10 @@ impl Reads for Broker {
         group: String,
         cursors_max: usize,
     ) -> Result<Vec<Limited<GroupOnQueue>>, CallError> {
-        self.read(move |shared| views::group(&shared.views, tenant, &group, cursors_max)).await
+        self.shared
+            .service
+            .read(move |data| views::group(&data.views, tenant, &group, cursors_max))
+            .await
     }
 
     async fn lagging_limited(
@@ -442,11 +456,15 @@ impl Reads for Broker {
         seconds_min: i64,
         limit: usize,
     ) -> Result<Limited<Vec<LaggingCursor>>, CallError> {
-        self.read(move |shared| views::lagging(&shared.views, tenant, seconds_min, limit)).await
+        self.shared
+            .service
+            .read(move |data| views::lagging(&data.views, tenant, seconds_min, limit))
+            .await
     }
 
     async fn lag_report(&self) -> Result<LagReport, CallError> {
-        views::recent_lag_report(&self.shared.views, std::time::Duration::from_millis(500)).await
+        views::recent_lag_report(&self.shared.data.views, std::time::Duration::from_millis(500))
+            .await
     }
 
     async fn positions(
@@ -455,11 +473,13 @@ impl Reads for Broker {
         group: String,
         partitions: Option<Vec<(String, String)>>,
     ) -> Result<Vec<Position>, CallError> {
-        self.read(move |shared| match partitions {
-            Some(partitions) => views::positions_in(&shared.views, tenant, &group, partitions),
-            None => views::positions(&shared.views, tenant, &group),
-        })
-        .await
+        self.shared
+            .service
+            .read(move |data| match partitions {
+                Some(partitions) => views::positions_in(&data.views, tenant, &group, partitions),
+                None => views::positions(&data.views, tenant, &group),
+            })
+            .await
     }
 
     async fn fetch_messages(
@@ -501,7 +521,7 @@ impl Reads for Broker {
         tenant: Tenant,
         queries: Vec<OffsetQuery>,
     ) -> Result<Vec<OffsetFound>, CallError> {
-        self.read(move |shared| views::offsets(&shared.views, tenant, &queries)).await
+        self.shared.service.read(move |data| views::offsets(&data.views, tenant, &queries)).await
     }
 
     async fn changed(
@@ -509,6 +529,9 @@ impl Reads for Broker {
         tenant: Tenant,
         queries: Vec<ChangedQuery>,
     ) -> Result<Changed, CallError> {
-        self.read(move |shared| Ok(views::changed(&shared.views, tenant, &queries))).await
+        self.shared
+            .service
+            .read(move |data| Ok(views::changed(&data.views, tenant, &queries)))
+            .await
     }
 }

@@ -12,24 +12,24 @@ use super::Broker;
 impl Broker {
     /// Sets the retry delay of queues that have none of their own. It applies while this node is the leader.
     pub fn set_default_retry_delay(&self, delay_ms: u32) {
-        self.shared.default_retry_delay_ms.store(delay_ms, Ordering::Release);
+        self.shared.defaults.retry_delay_ms.store(delay_ms, Ordering::Release);
     }
 
     /// Sets the preset of queues that are created while this node is the leader.
     pub fn set_default_preset(&self, preset: Preset) {
-        *self.shared.default_preset.lock() = preset;
+        *self.shared.defaults.preset.lock() = preset;
     }
 
     pub(super) fn policy_of(&self, tenant: Tenant, queue: &str) -> Option<RetryPolicy> {
-        let default = self.shared.default_retry_delay_ms.load(Ordering::Acquire);
-        let state = self.shared.state.read();
+        let default = self.shared.defaults.retry_delay_ms.load(Ordering::Acquire);
+        let state = self.shared.data.state.read();
         state
             .queue(tenant, queue)
             .map(|queue| RetryPolicy::new(&queue.options, queue.retry, default))
     }
 
     pub(super) fn list_stuck(&self, tenant: Option<Tenant>, limit: usize) -> StuckPartitions {
-        let state = self.shared.state.read();
+        let state = self.shared.data.state.read();
         let (mut counts, mut ranked, mut total) = (BTreeMap::new(), Vec::new(), 0);
         for stuck @ (queue, group, ..) in state.stuck_cursors() {
             if tenant.is_none_or(|tenant| tenant == queue.tenant) {

@@ -10,7 +10,7 @@ use super::Broker;
 impl Broker {
     /// The tenants that have durable data here.
     pub fn tenants(&self) -> Vec<Tenant> {
-        let state = self.shared.state.read();
+        let state = self.shared.data.state.read();
         let is_internal =
             |tenant| keeps_traces(&state, tenant) || keeps_idempotency_keys(&state, tenant);
         state.tenants().into_iter().filter(|tenant| !is_internal(*tenant)).collect()

@@ -1,16 +1,15 @@
 //! The node's part of the usage report, and the end of suspended expiry.
 
-use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use queen_api::panic::fatal_future;
 use queen_api::usage::{HeldBy, Usage};
 use queen_api::{Api, CallError};
 use queen_cycle::{Command, KvCommand};
 use queen_model::INTERNAL_TENANT;
 use queen_planner::kv::{KvAction, KvOp};
 use queen_record::ids::Tenant;
+use queen_service::Node;
 use queen_state::SUSPENDED_EXPIRY_NAMESPACE;
 use queen_views::NodeUsage;
 
@@ -42,9 +41,9 @@ impl Broker {
         queue: Option<String>,
         deadline: Duration,
     ) -> Result<Vec<String>, CallError> {
-        fatal_future(pin!(crate::cluster::ready_to_read(&self.shared, deadline))).await?;
+        self.shared.node.read_barrier(deadline).await?;
         let (names, ops): (Vec<String>, Vec<KvOp>) = {
-            let state = self.shared.state.read();
+            let state = self.shared.data.state.read();
             let chosen = state.suspended_queues().filter(|it| {
                 it.tenant == tenant && queue.as_deref().is_none_or(|name| *it.name == *name)
             });
@@ -59,7 +58,7 @@ impl Broker {
             let command = |reply| {
                 Command::Kv(KvCommand { tenant: INTERNAL_TENANT, ops, request: None, reply })
             };
-            self.shared.call(deadline, command).await?;
+            self.shared.service.call(deadline, command).await?;
         }
         Ok(names)
     }
@@ -68,11 +67,11 @@ impl Broker {
 pub(super) fn of_node(shared: &Shared, laggard: Option<HeldBy>) -> Result<Usage, CallError> {
     let mut node = NodeUsage::default();
     node.laggard = laggard;
-    node.id_bytes = shared.id_bytes.by_log();
-    node.filter_bytes = shared.filter_bytes.load(Ordering::Relaxed);
-    let mut usage = queen_views::usage(&shared.views, &node)?;
-    usage.window_min_s = shared.hash_window_min_s;
-    usage.volume = shared.disk_gate.volume();
-    usage.store_bytes = shared.store_bytes.load(Ordering::Relaxed);
+    node.id_bytes = shared.usage.id_bytes.by_log();
+    node.filter_bytes = shared.usage.filter_bytes.load(Ordering::Relaxed);
+    let mut usage = queen_views::usage(&shared.data.views, &node)?;
+    usage.window_min_s = shared.usage.hash_window_min_s;
+    usage.volume = shared.node.disk_gate.volume();
+    usage.store_bytes = shared.progress.store_bytes.load(Ordering::Relaxed);
     Ok(usage)
 }

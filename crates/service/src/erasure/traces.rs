@@ -9,22 +9,19 @@ use queen_record::frame::Frame;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Offset, PartitionId, Tenant};
 use queen_views::trace_queue::{QUEUE, keeper, subject};
+use tokio::task::yield_now;
 
-use super::Handles;
 use super::rows::{self, Scope};
-use crate::cleanup::{self, Source};
 use crate::prepare::prepare_pushes;
+use crate::{Node, Service};
 
 /// Longer than any name, so that no search finds the message.
 const FILLER_ID_BYTES: usize = 512;
 
-pub(super) fn remove(
-    handles: &Handles,
-    scope: Scope<'_>,
-    goes_on: &dyn Fn() -> Option<()>,
-) -> Option<()> {
+pub(super) async fn remove(service: &Service<impl Node>, scope: Scope<'_>) -> Option<()> {
     let keeper = keeper(scope.0);
-    let lanes: Vec<_> = handles
+    let lanes: Vec<_> = service
+        .data
         .state
         .read()
         .queue(keeper, QUEUE)
@@ -34,30 +31,31 @@ pub(super) fn remove(
     for id in lanes {
         let mut from = Some(Offset(0));
         while let Some(first) = from {
-            from = remove_some(handles, scope, id, first)?;
-            goes_on()?;
+            from = remove_some(service, scope, id, first).await?;
+            yield_now().await;
         }
     }
     Some(())
 }
 
 /// Returns where to continue.
-#[expect(clippy::option_option, reason = "the outer one is that of `Handles::ask`")]
-fn remove_some(
-    handles: &Handles,
+#[expect(clippy::option_option, reason = "the outer one is that of `Service::ask`")]
+async fn remove_some(
+    service: &Service<impl Node>,
     (tenant, queue, partitions): Scope<'_>,
     id: PartitionId,
     from: Offset,
 ) -> Option<Option<Offset>> {
-    let (source, keeper) = (Source::new(&handles.state, handles.reader.qlog()), keeper(tenant));
+    let keeper = keeper(tenant);
     let lane = {
-        let state = handles.state.read();
+        let state = service.data.state.read();
         state.partition(id).map(|row| (state.partition_name(row).to_owned(), row.next_offset()))
     };
     let Some((lane, end)) = lane else { return Some(None) };
     let mut names: BTreeMap<String, BTreeSet<Offset>> = BTreeMap::new();
-    let step = source.erase(id, from, &mut |offset, frame: &Frame<'_>| {
-        let trace = handles
+    let step = service.data.cleanup_source().erase(id, from, &mut |offset, frame: &Frame<'_>| {
+        let trace = service
+            .data
             .reader
             .vault()
             .opened(frame.data, frame.encrypted)
@@ -69,21 +67,20 @@ fn remove_some(
         }
         Ok(is_erased)
     });
-    let step = step.map_err(|error| cleanup::report(&handles.damage, error)).ok()?;
+    let step = step.map_err(|error| service.data.cleanup_failed(error)).ok()?;
     let next = step.marks.clean;
-    let unreleased = handles.state.read().gap_count(id, step.seen.released..step.marks.released);
+    let unreleased =
+        service.data.state.read().gap_count(id, step.seen.released..step.marks.released);
     if !step.removals.is_empty() || unreleased > 0 {
-        remove_names(handles, (keeper, id), names)?;
-        handles.ask(|reply| Command::Compact(Box::new(step), reply))??;
+        remove_names(service, (keeper, id), names).await?;
+        service.ask(|reply| Command::Compact(Box::new(step), reply)).await??;
     }
     // The last message of a partition is never released.
-    let state = handles.state.read();
     let last = Offset(next.0.saturating_sub(1));
-    if next < end || state.is_gap(id, last) {
-        let needs_filler = state.partition(id)?.next_offset() == next;
-        drop(state);
+    if next < end || service.data.state.read().is_gap(id, last) {
+        let needs_filler = service.data.state.read().partition(id)?.next_offset() == next;
         if needs_filler {
-            push_filler(handles, keeper, &lane)?;
+            push_filler(service, keeper, &lane).await?;
         }
         return Some(Some(next));
     }
@@ -91,34 +88,36 @@ fn remove_some(
 }
 
 /// Deletes the rows of the names that only these traces have.
-fn remove_names(
-    handles: &Handles,
+async fn remove_names(
+    service: &Service<impl Node>,
     (keeper, id): (Tenant, PartitionId),
     names: BTreeMap<String, BTreeSet<Offset>>,
 ) -> Option<()> {
     let (route, retained) = {
-        let state = handles.state.read();
+        let state = service.data.state.read();
         let row = state.partition(id)?;
         (state.queue_by_number(row.queue)?.route, row.log_start()..row.next_offset())
     };
-    let (log, mut ops) = (handles.reader.qlog().log_of(route, Some(id)), Vec::new());
+    let (log, mut ops) = (service.data.reader.qlog().log_of(route, Some(id)), Vec::new());
     for (name, erased) in names {
-        let found = handles.reader.find(log, id, tx_hash(&name), retained.clone());
+        let found = service.data.reader.find(log, id, tx_hash(&name), retained.clone());
         let (found, state) =
-            (found.map_err(|error| handles.damage.report(&error)).ok()?, handles.state.read());
+            (found.map_err(|error| service.data.damaged(&error)).ok()?, service.data.state.read());
         if found.iter().all(|offset| erased.contains(offset) || state.is_gap(id, *offset)) {
             ops.push(rows::delete((QUEUE, name)));
         }
     }
     for ops in ops.chunks(rows::ROWS_PER_STEP) {
-        handles.ask(|reply| {
-            Command::Kv(KvCommand { tenant: keeper, ops: ops.to_vec(), request: None, reply })
-        })?;
+        service
+            .ask(|reply| {
+                Command::Kv(KvCommand { tenant: keeper, ops: ops.to_vec(), request: None, reply })
+            })
+            .await?;
     }
     Some(())
 }
 
-fn push_filler(handles: &Handles, keeper: Tenant, partition: &str) -> Option<()> {
+async fn push_filler(service: &Service<impl Node>, keeper: Tenant, partition: &str) -> Option<()> {
     let id = "-".repeat(FILLER_ID_BYTES);
     let item = queen_api::build!(NewMessage {
         queue: QUEUE,
@@ -126,11 +125,12 @@ fn push_filler(handles: &Handles, keeper: Tenant, partition: &str) -> Option<()>
         transaction_id: Some(&id),
         payload: b"{}"
     });
-    let sealing = handles.reader.vault().sealing(&handles.state);
-    let prepared = prepare_pushes(keeper, Pushes::Items(&[item]), &handles.ids, 0, sealing);
+    let sealing = service.data.reader.vault().sealing(&service.data.state);
+    let ids = |count| service.node.mint_ids(count);
+    let prepared = prepare_pushes(keeper, Pushes::Items(&[item]), &ids, 0, sealing);
     let parts = prepared
         .inspect_err(|error| tracing::warn!("cannot erase traces, will retry: {error}"))
         .ok()?
         .parts;
-    handles.ask(|reply| Command::Produce(parts, reply)).map(drop)
+    service.ask(|reply| Command::Produce(parts, reply)).await.map(drop)
 }

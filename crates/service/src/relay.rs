@@ -13,11 +13,9 @@
 //! - E2: a queue whose payloads are sealed as the leader knows it takes none that are not: its option may be newer than what
 //!   the other node has applied.
 
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use futures_util::future::BoxFuture;
 use queen_api::offload::offload;
 use queen_api::{CallError, Place};
 use queen_cycle::codec::{
@@ -28,13 +26,11 @@ use queen_cycle::{Command, Produced};
 use queen_model::Refusal;
 use queen_planner::limits::check_names;
 use queen_planner::push::{IdsOf, PushPart, PushPartItem, PushVerdict};
-use queen_raft::{Errands, NotRun};
 use queen_record::compress::{CONTENT_MAX, content_size, decompress};
 use queen_record::frame::FrameReader;
 use queen_record::ids::{Tenant, TxHash};
 
-use crate::cluster::place;
-use crate::shared::Shared;
+use crate::{NoResponse, Node, Service};
 
 const CALLERS_IDS: u8 = 1;
 const PACKED: u8 = 2;
@@ -54,82 +50,64 @@ pub(crate) enum Relayed {
     Unsealed,
 }
 
-/// Has the leader plan what was prepared here.
-pub(crate) async fn push(shared: &Shared, parts: &[PushPart], limit: Duration) -> Relayed {
-    let Some(cluster) = shared.lifecycle.cluster.get() else { return Relayed::NotPlanned };
-    let mut errand = Vec::new();
-    put_list(&mut errand, parts, put_part);
-    shared.metrics.forward_prepared.increment(1);
-    match tokio::time::timeout(limit, cluster.errand(errand.into())).await {
-        Ok(Ok(answer)) => read_answer(answer).unwrap_or_else(|Unread| {
-            let text = "cannot decode the leader's response: check that both nodes run compatible versions";
-            Relayed::Planned(Err(CallError::Internal(text.to_owned())))
-        }),
-        Ok(Err(NotRun::Unsent(reason))) => {
-            tracing::debug!("a push was not forwarded to the leader: {reason}");
-            Relayed::NotPlanned
+impl<N: Node> Service<N> {
+    /// Has the leader plan what was prepared here.
+    pub(crate) async fn relay(&self, parts: &[PushPart], limit: Duration) -> Relayed {
+        let mut request = Vec::new();
+        put_list(&mut request, parts, put_part);
+        match tokio::time::timeout(limit, self.node.ask_leader(request.into())).await {
+            Ok(Ok(answer)) => read_answer(answer).unwrap_or_else(|Unread| {
+                let text = "cannot decode the leader's response: check that both nodes run compatible versions";
+                Relayed::Planned(Err(CallError::Internal(text.to_owned())))
+            }),
+            Ok(Err(NoResponse::Unsent(reason))) => {
+                tracing::debug!("a push was not forwarded to the leader: {reason}");
+                Relayed::NotPlanned
+            }
+            Ok(Err(NoResponse::Unknown(reason))) => {
+                tracing::debug!("no response to a push forwarded to the leader: {reason}");
+                Relayed::Planned(Err(CallError::LeadLost))
+            }
+            Err(_) => Relayed::Planned(Err(CallError::Timeout(limit))),
         }
-        Ok(Err(NotRun::Unknown(reason))) => {
-            tracing::debug!("no response to a push forwarded to the leader: {reason}");
-            Relayed::Planned(Err(CallError::LeadLost))
+    }
+
+    /// Plans a push that another node has prepared, and returns the response to it. A node that
+    /// has stopped has no service.
+    pub async fn serve_relayed(service: Option<&Self>, request: Bytes) -> Vec<u8> {
+        let relayed = match service {
+            Some(service) => service.plan_relayed(request).await,
+            None => Relayed::NotPlanned,
+        };
+        let mut out = Vec::new();
+        put_answer(&mut out, &relayed);
+        out
+    }
+
+    async fn plan_relayed(&self, request: Bytes) -> Relayed {
+        if self.node.leader() != Place::Here {
+            return Relayed::NotPlanned;
         }
-        Err(_) => Relayed::Planned(Err(CallError::Timeout(limit))),
+        // A follower knows its own disk only.
+        if let Err(full) = self.check_growth(Some(request.len())) {
+            return Relayed::Planned(Err(full));
+        }
+        // Members wait for the answers of this thread.
+        let Ok(parts) = offload(request.len(), || parts(request)) else {
+            let text = "cannot decode a push forwarded by another node";
+            return Relayed::Planned(Err(CallError::Internal(text.to_owned())));
+        };
+        let sealing = self.data.reader.vault().sealing(&self.data.state);
+        let is_sealed = |part: &PushPart| {
+            let first = FrameReader::new(&part.frames).next();
+            let encrypted = first.is_some_and(|frame| frame.is_ok_and(|frame| frame.encrypted));
+            encrypted || !sealing.of(part.tenant, &part.queue).is_due()
+        };
+        if !parts.iter().all(is_sealed) {
+            return Relayed::Unsealed;
+        }
+        Relayed::Planned(self.call(PLANNED_WITHIN, |reply| Command::Produce(parts, reply)).await)
     }
-}
-
-/// Plans what other nodes have prepared.
-pub(crate) struct Planner(pub(crate) Weak<Shared>);
-
-impl Errands for Planner {
-    fn run(&self, errand: Bytes) -> BoxFuture<'static, Vec<u8>> {
-        let shared = self.0.upgrade();
-        Box::pin(async move {
-            let standby = shared.as_ref().and_then(|shared| shared.lifecycle.standby.get());
-            if let Some(standby) = standby.filter(|_| queen_standby::Standby::is_request(&errand)) {
-                return standby.respond(errand).await;
-            }
-            if let Some(request) = errand.strip_prefix(crate::kafka_relay::PREFIX) {
-                return crate::kafka_relay::respond(shared.as_deref(), request.to_vec()).await;
-            }
-            if let Some(report) = errand.strip_prefix(crate::erasure::PREFIX) {
-                shared.inspect(|shared| shared.erasures.hear(report));
-                return Vec::new();
-            }
-            let relayed = match shared {
-                Some(shared) => plan(&shared, errand).await,
-                None => Relayed::NotPlanned,
-            };
-            let mut out = Vec::new();
-            put_answer(&mut out, &relayed);
-            out
-        })
-    }
-}
-
-async fn plan(shared: &Arc<Shared>, errand: Bytes) -> Relayed {
-    if place(shared) != Place::Here {
-        return Relayed::NotPlanned;
-    }
-    // A follower knows its own disk only.
-    if let Err(full) = shared.check_growth(errand.len()) {
-        return Relayed::Planned(Err(full));
-    }
-    // Members wait for the answers of this thread.
-    let Ok(parts) = offload(errand.len(), || parts(errand)) else {
-        let text = "cannot decode a push forwarded by another node";
-        return Relayed::Planned(Err(CallError::Internal(text.to_owned())));
-    };
-    let sealing = shared.reader.vault().sealing(&shared.state);
-    let is_sealed = |part: &PushPart| {
-        let first = FrameReader::new(&part.frames).next();
-        let encrypted = first.is_some_and(|frame| frame.is_ok_and(|frame| frame.encrypted));
-        encrypted || !sealing.of(part.tenant, &part.queue).is_due()
-    };
-    if !parts.iter().all(is_sealed) {
-        return Relayed::Unsealed;
-    }
-    let planned = shared.call(PLANNED_WITHIN, |reply| Command::Produce(parts, reply));
-    Relayed::Planned(planned.await)
 }
 
 /// All parts of an errand. How much they unpack to is known before there is room for it.
@@ -330,23 +308,20 @@ fn error(from: &mut Bytes) -> Read<CallError> {
 
 #[cfg(test)]
 mod tests {
-    use queen_io::ManualClock;
     use queen_planner::overlay::Original;
     use queen_record::ids::{Micros, Offset, Uuid};
 
     use super::*;
-    use crate::prepare::{ClockIds, prepare_pushes};
+    use crate::prepare::prepare_pushes;
+    use crate::tests::ids;
     use queen_api::{NewMessage, Pushes};
     use queen_cipher::Sealing;
-    use queen_clock::LeaderClock;
 
     fn prepared() -> Vec<PushPart> {
         prepared_of(&format!("\"{}\"", "much the same ".repeat(30)))
     }
 
     fn prepared_of(payload: &str) -> Vec<PushPart> {
-        let clock = Arc::new(LeaderClock::new(Arc::new(ManualClock::new(5_000_000))));
-        let ids = ClockIds::new(clock, Micros(0));
         let item = |partition, transaction_id| {
             queen_api::build!(NewMessage {
                 queue: "q",

@@ -1,18 +1,37 @@
 //! Prepares timers before they reach the core thread.
 
-use queen_api::{CallError, TimerAction, TimerChange, TimerOp};
+use std::time::Duration;
+
+use queen_api::{CallError, RequestId, TimerAction, TimerChange, TimerOp, TimerResult};
+use queen_cycle::{Command, TimerChanges};
 use queen_model::Refusal;
 use queen_planner::limits::check_names;
 use queen_record::ids::Tenant;
 
-use super::{Broker, ROW_COPIES, sum_of};
+use crate::keys::{ROW_COPIES, sum_of};
+use crate::{Node, Service};
 
 /// Bytes that a timer's queue and key may have together: a store key of 511 less tenant and length.
 const TIMER_NAMES_BYTES_MAX: usize = 511 - 18;
 
-impl Broker {
+#[expect(clippy::missing_errors_doc, reason = "as `Api`")]
+impl<N: Node> Service<N> {
+    /// Sets and cancels timers.
+    pub async fn change_timers(
+        &self,
+        tenant: Tenant,
+        mut ops: Vec<TimerChange>,
+        request: RequestId,
+        deadline: Duration,
+    ) -> Result<Vec<TimerResult>, CallError> {
+        let request = self.shared_request(request);
+        self.prepare_timers(tenant, &mut ops)?;
+        let command = |reply| Command::Timers(TimerChanges::new(tenant, ops, request), reply);
+        self.call(deadline, command).await
+    }
+
     /// Checks what timers need to become messages, and seals their payloads as their queues' options say.
-    pub(super) fn prepare_timers(
+    pub(crate) fn prepare_timers(
         &self,
         tenant: Tenant,
         ops: &mut [TimerChange],
@@ -23,9 +42,9 @@ impl Broker {
             }
             TimerAction::Cancel => None,
         })))?;
-        let sealing = self.shared.reader.vault().sealing(&self.shared.state);
+        let sealing = self.data.reader.vault().sealing(&self.data.state);
         for TimerChange { op: TimerOp { queue, key, action }, at, .. } in ops {
-            *at = at.map(|wall| self.shared.clock.entry_time_at(wall));
+            *at = at.map(|wall| self.data.clock.entry_time_at(wall));
             let TimerAction::Set { partition, payload, encrypted, .. } = action else { continue };
             check_names(queue, partition)?;
             let (bytes, max) = (queue.len() + key.len(), TIMER_NAMES_BYTES_MAX);

@@ -1,39 +1,36 @@
 //! What a write passes before the core gets it: the cluster version, the room on the disk, and the framing of its pushes.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use queen_api::offload::offload;
-use queen_api::panic::fatal_future;
 use queen_api::{CallError, Pushes, RequestId};
 use queen_model::{Feature, Features, Refusal};
 use queen_record::ids::Tenant;
 
-use super::Broker;
-use crate::cluster;
 use crate::prepare::{MintIds, Prepared, prepare_pushes};
+use crate::{Growth, Node, Service};
 
-impl Broker {
+impl<N: Node> Service<N> {
     /// Makes frames of everything that is to be stored, as the queues' options say.
-    pub(super) fn prepare(&self, tenant: Tenant, batch: Pushes<'_>) -> Result<Prepared, CallError> {
-        self.prepare_with(tenant, batch, &*self.ids)
+    pub(crate) fn prepare(&self, tenant: Tenant, batch: Pushes<'_>) -> Result<Prepared, CallError> {
+        self.prepare_with(tenant, batch, &|count| self.node.mint_ids(count))
     }
 
-    pub(super) fn prepare_with(
+    pub(crate) fn prepare_with(
         &self,
         tenant: Tenant,
         batch: Pushes<'_>,
-        ids: &dyn MintIds,
+        ids: &MintIds<'_>,
     ) -> Result<Prepared, CallError> {
         self.check_growth((!batch.is_empty()).then(|| batch.bytes()))?;
-        let sealing = self.shared.reader.vault().sealing(&self.shared.state);
+        let sealing = self.data.reader.vault().sealing(&self.data.state);
         offload(batch.bytes(), || {
-            prepare_pushes(tenant, batch, ids, self.options.zstd_level, sealing)
+            prepare_pushes(tenant, batch, ids, self.settings.zstd_level, sealing)
         })
     }
 
     /// Refuses headers below cluster version 8.
-    pub(super) async fn require_headers(&self, deadline: Duration) -> Result<(), CallError> {
+    pub(crate) async fn require_headers(&self, deadline: Duration) -> Result<(), CallError> {
         let features = self.features(Feature::Headers, deadline).await?;
         if features.has(Feature::Headers) {
             Ok(())
@@ -43,30 +40,29 @@ impl Broker {
     }
 
     /// What the cluster may use. A follower without the wanted feature first catches up, because its version may be behind.
-    pub(super) async fn features(
+    pub(crate) async fn features(
         &self,
         wanted: Feature,
         deadline: Duration,
     ) -> Result<Features, CallError> {
         let features = || {
-            let state = self.shared.state.read();
+            let state = self.data.state.read();
             // A single node raises its version with its next entry.
-            let is_alone = self.shared.lifecycle.cluster.get().is_none();
-            Features::of(if is_alone { state.reads() } else { state.catalogue() })
+            Features::of(if self.settings.is_member { state.catalogue() } else { state.reads() })
         };
         if !features().has(wanted) {
-            fatal_future(pin!(cluster::ready_to_read(&self.shared, deadline))).await?;
+            self.node.read_barrier(deadline).await?;
         }
         Ok(features())
     }
 
     /// Refuses what makes storage grow while the disk has no room for it.
-    pub(super) fn check_growth(&self, bytes: Option<usize>) -> Result<(), CallError> {
-        bytes.map_or(Ok(()), |bytes| self.shared.check_growth(bytes))
+    pub(crate) fn check_growth(&self, bytes: Option<usize>) -> Result<(), CallError> {
+        bytes.map_or(Ok(()), |bytes| self.node.check_room(Growth::Data(bytes)))
     }
 
     /// The call, where another node may be asked the same.
-    pub(super) fn shared_request(&self, request: RequestId) -> Option<RequestId> {
-        self.shared.lifecycle.cluster.get().is_some().then_some(request)
+    pub fn shared_request(&self, request: RequestId) -> Option<RequestId> {
+        self.settings.is_member.then_some(request)
     }
 }

@@ -1,42 +1,36 @@
 //! Seeks: they look at the state first and then send one command or several.
 
-use std::pin::pin;
 use std::time::Duration;
 
-use queen_api::panic::fatal_future;
 use queen_api::{CallError, Seek, SeekTo};
 use queen_cycle::{Command, SeekCommand};
 use queen_planner::consume::Place;
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 
-use super::Broker;
-use crate::shared::Shared;
+use crate::Data;
+use crate::{Node, Service};
 
 /// Rows that one command changes at most: a plan must not hold up the others.
 const ROWS_PER_COMMAND: usize = 1024;
 
-impl Broker {
+#[expect(clippy::missing_errors_doc, reason = "as `Api`")]
+impl<N: Node> Service<N> {
     /// Moves a group's cursors; `None` without such a queue or partition.
-    pub(super) async fn seek_group(
-        &self,
-        seek: Seek,
-        deadline: Duration,
-    ) -> Result<Option<u64>, CallError> {
+    pub async fn seek(&self, seek: Seek, deadline: Duration) -> Result<Option<u64>, CallError> {
         let Seek { tenant, group, queue, partition, to } = seek;
         queen_planner::limits::check_names(&queue, &group)?;
-        fatal_future(pin!(crate::cluster::ready_to_read(&self.shared, deadline))).await?;
+        self.node.read_barrier(deadline).await?;
         let mut moved = 0;
         let mut from = Some(PartitionId(0));
         while let Some(first) = from {
             let (name, pin) = (queue.clone(), partition.clone());
             let found =
-                self.read(move |shared| places(shared, (tenant, &name), pin.as_deref(), to, first));
+                self.read(move |data| places(data, (tenant, &name), pin.as_deref(), to, first));
             let Some((places, next)) = found.await? else { break };
             from = next;
             let (queue, group) = (queue.clone(), group.clone());
             moved += self
-                .shared
                 .call(deadline, |reply| {
                     Command::Seek(SeekCommand { tenant, queue, group, places, reply })
                 })
@@ -51,7 +45,7 @@ type Places = (Vec<(PartitionId, Place)>, Option<PartitionId>);
 
 /// Where the next partitions of a queue are put, from `first` on.
 fn places(
-    shared: &Shared,
+    data: &Data,
     (tenant, name): (Tenant, &str),
     pin: Option<&str>,
     to: SeekTo,
@@ -59,7 +53,7 @@ fn places(
 ) -> Result<Option<Places>, CallError> {
     let _fatal = queen_api::panic::fatal();
     let (rows, next) = {
-        let state = shared.state.read();
+        let state = data.state.read();
         let Some(queue) = state.queue(tenant, name) else { return Ok(None) };
         let ids: Vec<PartitionId> = match pin {
             Some(pin) => state.partition_named(queue, pin).into_iter().collect(),
@@ -83,10 +77,10 @@ fn places(
             // What is appended meanwhile is after the time, and stands from here on.
             SeekTo::Time(time) if last_created < time => Place::Next(end),
             SeekTo::Time(time) => {
-                let qlog = shared.reader.qlog();
+                let qlog = data.reader.qlog();
                 let log = qlog.log_of(route, Some(id));
                 let found = qlog.first_at_or_after(log, id, time);
-                let found = found.map_err(|error| shared.damage.report(error))?;
+                let found = found.map_err(|error| data.damaged(error))?;
                 Place::Next(found.map_or(end, |(offset, _)| offset))
             }
         };

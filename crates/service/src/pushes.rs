@@ -15,11 +15,9 @@ use queen_planner::push::{PushPart, PushVerdict, is_stored_as};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use tokio::time::Instant;
 
-use super::Broker;
-use super::handed::{Handed, hand_over, push_answer};
-use crate::cluster;
-use crate::prepare::MintIds;
-use crate::relay::{self, Relayed};
+use crate::handed::{Handed, hand_over, push_answer};
+use crate::relay::Relayed;
+use crate::{Node, Service};
 
 /// Between two attempts to reach the leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -27,17 +25,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// By how much a queue's deduplication window must exceed the age of a repeated push: the clocks of two leaders differ.
 const WINDOW_MARGIN: Duration = Duration::from_secs(5);
 
-/// The message ids of an attempt whose outcome is unknown, in input order.
-struct SameIds(Vec<Uuid>);
-
-impl MintIds for SameIds {
-    fn mint(&self, _: usize) -> Vec<Uuid> {
-        self.0.clone()
-    }
-}
-
-impl Broker {
-    pub(super) async fn push_batch(
+#[expect(clippy::missing_errors_doc, reason = "as `Api`")]
+impl<N: Node> Service<N> {
+    /// Stores a push, on this node or through its leader.
+    pub async fn push(
         &self,
         tenant: Tenant,
         batch: Pushes<'_>,
@@ -51,25 +42,27 @@ impl Broker {
         }
         // A caller that makes its own ids may have pushed the same ones before.
         let stored_before =
-            matches!(batch, Pushes::Framed(..)).then(|| self.shared.state.read().last_time());
-        let (mut lost, mut is_unsealed) = (None::<SameIds>, false);
+            matches!(batch, Pushes::Framed(..)).then(|| self.data.state.read().last_time());
+        // The message IDs of an attempt whose outcome is unknown, in input order.
+        let mut lost: Option<Vec<Uuid>> = None;
+        let mut is_unsealed = false;
         loop {
             let is_unsure = lost.is_some() || request.asked_before.is_some();
             if is_unsure {
                 let first = (request.asked_before.unwrap_or_default(), came);
                 Box::pin(self.await_safe_repeat(tenant, batch, first, until)).await?;
             }
-            let ids = lost.as_ref().map_or(&*self.ids, |ids| ids as &dyn MintIds);
+            let ids = |count| lost.clone().unwrap_or_else(|| self.node.mint_ids(count));
             let failed = |error| after_attempts(error, is_unsure);
-            let prepared = self.prepare_with(tenant, batch, ids).map_err(failed)?;
+            let prepared = self.prepare_with(tenant, batch, &ids).map_err(failed)?;
             let Handed { parts, minted, places } = hand_over(prepared);
             let repeated = lost.is_some().then(|| parts.clone());
             let left = until.saturating_duration_since(Instant::now());
-            let relayed = if cluster::place(&self.shared) == Place::Here {
+            let relayed = if self.node.leader() == Place::Here {
                 let command = |reply| Command::Produce(parts, reply);
-                Relayed::Planned(self.shared.call(left, command).await)
+                Relayed::Planned(self.call(left, command).await)
             } else {
-                fatal_future(pin!(relay::push(&self.shared, &parts, left))).await
+                fatal_future(pin!(self.relay(&parts, left))).await
             };
             match relayed {
                 Relayed::Planned(Ok(Produced { parts: mut answers, duplicates, .. })) => {
@@ -89,7 +82,7 @@ impl Broker {
                     let id = |(part, item): &(u32, u32)| {
                         minted.get(*part as usize)?.get(*item as usize).copied()
                     };
-                    lost = Some(SameIds(places.iter().filter_map(id).collect()));
+                    lost = Some(places.iter().filter_map(id).collect());
                 }
                 Relayed::Planned(Err(error)) => return Err(failed(error)),
                 Relayed::Unsealed if is_unsealed => {
@@ -106,8 +99,8 @@ impl Broker {
         }
     }
 
-    /// Neither forwarded nor repeated: the producer retries with the next leader.
-    pub(super) async fn push_kafka_batches(
+    /// Stores Kafka batches. They are neither forwarded nor repeated: the producer retries with the next leader.
+    pub async fn push_kafka_batches(
         &self,
         tenant: Tenant,
         batches: Pushes<'_>,
@@ -123,7 +116,7 @@ impl Broker {
             PushVerdict::Queued { offset, .. } => Some(*offset),
             PushVerdict::Duplicate(original) => Some(original.offset),
         };
-        let answers = self.shared.call(deadline, command).await?;
+        let answers = self.call(deadline, command).await?;
         Ok(answers.into_iter().map(|answer| answer.map(base_offset)).collect())
     }
 
@@ -137,7 +130,7 @@ impl Broker {
     ) -> Result<(), CallError> {
         loop {
             let left = until.saturating_duration_since(Instant::now());
-            if fatal_future(pin!(cluster::ready_to_read(&self.shared, left))).await.is_ok() {
+            if self.node.read_barrier(left).await.is_ok() {
                 let is_safe = self.is_deduplicated(tenant, batch, before + came.elapsed());
                 return if is_safe { Ok(()) } else { Err(CallError::Forgotten) };
             }
@@ -150,19 +143,17 @@ impl Broker {
         // A failed leader is still taken for the leader until the election.
         tokio::time::sleep(RETRY_PAUSE).await;
         let left = until.saturating_duration_since(Instant::now());
-        if left.is_zero()
-            || fatal_future(pin!(cluster::place_within(&self.shared, left))).await == Place::Nowhere
-        {
+        if left.is_zero() || self.node.find_leader(left).await == Place::Nowhere {
             return Err(CallError::NoLeader);
         }
         // The next attempt shows whether that was enough.
-        drop(fatal_future(pin!(cluster::ready_to_read(&self.shared, left))).await);
+        drop(self.node.read_barrier(left).await);
         Ok(())
     }
 
     /// Whether every item has a transactionId, and its queue remembers ids for longer than `age`.
     fn is_deduplicated(&self, tenant: Tenant, batch: Pushes<'_>, age: Duration) -> bool {
-        let state = self.shared.state.read();
+        let state = self.data.state.read();
         let remembers = |queue: &str| {
             state.queue(tenant, queue).is_none_or(|queue| {
                 let window_s = u64::try_from(queue.options.dedup_window_seconds).unwrap_or(0);

@@ -1,13 +1,11 @@
 //! Cancels, purges and erasures, which read the state and then send commands. Also the quotas of tenants.
 
 use std::ops::Bound;
-use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use queen_api::panic::fatal_future;
 use queen_api::{
-    CallError, CancelRequest, Cancelled, DeliveryStatus, ErasureStatus, Expiry, PartitionRef,
-    PurgeRequest, Purged, QuotaUse, Selection,
+    CallError, CancelRequest, Cancelled, DeliveryStatus, Expiry, PartitionRef, PurgeRequest,
+    Purged, Selection,
 };
 use queen_cycle::Command;
 use queen_model::{Erasure, Feature, INTERNAL_TENANT, Quota, Refusal, Removed};
@@ -17,18 +15,29 @@ use queen_planner::limits::check_names;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 use queen_state::{ERASURES_NAMESPACE, QUOTAS_NAMESPACE, State};
+use tokio::time::Instant;
 
-use super::Broker;
-use crate::cleanup::{CleanupError, Source};
+use crate::Data;
 use crate::erasure::rows::{self, ROWS_PER_STEP};
-use crate::shared::Shared;
+use crate::{Node, Service};
+use queen_reclaim::cleanup::CleanupError;
 
 /// The namespace of the idempotency keys of purges. A value is the cutoff, i64, and the counts.
 const PURGES_NAMESPACE: &str = "purges";
 const PURGE_KEPT_S: i64 = 86_400;
 /// The erasures of one tenant that are not done.
 const ERASURES_MAX: usize = 10_000;
-const POLL_EVERY: Duration = Duration::from_millis(20);
+
+/// What a request for an erasure has led to.
+#[derive(Debug)]
+pub enum Erasing {
+    /// A dry run: what it would remove.
+    Counted(Erasure),
+    /// An earlier request with the same idempotency key has begun it.
+    Known(Uuid),
+    /// It is stored under this ID.
+    Begun(Uuid),
+}
 
 /// What a purge does in each partition.
 #[derive(Clone, Copy)]
@@ -39,37 +48,34 @@ struct PurgeTerms {
     may_mark: bool,
 }
 
-impl Broker {
-    pub(super) fn new_id(&self) -> Uuid {
-        self.ids.mint(1).pop().unwrap_or_default()
-    }
-
+#[expect(clippy::missing_errors_doc, reason = "as `Api`")]
+impl<N: Node> Service<N> {
     /// Checks the cluster version, and that the state has every write that was answered before.
-    pub(super) async fn prepare_removal(
+    pub(crate) async fn prepare_removal(
         &self,
         what: &str,
         deadline: Duration,
     ) -> Result<(), CallError> {
-        fatal_future(pin!(crate::cluster::ready_to_read(&self.shared, deadline))).await?;
+        self.node.read_barrier(deadline).await?;
         Ok(self.features(Feature::Removal, deadline).await?.require(Feature::Removal, what)?)
     }
 
-    pub(super) async fn cancel_message(
+    /// Withdraws a message; `None` if there is none.
+    pub async fn cancel(
         &self,
         request: CancelRequest,
         deadline: Duration,
     ) -> Result<Option<Cancelled>, CallError> {
         self.prepare_removal("cancel", deadline).await?;
         let (tenant, name) = (request.tenant, request.transaction_id.clone());
-        let Some(found) = self.read(move |shared| find(shared, &request)).await? else {
+        let Some(found) = self.read(move |data| find(data, &request)).await? else {
             return Ok(None);
         };
         let (mut done, id) = (Cancelled::default(), found.0);
         done.offsets.clone_from(&found.1);
-        done.held_by =
-            self.shared.call(deadline, |reply| Command::Cancel(tenant, found, reply)).await?;
-        let report = self.read(move |shared| {
-            queen_views::message_report(&shared.views, tenant, PartitionRef::Number(id), &name)
+        done.held_by = self.call(deadline, |reply| Command::Cancel(tenant, found, reply)).await?;
+        let report = self.read(move |data| {
+            queen_views::message_report(&data.views, tenant, PartitionRef::Number(id), &name)
         });
         let groups = report.await?.into_iter().flat_map(|report| report.groups);
         done.completed_by = groups
@@ -79,7 +85,8 @@ impl Broker {
         Ok(Some(done))
     }
 
-    pub(super) async fn purge_partitions(
+    /// Removes the messages of some partitions; `None` without the queue.
+    pub async fn purge(
         &self,
         request: PurgeRequest,
         deadline: Duration,
@@ -87,7 +94,7 @@ impl Broker {
         self.prepare_removal("purge", deadline).await?;
         let PurgeRequest { selection, is_dry_run, idempotency_key, .. } = request;
         let (now, queue) = {
-            let state = self.shared.state.read();
+            let state = self.data.state.read();
             let Some(queue) = state.queue(selection.tenant, &selection.queue) else {
                 return Ok(None);
             };
@@ -95,7 +102,7 @@ impl Broker {
         };
         let row =
             idempotency_key.map(|key| Uuid(tx_hash(&purge_key(&selection, &key)).0).to_string());
-        let stored = || stored_purge(&self.shared.state.read(), row.as_deref()?);
+        let stored = || stored_purge(&self.data.state.read(), row.as_deref()?);
         let store = |key: &str, (cutoff, counts): (Micros, Removed), expect| {
             let mut value = cutoff.0.to_le_bytes().to_vec();
             counts.encode(&mut value);
@@ -105,7 +112,7 @@ impl Broker {
                 Expiry::After(PURGE_KEPT_S),
                 expect,
             );
-            self.shared.call(deadline, |reply| rows::command(vec![op], reply))
+            self.call(deadline, |reply| rows::command(vec![op], reply))
         };
         let mut purged = Purged::default();
         purged.is_repeated = stored().is_some();
@@ -139,7 +146,7 @@ impl Broker {
         while let Some(first) = from {
             let mut ids;
             (ids, from) = {
-                let state = self.shared.state.read();
+                let state = self.data.state.read();
                 let row =
                     state.queue(selection.tenant, &selection.queue).filter(|it| it.id == queue);
                 let Some(row) = row else { break };
@@ -149,7 +156,7 @@ impl Broker {
             // A trim is dropped if retention, compaction or a push changes its partition first.
             while !ids.is_empty() {
                 let found;
-                (ids, found) = self.read(move |shared| prepare(shared, ids, terms)).await?;
+                (ids, found) = self.read(move |data| prepare(data, ids, terms)).await?;
                 let (trims, counts): (Vec<Trim>, Vec<Removed>) = found.into_iter().unzip();
                 for (trim, counts) in trims.iter().zip(counts) {
                     if counted.insert(trim.partition) {
@@ -160,44 +167,46 @@ impl Broker {
                 if started.elapsed() > deadline {
                     return Err(CallError::Timeout(deadline));
                 }
-                self.shared.call(deadline, |reply| Command::Trim(trims, reply)).await?;
+                self.call(deadline, |reply| Command::Trim(trims, reply)).await?;
             }
         }
         Ok(sum)
     }
 
-    pub(super) async fn begin_erasure(
+    /// Stores an erasure, which [`Service::remove_erased`] then carries out.
+    pub async fn begin_erasure(
         &self,
         PurgeRequest { selection, is_dry_run, idempotency_key, keeps_limits, .. }: PurgeRequest,
         deadline: Duration,
-    ) -> Result<ErasureStatus, CallError> {
-        let (tenant, started) = (selection.tenant, Instant::now());
+    ) -> Result<Erasing, CallError> {
+        let tenant = selection.tenant;
         let (partition, prefix) = selection.partitions.fields();
         check_names(&selection.queue, partition.or(prefix).unwrap_or_default())?;
         self.prepare_removal("an erasure", deadline).await?;
         let id = idempotency_key
             .map_or_else(|| self.new_id(), |key| Uuid(tx_hash(&purge_key(&selection, &key)).0));
-        if let Some(status) = self.erasure_status(tenant, id).filter(|_| !is_dry_run) {
-            return Ok(status);
+        let is_own = |(_, known): (_, Erasure)| known.tenant == tenant;
+        if !is_dry_run && self.data.state.read().erasure(id).is_some_and(is_own) {
+            return Ok(Erasing::Known(id));
         }
-        let erasure = self.read(move |shared| {
-            let counts = count(shared, &selection)?;
+        let erasure = self.read(move |data| {
+            let counts = count(data, &selection)?;
             Ok(Erasure::new(
                 (tenant, selection.queue, selection.partitions),
                 counts,
-                shared.clock.now(),
+                data.clock.now(),
             ))
         });
         let mut erasure = erasure.await?;
         if keeps_limits {
             let features = self.features(Feature::KeptLimits, deadline).await?;
             erasure.keeps_limits = features.has(Feature::KeptLimits);
-            if rows::touches_limits(&self.shared.state.read(), &erasure) {
+            if rows::touches_limits(&self.data.state.read(), &erasure) {
                 features.require(Feature::KeptLimits, "erasing a limited key with this token")?;
             }
         }
         if is_dry_run {
-            return Ok(ErasureStatus::new(None, erasure, Vec::new()));
+            return Ok(Erasing::Counted(erasure));
         }
         let op = rows::put(
             (ERASURES_NAMESPACE, id.to_string()),
@@ -205,42 +214,12 @@ impl Broker {
             Expiry::Never,
             Some(0),
         );
-        self.shared.call(deadline, |reply| rows::command(vec![op], reply)).await?;
-        loop {
-            let status = self.erasure_status(tenant, id).ok_or(CallError::Forgotten)?;
-            if status.erasure.partitions.is_none()
-                || started.elapsed() > deadline / 2
-                || !self.shared.lifecycle.is_planning()
-            {
-                return Ok(status);
-            }
-            tokio::time::sleep(POLL_EVERY).await;
-        }
+        self.call(deadline, |reply| rows::command(vec![op], reply)).await?;
+        Ok(Erasing::Begun(id))
     }
 
-    pub(super) fn erasure_status(&self, tenant: Tenant, id: Uuid) -> Option<ErasureStatus> {
-        let (version, is_done, erasure) = {
-            let state = self.shared.state.read();
-            let (row, erasure) = state.erasure(id).filter(|(_, it)| it.tenant == tenant)?;
-            (row.version(), row.expires().is_some(), erasure)
-        };
-        let (mut waiting_for, own) =
-            (Vec::new(), |reason: &str| ("leader".to_owned(), reason.to_owned()));
-        if erasure.partitions.is_some() {
-            waiting_for.push(own("is removing the partitions, their timers and their traces"));
-        } else if !is_done {
-            let behind = self.shared.erasures.reports(&self.shared.lifecycle).into_iter();
-            waiting_for.extend(
-                behind.filter(|(_, it)| it.version < version).map(|(name, it)| (name, it.reason)),
-            );
-            if waiting_for.is_empty() {
-                waiting_for.push(own("is recording the result"));
-            }
-        }
-        Some(ErasureStatus::new(Some(id), erasure, waiting_for))
-    }
-
-    pub(super) async fn store_quota(
+    /// Sets or removes the quota of a tenant.
+    pub async fn set_quota(
         &self,
         tenant: Tenant,
         quota: Quota,
@@ -253,14 +232,8 @@ impl Broker {
         } else {
             rows::put(row, quota.to_bytes(), Expiry::Never, None)
         };
-        self.shared.call(deadline, |reply| rows::command(vec![op], reply)).await.map(drop)
+        self.call(deadline, |reply| rows::command(vec![op], reply)).await.map(drop)
     }
-}
-
-pub(super) fn quota_use(state: &State, tenant: Tenant) -> QuotaUse {
-    let (quota, (bytes, partitions)) =
-        (state.quota(tenant).unwrap_or_default(), state.quota_use(tenant));
-    queen_api::build!(QuotaUse { quota, bytes, partitions })
 }
 
 /// A text that no other selection and key share.
@@ -278,25 +251,24 @@ fn stored_purge(state: &State, key: &str) -> Option<(Micros, Removed)> {
 
 /// The messages that a request names, if there are any. Those that are cancelled already count.
 fn find(
-    shared: &Shared,
+    data: &Data,
     request: &CancelRequest,
 ) -> Result<Option<(PartitionId, Vec<Offset>)>, CallError> {
     let _fatal = queen_api::panic::fatal();
     let place = || {
-        let state = shared.state.read();
+        let state = data.state.read();
         let queue = state.queue(request.tenant, &request.queue)?;
         let id = state.partition_named(queue, &request.partition)?;
         let row = state.partition(id)?;
         Some((
-            shared.reader.qlog().log_of(queue.route, Some(id)),
+            data.reader.qlog().log_of(queue.route, Some(id)),
             id,
             row.log_start()..row.next_offset(),
         ))
     };
     let Some((log, id, retained)) = place() else { return Ok(None) };
-    let offsets = shared.reader.find(log, id, tx_hash(&request.transaction_id), retained);
-    let (mut offsets, state) =
-        (offsets.map_err(|error| shared.damage.report(&error))?, shared.state.read());
+    let offsets = data.reader.find(log, id, tx_hash(&request.transaction_id), retained);
+    let (mut offsets, state) = (offsets.map_err(|error| data.damaged(&error))?, data.state.read());
     offsets.retain(|it| {
         state.is_cancelled(id, *it) || state.hidden_in(id, *it..Offset(it.0 + 1)).next().is_none()
     });
@@ -306,29 +278,24 @@ fn find(
 /// The partitions that still have something to purge, and the trims of those that could be measured.
 type Prepared = (Vec<PartitionId>, Vec<(Trim, Removed)>);
 
-fn prepare(
-    shared: &Shared,
-    ids: Vec<PartitionId>,
-    terms: PurgeTerms,
-) -> Result<Prepared, CallError> {
+fn prepare(data: &Data, ids: Vec<PartitionId>, terms: PurgeTerms) -> Result<Prepared, CallError> {
     let _fatal = queen_api::panic::fatal();
-    let (source, (mut left, mut trims)) =
-        (Source::new(&shared.state, shared.reader.qlog()), Prepared::default());
+    let (source, (mut left, mut trims)) = (data.cleanup_source(), Prepared::default());
     for id in ids {
-        let is_marked = terms.may_mark && is_numbered(&shared.state.read(), id);
+        let is_marked = terms.may_mark && is_numbered(&data.state.read(), id);
         match source.purge(id, terms.cutoff) {
             Ok(Some((mut trim, counts))) => {
                 trim.marks_purge = is_marked;
                 trims.push((trim, counts));
             }
             Ok(None) => {
-                let mark = is_marked.then(|| mark_only(&shared.state.read(), id, terms.cutoff));
+                let mark = is_marked.then(|| mark_only(&data.state.read(), id, terms.cutoff));
                 let Some(trim) = mark.flatten() else { continue };
                 trims.push((trim, Removed::default()));
             }
             Err(CleanupError::Overtaken) => {}
-            Err(CleanupError::Read(error)) => return Err(shared.damage.report(error)),
-            Err(error) => return Err(shared.damage.report(error.to_string())),
+            Err(CleanupError::Read(error)) => return Err(data.damaged(error)),
+            Err(error) => return Err(data.damaged(error.to_string())),
         }
         left.push(id);
     }
@@ -355,13 +322,13 @@ fn mark_only(state: &State, id: PartitionId, cutoff: Micros) -> Option<Trim> {
 
 /// What an erasure would remove now, or why it is refused.
 fn count(
-    shared: &Shared,
+    data: &Data,
     Selection { tenant, queue: name, partitions, .. }: &Selection,
 ) -> Result<Removed, CallError> {
     let _fatal = queen_api::panic::fatal();
     let refuse = |text: String| Err(Refusal::BadRequest(text).into());
     {
-        let state = shared.state.read();
+        let state = data.state.read();
         if state.kv(*tenant, kafka::NAMESPACE, &kafka::topic_key(name)).is_some() {
             return refuse(
                 "the partitions of a Kafka topic cannot be erased: delete the topic first"
@@ -376,7 +343,7 @@ fn count(
     }
     let (mut sum, mut from) = (Removed::default(), Some(PartitionId(0)));
     while let Some(first) = from {
-        let state = shared.state.read();
+        let state = data.state.read();
         let Some(queue) = state.queue(*tenant, name) else { break };
         let ids;
         (ids, from) = state.partitions_in((queue, partitions), first, ROWS_PER_STEP);
@@ -391,7 +358,7 @@ fn count(
     let mut from = Some(Bound::Unbounded);
     while let Some(first) = from {
         let keys;
-        (keys, from) = rows::timers(&shared.state.read(), (*tenant, name, partitions), &first);
+        (keys, from) = rows::timers(&data.state.read(), (*tenant, name, partitions), &first);
         sum.timers += keys.len() as u64;
     }
     Ok(sum)

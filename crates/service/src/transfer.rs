@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use queen_api::{
-    Api, CallError, ImportBatch, ImportReport, ImportStart, Imported, NewMessage, Pushes,
-    QueueChange,
+    CallError, ImportBatch, ImportReport, ImportStart, Imported, NewMessage, Pushes, QueueChange,
 };
 use queen_cycle::{Command, ImportStep};
 use queen_model::{
@@ -18,14 +17,17 @@ use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::{IMPORTS_NAMESPACE, import_row};
 use queen_transfer::{ConsumedRuns, Kind};
 
-use super::{Broker, ROW_COPIES};
+use crate::keys::ROW_COPIES;
 use crate::prepare::Prepared;
+use crate::{Node, Service};
 
 /// The positions of the first line that go into one entry.
 const POSITIONS_PER_STEP: usize = 1000;
 
-impl Broker {
-    pub(super) async fn prepare_import(
+#[expect(clippy::missing_errors_doc, reason = "as `Api`")]
+impl<N: Node> Service<N> {
+    /// Begins or resumes an import.
+    pub async fn begin_import(
         &self,
         mut request: ImportStart,
         deadline: Duration,
@@ -64,8 +66,7 @@ impl Broker {
         step: ImportStep,
         deadline: Duration,
     ) -> Result<Option<ImportReport>, CallError> {
-        let done =
-            self.shared.call(deadline, |reply| Command::Import(Box::new(step), reply)).await?;
+        let done = self.call(deadline, |reply| Command::Import(Box::new(step), reply)).await?;
         Ok(if let Imported::Report(report) = done { Some(*report) } else { None })
     }
 
@@ -86,7 +87,7 @@ impl Broker {
             ..
         } = request;
         let (stored, is_new, position) = {
-            let state = self.shared.state.read();
+            let state = self.data.state.read();
             let queue = state.queue(selection.tenant, &selection.queue);
             let row = queue.and_then(|it| {
                 state.kv(INTERNAL_TENANT, IMPORTS_NAMESPACE, &import_row(it.id, export))
@@ -130,7 +131,8 @@ impl Broker {
         Ok(begun)
     }
 
-    pub(super) async fn import_batch(
+    /// Stores the next lines of an import.
+    pub async fn import(
         &self,
         batch: ImportBatch,
         deadline: Duration,
@@ -168,16 +170,16 @@ impl Broker {
             parts,
             redelivers: batch.redelivers,
             reports: batch.reports,
-            known_letters: letters::known(&self.shared.state, (tenant, &queue), export, &items)
+            known_letters: letters::known(&self.data.state, (tenant, &queue), export, &items)
         });
-        let sealing = self.shared.reader.vault().sealing(&self.shared.state).of(tenant, &queue);
+        let sealing = self.data.reader.vault().sealing(&self.data.state).of(tenant, &queue);
         let (mut places, mut by_offset, mut consumed) =
             (places.into_iter(), BTreeMap::new(), BTreeMap::new());
         let mut readers = BTreeSet::new();
         for (item, (message_id, metadata)) in checked {
             let source = item.offset.map(|offset| (&item.partition, offset));
             if item.kind == Kind::Message {
-                let Some(place) = places.next() else { break };
+                let Some(place) = places.next() else { unreachable!("each message has a place") };
                 by_offset.extend(source.zip(Some(place)));
                 consumed.extend(item.consumed_by.iter().map(|group| ((place.0, group), place)));
                 readers.extend(item.pending_for.iter().map(|group| (&item.partition, group)));
@@ -219,7 +221,7 @@ impl Broker {
         step.readers =
             readers.into_iter().map(|(name, group)| (name.clone(), group.clone())).collect();
         step.queue = queue;
-        self.shared.call(deadline, |reply| Command::Import(Box::new(step), reply)).await
+        self.call(deadline, |reply| Command::Import(Box::new(step), reply)).await
     }
 }
 

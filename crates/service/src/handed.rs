@@ -12,21 +12,21 @@ use crate::prepare::Prepared;
 type Minted = SmallVec<[Uuid; 1]>;
 
 /// A prepared push that is handed over, and what its answers are made of.
-pub(super) struct Handed {
-    pub(super) parts: Vec<PushPart>,
+pub(crate) struct Handed {
+    pub(crate) parts: Vec<PushPart>,
     /// The id that each item had.
-    pub(super) minted: Vec<Minted>,
-    pub(super) places: Vec<(u32, u32)>,
+    pub(crate) minted: Vec<Minted>,
+    pub(crate) places: Vec<(u32, u32)>,
 }
 
-pub(super) fn hand_over(prepared: Prepared) -> Handed {
+pub(crate) fn hand_over(prepared: Prepared) -> Handed {
     let Prepared { parts, places } = prepared;
     let ids = |part: &PushPart| part.items.iter().map(|item| item.id).collect();
     let minted = parts.iter().map(ids).collect();
     Handed { parts, minted, places }
 }
 
-pub(super) fn push_answer(
+pub(crate) fn push_answer(
     place: (u32, u32),
     minted: &[Minted],
     answers: &[PartAnswer],
@@ -44,7 +44,9 @@ pub(super) fn push_answer(
             None => unreachable!("a part has a verdict for each of its items"),
         },
         Some(Err(refusal)) => {
-            let id = minted.get(part).and_then(|ids| ids.get(item)).copied().unwrap_or_default();
+            let Some(&id) = minted.get(part).and_then(|ids| ids.get(item)) else {
+                unreachable!("each item has an ID")
+            };
             PushAnswer { message_id: id, status: PushStatus::Refused(refusal.clone()) }
         }
         None => unreachable!("a push has an answer for each of its parts"),

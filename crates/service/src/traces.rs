@@ -1,9 +1,9 @@
-//! Traces, as the front door takes them.
+//! Stores traces.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use queen_api::{Api, CallError, NewMessage, Pushes, QueueChange, RequestId, Trace, TracesOf};
+use queen_api::{CallError, NewMessage, Pushes, QueueChange, RequestId, Trace, TracesOf};
 use queen_cycle::{Command, PreparedTransaction, TransactionOutcome};
 use queen_model::{Refusal, StoredOptions};
 use queen_planner::kv::{Expiry, KvAction, KvOp};
@@ -11,7 +11,8 @@ use queen_record::hash::tx_hash;
 use queen_record::ids::{Tenant, Uuid};
 use queen_views::trace_queue::{QUEUE, changes, keeper, place};
 
-use super::{Broker, Handed, hand_over};
+use crate::handed::{Handed, hand_over};
+use crate::{Node, Service};
 
 /// Bytes of a name at most: a store's key of 511 less tenant, namespace and their length.
 const NAME_BYTES_MAX: usize = 511 - 17 - QUEUE.len();
@@ -19,9 +20,10 @@ const NAME_BYTES_MAX: usize = 511 - 17 - QUEUE.len();
 /// Bytes of all copies of one trace at most.
 const COPIES_BYTES_MAX: usize = 16 << 20;
 
-impl Broker {
+#[expect(clippy::missing_errors_doc, reason = "as `Api`")]
+impl<N: Node> Service<N> {
     /// Stores a trace under its message and its names, in one step.
-    pub(super) async fn keep_trace(
+    pub async fn keep_trace(
         &self,
         trace: Trace,
         request: RequestId,
@@ -57,7 +59,7 @@ impl Broker {
         let items: Vec<NewMessage<'_>> =
             places.iter().map(|(partition, id)| item((partition.as_str(), id.as_str()))).collect();
         let Handed { parts, .. } = hand_over(self.prepare(keeper, Pushes::Items(&items))?);
-        let kept_s = i64::from(self.options.traces_kept_s);
+        let kept_s = i64::from(self.settings.traces_kept_s);
         let note = |name: String| KvOp {
             namespace: QUEUE.to_owned(),
             action: KvAction::Put {
@@ -70,7 +72,7 @@ impl Broker {
         };
         let kv = names.into_iter().map(note).collect();
         let request = self.shared_request(request);
-        let outcome = self.shared.call(deadline, |reply| {
+        let outcome = self.call(deadline, |reply| {
             let mut transaction = PreparedTransaction::new(keeper, parts);
             transaction.is_own = true;
             transaction.kv = kv;
@@ -94,9 +96,9 @@ impl Broker {
     /// Makes the queue of a tenant's traces, or gives it the options that it has by now.
     async fn open_traces(&self, tenant: Tenant, deadline: Duration) -> Result<(), CallError> {
         let keeper = keeper(tenant);
-        let changes = changes(self.options.traces_kept_s, self.shared.reader.vault().has_key());
+        let changes = changes(self.settings.traces_kept_s, self.data.reader.vault().has_key());
         let is_open = {
-            let state = self.shared.state.read();
+            let state = self.data.state.read();
             state.queue(keeper, QUEUE).is_some_and(|queue| {
                 let stored = StoredOptions::new(queue.options.clone(), queue.retry);
                 changes.apply(&stored, false, state.catalogue()) == Ok(stored)

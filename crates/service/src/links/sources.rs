@@ -9,11 +9,14 @@ use std::time::Duration;
 
 use queen_api::admission::Admissions;
 use queen_api::{
-    Admission, CallError, FetchEntry, FetchRequest, Link, NewMessage, Reads, Rollback,
-    RollbackReason, StoredMessage,
+    Admission, CallError, FetchEntry, FetchRequest, Link, NewMessage, Rollback, RollbackReason,
+    StoredMessage,
 };
 use queen_record::ids::Tenant;
+use queen_views::Fetch;
 use tokio::sync::Semaphore;
+
+use crate::{Node, Service};
 
 /// Links to messages this close to each other share a read of up to so many bytes.
 const NEAR_OFFSETS: u64 = 64;
@@ -35,7 +38,7 @@ pub(super) fn source_of(link: &Link) -> Option<Source<'_>> {
 
 /// The room for copies. It is apart from that of request bodies, which a transaction already holds
 /// when it waits here.
-pub(in crate::service) struct LinkRoom {
+pub(crate) struct LinkRoom {
     admissions: Admissions,
     reads: Semaphore,
 }
@@ -46,14 +49,14 @@ enum Attempt<'a> {
 }
 
 impl LinkRoom {
-    pub(in crate::service) fn new(admissions: Admissions) -> Self {
+    pub(crate) fn new(admissions: Admissions) -> Self {
         Self { admissions, reads: Semaphore::new(READS_MAX) }
     }
 
     /// The sources of the links among `items`, with the room for their copies.
     pub(super) async fn read<'a>(
         &self,
-        log: &impl Reads,
+        log: &Service<impl Node>,
         tenant: Tenant,
         items: &[NewMessage<'a>],
     ) -> Result<(Sources<'a>, Admission), CallError> {
@@ -71,7 +74,7 @@ impl LinkRoom {
 
     async fn attempt<'a>(
         &self,
-        log: &impl Reads,
+        log: &Service<impl Node>,
         tenant: Tenant,
         items: &[NewMessage<'a>],
         admission: &mut Admission,
@@ -118,7 +121,7 @@ impl LinkRoom {
 }
 
 async fn fetch(
-    log: &impl Reads,
+    log: &Service<impl Node>,
     tenant: Tenant,
     (queue, partition, offset): Source<'_>,
     bytes_max: u64,
@@ -126,5 +129,7 @@ async fn fetch(
     let (queue, partition) = (queue.to_owned(), partition.to_owned());
     let entries = vec![FetchEntry { queue, partition, offset, bytes_max }];
     let request = FetchRequest { tenant, entries, bytes_max, wait: Duration::ZERO, bytes_min: 0 };
-    Ok(log.fetch_messages(request).await?.pop().unwrap_or_default().messages)
+    let mut fetch = Fetch::new(request);
+    let read = log.read(move |data| fetch.pass(&data.views).map(|()| fetch.into_messages()));
+    Ok(read.await?.pop().unwrap_or_default().messages)
 }

@@ -1,4 +1,4 @@
-//! Queries of stream processors, as the front door takes them.
+//! Queries of stream processors, and their cycles.
 
 use std::time::Duration;
 
@@ -11,10 +11,13 @@ use queen_planner::limits::check_names;
 use queen_record::ids::{Micros, Tenant};
 use queen_state::QUERY_KEY_BYTES_MAX;
 
-use super::{Broker, Handed, push_answer};
+use crate::handed::{Handed, push_answer};
+use crate::{Node, Service};
 
-impl Broker {
-    pub(super) async fn register_query(
+#[expect(clippy::missing_errors_doc, reason = "as `Api`")]
+impl<N: Node> Service<N> {
+    /// Registers the query of a stream processor.
+    pub async fn register_query(
         &self,
         tenant: Tenant,
         registration: Registration,
@@ -25,10 +28,11 @@ impl Broker {
             check_names(queue, "")?;
         }
         let command = |reply| Command::Register(RegisterCommand { tenant, registration, reply });
-        self.shared.call(deadline, command).await
+        self.call(deadline, command).await
     }
 
-    pub(super) async fn carry_out(
+    /// Commits a cycle. A flush has its group, and may have the time of its read.
+    pub async fn commit_cycle(
         &self,
         tenant: Tenant,
         (cycle, group, read_at): (QueryCycle, Option<String>, Option<Micros>),
@@ -47,7 +51,7 @@ impl Broker {
         }
         let (mut transaction, Handed { minted, places, .. }, _admission) =
             self.prepare_transaction(tenant, pushes, deadline).await?;
-        let outcome = self.shared.call(deadline, |reply| {
+        let outcome = self.call(deadline, |reply| {
             (transaction.cycle, transaction.flush_group) = (Some(cycle), group);
             (transaction.request, transaction.flush_read_at) = (request, read_at);
             Command::Commit(Box::new(transaction), reply)

@@ -16,9 +16,9 @@ use queen_model::Feature;
 use queen_record::headers::{Headers, HeadersBuilder};
 use queen_record::ids::Tenant;
 
-use super::Broker;
-use super::handed::{Handed, hand_over};
-pub(super) use sources::LinkRoom;
+use crate::handed::{Handed, hand_over};
+use crate::{Node, Service};
+pub(crate) use sources::LinkRoom;
 use sources::{Source, source_of};
 
 /// The `transactionId` for the copies of a message whose own is unique only in its partition.
@@ -49,16 +49,16 @@ fn merged(
     Ok(builder.finish())
 }
 
-impl Broker {
+impl<N: Node> Service<N> {
     /// Whether copies get the IDs of [`record_id::of_copy`]. A node of an earlier release would
     /// store the repetition of such a link again.
-    pub(super) async fn renames_copies(&self, deadline: Duration) -> Result<bool, CallError> {
+    pub(crate) async fn renames_copies(&self, deadline: Duration) -> Result<bool, CallError> {
         Ok(self.features(Feature::KafkaRecordIds, deadline).await?.has(Feature::KafkaRecordIds))
     }
 
     /// A transaction with these pushes. `Handed::parts` is empty, because the transaction has them.
     /// The admission is that of its links. Keep it until the transaction has ended.
-    pub(super) async fn prepare_transaction(
+    pub(crate) async fn prepare_transaction(
         &self,
         tenant: Tenant,
         pushes: Pushes<'_>,

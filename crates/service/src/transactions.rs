@@ -5,17 +5,20 @@ use std::time::Duration;
 use queen_api::{CallError, CommitRequest, TransactionAnswer};
 use queen_cycle::{Command, PartAnswer, TransactionOutcome};
 
-use super::handed::{Handed, push_answer};
-use super::{Broker, KEYS_SHARE, ROW_COPIES, growth, sum_of};
+use crate::handed::{Handed, push_answer};
+use crate::keys::{ROW_COPIES, growth, sum_of};
+use crate::{Node, Service};
 
-impl Broker {
-    pub(super) async fn commit_transaction(
+#[expect(clippy::missing_errors_doc, reason = "as `Api`")]
+impl<N: Node> Service<N> {
+    /// Commits a transaction.
+    pub async fn commit(
         &self,
         request: CommitRequest<'_>,
         deadline: Duration,
     ) -> Result<TransactionAnswer, CallError> {
         let idempotency =
-            request.idempotency_key.map(|key| (key, self.shared.memory.share(KEYS_SHARE)));
+            request.idempotency_key.map(|key| (key, self.settings.idempotency_bytes_max));
         let positions_may_pass_end = request.positions_may_pass_end;
         let CommitRequest {
             tenant,
@@ -45,7 +48,7 @@ impl Broker {
         (transaction.idempotency, transaction.step) = (idempotency, step);
         (transaction.positions_may_pass_end, transaction.member) = (positions_may_pass_end, member);
         let command = |reply| Command::Commit(Box::new(transaction), reply);
-        let outcome = self.shared.call(deadline, command).await?;
+        let outcome = self.call(deadline, command).await?;
         Ok(match outcome {
             TransactionOutcome::Committed { acks, parts, kv, timers, .. } => {
                 let parts: Vec<PartAnswer> = parts.into_iter().map(Ok).collect();

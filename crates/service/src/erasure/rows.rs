@@ -2,14 +2,15 @@
 
 use std::ops::Bound;
 
-use crossbeam_channel::{Receiver, TryRecvError};
 use queen_api::{Expiry, KvAction, KvOp, KvOutcome, LimitScope, PauseChange, TimerAction, TimerOp};
 use queen_cycle::{Command, DeleteLettersCommand, KvCommand, Reply, TimerChanges};
 use queen_model::{DeliveryLimits, Erasure, INTERNAL_TENANT, Partitions};
 use queen_record::ids::{PartitionId, Tenant};
 use queen_state::{ERASURES_NAMESPACE, State};
+use tokio::task::yield_now;
 
-use super::{Handles, traces};
+use super::traces;
+use crate::{Node, Service};
 
 /// The rows that one command changes, and that are looked at under one hold of the state's lock.
 pub(crate) const ROWS_PER_STEP: usize = 1024;
@@ -55,75 +56,79 @@ pub(crate) fn timers(
     )
 }
 
-/// Returns `None` if it has to be called again.
-pub(super) fn remove(
-    handles: &Handles,
-    (id, mut erasure): (String, Erasure),
-    stopped: &Receiver<()>,
+/// Returns `None` if it has to be called again. It yields between steps, so that a node can stop.
+pub(super) async fn remove(
+    service: &Service<impl Node>,
+    id: String,
+    mut erasure: Erasure,
 ) -> Option<()> {
     let partitions = erasure.partitions.take()?;
     let scope = (erasure.tenant, erasure.queue.as_str(), &partitions);
-    let goes_on = || (stopped.try_recv() == Err(TryRecvError::Empty)).then_some(());
     // Timers go first, because one that fires would create its partition again.
     let mut from = Some(Bound::Unbounded);
     while let Some(first) = from {
         let keys;
-        (keys, from) = timers(&handles.state.read(), scope, &first);
+        (keys, from) = timers(&service.data.state.read(), scope, &first);
         let cancel =
             |key| TimerOp { queue: scope.1.to_owned(), key, action: TimerAction::Cancel }.into();
         if !keys.is_empty() {
             let changes = TimerChanges::new(scope.0, keys.into_iter().map(cancel).collect(), None);
-            handles.ask(|reply| Command::Timers(changes, reply))?;
+            service.ask(|reply| Command::Timers(changes, reply)).await?;
         }
-        goes_on()?;
+        yield_now().await;
     }
-    let (mut from, end) = (Some(PartitionId(0)), handles.state.read().next_partition());
+    let end = service.data.state.read().next_partition();
+    let mut from = Some(PartitionId(0));
     while let Some(first) = from.filter(|first| *first < end) {
-        from = remove_partitions(handles, scope, first..end)?;
-        goes_on()?;
+        from = remove_partitions(service, scope, first..end).await?;
+        yield_now().await;
     }
-    traces::remove(handles, scope, &goes_on)?;
-    remove_names(handles, scope, erasure.keeps_limits)?;
+    traces::remove(service, scope).await?;
+    remove_names(service, scope, erasure.keeps_limits).await?;
     // A deleted queue of this name may still have rows.
-    (!handles.state.read().has_garbage()).then_some(())?;
+    (!service.data.state.read().has_garbage()).then_some(())?;
     let row = put((ERASURES_NAMESPACE, id), erasure.to_bytes(), Expiry::Never, None);
-    handles.ask(|reply| command(vec![row], reply)).map(drop)
+    service.ask(|reply| command(vec![row], reply)).await.map(drop)
 }
 
 /// Removes some dead letters, or else some partitions. Returns where to continue.
-#[expect(clippy::option_option, reason = "the outer one is that of `Handles::ask`")]
-fn remove_partitions(
-    handles: &Handles,
+#[expect(clippy::option_option, reason = "the outer one is that of `Service::ask`")]
+async fn remove_partitions(
+    service: &Service<impl Node>,
     (tenant, name, partitions): Scope<'_>,
     ids: std::ops::Range<PartitionId>,
 ) -> Option<Option<PartitionId>> {
-    let state = handles.state.read();
-    let Some(queue) = state.queue(tenant, name) else { return Some(None) };
-    let (mut found, next) = state.partitions_in((queue, partitions), ids.start, ROWS_PER_STEP);
-    found.retain(|id| ids.contains(id));
+    let (found, next, letters) = {
+        let state = service.data.state.read();
+        let Some(queue) = state.queue(tenant, name) else { return Some(None) };
+        let (mut found, next) = state.partitions_in((queue, partitions), ids.start, ROWS_PER_STEP);
+        found.retain(|id| ids.contains(id));
+        let letters = found.iter().flat_map(|id| queue.dead_letters_at(*id, i64::MIN..=i64::MAX));
+        let letters: Vec<_> = letters.take(ROWS_PER_STEP).map(|row| row.letter.id).collect();
+        (found, next, letters)
+    };
     let Some(first) = found.first().copied() else { return Some(next) };
-    let letters = found.iter().flat_map(|id| queue.dead_letters_at(*id, i64::MIN..=i64::MAX));
-    let letters: Vec<_> = letters.take(ROWS_PER_STEP).map(|row| row.letter.id).collect();
-    drop(state);
     if letters.len() == ROWS_PER_STEP {
         let queue = name.to_owned();
-        handles.ask(|reply| {
-            Command::DeleteLetters(DeleteLettersCommand { tenant, queue, ids: letters, reply })
-        })?;
+        service
+            .ask(|reply| {
+                Command::DeleteLetters(DeleteLettersCommand { tenant, queue, ids: letters, reply })
+            })
+            .await?;
     } else {
-        handles.ask(|reply| Command::Erase(found, reply))?;
+        service.ask(|reply| Command::Erase(found, reply)).await?;
     }
     Some(Some(first))
 }
 
 /// Removes the pauses that name a partition of the scope, and the limits of the keys that it covers.
-fn remove_names(
-    handles: &Handles,
+async fn remove_names(
+    service: &Service<impl Node>,
     (tenant, name, partitions): Scope<'_>,
     keeps_limits: bool,
 ) -> Option<()> {
     let (pauses, limits): (Vec<_>, Vec<_>) = {
-        let state = handles.state.read();
+        let state = service.data.state.read();
         let Some(queue) = state.queue(tenant, name) else { return Some(()) };
         let pauses = queue
             .pauses
@@ -138,13 +143,15 @@ fn remove_names(
         (pauses.collect(), limits.collect())
     };
     for (scope, _) in pauses {
-        handles.ask(|reply| {
-            Command::Pause(PauseChange::new(tenant, name.to_owned(), scope, false), reply)
-        })?;
+        service
+            .ask(|reply| {
+                Command::Pause(PauseChange::new(tenant, name.to_owned(), scope, false), reply)
+            })
+            .await?;
     }
     for (group, limits) in limits {
         let scope = LimitScope::new(tenant, name.to_owned(), group);
-        handles.ask(|reply| Command::SetLimits(scope, Some(Box::new(limits)), reply))?;
+        service.ask(|reply| Command::SetLimits(scope, Some(Box::new(limits)), reply)).await?;
     }
     Some(())
 }

@@ -20,9 +20,9 @@ use queen_state::LetterEntry;
 use queen_views::{self as views, LoadedLetter};
 use tokio::time::Instant;
 
-use super::{Broker, Handed, hand_over, push_answer};
-use crate::cluster::ready_to_read;
-use crate::shared::Shared;
+use crate::Data;
+use crate::handed::{Handed, hand_over, push_answer};
+use crate::{Node, Service};
 
 /// Dead letters of one command, so that a plan does not hold up other requests.
 const ROWS_PER_COMMAND: usize = 1024;
@@ -34,35 +34,37 @@ const THROTTLE_FACTOR: u64 = 4;
 const THROTTLE_STEP: Duration = Duration::from_millis(10);
 const THROTTLE_MAX: Duration = Duration::from_millis(500);
 
-impl Broker {
+#[expect(clippy::missing_errors_doc, reason = "as `Api`")]
+impl<N: Node> Service<N> {
     /// Delays acks that may create dead letters while the checkpoint is behind, so that a mass failure does not fill memory.
     /// The delay is short, because the lease keeps running.
-    pub(super) async fn throttle_failures<T: Sync>(&self, acks: &[T], status: fn(&T) -> AckStatus) {
+    pub async fn throttle_failures<T: Sync>(&self, acks: &[T], status: fn(&T) -> AckStatus) {
         if !acks.iter().any(|ack| matches!(status(ack), AckStatus::Failed | AckStatus::DeadLetter))
         {
             return;
         }
         let until = Instant::now() + THROTTLE_MAX;
-        let bytes_max = THROTTLE_FACTOR * self.shared.memory.checkpoint_letter_bytes();
-        while self.shared.state.read().letter_bytes_to_unload() > bytes_max
-            && Instant::now() < until
+        let bytes_max = THROTTLE_FACTOR * self.settings.checkpoint_letter_bytes;
+        while self.data.state.read().letter_bytes_to_unload() > bytes_max && Instant::now() < until
         {
             Box::pin(tokio::time::sleep(THROTTLE_STEP)).await;
         }
     }
 
-    pub(super) async fn replay_one(
+    /// Replays a dead letter. `apply_preset` completes the request once its queue is known.
+    pub async fn replay_one(
         &self,
         mut request: ReplayRequest,
+        apply_preset: impl FnOnce(&mut ReplayRequest, &LetterOrigin),
         deadline: Duration,
     ) -> Result<Option<Replay>, CallError> {
-        ready_to_read(&self.shared, deadline).await?;
+        self.node.read_barrier(deadline).await?;
         let (tenant, of) = (request.tenant, request.letter.clone());
-        let found = self.read(move |shared| {
-            views::load_for_replay(&shared.views, find_letter(shared, tenant, of).as_slice())
+        let found = self.read(move |data| {
+            views::load_for_replay(&data.views, find_letter(data, tenant, of).as_slice())
         });
         let Some((mut found, metadata)) = found.await?.pop() else { return Ok(None) };
-        request.apply_preset(self, &origin_of(&found));
+        apply_preset(&mut request, &origin_of(&found));
         let ReplayRequest { to, is_group_only, .. } = request;
         let queue = to.queue.unwrap_or_else(|| found.letter.queue.clone());
         let partition = to.partition.unwrap_or_else(|| found.partition.clone());
@@ -88,7 +90,7 @@ impl Broker {
     }
 
     /// Replays in chunks, one after the other, and stops at the first refusal so that no partition's order has a gap.
-    pub(super) async fn replay_in_bulk(
+    pub async fn replay_in_bulk(
         &self,
         request: BulkReplay,
         deadline: Duration,
@@ -96,18 +98,18 @@ impl Broker {
         let BulkReplay { mut filter, is_group_only, is_dry_run } = request;
         let (tenant, queue) = (filter.tenant, required_queue(&filter)?);
         let stop_at = Instant::now() + deadline / 2;
-        ready_to_read(&self.shared, deadline).await?;
-        let next = Micros(self.shared.state.read().last_time().0 + 1);
+        self.node.read_barrier(deadline).await?;
+        let next = Micros(self.data.state.read().last_time().0 + 1);
         let before = *filter.to.insert(filter.to.map_or(next, |to| to.min(next)));
         let (entries, matched) =
-            self.read(move |shared| Ok(views::oldest_letters(&shared.views, &filter))).await?;
+            self.read(move |data| Ok(views::oldest_letters(&data.views, &filter))).await?;
         let mut done =
             BulkReplayed { matched, replayed: 0, remaining: matched, before, refusal: None };
         let mut entries = entries.into_iter();
         while !is_dry_run && entries.len() > 0 && (done.replayed == 0 || Instant::now() < stop_at) {
             let chunk = next_chunk(&mut entries);
-            let letters = self.read(move |shared| {
-                views::load_for_replay(&shared.views, &chunk).map(|letters| (letters, chunk.len()))
+            let letters = self.read(move |data| {
+                views::load_for_replay(&data.views, &chunk).map(|letters| (letters, chunk.len()))
             });
             let (letters, selected) = letters.await?;
             done.remaining -= selected - letters.len();
@@ -175,7 +177,7 @@ impl Broker {
             .collect();
         transaction.copies.clone_from(&places);
         let command = |reply| Command::Commit(Box::new(transaction), reply);
-        Ok(match self.shared.call(deadline, command).await? {
+        Ok(match self.call(deadline, command).await? {
             TransactionOutcome::LetterGone => None,
             TransactionOutcome::KeyRefused(_) | TransactionOutcome::NotThere(_) => {
                 unreachable!("a replay has no keys and no cycle")
@@ -184,24 +186,28 @@ impl Broker {
             | TransactionOutcome::Duplicate(rollback, _) => Some(ReplayEnd::Refused(rollback)),
             TransactionOutcome::Committed { parts, .. } => {
                 let parts: Vec<PartAnswer> = parts.into_iter().map(Ok).collect();
-                let place = places.first().copied().unwrap_or_default();
+                let Some(&place) = places.first() else {
+                    unreachable!("a replay has a dead letter")
+                };
                 Some(ReplayEnd::Moved(push_answer(place, &minted, &parts)))
             }
         })
     }
 
-    pub(super) async fn letter_origin(
+    /// Where a dead letter comes from.
+    pub async fn letter_origin(
         &self,
         tenant: Tenant,
         of: LetterRef,
     ) -> Result<Option<LetterOrigin>, CallError> {
-        let found = self.read(move |shared| {
-            views::load_letters(&shared.views, find_letter(shared, tenant, of).as_slice())
+        let found = self.read(move |data| {
+            views::load_letters(&data.views, find_letter(data, tenant, of).as_slice())
         });
         Ok(found.await?.first().map(origin_of))
     }
 
-    pub(super) async fn remove_letters(
+    /// Deletes the dead letters of a queue or a message.
+    pub async fn remove_letters(
         &self,
         tenant: Tenant,
         select: LetterSelect,
@@ -219,9 +225,9 @@ impl Broker {
                 self.remove_listed(filter, deadline).await
             }
             LetterSelect::Message { partition, transaction_id } => {
-                ready_to_read(&self.shared, deadline).await?;
-                let found = self.read(move |shared| {
-                    Ok(letters_of_message(shared, tenant, partition, &transaction_id))
+                self.node.read_barrier(deadline).await?;
+                let found = self.read(move |data| {
+                    Ok(letters_of_message(data, tenant, partition, &transaction_id))
                 });
                 let Some((queue, entries)) = found.await? else { return Ok(0) };
                 let ids: Vec<Uuid> = entries.iter().map(|entry| entry.header().id).collect();
@@ -230,15 +236,15 @@ impl Broker {
         }
     }
 
-    pub(super) async fn remove_listed(
+    /// Deletes the dead letters that a listing would show.
+    pub async fn remove_listed(
         &self,
         filter: DeadLetterQuery,
         deadline: Duration,
     ) -> Result<u64, CallError> {
         let (tenant, queue) = (filter.tenant, required_queue(&filter)?);
-        ready_to_read(&self.shared, deadline).await?;
-        let ids =
-            self.read(move |shared| Ok(views::listed_letters(&shared.views, &filter))).await?;
+        self.node.read_barrier(deadline).await?;
+        let ids = self.read(move |data| Ok(views::listed_letters(&data.views, &filter))).await?;
         self.remove_ids((tenant, &queue), &ids, deadline).await
     }
 
@@ -253,7 +259,7 @@ impl Broker {
             let (queue, ids) = (queue.to_owned(), chunk.to_vec());
             let command =
                 |reply| Command::DeleteLetters(DeleteLettersCommand { tenant, queue, ids, reply });
-            removed += self.shared.call(deadline, command).await?;
+            removed += self.call(deadline, command).await?;
         }
         Ok(removed)
     }
@@ -282,13 +288,13 @@ fn next_chunk(entries: &mut impl Iterator<Item = LetterEntry>) -> Vec<LetterEntr
 
 /// The queue of a message, and the message's dead letters.
 fn letters_of_message(
-    shared: &Shared,
+    data: &Data,
     tenant: Tenant,
     partition: PartitionRef,
     transaction_id: &str,
 ) -> Option<(String, Vec<LetterEntry>)> {
-    let PartitionRef::Number(id) = views::numbered(&shared.views, partition) else { return None };
-    let (state, hash) = (shared.state.read(), tx_hash(transaction_id));
+    let PartitionRef::Number(id) = views::numbered(&data.views, partition) else { return None };
+    let (state, hash) = (data.state.read(), tx_hash(transaction_id));
     let queue =
         state.queue_by_number(state.partition(id)?.queue).filter(|queue| queue.tenant == tenant)?;
     let entries = queue.letter_entries_from(Bound::Included((id, i64::MIN, Micros(i64::MIN), NIL)));
@@ -298,13 +304,13 @@ fn letters_of_message(
     Some((queue.name.to_string(), entries.cloned().collect()))
 }
 
-fn find_letter(shared: &Shared, tenant: Tenant, of: LetterRef) -> Option<LetterEntry> {
+fn find_letter(data: &Data, tenant: Tenant, of: LetterRef) -> Option<LetterEntry> {
     match of {
         LetterRef::Id(id) => {
-            shared.state.read().queues(tenant).find_map(|queue| queue.letter_entry(id)).cloned()
+            data.state.read().queues(tenant).find_map(|queue| queue.letter_entry(id)).cloned()
         }
         LetterRef::Message { partition, transaction_id } => {
-            let (_, entries) = letters_of_message(shared, tenant, partition, &transaction_id)?;
+            let (_, entries) = letters_of_message(data, tenant, partition, &transaction_id)?;
             entries.into_iter().max_by_key(|entry| (entry.header().failed, entry.header().id))
         }
     }
