@@ -432,6 +432,7 @@ impl Api for Fake {
     }
 
     unscripted! {
+        [async] produce_batches(Tenant, Pushes<'_>, queen_api::BatchAction, Duration) -> Called<Vec<queen_api::BatchAnswer>> = Ok(Vec::new());
         [async] commit_checked_flush(Tenant, queen_api::CheckedFlush, Pushes<'_>, RequestId, Duration) -> Called<CycleAnswer> = Ok(CycleAnswer::NoQuery);
         [async] unread_by_queue(Tenant) -> Called<std::collections::BTreeMap<String, u64>> = Ok(std::collections::BTreeMap::new());
         [] excluded_partitions(Tenant, &str, &[&str]) -> Vec<bool> = Vec::new();
