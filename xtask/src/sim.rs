@@ -13,13 +13,16 @@ use crate::test::Tally;
 
 /// Clusters that the gate runs, and their simulated time.
 const GATE_SEEDS: u64 = 20;
-const GATE_SECONDS: u64 = 60;
+const GATE_SECONDS: &str = "60";
 /// The same for pairs of linked clusters.
 const LINKED_SEEDS: u64 = 6;
-const LINKED_SECONDS: u64 = 30;
+const LINKED_SECONDS: &str = "30";
+/// The same for a whole node without a cluster.
+const ALONE_SEEDS: u64 = 4;
+const ALONE_SECONDS: &str = "10";
 /// Seeds of a single node, and the power cuts of each.
 const SINGLE_SEEDS: u64 = 20;
-const SINGLE_CUTS: u64 = 5;
+const SINGLE_CUTS: &str = "5";
 /// Distinct disk images that `cargo xtask test --faults` opens at least.
 const SHORT_CRASH_IMAGES: &str = "50000";
 /// How long that may take.
@@ -34,29 +37,30 @@ pub(crate) fn run(program: &str, args: &[String]) -> anyhow::Result<()> {
 }
 
 /// Runs the single nodes and the clusters of the gate: each counts as one.
-pub(crate) fn simulations(program: &Path) -> anyhow::Result<Tally> {
-    let single = ["--single", &SINGLE_CUTS.to_string(), "--seeds", &SINGLE_SEEDS.to_string()];
-    must(nice(&Command::new(program)).args(single), GATE_LIMIT)?;
-    let linked: &[&str] = &["--linked", "yes"];
-    for (seeds, seconds, more) in
-        [(GATE_SEEDS, GATE_SECONDS, &[][..]), (LINKED_SEEDS, LINKED_SECONDS, linked)]
-    {
-        let (seeds, seconds) = (seeds.to_string(), seconds.to_string());
+pub(crate) fn simulations(program: &Path, seed: u64) -> anyhow::Result<Tally> {
+    let runs: [(u64, &[&str]); 4] = [
+        (SINGLE_SEEDS, &["--single", SINGLE_CUTS]),
+        (ALONE_SEEDS, &["--alone", "--seconds", ALONE_SECONDS]),
+        (GATE_SEEDS, &["--gate", "yes", "--seconds", GATE_SECONDS]),
+        (LINKED_SEEDS, &["--gate", "yes", "--linked", "yes", "--seconds", LINKED_SECONDS]),
+    ];
+    for (seeds, arguments) in runs {
         let mut command = nice(&Command::new(program));
-        command.args(["--seeds", &seeds, "--seconds", &seconds, "--gate", "yes"]).args(more);
+        command.args(["--seed", &seed.to_string(), "--seeds", &seeds.to_string()]).args(arguments);
         let done = capture(&mut command, GATE_LIMIT)?;
         if !done.status.success() {
             println!("{}", tail(&done.text, 300));
             return Ok(Tally::one(false));
         }
     }
-    Ok(Tally { passed: SINGLE_SEEDS + GATE_SEEDS + LINKED_SEEDS, failed: 0 })
+    Ok(Tally { passed: runs.iter().map(|(seeds, _)| seeds).sum(), failed: 0 })
 }
 
 /// Runs the crash enumeration: all of it in an optimized build, or a part.
-pub(crate) fn crashes(is_long: bool) -> anyhow::Result<Tally> {
+pub(crate) fn crashes(is_long: bool, seed: u64) -> anyhow::Result<Tally> {
     let program = if is_long { node::released("crash") } else { node::tested("crash") };
     let mut command = nice(&Command::new(program?));
+    command.args(["--seed", &seed.to_string()]);
     if !is_long {
         command.args(["--images", SHORT_CRASH_IMAGES]);
     }

@@ -61,6 +61,9 @@ pub(crate) struct Args {
     /// Run --all and the fault tests at full length, with fuzzing, the operator and schema tests
     #[arg(long)]
     slow: bool,
+    /// The seed of the fault tests and simulations of --slow, to repeat a run; by default a new one
+    #[arg(long, value_name = "N", requires = "slow")]
+    seed: Option<u64>,
     /// Run only the fault tests: crash enumeration, cache flushes, short chaos and rolling upgrades
     #[arg(long)]
     faults: bool,
@@ -90,14 +93,18 @@ pub(crate) struct Tiers {
 
 /// Runs all parts, also after one has failed.
 pub(crate) fn test(args: Args) -> anyhow::Result<()> {
-    let Args { all, extended, slow: is_slow, faults: only_faults, only, binary } = args;
+    let Args { all, extended, slow: is_slow, seed, faults: only_faults, only, binary } = args;
+    let seed = seed.unwrap_or_else(|| if is_slow { Rng::fresh_seed() } else { 1 });
+    if is_slow {
+        println!("repeat this run with --seed {seed}");
+    }
     let tiers = Tiers { standard: !extended, extended: all || extended || is_slow, slow: is_slow };
     let (schedule, started) = (Schedule::new(only), Instant::now());
     // The slow tier tests an optimized build. The others compile nothing that the workspace's tests do not need.
     let build = || if is_slow { node::build() } else { node::tested("queen") };
     let build = || binary.map_or_else(build, Ok);
     if only_faults {
-        faults(&schedule, &build()?, false);
+        faults(&schedule, &build()?, false, seed);
     } else {
         // Before the long build, so that a missing program is reported at once.
         let tools = Tools::install(&schedule, tiers)?;
@@ -105,7 +112,7 @@ pub(crate) fn test(args: Args) -> anyhow::Result<()> {
         println!("built the broker in {}", shell::seconds(started));
         schedule.run(|parts| {
             if tiers.extended {
-                extended_parts(parts, &binary, &tools, is_slow);
+                extended_parts(parts, &binary, &tools, is_slow, seed);
             }
             workspace::parts(parts, tiers);
             if tiers.standard {
@@ -113,8 +120,8 @@ pub(crate) fn test(args: Args) -> anyhow::Result<()> {
             }
         });
         if is_slow {
-            faults(&schedule, &binary, true);
-            slow(&schedule, &binary, &tools);
+            faults(&schedule, &binary, true, seed);
+            slow(&schedule, &binary, &tools, seed);
         }
     }
     let Tally { passed, failed } = schedule.sum();
@@ -169,7 +176,13 @@ fn standard_parts<'a>(parts: Parts<'_, 'a>, binary: &'a Path, tools: &'a Tools, 
 }
 
 /// The parts that need further programs, and the long simulations.
-fn extended_parts<'a>(parts: Parts<'_, 'a>, binary: &'a Path, tools: &'a Tools, is_slow: bool) {
+fn extended_parts<'a>(
+    parts: Parts<'_, 'a>,
+    binary: &'a Path,
+    tools: &'a Tools,
+    is_slow: bool,
+    seed: u64,
+) {
     libraries::parts(parts, binary);
     tools.suite(binary).follower_part(parts);
     if let Some(browser) = &tools.browser {
@@ -191,15 +204,14 @@ fn extended_parts<'a>(parts: Parts<'_, 'a>, binary: &'a Path, tools: &'a Tools, 
         // It runs in another lane, so that the builds in this one continue.
         parts.task(Lane::Background, move || {
             let program = node::tested("simulate");
-            parts.add(Lane::Waiting, "simulations", move || sim::simulations(&program?));
+            parts.add(Lane::Waiting, "simulations", move || sim::simulations(&program?, seed));
         });
     }
     parts.add(Lane::Background, "operator, unit tests", operator::unit_tests);
 }
 
-/// Crashes, power loss, kills and upgrades. The short form has fixed seeds, and the long one new ones.
-fn faults(schedule: &Schedule, binary: &Path, is_long: bool) {
-    let seed = if is_long { Rng::fresh_seed() } else { 1 };
+/// Crashes, power loss, kills and upgrades.
+fn faults(schedule: &Schedule, binary: &Path, is_long: bool, seed: u64) {
     let all_but_two = baseline::RELEASES.len() - 2;
     let (profile, skipped) = if is_long { ("release", 0) } else { ("dev", all_but_two) };
     schedule.run(|parts| {
@@ -226,12 +238,12 @@ fn faults(schedule: &Schedule, binary: &Path, is_long: bool) {
                 parts.add(Lane::Serial, "small volumes", move || volumes::run(binary, &old?, seed));
             });
         }
-        parts.add(Lane::Background, "crash enumeration", move || sim::crashes(is_long));
+        parts.add(Lane::Background, "crash enumeration", move || sim::crashes(is_long, seed));
     });
 }
 
 /// The rest of the slow tier. These parts measure pauses or need much memory, so each runs alone.
-fn slow(schedule: &Schedule, binary: &Path, tools: &Tools) {
+fn slow(schedule: &Schedule, binary: &Path, tools: &Tools, seed: u64) {
     schedule.run(|parts| {
         parts.add(Lane::Serial, "fuzz", fuzz::run);
         tools.suite(binary).slow_parts(parts);
@@ -246,7 +258,7 @@ fn slow(schedule: &Schedule, binary: &Path, tools: &Tools) {
         parts.add(Lane::Serial, "outbox", || crate::outbox::run(binary));
         parts.add(Lane::Serial, "generated clients", || crate::generated::run(binary));
         parts.add(Lane::Serial, "generated calls", || schema::run(binary, 60));
-        let options = ClientsOptions { seconds: 60, every: 15, seed: Rng::fresh_seed() };
+        let options = ClientsOptions { seconds: 60, every: 15, seed };
         parts.add(Lane::Serial, "clients, killed leaders", move || {
             clients::run(binary, &tools.python, &options)
         });

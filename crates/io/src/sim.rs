@@ -15,6 +15,7 @@ mod random;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -33,6 +34,7 @@ pub use pending::Choice;
 use content::Content;
 use pending::{Op, Pending};
 use tree::{NameChange, Node, Tree};
+use volume::Volume;
 
 /// How one call fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +79,7 @@ struct Inner {
     dropped_sites: BTreeSet<String>,
     cold: bool,
     space: Option<Space>,
+    volume: Option<Volume>,
     /// Bytes that no read gives.
     unreadable: Vec<(Node, Range<u64>)>,
 }
@@ -107,6 +110,7 @@ impl SimDisk {
             dropped_sites: BTreeSet::new(),
             cold: false,
             space: None,
+            volume: None,
             unreadable: Vec::new(),
         };
         Self { inner: Arc::new(Mutex::new(inner)) }
@@ -268,6 +272,7 @@ impl SimDisk {
             dropped_sites: inner.dropped_sites.clone(),
             cold: inner.cold,
             space: inner.space,
+            volume: None,
             unreadable: inner.unreadable.clone(),
         };
         Self { inner: Arc::new(Mutex::new(fork)) }
@@ -310,7 +315,7 @@ impl Inner {
 
     /// Numbers a call that does `op` in whole or, with a fault, not at all.
     fn run(&mut self, op: Op) -> io::Result<()> {
-        if let Some(fault) = self.number() {
+        if let Some(fault) = self.number().or_else(|| self.lacks_room(&op)) {
             self.record(Op::Nothing);
             return Err(fault.error());
         }
@@ -507,7 +512,8 @@ impl Disk for SimDisk {
     }
 
     fn space(&self, _: &Path) -> io::Result<Option<Space>> {
-        Ok(self.lock().space)
+        let inner = self.lock();
+        Ok(inner.space.or_else(|| inner.volume_space()))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Whole clusters on one thread: the product's own code of every layer but HTTP, over simulated disks, clocks and network.
 //!
 //! ```text
-//! clients ----> nodes: machine, cycle, planner, state | replicator, library | writer, queue logs | checkpoint, reclaim
+//! clients ----> nodes: service, core, planner, state  | replicator, library | writer, queue logs | background jobs
 //!    |            |                                      |                       |
 //!    |            |  trace: every line of it             network: delays, cuts   disks: lose what is not synced
 //!    v            v
@@ -15,6 +15,7 @@
 //! the cluster must serve, groups are drained, and what every node holds is judged. Last, `liveness.rs` checks that a
 //! connected majority with working disks commits.
 
+mod alone;
 mod client;
 mod clock;
 mod disk_speed;
@@ -29,7 +30,7 @@ mod node;
 mod power;
 #[cfg(test)]
 mod scenarios;
-mod snapshots;
+mod sizes;
 mod trace;
 #[cfg(test)]
 mod upgrade;
@@ -47,12 +48,15 @@ use tokio::time::{Instant, sleep};
 use crate::history::NAMESPACE;
 use crate::oracle::messages_of;
 use crate::rng::Rng;
+pub(crate) use alone::record;
+pub use alone::run_alone;
 use client::{Client, Work};
 use judge::{Content, Judge, Message};
 pub use linked::{linked_happenings, run_linked};
 use nemesis::{Nemesis, admit};
 use net::{Delays, Net};
 use node::{LiveNode, Sizes, Watchers};
+use sizes::sizes;
 use trace::Trace;
 use world::World;
 
@@ -157,6 +161,8 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "guarded writes refused",
         "planned on entries in flight",
         "window abandoned",
+        "pushes through a follower",
+        "timers that waited for a cap",
         "liveness checked",
         "liveness checked with a bad disk",
     ];
@@ -171,7 +177,7 @@ pub fn run(plan: &Plan) -> Report {
     in_simulated_time(simulate(plan))
 }
 
-fn in_simulated_time(run: impl Future<Output = Report>) -> Report {
+fn in_simulated_time<T>(run: impl Future<Output = T>) -> T {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.unwrap_or_else(|error| panic!("no runtime: {error}"));
@@ -182,19 +188,23 @@ async fn simulate(plan: &Plan) -> Report {
     let mut rng = Rng::new(plan.seed);
     let (watchers, sizes) = set_up(plan, &mut rng);
     let world = World::new(watchers, sizes, plan.nodes, rng.draw(), &plan.dropped);
+    work_under_faults(&world, plan, &mut rng).await;
+    if world.watchers.judge.violations().is_empty() {
+        liveness::check(&world, &mut rng).await;
+    }
+    report(plan, &world.watchers)
+}
+
+async fn work_under_faults(world: &World, plan: &Plan, rng: &mut Rng) {
     world.begin_all();
-    let clients = begin_clients(&world, &mut rng);
+    let clients = begin_clients(world, rng);
     let until = Instant::now() + Duration::from_secs(plan.seconds);
     match Nemesis::new(world.clone(), rng.draw(), &plan.faults) {
         Some(nemesis) => nemesis.run(until).await,
         None => tokio::time::sleep_until(until).await,
     }
     world.end_clients();
-    finish(&world, clients, &mut rng).await;
-    if world.watchers.judge.violations().is_empty() {
-        liveness::check(&world, &mut rng).await;
-    }
-    report(plan, &world.watchers)
+    finish(world, clients, rng).await;
 }
 
 fn set_up(plan: &Plan, rng: &mut Rng) -> (Watchers, Sizes) {
@@ -217,22 +227,6 @@ fn report(plan: &Plan, Watchers { trace, judge, .. }: &Watchers) -> Report {
         counts: judge.counts(),
         pushes: judge.pushes(LATER),
         violations: judge.violations(),
-    }
-}
-
-/// Sizes that make rare things common.
-fn sizes(rng: &mut Rng) -> Sizes {
-    let election = 300 + rng.below(700);
-    Sizes {
-        segment_bytes: 4096 << rng.below(3),
-        shards: (rng.below(2) == 0).then(|| 1 + u32::try_from(rng.below(3)).unwrap_or(0)),
-        checkpoint: Duration::from_millis(50 + rng.below(1000)),
-        seal_age_us: 2_000_000,
-        log_keep: 4 + rng.below(60),
-        purge_hold: Duration::from_millis(1000 + rng.below(3000)),
-        cache_bytes: 1024 << rng.below(12),
-        election: Duration::from_millis(election),
-        disk_ms: 1 + rng.below(6),
     }
 }
 
@@ -275,6 +269,7 @@ fn begin_clients(world: &World, rng: &mut Rng) -> Vec<tokio::task::JoinHandle<()
     clients.push(tokio::spawn(next(rng).obey_limits()));
     clients.push(tokio::spawn(next(rng).consume_filtered()));
     clients.push(tokio::spawn(next(rng).keep_schedule()));
+    clients.push(tokio::spawn(next(rng).operate()));
     for exhausted in [OnRetriesExhausted::DeadLetter, OnRetriesExhausted::Hold] {
         clients.push(tokio::spawn(next(rng).control(exhausted)));
     }
@@ -294,7 +289,8 @@ async fn finish(world: &World, clients: Vec<tokio::task::JoinHandle<()>>, rng: &
         judge.violated(format!("J11 nobody leads {SERVES_WITHIN:?} after everything was healed"));
         return;
     }
-    for node in world.nodes() {
+    client::check_operations(judge);
+    for node in world.nodes().into_iter().filter(|_| !world.sizes.is_alone) {
         if !admit(world, node, Instant::now() + SERVES_WITHIN).await {
             judge.violated(format!("J11 node {node} cannot be made a voter"));
         }
@@ -405,8 +401,11 @@ fn content(node: &LiveNode) -> Result<Content, String> {
     let (mut lanes, mut done) = (BTreeMap::new(), BTreeMap::new());
     for (id, row) in state.partitions() {
         let Some(queue) = state.queue_by_number(row.queue) else { continue };
-        // Their clients check them: one log has holes, and no client pushes to the other.
-        if [crate::compaction::QUEUE, client::schedules::QUEUE].contains(&&*queue.name) {
+        // Their clients check them: their logs have holes, or no client pushes to them.
+        if [crate::compaction::QUEUE, client::schedules::QUEUE].contains(&&*queue.name)
+            || queue.name.starts_with(client::OPERATED)
+            || queue.tenant != Tenant::DEFAULT
+        {
             continue;
         }
         let name = state.partition_name(row).to_owned();
@@ -424,6 +423,9 @@ fn content(node: &LiveNode) -> Result<Content, String> {
                 payload: found.payload,
             }));
         }
+        if &*queue.name == client::retries::QUEUE {
+            name_copies(&mut messages);
+        }
         lanes.insert((id, (queue.name.to_string(), name)), messages);
         for group in [WORKERS, PIPE, COUNTERS] {
             let cursor = queue.group(group).and_then(|group| state.cursor(id, group.number));
@@ -432,4 +434,14 @@ fn content(node: &LiveNode) -> Result<Content, String> {
         }
     }
     Ok(Content { node: node.node, lanes, done })
+}
+
+/// Gives replayed copies the names under which the judge was told of them.
+fn name_copies(messages: &mut [Message]) {
+    let mut generations = BTreeMap::<String, usize>::new();
+    for Message { transaction_id, .. } in messages {
+        let generation = generations.entry(transaction_id.clone()).or_default();
+        *transaction_id = client::retries::name_of(transaction_id, *generation);
+        *generation += 1;
+    }
 }

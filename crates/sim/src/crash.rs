@@ -7,7 +7,7 @@ use queen_io::sim::{Choice, Explorer, Image, SimFault};
 
 use crate::history::History;
 use crate::node::{SimNode, Start, open};
-use crate::oracle::{Bounds, check_doctor, check_reopen, open_and_check};
+use crate::oracle::{Bounds, check_reopen, examine_and_open};
 use crate::rng::Rng;
 use crate::variant::Variant;
 use crate::workload::{Run, after_recovery};
@@ -19,7 +19,7 @@ pub struct Depth {
     pub look: u64,
     /// Of the calls, those whose number leaves this remainder: threads share a walk so.
     pub slice: (u64, u64),
-    /// Is examined by the doctor, and started a second time.
+    /// Is started a second time.
     pub reopen: u64,
     /// Has every call of its recovery crash.
     pub recovery: u64,
@@ -127,8 +127,17 @@ impl Exploration<'_> {
         }
     }
 
-    /// Explores.
+    /// Explores the power cuts after the calls of `depth.slice`.
     pub fn explore(&self) -> Figures {
+        self.walk(|explorer| explorer)
+    }
+
+    /// The same, but only after renames, removals and syncs of a directory.
+    pub fn explore_names(&self) -> Figures {
+        self.walk(Explorer::only_names)
+    }
+
+    fn walk(&self, narrow: fn(Explorer) -> Explorer) -> Figures {
         let mut figures = Figures::default();
         let (disk, run) = match self.run() {
             Ok(done) => done,
@@ -141,7 +150,7 @@ impl Exploration<'_> {
         };
         figures.calls = disk.calls();
         figures.sites.extend(disk.sync_sites());
-        for image in Explorer::new(&disk, self.seed).share(self.depth.slice) {
+        for image in narrow(Explorer::new(&disk, self.seed).share(self.depth.slice)) {
             figures.built += 1;
             if !self.depth.looks(image.fingerprint) {
                 continue;
@@ -177,9 +186,7 @@ impl Exploration<'_> {
         let worked_on = Depth::takes(self.depth.second, fingerprint);
         let untouched = worked_on.then(|| disk.copy());
         let is_reopened = Depth::takes(self.depth.reopen, fingerprint);
-        let examined = is_reopened.then(|| check_doctor(&disk));
-        let bare = open_and_check(&disk, setup, &run.history, Bounds::at(call))?;
-        examined.transpose()?;
+        let bare = examine_and_open(&disk, setup, &run.history, Bounds::at(call))?;
         figures.sites.extend(disk.sync_sites());
         let (applied, durable) = (bare.opened.state.applied().0, bare.opened.durable.0);
         if is_reopened {
@@ -234,7 +241,7 @@ impl Exploration<'_> {
                 let at = |reason: String| {
                     format!("crash at call {call} {choice:?} of the recovery: {reason}")
                 };
-                open_and_check(&image, &self.variant.setup, &history, bounds).map_err(at)?;
+                examine_and_open(&image, &self.variant.setup, &history, bounds).map_err(at)?;
                 if logs_fingerprint(&image) != end {
                     return Err(at("its logs end otherwise".to_owned()));
                 }
@@ -272,7 +279,7 @@ impl Exploration<'_> {
                 figures.second += 1;
                 figures.opened += 1;
                 figures.distinct.insert(image.fingerprint());
-                open_and_check(&image, &self.variant.setup, history, Bounds::at(call)).map_err(
+                examine_and_open(&image, &self.variant.setup, history, Bounds::at(call)).map_err(
                     |reason| format!("second crash at call {call} {choice:?}: {reason}"),
                 )?;
             }
@@ -304,7 +311,7 @@ impl Exploration<'_> {
                 return Err(format!("a recovery went on although its call {call} failed"));
             }
             let at = |reason: String| format!("killed at call {call} of its recovery: {reason}");
-            let bare = open_and_check(&disk, setup, &run.history, bounds).map_err(at)?;
+            let bare = examine_and_open(&disk, setup, &run.history, bounds).map_err(at)?;
             let (applied, durable) = (bare.opened.state.applied().0, bare.opened.durable.0);
             let history = run.history.resumed(applied, durable);
             let start = Start { now: run.now + 1_000_000, seed: call };
@@ -325,7 +332,7 @@ impl Exploration<'_> {
                 figures.second += 1;
                 figures.opened += 1;
                 figures.distinct.insert(image.fingerprint());
-                open_and_check(&image, setup, &node.history, Bounds::at(cut_at)).map_err(
+                examine_and_open(&image, setup, &node.history, Bounds::at(cut_at)).map_err(
                     |reason| at(format!("then a power cut at {cut_at} {choice:?}: {reason}")),
                 )?;
             }

@@ -10,7 +10,7 @@ use crate::client::WRONG;
 use crate::crash::{Figures, drop_sites};
 use crate::history::History;
 use crate::node::{SimNode, Start, new_disk};
-use crate::oracle::{Bounds, open_and_check};
+use crate::oracle::{Bounds, examine_and_open};
 use crate::rng::Rng;
 use crate::variant::Variant;
 use crate::workload::{Run, after_recovery};
@@ -97,7 +97,7 @@ impl FaultRun<'_> {
             drop_sites(&image, self.dropped);
             figures.opened += 1;
             figures.distinct.insert(image.fingerprint());
-            open_and_check(&image, &self.variant.setup, history, bounds)
+            examine_and_open(&image, &self.variant.setup, history, bounds)
                 .map_err(|reason| format!("{choice:?}: {reason}"))?;
         }
         Ok(())
@@ -113,7 +113,7 @@ impl FaultRun<'_> {
         figures: &mut Figures,
     ) -> Result<(), String> {
         figures.opened += 1;
-        let bare = open_and_check(disk, &self.variant.setup, &clean.history, bounds)?;
+        let bare = examine_and_open(disk, &self.variant.setup, &clean.history, bounds)?;
         let (applied, durable) = (bare.opened.state.applied().0, bare.opened.durable.0);
         let started = disk.calls();
         let history = clean.history.resumed(applied, durable);
@@ -130,7 +130,7 @@ impl FaultRun<'_> {
                 drop_sites(&image, self.dropped);
                 figures.opened += 1;
                 figures.distinct.insert(image.fingerprint());
-                open_and_check(&image, &self.variant.setup, &node.history, Bounds::at(call))
+                examine_and_open(&image, &self.variant.setup, &node.history, Bounds::at(call))
                     .map_err(|reason| format!("power cut at call {call} {choice:?}: {reason}"))?;
             }
         }

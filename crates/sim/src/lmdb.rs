@@ -3,6 +3,7 @@
 //! LMDB writes with its own system calls, so it works on a real copy of the file. Each transaction is then repeated on the
 //! simulated disk in the order of `mdb_txn_commit`: the changed pages, a sync, the first sector of a meta page, a sync. A power
 //! cut can thus fall within any transaction of a checkpoint, a merge or a compaction. `cargo xtask flush` tests that order on a block device.
+//! Every other call of the store goes to both disks, so its own code handles the directory `new`.
 
 use std::fs;
 use std::io;
@@ -10,9 +11,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use queen_io::{Disk, DiskFile, OpenMode, SimDisk};
+use queen_io::{DirEntry, Disk, DiskFile, OpenMode, RealDisk, SimDisk, Space};
+use queen_space::{Account, Claim};
+use queen_state::{Keyspace, StoredRow};
 use queen_store::{Change, Checkpoint, LmdbOptions, LmdbStore, Loaded, Merged, OnRow};
-use queen_store::{StoreError, Written};
+use queen_store::{CopyError, IsSame, MapBytes, ScrubPlace, StoreError, Written};
 use tempfile::TempDir;
 
 use crate::node::DATA;
@@ -66,46 +69,121 @@ pub(crate) struct SimLmdb {
 }
 
 impl SimLmdb {
-    pub(crate) fn open(disk: &SimDisk, taken: Arc<Taken>) -> io::Result<Self> {
-        remove_aside(disk)?;
-        let (dir, mut file) = (crate::age::scratch()?, disk.open(&path(), OpenMode::Write)?);
-        let mut old = disk.contents(&path()).ok_or(io::ErrorKind::NotFound)?;
-        fs::write(dir.path().join(FILE), &old)?;
+    pub(crate) fn open(disk: Arc<dyn Disk>, taken: Arc<Taken>) -> io::Result<Self> {
+        let dir = crate::age::scratch()?;
+        let mirror = Arc::new(Mirror { simulated: disk, root: dir.path().to_owned() });
+        let store_dir = dir.path().join("store");
+        for real in [store_dir.join(FILE), store_dir.join(ASIDE).join(FILE)] {
+            mirror.fetch(&real)?;
+        }
+        let store = LmdbStore::open_on(mirror.clone(), &store_dir, OPTIONS);
         let counts = Arc::clone(&taken);
-        let store = LmdbStore::open(dir.path(), OPTIONS).map_err(io::Error::other)?;
-        let (disk, mut is_compacting) = (disk.clone(), false);
-        let store = store.in_small_steps(move |real| {
+        let store = store.map_err(io::Error::other)?.in_small_steps(move |real| {
             counts.commits.fetch_add(1, Ordering::Relaxed);
-            let is_aside = real.parent().is_some_and(|dir| dir.ends_with(ASIDE));
-            let aside = path().with_file_name(ASIDE);
-            match (std::mem::replace(&mut is_compacting, is_aside), is_aside) {
-                (false, true) => {
-                    disk.create_dir(&aside)?;
-                    (file, old) = (disk.open(&aside.join(FILE), OpenMode::Truncate)?, Vec::new());
-                }
-                (true, false) => {
-                    disk.rename(&aside.join(FILE), &path())?;
-                    return remove_aside(&disk);
-                }
-                _ => {}
-            }
-            let new = fs::read(real)?;
-            repeat_commit(&*file, &std::mem::replace(&mut old, new), &old)
+            mirror.repeat_writes(real)
         });
         Ok(Self { store, taken, is_merging: false, _dir: dir })
     }
 }
 
-/// As the store does at a start, and after a compaction.
-fn remove_aside(disk: &SimDisk) -> io::Result<()> {
-    let aside = path().with_file_name(ASIDE);
-    if !disk.exists(&aside)? {
-        return Ok(());
+/// Makes each call on the simulated disk, which may fail it, and then on the real one. A path
+/// outside `root`, such as that of a backup, exists only on the simulated disk.
+struct Mirror {
+    simulated: Arc<dyn Disk>,
+    /// The real directory that stands for the data directory.
+    root: PathBuf,
+}
+
+impl Mirror {
+    fn twin(&self, real: &Path) -> PathBuf {
+        let below = real.strip_prefix(&self.root).ok();
+        below.map_or_else(
+            || real.to_owned(),
+            |below| Path::new(DATA).components().chain(below.components()).collect(),
+        )
     }
-    disk.list(&aside)?.iter().try_for_each(|entry| disk.remove_file(&aside.join(&entry.name)))?;
-    disk.sync_dir(&aside)?;
-    disk.remove_dir(&aside)?;
-    disk.sync_dir(&path().with_file_name(""))
+
+    /// Copies a file from the simulated disk, if that has it.
+    fn fetch(&self, real: &Path) -> io::Result<()> {
+        let twin = self.twin(real);
+        if let Some(dir) = real.parent()
+            && self.simulated.exists(&self.twin(dir))?
+        {
+            fs::create_dir_all(dir)?;
+        }
+        if self.simulated.exists(&twin)? {
+            fs::write(real, contents(&*self.simulated.open(&twin, OpenMode::Read)?)?)?;
+        }
+        Ok(())
+    }
+
+    /// Brings what LMDB has written to a real file to the simulated disk.
+    fn repeat_writes(&self, real: &Path) -> io::Result<()> {
+        let twin = self.twin(real);
+        let exists = self.simulated.exists(&twin)?;
+        let file = self
+            .simulated
+            .open(&twin, if exists { OpenMode::Write } else { OpenMode::CreateNew })?;
+        repeat_commit(&*file, &contents(&*file)?, &fs::read(real)?)
+    }
+}
+
+fn contents(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
+    let read = file.read_at(&mut bytes, 0)?;
+    bytes.truncate(read);
+    Ok(bytes)
+}
+
+impl Disk for Mirror {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        RealDisk.open(path, mode)
+    }
+
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.simulated.create_dir(&self.twin(path))?;
+        fs::create_dir_all(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.simulated.list(&self.twin(path))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        // The store does not report the transactions that create an empty file.
+        if !self.simulated.exists(&self.twin(from))? {
+            self.repeat_writes(from)?;
+        }
+        self.simulated.rename(&self.twin(from), &self.twin(to))?;
+        fs::rename(from, to)
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.simulated.link(&self.twin(from), to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.simulated.remove_file(&self.twin(path))?;
+        fs::remove_file(path)
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.simulated.remove_dir(&self.twin(path))?;
+        // It may have a file whose first transaction never reached the simulated disk.
+        fs::remove_dir_all(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.simulated.sync_dir(&self.twin(path))
+    }
+
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        self.simulated.exists(&self.twin(path))
+    }
+
+    fn space(&self, path: &Path) -> io::Result<Option<Space>> {
+        self.simulated.space(&self.twin(path))
+    }
 }
 
 fn repeat_commit(file: &dyn DiskFile, old: &[u8], new: &[u8]) -> io::Result<()> {
@@ -155,6 +233,50 @@ impl Checkpoint for SimLmdb {
 
     fn copy_image(&mut self, to: &Path) -> Result<&'static str, StoreError> {
         self.store.copy_image(to)
+    }
+
+    fn copy_image_within(
+        &mut self,
+        to: &Path,
+        account: &Account,
+    ) -> Result<(&'static str, Claim), CopyError> {
+        self.store.copy_image_within(to, account)
+    }
+
+    fn compact_within(&mut self, account: &Account, is_urgent: bool) -> Result<u64, CopyError> {
+        self.store.compact_within(account, is_urgent)
+    }
+
+    fn rewrite(&mut self, room: u64) -> Result<bool, StoreError> {
+        self.store.rewrite(room)
+    }
+
+    fn rewrite_within(&mut self, account: &Account) -> Result<(), CopyError> {
+        self.store.rewrite_within(account)
+    }
+
+    fn can_read_rows(&self) -> bool {
+        self.store.can_read_rows()
+    }
+
+    fn read_rows(
+        &mut self,
+        keyspace: Keyspace,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
+        self.store.read_rows(keyspace, keys)
+    }
+
+    fn map_bytes(&self) -> Option<MapBytes> {
+        self.store.map_bytes()
+    }
+
+    fn scrub(&mut self, place: &mut ScrubPlace, rows: u64) -> Result<u64, StoreError> {
+        self.store.scrub(place, rows)
+    }
+
+    fn compare(&mut self, rows: &[StoredRow], is_same: IsSame<'_>) -> Result<u64, StoreError> {
+        self.store.compare(rows, is_same)
     }
 
     fn verify(&mut self) -> Result<u64, StoreError> {

@@ -20,6 +20,7 @@ use queen_broker::machine::Machine;
 use queen_broker::prepare::MintIds;
 use queen_broker::recover::{self, Kind, Opened};
 use queen_broker::retention::{Scanner, ScannerOptions};
+use queen_broker::stepped::Cut;
 use queen_io::{Disk, ManualClock, SimDisk};
 use queen_model::Entry;
 use queen_planner::filter::DuplicateFilter;
@@ -28,8 +29,8 @@ use queen_raft::{LocalReplicator, Replicator};
 use queen_reclaim::{Pass, Reclaimer, StateView};
 use queen_record::ids::{LogId, Micros, Uuid};
 use queen_record::layout::Shards;
-use queen_state::{State, StoredRow};
-use queen_store::{Change, Checkpoint, DiskStore, ImageStore};
+use queen_state::State;
+use queen_store::{Checkpoint, DiskStore, ImageStore};
 use tokio::sync::oneshot::channel;
 
 use crate::calls::ready;
@@ -207,24 +208,17 @@ pub struct Start {
 }
 
 /// A checkpoint between its cut and its write.
-pub struct Cutting {
-    point: DurablePoint,
-    rows: Vec<StoredRow>,
-}
+pub struct Cutting(Cut);
 
 impl Cutting {
     /// Takes the cut.
     pub fn begin(state: &mut State, qlog: &Qlog) -> Self {
-        let index = state.applied();
-        let point = qlog.durable_point(index);
-        let mut bytes = Vec::new();
-        point.encode(&mut bytes);
-        Self { rows: state.begin_cut(&bytes), point }
+        Self(Cut::begin(state, qlog))
     }
 
     /// Encodes up to `max` more rows; what is left is encoded while it is written.
     pub fn pull(&mut self, state: &mut State, max: usize) {
-        self.rows.extend(state.take_cut_rows(max));
+        self.0.encode(state, max);
     }
 
     /// Writes the cut; returns the point that the store has now.
@@ -237,16 +231,10 @@ impl Cutting {
         store: &mut dyn Checkpoint,
         qlog: &Qlog,
     ) -> Result<DurablePoint, String> {
-        let change =
-            |row: StoredRow| Change { keyspace: row.keyspace, key: row.key, value: row.value };
-        let mut early = self.rows.into_iter().map(change);
-        let later = &mut *state;
-        let mut late = std::iter::from_fn(move || later.take_cut_rows(1).pop().map(change));
-        let mut rows = early.by_ref().chain(&mut late);
-        store.write(&mut rows).map_err(|error| error.to_string())?;
-        state.finish_cut();
-        qlog.point_written(&self.point);
-        Ok(self.point)
+        let shared = RwLock::new(std::mem::take(state));
+        let written = self.0.write(&shared, store, qlog);
+        *state = shared.into_inner();
+        written.map(|(point, _)| point).map_err(|error| error.to_string())
     }
 }
 
@@ -296,7 +284,10 @@ impl SimNode {
         let (sent, digests) = (Arc::new(Mutex::new(Sent::default())), Arc::new(Digests::default()));
         let taken = Arc::new(Taken::default());
         let store: Box<dyn Checkpoint> = if lmdb::is_on(disk) {
-            Box::new(SimLmdb::open(disk, taken.clone()).map_err(|error| error.to_string())?)
+            Box::new(
+                SimLmdb::open(Arc::new(disk.clone()), taken.clone())
+                    .map_err(|error| error.to_string())?,
+            )
         } else {
             Box::new(store)
         };

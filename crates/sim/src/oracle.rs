@@ -10,12 +10,13 @@
 //! - O6 a reported checkpoint is not older than it was;
 //! - O7 a second start changes no byte;
 //! - O8 compaction has changed the value of no key;
-//! - O9 the doctor says that a node would start, and finds no damage.
+//! - O9 the doctor finds no damage, and names the entry and the checkpoint at which the node starts.
 
 use std::sync::Arc;
 
+use queen_broker::cipher::EncryptionKey;
 use queen_broker::recover::warm_filter;
-use queen_doctor::{Progress, RecoveryOptions, Report, Severity, StoreKind, examine_with};
+use queen_doctor::{Progress, RecoveryOptions, Report, Severity, StoreKind, Verdict, examine_with};
 use queen_io::{Disk, SimDisk};
 use queen_qlog::{ReadLimit, SeqRange, StoredRecord};
 use queen_record::compress::decompress;
@@ -110,6 +111,22 @@ pub fn open_and_check(
     let bare = open(disk, setup).map_err(|refusal| format!("O1 the start refuses: {refusal}"))?;
     check(&bare, history, bounds)?;
     Ok(bare)
+}
+
+/// As [`open_and_check`], and the doctor must have predicted the start.
+pub(crate) fn examine_and_open(
+    disk: &SimDisk,
+    setup: &Setup,
+    history: &History,
+    bounds: Bounds,
+) -> Result<Bare, String> {
+    let examined = check_doctor(disk);
+    let bare = open_and_check(disk, setup, history, bounds)?;
+    let started = (bare.opened.state.applied().0, bare.opened.durable.0);
+    match examined?.verdict {
+        Verdict::Starts { applied, durable, .. } if (applied, durable) == started => Ok(bare),
+        other => Err(format!("O9 the doctor says {other:?}, and the node starts at {started:?}")),
+    }
 }
 
 /// Judges an opened directory.
@@ -250,9 +267,16 @@ fn read_from(
 
 /// O9: examines a disk as a crash left it.
 pub(crate) fn check_doctor(disk: &SimDisk) -> Result<Report, String> {
+    check_doctor_with(disk, None)
+}
+
+pub(crate) fn check_doctor_with(
+    disk: &SimDisk,
+    key: Option<EncryptionKey>,
+) -> Result<Report, String> {
     let store = if lmdb::is_on(disk) { StoreKind::Lmdb } else { StoreKind::Plain };
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    let target = target(store, None, EPOCH);
+    let target = target(store, key, EPOCH);
     let report = examine_with(&disk, &target, RecoveryOptions::default(), &Progress::new())
         .map_err(|error| format!("O9 the doctor cannot read: {error}"))?;
     match report.findings.iter().find(|found| found.severity <= Severity::Damage) {

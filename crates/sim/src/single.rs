@@ -4,7 +4,7 @@ use queen_io::sim::Choice;
 
 use crate::crash::some_kept;
 use crate::node::{Start, new_disk};
-use crate::oracle::{Bounds, open_and_check};
+use crate::oracle::{Bounds, examine_and_open};
 use crate::rng::Rng;
 use crate::variant::LMDB;
 use crate::workload::overlap;
@@ -23,7 +23,7 @@ pub fn run(seed: u64, cuts: u64) -> Result<u64, String> {
         let call = rng.below(disk.calls() + 1);
         let choice = if rng.below(4) == 0 { Choice::AllLost } else { some_kept(&mut rng) };
         disk = disk.crash(call, &choice);
-        let bare = open_and_check(&disk, &LMDB.setup, &run.history, Bounds::at(call))
+        let bare = examine_and_open(&disk, &LMDB.setup, &run.history, Bounds::at(call))
             .map_err(|reason| format!("cut {cut}, at call {call} with {choice:?}: {reason}"))?;
         applied = bare.opened.state.applied().0;
         let history = run.history.resumed(applied, bare.opened.durable.0);

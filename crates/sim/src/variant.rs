@@ -49,19 +49,25 @@ const OVERLAP: Variant = Variant { name: "overlap", setup: PLAIN, grouped: false
 /// The same with the LMDB store, its delta and its merges.
 pub(crate) const LMDB: Variant = Variant { name: "lmdb", ..OVERLAP };
 
+/// The whole node, with its service and its background jobs, under an operator's work.
+const NODE: Variant = Variant { name: "node", ..OVERLAP };
+
 impl Variant {
     /// Every variant.
     pub fn all() -> impl DoubleEndedIterator<Item = Self> {
-        VARIANTS.into_iter().chain([OVERLAP, LMDB])
+        VARIANTS.into_iter().chain([OVERLAP, LMDB, NODE])
     }
 
-    /// Whether its calls can be made to fail. LMDB's own handling of a failed call is not simulated.
+    /// Whether its calls can be made to fail. `simulate --alone` fails those of a node on LMDB.
     pub fn takes_faults(&self) -> bool {
-        !self.grouped && self.name != LMDB.name
+        !self.grouped && ![LMDB.name, NODE.name].contains(&self.name)
     }
 
     /// Runs the script of a variant that is not grouped on a new disk.
     pub(crate) fn script(&self, disk: &SimDisk, seed: u64) -> Result<Run, String> {
+        if self.name == NODE.name {
+            return Ok(crate::cluster::record(disk, &self.setup, seed));
+        }
         if self.name == LMDB.name {
             lmdb::install(disk)?;
         }

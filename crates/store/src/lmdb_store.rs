@@ -79,6 +79,8 @@ impl LmdbOptions {
 
 /// A checkpoint in an LMDB file.
 pub struct LmdbStore {
+    /// For everything but LMDB's own reads and writes, and the lock.
+    disk: Arc<dyn Disk>,
     directory: PathBuf,
     file_path: PathBuf,
     options: LmdbOptions,
@@ -115,12 +117,23 @@ impl LmdbStore {
     /// # Errors
     /// `Fault` with `WouldBlock` when another store has it open.
     pub fn open(directory: &Path, options: LmdbOptions) -> Result<Self, StoreError> {
-        prepare(&RealDisk, directory)?;
+        Self::open_on(Arc::new(RealDisk), directory, options)
+    }
+
+    /// For crash tests: `disk` passes each call on to the real file system, or makes it fail.
+    #[doc(hidden)]
+    pub fn open_on(
+        disk: Arc<dyn Disk>,
+        directory: &Path,
+        options: LmdbOptions,
+    ) -> Result<Self, StoreError> {
+        prepare(&*disk, directory)?;
         let lock = lock(&directory.join("lock.mdb"))?;
         let file_path = directory.join("data.mdb");
-        let space = RealDisk.space(directory).map_err(StoreError::fault(directory, "statvfs"))?;
+        let space = disk.space(directory).map_err(StoreError::fault(directory, "statvfs"))?;
         let volume_bytes = space.map_or(u64::MAX, |it| it.used.saturating_add(it.available));
         Ok(Self {
+            disk,
             directory: directory.to_owned(),
             file_path,
             options,
@@ -159,11 +172,11 @@ impl LmdbStore {
             return Ok((Arc::clone(file), false));
         }
         let fault = |operation| StoreError::fault(&self.file_path, operation);
-        let fresh = !RealDisk.exists(&self.file_path).map_err(fault("check for"))?;
+        let fresh = !self.disk.exists(&self.file_path).map_err(fault("check for"))?;
         if fresh {
             self.make()?;
         }
-        let file = RealDisk.open(&self.file_path, OpenMode::Read).map_err(fault("open"))?;
+        let file = self.disk.open(&self.file_path, OpenMode::Read).map_err(fault("open"))?;
         self.page_len = page_len(&*file).map_err(fault("read"))?;
         self.file = Some(Arc::clone(&file));
         Ok((file, fresh))
@@ -172,10 +185,10 @@ impl LmdbStore {
     /// Makes the file aside and moves it into place. Two commits, so that both meta pages have a tree.
     fn make(&self) -> Result<(), StoreError> {
         drop(self.make_aside()?);
-        let moved = RealDisk.rename(&self.aside_path(), &self.file_path);
+        let moved = self.disk.rename(&self.aside_path(), &self.file_path);
         moved.map_err(StoreError::fault(&self.file_path, "rename"))?;
         // The name must be durable before the first write is: a checkpoint that nobody finds is none.
-        remove_making(&RealDisk, &self.directory)
+        remove_making(&*self.disk, &self.directory)
     }
 
     fn aside_path(&self) -> PathBuf {
@@ -186,7 +199,7 @@ impl LmdbStore {
     fn make_aside(&self) -> Result<Env, StoreError> {
         let making = self.directory.join(MAKING);
         let fault = |operation| StoreError::fault(&making, operation);
-        RealDisk.create_dir(&making).map_err(fault("create directory"))?;
+        self.disk.create_dir(&making).map_err(fault("create directory"))?;
         let map_bytes = self.options.map_bytes;
         let options = EnvOptions { map_bytes, tables_max: TABLES_MAX };
         let failed = |error| lmdb_error(&making.join("data.mdb"), "make", None, error);
@@ -209,7 +222,7 @@ impl LmdbStore {
         let (file, fresh) = self.file()?;
         let found = image::verify(&self.file_path, &file, on_row)?;
         if let Some(repair) = found.repair.filter(|_| !self.poisoned) {
-            let written = RealDisk.open(&self.file_path, OpenMode::Write);
+            let written = self.disk.open(&self.file_path, OpenMode::Write);
             let written = written.and_then(|file| repair.write(&*file));
             written.map_err(StoreError::fault(&self.file_path, "repair"))?;
             let path = self.file_path.display();

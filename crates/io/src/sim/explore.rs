@@ -7,7 +7,7 @@ use std::collections::{HashSet, VecDeque};
 
 use super::pending::{Choice, Op, Pending};
 use super::random::Random;
-use super::{Node, SimDisk};
+use super::{NameChange, Node, SimDisk};
 
 /// One power cut and the disk it leaves.
 pub struct Image {
@@ -34,6 +34,7 @@ pub struct Explorer {
     seen: HashSet<u128>,
     done: bool,
     share: (u64, u64),
+    only_names: bool,
 }
 
 impl Explorer {
@@ -50,6 +51,7 @@ impl Explorer {
             seen: HashSet::new(),
             done: false,
             share: (0, 1),
+            only_names: false,
         };
         explorer.draw();
         explorer
@@ -66,8 +68,24 @@ impl Explorer {
         self
     }
 
+    /// Leaves out all calls but renames, removals and syncs of a directory.
+    #[must_use]
+    pub fn only_names(mut self) -> Self {
+        self.only_names = true;
+        self.choices.clear();
+        self
+    }
+
     fn is_ours(&self) -> bool {
-        self.call as u64 % self.share.1 == self.share.0
+        let last = self.call.checked_sub(1).and_then(|at| self.journal.get(at));
+        let is_name = matches!(
+            last,
+            Some(
+                Op::Name(NameChange::Rename { .. } | NameChange::Unlink { .. })
+                    | Op::SyncDir { .. }
+            )
+        );
+        self.call as u64 % self.share.1 == self.share.0 && (is_name || !self.only_names)
     }
 
     fn draw(&mut self) {

@@ -98,6 +98,11 @@ impl Tree {
         }
     }
 
+    pub(super) fn named_bytes(&self) -> u64 {
+        let named: BTreeSet<&Node> = self.dirs.values().flat_map(BTreeMap::values).collect();
+        named.into_iter().filter_map(|node| self.files.get(node)).map(Content::len).sum()
+    }
+
     pub(super) fn names(&self, dir: Node) -> Option<&BTreeMap<String, Node>> {
         self.dirs.get(&dir)
     }

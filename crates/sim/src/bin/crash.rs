@@ -23,6 +23,8 @@ const IMAGES_MIN: u64 = 100_000;
 const LONG_IMAGES_MIN: u64 = 1_000_000;
 /// A round takes one call in this many from every layout, and opens about [`IMAGES_MIN`] images. A smaller run has smaller rounds.
 const SLICES_MIN: u64 = 16;
+/// The rounds crash the recoveries and the work after them. These images are only opened.
+const NAMES: Depth = Depth { recovery: u64::MAX, second: u64::MAX, reopen: 16, ..Depth::GATE };
 /// Threads.
 const THREADS: usize = 2;
 /// Violations of one job after which it ends.
@@ -83,6 +85,7 @@ fn run(options: &Options) -> Result<bool, String> {
     let least = if options.long { LONG_IMAGES_MIN } else { options.images };
     let slices = (SLICES_MIN * IMAGES_MIN / least).max(SLICES_MIN);
     let mut total = Total::default();
+    work(&name_jobs(variant, seed), &mut total);
     for (seed, slice) in (seed..).flat_map(|seed| (0..slices).map(move |slice| (seed, slice))) {
         work(&jobs(variant, seed, (slice, slices), options.long), &mut total);
         if total.figures.distinct.len() as u64 >= least || !total.figures.violations.is_empty() {
@@ -95,16 +98,15 @@ fn run(options: &Options) -> Result<bool, String> {
 
 /// One image or one failing call again.
 fn one(variant: Variant, seed: u64, call: u64, options: &Options) -> Result<bool, String> {
-    let depth = Depth::ALL;
-    let (dropped, repeating): (&[String], _) = (&[], true);
-    let exploration =
-        Exploration { variant, seed, depth, dropped, repeating, violations_max: VIOLATIONS_MAX };
+    let exploration = Exploration { repeating: true, ..exploration(variant, seed, Depth::ALL) };
     let result = if let Some(name) = &options.fault {
         let named = |fault: &queen_io::sim::SimFault| format!("{fault:?}") == *name;
         let fault = FAULTS.into_iter().find(named).ok_or(format!("no fault {name}"))?;
         let (_, clean) = exploration.run()?;
         let mut figures = Figures::default();
-        FaultRun { variant, seed, dropped, call, fault }.run(&clean, &mut figures).map(|()| figures)
+        FaultRun { variant, seed, dropped: &[], call, fault }
+            .run(&clean, &mut figures)
+            .map(|()| figures)
     } else {
         let text = options.choice.as_deref().ok_or("--call needs --choice or --fault")?;
         let choice = parse_choice(text).ok_or(format!("no choice {text}"))?;
@@ -124,6 +126,9 @@ fn one(variant: Variant, seed: u64, call: u64, options: &Options) -> Result<bool
 
 /// A piece of work for one thread.
 enum Job {
+    /// Power cuts after a part of the renames, removals and syncs of a directory.
+    Names(Variant, u64, Depth),
+    /// Power cuts after a part of all calls.
     Cuts(Variant, u64, Depth),
     Faults(Variant, u64, (u64, u64)),
 }
@@ -131,6 +136,9 @@ enum Job {
 impl Job {
     fn name(&self) -> String {
         match self {
+            Self::Names(variant, seed, Depth { slice: (at, of), .. }) => {
+                format!("{}, seed {seed}, names {} of {of}", variant.name, at + 1)
+            }
             Self::Cuts(variant, seed, Depth { slice: (at, of), .. }) => {
                 format!("{}, seed {seed}, power cuts {} of {of}", variant.name, at + 1)
             }
@@ -141,14 +149,22 @@ impl Job {
     }
 }
 
+/// The last layouts take longest, so they come first.
+fn variants(only: Option<Variant>) -> impl Iterator<Item = Variant> {
+    Variant::all().rev().filter(move |variant| only.is_none_or(|only| only.name == variant.name))
+}
+
+/// Every rename, removal and sync of a directory, however few images are asked for.
+fn name_jobs(only: Option<Variant>, seed: u64) -> Vec<Job> {
+    let parts = THREADS as u64;
+    let job = move |variant, at| Job::Names(variant, seed, Depth { slice: (at, parts), ..NAMES });
+    variants(only).flat_map(|variant| (0..parts).map(move |at| job(variant, at))).collect()
+}
+
 /// One part of every layout, or of the one that is asked for.
 fn jobs(only: Option<Variant>, seed: u64, slice: (u64, u64), long: bool) -> Vec<Job> {
     let mut jobs = Vec::new();
-    // The last layouts take longest: their parts begin first.
-    for variant in Variant::all().rev() {
-        if only.is_some_and(|only| only.name != variant.name) {
-            continue;
-        }
+    for variant in variants(only) {
         let depth = if variant.grouped && !long { Depth::SPARSE } else { Depth::GATE };
         jobs.push(Job::Cuts(variant, seed, Depth { slice, ..depth }));
         if variant.takes_faults() {
@@ -192,13 +208,15 @@ fn work(jobs: &[Job], total: &mut Total) {
     });
 }
 
+fn exploration(variant: Variant, seed: u64, depth: Depth) -> Exploration<'static> {
+    let violations_max = VIOLATIONS_MAX;
+    Exploration { variant, seed, depth, dropped: &[], repeating: false, violations_max }
+}
+
 fn do_job(job: &Job) -> Figures {
     match *job {
-        Job::Cuts(variant, seed, depth) => {
-            let (dropped, repeating): (&[String], _) = (&[], false);
-            let violations_max = VIOLATIONS_MAX;
-            Exploration { variant, seed, depth, dropped, repeating, violations_max }.explore()
-        }
+        Job::Names(variant, seed, depth) => exploration(variant, seed, depth).explore_names(),
+        Job::Cuts(variant, seed, depth) => exploration(variant, seed, depth).explore(),
         Job::Faults(variant, seed, slice) => {
             faults::explore(variant, seed, &[], slice, VIOLATIONS_MAX)
         }

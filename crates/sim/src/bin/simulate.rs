@@ -9,7 +9,9 @@ use std::time::Instant;
 
 use clap::builder::BoolishValueParser;
 use clap::{ArgAction, Parser};
-use queen_sim::cluster::{Faults, Plan, Report, happenings, linked_happenings, run, run_linked};
+use queen_sim::cluster::{
+    Faults, Plan, Report, happenings, linked_happenings, run, run_alone, run_linked,
+};
 
 /// A run is thousands of small allocations.
 #[global_allocator]
@@ -45,9 +47,12 @@ struct Options {
     #[arg(long = "linked", value_name = "yes", num_args = 0..=1, default_missing_value = "yes")]
     #[arg(action = ArgAction::Set, default_value = "no", value_parser = BoolishValueParser::new())]
     is_linked: bool,
+    /// Run a whole node without a cluster, on LMDB; every fourth seed fills its volume
+    #[arg(long = "alone", conflicts_with_all = ["nodes", "is_gate", "is_linked"])]
+    is_alone: bool,
     /// Run a single node with its log thread and LMDB store instead, through this many power cuts
     #[arg(long, value_name = "CUTS")]
-    #[arg(conflicts_with_all = ["seconds", "nodes", "trace", "is_gate", "is_linked", "only", "dropped"])]
+    #[arg(conflicts_with_all = ["seconds", "nodes", "trace", "is_gate", "is_linked", "is_alone", "only", "dropped"])]
     single: Option<u64>,
     /// Inject only the fault classes whose name contains WORD
     #[arg(long, value_name = "WORD")]
@@ -91,7 +96,11 @@ fn simulate(options: &Options) -> Result<bool, String> {
                     if at >= options.seeds {
                         return;
                     }
-                    let run = if options.is_linked { run_linked } else { run };
+                    let run = match options {
+                        Options { is_alone: true, .. } => run_alone,
+                        Options { is_linked: true, .. } => run_linked,
+                        _ => run,
+                    };
                     let report = run(&plan(options, options.seed + at));
                     if let Ok(mut sum) = sum.lock() {
                         sum.add(options, report);
@@ -150,12 +159,14 @@ impl Sum {
         let Options { seconds, nodes, .. } = options;
         if !report.violations.is_empty() {
             let (seed, mut others) = (report.seed, String::new());
+            others.extend((!options.is_alone).then(|| format!(" --nodes {nodes}")));
             let words = |name, of: &str| format!(" {name} '{of}'");
             others.extend(options.is_linked.then(|| words("--linked", "yes")));
+            others.extend(options.is_alone.then_some(" --alone"));
             others.extend(options.only.iter().map(|word| words("--only", word)));
             others.extend(options.dropped.iter().map(|site| words("--drop-sync", site)));
             println!(
-                "seed {seed}: cargo xtask simulate --seed {seed} --seeds 1 --seconds {seconds} --nodes {nodes}{others}"
+                "seed {seed}: cargo xtask simulate --seed {seed} --seeds 1 --seconds {seconds}{others}"
             );
             for violation in &report.violations {
                 println!("  {violation}");

@@ -1,6 +1,7 @@
-//! Clients of a cluster: each a task of its own that calls whichever node leads, and tells the judge what it was answered.
+//! Clients of a cluster: each a task of its own that calls the API of a node, and tells the judge what it was answered.
 
 mod batches;
+mod calls;
 mod compaction;
 mod control;
 mod filters;
@@ -8,36 +9,32 @@ mod idempotency;
 mod limits;
 mod locks;
 mod open_transactions;
-mod retries;
+mod operator;
+pub(super) mod retries;
 pub(super) mod schedules;
 mod stream;
 
 use std::time::Duration;
 
 use queen_broker::api::{
-    Ack, AckStatus, Acks, CallError, GroupAck, KvOp, KvOutcome, KvResult, PopRequest, RequestId,
+    Ack, AckStatus, Api, CommitRequest, Consumed, GroupAck, KvOutcome, KvResult, NewMessage,
+    PopRequest, PushAnswer, PushStatus, Pushes, TransactionAnswer,
 };
-use queen_broker::cycle::{
-    Command, KvCommand, PopGranted, PreparedTransaction, PushCommand, Reply, TransactionOutcome,
-};
-use queen_broker::prepare::Prepared;
-use queen_planner::push::PushVerdict;
 use queen_record::ids::{PartitionId, Tenant, Uuid};
-use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::sleep;
 
 use super::judge::{Delivery, Judge, output_of};
-use super::node::LiveNode;
 use super::world::World;
-use crate::calls;
+use crate::calls::{message, pop, timer};
 use crate::client::keys;
-use crate::oracle::messages_of;
 use crate::rng::Rng;
 pub(crate) use batches::batch_keys;
+use calls::CALL_MAX;
+pub(crate) use operator::{OPERATED, check_operations};
 pub(crate) use stream::counted;
 
-/// How long a call waits for its answer.
-const CALL_MAX: Duration = Duration::from_secs(2);
+/// A push may take longer than other calls, so that its node can repeat it after an election.
+const PUSH_WITHIN: Duration = Duration::from_secs(6);
 /// How long a claim holds, as pops ask for it.
 pub(crate) const LEASE_SECONDS: i32 = 2;
 /// Messages of one push at most.
@@ -70,23 +67,14 @@ pub(crate) struct Client {
     pub later: &'static str,
 }
 
-/// A call under an id of its own, asked until somebody knows what came of it.
-struct Repeated {
-    id: Uuid,
-    began: Instant,
-    is_unsure: bool,
-}
-
-impl Repeated {
-    fn request(&self) -> RequestId {
-        RequestId { id: self.id, asked_before: self.is_unsure.then(|| self.began.elapsed()) }
-    }
-}
+/// The partition, the transactionId and the payload of a message.
+type Item = (String, String, Vec<u8>);
 
 /// A claim that a pop brought.
 #[derive(Debug)]
 struct Held {
     partition: PartitionId,
+    name: String,
     lease: Option<Uuid>,
     messages: Vec<(u64, String)>,
 }
@@ -101,70 +89,6 @@ impl Client {
         sleep(Duration::from_millis(ms)).await;
     }
 
-    /// Asks whoever leads. `None` if the call was not carried out, or nobody knows.
-    async fn call<T: Send>(
-        &self,
-        what: &'static str,
-        input: impl FnOnce(&LiveNode, Reply<T>) -> Result<Command, String> + Send,
-    ) -> Option<T> {
-        self.judge().count("operations");
-        let Some(node) = self.world.leader() else {
-            sleep(Duration::from_millis(20)).await;
-            return None;
-        };
-        // The way there.
-        sleep(Duration::from_millis(1)).await;
-        let (reply, answer) = oneshot::channel();
-        let input = match input(&node, reply) {
-            Ok(input) => input,
-            Err(reason) => {
-                self.judge().violated(format!("{what} is refused: {reason}"));
-                return None;
-            }
-        };
-        node.send(input);
-        match timeout(CALL_MAX, answer).await {
-            Ok(Ok(Ok(done))) => {
-                self.judge().count("answered");
-                Some(done)
-            }
-            // No answer; or whoever leads cannot know it, or not yet.
-            Ok(
-                Err(_) | Ok(Err(CallError::LeadLost | CallError::Forgotten | CallError::UnderWay)),
-            )
-            | Err(_) => None,
-            Ok(Ok(Err(error))) => {
-                self.judge().violated(format!("{what} of client {} failed: {error}", self.number));
-                None
-            }
-        }
-    }
-
-    fn repeated(&mut self) -> Repeated {
-        self.made += 1;
-        let id = (u128::from(self.number) << 64 | u128::from(self.made)).to_le_bytes();
-        Repeated { id: Uuid(id), began: Instant::now(), is_unsure: false }
-    }
-
-    /// Asks again under the same id, after pauses of up to `pause_ms`, until the outcome is known.
-    async fn repeat<T: Send>(
-        &mut self,
-        what: &'static str,
-        call: &mut Repeated,
-        pause_ms: u64,
-        command: impl Fn(&LiveNode, RequestId, Reply<T>) -> Result<Command, String> + Send + Sync,
-    ) -> Option<T> {
-        for _ in 0..TRIES_MAX {
-            let request = call.request();
-            if let Some(done) = self.call(what, |node, reply| command(node, request, reply)).await {
-                return Some(done);
-            }
-            call.is_unsure = true;
-            sleep(Duration::from_millis(50 + self.rng.below(pause_ms))).await;
-        }
-        None
-    }
-
     /// Adds one to a key again and again until the run ends.
     pub(crate) async fn tally(mut self, key: &'static str) {
         while !self.world.is_over() {
@@ -177,7 +101,7 @@ impl Client {
         let mut call = self.repeated();
         self.judge().sum_begins();
         let ops = [keys::incr(key)];
-        let Some(outcome) = self.repeat("a sum", &mut call, 400, on_keys(&ops)).await else {
+        let Some(outcome) = self.repeat_keys("a sum", &mut call, 400, &ops).await else {
             return;
         };
         let value = match &outcome {
@@ -228,44 +152,47 @@ impl Client {
             .collect()
     }
 
-    async fn push_once(&mut self, queue: &str, items: &[(String, String, Vec<u8>)]) -> bool {
+    /// Sends a push to any node. Returns whether it was confirmed.
+    async fn push_once(&self, queue: &str, items: &[Item]) -> bool {
+        let mut is_first = true;
         for (lane, id, payload) in items {
-            self.judge().push_begins(&(queue.to_owned(), lane.clone()), id, payload);
+            is_first &= self.judge().push_begins(&(queue.to_owned(), lane.clone()), id, payload);
         }
-        let mut places = Vec::new();
-        let made = |node: &LiveNode, reply| {
-            // By the node that the call reached, whose clock is another.
-            let reached = self.world.any();
-            let by = reached.as_deref().unwrap_or(node);
-            let Prepared { parts, places: found } = prepared(by, queue, items)?;
-            places = found;
-            Ok(Command::Push(PushCommand { parts, reply }))
-        };
-        let Some(answers) = self.call("a push", made).await else { return false };
-        for ((lane, id, _), (part, at)) in items.iter().zip(&places) {
-            let verdict = match answers.get(*part as usize) {
-                Some(Ok(verdicts)) => verdicts.get(*at as usize),
-                other => {
-                    self.judge().violated(format!("a push was answered {other:?}"));
-                    return false;
-                }
-            };
-            self.note_push(&(queue.to_owned(), lane.clone()), id, verdict);
+        let Some(answers) = self.send_push(queue, items).await else { return false };
+        for ((lane, id, _), answer) in items.iter().zip(&answers) {
+            let is_queued = matches!(answer.status, PushStatus::Queued(_));
+            self.require(is_queued || !is_first, "J2 a new message is answered as a duplicate", id);
+            self.note_push(&(queue.to_owned(), lane.clone()), id, answer);
         }
         self.judge().count("pushes");
         true
     }
 
-    fn note_push(&self, lane: &(String, String), id: &str, verdict: Option<&PushVerdict>) {
-        match verdict {
-            Some(PushVerdict::Queued { offset, .. }) => {
-                self.judge().pushed(lane, id, offset.0, false);
-            }
-            Some(PushVerdict::Duplicate(original)) => {
+    async fn send_push(&self, queue: &str, items: &[Item]) -> Option<Vec<PushAnswer>> {
+        let node = self.reach(self.world.any()).await?;
+        let is_follower = !node.leads();
+        let messages = messages(queue, items);
+        let request = calls::new_request(&node);
+        let push =
+            node.api.produce(Tenant::DEFAULT, Pushes::Items(&messages), request, PUSH_WITHIN);
+        let answers = self.wait_within(&node, "a push", PUSH_WITHIN, push).await?;
+        self.require(answers.len() == items.len(), "J1 a push lacks answers", queue);
+        if is_follower {
+            self.judge().count("pushes through a follower");
+        }
+        Some(answers)
+    }
+
+    fn note_push(&self, lane: &(String, String), id: &str, answer: &PushAnswer) {
+        match &answer.status {
+            PushStatus::Queued(offset) => self.judge().pushed(lane, id, offset.0, false),
+            PushStatus::Duplicate(offset) => {
                 self.judge().count("duplicates");
-                self.judge().pushed(lane, id, original.offset.0, true);
+                self.judge().pushed(lane, id, offset.0, true);
             }
-            None => self.judge().violated(format!("{id} has no answer")),
+            PushStatus::Refused(refusal) => {
+                self.judge().violated(format!("{id} is refused: {refusal}"));
+            }
         }
     }
 
@@ -376,11 +303,7 @@ impl Client {
         let mut timers = Vec::new();
         for (partition, id, payload) in &outputs {
             let delay_us = i64::try_from(self.rng.below(1_500_000)).unwrap_or(0);
-            timers.push(calls::timer(
-                id,
-                delay_us,
-                calls::message(self.later, partition, id, payload),
-            ));
+            timers.push(timer(id, delay_us, message(self.later, partition, id, payload)));
         }
         let mut acks = Vec::new();
         for held in claims {
@@ -389,15 +312,11 @@ impl Client {
             acks.extend(items.map(|item| GroupAck::new(group.to_owned(), item)));
         }
         let mut call = self.repeated();
-        let made = |node: &LiveNode, request, reply| {
-            let Prepared { parts, .. } = prepared(node, to, &outputs)?;
-            let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, parts);
-            transaction.acks.clone_from(&acks);
-            transaction.timers.clone_from(&timers);
-            transaction.request = Some(request);
-            Ok(Command::Commit(Box::new(transaction), reply))
-        };
-        if let Some(outcome) = self.repeat("a transaction", &mut call, 200, made).await {
+        let messages = messages(to, &outputs);
+        let mut request =
+            CommitRequest::new(Tenant::DEFAULT, Pushes::Items(&messages), call.request());
+        (request.acks, request.timers) = (acks, timers);
+        if let Some(outcome) = self.repeat_commit("a transaction", &mut call, &request).await {
             self.transacted(&lane, group, claims, &outputs, outcome);
         }
     }
@@ -408,12 +327,12 @@ impl Client {
         group: &str,
         claims: &[Held],
         outputs: &[(String, String, Vec<u8>)],
-        outcome: TransactionOutcome,
+        outcome: TransactionAnswer,
     ) {
         match outcome {
-            TransactionOutcome::Committed { parts, .. } => {
-                for ((_, id, _), verdict) in outputs.iter().zip(parts.iter().flatten()) {
-                    self.note_push(lane, id, Some(verdict));
+            TransactionAnswer::Committed { pushes, .. } => {
+                for ((_, id, _), answer) in outputs.iter().zip(&pushes) {
+                    self.note_push(lane, id, answer);
                 }
                 for held in claims {
                     self.acknowledged(group, held, held.messages.len());
@@ -433,69 +352,36 @@ impl Client {
         batch: u64,
         partitions: u32,
     ) -> Option<Vec<Held>> {
-        self.made += 1;
-        let token = (self.number << 32) + self.made;
         let began_us = self.world.watchers.trace.now_us();
         let request =
             leased_pop(queue, group, u32::try_from(batch).unwrap_or(u32::MAX), partitions);
-        let mut by = (0, 0);
-        let made = |node: &LiveNode, reply| {
-            by = (node.node, node.tenure());
-            Ok(Command::Consume(token, request.into(), reply))
-        };
-        let granted = self.call("a pop", made).await?;
+        let node = self.leader().await?;
+        let by = (node.node, node.tenure());
+        let consumed = self.pop_on(&node, request.into()).await?;
         self.judge().count("pops");
-        Some(self.take(group, granted, began_us, by))
-    }
-
-    fn take(&self, group: &str, granted: PopGranted, began_us: u64, by: (u64, u64)) -> Vec<Held> {
-        let mut claims = Vec::new();
-        for claim in granted.claims {
-            let partition = claim.partition;
-            let end = claim.first.0 + claim.count as u64;
-            let found = match messages_of(&claim.records) {
-                Ok(found) => found,
-                Err(error) => {
-                    self.judge().violated(format!("a pop's records do not decode: {error}"));
-                    continue;
-                }
-            };
-            let mut messages = Vec::new();
-            for (offset, found) in found {
-                if offset < claim.first.0 || offset >= end {
-                    continue;
-                }
+        for claim in &consumed.claims {
+            let partition = claim.partition_id;
+            for message in &claim.messages {
                 self.judge().delivered(&Delivery {
                     group: group.to_owned(),
                     partition,
-                    offset,
-                    transaction_id: found.transaction_id.clone(),
-                    payload: found.payload,
+                    offset: message.offset.0,
+                    transaction_id: text(&message.transaction_id),
+                    payload: message.data.to_vec(),
                     began_us,
                 });
-                messages.push((offset, found.transaction_id));
-            }
-            if messages.len() != claim.count {
-                let due = claim.count;
-                self.judge().violated(format!("a pop holds {} messages of {due}", messages.len()));
             }
             // The lease began when it was granted, not before the pop.
             let until_us = began_us + u64::from(LEASE_SECONDS.unsigned_abs()) * 1_000_000;
             self.judge().claimed(group, partition, by, until_us);
-            claims.push(Held { partition, lease: granted.lease, messages });
         }
-        claims
+        Some(held_of(&consumed))
     }
 
     /// Acknowledges the first messages of a claim; whether all of that was answered well.
     async fn acknowledge(&self, group: &str, held: &Held, count: usize) -> bool {
         self.judge().settles(group, held.partition);
-        let items = ack_items(held, count);
-        let made = |_: &LiveNode, reply| {
-            let (tenant, group) = (Tenant::DEFAULT, group.to_owned());
-            Ok(Command::Acknowledge(Acks::new(tenant, group, items), reply))
-        };
-        let Some(answers) = self.call("an ack", made).await else { return false };
+        let Some(answers) = self.ack(group, ack_items(held, count)).await else { return false };
         let is_done = answers.len() == count && answers.iter().all(Result::is_ok);
         if is_done {
             self.judge().count("acks");
@@ -511,27 +397,28 @@ impl Client {
     }
 }
 
-fn prepared(
-    node: &LiveNode,
-    queue: &str,
-    items: &[(String, String, Vec<u8>)],
-) -> Result<Prepared, String> {
-    let messages = items.iter().map(|(lane, id, payload)| calls::message(queue, lane, id, payload));
-    calls::framed(&node.ids, messages)
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
 }
 
+fn messages<'a>(queue: &'a str, items: &'a [Item]) -> Vec<NewMessage<'a>> {
+    items.iter().map(|(lane, id, payload)| message(queue, lane, id, payload)).collect()
+}
+
+/// Its timeout is longer than the client waits. Otherwise a lost pop would look like an empty one.
 fn leased_pop(queue: &str, group: &str, batch: u32, partitions: u32) -> PopRequest {
-    PopRequest { lease_seconds: Some(LEASE_SECONDS), ..calls::pop(queue, group, batch, partitions) }
+    let request = pop(queue, group, batch, partitions);
+    PopRequest { lease_seconds: Some(LEASE_SECONDS), timeout: CALL_MAX, ..request }
 }
 
-/// The command for operations on keys, for [`Client::repeat`].
-fn on_keys(
-    ops: &[KvOp],
-) -> impl Fn(&LiveNode, RequestId, Reply<KvOutcome>) -> Result<Command, String> {
-    move |_, request, reply| {
-        let (tenant, ops, request) = (Tenant::DEFAULT, ops.to_vec(), Some(request));
-        Ok(Command::Kv(KvCommand { tenant, ops, request, reply }))
-    }
+fn held_of(consumed: &Consumed) -> Vec<Held> {
+    let claims = consumed.claims.iter().map(|claim| Held {
+        partition: claim.partition_id,
+        name: claim.partition.to_string(),
+        lease: consumed.lease,
+        messages: claim.messages.iter().map(|it| (it.offset.0, text(&it.transaction_id))).collect(),
+    });
+    claims.collect()
 }
 
 fn ack_items(held: &Held, count: usize) -> Vec<Ack> {

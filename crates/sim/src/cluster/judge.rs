@@ -1,7 +1,7 @@
 //! What must hold of a cluster, whatever happens to it.
 //!
 //! - J1 what was acknowledged is in the log of every node at the offset that was answered, with its bytes;
-//! - J2 a transactionId is stored once in its partition, and a repeat is answered with the first offset;
+//! - J2 a transactionId is stored once in its partition, and only a repeat is answered as a duplicate, with the first offset;
 //! - J3 nothing is in the log that nobody pushed, and offsets have no gap;
 //! - J4 of two pushes to a partition the one that was answered before the other began has the lower offset;
 //! - J5 what a pop delivers is what the log holds there;
@@ -198,16 +198,19 @@ impl Judge {
         self.inner.lock().digests.clear();
     }
 
-    /// A client begins to push a message; the time it began first counts.
-    pub(crate) fn push_begins(&self, lane: &Lane, transaction_id: &str, payload: &[u8]) {
+    /// A client begins to push a message; the time it began first counts. Returns whether this is
+    /// the first attempt.
+    pub(crate) fn push_begins(&self, lane: &Lane, transaction_id: &str, payload: &[u8]) -> bool {
         let began_us = self.trace.now_us();
         let mut inner = self.inner.lock();
         let lane = inner.lanes.entry(lane.clone()).or_default();
+        let is_first = !lane.contains_key(transaction_id);
         lane.entry(transaction_id.to_owned()).or_insert(Pushed {
             payload: xxh3_64(payload),
             began_us,
             answered: None,
         });
+        is_first
     }
 
     /// A push was answered with this offset.

@@ -24,7 +24,7 @@ use super::world::{End, World};
 use super::{Faults, Plan, Report, begin_clients, finish, judge_nodes, live, within};
 use crate::rng::Rng;
 use history::History;
-pub(crate) use link::{LinkRequests, Linking};
+pub(crate) use link::Linking;
 
 /// The node IDs of the second cluster are above this.
 pub(crate) const SECOND_CLUSTER: u64 = 100;
@@ -106,7 +106,7 @@ impl Pair {
     /// The log of a source is kept only for a standby that has reported.
     async fn wait_until_held(&self) -> Result<(), String> {
         let is_held =
-            |node| self.primary.node(node).is_some_and(|node| node.standby.status().is_holding);
+            |node| self.primary.node(node).is_some_and(|node| node.standby().status().is_holding);
         let are_held = within(STEP_MAX, || self.primary.nodes().into_iter().all(is_held)).await;
         are_held.then_some(()).ok_or_else(|| self.stuck("the standby never reports"))
     }
@@ -241,7 +241,7 @@ impl Pair {
         let reports = || {
             live(&self.standby)
                 .iter()
-                .any(|node| node.leads() && is_following(node.standby.status()))
+                .any(|node| node.leads() && is_following(node.standby().status()))
         };
         within(STEP_MAX, reports)
             .await
@@ -253,7 +253,7 @@ impl Pair {
     fn stuck(&self, problem: &str) -> String {
         let leaders =
             [&self.primary, &self.standby].into_iter().flat_map(live).filter(|node| node.leads());
-        let statuses: Vec<_> = leaders.map(|node| (node.node, node.standby.status())).collect();
+        let statuses: Vec<_> = leaders.map(|node| (node.node, node.standby().status())).collect();
         format!("{problem}: {statuses:?}")
     }
 }
@@ -279,7 +279,7 @@ async fn repeat<T: Send + 'static, F: Future<Output = Result<T, LinkError>> + Se
             // A node that is paused or ends gives no response.
             let response = tokio::time::timeout(
                 2 * REQUEST_MAX,
-                node.tasks.spawn(request(node.standby.clone())),
+                node.tasks.spawn(request(node.standby().clone())),
             )
             .await;
             match response {

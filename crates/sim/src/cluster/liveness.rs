@@ -4,11 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_broker::api::{KvOp, KvOutcome};
-use queen_broker::cycle::{Command, KvCommand};
+use queen_broker::api::{Api, KvOp, KvOutcome, RequestId};
 use queen_raft::CutOff;
 use queen_record::ids::Tenant;
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::node::LiveNode;
@@ -120,7 +118,7 @@ pub(super) async fn commits_without(
     let mut leader = settled_leader(world).await.ok_or("the nodes never agree on a leader")?;
     let bad = follower.unwrap_or(leader.node);
     world.watchers.trace.note(format_args!("liveness: the disk of node {bad} is {disk:?}"));
-    let round_trip = leader.cluster.peers().iter().filter_map(|peer| peer.round_trip).max();
+    let round_trip = leader.cluster().peers().iter().filter_map(|peer| peer.round_trip).max();
     let pause_max = HAND_OVER_MAX + 20 * round_trip.unwrap_or_default();
     let checked_for = 3 * world.sizes.election;
     match disk {
@@ -133,7 +131,7 @@ pub(super) async fn commits_without(
         let next = timeout(pause_max, successor(world, &leader)).await;
         leader = next.map_err(|_| format!("no other node than {bad} commits in {pause_max:?}"))?;
     }
-    serves(&leader, leader.cluster.view().term, checked_for).await?;
+    serves(&leader, leader.cluster().view().term, checked_for).await?;
     world.slow_disk(bad, 0);
     settled_leader(world).await.map(drop).ok_or(format!("node {bad} does not catch up"))
 }
@@ -158,7 +156,7 @@ async fn successor(world: &World, old: &LiveNode) -> Arc<LiveNode> {
 pub(super) async fn settled_leader(world: &World) -> Option<Arc<LiveNode>> {
     let find = || {
         let leader = live(world).into_iter().find(|node| node.leads())?;
-        let view = leader.cluster.view();
+        let view = leader.cluster().view();
         let follows = |node: &u64| {
             view.members.iter().any(|member| {
                 let is_recent = member.answered.is_some_and(|age| age < world.sizes.election / 2);
@@ -181,10 +179,10 @@ pub(super) async fn survives(
     link: BadLink,
 ) -> Result<(), String> {
     world.watchers.trace.note(format_args!("liveness: node {follower} is {link:?}"));
-    let term = leader.cluster.view().term;
+    let term = leader.cluster().view().term;
     link.apply(world, leader.node, follower);
     serves(leader, term, 5 * world.sizes.election).await?;
-    let cut_off = || world.node(follower).and_then(|node| node.cluster.cut_off());
+    let cut_off = || world.node(follower).and_then(|node| node.cluster().cut_off());
     let is_told = || matches!(cut_off(), Some(CutOff::Unreachable(_)));
     if matches!(link, BadLink::CannotConnect) && !within(CUT_OFF_WITHIN, is_told).await {
         return Err("it does not report that it cannot connect".to_owned());
@@ -200,8 +198,8 @@ pub(super) async fn serves(leader: &LiveNode, term: u64, duration: Duration) -> 
     let until = Instant::now() + duration;
     while Instant::now() < until {
         let written = timeout(RESPONSE_MAX, write(leader, keys::incr("liveness"))).await;
-        let read = timeout(RESPONSE_MAX, leader.cluster.ready_to_read()).await;
-        let now = leader.cluster.view().term;
+        let read = timeout(RESPONSE_MAX, leader.cluster().ready_to_read()).await;
+        let now = leader.cluster().view().term;
         if !matches!((&written, &read), (Ok(Some(_)), Ok(Ok(())))) || now != term {
             return Err(format!(
                 "leader {} of term {term} is in term {now}; write {written:?}, read {read:?}",
@@ -215,12 +213,7 @@ pub(super) async fn serves(leader: &LiveNode, term: u64, duration: Duration) -> 
 
 /// Sends one operation on a key to a node; `None` if it has no outcome.
 pub(super) async fn write(node: &LiveNode, op: KvOp) -> Option<KvOutcome> {
-    let (reply, response) = oneshot::channel();
-    node.send(Command::Kv(KvCommand {
-        tenant: Tenant::DEFAULT,
-        ops: vec![op],
-        request: None,
-        reply,
-    }));
-    response.await.ok()?.ok()
+    let id = node.new_request_id();
+    let request = RequestId { id, asked_before: None };
+    node.api.kv(Tenant::DEFAULT, vec![op], request, Duration::from_hours(1)).await.ok()
 }

@@ -38,10 +38,18 @@ enum Fault {
     GivenUp,
     HungDisk,
     Firewall,
+    SmallVolume,
+}
+
+impl Fault {
+    fn needs_cluster(self) -> bool {
+        use Fault::{Clock, DiskError, DiskFull, Kill, Power, PowerInCall, SmallVolume};
+        !matches!(self, Kill | Power | PowerInCall | Clock | DiskError | DiskFull | SmallVolume)
+    }
 }
 
 /// Every class, with the name under which it is counted. A seed draws them in this order.
-const CLASSES: [(Fault, &str); 23] = [
+const CLASSES: [(Fault, &str); 24] = [
     (Fault::Kill, "fault kill"),
     (Fault::KillAll, "fault kill all"),
     (Fault::Power, "fault power"),
@@ -65,12 +73,13 @@ const CLASSES: [(Fault, &str); 23] = [
     (Fault::GivenUp, "fault change given up"),
     (Fault::HungDisk, "fault hung disk"),
     (Fault::Firewall, "fault cannot connect one way"),
+    (Fault::SmallVolume, "fault small volume"),
 ];
 
 /// How long a change of the membership may take.
 const CHANGE_MAX: Duration = Duration::from_secs(5);
 /// A node that is none.
-const NOBODY: u64 = 99;
+pub(crate) const NOBODY: u64 = 99;
 /// How long a wiped node is tried to be made a voter before other faults come.
 const ADMITTED_WITHIN: Duration = Duration::from_secs(10);
 
@@ -78,7 +87,7 @@ const ADMITTED_WITHIN: Duration = Duration::from_secs(10);
 pub(crate) async fn change(world: &World, change: Change, limit: Duration) -> bool {
     let Some(leader) = world.leader() else { return false };
     world.watchers.trace.note(format_args!("node {} is asked for {change:?}", leader.node));
-    let cluster = leader.cluster.clone();
+    let cluster = leader.cluster().clone();
     let changed = leader.tasks.spawn(async move { cluster.change(change, limit).await }).await;
     let is_done = matches!(changed, Ok(Ok(())));
     match changed {
@@ -96,7 +105,7 @@ pub(crate) async fn change(world: &World, change: Change, limit: Duration) -> bo
 pub(crate) async fn admit(world: &World, node: u64, until: Instant) -> bool {
     while Instant::now() < until {
         if let Some(leader) = world.leader() {
-            let view = leader.cluster.view();
+            let view = leader.cluster().view();
             let known = view.members.iter().find(|member| member.node == node);
             match known {
                 Some(member) if member.is_voter && view.voters.len() == 1 => return true,
@@ -137,6 +146,9 @@ impl Nemesis {
     pub(crate) fn new(world: World, seed: u64, faults: &Faults) -> Option<Self> {
         let mut rng = Rng::new(seed);
         let mut drawn: Vec<_> = CLASSES.into_iter().filter(|_| rng.below(2) == 0).collect();
+        drawn.retain(|(fault, _)| !world.sizes.is_alone || !fault.needs_cluster());
+        // A run that fills its volume requires that no write fails for lack of space.
+        drawn.retain(|(fault, _)| world.sizes.filling_bytes == 0 || *fault != Fault::SmallVolume);
         if drawn.is_empty() {
             drawn.extend(CLASSES.into_iter().find(|(fault, _)| *fault == Fault::Power));
         }
@@ -256,7 +268,7 @@ impl Nemesis {
                 let most = if self.rng.below(4) == 0 { 300_000_000 } else { 3_000_000 };
                 let drawn = i64::try_from(self.rng.below(2 * most)).unwrap_or(0);
                 self.world.set_clock(node, drawn - i64::try_from(most).unwrap_or(0));
-                if drawn % 2 == 0 {
+                if drawn % 2 == 0 && !self.world.sizes.is_alone {
                     // The next leader has another clock.
                     sleep(Duration::from_millis(self.rng.below(500))).await;
                     self.transfer().await;
@@ -273,7 +285,18 @@ impl Nemesis {
             Fault::GivenUp => self.give_up_changes().await,
             Fault::HungDisk => self.hang_disk().await,
             Fault::Firewall => self.firewall().await,
+            Fault::SmallVolume => self.shrink_volume().await,
         }
+    }
+
+    /// Leaves a node so little space that its own writes close its gate, or fail.
+    async fn shrink_volume(&mut self) {
+        let node = self.leader_or_any();
+        let Some(disk) = self.world.disk(node) else { return };
+        let most = 16 << 10 << self.rng.below(10);
+        self.world.resize_disk(node, disk.used_bytes() + self.rng.below(most));
+        self.a_while().await;
+        self.world.resize_disk(node, self.world.sizes.volume_bytes);
     }
 
     /// Hangs a disk, usually the leader's. The next fault may come while it still hangs.
@@ -305,7 +328,7 @@ impl Nemesis {
 
     async fn transfer(&mut self) {
         if let Some(leader) = self.world.leader() {
-            let (to, cluster) = (self.any(), leader.cluster.clone());
+            let (to, cluster) = (self.any(), leader.cluster().clone());
             let given = async move { cluster.give_lead(to).await };
             // It may end meanwhile.
             drop(leader.tasks.spawn(given).await);
@@ -315,6 +338,7 @@ impl Nemesis {
     /// Removes a voter, wipes it, and adds it again.
     async fn replace_member(&mut self) {
         let node = self.any();
+        self.world.note_removal(node);
         if change(&self.world, Change::Remove { id: node }, CHANGE_MAX).await {
             self.world.end(node, &End::Kill);
             self.world.wipe(node);
@@ -359,7 +383,12 @@ impl Nemesis {
         let node = self.any();
         if let Some(disk) = self.world.disk(node) {
             self.world.excuse(node);
-            disk.fail_call(disk.calls() + 1 + self.rng.below(30), fault);
+            let call = disk.calls() + 1 + self.rng.below(30);
+            disk.fail_call(call, fault);
+            // The second one may fail the cleanup after the first.
+            if self.rng.below(2) == 0 {
+                disk.fail_call(call + 1 + self.rng.below(4), fault);
+            }
         }
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use queen_io::{DirEntry, Disk, DiskFile, OpenMode, SimDisk};
+use queen_io::{DirEntry, Disk, DiskFile, OpenMode, SimDisk, Space};
 use tokio::sync::Notify;
 
 /// The power of one node, from its start to its end.
@@ -110,6 +110,10 @@ impl Disk for PoweredDisk {
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         self.check()?.exists(path)
+    }
+
+    fn space(&self, path: &Path) -> io::Result<Option<Space>> {
+        self.check()?.space(path)
     }
 }
 

@@ -85,10 +85,10 @@ async fn concurrent_writes_take_one_round_trip_each() {
 #[tokio::test(start_paused = true)]
 async fn a_distant_cluster_keeps_its_leader_and_serves_reads_on_followers() {
     let (world, leader, [follower, _]) = cluster(2, REGIONS).await;
-    serves(&leader, leader.cluster.view().term, 20 * SECOND).await.unwrap();
+    serves(&leader, leader.cluster().view().term, 20 * SECOND).await.unwrap();
     let follower = world.node(follower).unwrap();
-    timeout(2 * SECOND, follower.cluster.ready_to_read()).await.unwrap().unwrap();
-    for peer in follower.cluster.peers() {
+    timeout(2 * SECOND, follower.cluster().ready_to_read()).await.unwrap().unwrap();
+    for peer in follower.cluster().peers() {
         assert!((200..210).contains(&peer.round_trip.unwrap().as_millis()), "{peer:?}");
     }
 }
@@ -96,8 +96,8 @@ async fn a_distant_cluster_keeps_its_leader_and_serves_reads_on_followers() {
 #[tokio::test(start_paused = true)]
 async fn a_large_entry_on_a_slow_link_is_sent_once() {
     let (world, leader, [follower, _]) = cluster(3, Delays { bytes_per_ms: 100, ..ZONES }).await;
-    let (term, began) = (leader.cluster.view().term, Instant::now());
-    let is_stalled = within(30 * SECOND, || leader.cluster.commit_stall().is_some());
+    let (term, began) = (leader.cluster().view().term, Instant::now());
+    let is_stalled = within(30 * SECOND, || leader.cluster().commit_stall().is_some());
     tokio::select! {
         written = write(&leader, keys::put("large", &"x".repeat(1_000_000))) => assert!(written.is_some()),
         is_stalled = is_stalled => panic!("no commit; reported as stalled: {is_stalled}"),
@@ -144,7 +144,7 @@ async fn one_follower_with_a_bad_link_does_not_depose_the_leader() {
         }
     }
     // Without writes the follower's log is current, so only the lease protects the leader.
-    let term = leader.cluster.view().term;
+    let term = leader.cluster().view().term;
     world.watchers.net.cut(leader.node, followers[0]);
     sleep(5 * SECOND).await;
     serves(&leader, term, SECOND).await.unwrap();
@@ -158,13 +158,13 @@ async fn a_leader_that_only_looks_dead_gives_no_stale_response() {
         world.watchers.net.reject(leader.node, follower);
     }
     successor(&world, leader.node).await;
-    assert!(leader.leads() && leader.cluster.quorum_age().unwrap() < SECOND);
+    assert!(leader.leads() && leader.cluster().quorum_age().unwrap() < SECOND);
     // The successor has created the key.
     let is_absent =
         KvOp { action: KvAction::Check { key: "n".to_owned(), expect: 0 }, ..keys::get("n") };
     let (checked, read) = tokio::join!(
         timeout(5 * SECOND, write(&leader, is_absent)),
-        leader.cluster.ready_to_read()
+        leader.cluster().ready_to_read()
     );
     assert!(checked.is_err() && read.is_err(), "{checked:?} {read:?}");
 }
@@ -172,14 +172,14 @@ async fn a_leader_that_only_looks_dead_gives_no_stale_response() {
 #[tokio::test(start_paused = true)]
 async fn slow_disks_on_the_followers_are_reported_and_cause_no_election() {
     let (world, leader, followers) = cluster(10, ZONES).await;
-    let term = leader.cluster.view().term;
+    let term = leader.cluster().view().term;
     for follower in followers {
         world.slow_disk(follower, 8000);
     }
-    let is_stalled = within(7 * SECOND, || leader.cluster.commit_stall().is_some());
+    let is_stalled = within(7 * SECOND, || leader.cluster().commit_stall().is_some());
     assert!(tokio::join!(is_stalled, latency(&leader, 1)).0);
-    assert!(within(SECOND, || leader.cluster.commit_stall().is_none()).await);
-    assert_eq!((leader.leads(), leader.cluster.view().term), (true, term));
+    assert!(within(SECOND, || leader.cluster().commit_stall().is_none()).await);
+    assert_eq!((leader.leads(), leader.cluster().view().term), (true, term));
 }
 
 #[tokio::test(start_paused = true)]
@@ -191,7 +191,7 @@ async fn writes_resume_within_five_seconds_when_the_leaders_disk_hangs() {
         assert!(timeout(5 * SECOND, write(&leader, keys::incr("n"))).await.unwrap().is_none());
         successor(&world, leader.node).await;
         assert!(began.elapsed() < 5 * SECOND, "seed {seed}: {:?}", began.elapsed());
-        assert!(within(SECOND, || leader.cluster.cut_off() == Some(CutOff::DiskBlocked)).await);
+        assert!(within(SECOND, || leader.cluster().cut_off() == Some(CutOff::DiskBlocked)).await);
         for node in world.nodes() {
             world.end(node, &End::Kill);
         }
@@ -206,7 +206,7 @@ async fn a_leader_that_has_handed_over_blames_its_disk_even_if_no_vote_request_a
     }
     world.hang_disk(leader.node, 60 * SECOND);
     assert!(write(&leader, keys::incr("n")).await.is_none());
-    assert!(within(SECOND, || leader.cluster.cut_off() == Some(CutOff::DiskBlocked)).await);
+    assert!(within(SECOND, || leader.cluster().cut_off() == Some(CutOff::DiskBlocked)).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -226,13 +226,13 @@ async fn a_leader_whose_syncs_take_a_fifth_of_a_second_hands_over_to_faster_peer
     let writes = async { while write(&leader, keys::incr("n")).await.is_some() {} };
     timeout(10 * SECOND, writes).await.unwrap();
     let next = successor(&world, leader.node).await;
-    serves(&next, next.cluster.view().term, 20 * SECOND).await.unwrap();
+    serves(&next, next.cluster().view().term, 20 * SECOND).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn equally_slow_disks_cause_no_election() {
     let (world, leader, followers) = cluster(22, ZONES).await;
-    let term = leader.cluster.view().term;
+    let term = leader.cluster().view().term;
     // The leader's disk is always the slowest, so the followers commit without it.
     for slow_ms in [100, 400, 2000, 8000] {
         world.slow_disk(leader.node, slow_ms * 3 / 2);
@@ -246,7 +246,7 @@ async fn equally_slow_disks_cause_no_election() {
         world.hang_disk(node, 20 * SECOND);
     }
     latency(&leader, 10).await;
-    assert_eq!((leader.leads(), leader.cluster.view().term), (true, term));
+    assert_eq!((leader.leads(), leader.cluster().view().term), (true, term));
 }
 
 #[tokio::test(start_paused = true)]
@@ -256,7 +256,7 @@ async fn a_node_that_has_had_no_leader_for_long_lets_no_request_wait() {
         world.watchers.net.cut(follower, node);
         world.watchers.net.cut(node, follower);
     }
-    let cluster = world.node(follower).unwrap().cluster.clone();
+    let cluster = world.node(follower).unwrap().cluster().clone();
     assert!(!within(8 * SECOND, || cluster.cut_off().is_some()).await);
     assert!(timeout(3 * SECOND, cluster.errand("x".into())).await.unwrap().is_err());
     assert!(within(3 * SECOND, || cluster.cut_off() == Some(CutOff::NoLeader)).await);
@@ -269,7 +269,7 @@ async fn a_node_that_has_had_no_leader_for_long_lets_no_request_wait() {
 async fn entries_refused_during_a_lapsed_lease_commit_in_order() {
     // The seed must let the delayed responses arrive before the followers campaign, which about half of them do.
     let (world, leader, followers) = cluster(15, ZONES).await;
-    let term = leader.cluster.view().term;
+    let term = leader.cluster().view().term;
     for follower in followers {
         world.watchers.net.cut(follower, leader.node);
     }
@@ -281,7 +281,10 @@ async fn entries_refused_during_a_lapsed_lease_commit_in_order() {
         write(&leader, keys::incr("n")).await
     };
     assert!(join_all((0..80).map(client)).await.iter().all(Option::is_some));
-    assert_eq!((leader.cluster.view().term, world.watchers.judge.violations()), (term, Vec::new()));
+    assert_eq!(
+        (leader.cluster().view().term, world.watchers.judge.violations()),
+        (term, Vec::new())
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -292,7 +295,7 @@ async fn a_restarted_node_forwards_nothing_until_a_leader_has_contacted_it() {
     sleep(SECOND).await;
     world.begin(follower);
     assert!(within(SECOND, || world.node(follower).is_some()).await);
-    let cluster = world.node(follower).unwrap().cluster.clone();
+    let cluster = world.node(follower).unwrap().cluster().clone();
     assert_eq!((cluster.view().leader, cluster.leader()), (Some(leader.node), None));
     world.watchers.net.heal(|_, _| true);
     assert!(within(10 * SECOND, || cluster.leader().is_some()).await);
@@ -312,7 +315,7 @@ async fn an_election_timeout_below_the_round_trip_opens_a_bounded_number_of_conn
 async fn a_connect_that_uses_up_the_election_timeout_is_not_repeated() {
     for connect_ms in [500, 900] {
         let (_world, leader, _) = cluster(14, Delays { connect_ms, ..REGIONS }).await;
-        serves(&leader, leader.cluster.view().term, 3 * SECOND).await.unwrap();
+        serves(&leader, leader.cluster().view().term, 3 * SECOND).await.unwrap();
     }
 }
 
@@ -328,7 +331,7 @@ async fn the_replacement_of_a_founder_does_not_elect_itself_while_it_catches_up(
     for node in [2, 3] {
         assert!(admit(&world, node, Instant::now() + 30 * SECOND).await);
     }
-    world.node(1).unwrap().cluster.give_lead(2).await;
+    world.node(1).unwrap().cluster().give_lead(2).await;
     assert!(within(5 * SECOND, || world.node(2).unwrap().leads()).await);
     assert!(change(&world, Change::Remove { id: 1 }, 5 * SECOND).await);
     world.end(1, &End::Kill);
@@ -342,9 +345,9 @@ async fn the_replacement_of_a_founder_does_not_elect_itself_while_it_catches_up(
         }
     });
     let is_alone =
-        || world.node(1).is_some_and(|node| node.cluster.view().voters.iter().flatten().eq(&[1]));
+        || world.node(1).is_some_and(|node| node.cluster().view().voters.iter().flatten().eq(&[1]));
     assert!(within(10 * SECOND, is_alone).await);
-    let term = world.node(2).unwrap().cluster.view().term;
+    let term = world.node(2).unwrap().cluster().view().term;
     world.watchers.net.reject(2, 1);
     for restarts in [false, true] {
         if restarts {
@@ -353,7 +356,7 @@ async fn the_replacement_of_a_founder_does_not_elect_itself_while_it_catches_up(
         }
         sleep(10 * SECOND).await;
         assert!(is_alone());
-        assert_eq!(world.node(1).unwrap().cluster.view().term, term);
+        assert_eq!(world.node(1).unwrap().cluster().view().term, term);
     }
     world.watchers.net.heal(|_, _| true);
     assert!(admit(&world, 1, Instant::now() + 30 * SECOND).await);

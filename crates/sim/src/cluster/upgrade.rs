@@ -94,7 +94,7 @@ async fn write_through_node_1(world: &World) {
     assert!(within(LIMIT, || world.leader().is_some()).await);
     let leader = world.leader().unwrap();
     if leader.node != 1 {
-        leader.cluster.give_lead(1).await;
+        leader.cluster().give_lead(1).await;
     }
     assert!(within(LIMIT, || world.node(1).is_some_and(|node| node.leads())).await);
     write(&world.node(1).unwrap(), keys::incr("n")).await.unwrap();

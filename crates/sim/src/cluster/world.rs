@@ -13,6 +13,7 @@ use queen_raft::Tasks;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
+use super::alone::Recording;
 use super::clock::NodeClock;
 use super::disk_speed::DiskSpeed;
 use super::linked::Linking;
@@ -43,11 +44,14 @@ struct Inner {
     skew_us: u64,
     /// Syncs that do nothing.
     dropped: Vec<String>,
+    /// The calls that found no space, in the lives that have ended.
+    refusals: u64,
 }
 
 /// A disk as the nodes of a run have it: syncs of some sites do nothing.
-fn fitted(disk: SimDisk, dropped: &[String]) -> SimDisk {
+fn fitted(disk: SimDisk, capacity: u64, dropped: &[String]) -> SimDisk {
     disk.forget_journal();
+    disk.set_capacity(capacity);
     for site in dropped {
         disk.drop_sync(site);
     }
@@ -69,6 +73,11 @@ struct Seat {
     catalogue: u32,
     /// Its link to another cluster.
     link: Linking,
+    /// The capacity of its disk.
+    capacity: u64,
+    /// Whether its removal from the cluster was asked for since it was last wiped.
+    may_be_removed: bool,
+    recording: Option<Arc<Recording>>,
 }
 
 struct Running {
@@ -114,7 +123,7 @@ impl World {
         let seat = |rng: &mut Rng| {
             let skew_us = i64::try_from(rng.below(20_000)).unwrap_or(0) - 10_000;
             Seat {
-                disk: fitted(new_disk(), dropped),
+                disk: fitted(new_disk(), sizes.volume_bytes, dropped),
                 clock: Arc::new(NodeClock::new(begin, skew_us)),
                 lives: 0,
                 speed: Arc::default(),
@@ -123,6 +132,9 @@ impl World {
                 joins: false,
                 catalogue: KINDS_VERSION,
                 link: Linking::default(),
+                capacity: sizes.volume_bytes,
+                may_be_removed: false,
+                recording: None,
             }
         };
         let seats = founders.iter().map(|node| (*node, seat(&mut rng))).collect();
@@ -132,6 +144,7 @@ impl World {
             founders,
             skew_us: 10_000,
             dropped: dropped.to_vec(),
+            refusals: 0,
         }));
         Self { watchers, sizes, inner, is_over: Arc::default(), other: None }
     }
@@ -195,7 +208,7 @@ impl World {
         if asked.leads() {
             return Some(asked);
         }
-        let leader = asked.cluster.view().leader?;
+        let leader = asked.cluster().view().leader?;
         cluster.node(leader).filter(|node| node.leads())
     }
 
@@ -269,9 +282,10 @@ impl World {
         self.watchers.trace.note(format_args!("node {node} is wiped"));
         let inner = &mut *self.inner.lock();
         if let Some(seat) = inner.seats.get_mut(&node) {
-            seat.disk = fitted(new_disk(), &inner.dropped);
+            seat.disk = fitted(new_disk(), seat.capacity, &inner.dropped);
             seat.is_excused = false;
             seat.joins = true;
+            seat.may_be_removed = false;
             seat.link.seeds = false;
         }
     }
@@ -283,6 +297,54 @@ impl World {
         let seat = inner.seats.get_mut(&node)?;
         seat.disk = seat.disk.copy();
         Some(seat.disk.clone())
+    }
+
+    /// Runs a node on the disk of a recording, which also notes its entries.
+    pub(crate) fn record(&self, node: u64, recording: &Arc<Recording>) {
+        if let Some(seat) = self.inner.lock().seats.get_mut(&node) {
+            seat.disk = recording.disk.clone();
+            seat.disk.set_capacity(seat.capacity);
+            seat.recording = Some(recording.clone());
+        }
+    }
+
+    /// Sets the capacity of a node's disk. Below the usual one, the node may stop by itself.
+    pub(crate) fn resize_disk(&self, node: u64, capacity: u64) {
+        if let Some(seat) = self.inner.lock().seats.get_mut(&node) {
+            seat.disk.set_capacity(capacity);
+            seat.capacity = capacity;
+            seat.is_excused = true;
+        }
+    }
+
+    /// The calls of all nodes that have failed for lack of space.
+    pub(crate) fn refusals(&self) -> u64 {
+        let inner = self.inner.lock();
+        inner.refusals + inner.seats.values().map(|seat| seat.disk.refusals()).sum::<u64>()
+    }
+
+    /// Notes that a node may no longer be a member.
+    pub(crate) fn note_removal(&self, node: u64) {
+        if let Some(seat) = self.inner.lock().seats.get_mut(&node) {
+            seat.may_be_removed = true;
+        }
+    }
+
+    /// A handle that reaches only this cluster.
+    pub(crate) fn without_other(&self) -> Self {
+        Self { other: None, ..self.clone() }
+    }
+
+    /// This cluster, and the other one that its clients call.
+    pub(crate) fn clusters(&self) -> impl Iterator<Item = &Self> {
+        [self].into_iter().chain(self.other.as_deref())
+    }
+
+    /// The disks of the nodes that certainly have not been removed.
+    pub(crate) fn member_disks(&self) -> Vec<(u64, SimDisk)> {
+        let inner = self.inner.lock();
+        let members = inner.seats.iter().filter(|(_, seat)| !seat.may_be_removed);
+        members.map(|(node, seat)| (*node, seat.disk.clone())).collect()
     }
 
     /// The disk of a node.
@@ -360,6 +422,7 @@ impl World {
             speed: seat.speed.clone(),
             catalogue: seat.catalogue,
             link: seat.link.clone(),
+            recording: seat.recording.clone(),
         };
         seat.now =
             Some(Running { tasks: tasks.clone(), life: life.clone(), power, node: None, ended });
@@ -428,7 +491,8 @@ impl World {
 
     fn is_excused(&self, node: u64, life: u64) -> bool {
         let inner = self.inner.lock();
-        inner.seats.get(&node).is_some_and(|seat| seat.lives != life || seat.is_excused)
+        let is_small = |seat: &Seat| seat.capacity < self.sizes.volume_bytes;
+        inner.seats.get(&node).is_some_and(|it| it.lives != life || it.is_excused || is_small(it))
     }
 
     fn end_life(&self, node: u64, life: u64) {
@@ -453,13 +517,14 @@ impl World {
             let Some(seat) = inner.seats.get_mut(&node) else { return };
             let Some(running) = seat.now.take() else { return };
             running.power.cut();
+            inner.refusals += seat.disk.refusals();
             // The disk that takes its place has no call to fail.
             seat.is_excused = false;
             if let End::Power(choice) = how {
-                seat.disk = fitted(seat.disk.crash_now(choice), &inner.dropped);
+                seat.disk = fitted(seat.disk.crash_now(choice), seat.capacity, &inner.dropped);
             } else {
                 // What it wrote is there, synced or not, and may still go with the power.
-                seat.disk = fitted(seat.disk.fork(), &inner.dropped);
+                seat.disk = fitted(seat.disk.fork(), seat.capacity, &inner.dropped);
             }
             running
         };

@@ -3,7 +3,7 @@
 //! Both files hold the same checkpoint, so a crash may leave either. No write follows before the
 //! rename is durable.
 
-use queen_io::{Clock, Disk, RealDisk};
+use queen_io::Clock;
 use queen_space::{Account, Claim, Purpose};
 
 use super::defer::Deferred;
@@ -161,17 +161,17 @@ impl LmdbStore {
         let copy = self.copy_aside(claim)?;
         self.give_back_memory();
         let aside = self.aside_path();
-        if let Err(error) = RealDisk.rename(&aside, &self.file_path) {
+        if let Err(error) = self.disk.rename(&aside, &self.file_path) {
             let error = StoreError::fault(&self.file_path, "rename")(error);
             // After an I/O error the rename may have happened, and then its durability is unknown.
-            if !RealDisk.exists(&aside).is_ok_and(|is_there| is_there) {
+            if !self.disk.exists(&aside).is_ok_and(|is_there| is_there) {
                 return Err(error.into());
             }
             self.remove_aside();
             return Err(CopyError::Dropped(error));
         }
         for directory in [&self.directory.join(MAKING), &self.directory] {
-            RealDisk.sync_dir(directory).map_err(StoreError::fault(directory, "sync"))?;
+            self.disk.sync_dir(directory).map_err(StoreError::fault(directory, "sync"))?;
         }
         self.remove_aside();
         self.committed()?;

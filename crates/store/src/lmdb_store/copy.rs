@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
-use queen_io::{Disk, DiskFile, OpenMode, RealDisk};
+use queen_io::{Disk, DiskFile, OpenMode};
 use queen_space::Claim;
 use queen_state::Keyspace;
 use xxhash_rust::xxh3::Xxh3Default;
@@ -37,12 +37,8 @@ pub(super) struct StoreCopy {
 impl LmdbStore {
     /// Makes a copy under the name `to`, which must be free.
     pub(super) fn copy_to(&mut self, to: &Path, claim: Option<&Claim>) -> Result<(), CopyError> {
-        // Crash tests follow the store's own file only.
-        let on_commit = self.on_commit.take();
-        let copied = self.copy_aside(claim);
-        self.on_commit = on_commit;
-        copied?;
-        let linked = RealDisk.link(&self.aside_path(), to);
+        self.copy_aside(claim)?;
+        let linked = self.disk.link(&self.aside_path(), to);
         self.remove_aside();
         linked.map_err(|error| CopyError::Dropped(StoreError::fault(to, "create")(error)))
     }
@@ -50,7 +46,7 @@ impl LmdbStore {
     pub(super) fn copy_aside(&mut self, claim: Option<&Claim>) -> Result<StoreCopy, CopyError> {
         let copied = self.write_aside(claim).and_then(|rows| {
             let path = self.aside_path();
-            verify_copy(&path, rows).map_err(|error| dropped(&path, error))
+            verify_copy(&*self.disk, &path, rows).map_err(|error| dropped(&path, error))
         });
         match (&copied, claim) {
             (Ok(_), Some(claim)) => claim.finish(),
@@ -62,7 +58,7 @@ impl LmdbStore {
 
     /// Removes the directory `MAKING`. After a failure, the next check for compaction tries again.
     pub(super) fn remove_aside(&mut self) {
-        let removed = remove_making(&RealDisk, &self.directory);
+        let removed = remove_making(&*self.disk, &self.directory);
         self.has_leftover = removed.is_err();
         if let Err(error) = removed {
             tracing::warn!("cannot remove a copy of the store, will retry: {error}");
@@ -74,7 +70,7 @@ impl LmdbStore {
         let (file, _) = self.file()?;
         let path = self.aside_path();
         // LMDB would open a file that an earlier copy has left, with its rows.
-        let made = remove_making(&RealDisk, &self.directory).and_then(|()| self.make_aside());
+        let made = remove_making(&*self.disk, &self.directory).and_then(|()| self.make_aside());
         let mut env = made.map_err(|error| dropped(&path, error))?;
         let map_bytes = 2 * self.used_bytes + Room::default().bytes(self.page_len);
         env.set_map_bytes(map_bytes.max(self.options.map_bytes)).map_err(failed(&path, "map"))?;
@@ -146,7 +142,7 @@ impl Target<'_> {
             claim.wrote(len.saturating_sub(claim.written()));
         }
         let told = self.on_commit.as_mut().map_or(Ok(()), |tell| tell(path));
-        Ok(told.map_err(StoreError::fault(path, "commit"))?)
+        told.map_err(|error| dropped(path, StoreError::fault(path, "commit")(error)))
     }
 }
 
@@ -167,8 +163,8 @@ impl RowDigest {
     }
 }
 
-fn verify_copy(path: &Path, expected: u128) -> Result<StoreCopy, StoreError> {
-    let file = RealDisk.open(path, OpenMode::Read).map_err(StoreError::fault(path, "open"))?;
+fn verify_copy(disk: &dyn Disk, path: &Path, expected: u128) -> Result<StoreCopy, StoreError> {
+    let file = disk.open(path, OpenMode::Read).map_err(StoreError::fault(path, "open"))?;
     let page_len = page_len(&*file).map_err(StoreError::fault(path, "read"))?;
     let mut digest = RowDigest::default();
     let found = image::verify(path, &file, &mut |keyspace, key, value| {

@@ -19,7 +19,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use queen_io::{Clock, Disk, RealDisk};
+use queen_io::Clock;
 use queen_state::Keyspace;
 
 use super::LmdbStore;
@@ -331,7 +331,7 @@ impl LmdbStore {
     /// The pages of tables that one transaction may change with the space that is left.
     fn changed_pages_max(&self) -> u64 {
         // The node's disk gate reports a volume that cannot be measured.
-        let space = RealDisk.space(&self.directory).ok().flatten();
+        let space = self.disk.space(&self.directory).ok().flatten();
         space.map_or(u64::MAX, |it| {
             it.available / self.page_len as u64 / FREE_PAGES_PER_CHANGED_PAGE
         })

@@ -5,7 +5,7 @@ use queen_record::ids::Tenant;
 use queen_state::State;
 
 use super::super::judge::Seen;
-use super::{Client, on_keys};
+use super::{Client, text};
 use crate::client::keys;
 use crate::history::NAMESPACE;
 
@@ -19,10 +19,6 @@ pub(crate) fn batch_keys(state: &State) -> Vec<Seen> {
         (key.to_owned(), row.map(|row| (text(row.value()), row.version())))
     };
     KEYS.into_iter().map(seen).collect()
-}
-
-fn text(value: &[u8]) -> String {
-    String::from_utf8_lossy(value).into_owned()
 }
 
 impl Client {
@@ -51,7 +47,7 @@ impl Client {
         }
         let now_us = self.world.watchers.trace.now_us();
         self.judge().batches(|batches| batches.begins(&name, writes, now_us));
-        match self.repeat("a batch", &mut call, 400, on_keys(&ops)).await {
+        match self.repeat_keys("a batch", &mut call, 400, &ops).await {
             Some(KvOutcome::Done(results)) => self.answered(&name, &ops, &results),
             Some(KvOutcome::Refused(refused)) => {
                 self.judge().violated(format!("J14 batch {name} is refused: {refused:?}"));

@@ -9,16 +9,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use queen_broker::api::{
-    AckStatus, Acks, CursorName, PauseChange, QueueChange, Unblock, UnblockAction,
-};
-use queen_broker::cycle::Command;
+use queen_broker::api::{AckStatus, Api, CursorName, PauseChange, Unblock, UnblockAction};
 use queen_model::{EXTENSION_VERSION, OnRetriesExhausted, OptionChanges, PauseScope};
 use queen_record::ids::{Offset, PartitionId, Tenant};
 use queen_state::State;
 use tokio::time::{Instant, sleep};
 
-use super::{Client, Held, LiveNode, ack_items};
+use super::{CALL_MAX, Client, Held, ack_items};
 
 const TENANT: Tenant = Tenant::DEFAULT;
 const GROUP: &str = "steps";
@@ -95,11 +92,11 @@ impl Client {
         }
         let mut dead = None;
         while dead.is_none() {
-            dead = self.on_leader(|state| dead_letters(state, queue));
+            dead = self.dead_letters(queue).await;
             sleep(Duration::from_millis(50)).await;
         }
         for (id, message) in &ledger.messages {
-            let is_dead = dead.iter().flatten().any(|dead| dead == id);
+            let is_dead = dead.iter().flatten().any(|dead| dead.transaction_id == *id);
             let may_be_dead = if holds { message.is_given_up } else { message.sent > RETRY_LIMIT };
             self.require(!is_dead || may_be_dead, "O1 dead-lettered without cause", id);
             self.require(
@@ -114,10 +111,8 @@ impl Client {
         let changes = OptionChanges::default()
             .retry_limit(RETRY_LIMIT.cast_signed())
             .on_retries_exhausted(exhausted);
-        let request = QueueChange::new(TENANT, queue.to_owned(), changes);
-        let command = |_: &LiveNode, reply| Ok(Command::ConfigureQueue(request, reply));
         self.on_leader(State::catalogue) >= Some(EXTENSION_VERSION)
-            && self.call("a configure", command).await.is_some()
+            && self.configure(queue, changes).await
     }
 
     async fn push_steps(&mut self, ledger: &mut Ledger) {
@@ -154,8 +149,10 @@ impl Client {
             pause => return ledger.pause = pause,
         };
         let request = PauseChange::new(TENANT, ledger.queue.to_owned(), scope.clone(), is_paused);
-        let is_done =
-            self.call("a pause", |_, reply| Ok(Command::Pause(request, reply))).await.is_some();
+        let is_done = self
+            .call("a pause", |api| async move { api.pause(request, CALL_MAX).await })
+            .await
+            .is_some();
         ledger.pause = (is_paused || !is_done).then_some((scope, is_paused && is_done));
     }
 
@@ -195,12 +192,7 @@ impl Client {
                 message.is_completed = true;
             }
         }
-        let acks = Acks::new(TENANT, GROUP.to_owned(), items.clone());
-        let Some(results) =
-            self.call("an ack", |_, reply| Ok(Command::Acknowledge(acks, reply))).await
-        else {
-            return;
-        };
+        let Some(results) = self.ack(GROUP, items.clone()).await else { return };
         let mut is_first = true;
         for (item, result) in
             items.iter().zip(results).filter(|(item, _)| item.status == AckStatus::Failed)
@@ -247,17 +239,15 @@ impl Client {
             action,
             Some(failure.offset),
         );
-        match self.call("an unblock", |_, reply| Ok(Command::Unblock(request, reply))).await {
+        match self
+            .call("an unblock", |api| async move { api.unblock(request, CALL_MAX).await })
+            .await
+        {
             Some(Ok(_)) => self.judge().count("partitions unblocked"),
             Some(Err(_)) => {}
             None => message.is_uncertain = true,
         }
     }
-}
-
-fn dead_letters(state: &State, queue: &str) -> Vec<String> {
-    let rows = state.queue(TENANT, queue).into_iter().flat_map(queen_state::Queue::dead_letters);
-    rows.map(|row| row.letter.transaction_id.clone()).collect()
 }
 
 pub(super) fn is_drained(state: &State, queue: &str, group: &str) -> bool {

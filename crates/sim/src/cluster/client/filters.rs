@@ -8,16 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use queen_broker::api::{
-    AckStatus, Acks, ConsumeRequest, Filter, FilterChange, FilterLimits, Subscribe, WantedFilter,
+    AckStatus, Api, ConsumeRequest, Filter, FilterChange, FilterLimits, Subscribe, WantedFilter,
 };
-use queen_broker::cycle::Command;
 use queen_model::EXTENSION_VERSION;
 use queen_record::ids::Tenant;
 use queen_state::State;
 use tokio::time::{Instant, sleep};
 
 use super::control::DRAIN_WITHIN;
-use super::{Client, LiveNode, ack_items, leased_pop};
+use super::{CALL_MAX, Client, ack_items, held_of, leased_pop};
 
 const QUEUE: &str = "filtered";
 const GROUP: &str = "pickers";
@@ -27,10 +26,10 @@ const CHANGE_AT: u64 = 96;
 const MESSAGES: u64 = 192;
 
 /// The payload is `n % 4`.
-fn filter(is_changed: bool) -> Result<WantedFilter, String> {
+fn filter(is_changed: bool) -> WantedFilter {
     let source = if is_changed { "data in (1, 2)" } else { "data < 1" };
     let filter = Filter::parse(source, FilterLimits::default());
-    filter.map(WantedFilter::new).map_err(|error| error.to_string())
+    WantedFilter::new(filter.unwrap_or_else(|error| unreachable!("{source}: {error}")))
 }
 
 #[derive(Default)]
@@ -79,12 +78,10 @@ impl Client {
     }
 
     async fn change_filter(&self) -> bool {
-        let command = |_: &LiveNode, reply| {
-            let (queue, group) = (QUEUE.to_owned(), GROUP.to_owned());
-            let change = FilterChange::new(Tenant::DEFAULT, queue, group, filter(true)?);
-            Ok(Command::SetFilter(change.into(), reply))
-        };
-        let is_new = self.call("a change of filter", command).await;
+        let change = FilterChange::new(Tenant::DEFAULT, QUEUE.into(), GROUP.into(), filter(true));
+        let is_new = self
+            .call("a change of filter", |api| async move { api.set_filter(change, CALL_MAX).await })
+            .await;
         self.require(is_new != Some(true), "S3 a filter was lost", GROUP);
         is_new.is_some()
     }
@@ -106,17 +103,13 @@ impl Client {
     }
 
     async fn take_matches(&mut self, ledger: &mut Ledger) {
-        self.made += 1;
-        let (token, has_group) = ((self.number << 32) + self.made, ledger.has_group);
-        let command = |_: &LiveNode, reply| {
-            let mut request = ConsumeRequest::from(leased_pop(QUEUE, GROUP, 3, 2));
-            request.pop.subscribe = Subscribe::All;
-            request.group_filter = (!has_group).then(|| filter(false)).transpose()?;
-            Ok(Command::Consume(token, request, reply))
-        };
-        let Some(granted) = self.call("a pop", command).await else { return };
+        let mut request = ConsumeRequest::from(leased_pop(QUEUE, GROUP, 3, 2));
+        request.pop.subscribe = Subscribe::All;
+        request.group_filter = (!ledger.has_group).then(|| filter(false));
+        let Some(node) = self.leader().await else { return };
+        let Some(consumed) = self.pop_on(&node, request).await else { return };
         ledger.has_group = true;
-        for (claim, held) in granted.claims.iter().zip(self.held_of(&granted)) {
+        for held in held_of(&consumed) {
             for (_, id) in &held.messages {
                 let n = id.strip_prefix("pick ").and_then(|n| n.parse().ok()).unwrap_or(u64::MAX);
                 if ledger.uncertain.contains(&n) {
@@ -124,7 +117,7 @@ impl Client {
                     continue;
                 }
                 self.require(ledger.sent.get(&n).is_some_and(|it| it.1), "S1 does not match", id);
-                let is_here = |it: &u64| ledger.sent.get(it).is_some_and(|it| *it.0 == *claim.name);
+                let is_here = |it: &u64| ledger.sent.get(it).is_some_and(|it| it.0 == held.name);
                 self.require(!ledger.owed.range(..n).any(is_here), "S2 skips a match", id);
                 ledger.owed.remove(&n);
                 self.judge().count("filter matches");
@@ -132,8 +125,7 @@ impl Client {
             let count = held.messages.len() - usize::from(self.rng.below(4) == 0);
             let mut items = ack_items(&held, usize::MAX);
             items.iter_mut().skip(count).for_each(|item| item.status = AckStatus::Retry);
-            let acks = Acks::new(Tenant::DEFAULT, GROUP.to_owned(), items);
-            self.call("an ack", |_, reply| Ok(Command::Acknowledge(acks, reply))).await;
+            self.ack(GROUP, items).await;
         }
     }
 }

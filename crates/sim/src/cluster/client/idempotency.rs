@@ -7,12 +7,13 @@
 
 use std::time::Duration;
 
-use queen_broker::api::{IdempotencyKey, KvResult};
-use queen_broker::cycle::{Command, PreparedTransaction, TransactionOutcome};
+use queen_broker::api::{Api, CommitRequest, IdempotencyKey, KvResult, Pushes, TransactionAnswer};
 use queen_record::ids::{Micros, Tenant};
 use tokio::time::sleep;
 
-use super::{Client, LiveNode, prepared};
+use super::calls::new_request;
+use super::{CALL_MAX, Client};
+use crate::calls::message;
 use crate::client::keys;
 
 const QUEUE: &str = "keyed";
@@ -26,7 +27,7 @@ struct Keyed {
     name: String,
     /// It cannot have committed before this time.
     began: Micros,
-    first: Option<TransactionOutcome>,
+    first: Option<TransactionAnswer>,
 }
 
 impl Client {
@@ -66,23 +67,22 @@ impl Client {
     }
 
     /// The outcome, unless there is no response or the key may have expired.
-    async fn send_keyed(&self, keyed: &Keyed) -> Option<TransactionOutcome> {
-        let (name, mut state) = (&keyed.name, None);
+    async fn send_keyed(&self, keyed: &Keyed) -> Option<TransactionAnswer> {
+        let name = &keyed.name;
         self.judge().push_begins(&(QUEUE.to_owned(), LANE.to_owned()), name, &[1]);
-        let command = |node: &LiveNode, reply| {
-            state = Some(node.state.clone());
-            let parts = prepared(node, QUEUE, &[(LANE.to_owned(), name.clone(), vec![1])])?.parts;
-            let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, parts);
-            transaction.kv.push(keys::incr(name));
-            transaction.idempotency = Some((keyed.key, u64::MAX));
-            Ok(Command::Commit(Box::new(transaction), reply))
-        };
-        let outcome = self.call("a keyed transaction", command).await?;
-        let now = state?.read().last_now();
+        let node = self.leader().await?;
+        let messages = [message(QUEUE, LANE, name, &[1])];
+        let mut request =
+            CommitRequest::new(Tenant::DEFAULT, Pushes::Items(&messages), new_request(&node));
+        request.kv.push(keys::incr(name));
+        request.idempotency_key = Some(keyed.key);
+        let outcome =
+            self.wait(&node, "a keyed transaction", node.api.commit(request, CALL_MAX)).await?;
+        let now = node.state.read().last_now();
         (now < keyed.began.plus_seconds(IdempotencyKey::WINDOW_SECONDS)).then_some(outcome)
     }
 
-    fn check_keyed(&self, keyed: &mut Keyed, outcome: TransactionOutcome) {
+    fn check_keyed(&self, keyed: &mut Keyed, outcome: TransactionAnswer) {
         let name = &keyed.name;
         match (&keyed.first, &outcome) {
             (Some(first), _) if *first == outcome => {
@@ -91,13 +91,11 @@ impl Client {
             (Some(first), _) => {
                 self.judge().violated(format!("K2 {name} gave {first:?}, and then {outcome:?}"));
             }
-            (None, TransactionOutcome::Committed { parts, kv, .. }) if matches!(kv.first(), Some(KvResult::Judged { value: Some(value), .. }) if **value == *b"1") =>
+            (None, TransactionAnswer::Committed { pushes, kv, .. }) if matches!(kv.first(), Some(KvResult::Judged { value: Some(value), .. }) if **value == *b"1") =>
             {
-                self.note_push(
-                    &(QUEUE.to_owned(), LANE.to_owned()),
-                    name,
-                    parts.iter().flatten().next(),
-                );
+                for answer in pushes {
+                    self.note_push(&(QUEUE.to_owned(), LANE.to_owned()), name, answer);
+                }
                 keyed.first = Some(outcome);
             }
             (None, _) => self.judge().violated(format!("K1 {name} gave {outcome:?}")),

@@ -8,15 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use queen_broker::api::{AckStatus, Acks, LimitScope};
-use queen_broker::cycle::Command;
+use queen_broker::api::{AckStatus, Api, LimitScope};
 use queen_model::{DeliveryLimits, EXTENSION_VERSION, Limit};
 use queen_record::ids::{Micros, Tenant};
 use queen_state::State;
 use tokio::time::{Instant, sleep};
 
 use super::control::{DRAIN_WITHIN, is_drained};
-use super::{Client, Held, LiveNode, ack_items, leased_pop};
+use super::{CALL_MAX, Client, Held, ack_items, held_of, leased_pop};
 
 const QUEUE: &str = "limited";
 const GROUP: &str = "callers";
@@ -90,34 +89,28 @@ impl Client {
         limits.per_key = Limit::new(Some(RATE), Some(BURST), Some(KEY_IN_FLIGHT));
         limits.separator = Some("/".to_owned());
         let scope = LimitScope::new(Tenant::DEFAULT, QUEUE.to_owned(), None);
-        let command =
-            |_: &LiveNode, reply| Ok(Command::SetLimits(scope, Some(Box::new(limits)), reply));
         self.on_leader(State::catalogue) >= Some(EXTENSION_VERSION)
-            && self.call("limits", command).await.is_some()
+            && self
+                .call(
+                    "limits",
+                    |api| async move { api.set_limits(scope, Some(limits), CALL_MAX).await },
+                )
+                .await
+                .is_some()
     }
 
     async fn take_limited(&mut self, ledger: &mut Ledger) {
-        self.made += 1;
-        let (token, mut asked) = ((self.number << 32) + self.made, None);
         let mut request = leased_pop(QUEUE, GROUP, 4, 3);
         // Long enough to outlast an election.
         request.lease_seconds = Some(8);
-        let command = |node: &LiveNode, reply| {
-            asked = Some((
-                node.state.clone(),
-                node.state.read().last_now(),
-                (node.node, node.leads_since()),
-            ));
-            Ok(Command::Consume(token, request.into(), reply))
-        };
-        let Some((granted, (state, from, leader))) = self.call("a pop", command).await.zip(asked)
-        else {
-            return;
-        };
-        let state = state.read();
+        let Some(node) = self.leader().await else { return };
+        let from = node.state.read().last_now();
+        let leader = (node.node, node.leads_since());
+        let Some(consumed) = self.pop_on(&node, request.into()).await else { return };
+        let state = node.state.read();
         let to = state.last_now();
-        for (claim, held) in granted.claims.iter().zip(self.held_of(&granted)) {
-            let key = claim.name.split('/').next().unwrap_or_default().to_owned();
+        for held in held_of(&consumed) {
+            let key = held.name.split('/').next().unwrap_or_default().to_owned();
             let delay = ledger.delays.remove(&key).inspect(|_| self.judge().count("key delays"));
             self.require(
                 delay.is_none_or(|until| to >= until),
@@ -125,7 +118,7 @@ impl Client {
                 &key,
             );
             let deliveries = ledger.deliveries.entry(key.clone()).or_default();
-            let messages = u32::try_from(claim.count).unwrap_or(u32::MAX);
+            let messages = u32::try_from(held.messages.len()).unwrap_or(u32::MAX);
             deliveries.push(Delivery { from, to, leader, messages });
             self.require(keeps_rate(deliveries), "L2 the rate is exceeded for key", &key);
             ledger.held.push((key, held));
@@ -152,17 +145,15 @@ impl Client {
 
     async fn settle_limited(&mut self, ledger: &mut Ledger) {
         let (key, held) = ledger.held.remove(0);
-        let (mut items, mut asked) = (ack_items(&held, usize::MAX), Micros(0));
+        let mut items = ack_items(&held, usize::MAX);
         let delays = !self.world.is_over() && self.rng.below(5) == 0;
         for item in items.iter_mut().filter(|_| delays) {
             (item.status, item.delay_ms, item.delays_key) =
                 (AckStatus::Retry, Some(DELAY_MS), true);
         }
-        let command = |node: &LiveNode, reply| {
-            asked = node.state.read().last_now();
-            Ok(Command::Acknowledge(Acks::new(Tenant::DEFAULT, GROUP.to_owned(), items), reply))
-        };
-        let results = self.call("an ack", command).await;
+        // Times of entries only rise, so any node's is a lower bound for that of the ack.
+        let asked = self.on_leader(State::last_now).unwrap_or(Micros(0));
+        let results = self.ack(GROUP, items).await;
         if delays && results.is_some_and(|results| results.iter().all(Result::is_ok)) {
             ledger.delays.insert(key, Micros(asked.0 + i64::from(DELAY_MS) * 1000));
         }

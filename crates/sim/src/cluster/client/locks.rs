@@ -5,7 +5,7 @@ use std::time::Duration;
 use queen_broker::api::{KvOp, KvOutcome, KvResult};
 use tokio::time::sleep;
 
-use super::{Client, on_keys};
+use super::Client;
 use crate::client::keys;
 
 /// The locks: the two slots of a semaphore.
@@ -83,7 +83,7 @@ impl Client {
     /// Sends operations of which the first tells the version.
     async fn judged(&mut self, what: &'static str, ops: Vec<KvOp>) -> Judged {
         let mut call = self.repeated();
-        let results = match self.repeat(what, &mut call, 200, on_keys(&ops)).await {
+        let results = match self.repeat_keys(what, &mut call, 200, &ops).await {
             Some(KvOutcome::Done(results)) => results,
             Some(KvOutcome::Refused(_)) => return Judged::Lost,
             None => return Judged::Unknown,

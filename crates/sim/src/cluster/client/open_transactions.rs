@@ -9,14 +9,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use queen_broker::api::{Acks, PositionSet, TransactionStep};
-use queen_broker::cycle::{Command, PreparedTransaction, TransactionOutcome};
+use queen_broker::api::{
+    Api, CommitRequest, PositionSet, Pushes, TransactionAnswer, TransactionStep,
+};
 use queen_model::{EXTENSION_VERSION, OpenTransactionId};
 use queen_record::ids::{Offset, Tenant};
 use queen_state::State;
 use tokio::time::{Instant, sleep};
 
-use super::{Client, LiveNode, ack_items, prepared};
+use super::calls::new_request;
+use super::{CALL_MAX, Client, ack_items, messages};
 use crate::client::keys;
 
 const QUEUE: &str = "open transactions";
@@ -184,28 +186,25 @@ impl Client {
         step: TransactionStep,
         items: &[(String, String, Vec<u8>)],
     ) -> Option<bool> {
-        let mut places = Vec::new();
-        let command = |node: &LiveNode, reply| {
-            let prepared = prepared(node, QUEUE, items)?;
-            places = prepared.places;
-            let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, prepared.parts);
-            transaction.positions.extend(items.first().map(|(lane, ..)| PositionSet {
-                queue: QUEUE.to_owned(),
-                partition: lane.clone(),
-                group: STAGED_GROUP.to_owned(),
-                offset: Some(Offset(0)),
-                note: Some(name(id)),
-                subscribe: None,
-            }));
-            transaction.kv.extend((step == TransactionStep::Commit).then(|| keys::incr(&name(id))));
-            transaction.step = Some((id, step));
-            Ok(Command::Commit(Box::new(transaction), reply))
-        };
-        let outcome = self.call("a step of a transaction", command).await?;
-        let TransactionOutcome::Committed { parts, .. } = outcome else { return Some(false) };
-        for ((lane, message, _), (part, at)) in items.iter().zip(places) {
-            let verdict = parts.get(part as usize).and_then(|verdicts| verdicts.get(at as usize));
-            self.note_push(&(QUEUE.to_owned(), lane.clone()), message, verdict);
+        let node = self.leader().await?;
+        let messages = messages(QUEUE, items);
+        let mut request =
+            CommitRequest::new(Tenant::DEFAULT, Pushes::Items(&messages), new_request(&node));
+        request.positions.extend(items.first().map(|(lane, ..)| PositionSet {
+            queue: QUEUE.to_owned(),
+            partition: lane.clone(),
+            group: STAGED_GROUP.to_owned(),
+            offset: Some(Offset(0)),
+            note: Some(name(id)),
+            subscribe: None,
+        }));
+        request.kv.extend((step == TransactionStep::Commit).then(|| keys::incr(&name(id))));
+        request.step = Some((id, step));
+        let outcome =
+            self.wait(&node, "a step of a transaction", node.api.commit(request, CALL_MAX)).await?;
+        let TransactionAnswer::Committed { pushes, .. } = outcome else { return Some(false) };
+        for ((lane, message, _), answer) in items.iter().zip(&pushes) {
+            self.note_push(&(QUEUE.to_owned(), lane.clone()), message, answer);
         }
         Some(true)
     }
@@ -239,8 +238,7 @@ impl Client {
                 self.require(is_committed, "T1 delivered without a commit", message);
                 ledger.delivered.insert(message.clone());
             }
-            let acks = Acks::new(Tenant::DEFAULT, GROUP.to_owned(), ack_items(held, usize::MAX));
-            self.call("an ack", |_, reply| Ok(Command::Acknowledge(acks, reply))).await;
+            self.ack(GROUP, ack_items(held, usize::MAX)).await;
         }
         let is_sound = self.on_leader(are_positions_committed) != Some(false);
         self.require(is_sound, "T1 a position was set without a commit", QUEUE);

@@ -11,18 +11,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use queen_broker::api::{Ack, AckStatus, Acks, QueueChange};
-use queen_broker::cycle::{Command, PreparedTransaction, ReplayedLetter, TransactionOutcome};
-use queen_model::{DELIVERY_VERSION, DlqInsert, OptionChanges};
+use queen_broker::api::{Ack, AckStatus, Api, LetterRef, ReplayEnd, ReplayRequest, ReplayTo};
+use queen_model::{DELIVERY_VERSION, OptionChanges};
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::State;
 use tokio::time::{Instant, sleep};
 
-use super::{Client, Held, LiveNode, ack_items, leased_pop, prepared};
-use crate::oracle::messages_of;
+use super::{CALL_MAX, Client, Held, ack_items, held_of, leased_pop};
 
 const TENANT: Tenant = Tenant::DEFAULT;
-const QUEUE: &str = "jobs";
+pub(crate) const QUEUE: &str = "jobs";
 const WORKER: &str = "worker";
 const AUDIT: &str = "audit";
 const MAX_DELIVERIES: u32 = 3;
@@ -45,6 +43,23 @@ struct Ledger {
     waits: BTreeMap<PartitionId, Micros>,
     /// Pops of the worker without a response: each may have been a delivery.
     lost_pops: u32,
+    /// The offsets at which each transactionId was dead-lettered.
+    dead_offsets: BTreeMap<String, BTreeSet<u64>>,
+}
+
+/// A replayed copy keeps its transactionId, so the rules know it by its generation.
+pub(crate) fn name_of(id: &str, generation: usize) -> String {
+    if generation == 0 { id.to_owned() } else { format!("dlq:{generation}:{id}") }
+}
+
+impl Ledger {
+    fn generation(&self, (offset, id): &(u64, String)) -> usize {
+        self.dead_offsets.get(id).map_or(0, |offsets| offsets.range(..offset).count())
+    }
+
+    fn names(&self, held: &Held) -> Vec<String> {
+        held.messages.iter().map(|message| name_of(&message.1, self.generation(message))).collect()
+    }
 }
 
 impl Client {
@@ -94,7 +109,7 @@ impl Client {
                 id,
             );
         }
-        for copy in ledger.dead.values().map(|letter| format!("dlq:{letter}")) {
+        for copy in ledger.dead_offsets.iter().map(|(id, offsets)| name_of(id, offsets.len())) {
             self.require(is_handled(&copy), "R4 a copy did not reach its group", &copy);
         }
     }
@@ -116,10 +131,8 @@ impl Client {
             .retry_jitter(250)
             .retry_delay_max(DELAY_MAX_MS)
             .max_deliveries(MAX_DELIVERIES);
-        let request = QueueChange::new(TENANT, QUEUE.to_owned(), changes);
-        let command = |_: &LiveNode, reply| Ok(Command::ConfigureQueue(request, reply));
         self.on_leader(State::catalogue) >= Some(DELIVERY_VERSION)
-            && self.call("a configure", command).await.is_some()
+            && self.configure(QUEUE, changes).await
     }
 
     async fn work(&mut self, ledger: &mut Ledger) {
@@ -127,7 +140,8 @@ impl Client {
             ledger.lost_pops += 1;
             return;
         };
-        let ids = || claims.iter().flat_map(|held| &held.messages).map(|(_, id)| id);
+        let names: Vec<_> = claims.iter().flat_map(|held| ledger.names(held)).collect();
+        let ids = || names.iter();
         for id in ids() {
             let deliveries = ledger.deliveries.entry(id.clone()).or_default();
             *deliveries += 1;
@@ -148,12 +162,10 @@ impl Client {
             return;
         }
         for held in &claims {
-            let mut items = ack_items(held, usize::MAX);
-            let Some(first) =
-                items.first_mut().filter(|first| first.transaction_id.starts_with("reject"))
-            else {
+            let (mut items, names) = (ack_items(held, usize::MAX), ledger.names(held));
+            let Some(first) = items.first_mut().filter(|_| names[0].starts_with("reject")) else {
                 if self.ack_jobs(WORKER, items, None).await {
-                    ledger.completed.extend(held.messages.iter().map(|(_, id)| id.clone()));
+                    ledger.completed.extend(names);
                 }
                 continue;
             };
@@ -173,34 +185,30 @@ impl Client {
 
     async fn audit(&mut self, ledger: &mut Ledger) {
         for held in self.pop_from(QUEUE, AUDIT).await.unwrap_or_default().0 {
-            for (_, id) in &held.messages {
-                self.require(!id.starts_with("dlq:"), "R4 a copy reached another group", id);
-                ledger.audited.insert(id.clone());
+            for id in ledger.names(&held) {
+                self.require(!id.starts_with("dlq:"), "R4 a copy reached another group", &id);
+                ledger.audited.insert(id);
             }
             self.ack_jobs(AUDIT, ack_items(&held, usize::MAX), None).await;
         }
     }
 
     async fn replay_dead_letter(&self, ledger: &mut Ledger) {
-        let Some((letter, partition)) = self
-            .on_leader(|state| {
-                // The other group reaches the limit only if its responses are lost.
-                let all = state.queue(TENANT, QUEUE)?.dead_letters().map(|row| &row.letter);
-                ledger.audited.extend(
-                    all.filter(|letter| letter.group == AUDIT)
-                        .map(|letter| letter.transaction_id.clone()),
-                );
-                let letter = first_dead_letter(state)?;
-                Some((
-                    letter.clone(),
-                    state.partition_name(state.partition(letter.partition)?).to_owned(),
-                ))
-            })
-            .flatten()
-        else {
+        let has_any =
+            |state: &State| state.queue(TENANT, QUEUE).is_some_and(|it| it.dead_letter_count() > 0);
+        if self.on_leader(has_any) != Some(true) {
             return;
-        };
-        let id = &letter.transaction_id;
+        }
+        let letters = self.dead_letters(QUEUE).await.unwrap_or_default();
+        // The other group reaches the limit only if its responses are lost.
+        let audited = letters.iter().filter(|letter| letter.group == AUDIT);
+        ledger.audited.extend(audited.map(|letter| letter.transaction_id.clone()));
+        let Some(letter) = letters.iter().rfind(|letter| letter.group == WORKER) else { return };
+        let message = (letter.offset.unsigned_abs(), letter.transaction_id.clone());
+        let generation = ledger.generation(&message);
+        let id = &name_of(&message.1, generation);
+        let copy = name_of(&message.1, generation + 1);
+        ledger.dead_offsets.entry(message.1).or_default().insert(message.0);
         let deliveries = ledger.deliveries.get(id).unwrap_or(&0) + ledger.lost_pops;
         self.require(
             deliveries >= MAX_DELIVERIES && !ledger.completed.contains(id),
@@ -211,23 +219,15 @@ impl Client {
             Some(known) => self.require(known == letter.id, "R5 dead-lettered twice", id),
             None => self.judge().count("delivery limits reached"),
         }
-        let copy = (partition.clone(), format!("dlq:{}", letter.id), letter.payload.to_vec());
-        self.judge().push_begins(&(QUEUE.to_owned(), partition), &copy.1, &copy.2);
-        let command = |node: &LiveNode, reply| {
-            let mut transaction =
-                PreparedTransaction::new(TENANT, prepared(node, QUEUE, &[copy])?.parts);
-            transaction.letters.push(ReplayedLetter {
-                queue: QUEUE.to_owned(),
-                id: letter.id,
-                only_for: Some((WORKER.to_owned(), (0, 0))),
-            });
-            Ok(Command::Commit(Box::new(transaction), reply))
-        };
-        match self.call("a replay", command).await {
-            Some(TransactionOutcome::Committed { .. }) => {
-                self.judge().count("group replays");
-            }
-            Some(TransactionOutcome::LetterGone) | None => {}
+        let lane = (QUEUE.to_owned(), letter.partition.clone());
+        self.judge().push_begins(&lane, &copy, &letter.payload);
+        let mut request = ReplayRequest::new(TENANT, LetterRef::Id(letter.id), ReplayTo::default());
+        request.is_group_only = true;
+        let replayed =
+            self.call("a replay", |api| async move { api.replay_letter(request, CALL_MAX).await });
+        match replayed.await.flatten().map(|replay| replay.end) {
+            Some(ReplayEnd::Moved(_)) => self.judge().count("group replays"),
+            None => {}
             Some(refused) => {
                 self.judge().violated(format!("R4 a replay was refused: {refused:?}"));
             }
@@ -235,39 +235,11 @@ impl Client {
     }
 
     /// The claims of a pop, and the time of the last entry that its node had applied when it responded.
-    pub(super) async fn pop_from(
-        &mut self,
-        queue: &str,
-        group: &str,
-    ) -> Option<(Vec<Held>, Micros)> {
-        self.made += 1;
-        let (token, mut state) = ((self.number << 32) + self.made, None);
-        let request = leased_pop(queue, group, 4, 2);
-        let command = |node: &LiveNode, reply| {
-            state = Some(node.state.clone());
-            Ok(Command::Consume(token, request.into(), reply))
-        };
-        let Some(granted) = self.call("a pop", command).await else {
-            // Without a leader nothing was sent.
-            return state.is_none().then(Default::default);
-        };
-        Some((self.held_of(&granted), state?.read().last_now()))
-    }
-
-    pub(super) fn held_of(&self, granted: &queen_broker::cycle::PopGranted) -> Vec<Held> {
-        let claims = granted.claims.iter().map(|claim| {
-            let found = messages_of(&claim.records)
-                .inspect_err(|error| self.require(false, "R2 unreadable records", error));
-            let found = found
-                .into_iter()
-                .flatten()
-                .filter(|(offset, _)| *offset >= claim.first.0)
-                .take(claim.count);
-            let messages =
-                found.map(|(offset, message)| (offset, message.transaction_id)).collect();
-            Held { partition: claim.partition, lease: granted.lease, messages }
-        });
-        claims.collect()
+    pub(super) async fn pop_from(&self, queue: &str, group: &str) -> Option<(Vec<Held>, Micros)> {
+        // Without a leader nothing was sent.
+        let Some(node) = self.leader().await else { return Some(Default::default()) };
+        let consumed = self.pop_on(&node, leased_pop(queue, group, 4, 2).into()).await?;
+        Some((held_of(&consumed), node.state.read().last_now()))
     }
 
     /// Whether the ack is confirmed and dead-lettered nothing.
@@ -275,20 +247,9 @@ impl Client {
         if let Some(first) = items.first_mut() {
             first.delay_ms = delay_ms;
         }
-        let command = |_: &LiveNode, reply| {
-            Ok(Command::Acknowledge(Acks::new(TENANT, group.to_owned(), items), reply))
-        };
-        let Some(results) = self.call("an ack", command).await else { return false };
+        let Some(results) = self.ack(group, items).await else { return false };
         results.iter().all(|result| result.as_ref().is_ok_and(|done| !done.dead_lettered))
     }
-}
-
-fn first_dead_letter(state: &State) -> Option<&DlqInsert> {
-    state
-        .queue(TENANT, QUEUE)?
-        .dead_letters()
-        .map(|row| &row.letter)
-        .find(|letter| letter.group == WORKER)
 }
 
 fn is_drained(state: &State) -> bool {
@@ -297,6 +258,6 @@ fn is_drained(state: &State) -> bool {
         let cursor = queue.group(group).and_then(|group| state.cursor(id, group.number));
         cursor.map(|cursor| cursor.committed) == state.partition(id).map(|row| row.last_offset)
     };
-    first_dead_letter(state).is_none()
+    queue.letter_entries_before(None).all(|letter| letter.group() != WORKER)
         && queue.partitions().all(|id| is_done(id, WORKER) && is_done(id, AUDIT))
 }

@@ -1,4 +1,4 @@
-//! A service that registers one recurring timer again and again, alone or in a transaction.
+//! A service that registers one recurring timer again and again, alone or in a transaction. At times its queue is capped.
 //!
 //! - S1: on every node, each message is the first occurrence after the push of the one before, and the timer waits for the next.
 //! - S2: no occurrence is pushed before its time.
@@ -8,17 +8,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use queen_broker::api::{TimerAction, TimerChange, TimerResult};
-use queen_broker::cycle::{Command, PreparedTransaction, TimerChanges, TransactionOutcome};
-use queen_model::{EXTENSION_VERSION, TimerSchedule};
+use queen_broker::api::{
+    Api, CommitRequest, LimitScope, Pushes, TimerAction, TimerChange, TimerResult,
+    TransactionAnswer,
+};
+use queen_model::{DeliveryLimits, EXTENSION_VERSION, Feature, TimerSchedule};
 use queen_qlog::ReadLimit;
 use queen_record::ids::{Micros, Offset, Tenant};
 use queen_state::State;
 use tokio::time::{Instant, sleep};
 
+use super::calls::new_request;
 use super::control::DRAIN_WITHIN;
-use super::{Client, LiveNode};
+use super::{CALL_MAX, Client};
 use crate::calls;
+use crate::cluster::node::LiveNode;
 use crate::oracle::messages_of;
 
 pub(crate) const QUEUE: &str = "recurring";
@@ -42,6 +46,9 @@ impl Client {
                 continue;
             }
             promised.extend(self.register(&key).await);
+            if self.rng.below(8) == 0 {
+                self.cap_for_a_while().await;
+            }
             if let Some(node) = self.world.any() {
                 self.check_occurrences(&node, &key);
             }
@@ -62,6 +69,28 @@ impl Client {
         self.require(false, "S4 the timer never fires", &key);
     }
 
+    /// Makes an occurrence wait for room.
+    async fn cap_for_a_while(&mut self) {
+        if self.on_leader(State::catalogue) < Some(Feature::Caps.version()) {
+            return;
+        }
+        let mut limits = DeliveryLimits::default();
+        limits.total.max_backlog = Some(0);
+        if self.set_cap(Some(limits)).await {
+            sleep(Duration::from_millis(2000 + self.rng.below(2000))).await;
+            self.judge().count("timers that waited for a cap");
+        }
+        let began = Instant::now();
+        while !self.set_cap(None).await && began.elapsed() < DRAIN_WITHIN {}
+    }
+
+    async fn set_cap(&self, limits: Option<DeliveryLimits>) -> bool {
+        let scope = LimitScope::new(Tenant::DEFAULT, QUEUE.to_owned(), None);
+        self.call("a cap", |api| async move { api.set_limits(scope, limits, CALL_MAX).await })
+            .await
+            .is_some()
+    }
+
     /// The next occurrence, if there is a response.
     async fn register(&mut self, key: &str) -> Option<Micros> {
         self.made += 1;
@@ -72,11 +101,12 @@ impl Client {
         let results = if self.rng.below(2) == 0 {
             self.change_timer(change).await?
         } else {
-            let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, Vec::new());
-            transaction.timers.push(change);
-            let command = |_: &LiveNode, reply| Ok(Command::Commit(Box::new(transaction), reply));
-            match self.call("a transaction", command).await? {
-                TransactionOutcome::Committed { timers, .. } => timers,
+            let node = self.leader().await?;
+            let mut request =
+                CommitRequest::new(Tenant::DEFAULT, Pushes::Items(&[]), new_request(&node));
+            request.timers.push(change);
+            match self.wait(&node, "a transaction", node.api.commit(request, CALL_MAX)).await? {
+                TransactionAnswer::Committed { timers, .. } => timers,
                 _ => Vec::new(),
             }
         };
@@ -88,8 +118,10 @@ impl Client {
     }
 
     async fn change_timer(&self, change: TimerChange) -> Option<Vec<TimerResult>> {
-        let request = TimerChanges::new(Tenant::DEFAULT, vec![change], None);
-        self.call("a timer", |_, reply| Ok(Command::Timers(request, reply))).await
+        let node = self.leader().await?;
+        let changed =
+            node.api.change_timers(Tenant::DEFAULT, vec![change], new_request(&node), CALL_MAX);
+        self.wait(&node, "a timer", changed).await
     }
 
     async fn cancel_schedule(&self, key: &str) {

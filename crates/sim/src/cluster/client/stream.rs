@@ -1,15 +1,17 @@
 //! A stream processor that counts: what it keeps and what it has consumed change in one step, or its count is wrong.
 
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use queen_broker::api::{BatchSettle, BatchStep, QueryCycle, Registered, Registration, StateOp};
-use queen_broker::cycle::{Command, PreparedTransaction, RegisterCommand, TransactionOutcome};
+use queen_broker::Broker;
+use queen_broker::api::{
+    Api, BatchSettle, BatchStep, CycleAnswer, Pushes, QueryCycle, Registered, Registration, StateOp,
+};
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_state::State;
 
-use super::super::node::LiveNode;
-use super::{Client, Held};
+use super::{CALL_MAX, Client, Held};
 
 /// The query's name.
 const NAME: &str = "totals";
@@ -60,9 +62,8 @@ impl Client {
             config_hash: "1".to_owned(),
             reset: false,
         };
-        let made = |_: &LiveNode, reply| {
-            let tenant = Tenant::DEFAULT;
-            Ok(Command::Register(RegisterCommand { tenant, registration, reply }))
+        let made = |api: Arc<Broker>| async move {
+            api.register(Tenant::DEFAULT, registration, CALL_MAX).await
         };
         match self.call("a registration", made).await? {
             Registered::Fresh(id) | Registered::Known(id) => Some(id),
@@ -76,7 +77,7 @@ impl Client {
     /// Reads on any node behind the read barrier, as the HTTP route does. A stale read shows as a wrong count (J13).
     async fn read_count(&self, query: Uuid, partition: PartitionId) -> Option<u64> {
         let node = self.world.any()?;
-        tokio::time::timeout(super::CALL_MAX, node.cluster.ready_to_read()).await.ok()?.ok()?;
+        node.api.may_read(CALL_MAX).await.then_some(())?;
         // A standby may be behind.
         node.is_primary().then(|| count_of(&node.state.read(), query, partition))
     }
@@ -89,18 +90,19 @@ impl Client {
         let mut call = self.repeated();
         // As it is when the batch is held: nobody else may change it.
         let Some(before) = self.read_count(query, partition).await else { return };
-        let made = |_: &LiveNode, request, reply| {
+        let made = |api: Arc<Broker>, request| {
             let value = Bytes::from((before + count).to_string());
             let ops = vec![StateOp::Put { key: COUNT.to_owned(), value }];
             let step = BatchStep::Whole;
             let settle = Some(BatchSettle { group: group.to_owned(), lease, step });
-            let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, Vec::new());
-            transaction.cycle = Some(QueryCycle { query, partition, settle, ops });
-            transaction.request = Some(request);
-            Ok(Command::Commit(Box::new(transaction), reply))
+            let cycle = QueryCycle { query, partition, settle, ops };
+            async move {
+                api.commit_cycle(Tenant::DEFAULT, cycle, Pushes::Items(&[]), request, CALL_MAX)
+                    .await
+            }
         };
         match self.repeat("a cycle", &mut call, 200, made).await {
-            Some(TransactionOutcome::Committed { .. }) => {
+            Some(CycleAnswer::Committed { .. }) => {
                 self.judge().count("cycles");
                 self.acknowledged(group, held, held.messages.len());
             }

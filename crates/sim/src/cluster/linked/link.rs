@@ -1,14 +1,11 @@
 //! The link of a simulated node.
 
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use queen_broker::machine::Machine;
-use queen_broker::standby::{Dialer, LinkOptions, Seed, Standby, seed};
+use queen_broker::standby::{Dialer, LinkOptions, Seed, seed};
 use queen_io::Disk;
-use queen_raft::{Errands, Network};
+use queen_raft::Network;
 
 use super::history::History;
 use crate::cluster::net::address_of;
@@ -57,27 +54,5 @@ impl Linking {
             options.seed = Seed::of(&**disk, dir).map_err(|error| error.to_string())?;
         }
         Ok(options)
-    }
-
-    /// Reports the entries that `machine` applies to the history.
-    pub(crate) fn observe(&self, node: u64, machine: Machine) -> Machine {
-        let Some(history) = &self.history else { return machine };
-        let observer = history.observer(node, &machine.state().read());
-        machine.with_observer(observer)
-    }
-}
-
-/// Handles the link requests that followers send to their leader.
-pub(crate) struct LinkRequests(pub Weak<Standby>);
-
-impl Errands for LinkRequests {
-    fn run(&self, request: Bytes) -> BoxFuture<'static, Vec<u8>> {
-        let standby = self.0.upgrade().filter(|_| Standby::is_request(&request));
-        Box::pin(async move {
-            match standby {
-                Some(standby) => standby.respond(request).await,
-                None => Vec::new(),
-            }
-        })
     }
 }

@@ -100,8 +100,10 @@ impl Pair {
 
     async fn is_fenced(&self) -> bool {
         let is_fenced = |status: LinkStatus| status.is_leader && status.fence.is_some();
-        within(STEP_MAX, || live(&self.standby).iter().any(|node| is_fenced(node.standby.status())))
-            .await
+        within(STEP_MAX, || {
+            live(&self.standby).iter().any(|node| is_fenced(node.standby().status()))
+        })
+        .await
     }
 
     fn cut_apart(&self) {
