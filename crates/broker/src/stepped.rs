@@ -121,6 +121,8 @@ pub struct CoreStep {
     pub wait: Duration,
     /// Whether the node began or ceased to lead or to plan.
     pub role_changed: bool,
+    /// Whether it ran a round while the disk gate was closed.
+    pub was_full: bool,
 }
 
 impl SteppedCore {
@@ -146,7 +148,9 @@ impl SteppedCore {
         let failure = || node.lifecycle.failed.lock().clone().unwrap_or_default();
         node.inbox.wake_on_input(waker);
         let turn = match self.core.next_work(&mut self.inputs) {
-            Work::Sleep(wait) => return Ok(CoreStep { wait, role_changed: false }),
+            Work::Sleep(wait) => {
+                return Ok(CoreStep { wait, role_changed: false, was_full: false });
+            }
             Work::Round => self.core.round(&mut self.inputs).ok_or_else(failure)?,
             Work::End => return Err(failure()),
             Work::Finish => unreachable!("only a failure stops a stepped node"),
@@ -161,7 +165,7 @@ impl SteppedCore {
         node.inbox.wake_on_input(waker);
         let held_for = || self.core.machine.plan_delay().max(Duration::from_millis(1));
         let wait = if turn.is_held { held_for() } else { Duration::ZERO };
-        Ok(CoreStep { wait, role_changed: turn.role_changed })
+        Ok(CoreStep { wait, role_changed: turn.role_changed, was_full: node.disk_gate.is_closed() })
     }
 
     /// Whether the node has stopped so that its next start loads a snapshot.

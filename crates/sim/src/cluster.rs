@@ -163,6 +163,8 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "window abandoned",
         "pushes through a follower",
         "timers that waited for a cap",
+        node::FULL_ROUNDS,
+        "writes refused by the disk gate",
         "liveness checked",
         "liveness checked with a bad disk",
     ];

@@ -21,8 +21,8 @@ use queen_io::{Disk, SimDisk};
 use queen_qlog::{ReadLimit, SeqRange, StoredRecord};
 use queen_record::compress::decompress;
 use queen_record::frame::FrameReader;
-use queen_record::hash::{queue_id, tx_hash};
-use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant, Uuid};
+use queen_record::hash::tx_hash;
+use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, Uuid};
 use queen_record::stripped;
 
 use crate::damage::target;
@@ -196,9 +196,9 @@ fn check_messages(bare: &Bare, history: &History, applied: u64) -> Result<(), St
             .take(due)
             .filter(|(at, _)| (row.hashes_start()..from).contains(at));
         for (at, stored) in hashed.filter(|(at, _)| !state.is_released(id, *at)) {
-            check_original(bare, (&part.queue, id, at), stored)?;
+            check_original(bare, (id, at), stored)?;
         }
-        let mut found = read_from(bare, &part.queue, id, from)?.into_iter().peekable();
+        let mut found = read_from(bare, id, from)?.into_iter().peekable();
         let messages = (0..).map(Offset).zip(part.messages.iter().take(due));
         for (at, stored) in messages.clone().filter(|(at, _)| *at >= from) {
             match found.next_if(|(offset, _)| *offset == at.0) {
@@ -224,11 +224,11 @@ fn check_messages(bare: &Bare, history: &History, applied: u64) -> Result<(), St
 /// A push that repeats an expired message still finds its offset and ID.
 fn check_original(
     bare: &Bare,
-    (queue, id, at): (&str, PartitionId, Offset),
+    (id, at): (PartitionId, Offset),
     stored: &Stored,
 ) -> Result<(), String> {
     let qlog = &bare.opened.qlog;
-    let log = qlog.log_of(queue_id(Tenant::DEFAULT, queue), Some(id));
+    let log = log_of(bare, id)?;
     let failed = |error| format!("O4 partition {id}: {error}");
     let everywhere = SeqRange { from: EntryIndex(0), to: EntryIndex(u64::MAX) };
     let hits = qlog
@@ -246,15 +246,17 @@ fn check_original(
     Ok(())
 }
 
+fn log_of(bare: &Bare, id: PartitionId) -> Result<LogId, String> {
+    let state = &bare.opened.state;
+    let queue = state.partition(id).and_then(|row| state.queue_by_number(row.queue));
+    let queue = queue.ok_or_else(|| format!("O4 partition {id} has no queue"))?;
+    Ok(bare.opened.qlog.log_of(queue.route, Some(id)))
+}
+
 /// The messages at `from` and above.
-fn read_from(
-    bare: &Bare,
-    queue: &str,
-    id: PartitionId,
-    from: Offset,
-) -> Result<Vec<(u64, Found)>, String> {
+fn read_from(bare: &Bare, id: PartitionId, from: Offset) -> Result<Vec<(u64, Found)>, String> {
     let qlog = &bare.opened.qlog;
-    let log = qlog.log_of(queue_id(Tenant::DEFAULT, queue), Some(id));
+    let log = log_of(bare, id)?;
     let all = ReadLimit { messages: u32::MAX, bytes: u64::MAX };
     let records = qlog.read_sparse(log, id, from, all);
     let records = records.map_err(|error| format!("O4 partition {id}: {error}"))?;

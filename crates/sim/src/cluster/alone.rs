@@ -7,18 +7,17 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use queen_broker::machine::Observer;
 use queen_io::SimDisk;
-use queen_model::{AppendPayload, Effect, Entry};
-use queen_qlog::Damage;
-use queen_record::compress::decompress;
-use queen_record::frame::FrameReader;
+use queen_model::{Effect, Entry};
+use queen_qlog::{Damage, Qlog, ReadLimit};
 use queen_state::State;
 
 use super::client::{Client, Work};
 use super::node::Sizes;
 use super::world::World;
 use super::{Faults, LATER, Plan, Report, in_simulated_time, report, set_up, work_under_faults};
-use crate::history::{History, Part, Stored};
+use crate::history::{History, Stored};
 use crate::node::{EPOCH, Sent, Setup};
+use crate::oracle::{Found, messages_of};
 use crate::rng::Rng;
 use crate::workload::Run;
 
@@ -94,38 +93,36 @@ pub(crate) struct Recording {
     history: Mutex<History>,
 }
 
-impl Observer for Recording {
+/// Notes the entries of one life of a node. Applied entries have no payloads, but its logs do.
+pub(crate) struct Recorder(pub Arc<Recording>, pub Qlog);
+
+impl Observer for Recorder {
     fn applied(&self, state: &State, entry: &Entry) {
-        let history = &mut *self.history.lock();
+        let Self(recording, qlog) = self;
+        let history = &mut *recording.history.lock();
         let index = state.applied().0;
         // It was written after the previous entry was applied.
         let begun = history.answered.last().map_or(0, |(calls, _)| *calls);
         history.sent.push((begun, index));
-        history.answered.push((self.disk.calls(), index));
+        history.answered.push((recording.disk.calls(), index));
         history.note_applied(state);
         for effect in &entry.effects {
             let Effect::Append(append) = effect else { continue };
-            let AppendPayload::Stored { bytes, compressed, .. } = &append.payload else {
-                unreachable!("a node that plans an entry has its payloads")
-            };
-            let part = history.parts.entry(append.id).or_insert_with(|| {
-                let queue =
-                    state.partition(append.id).and_then(|it| state.queue_by_number(it.queue));
-                Part {
-                    queue: queue.map(|it| it.name.to_string()).unwrap_or_default(),
-                    ..Part::default()
-                }
-            });
-            let frames = if *compressed { decompress(bytes).ok() } else { Some(bytes.to_vec()) };
-            // The oracle reports a message that is missing here, because the offsets then differ.
-            for frame in FrameReader::new(&frames.unwrap_or_default()).flatten() {
-                let transaction_id = frame.transaction_id.to_owned();
-                part.messages.push(Stored {
-                    index,
-                    id: frame.id,
-                    transaction_id,
-                    payload: frame.data.to_vec(),
-                });
+            // Its partition may have been deleted by the same entry.
+            let row = state.partition(append.id).and_then(|it| state.queue_by_number(it.queue));
+            let Some(queue) = row else { continue };
+            let part = history.parts.entry(append.id).or_default();
+            part.queue = queue.name.to_string();
+            let log = qlog.log_of(queue.route, Some(append.id));
+            let limit = ReadLimit { messages: append.count(), bytes: u64::MAX };
+            let records = qlog.read(log, append.id, append.base, limit);
+            let found = records.map_err(|error| error.to_string()).and_then(|it| messages_of(&it));
+            let found =
+                found.unwrap_or_else(|error| panic!("entry {index} is unreadable: {error}"));
+            for (_, Found { id, transaction_id, payload }) in
+                found.into_iter().take(limit.messages as usize)
+            {
+                part.messages.push(Stored { index, id, transaction_id, payload });
             }
         }
         for (id, part) in &mut history.parts {

@@ -303,6 +303,10 @@ impl Judge {
         }
     }
 
+    pub(crate) fn counted(&self, what: &str) -> u64 {
+        self.inner.lock().counts.get(what).copied().unwrap_or_default()
+    }
+
     /// A client begins to add one to the key.
     pub(crate) fn sum_begins(&self) {
         self.inner.lock().sums_begun += 1;

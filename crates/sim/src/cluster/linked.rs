@@ -189,7 +189,7 @@ impl Pair {
         if last.is_some_and(|last| !self.history.is_copied(last)) {
             self.judge().count("promotions that lost entries");
         }
-        let answered = || both.watchers.judge.counts().get("answered").copied().unwrap_or_default();
+        let answered = || both.watchers.judge.counted("pushes");
         let before = answered();
         let is_serving = within(STEP_MAX, || answered() > before + 20).await;
         clients.iter().for_each(tokio::task::JoinHandle::abort);

@@ -26,7 +26,7 @@ use queen_store::{Checkpoint, DiskStore};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::alone::Recording;
+use super::alone::{Recorder, Recording};
 use super::clock::NodeClock;
 use super::disk_speed::DiskSpeed;
 use super::judge::Judge;
@@ -39,6 +39,8 @@ use super::trace::Trace;
 use crate::lmdb::SimLmdb;
 use crate::node::DATA;
 use crate::rng::Rng;
+
+pub(crate) const FULL_ROUNDS: &str = "rounds with a closed disk gate";
 
 /// What a life of a node is begun with.
 pub(crate) struct Birth {
@@ -272,6 +274,7 @@ pub(crate) async fn start(
     let SteppedNode { api, mut core, jobs, member, .. } =
         started.await.map_err(|error| error.to_string())?;
     let state = core.machine().state().clone();
+    let qlog = core.machine().reader().qlog().clone();
     let applied = state.read().applied();
     watchers.trace.note(format_args!("node {node} opens at entry {applied}"));
     if let Some((cluster, _)) = &member {
@@ -280,7 +283,7 @@ pub(crate) async fn start(
     if let Some(history) = &birth.link.history {
         core = core.with_observer(history.observer(node, &state.read()));
     } else if let Some(recording) = &birth.recording {
-        core = core.with_observer(recording.clone());
+        core = core.with_observer(Arc::new(Recorder(recording.clone(), qlog.clone())));
     }
     let live = LiveNode {
         node,
@@ -288,7 +291,7 @@ pub(crate) async fn start(
         power: birth.power.clone(),
         api,
         state,
-        qlog: core.machine().reader().qlog().clone(),
+        qlog,
         stopped: Arc::default(),
         // A single node has no term, so its lives tell its tenures apart.
         leads: Arc::new(if member.is_none() { birth.life.into() } else { 0.into() }),
@@ -368,6 +371,9 @@ impl Core {
             self.check_window(step.role_changed);
             if step.role_changed {
                 self.note_role();
+            }
+            if step.was_full && self.core.machine().is_planning() {
+                self.watchers.judge.count(FULL_ROUNDS);
             }
             // The task may run once more after a power cut, when every read fails.
             if let Some(damage) = self.core.damage().filter(|_| !self.power.is_off()) {

@@ -32,6 +32,7 @@ impl Client {
 
     async fn one_batch(&mut self) {
         let mut call = self.repeated();
+        self.made += 1;
         let name = format!("{} of {}", self.made, self.number);
         let written = 1 + self.rng.below(3);
         let mut ops: Vec<KvOp> = Vec::new();

@@ -7,15 +7,16 @@ use std::time::Duration;
 
 use queen_broker::Broker;
 use queen_broker::api::{
-    Ack, AckDone, Acks, Api, CallError, CommitRequest, ConsumeRequest, Consumed, DeadLetterQuery,
-    KvOp, KvOutcome, ListedLetter, QueueChange, Reads, RequestId, TransactionAnswer,
+    Ack, AckDone, AckStatus, Acks, Api, CallError, CommitRequest, ConsumeRequest, Consumed,
+    DeadLetterQuery, KvOp, KvOutcome, ListedLetter, QueueChange, Reads, RequestId,
+    TransactionAnswer,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::{Tenant, Uuid};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Client, TRIES_MAX};
-use crate::cluster::node::LiveNode;
+use crate::cluster::node::{FULL_ROUNDS, LiveNode};
 
 /// How long a call waits for its answer.
 pub(super) const CALL_MAX: Duration = Duration::from_secs(2);
@@ -102,8 +103,7 @@ impl Client {
     }
 
     pub(super) fn repeated(&mut self) -> Repeated {
-        self.made += 1;
-        let id = (u128::from(self.number) << 64 | u128::from(self.made)).to_le_bytes();
+        let id = (u128::from(self.rng.draw()) << 64 | u128::from(self.rng.draw())).to_le_bytes();
         Repeated { id: Uuid(id), began: Instant::now(), is_unsure: false }
     }
 
@@ -115,7 +115,8 @@ impl Client {
         pause_ms: u64,
         request: impl Fn(Arc<Broker>, RequestId) -> F,
     ) -> Option<T> {
-        for _ in 0..TRIES_MAX {
+        // Only a follower repeats a call, so a single node remembers none.
+        for _ in 0..if self.world.sizes.is_alone { 1 } else { TRIES_MAX } {
             let id = call.request();
             if let Some(done) = self.call(what, |api| request(api, id)).await {
                 return Some(done);
@@ -166,9 +167,15 @@ impl Client {
         group: &str,
         items: Vec<Ack>,
     ) -> Option<Vec<Result<AckDone, String>>> {
+        let has_failure = items.iter().any(|item| item.status != AckStatus::Completed);
+        let full_rounds = self.judge().counted(FULL_ROUNDS);
         let acks = Acks::new(Tenant::DEFAULT, group.to_owned(), items);
         let answers =
             self.call("an ack", |api| async move { api.acknowledge(acks, CALL_MAX).await }).await?;
+        // A full disk records no failure: the message is only released.
+        if has_failure && self.judge().counted(FULL_ROUNDS) > full_rounds {
+            return None;
+        }
         Some(answers.into_iter().map(|answer| answer.result).collect())
     }
 

@@ -57,6 +57,7 @@ impl Client {
     fn new_keyed(&mut self) -> Option<Keyed> {
         let leader = self.world.leader()?;
         let state = leader.state.read();
+        self.made += 1;
         let id = self.repeated().id.0;
         (state.catalogue() >= IdempotencyKey::CLUSTER_VERSION).then(|| Keyed {
             key: IdempotencyKey::new([7; 16], id, id),

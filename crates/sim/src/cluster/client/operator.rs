@@ -143,9 +143,9 @@ impl Client {
 
     async fn prepare_queue(&self) -> Option<()> {
         let attempt = || async {
-            (self.on_leader(State::catalogue)? >= Feature::Removal.version()).then_some(())?;
             let changes = OptionChanges::default().encryption_enabled(self.world.sizes.has_key);
-            self.configure(QUEUE, changes).await.then_some(())
+            self.configure(QUEUE, changes).await.then_some(())?;
+            (self.on_leader(State::catalogue)? >= Feature::Removal.version()).then_some(())
         };
         self.insist("a configure", attempt).await
     }
@@ -235,7 +235,11 @@ impl Client {
     /// The transactionIds of a customer's dead letters, oldest first.
     async fn dead_of(&self, customer: &Customer) -> Option<Vec<String>> {
         let all = self.dead_letters(QUEUE).await?.into_iter().rev();
-        Some(all.filter(|it| it.partition == customer.partition).map(|it| it.transaction_id).collect())
+        Some(
+            all.filter(|it| it.partition == customer.partition)
+                .map(|it| it.transaction_id)
+                .collect(),
+        )
     }
 
     /// Imports the customer's export under another name, and deletes that queue again.

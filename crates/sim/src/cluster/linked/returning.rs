@@ -32,13 +32,16 @@ impl Load {
         Self { clients: begin_clients(&world, rng), judge: world.watchers.judge }
     }
 
-    fn answered(&self) -> u64 {
-        self.judge.counts().get("answered").copied().unwrap_or_default()
+    fn confirmed(&self) -> u64 {
+        ["pushes", "acks", "transactions", "sums", "sums, asked again"]
+            .iter()
+            .map(|writes| self.judge.counted(writes))
+            .sum()
     }
 
     async fn is_served(&self) -> bool {
-        let before = self.answered();
-        within(STEP_MAX, || self.answered() > before).await
+        let before = self.confirmed();
+        within(STEP_MAX, || self.confirmed() > before).await
     }
 }
 
@@ -73,7 +76,7 @@ impl Pair {
             self.expect(old.is_served().await, "a source that reaches nobody waits without bound")?;
             self.primary.watchers.net.heal(|_, _| true);
             sleep(HEAR_MAX).await;
-            allowed = old.answered();
+            allowed = old.confirmed();
         }
         self.expect(self.is_fenced().await, "the former source does not fence itself")?;
         self.expect(new.is_served().await, "the promoted cluster no longer serves")?;
@@ -83,7 +86,7 @@ impl Pair {
         self.standby.begin_all();
         sleep(HEAR_MAX).await;
         self.expect(self.is_fenced().await, "the fence is lost in a restart")?;
-        self.expect(old.answered() == allowed, "both clusters confirmed writes")?;
+        self.expect(old.confirmed() == allowed, "both clusters confirmed writes")?;
         self.power_off_source();
         self.primary.watchers.net.heal(|_, _| true);
         self.judge().count(if is_cut_off {
