@@ -194,9 +194,6 @@ fn usage(args: &UsageArgs) -> Result<(), Failure> {
             escape::text(&queue.shown())
         ));
     }
-    if report.queues.iter().any(|queue| queue.tenant.is_some()) {
-        note("run the command for a tenant's queue with a token of that tenant");
-    }
     if report.truncated {
         note("smaller queues are not shown: raise --limit");
     }

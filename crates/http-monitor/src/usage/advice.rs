@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use queen_api::usage::{HeldBy, QueueUsage};
+use queen_record::ids::Tenant;
 
 const DAY_S: i64 = 86_400;
 
@@ -17,6 +18,11 @@ pub(super) struct Advice {
 impl Advice {
     pub(super) fn command(self, holder: &HeldBy, usage: &QueueUsage) -> Option<String> {
         let queue = &*usage.queue;
+        // Without it, the operator's command would act on the default tenant's queue of that name.
+        let tenant = (usage.tenant != Tenant::DEFAULT).then(|| usage.tenant.to_string());
+        let command = |verb, options: &[(&str, Option<&str>)], operand| {
+            command_line(verb, &[&[("tenant", tenant.as_deref())], options].concat(), operand)
+        };
         let configure =
             |option, value: &str| command("queue configure", &[(option, Some(value))], queue);
         let age = |seconds: i64| {
@@ -57,7 +63,7 @@ impl Advice {
             }
             HeldBy::DeadLetters => command("dlq purge", &[], queue),
             HeldBy::Member(id) => format!("queen cluster remove {id}"),
-            HeldBy::Standby(name) => command("standby forget", &[], name),
+            HeldBy::Standby(name) => command_line("standby forget", &[], name),
             _ => return None,
         })
     }
@@ -72,7 +78,7 @@ fn duration(seconds: i64) -> String {
 }
 
 /// A command line in which no name can be read as an option or as shell syntax.
-fn command(verb: &str, options: &[(&str, Option<&str>)], operand: &str) -> String {
+fn command_line(verb: &str, options: &[(&str, Option<&str>)], operand: &str) -> String {
     let options: String = options
         .iter()
         .filter_map(|(name, value)| Some(format!(" --{name}={}", quoted((*value)?))))
@@ -121,5 +127,18 @@ mod tests {
         );
         assert_eq!(ask(true, HeldBy::Deduplication(1000)), configure("--dedup-window=15m"));
         assert_eq!(ask(true, HeldBy::Deduplication(600)), None);
+    }
+
+    #[test]
+    fn a_suggestion_for_a_tenants_queue_names_the_tenant() {
+        let mut usage = QueueUsage::default();
+        (usage.queue, usage.tenant) = ("orders".into(), Tenant(queen_record::ids::Uuid([1; 16])));
+        let ask = |holder| Advice { is_full: false, window_min_s: 0 }.command(&holder, &usage);
+        let tenant = "--tenant=01010101-0101-0101-0101-010101010101";
+        assert_eq!(ask(HeldBy::DeadLetters), Some(format!("queen dlq purge {tenant} orders")));
+        for holder in [HeldBy::NoGroup, HeldBy::SuspendedExpiry, HeldBy::Group("g".into())] {
+            assert!(ask(holder).unwrap().contains(tenant));
+        }
+        assert_eq!(ask(HeldBy::Standby("s".into())).unwrap(), "queen standby forget s");
     }
 }
