@@ -15,7 +15,8 @@
 //! | an imported message, dead letter or position | `cycle::import` | `RestoredBacklog` |
 //!
 //! Filing a dead letter is counted but never refused, because it ends a delivery. It adds at most
-//! one copy of each message for each group.
+//! one copy of each message for each group. Keys, timers, traces, stream state and ephemeral
+//! queues are outside the quota.
 
 mod backlogs;
 mod quotas;

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_api::{
-    CallError, CancelRequest, NewMessage, Place, PurgeRequest, PushAnswer, PushStatus, Pushes,
-    RequestId, Selection,
+    CallError, CancelRequest, ImportBatch, NewMessage, Place, PurgeRequest, PushAnswer, PushStatus,
+    Pushes, RequestId, Selection,
 };
-use queen_model::{Partitions, Refusal};
+use queen_model::Partitions;
+use queen_planner::limits::REASON_BYTES_MAX;
 use queen_record::ids::{Offset, Tenant, Uuid};
 
 use crate::{Erasing, Service};
@@ -126,7 +127,8 @@ async fn without_a_leader_nothing_is_sent() {
 async fn a_member_refuses_an_erasure_below_its_cluster_version() {
     let (leader, service) = cluster();
     let refused = service.begin_erasure(purge(false, None), DEADLINE).await.unwrap_err();
-    assert_eq!((refused, leader.commands()), (Refusal::cluster_version("an erasure").into(), 0));
+    assert!(refused.to_string().contains("needs cluster version 9"), "{refused}");
+    assert_eq!(leader.commands(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -143,4 +145,24 @@ async fn an_erasure_takes_its_id_from_its_key_or_from_the_node() {
     let counted = service.begin_erasure(purge(true, None), DEADLINE).await;
     assert!(matches!(counted, Ok(Erasing::Counted(_))), "{counted:?}");
     assert_eq!(node.commands(), commands);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_imported_dead_letter_has_the_limits_of_a_filed_one() {
+    let (node, service) = Fake::single();
+    let import = async |field: &str| {
+        let mut line = serde_json::json!({
+            "type": "deadLetter", "partition": "p", "transactionId": "t", "consumerGroup": "g",
+            "payload": 1,
+        });
+        line[field] = "x".repeat(1 << 20).into();
+        let items = vec![serde_json::from_str(&line.to_string()).unwrap()];
+        let (queue, positions) = ((Tenant::DEFAULT, "q".to_owned()), Default::default());
+        service.import(ImportBatch::new(queue, Uuid([1; 16]), positions, items), DEADLINE).await
+    };
+    import("error").await.unwrap();
+    let refused = import("producerSub").await.unwrap_err().to_string();
+    assert!(refused.contains("producerSub is longer than 65535 bytes"), "{refused}");
+    let errors: Vec<_> = node.imported_letters().iter().map(|it| it.error.len()).collect();
+    assert_eq!(errors, [REASON_BYTES_MAX]);
 }

@@ -13,6 +13,7 @@ use queen_cycle::{Command, ImportStep};
 use queen_model::{
     DlqInsert, INTERNAL_TENANT, Partitions, Patch, QUEUE_OPTIONS, Refusal, StoredOptions,
 };
+use queen_planner::limits::cut_reason;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::{IMPORTS_NAMESPACE, import_row};
 use queen_transfer::{ConsumedRuns, Kind};
@@ -203,7 +204,7 @@ impl<N: Node> Service<N> {
                 transaction_id: item.transaction_id.clone(),
                 payload: Bytes::copy_from_slice(&stored.data),
                 encrypted: stored.encrypted,
-                error: item.error.clone().unwrap_or_default(),
+                error: cut_reason(item.error.as_deref().unwrap_or_default()),
                 retries: item.retries.unwrap_or(0),
                 failed: Micros(0),
             };

@@ -175,6 +175,10 @@ impl Item {
                 "give either payload or payloadText",
             ),
             (!self.payload_text.as_ref().is_none_or(is_json), "payloadText is not JSON"),
+            (
+                self.producer_sub.as_ref().is_some_and(|it| u16::try_from(it.len()).is_err()),
+                "producerSub is longer than 65535 bytes",
+            ),
             (is_letter && self.consumer_group.is_none(), "a dead letter needs its consumerGroup"),
             (if is_letter { of_message } else { of_letter }, "a field belongs to the other type"),
         ];

@@ -50,7 +50,8 @@ routes! {
 ///
 /// Applies acks, pushes, group positions, KV operations and timer operations atomically. Acks are checked first, then pushes, then positions.
 /// The first failure rolls everything back, and no partial result is ever visible. `reason` is then `rejected_ack`, `duplicate`,
-/// `queue_not_found`, `too_large`, `name_too_long`, `kv_precondition`, `source_gone`, `source_mismatch` or `bad_request`. `error` starts with
+/// `queue_not_found`, `too_large`, `name_too_long`, `kv_precondition`, `source_gone`, `source_mismatch`, `backlog_full`,
+/// `quota_exceeded` or `bad_request`. `error` starts with
 /// `QTXN` for `rejected_ack`, `QDUP` for `duplicate` and `QKV` for `kv_precondition`.
 ///
 /// - If all acks for a partition refer to messages that are already completed, the transaction fails with `rejected_ack`. Resending a

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use metrics::{Counter, Gauge};
 use parking_lot::{Mutex, RwLock};
 use queen_api::admission::AdmissionSeries;
-use queen_api::{CallError, KvOutcome, Place};
+use queen_api::{CallError, Imported, KvOutcome, Place};
 use queen_cipher::Vault;
 use queen_clock::LeaderClock;
 use queen_cycle::{Command, PartAnswer, Produced};
 use queen_io::{ManualClock, SimDisk};
 use queen_lookup::Reader;
-use queen_model::KINDS_VERSION;
+use queen_model::{DlqInsert, KINDS_VERSION};
 use queen_planner::overlay::Original;
 use queen_planner::push::{PushPart, PushPartItem, PushVerdict};
 use queen_qlog::{Damage, DurablePoint, Qlog};
@@ -53,6 +53,7 @@ struct Core {
     is_full: bool,
     minted: usize,
     commands: usize,
+    letters: Vec<DlqInsert>,
     partitions: BTreeMap<String, Vec<(TxHash, Original)>>,
 }
 
@@ -69,8 +70,9 @@ impl Fake {
     fn start(place: Place, leader: Option<Service<Self>>) -> (Arc<Self>, Service<Self>) {
         let settings =
             Settings { is_member: leader.is_some(), reads_in_place: true, ..Settings::default() };
-        let (faults, is_full, minted, commands, partitions) = Default::default();
-        let core = Mutex::new(Core { place, faults, is_full, minted, commands, partitions });
+        let (faults, is_full, minted, commands, letters, partitions) = Default::default();
+        let core =
+            Mutex::new(Core { place, faults, is_full, minted, commands, letters, partitions });
         let node = Arc::new(Self { leader, core });
         let (admitted, waiting, refused) = (Gauge::noop(), Gauge::noop(), Counter::noop());
         let series = AdmissionSeries { admitted, waiting, refused };
@@ -87,6 +89,10 @@ impl Fake {
 
     pub(super) fn commands(&self) -> usize {
         self.core.lock().commands
+    }
+
+    pub(super) fn imported_letters(&self) -> Vec<DlqInsert> {
+        self.core.lock().letters.clone()
     }
 
     pub(super) fn messages(&self) -> usize {
@@ -135,6 +141,10 @@ impl Node for Fake {
         match command {
             Command::Produce(parts, reply) => reply.send(core.produce(&parts)).unwrap(),
             Command::Kv(keys) => keys.reply.send(Ok(KvOutcome::Done(Vec::new()))).unwrap(),
+            Command::Import(step, reply) => {
+                core.letters.extend(step.letters.into_iter().map(|(letter, ..)| letter));
+                reply.send(Ok(Imported::NotBegun)).unwrap();
+            }
             _ => panic!("the fake core does not know this command"),
         }
     }
