@@ -23,8 +23,8 @@ const ALONE_SECONDS: &str = "10";
 /// Seeds of a single node, and the power cuts of each.
 const SINGLE_SEEDS: u64 = 20;
 const SINGLE_CUTS: &str = "5";
-/// Distinct disk images that `cargo xtask test --faults` opens at least.
-const SHORT_CRASH_IMAGES: &str = "50000";
+/// The images that `cargo xtask test --faults` samples, besides those of all changes of names.
+const SHORT_CRASH_IMAGES: &str = "25000";
 /// How long that may take.
 const GATE_LIMIT: Duration = Duration::from_mins(30);
 

@@ -129,15 +129,16 @@ impl Exploration<'_> {
 
     /// Explores the power cuts after the calls of `depth.slice`.
     pub fn explore(&self) -> Figures {
-        self.walk(|explorer| explorer)
+        self.walk(false)
     }
 
-    /// The same, but only after renames, removals and syncs of a directory.
+    /// The same after renames, removals and syncs of a directory. Any unsynced name may be lost or
+    /// kept, but unsynced data is lost or kept as a whole.
     pub fn explore_names(&self) -> Figures {
-        self.walk(Explorer::only_names)
+        self.walk(true)
     }
 
-    fn walk(&self, narrow: fn(Explorer) -> Explorer) -> Figures {
+    fn walk(&self, is_names: bool) -> Figures {
         let mut figures = Figures::default();
         let (disk, run) = match self.run() {
             Ok(done) => done,
@@ -150,9 +151,13 @@ impl Exploration<'_> {
         };
         figures.calls = disk.calls();
         figures.sites.extend(disk.sync_sites());
-        for image in narrow(Explorer::new(&disk, self.seed).share(self.depth.slice)) {
+        let explorer = Explorer::new(&disk, self.seed).share(self.depth.slice);
+        let mut judged = HashSet::new();
+        for image in if is_names { explorer.only_names() } else { explorer } {
             figures.built += 1;
-            if !self.depth.looks(image.fingerprint) {
+            // A later call may leave the same image, and demand no more of it.
+            let due = (run.history.acknowledged(image.call), run.history.checkpointed(image.call));
+            if !self.depth.looks(image.fingerprint) || !judged.insert((image.fingerprint, due)) {
                 continue;
             }
             let (call, choice) = (image.call, image.choice.clone());

@@ -68,7 +68,8 @@ impl Explorer {
         self
     }
 
-    /// Leaves out all calls but renames, removals and syncs of a directory.
+    /// Leaves out all calls but renames, removals and syncs of a directory, and the power cuts that
+    /// keep only a part of the unsynced data.
     #[must_use]
     pub fn only_names(mut self) -> Self {
         self.only_names = true;
@@ -95,6 +96,11 @@ impl Explorer {
         self.choices.clear();
         if self.is_ours() {
             self.choices = self.pending.choices(seed).into();
+        }
+        if self.only_names {
+            use Choice::{Items, ItemsRandom, Scattered, Torn};
+            self.choices
+                .retain(|it| !matches!(it, Items(_) | ItemsRandom(_) | Scattered(_) | Torn(_)));
         }
     }
 

@@ -34,7 +34,7 @@ const VIOLATIONS_MAX: usize = 20;
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask crash")]
 struct Options {
-    /// Stop after the round in which this many distinct crash images have been opened
+    /// After every rename, removal and directory sync, sample at least this many more crash images
     #[arg(long, value_name = "N", default_value_t = IMAGES_MIN, conflicts_with = "long")]
     #[arg(value_parser = clap::value_parser!(u64).range(1000..))]
     images: u64,
@@ -86,6 +86,7 @@ fn run(options: &Options) -> Result<bool, String> {
     let slices = (SLICES_MIN * IMAGES_MIN / least).max(SLICES_MIN);
     let mut total = Total::default();
     work(&name_jobs(variant, seed), &mut total);
+    let least = least + total.figures.distinct.len() as u64;
     for (seed, slice) in (seed..).flat_map(|seed| (0..slices).map(move |slice| (seed, slice))) {
         work(&jobs(variant, seed, (slice, slices), options.long), &mut total);
         if total.figures.distinct.len() as u64 >= least || !total.figures.violations.is_empty() {
@@ -126,8 +127,8 @@ fn one(variant: Variant, seed: u64, call: u64, options: &Options) -> Result<bool
 
 /// A piece of work for one thread.
 enum Job {
-    /// Power cuts after a part of the renames, removals and syncs of a directory.
-    Names(Variant, u64, Depth),
+    /// Power cuts after the renames, removals and syncs of a directory.
+    Names(Variant, u64),
     /// Power cuts after a part of all calls.
     Cuts(Variant, u64, Depth),
     Faults(Variant, u64, (u64, u64)),
@@ -136,9 +137,7 @@ enum Job {
 impl Job {
     fn name(&self) -> String {
         match self {
-            Self::Names(variant, seed, Depth { slice: (at, of), .. }) => {
-                format!("{}, seed {seed}, names {} of {of}", variant.name, at + 1)
-            }
+            Self::Names(variant, seed) => format!("{}, seed {seed}, all names", variant.name),
             Self::Cuts(variant, seed, Depth { slice: (at, of), .. }) => {
                 format!("{}, seed {seed}, power cuts {} of {of}", variant.name, at + 1)
             }
@@ -156,9 +155,7 @@ fn variants(only: Option<Variant>) -> impl Iterator<Item = Variant> {
 
 /// Every rename, removal and sync of a directory, however few images are asked for.
 fn name_jobs(only: Option<Variant>, seed: u64) -> Vec<Job> {
-    let parts = THREADS as u64;
-    let job = move |variant, at| Job::Names(variant, seed, Depth { slice: (at, parts), ..NAMES });
-    variants(only).flat_map(|variant| (0..parts).map(move |at| job(variant, at))).collect()
+    variants(only).map(|variant| Job::Names(variant, seed)).collect()
 }
 
 /// One part of every layout, or of the one that is asked for.
@@ -215,7 +212,7 @@ fn exploration(variant: Variant, seed: u64, depth: Depth) -> Exploration<'static
 
 fn do_job(job: &Job) -> Figures {
     match *job {
-        Job::Names(variant, seed, depth) => exploration(variant, seed, depth).explore_names(),
+        Job::Names(variant, seed) => exploration(variant, seed, NAMES).explore_names(),
         Job::Cuts(variant, seed, depth) => exploration(variant, seed, depth).explore(),
         Job::Faults(variant, seed, slice) => {
             faults::explore(variant, seed, &[], slice, VIOLATIONS_MAX)
