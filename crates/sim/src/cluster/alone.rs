@@ -1,6 +1,9 @@
 //! A whole node without a cluster, on LMDB: under faults, and recorded for the crash enumeration.
 //!
-//! - V1: unless a fault shrinks its volume, no write of the node fails for lack of space.
+//! Some seeds fill up to 70% of a small volume, and then erase something in every log file.
+//!
+//! - V1: no write of the node fails for lack of space.
+//! - V2: the copies of the erasure do not close the disk gate.
 
 use std::sync::Arc;
 
@@ -12,7 +15,7 @@ use queen_qlog::{Damage, Qlog, ReadLimit};
 use queen_state::State;
 
 use super::client::{Client, Work};
-use super::node::Sizes;
+use super::node::{FULL_ROUNDS, Sizes};
 use super::world::World;
 use super::{Faults, LATER, Plan, Report, in_simulated_time, report, set_up, work_under_faults};
 use crate::history::{History, Stored};
@@ -46,6 +49,9 @@ pub fn run_alone(plan: &Plan) -> Report {
             judge.count("volumes filled");
             if let refused @ 1.. = world.refusals() {
                 judge.violated(format!("V1 {refused} writes have found no space"));
+            }
+            if let rounds @ 1.. = judge.counted(FULL_ROUNDS) {
+                judge.violated(format!("V2 the disk gate was closed for {rounds} rounds"));
             }
         }
         report(plan, &world.watchers)

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use super::judge::Judge;
 use super::nemesis::{Nemesis, admit};
+use super::node::LiveNode;
 use super::world::{End, World};
 use super::{Faults, Plan, Report, begin_clients, finish, judge_nodes, live, within};
 use crate::rng::Rng;
@@ -127,7 +128,16 @@ impl Pair {
         // At least one switchover and one failback.
         let mut switchovers = 0;
         while Instant::now() < until || switchovers < 2 {
-            sleep(Duration::from_millis(self.rng.below(8000))).await;
+            let mut pause = Duration::from_millis(self.rng.below(8000));
+            // Half of them interrupt an erasure, which is the longest exchange between the clusters.
+            if self.rng.below(2) == 0 {
+                let is_erasing =
+                    |node: Arc<LiveNode>| node.state.read().erasures().next().is_some();
+                let left = until.saturating_duration_since(Instant::now());
+                within(left, || live(&self.primary).into_iter().any(is_erasing)).await;
+                pause /= 2;
+            }
+            sleep(pause).await;
             if Instant::now() < until {
                 self.judge().count("switchovers under faults");
             }

@@ -39,17 +39,19 @@ enum Fault {
     HungDisk,
     Firewall,
     SmallVolume,
+    StuckFiles,
 }
 
 impl Fault {
     fn needs_cluster(self) -> bool {
-        use Fault::{Clock, DiskError, DiskFull, Kill, Power, PowerInCall, SmallVolume};
-        !matches!(self, Kill | Power | PowerInCall | Clock | DiskError | DiskFull | SmallVolume)
+        use Fault::{Clock, DiskError, DiskFull, Kill, Power, PowerInCall};
+        !matches!(self, Kill | Power | PowerInCall | Clock | DiskError | DiskFull)
+            && !matches!(self, Self::SmallVolume | Self::StuckFiles)
     }
 }
 
 /// Every class, with the name under which it is counted. A seed draws them in this order.
-const CLASSES: [(Fault, &str); 24] = [
+const CLASSES: [(Fault, &str); 25] = [
     (Fault::Kill, "fault kill"),
     (Fault::KillAll, "fault kill all"),
     (Fault::Power, "fault power"),
@@ -74,6 +76,7 @@ const CLASSES: [(Fault, &str); 24] = [
     (Fault::HungDisk, "fault hung disk"),
     (Fault::Firewall, "fault cannot connect one way"),
     (Fault::SmallVolume, "fault small volume"),
+    (Fault::StuckFiles, "fault failing removals"),
 ];
 
 /// How long a change of the membership may take.
@@ -286,7 +289,19 @@ impl Nemesis {
             Fault::HungDisk => self.hang_disk().await,
             Fault::Firewall => self.firewall().await,
             Fault::SmallVolume => self.shrink_volume().await,
+            Fault::StuckFiles => self.fail_removals().await,
         }
+    }
+
+    /// For a while, a node can remove no file of its store, of its logs, or at all.
+    async fn fail_removals(&mut self) {
+        let node = self.any();
+        let Some(power) = self.world.power(node) else { return };
+        self.world.excuse(node);
+        let dir = self.rng.pick(&["store", "qlog", ""]);
+        *power.stuck.lock() = dir.map(|dir| std::path::Path::new(crate::node::DATA).join(dir));
+        self.a_while().await;
+        *power.stuck.lock() = None;
     }
 
     /// Leaves a node so little space that its own writes close its gate, or fail.

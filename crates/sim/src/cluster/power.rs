@@ -1,10 +1,11 @@
 //! A disk that loses its power: from one call on nothing is done any more, and whoever waits for that is told.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use queen_io::{DirEntry, Disk, DiskFile, OpenMode, SimDisk, Space};
 use tokio::sync::Notify;
 
@@ -15,12 +16,14 @@ pub(crate) struct Power {
     last_call: AtomicU64,
     /// Told when it goes off by itself.
     pub went_off: Notify,
+    /// A directory in which no file can be removed.
+    pub stuck: Mutex<Option<PathBuf>>,
 }
 
 impl Default for Power {
     fn default() -> Self {
         let (is_off, last_call) = (AtomicBool::new(false), AtomicU64::new(u64::MAX));
-        Self { is_off, last_call, went_off: Notify::new() }
+        Self { is_off, last_call, went_off: Notify::new(), stuck: Mutex::default() }
     }
 }
 
@@ -97,6 +100,11 @@ impl Disk for PoweredDisk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        if self.power.stuck.lock().as_ref().is_some_and(|dir| path.starts_with(dir))
+            && self.exists(path)?
+        {
+            return Err(io::Error::other("the file cannot be removed"));
+        }
         self.check_change()?.remove_file(path)
     }
 

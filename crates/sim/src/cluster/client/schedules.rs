@@ -4,6 +4,8 @@
 //! - S2: no occurrence is pushed before its time.
 //! - S3: an occurrence that a response promised is pushed, or is still the next.
 //! - S4: after the faults end, the timer fires.
+//! - S5: a leader that commits other entries does not pass over a due timer that has room, also
+//!   while the timers of a full queue wait.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,16 +24,30 @@ use super::calls::new_request;
 use super::control::DRAIN_WITHIN;
 use super::{CALL_MAX, Client};
 use crate::calls;
-use crate::cluster::node::LiveNode;
+use crate::cluster::node::{FULL_ROUNDS, LiveNode};
 use crate::oracle::messages_of;
 
 pub(crate) const QUEUE: &str = "recurring";
-const CRON: &str = "*/2 * * * * *";
-const PERIOD_US: i64 = 2_000_000;
+/// A queue that never has room, with timers that fall due one after the other.
+const FULL: &str = "recurring, full";
+const REMINDERS: i64 = 100;
+const REMINDERS_APART_US: i64 = 25_000;
+const CRON: &str = "* * * * * *";
+const PERIOD_US: i64 = 1_000_000;
+/// The entries that a leader may apply after a timer is due, before it has pushed that.
+const LATE_ENTRIES_MAX: u64 = 100;
 
 /// The time at the end of a transactionId.
 fn occurrence(transaction_id: &str) -> Option<Micros> {
     queen_time::parse(transaction_id.rsplit_once('@')?.1)
+}
+
+fn reminders() -> Vec<TimerChange> {
+    let reminder = |number: i64| {
+        let key = number.to_string();
+        calls::timer(&key, number * REMINDERS_APART_US, calls::message(FULL, "lane", &key, b"1"))
+    };
+    (1..=REMINDERS).map(reminder).collect()
 }
 
 impl Client {
@@ -40,14 +56,15 @@ impl Client {
         // Clients of an earlier phase of the run have used the same queue.
         let key = format!("job {}", self.rng.draw());
         let mut promised = BTreeSet::new();
+        let has_neighbour = self.rng.below(2) == 0;
         while !self.world.is_over() {
             sleep(Duration::from_millis(20 + self.rng.below(900))).await;
             if self.on_leader(State::catalogue) < Some(EXTENSION_VERSION) {
                 continue;
             }
             promised.extend(self.register(&key).await);
-            if self.rng.below(8) == 0 {
-                self.cap_for_a_while().await;
+            if self.rng.below(if has_neighbour { 2 } else { 8 }) == 0 {
+                self.cap_for_a_while(&key, has_neighbour).await;
             }
             if let Some(node) = self.world.any() {
                 self.check_occurrences(&node, &key);
@@ -70,22 +87,52 @@ impl Client {
     }
 
     /// Makes an occurrence wait for room.
-    async fn cap_for_a_while(&mut self) {
+    async fn cap_for_a_while(&mut self, key: &str, has_neighbour: bool) {
         if self.on_leader(State::catalogue) < Some(Feature::Caps.version()) {
             return;
         }
-        let mut limits = DeliveryLimits::default();
-        limits.total.max_backlog = Some(0);
-        if self.set_cap(Some(limits)).await {
-            sleep(Duration::from_millis(2000 + self.rng.below(2000))).await;
+        if has_neighbour && self.set_cap(FULL, true).await {
+            self.change_timers(reminders()).await;
+        }
+        if self.set_cap(QUEUE, true).await {
+            sleep(Duration::from_millis(1000 + self.rng.below(1000))).await;
             self.judge().count("timers that waited for a cap");
         }
         let began = Instant::now();
-        while !self.set_cap(None).await && began.elapsed() < DRAIN_WITHIN {}
+        while !self.set_cap(QUEUE, false).await {
+            if began.elapsed() > DRAIN_WITHIN {
+                return;
+            }
+        }
+        for _ in 0..2 {
+            self.await_occurrence(key).await;
+        }
     }
 
-    async fn set_cap(&self, limits: Option<DeliveryLimits>) -> bool {
-        let scope = LimitScope::new(Tenant::DEFAULT, QUEUE.to_owned(), None);
+    /// Checks S5 until the timer has moved on, or the leader has changed.
+    async fn await_occurrence(&self, key: &str) {
+        let Some(leader) = self.world.leader() else { return };
+        let due = || leader.state.read().timer(Tenant::DEFAULT, QUEUE, key).map(|timer| timer.due);
+        let situation = || (due(), leader.tenure(), self.judge().counted(FULL_ROUNDS));
+        let (first, mut due_at) = (situation(), None);
+        let is_leading = || leader.is_well() && leader.plans();
+        while !self.world.is_over() && is_leading() && situation() == first {
+            let Some(due) = first.0 else { return };
+            let applied = leader.applied().0;
+            if leader.state.read().last_time() > due
+                && applied > *due_at.get_or_insert(applied) + LATE_ENTRIES_MAX
+            {
+                return self.require(false, "S5 a due timer is passed over", key);
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    async fn set_cap(&self, queue: &str, is_full: bool) -> bool {
+        let scope = LimitScope::new(Tenant::DEFAULT, queue.to_owned(), None);
+        let mut limits = DeliveryLimits::default();
+        limits.total.max_backlog = Some(0);
+        let limits = is_full.then_some(limits);
         self.call("a cap", |api| async move { api.set_limits(scope, limits, CALL_MAX).await })
             .await
             .is_some()
@@ -99,7 +146,7 @@ impl Client {
         let mut change = calls::timer(key, 0, calls::message(QUEUE, key, &id, b"1"));
         change.options.schedule = Some(TimerSchedule::new(CRON.to_owned(), "UTC".to_owned()));
         let results = if self.rng.below(2) == 0 {
-            self.change_timer(change).await?
+            self.change_timers(vec![change]).await?
         } else {
             let node = self.leader().await?;
             let mut request =
@@ -117,18 +164,21 @@ impl Client {
         Some(due)
     }
 
-    async fn change_timer(&self, change: TimerChange) -> Option<Vec<TimerResult>> {
+    async fn change_timers(&self, changes: Vec<TimerChange>) -> Option<Vec<TimerResult>> {
         let node = self.leader().await?;
         let changed =
-            node.api.change_timers(Tenant::DEFAULT, vec![change], new_request(&node), CALL_MAX);
+            node.api.change_timers(Tenant::DEFAULT, changes, new_request(&node), CALL_MAX);
         self.wait(&node, "a timer", changed).await
     }
 
     async fn cancel_schedule(&self, key: &str) {
-        let mut change = calls::timer(key, 0, calls::message(QUEUE, key, key, b"1"));
-        change.op.action = TimerAction::Cancel;
+        let mut changes = reminders();
+        changes.push(calls::timer(key, 0, calls::message(QUEUE, key, key, b"1")));
+        changes.iter_mut().for_each(|change| change.op.action = TimerAction::Cancel);
         let began = Instant::now();
-        while self.change_timer(change.clone()).await.is_none() && began.elapsed() < DRAIN_WITHIN {}
+        while self.change_timers(changes.clone()).await.is_none() && began.elapsed() < DRAIN_WITHIN
+        {
+        }
     }
 
     /// Checks S1 and S2, and returns the pushed occurrences with the next one. `None` if the node's disk cannot be read.

@@ -14,6 +14,7 @@ use queen_raft::Change;
 use super::{CALL_MAX, Client, Customer, QUEUE, TENANT};
 use crate::calls::message;
 use crate::cluster::nemesis::{NOBODY, change};
+use crate::cluster::{live, within};
 use crate::node::{DATA, new_disk};
 use crate::oracle::check_doctor_with;
 
@@ -77,13 +78,21 @@ impl Client {
             async move { api.erase(request, CALL_MAX).await?.id.ok_or(CallError::Forgotten) }
         };
         let id = self.confirmed("an erasure", begin).await?;
+        // The disks are examined as soon as any leader says so, because they soon catch up.
+        let is_reported = || {
+            let nodes = self.world.clusters().flat_map(live).filter(|node| node.leads());
+            nodes
+                .filter_map(|node| node.api.erasure(TENANT, id))
+                .any(|it| it.waiting_for.is_empty())
+        };
         let is_done = || async {
             self.remove_phantom().await;
-            let leader = self.world.leader()?;
-            let status = leader.api.erasure(TENANT, id)?;
-            let waiting_for = &status.waiting_for;
+            if within(Duration::from_secs(2), is_reported).await {
+                return Some(());
+            }
+            let waiting_for = self.world.leader()?.api.erasure(TENANT, id)?.waiting_for;
             self.world.watchers.trace.note(format_args!("erasure waits for {waiting_for:?}"));
-            waiting_for.is_empty().then_some(())
+            None
         };
         self.insist("an erasure", is_done).await?;
         for (node, disk) in self.world.clusters().flat_map(crate::cluster::World::member_disks) {
