@@ -24,6 +24,9 @@ pub(crate) struct Args {
     /// Also list this many functions of each thread
     #[arg(long, value_name = "N", default_value_t = 0)]
     functions: usize,
+    /// Set a cap on the queue, a cap on each key and a quota, none of which is reached; check nothing
+    #[arg(long = "limits")]
+    has_limits: bool,
 }
 
 /// The messages of a request, each for another partition, and the number of requests.
@@ -63,7 +66,7 @@ const BUDGETS: [(&str, [[u64; 2]; 2]); 6] = [
 /// Prints the counts, and returns whether they are within their budgets.
 pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
     require_valgrind()?;
-    let is_checked = args.binary.is_none() && cfg!(target_arch = "x86_64");
+    let is_checked = args.binary.is_none() && !args.has_limits && cfg!(target_arch = "x86_64");
     let scratch = crate::node::scratch(&std::env::temp_dir())?;
     let (dir, broker) = (scratch.path(), args.binary.unwrap_or_else(|| beside("queen")));
     let dumps = dir.join("dumps");
@@ -83,6 +86,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
         // The first pass creates the partitions and their cursors.
         for step in STEPS {
             work.run(&mut client, step).await?;
+        }
+        if args.has_limits {
+            set_limits(&mut client, &queue).await?;
         }
         take_counts(&node, &dumps)?;
         let mut passes = STEPS.map(|_| Vec::new());
@@ -106,6 +112,13 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
     }
     node.stop()?;
     Ok(is_within)
+}
+
+async fn set_limits(client: &mut Client, queue: &str) -> anyhow::Result<()> {
+    let caps = br#"{"maxBacklog":1000000,"perKey":{"maxBacklog":1000}}"#;
+    client.put(&format!("/api/v1/limits/{queue}"), caps).await?.require(200, "caps")?;
+    let quota = br#"{"maxBytes":1000000000,"maxPartitions":1000000}"#;
+    client.put("/api/v1/quota", quota).await?.require(200, "quota")
 }
 
 /// Requests over one connection, so that each is a round of its own.

@@ -13,7 +13,7 @@ const MIB: u64 = 1 << 20;
 ///
 /// The load has pushes at a fixed rate, consumers, retention and a queue that is deleted and created again. Checkpoints,
 /// rewrites and both scrubs run repeatedly. The run fails if resource usage grew, pushes waited for background work, a message
-/// was lost, or the doctor finds a problem. docs/testing.md gives the rules.
+/// was lost, or the doctor finds a problem. docs/internals/system-tests.md gives the rules.
 #[derive(clap::Parser)]
 pub(crate) struct Plan {
     /// Duration, at least 20; a run below 300 only shows that the soak itself works

@@ -92,7 +92,6 @@ pub(super) async fn remove(
 }
 
 /// Removes some dead letters, or else some partitions. Returns where to continue.
-#[expect(clippy::option_option, reason = "the outer one is that of `Service::ask`")]
 async fn remove_partitions(
     service: &Service<impl Node>,
     (tenant, name, partitions): Scope<'_>,

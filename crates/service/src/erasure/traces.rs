@@ -39,7 +39,6 @@ pub(super) async fn remove(service: &Service<impl Node>, scope: Scope<'_>) -> Op
 }
 
 /// Returns where to continue.
-#[expect(clippy::option_option, reason = "the outer one is that of `Service::ask`")]
 async fn remove_some(
     service: &Service<impl Node>,
     (tenant, queue, partitions): Scope<'_>,

@@ -298,7 +298,7 @@ pub(crate) async fn start(
         member,
         draw: draw(!birth.seed),
     };
-    let core = Core {
+    let core = Driver {
         node,
         core,
         clock: birth.clock,
@@ -344,8 +344,8 @@ async fn run_job(mut job: SteppedJob, speed: Arc<DiskSpeed>) {
     }
 }
 
-/// The core of a node, as a task.
-struct Core {
+/// Runs the core of a node, as a task.
+struct Driver {
     node: u64,
     core: SteppedCore,
     clock: Arc<NodeClock>,
@@ -357,7 +357,7 @@ struct Core {
     power: Arc<Power>,
 }
 
-impl Core {
+impl Driver {
     /// Runs until the node stops by itself.
     async fn run(mut self) {
         let alarm = Arc::<Alarm>::default();

@@ -1,6 +1,6 @@
 //! Whole clusters under faults, a few seeds of them; `cargo xtask simulate` runs as many as one likes.
 
-use queen_sim::cluster::{Faults, Plan, Report, run, run_linked};
+use queen_sim::cluster::{Faults, Plan, Report, run, run_alone, run_linked};
 
 fn plan(seed: u64) -> Plan {
     let (faults, dropped) = (Faults::Drawn, Vec::new());
@@ -93,6 +93,22 @@ fn a_demoted_cluster_keeps_its_log_for_the_former_source() {
 fn the_same_seed_gives_the_same_linked_run() {
     let run = || {
         let report = run_linked(&Plan { seconds: 3, ..plan(4) });
+        (report.digest.1, report.counts)
+    };
+    assert_eq!(run(), run());
+}
+
+#[test]
+fn a_whole_node_on_lmdb_erases_on_a_nearly_full_volume() {
+    let report = run_alone(&Plan { seconds: 3, ..plan(4) });
+    check(&report);
+    assert_eq!((report.count("volumes filled"), report.count("erasures")), (1, 1));
+}
+
+#[test]
+fn the_same_seed_gives_the_same_run_of_a_whole_node() {
+    let run = || {
+        let report = run_alone(&Plan { seconds: 5, ..plan(2) });
         (report.digest.1, report.counts)
     };
     assert_eq!(run(), run());

@@ -23,8 +23,8 @@ const TOTAL_MIN: usize = 4000;
 fn a_sample_of_the_power_cuts_in_every_layout_leaves_nothing_wrong() {
     let mut total = Figures::default();
     for (number, variant) in (0..).zip(Variant::all()) {
-        // The script of the busy node is shorter.
-        let look = if VARIANTS.iter().any(|it| it.name == variant.name) { 10 } else { 4 };
+        // The other runs are shorter.
+        let look = if VARIANTS.iter().any(|it| it.name == variant.name) { 10 } else { 3 };
         let depth = Depth { look, slice: (number, 50), reopen: 4, recovery: 120, second: 120 };
         let figures = exploration(variant, depth).explore();
         let (name, opened) = (variant.name, figures.distinct.len());
@@ -49,7 +49,7 @@ fn a_sample_of_the_failing_calls_loses_nothing() {
 
 #[test]
 fn one_seed_is_one_trace() {
-    for name in ["plain", "grouped", "lmdb"] {
+    for name in ["plain", "grouped", "lmdb", "node"] {
         let variant = Variant::named(name).unwrap();
         let trace = |seed| {
             let (disk, run) = variant.run(seed, &|_| {}).unwrap();

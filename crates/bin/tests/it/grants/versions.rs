@@ -23,7 +23,7 @@ fn start_third(trio: &Trio, volume: &Volume, version: u32) -> Served {
     cluster.node = 3;
     cluster.peers = (1..).zip((0..3).map(peer)).collect();
     cluster.listen = Some(trio.raft(2).parse().unwrap());
-    cluster.token = "one of three".to_owned();
+    "one of three".clone_into(&mut cluster.token);
     cluster.election = Duration::from_mins(10);
     cluster.catalogue = version;
     let defaults = node_options("/data".into(), SpaceLimits::default());

@@ -224,7 +224,9 @@ impl Client {
                 let has_cancelled = held.messages.iter().any(|(_, id)| id == "1");
                 self.require(!has_cancelled, "M1 a cancelled message is delivered", &held.name);
                 let mut items = ack_items(&held, 1);
-                items.iter_mut().for_each(|item| item.status = AckStatus::DeadLetter);
+                for item in &mut items {
+                    item.status = AckStatus::DeadLetter;
+                }
                 self.ack(GROUP, items).await;
             }
             (!self.dead_of(customer).await?.is_empty()).then_some(())
@@ -294,7 +296,7 @@ impl Client {
         let mut position = position_of(self.call("an import", begin).await?)?;
         loop {
             let done = position.parse().unwrap_or(0);
-            let count = if done < MESSAGES as usize { IMPORT_LINES } else { items.len() };
+            let count = if (done as u64) < MESSAGES { IMPORT_LINES } else { items.len() };
             let lines: Vec<_> = items.iter().skip(done).take(count).cloned().collect();
             if lines.is_empty() {
                 return Some(());

@@ -163,7 +163,8 @@ impl Client {
         }
         for held in &claims {
             let (mut items, names) = (ack_items(held, usize::MAX), ledger.names(held));
-            let Some(first) = items.first_mut().filter(|_| names[0].starts_with("reject")) else {
+            let is_rejected = names.first().is_some_and(|name| name.starts_with("reject"));
+            let Some(first) = items.first_mut().filter(|_| is_rejected) else {
                 if self.ack_jobs(WORKER, items, None).await {
                     ledger.completed.extend(names);
                 }

@@ -174,7 +174,9 @@ impl Client {
     async fn cancel_schedule(&self, key: &str) {
         let mut changes = reminders();
         changes.push(calls::timer(key, 0, calls::message(QUEUE, key, key, b"1")));
-        changes.iter_mut().for_each(|change| change.op.action = TimerAction::Cancel);
+        for change in &mut changes {
+            change.op.action = TimerAction::Cancel;
+        }
         let began = Instant::now();
         while self.change_timers(changes.clone()).await.is_none() && began.elapsed() < DRAIN_WITHIN
         {
