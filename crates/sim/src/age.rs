@@ -43,11 +43,7 @@ const SHARE_MAX: u64 = 250;
 /// # Errors
 /// When none can be made.
 pub fn scratch() -> std::io::Result<tempfile::TempDir> {
-    const IN_MEMORY: &str = "/dev/shm";
-    tempfile::Builder::new()
-        .prefix("queen-age")
-        .tempdir_in(IN_MEMORY)
-        .or_else(|_| tempfile::tempdir())
+    queen_sim_env::scratch()
 }
 
 /// What is run.

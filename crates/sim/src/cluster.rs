@@ -17,21 +17,16 @@
 
 mod alone;
 mod client;
-mod clock;
-mod disk_speed;
 #[cfg(test)]
 mod doctor;
 mod judge;
 mod linked;
 mod liveness;
 mod nemesis;
-mod net;
 mod node;
-mod power;
 #[cfg(test)]
 mod scenarios;
 mod sizes;
-mod trace;
 #[cfg(test)]
 mod upgrade;
 mod world;
@@ -43,6 +38,8 @@ use queen_model::OnRetriesExhausted;
 use queen_qlog::ReadLimit;
 use queen_record::hash::queue_id;
 use queen_record::ids::{Offset, Tenant};
+use queen_sim_env::net::{Delays, Net};
+use queen_sim_env::trace::Trace;
 use tokio::time::{Instant, sleep};
 
 use crate::history::NAMESPACE;
@@ -54,10 +51,8 @@ use client::{Client, Work};
 use judge::{Content, Judge, Message};
 pub use linked::{linked_happenings, run_linked};
 use nemesis::{Nemesis, admit};
-use net::{Delays, Net};
 use node::{LiveNode, Sizes, Watchers};
 use sizes::sizes;
-use trace::Trace;
 use world::World;
 
 /// Where messages come in, and where the pipeline puts what it makes of them.
@@ -212,8 +207,8 @@ async fn work_under_faults(world: &World, plan: &Plan, rng: &mut Rng) {
 fn set_up(plan: &Plan, rng: &mut Rng) -> (Watchers, Sizes) {
     let trace = Trace::new(plan.keeps_trace);
     let judge = Judge::new(trace.clone());
-    let delays = Delays::draw(rng);
-    let net = Net::new(rng.draw(), delays, trace.clone());
+    let delays = Delays::draw(|bound| rng.below(bound));
+    let net = Net::new(Rng::new(rng.draw()).into_below(), delays, trace.clone());
     let watchers = Watchers { trace: trace.clone(), judge, net };
     let mut sizes = sizes(rng);
     sizes.election = sizes.election.max(delays.election_min());

@@ -8,10 +8,10 @@ use queen_io::SimDisk;
 use queen_io::sim::{Choice, Explorer, Image};
 use queen_model::OptionChanges;
 use queen_record::layout::Shards;
+use queen_sim_env::lmdb;
 
 use crate::client::{Client, Item};
 use crate::history::History;
-use crate::lmdb;
 use crate::node::{EPOCH, Setup, SimNode, Start, new_disk, open};
 use crate::oracle::check_doctor;
 

@@ -4,7 +4,7 @@
 //! promise; `oracle` judges a disk that a power cut left; `crash` walks over all of them; `grouped` writes several
 //! entries before one sync; `faults` makes each call fail once; `damage` changes bytes of a directory at rest; `age`
 //! lets a node on real files see months of traffic; `cluster` runs several nodes over a simulated network, and
-//! `single` one busy node through a series of power cuts, with its real `log_thread` and `lmdb` store.
+//! `single` one busy node through a series of power cuts, with its real `log_thread` and LMDB store.
 #![forbid(unsafe_code)]
 
 pub mod age;
@@ -19,7 +19,6 @@ mod doctor;
 pub mod faults;
 pub mod grouped;
 pub mod history;
-mod lmdb;
 mod log_thread;
 pub mod node;
 pub mod oracle;

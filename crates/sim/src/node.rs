@@ -29,21 +29,21 @@ use queen_raft::{LocalReplicator, Replicator};
 use queen_reclaim::{Pass, Reclaimer, StateView};
 use queen_record::ids::{LogId, Micros, Uuid};
 use queen_record::layout::Shards;
+use queen_sim_env::lmdb::{self, SimLmdb, Taken};
 use queen_state::State;
 use queen_store::{Checkpoint, DiskStore, ImageStore};
 use tokio::sync::oneshot::channel;
 
 use crate::calls::ready;
 use crate::history::History;
-use crate::lmdb::{self, SimLmdb, Taken};
 use crate::log_thread::{Lockstep, LogThread};
 use crate::rng::Rng;
 use notes::{Digests, Noting};
 
 /// The data directory.
-pub const DATA: &str = "/data";
+pub const DATA: &str = queen_sim_env::DATA;
 /// When the first node starts, µs.
-pub const EPOCH: i64 = 1_700_000_000_000_000;
+pub const EPOCH: i64 = queen_sim_env::EPOCH;
 /// Walks after which retention must have come to rest.
 pub(crate) const WALKS_MAX: usize = 64;
 /// Time between two walks, µs: what was not done in one step is looked at again.

@@ -24,11 +24,12 @@ use queen_record::frame::FrameReader;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, Uuid};
 use queen_record::stripped;
+use queen_sim_env::lmdb;
 
+use crate::compaction;
 use crate::damage::target;
 use crate::history::{History, Stored};
 use crate::node::{Bare, EPOCH, Setup, open};
-use crate::{compaction, lmdb};
 
 /// Disk calls between which a cut fell.
 #[derive(Clone, Copy, Debug)]

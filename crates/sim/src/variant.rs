@@ -2,10 +2,11 @@
 
 use queen_io::SimDisk;
 use queen_record::layout::Shards;
+use queen_sim_env::lmdb;
 
+use crate::grouped;
 use crate::node::{Setup, new_disk};
 use crate::workload::{self, Run, overlap};
-use crate::{grouped, lmdb};
 
 /// One way to lay a node out.
 #[derive(Clone, Copy, Debug)]

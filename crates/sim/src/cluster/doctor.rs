@@ -8,13 +8,13 @@ use std::time::Duration;
 use queen_io::Disk;
 use queen_io::sim::Explorer;
 use queen_raft::{STAGED, load_staged};
+use queen_sim_env::net::{Delays, Net};
+use queen_sim_env::trace::Trace;
 use tokio::time::sleep;
 
 use super::judge::Judge;
 use super::liveness::{settled_leader, write};
-use super::net::{Delays, Net};
 use super::node::{Sizes, Watchers};
-use super::trace::Trace;
 use super::world::{End, World};
 use super::{sizes, within};
 use crate::client::keys;
@@ -26,7 +26,7 @@ use crate::rng::Rng;
 async fn a_crash_in_the_installation_of_a_snapshot_is_no_damage() {
     let trace = Trace::new(false);
     let judge = Judge::new(trace.clone());
-    let net = Net::new(1, Delays::LOCAL, trace.clone());
+    let net = Net::new(Rng::new(1).into_below(), Delays::LOCAL, trace.clone());
     let sizes = Sizes { segment_bytes: 4096, log_keep: 4, ..sizes(&mut Rng::new(1)) };
     let world = World::new(Watchers { trace, judge, net }, sizes, 3, 1, &[]);
     world.begin_all();

@@ -32,10 +32,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use queen_record::ids::{EntryIndex, Micros, PartitionId, Uuid};
+use queen_sim_env::trace::Trace;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::linked::SECOND_CLUSTER;
-use super::trace::Trace;
 use crate::history::Digest;
 pub(crate) use batches::{Batches, Seen};
 pub(crate) use permits::Permits;

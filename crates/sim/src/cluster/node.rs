@@ -21,22 +21,22 @@ use queen_io::{Clock, Disk};
 use queen_qlog::Qlog;
 use queen_raft::{Cluster, ClusterOptions, Member, Tasks, WINDOW_ENTRIES_MAX, load_staged};
 use queen_record::ids::{EntryIndex, Uuid};
+use queen_sim_env::clock::NodeClock;
+use queen_sim_env::disk_speed::DiskSpeed;
+use queen_sim_env::lmdb::SimLmdb;
+use queen_sim_env::net::{Life, Net, address_of};
+use queen_sim_env::power::{Power, PoweredDisk};
+use queen_sim_env::trace::Trace;
 use queen_state::State;
 use queen_store::{Checkpoint, DiskStore};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::alone::{Recorder, Recording};
-use super::clock::NodeClock;
-use super::disk_speed::DiskSpeed;
 use super::judge::Judge;
 use super::linked::Linking;
-use super::net::{Life, Net, address_of};
-use super::power::{Power, PoweredDisk};
 use super::sizes::DEAD_LETTERS_MAX;
 pub(crate) use super::sizes::Sizes;
-use super::trace::Trace;
-use crate::lmdb::SimLmdb;
 use crate::node::DATA;
 use crate::rng::Rng;
 

@@ -6,14 +6,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use queen_broker::api::{KvAction, KvOp};
 use queen_raft::{Change, CutOff};
+use queen_sim_env::net::{Delays, Net};
+use queen_sim_env::trace::Trace;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::judge::Judge;
 use super::liveness::{BadDisk, BadLink, commits_without, serves, settled_leader, survives, write};
 use super::nemesis::{admit, change};
-use super::net::{Delays, Net};
 use super::node::{LiveNode, Sizes, Watchers, member_of};
-use super::trace::Trace;
 use super::world::{End, World};
 use super::{live, sizes, within};
 use crate::client::keys;
@@ -31,7 +31,8 @@ fn start(seed: u64, delays: Delays, election: Duration) -> World {
 
 fn stopped(seed: u64, delays: Delays, election: Duration) -> World {
     let trace = Trace::new(false);
-    let (judge, net) = (Judge::new(trace.clone()), Net::new(seed, delays, trace.clone()));
+    let (judge, net) =
+        (Judge::new(trace.clone()), Net::new(Rng::new(seed).into_below(), delays, trace.clone()));
     let sizes = Sizes {
         election,
         disk_ms: 1,

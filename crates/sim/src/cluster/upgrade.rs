@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use queen_model::KINDS_VERSION;
+use queen_sim_env::net::{Delays, Net};
+use queen_sim_env::trace::Trace;
 use tokio::time::{Instant, sleep};
 
 use super::judge::Judge;
 use super::liveness::write;
-use super::net::{Delays, Net};
 use super::node::Watchers;
-use super::trace::Trace;
 use super::world::{End, World};
 use super::{LATER, begin_clients, finish, live, sizes, within};
 use crate::client::keys;
@@ -24,7 +24,7 @@ fn world(seed: u64) -> (World, Rng) {
     let trace = Trace::new(false);
     let judge = Judge::new(trace.clone());
     let delays = Delays { usual_ms: 2, odd_one_in: 100, odd_ms: 20, ..Delays::LOCAL };
-    let net = Net::new(rng.draw(), delays, trace.clone());
+    let net = Net::new(Rng::new(rng.draw()).into_below(), delays, trace.clone());
     let sizes = sizes(&mut rng);
     let world = World::new(Watchers { trace, judge, net }, sizes, 3, rng.draw(), &[]);
     (world, rng)

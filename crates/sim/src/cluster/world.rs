@@ -10,16 +10,16 @@ use queen_io::SimDisk;
 use queen_io::sim::Choice;
 use queen_model::KINDS_VERSION;
 use queen_raft::Tasks;
+use queen_sim_env::clock::NodeClock;
+use queen_sim_env::disk_speed::DiskSpeed;
+use queen_sim_env::net::Life;
+use queen_sim_env::power::{Power, PoweredDisk};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::alone::Recording;
-use super::clock::NodeClock;
-use super::disk_speed::DiskSpeed;
 use super::linked::Linking;
-use super::net::Life;
 use super::node::{Birth, LiveNode, Sizes, Watchers, start};
-use super::power::{Power, PoweredDisk};
 use crate::node::new_disk;
 use crate::rng::Rng;
 

@@ -4,11 +4,11 @@ use std::sync::atomic::Ordering;
 
 use queen_broker::api::AckStatus;
 use queen_io::SimDisk;
+use queen_sim_env::lmdb;
 
 use super::{Run, Script};
 use crate::client::{Item, keys};
 use crate::history::History;
-use crate::lmdb;
 use crate::node::{Bare, EPOCH, Setup, SimNode, Start, open};
 
 const BURSTS: u64 = 12;

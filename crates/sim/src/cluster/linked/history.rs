@@ -133,7 +133,7 @@ impl Observer for NodeHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::trace::Trace;
+    use queen_sim_env::trace::Trace;
 
     #[tokio::test(start_paused = true)]
     async fn a_skipped_repeated_or_foreign_entry_is_a_violation() {

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use queen_broker::standby::{Dialer, LinkOptions, Seed, seed};
 use queen_io::Disk;
 use queen_raft::Network;
+use queen_sim_env::net::address_of;
 
 use super::history::History;
-use crate::cluster::net::address_of;
 use crate::cluster::node::member_of;
 use crate::cluster::world::World;
 use crate::node::DATA;

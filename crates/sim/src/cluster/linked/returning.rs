@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use queen_broker::standby::LinkStatus;
+use queen_sim_env::trace::Trace;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::{Linking, Pair, STEP_MAX};
 use crate::cluster::judge::Judge;
-use crate::cluster::trace::Trace;
 use crate::cluster::world::{End, World};
 use crate::cluster::{begin_clients, live, within};
 use crate::rng::Rng;

@@ -5,22 +5,22 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use queen_io::Clock;
 use tokio::time::Instant;
 
-use crate::node::EPOCH;
+use crate::EPOCH;
 
 /// Both clocks of one node: its wall clock may be set.
-pub(crate) struct NodeClock {
+pub struct NodeClock {
     begin: Instant,
     skew_us: AtomicI64,
 }
 
 impl NodeClock {
     /// Clocks of a run that began then.
-    pub(crate) fn new(begin: Instant, skew_us: i64) -> Self {
+    pub fn new(begin: Instant, skew_us: i64) -> Self {
         Self { begin, skew_us: AtomicI64::new(skew_us) }
     }
 
     /// Sets the wall clock that much ahead of the time, or behind it.
-    pub(crate) fn set_ahead_us(&self, by: i64) {
+    pub fn set_ahead_us(&self, by: i64) {
         self.skew_us.store(by, Ordering::SeqCst);
     }
 }

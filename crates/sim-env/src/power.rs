@@ -10,7 +10,7 @@ use queen_io::{DirEntry, Disk, DiskFile, OpenMode, SimDisk, Space};
 use tokio::sync::Notify;
 
 /// The power of one node, from its start to its end.
-pub(crate) struct Power {
+pub struct Power {
     is_off: AtomicBool,
     /// The last call that is done.
     last_call: AtomicU64,
@@ -29,31 +29,31 @@ impl Default for Power {
 
 impl Power {
     /// Whether it is off.
-    pub(crate) fn is_off(&self) -> bool {
+    pub fn is_off(&self) -> bool {
         self.is_off.load(Ordering::SeqCst)
     }
 
     /// Switches it off.
-    pub(crate) fn cut(&self) {
+    pub fn cut(&self) {
         self.is_off.store(true, Ordering::SeqCst);
     }
 
     /// Switches it off behind that call of the disk.
-    pub(crate) fn cut_behind(&self, call: u64) {
+    pub fn cut_behind(&self, call: u64) {
         self.last_call.store(call, Ordering::SeqCst);
     }
 }
 
 /// The disk of one node while it has power.
 #[derive(Clone)]
-pub(crate) struct PoweredDisk {
+pub struct PoweredDisk {
     disk: SimDisk,
     power: Arc<Power>,
 }
 
 impl PoweredDisk {
     /// This disk, while this power is on.
-    pub(crate) fn new(disk: SimDisk, power: Arc<Power>) -> Self {
+    pub fn new(disk: SimDisk, power: Arc<Power>) -> Self {
         Self { disk, power }
     }
 

@@ -18,7 +18,7 @@ use queen_store::{Change, Checkpoint, LmdbOptions, LmdbStore, Loaded, Merged, On
 use queen_store::{CopyError, IsSame, MapBytes, ScrubPlace, StoreError, Written};
 use tempfile::TempDir;
 
-use crate::node::DATA;
+use crate::DATA;
 
 const FILE: &str = "data.mdb";
 /// The directory in which a compaction builds its file.
@@ -29,19 +29,22 @@ const PAGE_LEN_AT: usize = 40;
 const OPTIONS: LmdbOptions = LmdbOptions { map_bytes: 1 << 26, headroom_bytes: 0 };
 
 /// The file on the simulated disk.
-pub(crate) fn path() -> PathBuf {
+pub fn path() -> PathBuf {
     Path::new(DATA).join("store").join(FILE)
 }
 
 /// Whether the node on this disk uses LMDB.
-pub(crate) fn is_on(disk: &SimDisk) -> bool {
+pub fn is_on(disk: &SimDisk) -> bool {
     disk.exists(&path()).unwrap_or(false)
 }
 
 /// Puts an empty LMDB store on a new disk.
-pub(crate) fn install(disk: &SimDisk) -> Result<(), String> {
+///
+/// # Errors
+/// Its real file cannot be made.
+pub fn install(disk: &SimDisk) -> Result<(), String> {
     let make = || -> Result<Vec<u8>, Box<dyn std::error::Error>> {
-        let dir = crate::age::scratch()?;
+        let dir = crate::scratch()?;
         LmdbStore::open(dir.path(), OPTIONS)?.verify()?;
         Ok(fs::read(dir.path().join(FILE))?)
     };
@@ -51,17 +54,20 @@ pub(crate) fn install(disk: &SimDisk) -> Result<(), String> {
 
 /// How often the store took the paths of a large node.
 #[derive(Debug, Default)]
-pub(crate) struct Taken {
+pub struct Taken {
     commits: AtomicU64,
     /// Checkpoints that went into the delta in several transactions.
-    pub(crate) split_writes: AtomicU64,
+    pub split_writes: AtomicU64,
     /// Checkpoints between two transactions of one merge.
-    pub(crate) writes_in_merges: AtomicU64,
-    pub(crate) finished_merges: AtomicU64,
-    pub(crate) compactions: AtomicU64,
+    pub writes_in_merges: AtomicU64,
+    /// Merges that reached their end.
+    pub finished_merges: AtomicU64,
+    /// Copies that replaced the store.
+    pub compactions: AtomicU64,
 }
 
-pub(crate) struct SimLmdb {
+/// The shipped store on a real file, whose writes are repeated on a simulated disk.
+pub struct SimLmdb {
     store: LmdbStore,
     taken: Arc<Taken>,
     is_merging: bool,
@@ -69,8 +75,12 @@ pub(crate) struct SimLmdb {
 }
 
 impl SimLmdb {
-    pub(crate) fn open(disk: Arc<dyn Disk>, taken: Arc<Taken>) -> io::Result<Self> {
-        let dir = crate::age::scratch()?;
+    /// Opens the store that the disk has, or makes one.
+    ///
+    /// # Errors
+    /// As [`LmdbStore::open`].
+    pub fn open(disk: Arc<dyn Disk>, taken: Arc<Taken>) -> io::Result<Self> {
+        let dir = crate::scratch()?;
         let mirror = Arc::new(Mirror { simulated: disk, root: dir.path().to_owned() });
         let store_dir = dir.path().join("store");
         for real in [store_dir.join(FILE), store_dir.join(ASIDE).join(FILE)] {

@@ -21,8 +21,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::trace::Trace;
-use crate::rng::Rng;
+use crate::trace::Trace;
 
 /// Bytes under way in one direction of a stream, at most.
 const WINDOW_BYTES: usize = 256 << 10;
@@ -30,11 +29,11 @@ const WINDOW_BYTES: usize = 256 << 10;
 const CHUNK_BYTES: usize = 16 << 10;
 
 /// One life of a node as the others see it: it ends with the node's power, or when the node is killed.
-pub(crate) type Life = Arc<AtomicBool>;
+pub type Life = Arc<AtomicBool>;
 
 /// How fast bytes travel.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Delays {
+pub struct Delays {
     /// Most of them take up to this long, ms.
     pub usual_ms: u64,
     /// One in this many takes longer.
@@ -51,8 +50,7 @@ pub(crate) struct Delays {
 
 impl Delays {
     /// A fast network without outliers.
-    #[cfg(test)]
-    pub(crate) const LOCAL: Self = Self {
+    pub const LOCAL: Self = Self {
         usual_ms: 1,
         odd_one_in: 1000,
         odd_ms: 1,
@@ -62,37 +60,37 @@ impl Delays {
     };
 
     /// A network within a rack, across zones or across regions: up to 200 ms round trip, from 4 Mbit/s to 1 Gbit/s.
-    pub(crate) fn draw(rng: &mut Rng) -> Self {
-        let latency_ms = match rng.below(4) {
+    pub fn draw(mut below: impl FnMut(u64) -> u64) -> Self {
+        let latency_ms = match below(4) {
             0 => 0,
-            1 | 2 => rng.below(25),
-            _ => 25 + rng.below(75),
+            1 | 2 => below(25),
+            _ => 25 + below(75),
         };
         Self {
-            usual_ms: 1 + rng.below(4),
-            odd_one_in: 20 + rng.below(200),
-            odd_ms: 5 + rng.below(100),
+            usual_ms: 1 + below(4),
+            odd_one_in: 20 + below(200),
+            odd_ms: 5 + below(100),
             latency_ms,
-            bytes_per_ms: 500 << rng.below(9),
-            connect_ms: rng.below(2) * rng.below(200),
+            bytes_per_ms: 500 << below(9),
+            connect_ms: below(2) * below(200),
         }
     }
 
     /// The lowest election timeout that suits this network: four round trips, outliers included.
-    pub(crate) fn election_min(self) -> Duration {
+    pub fn election_min(self) -> Duration {
         Duration::from_millis(4 * (2 * self.latency_ms + self.odd_ms)).min(Duration::from_secs(1))
     }
 }
 
 /// The network. Clones are handles of one.
 #[derive(Clone)]
-pub(crate) struct Net(Arc<Mutex<Inner>>);
+pub struct Net(Arc<Mutex<Inner>>);
 
 /// Who listens, and where links to it go.
 type Listener = (u64, Life, mpsc::UnboundedSender<Box<dyn Link>>);
 
 struct Inner {
-    rng: Rng,
+    below: Box<dyn FnMut(u64) -> u64 + Send>,
     delays: Delays,
     trace: Trace,
     listeners: BTreeMap<String, Listener>,
@@ -112,9 +110,13 @@ struct Inner {
 
 impl Net {
     /// Nobody listens yet.
-    pub(crate) fn new(seed: u64, delays: Delays, trace: Trace) -> Self {
+    pub fn new(
+        below: impl FnMut(u64) -> u64 + Send + 'static,
+        delays: Delays,
+        trace: Trace,
+    ) -> Self {
         Self(Arc::new(Mutex::new(Inner {
-            rng: Rng::new(seed),
+            below: Box::new(below),
             delays,
             trace,
             listeners: BTreeMap::new(),
@@ -129,18 +131,18 @@ impl Net {
     }
 
     /// The network as one life of a node sees it.
-    pub(crate) fn of(&self, node: u64, life: Life) -> NodeNet {
+    pub fn of(&self, node: u64, life: Life) -> NodeNet {
         NodeNet { net: self.clone(), node, life }
     }
 
     /// Lets nothing pass from one node to the other.
-    pub(crate) fn cut(&self, from: u64, to: u64) {
+    pub fn cut(&self, from: u64, to: u64) {
         self.0.lock().cuts.insert((from, to));
     }
 
     /// Resets all connections between two nodes and refuses new ones in one direction, as a firewall or a proxy can. To
     /// `from`, the other node looks like a process that has ended.
-    pub(crate) fn reject(&self, from: u64, to: u64) {
+    pub fn reject(&self, from: u64, to: u64) {
         let inner = &mut *self.0.lock();
         inner.rejects.insert((from, to));
         for pipe in inner.pipes.iter().filter_map(Weak::upgrade) {
@@ -151,29 +153,27 @@ impl Net {
     }
 
     /// Silently drops the packets of every connection that `from` opens to `to`, as a firewall rule for one port does.
-    pub(crate) fn firewall(&self, from: u64, to: u64) {
+    pub fn firewall(&self, from: u64, to: u64) {
         self.0.lock().firewalls.insert((from, to));
     }
 
     /// Connections opened so far.
-    #[cfg(test)]
-    pub(crate) fn connections(&self) -> u64 {
+    pub fn connections(&self) -> u64 {
         self.0.lock().numbers
     }
 
     /// Bytes sent from one node to the other so far.
-    #[cfg(test)]
-    pub(crate) fn sent_bytes(&self, from: u64, to: u64) -> u64 {
+    pub fn sent_bytes(&self, from: u64, to: u64) -> u64 {
         self.0.lock().wires.get(&(from, to)).map_or(0, |(_, bytes)| *bytes)
     }
 
     /// Makes everything from one node to the other take longer.
-    pub(crate) fn slow(&self, from: u64, to: u64, by: Duration) {
+    pub fn slow(&self, from: u64, to: u64, by: Duration) {
         self.0.lock().slow.insert((from, to), by);
     }
 
     /// Takes all cuts and slowness away, or those of one direction; what was held back comes a little later.
-    pub(crate) fn heal(&self, which: impl Fn(u64, u64) -> bool) {
+    pub fn heal(&self, which: impl Fn(u64, u64) -> bool) {
         let inner = &mut *self.0.lock();
         inner.slow.retain(|(from, to), _| !which(*from, *to));
         inner.rejects.retain(|(from, to)| !which(*from, *to));
@@ -187,14 +187,14 @@ impl Net {
         for pipe in inner.pipes.iter().filter_map(Weak::upgrade) {
             if healed.contains(&(pipe.from.0, pipe.to.0)) || opened.contains(&pipe.dialed) {
                 // Whoever sends again waits longer each time.
-                let again = Duration::from_millis(inner.rng.below(200));
+                let again = Duration::from_millis((inner.below)(200));
                 pipe.state.lock().open(Instant::now() + again);
             }
         }
     }
 
     /// Whether bytes pass from one node to the other.
-    pub(crate) fn passes(&self, from: u64, to: u64) -> bool {
+    pub fn passes(&self, from: u64, to: u64) -> bool {
         !self.0.lock().cuts.contains(&(from, to))
     }
 
@@ -204,7 +204,7 @@ impl Net {
     }
 
     /// A node is back: streams of its earlier lives break.
-    pub(crate) fn reset(&self, node: u64) {
+    pub fn reset(&self, node: u64) {
         let inner = &mut *self.0.lock();
         inner.pipes.retain(|pipe| pipe.strong_count() > 0);
         for pipe in inner.pipes.iter().filter_map(Weak::upgrade) {
@@ -234,9 +234,9 @@ impl Inner {
 
     fn delay(&mut self, from: u64, to: u64) -> Duration {
         let Delays { usual_ms, odd_one_in, odd_ms, latency_ms, .. } = self.delays;
-        let mut ms = 1 + latency_ms + self.rng.below(usual_ms);
-        if self.rng.below(odd_one_in) == 0 {
-            ms += self.rng.below(odd_ms);
+        let mut ms = 1 + latency_ms + (self.below)(usual_ms);
+        if (self.below)(odd_one_in) == 0 {
+            ms += (self.below)(odd_ms);
         }
         let slow = self.slow.get(&(from, to)).copied().unwrap_or_default();
         Duration::from_millis(ms) + slow
@@ -244,7 +244,7 @@ impl Inner {
 }
 
 /// The network as one life of a node sees it.
-pub(crate) struct NodeNet {
+pub struct NodeNet {
     net: Net,
     node: u64,
     life: Life,
@@ -305,7 +305,7 @@ impl Network for NodeNet {
 }
 
 /// Where a node listens.
-pub(crate) fn address_of(node: u64) -> SocketAddr {
+pub fn address_of(node: u64) -> SocketAddr {
     let port = u16::try_from(node).unwrap_or(u16::MAX);
     SocketAddr::from(([10, 0, 0, 1], port))
 }

@@ -7,18 +7,19 @@ use tokio::time::{Instant, sleep};
 
 /// It outlives the restarts of its node.
 #[derive(Default)]
-pub(crate) struct DiskSpeed {
+pub struct DiskSpeed {
     slower_by: Mutex<Duration>,
     hung_until: Mutex<Option<Instant>>,
 }
 
 impl DiskSpeed {
-    pub(crate) fn slow(&self, by: Duration) {
+    /// Adds this to every call from now on.
+    pub fn slow(&self, by: Duration) {
         *self.slower_by.lock() = by;
     }
 
     /// No write completes for this long.
-    pub(crate) fn hang(&self, duration: Duration) {
+    pub fn hang(&self, duration: Duration) {
         *self.hung_until.lock() = Some(Instant::now() + duration);
     }
 
@@ -27,12 +28,12 @@ impl DiskSpeed {
     }
 
     /// The extra time of a write that begins now.
-    pub(crate) fn delay(&self) -> Duration {
+    pub fn delay(&self) -> Duration {
         self.hung_for() + *self.slower_by.lock()
     }
 
     /// Waits while the disk hangs.
-    pub(crate) async fn working(&self) {
+    pub async fn working(&self) {
         while !self.hung_for().is_zero() {
             sleep(self.hung_for()).await;
         }
