@@ -126,16 +126,21 @@ impl Checkpoints {
         if self.begun.is_some() {
             return Poll::Ready(None);
         }
-        match self.asked.poll_recv(cx) {
+        let asked = self.asked.poll_recv(cx);
+        match asked {
             Poll::Ready(Some(())) => self.pace.ask(),
-            Poll::Ready(None) => self.is_last = true,
-            Poll::Pending => match self.stager.requests.poll_recv(cx) {
-                Poll::Ready(Some(request)) => return Poll::Ready(Some(request)),
-                _ if now < self.idle_until => return Poll::Pending,
-                _ => {}
-            },
+            Poll::Ready(None) => {
+                self.is_last = true;
+                return Poll::Ready(None);
+            }
+            Poll::Pending => {}
         }
-        Poll::Ready(None)
+        // The core may ask in every round, so a backup does not wait until it has stopped asking.
+        match self.stager.requests.poll_recv(cx) {
+            Poll::Ready(Some(request)) => Poll::Ready(Some(request)),
+            _ if asked.is_pending() && now < self.idle_until => Poll::Pending,
+            _ => Poll::Ready(None),
+        }
     }
 
     fn work(&mut self, backup: Option<Request>) -> Result<(), StoreError> {

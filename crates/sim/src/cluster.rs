@@ -28,6 +28,8 @@ mod node;
 mod scenarios;
 mod sizes;
 #[cfg(test)]
+mod steps;
+#[cfg(test)]
 mod upgrade;
 mod world;
 
