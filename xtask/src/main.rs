@@ -10,6 +10,7 @@ mod bench;
 mod chaos;
 mod ci;
 mod clients;
+mod coverage;
 mod cross;
 mod dashboard;
 mod decode;
@@ -90,6 +91,8 @@ enum Command {
     Age(Forwarded),
     /// Run deterministic cluster simulations with all fault classes, one per seed
     Simulate(Forwarded),
+    /// List the functions of service, broker, cycle and reclaim that no simulator runs
+    Coverage,
     /// Corrupt each bit, sector, length and file of a small data directory, and check the result
     Damage(Forwarded),
     Fuzz(fuzz::Args),
@@ -153,6 +156,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Crash(args) => sim::run("crash", &args.arguments),
         Command::Age(args) => sim::run("age", &args.arguments),
         Command::Simulate(args) => sim::run("simulate", &args.arguments),
+        Command::Coverage => coverage::coverage(),
         Command::Damage(args) => sim::run("damage", &args.arguments),
         Command::Fuzz(args) => fuzz::fuzz(args),
         Command::Bench(args) => bench::run(&args.arguments),
