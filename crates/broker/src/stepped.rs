@@ -1,7 +1,8 @@
 //! A whole node without threads, for simulations: its caller steps the core and each background job.
 //!
 //! It is built as [`crate::Node`] is, and runs on the caller's Tokio runtime, whose time may be
-//! paused. It has no log thread, and nothing expires its ephemeral queues.
+//! paused. It has no log thread, and nothing expires its ephemeral queues. Its encryption is
+//! predictable, so it must not hold real data.
 
 use std::sync::Arc;
 use std::task::{Context, Waker};

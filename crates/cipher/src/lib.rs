@@ -19,6 +19,7 @@ pub mod fingerprint;
 mod vault;
 
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use aes_gcm::aead::{AeadInOut, KeyInit};
 use aes_gcm::{Aes256Gcm, Nonce};
@@ -127,12 +128,16 @@ pub enum CipherError {
 }
 
 /// Seals and opens payloads with one key.
-pub struct PayloadCipher(Aes256Gcm);
+pub struct PayloadCipher {
+    aead: Aes256Gcm,
+    /// The next IV of a simulated node.
+    counted_iv: Option<AtomicU64>,
+}
 
 impl PayloadCipher {
     /// The cipher of a key.
     pub fn new(key: &EncryptionKey) -> Self {
-        Self(Aes256Gcm::new(&key.0.into()))
+        Self { aead: Aes256Gcm::new(&key.0.into()), counted_iv: None }
     }
 
     /// The envelope of a payload, under an IV of its own.
@@ -141,12 +146,18 @@ impl PayloadCipher {
     /// [`CipherError::Random`], [`CipherError::TooLarge`]: the payload must not be stored.
     pub fn seal(&self, payload: &[u8]) -> Result<Vec<u8>, CipherError> {
         let mut iv = [0; IV_LEN];
-        // From the operating system each time: there is no state that a restart, a copy of the machine or a fork of
-        // the process could repeat.
-        SysRng.try_fill_bytes(&mut iv).map_err(|error| CipherError::Random(error.to_string()))?;
+        if let Some(next) = &self.counted_iv {
+            iv = u128::from(next.fetch_add(1, Ordering::Relaxed)).to_le_bytes();
+        } else {
+            // From the operating system each time: there is no state that a restart, a copy of the machine or a fork of
+            // the process could repeat.
+            SysRng
+                .try_fill_bytes(&mut iv)
+                .map_err(|error| CipherError::Random(error.to_string()))?;
+        }
         let mut data = payload.to_vec();
         let tag = self
-            .0
+            .aead
             .encrypt_inout_detached(&nonce(&iv), b"", data.as_mut_slice().into())
             .map_err(|_| CipherError::TooLarge(payload.len()))?;
         let auth_tag = tag.into();
@@ -160,7 +171,7 @@ impl PayloadCipher {
     pub fn open(&self, envelope: &[u8]) -> Result<Vec<u8>, CipherError> {
         let Envelope { encrypted: mut data, iv, auth_tag } =
             Envelope::parse(envelope).map_err(CipherError::Envelope)?;
-        self.0
+        self.aead
             .decrypt_inout_detached(&nonce(&iv), b"", data.as_mut_slice().into(), &auth_tag.into())
             .map_err(|_| CipherError::Tag)?;
         Ok(data)

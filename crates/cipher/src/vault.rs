@@ -34,6 +34,16 @@ impl Vault {
         Self { cipher, counters, warned: AtomicBool::new(false) }
     }
 
+    /// Counts the IVs up from `first`, so that a simulation repeats. A real node could then use one twice.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_counted_ivs(mut self, first: u64) -> Self {
+        if let Some(cipher) = &mut self.cipher {
+            cipher.counted_iv = Some(first.into());
+        }
+        self
+    }
+
     /// The vault of a node without a key that counts nothing.
     pub fn without_key() -> Self {
         let counter = Counter::noop;

@@ -291,7 +291,10 @@ impl History {
         let live =
             self.parts.iter().filter(|(_, part)| part.until.is_none_or(|until| index <= until));
         let live = live.filter(|(_, part)| {
-            !AGING.contains(&&*part.queue) && part.queue != crate::compaction::QUEUE
+            // Those of a whole node have no name here. Its purges remove their hashes.
+            !part.name.is_empty()
+                && !AGING.contains(&&*part.queue)
+                && part.queue != crate::compaction::QUEUE
         });
         live.flat_map(|(id, part)| {
             (0..part.count_at(index) as u64).map(|offset| (*id, Offset(offset)))

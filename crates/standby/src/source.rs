@@ -307,11 +307,11 @@ impl Session {
     }
 
     async fn stream(&mut self, after: LogPosition) -> Result<(), Problem> {
-        let (mut log, mut applied) = (self.remote.log(), self.remote.applied());
+        let (mut log, applied) = (self.remote.log(), self.remote.applied());
         self.check_position(&mut log, after).await?;
         let mut scanned = after.index;
         loop {
-            let last = applied.borrow_and_update().0;
+            let last = applied.borrow().0;
             let items = log.read(scanned, last, BATCH_BYTES).await.map_err(unreadable)?;
             scanned = items.last().map_or(scanned, |item| item.index);
             let marks = {
@@ -319,9 +319,10 @@ impl Session {
                 Marks { scanned, applied: state.applied().0, now: state.last_now() }
             };
             self.channel.send(BATCH, |out| protocol::put_batch(out, marks, &items)).await?;
-            if scanned >= last && matches!(timeout(HEARTBEAT, applied.changed()).await, Ok(Err(_)))
-            {
-                return Ok(());
+            if scanned >= last {
+                // Without another entry, an empty batch is the heartbeat.
+                let _idle =
+                    timeout(HEARTBEAT, self.remote.until_applied(EntryIndex(last + 1))).await;
             }
         }
     }

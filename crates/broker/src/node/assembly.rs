@@ -120,6 +120,8 @@ impl Assembly {
         let store = Arc::new(Mutex::new(store));
         let metrics = BrokerMetrics::new(recorder);
         let vault = open_vault(&options, &opened.state, &metrics);
+        let vault =
+            if driver.has_threads { vault } else { vault.with_counted_ivs((driver.draw)()) };
         let series = EphemeralMetrics::new(recorder);
         let ephemeral = Arc::new(Ephemeral::new(clock.clone(), options.ephemeral, series));
         if options.cluster.is_none() {
@@ -162,7 +164,7 @@ impl Assembly {
             lifecycle: lifecycle.clone(),
             damage: damage.clone(),
         });
-        let reader = Reader::new(opened.qlog, vault);
+        let reader = Reader::new(opened.qlog, Arc::new(vault));
         let views =
             Views::new(state.clone(), reader.clone(), entry_clock.clone(), stored, options.pages);
         let reporter = damage.clone();
@@ -385,7 +387,7 @@ fn tell_layout(wanted: Shards, found: Shards) {
     }
 }
 
-fn open_vault(options: &NodeOptions, state: &State, metrics: &BrokerMetrics) -> Arc<Vault> {
+fn open_vault(options: &NodeOptions, state: &State, metrics: &BrokerMetrics) -> Vault {
     let [sealed, opened, failed] = metrics.encryption.clone();
     let vault =
         Vault::new(options.encryption_key.as_ref(), VaultCounters { sealed, opened, failed });
@@ -393,7 +395,7 @@ fn open_vault(options: &NodeOptions, state: &State, metrics: &BrokerMetrics) -> 
     if let Some(queue) = state.all_queues().find(wants_key) {
         vault.warn_of_plain_text(&queue.name);
     }
-    Arc::new(vault)
+    vault
 }
 
 fn service_settings(options: &NodeOptions, memory: &Memory, driver: &Driver) -> Settings {

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::network::{Caller, Peer, kind};
+use super::runtime::Stopped;
 use super::types::Raft;
 use super::wire::{Wire, WireError, u64_of};
 
@@ -93,10 +94,10 @@ pub(crate) struct Comparer {
 
 impl Comparer {
     /// Runs until the node stops.
-    pub(crate) async fn run(self, mut stopped: watch::Receiver<bool>) {
+    pub(crate) async fn run(self, stopped: Stopped) {
         tokio::select! {
             biased;
-            _ = stopped.wait_for(|stopped| *stopped) => {}
+            () = stopped.wait() => {}
             () = self.compare_all() => {}
         }
     }

@@ -11,10 +11,11 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, oneshot};
 
 use super::network::{CallFailed, Caller, Channel, Peer, kind};
 use super::replicator::PIPELINE_ROUND_TRIP_MIN;
+use super::runtime::Stopped;
 use super::store::Shared;
 use super::types::Raft;
 use super::wire::{Wire, WireError, blob_of, list, put_blob};
@@ -137,10 +138,10 @@ pub(crate) struct Runner {
 
 impl Runner {
     /// Runs until the node stops.
-    pub(crate) async fn run(mut self, mut stopped: watch::Receiver<bool>) {
+    pub(crate) async fn run(mut self, stopped: Stopped) {
         tokio::select! {
             biased;
-            _ = stopped.wait_for(|stopped| *stopped) => {}
+            () = stopped.wait() => {}
             () = self.run_all() => {}
         }
         // Whoever waits learns that nobody comes.

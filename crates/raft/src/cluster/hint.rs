@@ -20,12 +20,12 @@ pub(crate) async fn keep(
     failed: Arc<dyn Fn(String) + Send + Sync>,
 ) {
     let hint = Arc::new(hint);
-    let (mut committed, mut stopped) = (store.committed.subscribe(), store.stopped.subscribe());
+    let (mut committed, stopped) = (store.committed.subscribe(), store.stopped.subscribe());
     committed.mark_changed();
     loop {
         tokio::select! {
             biased;
-            _ = stopped.wait_for(|stopped| *stopped) => return,
+            () = stopped.wait() => return,
             _ = committed.changed() => {}
         }
         let (Some(id), hint) = (*committed.borrow_and_update(), hint.clone()) else { continue };

@@ -25,10 +25,9 @@ use bytes::{BufMut, Bytes};
 use parking_lot::Mutex;
 pub use queen_raft_net::DiskId;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 
 use super::files::{Files, FilesError};
-use super::runtime::blocking;
+use super::runtime::{Stopped, blocking};
 use super::store::Shared;
 use super::wire::{Wire, WireError, text_of, u64_of};
 pub(crate) use bind::Binder;
@@ -409,12 +408,12 @@ impl Identity {
 
     /// Writes down now and then how far the others have come, until the node stops: an older copy of one is known by that
     /// also when nobody remembers it any more.
-    pub(crate) async fn keep_seen(self: Arc<Self>, mut stopped: watch::Receiver<bool>) {
+    pub(crate) async fn keep_seen(self: Arc<Self>, stopped: Stopped) {
         let mut written = self.seen.lock().clone();
         loop {
             tokio::select! {
                 biased;
-                _ = stopped.wait_for(|stopped| *stopped) => return,
+                () = stopped.wait() => return,
                 () = tokio::time::sleep(KEEP_EVERY) => {}
             }
             let now = self.seen.lock().clone();

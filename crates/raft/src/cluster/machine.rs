@@ -78,13 +78,13 @@ impl Machine {
     /// Waits until this member's own logs hold the entry durably.
     async fn flushed(&self, index: EntryIndex) -> io::Result<()> {
         let mut flushed = self.store.flushed.subscribe();
-        let mut stopped = self.store.stopped.subscribe();
+        let stopped = self.store.stopped.subscribe();
         tokio::select! {
             biased;
             known = flushed.wait_for(|flushed| *flushed >= index) => {
                 known.map(drop).map_err(io::Error::other)
             }
-            _ = stopped.wait_for(|stopped| *stopped) => Err(io::Error::other("the node is stopping")),
+            () = stopped.wait() => Err(io::Error::other("the node is stopping")),
         }
     }
 
@@ -93,12 +93,11 @@ impl Machine {
         if !self.store.has_core.load(Ordering::Acquire) {
             return;
         }
-        let mut applied = self.store.applied.subscribe();
-        let mut stopped = self.store.stopped.subscribe();
+        let stopped = self.store.stopped.subscribe();
         tokio::select! {
             biased;
-            _ = applied.wait_for(|applied| applied.0 + AHEAD_MAX >= index.0) => {}
-            _ = stopped.wait_for(|stopped| *stopped) => {}
+            () = self.store.applied.until_at_least(EntryIndex(index.0.saturating_sub(AHEAD_MAX))) => {}
+            () = stopped.wait() => {}
         }
     }
 

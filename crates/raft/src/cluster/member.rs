@@ -263,12 +263,9 @@ impl Cluster {
     /// There is no leader, or it cannot know.
     pub async fn ready_to_read(&self) -> Result<(), String> {
         let index = self.shared.reads.get().await?;
-        let mut applied = self.shared.applied.subscribe();
         tokio::select! {
             biased;
-            ready = applied.wait_for(|applied| *applied >= index) => {
-                ready.map(drop).map_err(|error| error.to_string())
-            }
+            () = self.shared.applied.until_at_least(index) => Ok(()),
             cause = self.shared.until_cut_off() => Err(cause.to_string()),
         }
     }
@@ -397,7 +394,7 @@ impl Cluster {
     /// Takes this member out of its cluster's business at once, because it cannot go on: a leader that only called the others
     /// would keep them from electing one. Returns before that is done.
     pub fn abandon(&self) {
-        self.shared.stopped.send_replace(true);
+        self.shared.stopped.set();
         if let Some((runtime, _)) = self.ends.lock().as_ref() {
             let raft = self.raft.clone();
             runtime.spawn(async move {
@@ -428,7 +425,7 @@ impl Cluster {
 impl Cluster {
     /// Ends the library and its connections; the core has ended before.
     pub async fn end(&self) {
-        self.shared.stopped.send_replace(true);
+        self.shared.stopped.set();
         let ended = tokio::time::timeout(END_MAX, self.raft.shutdown()).await;
         if !matches!(ended, Ok(Ok(()))) {
             tracing::warn!("the consensus library did not shut down cleanly");

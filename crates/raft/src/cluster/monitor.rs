@@ -77,7 +77,7 @@ impl Monitor {
     /// Runs until the node stops.
     pub(crate) async fn run(mut self) {
         let mut leader_since = None;
-        while !*self.store.stopped.borrow() {
+        while !self.store.stopped.subscribe().is_set() {
             let view = View::of(self.node, &self.raft, &self.store);
             if view.is_leader && self.raft.trigger().heartbeat().await.is_err() {
                 // openraft has stopped, which the role watcher reports.

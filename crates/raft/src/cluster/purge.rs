@@ -22,13 +22,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::files::Files;
 use super::member::{LIVE_ELECTIONS, MemberView, View};
 use super::remote::Holds;
-use super::runtime::blocking;
+use super::runtime::{Stopped, blocking};
 use super::start::ClusterOptions;
 use super::store::Shared;
 use super::types::{Raft, Types, raft_index};
@@ -86,12 +85,12 @@ impl Purge {
     }
 
     /// Runs every half second until the node stops.
-    pub(crate) async fn run(mut self, mut stopped: watch::Receiver<bool>) {
+    pub(crate) async fn run(mut self, stopped: Stopped) {
         let mut ticks = tokio::time::interval(EVERY);
         loop {
             tokio::select! {
                 biased;
-                _ = stopped.wait_for(|stopped| *stopped) => return,
+                () = stopped.wait() => return,
                 _ = ticks.tick() => {}
             }
             if self.tick().await.is_err() {

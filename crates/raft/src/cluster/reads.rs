@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use super::errands::leader_lost;
 use super::network::{Caller, Peer, kind};
+use super::runtime::{Latest, Stopped};
 use super::store::Shared;
 use super::types::{LogId, Raft, entry_index};
 
@@ -29,29 +30,25 @@ pub(crate) struct ReadIndex {
     /// Reads that have come.
     wanted: watch::Sender<u64>,
     /// How many of them the last question was for, and its answer.
-    answered: watch::Sender<(u64, Found)>,
+    answered: Latest<(u64, Found)>,
 }
 
 impl Default for ReadIndex {
     fn default() -> Self {
         let nothing = Err("no request was sent yet".to_owned());
-        Self { wanted: watch::Sender::new(0), answered: watch::Sender::new((0, nothing)) }
+        Self { wanted: watch::Sender::new(0), answered: Latest::new((0, nothing)) }
     }
 }
 
 impl ReadIndex {
     /// The entry that must be applied here before a read that begins now.
     pub(crate) async fn get(&self) -> Found {
-        let mut answered = self.answered.subscribe();
         let mut own = 0;
         self.wanted.send_modify(|wanted| {
             *wanted += 1;
             own = *wanted;
         });
-        match answered.wait_for(|(up_to, _)| *up_to >= own).await {
-            Ok(answered) => answered.1.clone(),
-            Err(_) => Err("this node is stopping".to_owned()),
-        }
+        self.answered.until(|(up_to, found)| (*up_to >= own).then(|| found.clone())).await
     }
 }
 
@@ -66,11 +63,11 @@ pub(crate) struct Asker {
 
 impl Asker {
     /// Runs until the node stops.
-    pub(crate) async fn run(mut self, mut stopped: watch::Receiver<bool>) {
+    pub(crate) async fn run(mut self, stopped: Stopped) {
         let mut wanted = self.reads.wanted.subscribe();
         tokio::select! {
             biased;
-            _ = stopped.wait_for(|stopped| *stopped) => {}
+            () = stopped.wait() => {}
             () = async {
                 while wanted.changed().await.is_ok() {
                     let up_to = *wanted.borrow_and_update();
@@ -128,8 +125,7 @@ pub(crate) async fn confirmed(
         if committed_term >= id.leader_id.term {
             return Ok(id);
         }
-        let mut applied = store.applied.subscribe();
-        let first_commit = applied.wait_for(|applied| *applied >= entry_index(id.index));
+        let first_commit = store.applied.until_at_least(entry_index(id.index));
         if tokio::time::timeout(lease, first_commit).await.is_err() {
             return Err("the new leader has not committed an entry yet".to_owned());
         }

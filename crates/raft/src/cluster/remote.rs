@@ -92,6 +92,11 @@ impl Remote {
         self.caller.store.applied.subscribe()
     }
 
+    /// Waits until an entry is applied.
+    pub async fn until_applied(&self, index: EntryIndex) {
+        self.caller.store.applied.until_at_least(index).await;
+    }
+
     /// A reader of the log.
     pub fn log(&self) -> LogReader {
         LogReader::new(self.caller.store.clone())
@@ -124,9 +129,8 @@ impl Remote {
     /// There is no leader.
     pub async fn catch_up(&self) -> Result<(), String> {
         let index = self.caller.store.reads.get().await?;
-        let mut applied = self.applied();
-        let ready = applied.wait_for(|applied| *applied >= index).await;
-        ready.map(drop).map_err(|error| error.to_string())
+        self.until_applied(index).await;
+        Ok(())
     }
 
     /// Records whether this member can connect to the source.
@@ -157,11 +161,11 @@ impl Remote {
 
     /// Runs a task until the member stops. Call it on the member's runtime, see [`Cluster::enter`].
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let mut stopped = self.caller.store.stopped.subscribe();
+        let stopped = self.caller.store.stopped.subscribe();
         runtime::spawn(async move {
             tokio::select! {
                 biased;
-                _ = stopped.wait_for(|stopped| *stopped) => {}
+                () = stopped.wait() => {}
                 () = task => {}
             }
         });

@@ -15,7 +15,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
 };
 use queen_record::ids::EntryIndex;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::auth::{Fallback, Tokens};
@@ -25,7 +25,7 @@ use super::link::Link;
 use super::network::{frame, kind, write_frame};
 use super::reach::CutOff;
 use super::reads::confirmed;
-use super::runtime::{blocking, spawn};
+use super::runtime::{Stopped, blocking, spawn};
 use super::snapshot::receive::{Intake, Taken};
 use super::store::Shared;
 use super::throttle::Throttle;
@@ -66,13 +66,13 @@ pub(crate) struct Server {
 
 impl Server {
     /// Takes connections until `stopped` says so.
-    pub(crate) async fn serve(self, mut listener: Listener, mut stopped: watch::Receiver<bool>) {
+    pub(crate) async fn serve(self, mut listener: Listener, stopped: Stopped) {
         // Each is told to go by the loss of its sender.
         let mut strangers = VecDeque::new();
         loop {
             let accepted = tokio::select! {
                 biased;
-                _ = stopped.wait_for(|stopped| *stopped) => return,
+                () = stopped.wait() => return,
                 accepted = listener.accept() => accepted,
             };
             match accepted {
@@ -84,11 +84,11 @@ impl Server {
                     }
                     let (stranger, sent_away) = oneshot::channel();
                     strangers.push_back(stranger);
-                    let (server, mut stopped) = (self.clone(), stopped.clone());
+                    let (server, stopped) = (self.clone(), stopped.clone());
                     spawn(async move {
                         tokio::select! {
                             biased;
-                            _ = stopped.wait_for(|stopped| *stopped) => {}
+                            () = stopped.wait() => {}
                             ended = server.connection(opening, sent_away) => {
                                 if let Err(error) = ended {
                                     tracing::debug!("a member's connection ended: {error}");

@@ -12,7 +12,6 @@ use openraft::async_runtime::WatchReceiver;
 use queen_io::Disk;
 use queen_qlog::Qlog;
 use queen_record::ids::{EntryIndex, PartitionId, QueueId};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::address::listen_address;
@@ -35,7 +34,7 @@ use super::reads::Asker;
 use super::remote::Holds;
 use super::replicator::ClusterReplicator;
 use super::routes::Owners;
-use super::runtime::spawn;
+use super::runtime::{Stopped, spawn};
 use super::server::Server;
 use super::snapshot::SnapshotSource;
 use super::snapshot::receive::Intake;
@@ -451,7 +450,7 @@ impl Running<'_> {
     }
 
     /// Listens, founds the cluster when there is none, and reports roles to the core.
-    async fn begin(self, core: &Core, stopped: watch::Receiver<bool>) -> Result<(), ClusterError> {
+    async fn begin(self, core: &Core, stopped: Stopped) -> Result<(), ClusterError> {
         if let Some(address) = self.address() {
             let is_open =
                 self.caller.tokens.current().is_empty() && !self.caller.transport.requires_tls();
@@ -546,10 +545,10 @@ struct Founder {
 }
 
 impl Founder {
-    async fn run(self, mut stopped: watch::Receiver<bool>) {
+    async fn run(self, stopped: Stopped) {
         tokio::select! {
             biased;
-            _ = stopped.wait_for(|stopped| *stopped) => {}
+            () = stopped.wait() => {}
             () = self.found() => {}
         }
     }
@@ -631,11 +630,11 @@ impl Failed {
 }
 
 /// Tells the core whenever this member begins or ends to lead, and the node when the library has ended.
-async fn roles(raft: Raft, core: Core, failed: Failed, stopped: watch::Receiver<bool>) {
+async fn roles(raft: Raft, core: Core, failed: Failed, stopped: Stopped) {
     let reason = follow_roles(&raft, &core, &failed.store).await;
     // Else the core would plan at once again whatever the library can no longer take.
     core.tell(Event::Role(None));
-    if !*stopped.borrow() {
+    if !stopped.is_set() {
         failed.tell(reason);
     }
 }

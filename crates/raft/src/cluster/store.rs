@@ -40,6 +40,7 @@ use super::reach::{CutOff, Probes};
 use super::reads::ReadIndex;
 use super::routes::{Owners, Routes};
 use super::runtime::blocking;
+use super::runtime::{Latest, Stop};
 use super::types::{
     Command, LogEntry, LogId, Payload, StoredMembership, Types, Vote, entry_index, log_id,
     raft_index,
@@ -74,9 +75,9 @@ pub(crate) struct Shared {
     /// leader until that disk has stored the next vote.
     pub(crate) resigned: watch::Sender<Option<u64>>,
     pub(crate) probes: Probes,
-    pub(crate) cut_off: watch::Sender<Option<CutOff>>,
+    pub(crate) cut_off: Latest<Option<CutOff>>,
     /// The highest entry that the core has applied.
-    pub(crate) applied: watch::Sender<EntryIndex>,
+    pub(crate) applied: Latest<EntryIndex>,
     /// The term of the last committed entry that was handed to the core.
     pub(crate) committed_term: AtomicU64,
     /// Whether a core takes what is committed: a start hands over everything behind the last checkpoint before one does.
@@ -90,7 +91,7 @@ pub(crate) struct Shared {
     pub(crate) network: NetworkStats,
     pub(crate) frames: FrameEncoder,
     /// Set once nothing is waited for any more.
-    pub(crate) stopped: watch::Sender<bool>,
+    pub(crate) stopped: Stop,
     /// Whether a snapshot waits for the next start: this process writes no log any more.
     pub(crate) is_staged: AtomicBool,
     /// Whether a snapshot is being received.
@@ -173,9 +174,7 @@ impl Shared {
 
     /// Waits until this member is cut off from its cluster.
     pub(crate) async fn until_cut_off(&self) -> CutOff {
-        let mut cut_off = self.cut_off.subscribe();
-        let cause = cut_off.wait_for(Option::is_some).await.ok().and_then(|cause| cause.clone());
-        cause.unwrap_or_else(|| unreachable!("the sender outlives this borrow"))
+        self.cut_off.until(Clone::clone).await
     }
 
     /// Waits until the log has an entry after `id`.
@@ -285,13 +284,13 @@ impl Store {
             disk_watch: DiskWatch::default(),
             resigned: watch::Sender::new(None),
             probes: Probes::default(),
-            cut_off: watch::Sender::new(None),
-            applied: watch::Sender::new(owners.applied()),
+            cut_off: Latest::new(None),
+            applied: Latest::new(owners.applied()),
             committed_term: AtomicU64::new(0),
             has_core: AtomicBool::new(false),
             durable: watch::Sender::new(durable),
             heard: Mutex::new(None),
-            stopped: watch::Sender::new(false),
+            stopped: Stop::new(),
             is_staged: AtomicBool::new(false),
             is_receiving: AtomicBool::new(false),
             memberships: Mutex::new(vec![files.membership()?]),

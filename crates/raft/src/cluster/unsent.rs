@@ -9,10 +9,10 @@ use std::time::Duration;
 use openraft::entry::RaftEntry;
 use queen_model::Entry;
 use queen_record::ids::{EntryIndex, Micros, PartitionId};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::member::{Cluster, View};
+use super::runtime::Stopped;
 use super::store::Shared;
 use super::timing::Timing;
 use super::types::{Command, LogEntry, LogId, Payload, Raft};
@@ -98,13 +98,13 @@ impl Given {
 
 impl Giver {
     /// Gives the lead away when it has to, until the node stops.
-    pub(crate) async fn run(self, mut stopped: watch::Receiver<bool>) {
+    pub(crate) async fn run(self, stopped: Stopped) {
         let mut unsent = self.store.unsent.subscribe();
         let (mut given, mut told) = (Given::default(), None);
         loop {
             tokio::select! {
                 biased;
-                _ = stopped.wait_for(|stopped| *stopped) => return,
+                () = stopped.wait() => return,
                 changed = unsent.changed() => if changed.is_err() { return },
             }
             let Some(what) = *unsent.borrow_and_update() else { continue };

@@ -114,7 +114,12 @@ fn simulate(options: &Options) -> Result<bool, String> {
         std::fs::write(path, trace).map_err(|error| format!("{path}: {error}"))?;
     }
     sum.print(started.elapsed().as_secs_f64());
-    let missing = if options.is_gate { sum.missing(options.is_linked) } else { Vec::new() };
+    let mut missing = if options.is_gate { sum.missing(options.is_linked) } else { Vec::new() };
+    if let Some(word) = &options.only
+        && !sum.counts.keys().any(|what| what.starts_with("fault ") && what.contains(word))
+    {
+        missing.push(format!("a fault whose name contains {word:?}"));
+    }
     for what in &missing {
         println!("never: {what}");
     }

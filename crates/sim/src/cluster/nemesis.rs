@@ -148,19 +148,24 @@ impl Nemesis {
     /// Faults of these classes; `None` without any.
     pub(crate) fn new(world: World, seed: u64, faults: &Faults) -> Option<Self> {
         let mut rng = Rng::new(seed);
-        let mut drawn: Vec<_> = CLASSES.into_iter().filter(|_| rng.below(2) == 0).collect();
-        drawn.retain(|(fault, _)| !world.sizes.is_alone || !fault.needs_cluster());
-        // A run that fills its volume requires that no write fails for lack of space.
-        drawn.retain(|(fault, _)| world.sizes.filling_bytes == 0 || *fault != Fault::SmallVolume);
+        let applies = |(fault, _): &(Fault, &str)| {
+            // A run that fills its volume requires that no write fails for lack of space.
+            (!world.sizes.is_alone || !fault.needs_cluster())
+                && (world.sizes.filling_bytes == 0 || *fault != Fault::SmallVolume)
+        };
+        let mut drawn: Vec<_> =
+            CLASSES.into_iter().filter(|_| rng.below(2) == 0).filter(applies).collect();
         if drawn.is_empty() {
             drawn.extend(CLASSES.into_iter().find(|(fault, _)| *fault == Fault::Power));
         }
         let classes = match faults {
             Faults::None => return None,
             Faults::Drawn => drawn,
-            Faults::Only(word) => {
-                CLASSES.into_iter().filter(|(_, name)| name.contains(&**word)).collect()
-            }
+            Faults::Only(word) => CLASSES
+                .into_iter()
+                .filter(|(_, name)| name.contains(&**word))
+                .filter(applies)
+                .collect(),
         };
         let rest_ms = 1000 + rng.below(4000);
         Some(Self { world, rng, classes, rest_ms })

@@ -106,7 +106,8 @@ async fn a_large_entry_on_a_slow_link_is_sent_once() {
     assert!(began.elapsed() >= 10 * SECOND);
     serves(&leader, term, SECOND).await.unwrap();
     let sent = world.watchers.net.sent_bytes(leader.node, follower);
-    assert!(sent < 1_100_000, "{sent}");
+    let logged = leader.qlog.counters().appended_bytes;
+    assert!(sent < logged + 100_000, "{sent} of {logged}");
 }
 
 #[tokio::test(start_paused = true)]

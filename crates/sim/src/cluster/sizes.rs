@@ -110,8 +110,8 @@ impl Sizes {
                 appends_max: 1000,
             }),
             broker: BrokerOptions {
-                // Ciphertext is random, so its compressed size would not follow from the seed.
-                zstd_level: i32::from(!self.has_key && self.filling_bytes == 0),
+                // The messages that fill a volume would compress to nothing.
+                zstd_level: i32::from(self.filling_bytes == 0),
                 admit_bytes_max: 1 << 20,
                 admit_hold: Duration::from_secs(1),
                 traces_kept_s: 86_400,

@@ -14,6 +14,7 @@ use queen_sim_env::clock::NodeClock;
 use queen_sim_env::disk_speed::DiskSpeed;
 use queen_sim_env::net::Life;
 use queen_sim_env::power::{Power, PoweredDisk};
+use queen_sim_env::without_scratch;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -391,7 +392,7 @@ impl World {
                         () = live.stopped.told.notified() => world.stopped(&live, number).await,
                     }
                 }
-                Ok(Err(reason)) => world.refused(node, number, &reason).await,
+                Ok(Err(reason)) => world.refused(node, number, &without_scratch(&reason)).await,
                 // It was ended, or panicked, which is noted elsewhere.
                 Err(_) => {}
             }
@@ -459,7 +460,8 @@ impl World {
 
     /// A node has stopped by itself.
     async fn stopped(&self, live: &LiveNode, life: u64) {
-        let (node, reason) = (live.node, live.stopped.reason().unwrap_or_default());
+        let (node, reason) =
+            (live.node, without_scratch(&live.stopped.reason().unwrap_or_default()));
         let for_restart = live.stopped.for_restart.load(Ordering::SeqCst);
         self.watchers.trace.note(format_args!("node {node} stops: {reason}"));
         self.watchers.judge.count(if for_restart {

@@ -24,15 +24,32 @@ fn three_nodes_elect_and_serve() {
     assert!(report.count("transactions") > 20, "{report:?}");
 }
 
+/// Returns the trace.
+fn check_repeats(run: fn(&Plan) -> Report, seed: u64, seconds: u64) -> String {
+    let again =
+        || run(&Plan { keeps_trace: true, seconds, ..plan(seed) }).trace.unwrap_or_default();
+    let (one, two) = (again(), again());
+    let differs = one.lines().zip(two.lines()).find(|(one, two)| one != two);
+    assert_eq!((differs, one.len()), (None, two.len()));
+    assert!(one.contains("everything is healed"));
+    one
+}
+
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    let again = |seed| run(&Plan { keeps_trace: true, ..plan(seed) });
-    let (one, two, other) = (again(7), again(7), again(8));
-    let (one, two) = (one.trace.unwrap_or_default(), two.trace.unwrap_or_default());
-    let differs = one.lines().zip(two.lines()).find(|(one, two)| one != two);
-    assert_eq!(differs, None);
-    assert_eq!(one.len(), two.len());
-    assert_ne!(Some(one), other.trace);
+    let encrypted = check_repeats(run, 2, 5);
+    assert!(encrypted.contains("has_key: true"));
+    assert_ne!(encrypted, check_repeats(run, 7, 5));
+}
+
+#[test]
+fn the_same_seed_gives_the_same_linked_trace() {
+    check_repeats(run_linked, 4, 6);
+}
+
+#[test]
+fn the_same_seed_gives_the_same_trace_on_lmdb() {
+    check_repeats(run_alone, 2, 5);
 }
 
 #[test]
@@ -90,26 +107,8 @@ fn a_demoted_cluster_keeps_its_log_for_the_former_source() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_linked_run() {
-    let run = || {
-        let report = run_linked(&Plan { seconds: 3, ..plan(4) });
-        (report.digest.1, report.counts)
-    };
-    assert_eq!(run(), run());
-}
-
-#[test]
 fn a_whole_node_on_lmdb_erases_on_a_nearly_full_volume() {
     let report = run_alone(&Plan { seconds: 3, ..plan(4) });
     check(&report);
     assert_eq!((report.count("volumes filled"), report.count("erasures")), (1, 1));
-}
-
-#[test]
-fn the_same_seed_gives_the_same_run_of_a_whole_node() {
-    let run = || {
-        let report = run_alone(&Plan { seconds: 5, ..plan(2) });
-        (report.digest.1, report.counts)
-    };
-    assert_eq!(run(), run());
 }

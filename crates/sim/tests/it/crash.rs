@@ -23,8 +23,13 @@ const TOTAL_MIN: usize = 4000;
 fn a_sample_of_the_power_cuts_in_every_layout_leaves_nothing_wrong() {
     let mut total = Figures::default();
     for (number, variant) in (0..).zip(Variant::all()) {
-        // The other runs are shorter.
-        let look = if VARIANTS.iter().any(|it| it.name == variant.name) { 10 } else { 3 };
+        // The longer a run, the fewer of its images are opened.
+        let look = match variant.name {
+            "node" => 2,
+            "overlap" | "lmdb" | "zeros" => 8,
+            "grouped-bare" => 80,
+            _ => 30,
+        };
         let depth = Depth { look, slice: (number, 50), reopen: 4, recovery: 120, second: 120 };
         let figures = exploration(variant, depth).explore();
         let (name, opened) = (variant.name, figures.distinct.len());

@@ -10,9 +10,10 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::Precondition;
-use tokio::sync::{Mutex, RwLock, watch};
+use tokio::sync::{Mutex, RwLock};
 
 use super::shown;
+use crate::cluster::runtime::Stopped;
 use crate::cluster::types::{LogId, Metrics, Raft};
 
 /// How often a joint configuration is checked until it is committed and finished.
@@ -30,10 +31,10 @@ pub(crate) struct JointFinisher {
 
 impl JointFinisher {
     /// Runs until the node stops.
-    pub(crate) async fn run(self, mut stopped: watch::Receiver<bool>) {
+    pub(crate) async fn run(self, stopped: Stopped) {
         tokio::select! {
             biased;
-            _ = stopped.wait_for(|stopped| *stopped) => {}
+            () = stopped.wait() => {}
             () = self.watch() => {}
         }
     }

@@ -7,11 +7,12 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::Precondition;
-use tokio::sync::{Mutex, RwLock, watch};
+use tokio::sync::{Mutex, RwLock};
 use tokio::time::Instant;
 
 use super::Identity;
 use crate::cluster::changes::shown;
+use crate::cluster::runtime::Stopped;
 use crate::cluster::types::{LogId, Member, Metrics, Raft};
 
 /// How often a member looks whom it has met: while the membership names not everybody, and else.
@@ -40,12 +41,12 @@ pub(crate) struct Binder {
 
 impl Binder {
     /// Looks until the node stops.
-    pub(crate) async fn run(mut self, mut stopped: watch::Receiver<bool>) {
+    pub(crate) async fn run(mut self, stopped: Stopped) {
         loop {
             let pause = if self.names_all() { EVERY_NAMED } else { EVERY };
             tokio::select! {
                 biased;
-                _ = stopped.wait_for(|stopped| *stopped) => return,
+                () = stopped.wait() => return,
                 () = tokio::time::sleep(pause) => {}
             }
             self.forget();
