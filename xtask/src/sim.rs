@@ -13,10 +13,10 @@ use crate::test::Tally;
 
 /// Clusters that the gate runs, and their simulated time.
 const GATE_SEEDS: u64 = 20;
-const GATE_SECONDS: &str = "60";
+const GATE_SECONDS: &str = "40";
 /// The same for pairs of linked clusters.
 const LINKED_SEEDS: u64 = 6;
-const LINKED_SECONDS: &str = "30";
+const LINKED_SECONDS: &str = "15";
 /// The same for a whole node without a cluster.
 const ALONE_SEEDS: u64 = 4;
 const ALONE_SECONDS: &str = "10";

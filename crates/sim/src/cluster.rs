@@ -358,7 +358,7 @@ fn is_level(world: &World) -> bool {
     nodes.len() == world.nodes().len() && nodes.iter().all(|node| Some(node.applied()) == first)
 }
 
-async fn within(limit: Duration, holds: impl Fn() -> bool) -> bool {
+async fn within(limit: Duration, mut holds: impl FnMut() -> bool) -> bool {
     let until = Instant::now() + limit;
     while !holds() {
         if Instant::now() > until {

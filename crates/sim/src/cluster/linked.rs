@@ -229,13 +229,18 @@ impl Pair {
         Ok(())
     }
 
-    /// Waits until every node of the standby has the state of the primary.
+    /// Waits until every node has what any node has now. Recurring timers may add more for ever.
     async fn wait_until_copied(&self) -> Result<(), String> {
+        let times = || -> Vec<_> {
+            let nodes = [&self.primary, &self.standby].into_iter().flat_map(live);
+            nodes.map(|node| node.state.read().last_now()).collect()
+        };
+        let mut newest = None;
         let is_copied = || {
-            let nodes: Vec<_> = [&self.primary, &self.standby].into_iter().flat_map(live).collect();
-            let mut times = nodes.iter().map(|node| node.state.read().last_now());
-            let first = times.next();
-            nodes.len() == 2 * self.primary.nodes().len() && times.all(|time| Some(time) == first)
+            let times = times();
+            let are_up = times.len() == 2 * self.primary.nodes().len();
+            are_up
+                && times.iter().min().copied() >= *newest.get_or_insert(times.iter().max().copied())
         };
         if !within(STEP_MAX, is_copied).await {
             return Err(self.stuck("the standby does not catch up"));

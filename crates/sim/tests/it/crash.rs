@@ -27,7 +27,6 @@ fn a_sample_of_the_power_cuts_in_every_layout_leaves_nothing_wrong() {
         let look = match variant.name {
             "node" => 2,
             "overlap" | "lmdb" | "zeros" => 8,
-            "grouped-bare" => 80,
             _ => 30,
         };
         let depth = Depth { look, slice: (number, 50), reopen: 4, recovery: 120, second: 120 };

@@ -94,6 +94,8 @@ impl Client {
                 | CallError::Timeout(_)
                 | CallError::NotServing(_),
             ) => {}
+            // A standby that is behind may not have the cluster version for it yet.
+            Err(CallError::Refused(_)) if !node.plans() => {}
             Err(CallError::StorageFull) => self.judge().count("writes refused by the disk gate"),
             Err(error) => {
                 self.judge().violated(format!("{what} of client {} failed: {error}", self.number));

@@ -231,7 +231,7 @@ impl Client {
                 let owner =
                     ledger.messages.get(message).map(|(id, _)| name(*id)).unwrap_or_default();
                 let has_it = |state: &State| has_committed(state, &owner);
-                let mut nodes = self.world.nodes().into_iter().filter_map(|it| self.world.node(it));
+                let mut nodes = self.world.clusters().flat_map(crate::cluster::live);
                 // A deposed leader may not know yet that it is one, or that its successor has committed.
                 let is_committed = self.on_leader(has_it) != Some(false)
                     || nodes.any(|node| has_it(&node.state.read()));
