@@ -105,8 +105,9 @@ impl Client {
         request.lease_seconds = Some(8);
         let Some(node) = self.leader().await else { return };
         let from = node.state.read().last_now();
-        let leader = (node.node, node.leads_since());
         let Some(consumed) = self.pop_on(&node, request.into()).await else { return };
+        // It may have begun to lead again while the pop waited.
+        let leader = (node.node, node.leads_since());
         let state = node.state.read();
         let to = state.last_now();
         for held in held_of(&consumed) {
