@@ -126,3 +126,17 @@ impl crate::admission::Admissions {
         self.take_for(Tenant::DEFAULT, bytes).await
     }
 }
+
+impl crate::CallError {
+    /// Whether this is [`Self::standby`].
+    #[deprecated(note = "use `kind`")]
+    pub fn is_standby(&self) -> bool {
+        self.kind() == crate::CallErrorKind::Standby
+    }
+
+    /// Whether this is [`Self::memory_pressure`].
+    #[deprecated(note = "use `kind`")]
+    pub fn is_memory_pressure(&self) -> bool {
+        self.kind() == crate::CallErrorKind::MemoryPressure
+    }
+}

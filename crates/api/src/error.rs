@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use queen_model::{Flag, Refusal};
+use queen_model::{Flag, Refusal, RefusalKind};
 
 /// The reason of a refusal. It travels between members as the text of [`CallError::NotServing`], which older builds decode.
 const REFUSAL: &str = "memory use is close to the limit: retry later";
@@ -69,6 +69,20 @@ pub enum CallError {
     Internal(String),
 }
 
+/// The cause of a [`CallError`], where one variant has several.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CallErrorKind {
+    /// [`CallError::Refused`].
+    Refused(RefusalKind),
+    /// [`CallError::standby`].
+    Standby,
+    /// [`CallError::memory_pressure`].
+    MemoryPressure,
+    /// Match it with `_` and look at the variant: a later release may give the error a kind.
+    Other,
+}
+
 impl CallError {
     /// The refusal of a request under memory pressure.
     pub fn memory_pressure() -> Self {
@@ -80,13 +94,58 @@ impl CallError {
         Self::NotServing(STANDBY.to_owned())
     }
 
-    /// Whether this is [`CallError::standby`].
-    pub fn is_standby(&self) -> bool {
-        matches!(self, Self::NotServing(reason) if reason == STANDBY)
+    /// Its cause. Match on this, never on the text.
+    pub fn kind(&self) -> CallErrorKind {
+        match self {
+            Self::Refused(refusal) => CallErrorKind::Refused(refusal.kind()),
+            Self::NotServing(reason) if reason == STANDBY => CallErrorKind::Standby,
+            Self::NotServing(reason) if reason == REFUSAL => CallErrorKind::MemoryPressure,
+            _ => CallErrorKind::Other,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use queen_record::ids::Offset;
+
+    use super::*;
+    use crate::FilterConflict::{self, Mismatch, NoQueue, TooManyGroups};
+    use crate::{IdempotencyKey, Link, Rollback, RollbackReason};
+
+    #[test]
+    fn a_name_cannot_change_the_kind_or_the_room() {
+        let version = Refusal::cluster_version("a").to_string();
+        for name in ["a", "a: it has room for 9", "quota_exceeded: a", "source_gone: a", &version] {
+            let full = Refusal::backlog_full(name, (8, 10), 3);
+            assert!(matches!(full.kind(), RefusalKind::BacklogFull { room: Some(2), .. }));
+            let quota = Refusal::quota_exceeded(name, (8, 10), 3);
+            for (refusal, code) in [(full, "backlog_full"), (quota, "quota_exceeded")] {
+                let reason = RollbackReason::of(&refusal);
+                assert_eq!(Rollback { reason, error: refusal.to_string() }.kind(), refusal.kind());
+                assert_eq!(refusal.code(), code);
+            }
+            for conflict in [Mismatch, NoQueue, TooManyGroups] {
+                let refusal = conflict.refusal(name);
+                assert_eq!(FilterConflict::of(&refusal), Some((conflict, name)));
+                assert_eq!(refusal.code(), "bad_request");
+            }
+            let link = Link::new(None, Offset(0), name.to_owned());
+            assert_eq!(Rollback::of_link(&link, false).kind(), RefusalKind::SourceGone);
+            assert_eq!(Rollback::of_link(&link, true).kind(), RefusalKind::SourceMismatch);
+            let error = format!("repeated {name}");
+            assert_eq!(Rollback { reason: RollbackReason::Duplicate, error }.code(), "duplicate");
+            assert_eq!(Refusal::BadRequest(format!("{name:?}")).kind(), RefusalKind::BadRequest);
+        }
     }
 
-    /// Whether this is [`CallError::memory_pressure`].
-    pub fn is_memory_pressure(&self) -> bool {
-        matches!(self, Self::NotServing(reason) if reason == REFUSAL)
+    #[test]
+    fn each_fixed_error_has_its_kind() {
+        use CallErrorKind::{MemoryPressure, Other, Refused, Standby};
+        assert_eq!(CallError::standby().kind(), Standby);
+        assert_eq!(CallError::memory_pressure().kind(), MemoryPressure);
+        assert_eq!(CallError::NotServing(format!("queue {STANDBY}")).kind(), Other);
+        assert_eq!(IdempotencyKey::reused().kind(), Refused(RefusalKind::IdempotencyKeyReused));
+        assert_eq!(IdempotencyKey::unsupported().kind(), Refused(RefusalKind::ClusterVersion));
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use queen_filter::Filter;
-use queen_model::Refusal;
+use queen_model::{Refusal, RefusalKind};
 use queen_record::ids::Tenant;
 
 /// The filter that a request asks for.
@@ -47,7 +47,7 @@ impl FilterChange {
     }
 }
 
-/// Why a valid filter is refused. [`Refusal`] cannot grow, so the code is the start of a refusal's text.
+/// Why a valid filter is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FilterConflict {
@@ -62,10 +62,14 @@ pub enum FilterConflict {
 impl FilterConflict {
     /// The code in an error response.
     pub fn code(self) -> &'static str {
+        self.kind().code()
+    }
+
+    fn kind(self) -> RefusalKind {
         match self {
-            Self::Mismatch => "where_mismatch",
-            Self::NoQueue => "queue_not_found",
-            Self::TooManyGroups => "too_many_readers",
+            Self::Mismatch => RefusalKind::FilterMismatch,
+            Self::NoQueue => RefusalKind::QueueNotFound,
+            Self::TooManyGroups => RefusalKind::TooManyFilteredGroups,
         }
     }
 
@@ -77,8 +81,8 @@ impl FilterConflict {
     /// The conflict and the text that [`FilterConflict::refusal`] was given.
     pub fn of(refusal: &Refusal) -> Option<(Self, &str)> {
         let Refusal::BadRequest(text) = refusal else { return None };
-        let (code, text) = text.split_once(": ")?;
         let mut all = [Self::Mismatch, Self::NoQueue, Self::TooManyGroups].into_iter();
-        Some((all.find(|conflict| conflict.code() == code)?, text))
+        let conflict = all.find(|conflict| conflict.kind() == refusal.kind())?;
+        Some((conflict, text.get(conflict.code().len() + ": ".len()..)?))
     }
 }

@@ -81,7 +81,7 @@ pub use dead_letters::{BulkReplay, BulkReplayed, DeadLetterQuery, ListedLetter, 
 pub use delivery_limits::{Demand, GroupDemand, LimitScope, LimitsChanged, StoredLimits};
 pub use depth::{Backlog, BusyPartition, BusyPartitions, QueueDepth};
 pub use dynamic::DynApi;
-pub use error::CallError;
+pub use error::{CallError, CallErrorKind};
 pub use fetch::{
     Bounds, CHANGED_LIMIT_MAX, Changed, ChangedError, ChangedPage, ChangedPartition, ChangedQuery,
     FETCH_ENTRIES_MAX, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest,

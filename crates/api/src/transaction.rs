@@ -1,6 +1,6 @@
 //! Transactions: acknowledgments, pushes and positions that happen together or not at all.
 
-use queen_model::Refusal;
+use queen_model::{Refusal, RefusalKind};
 use queen_record::ids::{Offset, Tenant};
 
 use super::{
@@ -61,17 +61,12 @@ impl IdempotencyKey {
 
     /// The refusal of a key that an earlier transaction used with another body.
     pub fn reused() -> CallError {
-        let text = "this idempotencyKey was already used with a different body: send the same bytes again, or use a new key";
-        Refusal::BadRequest(text.to_owned()).into()
+        Refusal::idempotency_key_reused().into()
     }
 
     /// The refusal of a key below [`Self::CLUSTER_VERSION`].
     pub fn unsupported() -> CallError {
-        let version = Self::CLUSTER_VERSION;
-        Refusal::BadRequest(format!(
-            "idempotencyKey needs cluster version {version}: upgrade every node first"
-        ))
-        .into()
+        Refusal::cluster_version("idempotencyKey").into()
     }
 }
 
@@ -159,15 +154,12 @@ pub struct Rollback {
 }
 
 impl Rollback {
-    const SOURCE_GONE: &str = "source_gone";
-    const SOURCE_MISMATCH: &str = "source_mismatch";
-
     /// The message that a link names is gone, or with `is_mismatch` another one is at its offset.
     pub fn of_link(link: &crate::Link, is_mismatch: bool) -> Self {
         let (code, what) = if is_mismatch {
-            (Self::SOURCE_MISMATCH, "has another transactionId")
+            (RefusalKind::SourceMismatch.code(), "has another transactionId")
         } else {
-            (Self::SOURCE_GONE, "is not stored")
+            (RefusalKind::SourceGone.code(), "is not stored")
         };
         let error = format!(
             "{code}: the source of the link to {:?}, at offset {}, {what}",
@@ -176,11 +168,18 @@ impl Rollback {
         Self { reason: RollbackReason::BadRequest, error }
     }
 
-    /// The stable code string. [`RollbackReason`] cannot grow, so the text has the newer codes.
+    /// Its cause, which includes those that [`RollbackReason`] has no variant for.
+    pub fn kind(&self) -> RefusalKind {
+        match RefusalKind::of_text(&self.error) {
+            kind @ (RefusalKind::SourceGone | RefusalKind::SourceMismatch) => kind,
+            kind if kind.is_cap() => kind,
+            _ => self.reason.kind(),
+        }
+    }
+
+    /// The stable code string.
     pub fn code(&self) -> &'static str {
-        let mut codes = [Self::SOURCE_GONE, Self::SOURCE_MISMATCH].into_iter();
-        let newer = codes.find(|code| self.error.starts_with(code));
-        newer.or_else(|| Refusal::cap_code(&self.error)).unwrap_or(self.reason.code())
+        self.kind().code()
     }
 
     /// The text for a response, with the prefix by which applications of Queen MQ tell rollbacks apart.
@@ -222,13 +221,17 @@ impl RollbackReason {
 
     /// The stable code string.
     pub fn code(self) -> &'static str {
+        self.kind().code()
+    }
+
+    fn kind(self) -> RefusalKind {
         match self {
-            Self::RejectedAck => "rejected_ack",
-            Self::Duplicate => "duplicate",
-            Self::QueueNotFound => "queue_not_found",
-            Self::TooLarge => "too_large",
-            Self::NameTooLong => "name_too_long",
-            Self::BadRequest => "bad_request",
+            Self::RejectedAck => RefusalKind::RejectedAck,
+            Self::Duplicate => RefusalKind::Duplicate,
+            Self::QueueNotFound => RefusalKind::QueueNotFound,
+            Self::TooLarge => RefusalKind::TooLarge,
+            Self::NameTooLong => RefusalKind::NameTooLong,
+            Self::BadRequest => RefusalKind::BadRequest,
         }
     }
 }

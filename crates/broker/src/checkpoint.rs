@@ -275,7 +275,7 @@ fn fail(handles: &Handles, error: &StoreError) {
     let mut reason = format!("the checkpoint failed: {error}");
     // LMDB calls a write that came too short an I/O error.
     if handles.account.check(Purpose::Checkpoint, point_bytes(handles)).is_err() {
-        reason.push_str(crate::lifecycle::DISK_FULL);
+        reason.push_str(crate::failure::DISK_FULL);
     }
     // What was loaded from a damaged file, or damaged since, must not be served any longer.
     let is_damage = matches!(error, StoreError::Damage { .. });

@@ -13,6 +13,7 @@ mod digest;
 mod encryption;
 mod ephemeral;
 mod erasure;
+mod failure;
 mod inbox;
 mod jobs;
 mod kafka_relay;
@@ -46,6 +47,7 @@ mod view_storage;
 
 pub use checkpoint::StoreScrubPace;
 pub use cluster::StateOwners;
+pub use failure::FailureKind;
 pub use lifecycle::End;
 pub use node::Node;
 pub use options::{ExtendedOptions, NodeOptions, NodeParts, RetentionOptions};

@@ -1,6 +1,5 @@
 //! Whether a node leads, has failed or must exit.
 
-use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -12,12 +11,8 @@ use queen_views::arrivals::Arrivals;
 use tokio::sync::watch;
 
 use crate::ephemeral::Ephemeral;
+use crate::failure::FailureKind;
 use crate::inbox::Inbox;
-
-/// Precedes the number in the text of an I/O error. The Raft layer reports its failures only as text.
-const OS_ERROR: &str = "(os error ";
-/// Follows an error that does not say itself that the disk is full.
-pub(crate) const DISK_FULL: &str = "; the disk is full: free disk space and restart the node";
 
 /// Why the process must end at once.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,17 +103,17 @@ impl Lifecycle {
 
     /// Stops the node for good: nothing more is written or answered. Its cluster goes on without it, under another leader.
     pub(crate) fn fail(&self, reason: &str) {
-        self.fail_with(reason, reason.contains(OS_ERROR));
+        self.fail_with(reason, FailureKind::of_text(reason) == FailureKind::Io);
     }
 
     /// Like [`Lifecycle::fail`], for a failure that is known to be one of the logs or the store.
     pub(crate) fn fail_of_storage(&self, reason: &str) {
-        self.fail_with(reason, true);
+        self.fail_with(reason, FailureKind::of_text(reason) != FailureKind::DiskFull);
     }
 
-    fn fail_with(&self, reason: &str, is_storage: bool) {
+    fn fail_with(&self, reason: &str, is_storage_broken: bool) {
         // Later failures follow from the first one.
-        if self.close(reason) && is_storage && !is_full_disk(reason) {
+        if self.close(reason) && is_storage_broken {
             self.storage_failure.send_replace(Some(reason.to_owned()));
         }
         if let Some(cluster) = self.cluster.get() {
@@ -153,30 +148,5 @@ impl Lifecycle {
             end.get_or_insert_with(|| End::Restart(reason.to_owned()));
             is_first
         });
-    }
-}
-
-fn is_full_disk(reason: &str) -> bool {
-    let numbers = reason.split(OS_ERROR).skip(1).filter_map(|rest| rest.split_once(')'));
-    let mut numbers = numbers.filter_map(|(number, _)| number.parse().ok());
-    reason.ends_with(DISK_FULL)
-        || numbers.any(|number| {
-            let kind = io::Error::from_raw_os_error(number).kind();
-            matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-        })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_full_disk_is_recognized_in_the_text_of_a_failure() {
-        let text =
-            |number| format!("cannot write (a) r1.qlog: {}", io::Error::from_raw_os_error(number));
-        // ENOSPC and EIO have these numbers on every Unix system.
-        assert!(is_full_disk(&text(28)));
-        assert!(text(5).contains(OS_ERROR) && !is_full_disk(&text(5)));
-        assert!(is_full_disk(&(text(5) + DISK_FULL)));
     }
 }

@@ -242,7 +242,7 @@ fn plan_part(
             }
             Ok(verdicts)
         }
-        PushPlan::Refused(refusal) if refusal.is_cap() => {
+        PushPlan::Refused(refusal) if refusal.kind().is_cap() => {
             if let Some(timers) = timers {
                 timers::timers_refused(cx, timers);
             } else if let PushJudged::Decided(stored) =
@@ -276,7 +276,7 @@ fn plan_part(
     };
     // A timer waits for room, and is not refused.
     if let (Err(refusal), None) = (&answer, timers) {
-        cx.tallies.refused(part, refusal.code(), draft.now());
+        cx.tallies.refused(part, refusal.kind(), draft.now());
     }
     cx.decided(asked.at);
     if let Some(slot) = push.answers.get_mut(at) {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use queen_model::NAMES_BYTES_MAX;
+use queen_model::{NAMES_BYTES_MAX, RefusalKind};
 use queen_planner::push::PushPart;
 use queen_record::ids::{Micros, Tenant};
 
@@ -32,18 +32,18 @@ struct QueueRefusals {
 }
 
 impl Refusals {
-    /// Counts the messages of a part, which were refused with this code.
-    pub(crate) fn add(&mut self, part: &PushPart, code: &'static str, now: Micros) {
+    /// Counts the messages of a refused part.
+    pub(crate) fn add(&mut self, part: &PushPart, kind: RefusalKind, now: Micros) {
         let messages = part.items.len() as u64;
         if part.queue.len() + part.partition.len() > NAMES_BYTES_MAX {
             return;
         }
         let queue: Arc<str> = part.queue.as_str().into();
         let refusals = self.queues.entry((part.tenant, queue.clone())).or_default();
-        *refusals.counts.entry(code).or_default() += messages;
+        *refusals.counts.entry(kind.code()).or_default() += messages;
         refusals.last = now;
         forget_oldest(&mut self.queues, |refusals| refusals.last);
-        if matches!(code, "backlog_full" | "quota_exceeded") {
+        if kind.is_cap() {
             self.full.insert((part.tenant, queue, part.partition.as_str().into()), now);
             forget_oldest(&mut self.full, |time| *time);
         }
@@ -58,7 +58,7 @@ impl Refusals {
                 (part.tenant != Tenant::DEFAULT).then_some(tracing::field::display(part.tenant)),
             queue = part.queue.as_str(),
             partition = part.partition.as_str(),
-            code,
+            code = kind.code(),
             messages,
             others,
             "push refused; `others` counts the refused messages since the previous report"

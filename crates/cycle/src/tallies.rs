@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use queen_api::{QueueCounters, QueueTally};
-use queen_model::{Effect, Entry};
+use queen_model::{Effect, Entry, RefusalKind};
 use queen_planner::consume::Flow;
 use queen_planner::push::PushPart;
 use queen_planner::retention::Cause;
@@ -107,8 +107,8 @@ impl Tallies {
         }
     }
 
-    pub(crate) fn refused(&self, part: &PushPart, code: &'static str, now: Micros) {
-        self.2.lock().add(part, code, now);
+    pub(crate) fn refused(&self, part: &PushPart, kind: RefusalKind, now: Micros) {
+        self.2.lock().add(part, kind, now);
     }
 
     /// The queue, the partition and the time of a tenant's latest refusals by a cap or quota.

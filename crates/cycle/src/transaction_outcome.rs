@@ -46,7 +46,7 @@ pub enum Missing {
 
 pub(super) fn of_refusal(refusal: &Refusal) -> Rollback {
     // The code of a cap is the start of the text.
-    let error = if refusal.is_cap() {
+    let error = if refusal.kind().is_cap() {
         refusal.to_string()
     } else {
         format!("transaction rolled back: {refusal}")

@@ -4,15 +4,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use queen_broker::StartError;
 use queen_broker::backup::STAGING;
 use queen_broker::recover::Opened;
 use queen_broker::verify;
+use queen_broker::{FailureKind, StartError};
 use queen_io::{Disk, ScratchDisk};
 use queen_qlog::walk::{is_leftover, log_of_name, number_of_name, number_of_side};
-use queen_raft::TooNew;
 use queen_state::Keyspace;
-use queen_store::{Checkpoint, DiskStore, ImageStore, StoreError};
+use queen_store::{Checkpoint, DiskStore, ImageStore};
 
 use crate::changes;
 use crate::logs::Reading;
@@ -92,7 +91,7 @@ pub fn examine_with(
             };
             (verdict, Some(opened))
         }
-        Err(error) if is_too_new(&error) => {
+        Err(error) if error.kind() == FailureKind::TooNew => {
             // Reading on would report as damage whatever this build cannot decode.
             let text = error.to_string();
             findings.add_too_new(&target.dir, &text);
@@ -158,12 +157,6 @@ fn staged(
             Ok(Err(error.to_string()))
         }
     }
-}
-
-/// Whether a newer release wrote the data. The released error types can get no variant for that.
-fn is_too_new(error: &StartError) -> bool {
-    matches!(error, StartError::Store(StoreError::TooNew { .. }))
-        || error.to_string().ends_with(TooNew::ADVICE)
 }
 
 /// The verdict and the finding of a refused start.

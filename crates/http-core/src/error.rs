@@ -10,7 +10,7 @@ use hyper::header::{
 };
 use hyper::{Response, StatusCode};
 use queen_access::Error;
-use queen_api::CallError;
+use queen_api::{CallError, CallErrorKind};
 use queen_model::{Flag, Refusal};
 
 use crate::answer::AnswerBody;
@@ -526,7 +526,7 @@ impl From<BadQuery> for ApiError {
 impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> Self {
         let status = match refusal {
-            _ if refusal.is_cap() => StatusCode::TOO_MANY_REQUESTS,
+            _ if refusal.kind().is_cap() => StatusCode::TOO_MANY_REQUESTS,
             Refusal::NameTooLong { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             Refusal::TooLarge { .. } | Refusal::BadRequest(_) => StatusCode::BAD_REQUEST,
         };
@@ -546,11 +546,11 @@ impl From<CallError> for ApiError {
             CallError::Forgotten => Self::unavailable("outcome_unknown", text),
             // Of the same call, which has not ended yet.
             CallError::UnderWay => Self::unavailable("retry", text).unplaced(),
-            CallError::NotServing(ref reason) if error.is_standby() => {
+            CallError::NotServing(ref reason) if error.kind() == CallErrorKind::Standby => {
                 Self::unavailable(STANDBY, reason.clone())
             }
             // The code for "this node could not bring the call to a leader": ask another, or again.
-            CallError::NotServing(_) if error.is_memory_pressure() => {
+            CallError::NotServing(_) if error.kind() == CallErrorKind::MemoryPressure => {
                 // Random, so that refused clients do not all return at once.
                 let seconds = 1 + u32::from(crate::attempt::new_id().0[15]) % 5;
                 Self::unavailable("memory_pressure", text).retry_after(seconds)

@@ -3,6 +3,7 @@
 use hyper::StatusCode;
 use queen_access::Error;
 use queen_api::{CallError, Filter, FilterConflict, FilterLimits, QUEUE_MODE, WantedFilter};
+use queen_model::RefusalKind;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -51,7 +52,7 @@ pub fn refused(error: Error, otherwise: impl FnOnce(Error) -> ApiError) -> ApiEr
     let Error::Broker(CallError::Refused(refusal)) = &error else { return otherwise(error) };
     match FilterConflict::of(refusal) {
         Some((conflict, text)) => ApiError::coded(StatusCode::BAD_REQUEST, conflict.code(), text),
-        None if refusal.code() == "cluster_version" => error.into(),
+        None if refusal.kind() == RefusalKind::ClusterVersion => error.into(),
         None => otherwise(error),
     }
 }

@@ -1,7 +1,7 @@
 //! Kafka's error codes for the broker's errors, and the reasons to close a connection.
 
 pub(crate) use kafka_protocol::ResponseError as Code;
-use queen_api::CallError;
+use queen_api::{CallError, CallErrorKind};
 use queen_model::Refusal;
 
 /// Why a connection ends.
@@ -72,7 +72,7 @@ impl From<Code> for Failure {
 impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
         let code = match &error {
-            _ if error.is_memory_pressure() => Code::RequestTimedOut,
+            _ if error.kind() == CallErrorKind::MemoryPressure => Code::RequestTimedOut,
             CallError::NoLeader | CallError::LeadLost | CallError::NotServing(_) => {
                 Code::NotLeaderOrFollower
             }
@@ -84,7 +84,7 @@ impl From<CallError> for Failure {
             CallError::StorageFull | CallError::NoRoom(_) | CallError::Internal(_) => {
                 Code::KafkaStorageError
             }
-            CallError::Refused(refusal) if refusal.is_cap() => return Self::of_cap(refusal),
+            CallError::Refused(refusal) if refusal.kind().is_cap() => return Self::of_cap(refusal),
             CallError::Refused(Refusal::TooLarge { .. }) => Code::MessageTooLarge,
             CallError::Refused(_) | CallError::Disabled(_) => Code::InvalidRequest,
         };

@@ -10,7 +10,7 @@ use std::time::Instant;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use queen_api::kafka::{MEMBERS_PREFIX, NAMESPACE, chunk_key, members_key};
-use queen_api::{Api, CallError, Expiry, KvAction, KvOp, KvOutcome, KvResult};
+use queen_api::{Api, CallError, CallErrorKind, Expiry, KvAction, KvOp, KvOutcome, KvResult};
 use queen_kafka_coordinator::Snapshot;
 use queen_model::Feature;
 use queen_record::ids::Tenant;
@@ -142,7 +142,7 @@ impl<A: Api> Rows<'_, A> {
             Ok(KvOutcome::Done(_)) => Ok(()),
             Ok(KvOutcome::Refused(_)) => Err(Failure::from(Code::RequestTimedOut).into()),
             Err(CallError::StorageFull | CallError::NoRoom(_)) => Err(Unwritten::NoRoom),
-            Err(error) if error.is_memory_pressure() => Err(Unwritten::NoRoom),
+            Err(error) if error.kind() == CallErrorKind::MemoryPressure => Err(Unwritten::NoRoom),
             Err(error) => Err(Failure::from(error).into()),
         }
     }

@@ -82,9 +82,7 @@ impl<A: Api> Rows<'_, A> {
         match self.api.commit(request, self.timeout).await? {
             TransactionAnswer::Committed { pushes, .. } => Ok(pushes),
             TransactionAnswer::KeyRefused(_) => Err(Failure::new(Code::RequestTimedOut, CONFLICT)),
-            TransactionAnswer::RolledBack(it)
-                if queen_model::Refusal::cap_code(&it.error).is_some() =>
-            {
+            TransactionAnswer::RolledBack(it) if it.kind().is_cap() => {
                 Err(Failure::of_cap(it.error))
             }
             // It timed out, or a newer producer has aborted it.

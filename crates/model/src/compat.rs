@@ -2,7 +2,8 @@
 #![expect(deprecated, reason = "this module implements the deprecated items")]
 
 use crate::{
-    OptionChanges, OptionValue, Patch, QueueOptions, Refusal, RetryOptions, StoredOptions,
+    OptionChanges, OptionValue, Patch, QueueOptions, Refusal, RefusalKind, RetryOptions,
+    StoredOptions,
 };
 
 /// The options that a `configure` call mentions; same names and units as [`QueueOptions`].
@@ -131,4 +132,25 @@ conversions! {
     delay_max_ms "retryDelayMax",
     jitter "retryJitter",
     max_deliveries "maxDeliveries"
+}
+
+impl Refusal {
+    /// Whether a `maxBacklog` or a quota has caused it.
+    #[deprecated(note = "use `kind`")]
+    pub fn is_cap(&self) -> bool {
+        self.kind().is_cap()
+    }
+
+    /// The code of a text that [`Refusal::backlog_full`] or [`Refusal::quota_exceeded`] has made.
+    #[deprecated(note = "use `kind`")]
+    pub fn cap_code(text: &str) -> Option<&'static str> {
+        let kind = RefusalKind::of_text(text);
+        kind.is_cap().then(|| kind.code())
+    }
+
+    /// How many messages would have fitted a full backlog.
+    #[deprecated(note = "use `kind`")]
+    pub fn room(&self) -> Option<u64> {
+        if let RefusalKind::BacklogFull { room } = self.kind() { room } else { None }
+    }
 }

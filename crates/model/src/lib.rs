@@ -74,7 +74,7 @@ pub use options::{
     SINK_HOLD_MAX_SECONDS_DEFAULT, StoredOptions,
 };
 pub use quota::Quota;
-pub use refusal::{NAMES_BYTES_MAX, Refusal, TRANSACTION_ID_BYTES_MAX};
+pub use refusal::{NAMES_BYTES_MAX, Refusal, RefusalKind, TRANSACTION_ID_BYTES_MAX};
 pub use retry::{DelaySource, RETRY_DELAY_DEFAULT_MS, RetryOptions, RetryPolicy, RetryState};
 pub use scope::{Partitions, PauseScope};
 pub use timer::{TimerEffect, TimerOptions, TimerSchedule};

@@ -24,8 +24,97 @@ pub enum Refusal {
     BadRequest(String),
 }
 
-/// Ends the text of a refusal for the cluster version. The enum cannot grow, and this text is what travels between members.
+/// The cause of a [`Refusal`], or of a transaction's rollback.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RefusalKind {
+    /// The names would not fit a store key.
+    NameTooLong,
+    /// The command is larger than an entry may be.
+    TooLarge,
+    /// A field is missing or invalid.
+    BadRequest,
+    /// A member does not support the feature yet.
+    ClusterVersion,
+    /// A queue or a key has reached its `maxBacklog`.
+    #[non_exhaustive]
+    BacklogFull {
+        /// How many messages would have fitted, if the refusal says so.
+        room: Option<u64>,
+    },
+    /// The tenant has reached its quota.
+    QuotaExceeded,
+    /// The queue does not exist.
+    QueueNotFound,
+    /// The group has another filter, or exists without one.
+    FilterMismatch,
+    /// The queue has as many filtered groups as it may.
+    TooManyFilteredGroups,
+    /// The `idempotencyKey` was already used with another body.
+    IdempotencyKeyReused,
+    /// The message that a link names is not stored.
+    SourceGone,
+    /// Another message is at the offset that a link names.
+    SourceMismatch,
+    /// An ack of a transaction is rejected.
+    RejectedAck,
+    /// A transaction pushes a `transactionId` that is already stored.
+    Duplicate,
+}
+
+/// Ends the text of a refusal for the cluster version.
 const NEEDS_UPGRADE: &str = ": upgrade every node first";
+/// Precedes the number that ends the text of a full backlog.
+const ROOM: &str = ": it has room for ";
+const KEY_REUSED: &str = "this idempotencyKey was already used with a different body: send the \
+                          same bytes again, or use a new key";
+
+impl RefusalKind {
+    /// Decodes the text of a [`Refusal::BadRequest`] or of a rollback. The released enums cannot
+    /// grow, so newer kinds travel between members as text. Call `kind()` instead of this.
+    pub fn of_text(text: &str) -> Self {
+        // The start decides first, because the rest may quote a user's names.
+        match text.split_once(": ").map(|(code, _)| code) {
+            Some("backlog_full") => Self::BacklogFull {
+                room: text.rsplit_once(ROOM).and_then(|(_, room)| room.parse().ok()),
+            },
+            Some("quota_exceeded") => Self::QuotaExceeded,
+            Some("queue_not_found") => Self::QueueNotFound,
+            Some("where_mismatch") => Self::FilterMismatch,
+            Some("too_many_readers") => Self::TooManyFilteredGroups,
+            Some("source_gone") => Self::SourceGone,
+            Some("source_mismatch") => Self::SourceMismatch,
+            _ if text == KEY_REUSED => Self::IdempotencyKeyReused,
+            _ if is_about_version(text) => Self::ClusterVersion,
+            _ => Self::BadRequest,
+        }
+    }
+
+    /// Its stable code string.
+    pub fn code(self) -> &'static str {
+        match self {
+            Self::NameTooLong => "name_too_long",
+            Self::TooLarge => "too_large",
+            Self::BadRequest => "bad_request",
+            Self::ClusterVersion => "cluster_version",
+            Self::BacklogFull { .. } => "backlog_full",
+            Self::QuotaExceeded => "quota_exceeded",
+            Self::QueueNotFound => "queue_not_found",
+            Self::FilterMismatch => "where_mismatch",
+            Self::TooManyFilteredGroups => "too_many_readers",
+            Self::IdempotencyKeyReused => "idempotency_key_reused",
+            Self::SourceGone => "source_gone",
+            Self::SourceMismatch => "source_mismatch",
+            Self::RejectedAck => "rejected_ack",
+            Self::Duplicate => "duplicate",
+        }
+    }
+
+    /// Whether it is a `maxBacklog` or a quota, so that the same push may succeed later.
+    pub fn is_cap(self) -> bool {
+        matches!(self, Self::BacklogFull { .. } | Self::QuotaExceeded)
+    }
+}
 
 impl Refusal {
     /// The refusal of a feature below [`crate::EXTENSION_VERSION`]. Its code is `cluster_version`.
@@ -37,13 +126,44 @@ impl Refusal {
         Self::BadRequest(format!("{what} needs cluster version {version}{NEEDS_UPGRADE}"))
     }
 
-    /// The stable code string of the error body.
-    pub fn code(&self) -> &'static str {
+    /// `owner` is a queue or a key, which `adding` more messages would take beyond its `maxBacklog`.
+    pub fn backlog_full(owner: &str, (backlog, max): (u64, u64), adding: u64) -> Self {
+        let room = max.saturating_sub(backlog);
+        Self::BadRequest(format!(
+            "backlog_full: {owner} has a backlog of {backlog} and a maxBacklog of {max}, and the push \
+             would add {adding}{ROOM}{room}"
+        ))
+    }
+
+    /// A tenant that stores `used` of something would exceed its quota `name`.
+    pub fn quota_exceeded(name: &str, (used, max): (u64, u64), adding: u64) -> Self {
+        Self::BadRequest(format!(
+            "quota_exceeded: the tenant uses {used} of its {name} of {max}, and the push would add {adding}"
+        ))
+    }
+
+    /// An earlier transaction has used the `idempotencyKey` with another body.
+    pub fn idempotency_key_reused() -> Self {
+        Self::BadRequest(KEY_REUSED.to_owned())
+    }
+
+    /// Its cause. Match on this, never on the text.
+    pub fn kind(&self) -> RefusalKind {
         match self {
-            Self::NameTooLong { .. } => "name_too_long",
-            Self::TooLarge { .. } => "too_large",
-            Self::BadRequest(text) if is_about_version(text) => "cluster_version",
-            Self::BadRequest(text) => Self::cap_code(text).unwrap_or("bad_request"),
+            Self::NameTooLong { .. } => RefusalKind::NameTooLong,
+            Self::TooLarge { .. } => RefusalKind::TooLarge,
+            Self::BadRequest(text) => RefusalKind::of_text(text),
+        }
+    }
+
+    /// The stable code string of the error body. The kinds that belong to certain routes are
+    /// `bad_request` here, and those routes use [`RefusalKind::code`].
+    pub fn code(&self) -> &'static str {
+        use RefusalKind::{BadRequest, ClusterVersion, NameTooLong, TooLarge};
+        match self.kind() {
+            kind @ (NameTooLong | TooLarge | ClusterVersion) => kind.code(),
+            kind if kind.is_cap() => kind.code(),
+            _ => BadRequest.code(),
         }
     }
 }

@@ -125,7 +125,7 @@ impl Caps {
     }
 
     /// For one Kafka batch, which may exceed a nonzero `maxBacklog` on an empty backlog. If it
-    /// cannot fit before its open `transaction` ends, the refusal is not a [`Refusal::is_cap`].
+    /// cannot fit before its open `transaction` ends, the refusal is not of a cap's kind.
     pub fn for_batch(&self, state: &State, transaction: Option<OpenTransactionId>) -> Earlier {
         let runs = transaction.into_iter().flat_map(|id| state.transaction_runs(id));
         let lengths = runs.filter_map(|(id, first)| {

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use queen_api::panic::fatal_future;
 use queen_api::{
-    BatchAction, BatchAnswer, CallError, Place, PushAnswer, PushStatus, Pushes, RequestId,
+    BatchAction, BatchAnswer, CallError, CallErrorKind, Place, PushAnswer, PushStatus, Pushes,
+    RequestId,
 };
 use queen_cycle::{Command, PartAnswer, Produced};
 use queen_planner::push::{PushPart, PushVerdict, is_stored_as};
@@ -172,8 +173,8 @@ impl<N: Node> Service<N> {
 /// An error must not say that nothing was stored if an earlier attempt may have stored the push.
 fn after_attempts(error: CallError, is_unsure: bool) -> CallError {
     // After a standby's refusal, the client sends the push to the other cluster.
-    let is_kept =
-        matches!(error, CallError::Timeout(_) | CallError::Refused(_)) || error.is_standby();
+    let is_kept = matches!(error, CallError::Timeout(_) | CallError::Refused(_))
+        || error.kind() == CallErrorKind::Standby;
     if is_unsure && !is_kept { CallError::Forgotten } else { error }
 }
 

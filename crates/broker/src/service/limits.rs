@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use queen_api::{
-    CallError, CursorName, GroupDemand, INTERNAL_TENANT, LagReason, PartitionLag, Throttle,
+    CallError, CallErrorKind, CursorName, GroupDemand, INTERNAL_TENANT, LagReason, PartitionLag,
+    Throttle,
 };
 use queen_cycle::Command;
 use queen_record::ids::Tenant;
@@ -63,7 +64,7 @@ impl Broker {
             .await
         {
             // A standby grants no leases, so no limit applies there.
-            Err(error) if error.is_standby() => return Ok(()),
+            Err(error) if error.kind() == CallErrorKind::Standby => return Ok(()),
             throttles => throttles?,
         };
         for (row, throttle) in rows.into_iter().zip(throttles) {

@@ -30,8 +30,8 @@ pub(super) fn judge(
 ) -> Result<(), TransactionOutcome> {
     let own = (ticket, pending);
     let first = judge_after(cx, (state, draft), own, Earlier::default(), (lookups, duplicates));
-    let is_capped = |it: &Rollback| Refusal::cap_code(&it.error).is_some();
-    if !matches!(&first, Err(TransactionOutcome::RolledBack(rollback)) if is_capped(rollback)) {
+    if !matches!(&first, Err(TransactionOutcome::RolledBack(rollback)) if rollback.kind().is_cap())
+    {
         return first;
     }
     let (freed, passed) = cx.engine.relief((state, cx.overlay.caps()), &moves());
@@ -52,9 +52,10 @@ pub(super) fn count_refusal(
     outcome: &TransactionOutcome,
 ) {
     if let TransactionOutcome::RolledBack(rollback) = outcome
-        && let Some(code) = Refusal::cap_code(&rollback.error)
+        && let kind = rollback.kind()
+        && kind.is_cap()
     {
-        pending.parts.iter().for_each(|(part, _)| cx.tallies.refused(part, code, draft.now()));
+        pending.parts.iter().for_each(|(part, _)| cx.tallies.refused(part, kind, draft.now()));
     }
 }
 

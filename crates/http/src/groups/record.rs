@@ -10,7 +10,9 @@
 
 use std::time::Duration;
 
-use queen_api::{Api, CallError, Expiry, KvAction, KvOp, KvQuery, Members, RequestId};
+use queen_api::{
+    Api, CallError, CallErrorKind, Expiry, KvAction, KvOp, KvQuery, Members, RequestId,
+};
 use queen_groups::{Placement, RECORD_TENANT, Record};
 use queen_http_core::attempt;
 use queen_record::ids::Tenant;
@@ -176,7 +178,7 @@ async fn write(api: &impl Api, record: &Record, version: u64) -> Result<(), Stri
     let request = RequestId { id: attempt::new_id(), asked_before: None };
     let written = api.kv(RECORD_TENANT, vec![op], request, WRITE_TIMEOUT).await;
     written.map(drop).map_err(|error: CallError| {
-        if error.is_standby() {
+        if error.kind() == CallErrorKind::Standby {
             return "this standby has not received it from its source".to_owned();
         }
         format!("cannot write it: {error}")

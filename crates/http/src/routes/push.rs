@@ -17,6 +17,7 @@ use queen_http_core::kafka::HiddenPartition;
 use queen_http_core::read::{self, List, Object};
 use queen_http_core::shared::{ITEMS_MAX, wide};
 use queen_http_core::{encryption, fields, routes};
+use queen_model::RefusalKind;
 use queen_record::frame::FrameReader;
 use utoipa::ToSchema;
 
@@ -148,7 +149,7 @@ fn answer<'a, A>(
     call.options.stats.queues.pushed(call.tenant, queues, QueueCount::PushRequests);
     // Queen MQ's clients take every item of a 201 for stored.
     let capped = answers.iter().find_map(|answer| match &answer.status {
-        PushStatus::Refused(refusal) if refusal.is_cap() => Some(refusal),
+        PushStatus::Refused(refusal) if refusal.kind().is_cap() => Some(refusal),
         _ => None,
     });
     let capped =
@@ -211,7 +212,7 @@ fn render<'a>(
             PushStatus::Duplicate(offset) => json.raw(r#""duplicate","offset":"#).u64(offset.0),
             PushStatus::Refused(refusal) => {
                 json.string("error").field("error").string(&refusal.to_string());
-                if let Some(room) = refusal.room() {
+                if let RefusalKind::BacklogFull { room: Some(room), .. } = refusal.kind() {
                     json.field("room").u64(room);
                 }
                 json.field("code").string(refusal.code())

@@ -150,7 +150,7 @@ pub(super) async fn push_each<A: Api>(
     let outcome = |at: usize| match answers.as_ref().map_err(Failure::clone)?.get(at) {
         Some(Ok(offset)) => Ok(offset.map_or(-1, |offset| signed(offset.0))),
         // Its transaction fills the cap. Clients must abort it after this code, and can go on.
-        Some(Err(refusal @ Refusal::BadRequest(_))) if !refusal.is_cap() => {
+        Some(Err(refusal @ Refusal::BadRequest(_))) if !refusal.kind().is_cap() => {
             Err(Failure { code: Code::PolicyViolation, ..Failure::of_cap(refusal) })
         }
         Some(Err(refusal)) => Err(CallError::from(Refusal::clone(refusal)).into()),

@@ -1,11 +1,12 @@
 //! The `idempotencyKey` of a transaction: who owns it, and what a repetition must match.
 
 use queen_access::Error;
-use queen_api::IdempotencyKey;
 use queen_api::offload::offload;
+use queen_api::{CallError, IdempotencyKey};
 use queen_http_core::call::Call;
 use queen_http_core::error::ApiError;
 use queen_http_core::read::Text;
+use queen_model::RefusalKind;
 use queen_record::ids::Uuid;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
@@ -44,8 +45,8 @@ pub(super) fn transaction_id(key: Option<IdempotencyKey>) -> Uuid {
 /// The response to a transaction that failed.
 pub(super) fn error(error: Error) -> ApiError {
     match error {
-        Error::Broker(error) if error == IdempotencyKey::reused() => {
-            ApiError::conflict("idempotency_key_reused", error.to_string())
+        Error::Broker(CallError::Refused(it)) if it.kind() == RefusalKind::IdempotencyKeyReused => {
+            ApiError::conflict(it.kind().code(), it.to_string())
         }
         error => ApiError::of_transaction(error),
     }
