@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use queen_api::ephemeral::{Delivered, EphemeralError, EphemeralPop, Pop};
 use queen_api::{
     AckAnswer, AckItem, Acks, Api, Configured, CycleAnswer, DeadLetterPage, DeadLetterQuery,
     Extended, FetchRequest, Fetched, LeaseExtension, LetterRef, Limited, MessageDetail,
@@ -18,6 +19,19 @@ use queen_record::ids::Tenant;
 use crate::{Error, Scoped};
 
 impl<A: Api> Scoped<'_, A> {
+    queen_api::superseded_in_0_5!(Api, inherent, Error);
+    queen_api::superseded_in_0_5!(Reads, inherent, Error);
+
+    /// The earlier form of [`Scoped::ephemeral_consume`].
+    #[deprecated(note = "use `ephemeral_consume`")]
+    pub async fn ephemeral_pop(
+        self,
+        pop: Pop,
+        wait: Option<Duration>,
+    ) -> Result<Vec<Delivered>, Error<EphemeralError>> {
+        self.ephemeral_consume(EphemeralPop::new(pop, wait)).await
+    }
+
     /// The earlier form of [`Scoped::produce`].
     #[deprecated(note = "use `produce`")]
     pub async fn push(
@@ -30,8 +44,8 @@ impl<A: Api> Scoped<'_, A> {
         self.produce(tenant, compat::pushes(batch, &mut Vec::new()), request, deadline).await
     }
 
-    /// The earlier form of [`Scoped::commit_cycle`].
-    #[deprecated(note = "use `commit_cycle`")]
+    /// The earlier form of [`Scoped::commit_query_cycle`].
+    #[deprecated(note = "use `commit_query_cycle`")]
     pub async fn cycle(
         self,
         tenant: Tenant,
@@ -50,14 +64,14 @@ impl<A: Api> Scoped<'_, A> {
         self.fetch_messages(request).await.map(compat::each)
     }
 
-    /// The earlier form of [`Scoped::search_messages`].
-    #[deprecated(note = "use `search_messages`")]
+    /// The earlier form of [`Scoped::find_messages`].
+    #[deprecated(note = "use `find_messages`")]
     pub async fn search(self, query: SearchQuery) -> Result<Option<SearchPage>, Error> {
         Ok(self.search_messages(query).await?.map(Into::into))
     }
 
-    /// The earlier form of [`Scoped::list_dead_letters`].
-    #[deprecated(note = "use `list_dead_letters`")]
+    /// The earlier form of [`Scoped::browse_dead_letters`].
+    #[deprecated(note = "use `browse_dead_letters`")]
     pub async fn dead_letters(self, query: DeadLetterQuery) -> Result<DeadLetterPage, Error> {
         self.list_dead_letters(query).await.map(Into::into)
     }
@@ -92,8 +106,8 @@ impl<A: Api> Scoped<'_, A> {
         Ok(self.list_timers(query).await?.into())
     }
 
-    /// The earlier form of [`Scoped::list_messages`].
-    #[deprecated(note = "use `list_messages`")]
+    /// The earlier form of [`Scoped::browse_messages`].
+    #[deprecated(note = "use `browse_messages`")]
     pub async fn messages_limited(
         self,
         query: MessageQuery,
@@ -144,8 +158,8 @@ impl<A: Api> Scoped<'_, A> {
         self.commit(compat::transaction(transaction, delays, &mut items), deadline).await
     }
 
-    /// The earlier form of [`Scoped::extend_lease`].
-    #[deprecated(note = "use `extend_lease`")]
+    /// The earlier form of [`Scoped::renew_lease`].
+    #[deprecated(note = "use `renew_lease`")]
     pub async fn extend(
         self,
         tenant: Tenant,

@@ -5,16 +5,17 @@ pub(crate) mod fallback;
 mod messages;
 mod methods;
 
-use queen_record::ids::{PartitionId, Tenant};
+use queen_record::ids::{Micros, PartitionId, Tenant};
 
 use crate::{
-    Ack, AckStatus, CommitRequest, GroupAck, KvOp, NewMessage, PositionSet, RequestId, TimerOp,
+    Ack, AckStatus, CommitRequest, GroupAck, KvOp, NewMessage, PositionSet, QueryCycle, RequestId,
+    TimerOp,
 };
 pub use messages::{
     Claim, DeadLetter, DeadLetterPage, Fetched, Message, MessageDetail, MessagePage, MessageRow,
     PopAnswer, PushBatch, PushItem, SearchMatch, SearchPage, each, pushes,
 };
-pub(crate) use methods::{superseded_reads, superseded_writes};
+pub(crate) use methods::{superseded_ephemeral, superseded_reads, superseded_writes};
 
 /// One acknowledgment, as the request gave it.
 #[deprecated(note = "use `Ack`")]
@@ -60,6 +61,26 @@ pub struct TransactionAck {
     pub group: String,
     /// What is acknowledged.
     pub item: AckItem,
+}
+
+/// A cycle without a lease, from a caller that is known to have read the state.
+#[deprecated(note = "use `CycleCommit`")]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CheckedFlush {
+    /// The cycle.
+    pub cycle: QueryCycle,
+    /// The group that must not have leased the partition. The default is that of the query.
+    pub group: Option<String>,
+    /// [`crate::Reads::applied_time`] before the caller's read.
+    pub read_at: Micros,
+}
+
+impl CheckedFlush {
+    /// A flush with these fields.
+    pub fn new(cycle: QueryCycle, group: Option<String>, read_at: Micros) -> Self {
+        Self { cycle, group, read_at }
+    }
 }
 
 impl From<AckItem> for Ack {

@@ -9,15 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_model::{
-    DeliveryLimits, EphemeralOptions, Flag, Flags, OpenTransactionId, Partitions, QueueOptions,
-    RetryPolicy,
+    DeliveryLimits, EphemeralOptions, Flag, Flags, OpenTransactionId, QueueOptions, RetryPolicy,
 };
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 
 use crate::encryption::EncryptionGap;
 use crate::ephemeral::{
-    Delivered, Depth, EphemeralError, EphemeralList, EphemeralPush, EphemeralQueues, GivenOptions,
-    Outcome, Pop, Removed, Settle,
+    Delivered, Depth, EphemeralError, EphemeralList, EphemeralPop, EphemeralPush, EphemeralQueues,
+    GivenOptions, Outcome, Pop, Removed, Settle,
 };
 #[allow(clippy::wildcard_imports, reason = "the methods name most types of the crate")]
 use crate::*;
@@ -82,7 +81,7 @@ macro_rules! forward {
 
 forward! {
     impl Api through BoxedApi {
-        crate::forward_superseded!(Api);
+        crate::forward_superseded!(Api, "0.5");
     }
     sync {
         fn cut_off() -> Option<String>;
@@ -141,10 +140,6 @@ forward! {
         fn demands() -> Result<Vec<GroupDemand>, CallError>;
         fn retry_in(selection: Selection, group: String, deadline: Duration)
             -> Result<Option<Retried>, CallError>;
-        fn replay_matching_in(request: BulkReplay, scope: Partitions, deadline: Duration)
-            -> Result<BulkReplayed, CallError>;
-        fn delete_listed_letters_in(filter: DeadLetterQuery, scope: Partitions, deadline: Duration)
-            -> Result<u64, CallError>;
         fn unblock(request: Unblock, deadline: Duration) -> Result<Unblocked, CallError>;
         fn delete_records(
             tenant: Tenant, queue: String, ends: Vec<(String, Option<u64>)>, deadline: Duration
@@ -153,9 +148,7 @@ forward! {
         fn purge(request: PurgeRequest, deadline: Duration) -> Result<Option<Purged>, CallError>;
         fn erase(request: PurgeRequest, deadline: Duration)
             -> Result<ErasureStatus, CallError>;
-        fn export(selection: Selection, cursor: Option<String>) -> Result<Option<Vec<u8>>, CallError>;
-        fn export_page(selection: Selection, cursor: Option<String>)
-            -> Result<Option<ExportPage>, CallError>;
+        fn export_messages(request: ExportRequest) -> Result<Option<ExportPage>, CallError>;
         fn begin_import(request: ImportStart, deadline: Duration) -> Result<Imported, CallError>;
         fn import(batch: ImportBatch, deadline: Duration) -> Result<Imported, CallError>;
         fn set_quota(tenant: Tenant, quota: queen_model::Quota, deadline: Duration)
@@ -164,7 +157,6 @@ forward! {
         fn release_lease(request: LeaseRelease, deadline: Duration) -> Result<u32, CallError>;
         fn kv(tenant: Tenant, ops: Vec<KvOp>, request: RequestId, deadline: Duration)
             -> Result<KvOutcome, CallError>;
-        fn extend_lease(request: LeaseExtension, deadline: Duration) -> Result<Extended, CallError>;
         fn configure_queue(request: QueueChange, deadline: Duration)
             -> Result<Configured, CallError>;
         fn forward_kafka(request: Vec<u8>, deadline: Duration) -> Result<Vec<u8>, CallError>;
@@ -175,9 +167,9 @@ forward! {
         ) -> Result<GroupDeleted, CallError>;
         fn replay_letter(request: ReplayRequest, deadline: Duration)
             -> Result<Option<Replay>, CallError>;
-        fn replay_matching(request: BulkReplay, deadline: Duration)
+        fn replay_dead_letters(request: BulkReplayRequest, deadline: Duration)
             -> Result<BulkReplayed, CallError>;
-        fn delete_listed_letters(filter: DeadLetterQuery, deadline: Duration)
+        fn delete_dead_letters(request: DeadLetterRequest, deadline: Duration)
             -> Result<u64, CallError>;
         fn claim_quiet(request: QuietClaim, deadline: Duration)
             -> Result<Option<QuietClaimed>, CallError>;
@@ -191,18 +183,8 @@ forward! {
         ) -> Result<Vec<TimerResult>, CallError>;
         fn register(tenant: Tenant, registration: Registration, deadline: Duration)
             -> Result<Registered, CallError>;
-        fn commit_cycle<'a>(
-            tenant: Tenant, cycle: QueryCycle, pushes: Pushes<'a>, request: RequestId,
-            deadline: Duration
-        ) -> Result<CycleAnswer, CallError>;
-        fn commit_flush<'a>(
-            tenant: Tenant, flush: (QueryCycle, String), pushes: Pushes<'a>, request: RequestId,
-            deadline: Duration
-        ) -> Result<CycleAnswer, CallError>;
-        fn commit_checked_flush<'a>(
-            tenant: Tenant, flush: CheckedFlush, pushes: Pushes<'a>, request: RequestId,
-            deadline: Duration
-        ) -> Result<CycleAnswer, CallError>;
+        fn commit_query_cycle<'a>(request: CycleCommit<'a>, deadline: Duration)
+            -> Result<CycleAnswer, CallError>;
         fn trace(trace: Trace, request: RequestId, deadline: Duration) -> Result<(), CallError>;
         fn compare_members(limit: Duration) -> Result<Compared, MembersError>;
         fn leader_link_status(limit: Duration) -> Result<LinkStatus, LinkError>;
@@ -216,7 +198,7 @@ forward! {
 
 forward! {
     impl Reads through BoxedReads {
-        crate::forward_superseded!(Reads);
+        crate::forward_superseded!(Reads, "0.5");
     }
     sync {
         fn partition_names(tenant: Tenant, id: PartitionId) -> Option<(String, String)>;
@@ -252,31 +234,22 @@ forward! {
         fn stream_queries(tenant: Tenant, window_end: WindowEnd)
             -> Result<Vec<QuerySummary>, CallError>;
         fn consumer_activity(tenant: Tenant) -> Result<ConsumerActivity, CallError>;
-        fn partition_lag(query: PartitionLagQuery) -> Result<Limited<Vec<PartitionLag>>, CallError>;
-        fn partition_lag_in(query: PartitionLagQuery, scope: Partitions)
-            -> Result<Limited<Vec<PartitionLag>>, CallError>;
-        fn list_dead_letters_in(query: DeadLetterQuery, scope: Partitions)
-            -> Result<ListedLetters, CallError>;
-        fn list_messages_in(query: MessageQuery, status: Option<DeliveryStatus>, scope: Partitions)
-            -> Result<Limited<MessageList>, CallError>;
-        fn search_messages_in(query: SearchQuery, scope: Partitions)
-            -> Result<Option<SearchHits>, CallError>;
+        fn explain_lag(request: LagRequest) -> Result<Limited<Vec<PartitionLag>>, CallError>;
         fn keys(query: KeyQuery) -> Result<KeyPage, CallError>;
         fn outcomes(tenant: Tenant, queries: Vec<OutcomeQuery>)
             -> Result<Vec<Option<Uncompleted>>, CallError>;
         fn keys_in(selection: Selection) -> Result<Limited<Vec<String>>, CallError>;
         fn consumed_in(selection: Selection, group: String, from: Option<Micros>)
             -> Result<Option<u64>, CallError>;
-        fn search_messages(query: SearchQuery) -> Result<Option<SearchHits>, CallError>;
+        fn find_messages(request: SearchRequest) -> Result<Option<SearchHits>, CallError>;
         fn locate_letter(tenant: Tenant, letter: LetterRef)
             -> Result<Option<LetterOrigin>, CallError>;
         fn queue_tallies() -> Result<Vec<QueueTally>, CallError>;
         fn liveness(tenant: Tenant) -> Result<Vec<QueueLiveness>, CallError>;
-        fn list_dead_letters(query: DeadLetterQuery) -> Result<ListedLetters, CallError>;
+        fn browse_dead_letters(request: DeadLetterRequest) -> Result<ListedLetters, CallError>;
         fn message_report(tenant: Tenant, partition: PartitionRef, transaction_id: String)
             -> Result<Option<MessageReport>, CallError>;
-        fn list_messages(query: MessageQuery, status: Option<DeliveryStatus>)
-            -> Result<Limited<MessageList>, CallError>;
+        fn browse_messages(request: BrowseRequest) -> Result<Limited<MessageList>, CallError>;
         fn kv_namespaces(tenant: Tenant) -> Result<Vec<KvNamespace>, CallError>;
         fn kv_page(query: KvQuery) -> Result<KvPage, CallError>;
         fn describe_timer(tenant: Tenant, queue: String, key: String)
@@ -313,7 +286,9 @@ forward! {
 }
 
 forward! {
-    impl EphemeralQueues through BoxedEphemeralQueues {}
+    impl EphemeralQueues through BoxedEphemeralQueues {
+        crate::forward_superseded!(EphemeralQueues, "0.5");
+    }
     sync {
         fn ephemeral_push(push: EphemeralPush<'_>) -> Result<(), EphemeralError>;
         fn ephemeral_give_back(pop: &Pop, leases: &[Delivered]);
@@ -321,10 +296,7 @@ forward! {
         fn ephemeral_reset(tenant: Tenant, queue: &str) -> Result<u64, EphemeralError>;
     }
     async {
-        fn ephemeral_pop(pop: Pop, wait: Option<Duration>)
-            -> Result<Vec<Delivered>, EphemeralError>;
-        fn ephemeral_pop_confined(pop: Pop, wait: Option<Duration>)
-            -> Result<Vec<Delivered>, EphemeralError>;
+        fn ephemeral_consume(request: EphemeralPop) -> Result<Vec<Delivered>, EphemeralError>;
         fn ephemeral_configure(
             tenant: Tenant, queue: String, given: GivenOptions, deadline: Duration
         ) -> Result<EphemeralOptions, EphemeralError>;

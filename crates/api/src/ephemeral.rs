@@ -61,6 +61,26 @@ pub fn split_headers(payload: &[u8]) -> (&[u8], HeaderBlock<'_>) {
     split().unwrap_or((payload, HeaderBlock::default()))
 }
 
+/// A request for messages.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct EphemeralPop {
+    /// The messages to take.
+    pub pop: Pop,
+    /// The longest time to wait for one.
+    pub wait: Option<Duration>,
+    /// Whether the caller may consume only the partition that it names. The queue then keeps no
+    /// messages of other partitions for the group.
+    pub is_confined: bool,
+}
+
+impl EphemeralPop {
+    /// A request that is not confined.
+    pub fn new(pop: Pop, wait: Option<Duration>) -> Self {
+        Self { pop, wait, is_confined: false }
+    }
+}
+
 /// What a consumer says about messages that it popped.
 #[derive(Clone, Copy, Debug)]
 pub struct Settle<'a> {
@@ -93,28 +113,28 @@ pub struct EphemeralList {
 }
 
 /// What the edges call. Names are checked by them.
+#[expect(deprecated, reason = "the defaults serve implementations of earlier releases")]
 pub trait EphemeralQueues: Send + Sync + 'static {
+    crate::compat::superseded_ephemeral!();
+
     /// Adds messages.
     ///
     /// # Errors
     /// Nothing was added.
     fn ephemeral_push(&self, push: EphemeralPush<'_>) -> Result<(), EphemeralError>;
 
-    /// Takes messages, and waits for some no longer than `wait`; dropped, it has taken none.
-    fn ephemeral_pop(
+    /// Takes messages. If the call is dropped, it has taken none.
+    fn ephemeral_consume(
         &self,
-        pop: Pop,
-        wait: Option<Duration>,
-    ) -> impl Future<Output = Result<Vec<Delivered>, EphemeralError>> + Send;
-
-    /// Like [`EphemeralQueues::ephemeral_pop`], for a caller that may consume only the partition that it names. The queue keeps
-    /// no messages of other partitions for the group.
-    fn ephemeral_pop_confined(
-        &self,
-        pop: Pop,
-        wait: Option<Duration>,
+        EphemeralPop { pop, wait, is_confined }: EphemeralPop,
     ) -> impl Future<Output = Result<Vec<Delivered>, EphemeralError>> + Send {
-        self.ephemeral_pop(pop, wait)
+        async move {
+            if is_confined {
+                self.ephemeral_pop_confined(pop, wait).await
+            } else {
+                self.ephemeral_pop(pop, wait).await
+            }
+        }
     }
 
     /// Ends the leases of a pop whose response was not delivered, without counting an attempt. `leases` has one message of each

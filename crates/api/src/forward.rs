@@ -2,11 +2,22 @@
 //!
 //! This is outside the deprecated `compat` module, because current implementations use it.
 
-/// Implements the superseded methods inside an `impl Api` or `impl Reads` that overrides every current method.
+/// Implements the superseded methods inside an `impl` that overrides every current method.
+///
+/// Write `forward_superseded!(Api, "0.5")`, and the same for `Reads` and `EphemeralQueues`. The
+/// form without a version is for an implementation that overrides the current methods of 0.4.
+/// A released form never gains a method, because its users define that method themselves.
 ///
 /// `CallError`, `Duration` and `Tenant` must be in scope, and the crate must depend on `queen_model`.
 #[macro_export]
 macro_rules! forward_superseded {
+    (EphemeralQueues, "0.5") => {
+        $crate::superseded_in_0_5!(EphemeralQueues, in_trait, $crate::ephemeral::EphemeralError);
+    };
+    ($name:ident, "0.5") => {
+        $crate::forward_superseded!($name);
+        $crate::superseded_in_0_5!($name, in_trait, CallError);
+    };
     (Api) => {
         #[allow(deprecated, reason = "a superseded method")]
         async fn push(
@@ -288,4 +299,123 @@ macro_rules! forward_superseded {
             Ok(self.lagging_limited(tenant, seconds_min, $crate::LAGGING_DEFAULT).await?.value)
         }
     };
+}
+
+/// The methods that 0.5 superseded, each with the call that replaces it. The `inherent` form is for
+/// `queen-access`, whose checks are in the replacements.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! superseded_in_0_5 {
+    (Api, $form:ident, $error:ty) => {
+        $crate::superseded_in_0_5! { @$form $error;
+            fn extend_lease(request: $crate::LeaseExtension, deadline: Duration) -> $crate::Extended
+                = renew_lease(request, deadline).map(|renewed| renewed.extended);
+            fn export(selection: $crate::Selection, cursor: Option<String>) -> Option<Vec<u8>>
+                = export_messages($crate::ExportRequest::new(selection, cursor))
+                    .map(|page| Some(page?.lines));
+            fn export_page(selection: $crate::Selection, cursor: Option<String>)
+                -> Option<$crate::ExportPage>
+                = export_messages($crate::ExportRequest::new(selection, cursor));
+            fn replay_matching(replay: $crate::BulkReplay, deadline: Duration)
+                -> $crate::BulkReplayed
+                = replay_dead_letters(replay.into(), deadline);
+            fn replay_matching_in(
+                replay: $crate::BulkReplay, scope: ::queen_model::Partitions, deadline: Duration
+            ) -> $crate::BulkReplayed
+                = replay_dead_letters($crate::BulkReplayRequest::new(replay, scope), deadline);
+            fn delete_listed_letters(query: $crate::DeadLetterQuery, deadline: Duration) -> u64
+                = delete_dead_letters(query.into(), deadline);
+            fn delete_listed_letters_in(
+                query: $crate::DeadLetterQuery, scope: ::queen_model::Partitions, deadline: Duration
+            ) -> u64
+                = delete_dead_letters($crate::DeadLetterRequest::new(query, scope), deadline);
+            fn commit_cycle(
+                tenant: Tenant, cycle: $crate::QueryCycle, pushes: $crate::Pushes<'_>,
+                id: $crate::RequestId, deadline: Duration
+            ) -> $crate::CycleAnswer = commit_query_cycle(
+                $crate::CycleCommit::new(tenant, cycle, pushes, id), deadline
+            );
+            fn commit_flush(
+                tenant: Tenant, flush: ($crate::QueryCycle, String), pushes: $crate::Pushes<'_>,
+                id: $crate::RequestId, deadline: Duration
+            ) -> $crate::CycleAnswer = commit_query_cycle(
+                $crate::CycleCommit::new(tenant, flush.0, pushes, id)
+                    .with_flush(Some(flush.1), None),
+                deadline
+            );
+            fn commit_checked_flush(
+                tenant: Tenant, flush: $crate::CheckedFlush, pushes: $crate::Pushes<'_>,
+                id: $crate::RequestId, deadline: Duration
+            ) -> $crate::CycleAnswer = commit_query_cycle(
+                $crate::CycleCommit::new(tenant, flush.cycle, pushes, id)
+                    .with_flush(flush.group, Some(flush.read_at)),
+                deadline
+            );
+        }
+    };
+    (Reads, $form:ident, $error:ty) => {
+        $crate::superseded_in_0_5! { @$form $error;
+            fn partition_lag(query: $crate::PartitionLagQuery)
+                -> $crate::Limited<Vec<$crate::PartitionLag>>
+                = explain_lag(query.into());
+            fn partition_lag_in(query: $crate::PartitionLagQuery, scope: ::queen_model::Partitions)
+                -> $crate::Limited<Vec<$crate::PartitionLag>>
+                = explain_lag($crate::LagRequest::new(query, scope));
+            fn search_messages(query: $crate::SearchQuery) -> Option<$crate::SearchHits>
+                = find_messages(query.into());
+            fn search_messages_in(query: $crate::SearchQuery, scope: ::queen_model::Partitions)
+                -> Option<$crate::SearchHits>
+                = find_messages($crate::SearchRequest::new(query, scope));
+            fn list_dead_letters(query: $crate::DeadLetterQuery) -> $crate::ListedLetters
+                = browse_dead_letters(query.into());
+            fn list_dead_letters_in(
+                query: $crate::DeadLetterQuery, scope: ::queen_model::Partitions
+            ) -> $crate::ListedLetters
+                = browse_dead_letters($crate::DeadLetterRequest::new(query, scope));
+            fn list_messages(query: $crate::MessageQuery, status: Option<$crate::DeliveryStatus>)
+                -> $crate::Limited<$crate::MessageList>
+                = browse_messages({
+                    use $crate::BrowseRequest;
+                    $crate::build!(BrowseRequest { query, status })
+                });
+            fn list_messages_in(
+                query: $crate::MessageQuery, status: Option<$crate::DeliveryStatus>,
+                scope: ::queen_model::Partitions
+            ) -> $crate::Limited<$crate::MessageList> = browse_messages({
+                use $crate::BrowseRequest;
+                $crate::build!(BrowseRequest { query, status, scope })
+            });
+        }
+    };
+    (EphemeralQueues, $form:ident, $error:ty) => {
+        $crate::superseded_in_0_5! { @$form $error;
+            fn ephemeral_pop(pop: $crate::ephemeral::Pop, wait: Option<Duration>)
+                -> Vec<$crate::ephemeral::Delivered>
+                = ephemeral_consume($crate::ephemeral::EphemeralPop::new(pop, wait));
+            fn ephemeral_pop_confined(pop: $crate::ephemeral::Pop, wait: Option<Duration>)
+                -> Vec<$crate::ephemeral::Delivered>
+                = ephemeral_consume({
+                    let mut request = $crate::ephemeral::EphemeralPop::new(pop, wait);
+                    request.is_confined = true;
+                    request
+                });
+        }
+    };
+    (@in_trait $error:ty; $(
+        fn $old:ident($($input:tt)*) -> $output:ty = $new:ident $call:tt $(.map($map:expr))?;
+    )*) => {$(
+        #[allow(deprecated, reason = "a superseded method")]
+        async fn $old(&self, $($input)*) -> Result<$output, $error> {
+            self.$new $call.await $(.map($map))?
+        }
+    )*};
+    (@inherent $error:ty; $(
+        fn $old:ident($($input:tt)*) -> $output:ty = $new:ident $call:tt $(.map($map:expr))?;
+    )*) => {$(
+        #[doc = concat!("The earlier form of [`Self::", stringify!($new), "`].")]
+        #[deprecated(note = "its documentation names the replacement")]
+        pub async fn $old(self, $($input)*) -> Result<$output, $error> {
+            self.$new $call.await $(.map($map))?
+        }
+    )*};
 }

@@ -64,8 +64,8 @@ pub use admission::Admission;
 pub use backup::Backup;
 #[expect(deprecated, reason = "released paths")]
 pub use compat::{
-    AckItem, Claim, DeadLetter, DeadLetterPage, Fetched, Message, MessageDetail, MessagePage,
-    MessageRow, PopAnswer, PushBatch, PushItem, SearchMatch, SearchPage, Transaction,
+    AckItem, CheckedFlush, Claim, DeadLetter, DeadLetterPage, Fetched, Message, MessageDetail,
+    MessagePage, MessageRow, PopAnswer, PushBatch, PushItem, SearchMatch, SearchPage, Transaction,
     TransactionAck,
 };
 pub use consume::{
@@ -152,7 +152,7 @@ pub use stream_state::{
     StatePartitions, StatePartitionsQuery, WindowEnd,
 };
 pub use streams::{
-    BatchSettle, CheckedFlush, CycleAnswer, CycleDone, QueryCycle, QueryStateQuery, QueryStateRow,
+    BatchSettle, CycleAnswer, CycleCommit, CycleDone, QueryCycle, QueryStateQuery, QueryStateRow,
 };
 pub use timers::{TimerDetail, TimerListing, TimerPage, TimerQuery, TimerRow};
 pub use traces::{Trace, TraceName, TraceNames, TracePage, TraceQuery, TracesOf};
@@ -160,7 +160,8 @@ pub use transaction::{
     CommitRequest, GroupAck, IdempotencyKey, PositionSet, Rollback, RollbackReason,
     TransactionAnswer,
 };
-pub use transfer::{ExportPage, ImportBatch, ImportReport, ImportStart, Imported};
+pub use transfer::{ExportPage, ExportRequest, ImportBatch, ImportReport, ImportStart, Imported};
+pub use within::{BrowseRequest, BulkReplayRequest, DeadLetterRequest, LagRequest, SearchRequest};
 pub use writes::Api;
 
 /// The most connections that are open beyond the connection limit.

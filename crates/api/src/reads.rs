@@ -7,11 +7,12 @@ use queen_record::ids::{PartitionId, Tenant, Uuid};
 
 use super::monitoring::{LagReport, Limited, QueueTotals};
 use super::{
-    BusyPartitions, CallError, Changed, ChangedQuery, DeadLetterQuery, FetchRequest,
-    FetchedMessages, GroupOnQueue, GroupSummary, KvNamespace, KvPage, KvQuery, Label, LabelSummary,
-    LaggingCursor, ListedLetters, MessageQuery, OffsetFound, OffsetQuery, Overview, PartitionRef,
-    Position, QueryStateQuery, QueryStateRow, QueueDepth, QueueDetail, QueueLiveness, QueueSummary,
-    QueueTally, Stored, TimerDetail, TimerListing, TimerQuery, TraceNames, TracePage, TraceQuery,
+    BrowseRequest, BusyPartitions, CallError, Changed, ChangedQuery, DeadLetterQuery,
+    DeadLetterRequest, FetchRequest, FetchedMessages, GroupOnQueue, GroupSummary, KvNamespace,
+    KvPage, KvQuery, Label, LabelSummary, LagRequest, LaggingCursor, ListedLetters, MessageQuery,
+    OffsetFound, OffsetQuery, Overview, PartitionRef, Position, QueryStateQuery, QueryStateRow,
+    QueueDepth, QueueDetail, QueueLiveness, QueueSummary, QueueTally, SearchRequest, Stored,
+    TimerDetail, TimerListing, TimerQuery, TraceNames, TracePage, TraceQuery,
 };
 #[expect(deprecated, reason = "the defaults serve implementations of earlier releases")]
 use crate::compat::fallback;
@@ -20,7 +21,6 @@ use crate::compat::fallback;
 #[expect(deprecated, reason = "the defaults serve implementations of earlier releases")]
 pub trait Reads: Send + Sync + 'static {
     crate::compat::superseded_reads!();
-    crate::within::reads_within!();
 
     /// A page of keys with their backlogs. Only the leader knows who is polling, and what it refused.
     fn keys(
@@ -28,6 +28,26 @@ pub trait Reads: Send + Sync + 'static {
         _query: super::KeyQuery,
     ) -> impl Future<Output = Result<super::KeyPage, CallError>> + Send {
         async { Err(fallback::unsupported("listing keys")) }
+    }
+
+    /// The first 100 keys of the selected partitions, by name. Without a separator, a key is a
+    /// partition.
+    fn keys_in(
+        &self,
+        _selection: super::Selection,
+    ) -> impl Future<Output = Result<Limited<Vec<String>>, CallError>> + Send {
+        async { Ok(Limited { value: Vec::new(), truncated: true }) }
+    }
+
+    /// The most messages that a group would receive again if it went back to a time, or to the
+    /// start. `None` if the queue does not exist.
+    fn consumed_in(
+        &self,
+        _selection: super::Selection,
+        _group: String,
+        _from: Option<queen_record::ids::Micros>,
+    ) -> impl Future<Output = Result<Option<u64>, CallError>> + Send {
+        async { Err(fallback::unsupported("counting consumed messages")) }
     }
 
     /// One answer for each query, which is `None` if the group has completed the message or still can.
@@ -82,19 +102,19 @@ pub trait Reads: Send + Sync + 'static {
     }
 
     /// Partitions with a backlog, each with the reason. Only the leader knows who is polling.
-    fn partition_lag(
+    fn explain_lag(
         &self,
-        _query: super::PartitionLagQuery,
+        LagRequest { query, scope }: LagRequest,
     ) -> impl Future<Output = Result<Limited<Vec<super::PartitionLag>>, CallError>> + Send {
-        async { Err(fallback::unsupported("explaining lag")) }
+        self.partition_lag_in(query, scope)
     }
 
     /// One step of a message search; `None` if the query names a queue that does not exist.
-    fn search_messages(
+    fn find_messages(
         &self,
-        query: super::SearchQuery,
+        SearchRequest { query, scope }: SearchRequest,
     ) -> impl Future<Output = Result<Option<super::SearchHits>, CallError>> + Send {
-        async move { Ok(self.search(query).await?.map(Into::into)) }
+        self.search_messages_in(query, scope)
     }
 
     /// The queue and name of a partition of this tenant, from memory only.
@@ -244,11 +264,11 @@ pub trait Reads: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<QueueLiveness>, CallError>> + Send;
 
     /// A page of dead letters.
-    fn list_dead_letters(
+    fn browse_dead_letters(
         &self,
-        query: DeadLetterQuery,
+        DeadLetterRequest { query, scope }: DeadLetterRequest,
     ) -> impl Future<Output = Result<ListedLetters, CallError>> + Send {
-        async move { self.dead_letters(query).await.map(Into::into) }
+        self.list_dead_letters_in(query, scope)
     }
 
     /// One message by its partition and transactionId, with its status for each group.
@@ -264,13 +284,12 @@ pub trait Reads: Send + Sync + 'static {
         }
     }
 
-    /// A page of messages, newest first. `status` replaces the query's own.
-    fn list_messages(
+    /// A page of messages, newest first.
+    fn browse_messages(
         &self,
-        query: MessageQuery,
-        status: Option<super::DeliveryStatus>,
+        BrowseRequest { query, status, scope }: BrowseRequest,
     ) -> impl Future<Output = Result<Limited<super::MessageList>, CallError>> + Send {
-        fallback::list_messages(self, query, status)
+        self.list_messages_in(query, status, scope)
     }
 
     /// The numbers of a tenant's partitions with these UUIDs, from memory only. Those that do not exist are left out.

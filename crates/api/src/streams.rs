@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 
-use super::{BatchSettled, BatchStep, PushAnswer, Rollback, StateOp};
+use super::{BatchSettled, BatchStep, PushAnswer, Pushes, RequestId, Rollback, StateOp};
 
 /// One step of a query over a leased batch: what it keeps, what it pushes and the batch's place change together.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,22 +18,35 @@ pub struct QueryCycle {
     pub ops: Vec<StateOp>,
 }
 
-/// A cycle without a lease, from a caller that is known to have read the state.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A request to commit a cycle. A cycle without a lease is called a flush.
+#[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct CheckedFlush {
+pub struct CycleCommit<'a> {
+    /// The tenant.
+    pub tenant: Tenant,
     /// The cycle.
     pub cycle: QueryCycle,
-    /// The group that must not have leased the partition. The default is that of the query.
-    pub group: Option<String>,
-    /// [`crate::Reads::applied_time`] before the caller's read.
-    pub read_at: Micros,
+    /// Its output.
+    pub pushes: Pushes<'a>,
+    /// The call.
+    pub request: RequestId,
+    /// A flush is rolled back while this group has leased the partition.
+    pub flush_group: Option<String>,
+    /// [`crate::Reads::applied_time`] before the caller read the state. A flush is rolled back if
+    /// a row that it deletes was written later.
+    pub flush_read_at: Option<Micros>,
 }
 
-impl CheckedFlush {
-    /// A flush with these fields.
-    pub fn new(cycle: QueryCycle, group: Option<String>, read_at: Micros) -> Self {
-        Self { cycle, group, read_at }
+impl<'a> CycleCommit<'a> {
+    /// A request without the conditions of a flush.
+    pub fn new(tenant: Tenant, cycle: QueryCycle, pushes: Pushes<'a>, request: RequestId) -> Self {
+        Self { tenant, cycle, pushes, request, flush_group: None, flush_read_at: None }
+    }
+
+    /// Sets the conditions of a flush.
+    #[must_use]
+    pub fn with_flush(self, group: Option<String>, read_at: Option<Micros>) -> Self {
+        Self { flush_group: group, flush_read_at: read_at, ..self }
     }
 }
 

@@ -8,6 +8,23 @@ use queen_transfer::Item;
 
 use crate::{Selection, WantedFilter};
 
+/// A request for a page of an export.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ExportRequest {
+    /// The partitions to export.
+    pub selection: Selection,
+    /// The cursor at the end of the previous page.
+    pub cursor: Option<String>,
+}
+
+impl ExportRequest {
+    /// The arguments are the fields of the same names.
+    pub fn new(selection: Selection, cursor: Option<String>) -> Self {
+        Self { selection, cursor }
+    }
+}
+
 /// A page of an export.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]

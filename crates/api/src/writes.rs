@@ -18,7 +18,6 @@ use crate::*;
 #[expect(deprecated, reason = "the defaults serve implementations of earlier releases")]
 pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     crate::compat::superseded_writes!();
-    crate::within::writes_within!();
 
     /// Where calls are served, waiting for a leader no longer than `limit`.
     fn place(&self, limit: Duration) -> impl Future<Output = Place> + Send;
@@ -282,6 +281,17 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         async { Err(fallback::unsupported("unblocking")) }
     }
 
+    /// Ends a group's holds and waits for retries in the selected partitions, and the delays of
+    /// their keys. `None` if the queue or the group does not exist.
+    fn retry_in(
+        &self,
+        _selection: Selection,
+        _group: String,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<Option<Retried>, CallError>> + Send {
+        async { Err(fallback::unsupported("keys and prefixes")) }
+    }
+
     /// Removes the messages below an offset, or all, from each named partition. Returns the new log starts; `None` where the
     /// offset is beyond the end. A partition that does not exist is empty.
     fn delete_records(
@@ -332,23 +342,12 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         None
     }
 
-    /// A page of JSON Lines, whose last line has the cursor of the next one; `None` if the queue does not exist.
-    fn export(
+    /// A page of an export; `None` if the queue does not exist.
+    fn export_messages(
         &self,
-        _selection: Selection,
-        _cursor: Option<String>,
-    ) -> impl Future<Output = Result<Option<Vec<u8>>, CallError>> + Send {
-        async { Err(fallback::unsupported("exports")) }
-    }
-
-    /// Like [`Api::export`], and names the partitions that end at an open transaction.
-    fn export_page(
-        &self,
-        selection: Selection,
-        cursor: Option<String>,
+        ExportRequest { selection, cursor }: ExportRequest,
     ) -> impl Future<Output = Result<Option<ExportPage>, CallError>> + Send {
-        let lines = self.export(selection, cursor);
-        async { Ok(lines.await?.map(|lines| ExportPage { lines, incomplete: Vec::new() })) }
+        self.export_page(selection, cursor)
     }
 
     /// Begins an import, or finds how far it has come.
@@ -384,7 +383,7 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         QuotaUse::default()
     }
 
-    /// [`Api::extend_lease`], which also reports the cancelled messages of the lease.
+    /// Moves the expiry of the live partition leases of an ID, and reports cancelled messages.
     fn renew_lease(
         &self,
         request: LeaseExtension,
@@ -410,15 +409,6 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         request: RequestId,
         deadline: Duration,
     ) -> impl Future<Output = Result<KvOutcome, CallError>> + Send;
-
-    /// Moves the expiry of the live partition leases of an id.
-    fn extend_lease(
-        &self,
-        request: LeaseExtension,
-        deadline: Duration,
-    ) -> impl Future<Output = Result<Extended, CallError>> + Send {
-        fallback::extend_lease(self, request, deadline)
-    }
 
     /// Creates a queue or changes its options.
     fn configure_queue(
@@ -466,21 +456,22 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     }
 
     /// Replays the dead letters that match a filter, oldest first in each partition.
-    fn replay_matching(
+    fn replay_dead_letters(
         &self,
-        _request: BulkReplay,
-        _deadline: Duration,
+        BulkReplayRequest { replay, scope }: BulkReplayRequest,
+        deadline: Duration,
     ) -> impl Future<Output = Result<BulkReplayed, CallError>> + Send {
-        async { Err(fallback::unsupported("bulk replay")) }
+        self.replay_matching_in(replay, scope, deadline)
     }
 
-    /// Deletes the dead letters that [`Reads::list_dead_letters`] lists for one queue; those of all pages if the limit is `usize::MAX`.
-    fn delete_listed_letters(
+    /// Deletes the dead letters that [`Reads::browse_dead_letters`] lists for one queue; those of
+    /// all pages if the limit is `usize::MAX`.
+    fn delete_dead_letters(
         &self,
-        _filter: DeadLetterQuery,
-        _deadline: Duration,
+        DeadLetterRequest { query, scope }: DeadLetterRequest,
+        deadline: Duration,
     ) -> impl Future<Output = Result<u64, CallError>> + Send {
-        async { Err(fallback::unsupported("deleting by filter")) }
+        self.delete_listed_letters_in(query, scope, deadline)
     }
 
     /// Leases partitions that a query has read to the end; `None` if the query does not exist.
@@ -536,40 +527,12 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     ) -> impl Future<Output = Result<Registered, CallError>> + Send;
 
     /// Does all of a query's cycle or nothing.
-    fn commit_cycle(
+    fn commit_query_cycle(
         &self,
-        tenant: Tenant,
-        cycle: QueryCycle,
-        pushes: Pushes<'_>,
-        request: RequestId,
+        request: CycleCommit<'_>,
         deadline: Duration,
     ) -> impl Future<Output = Result<CycleAnswer, CallError>> + Send {
-        fallback::commit_cycle(self, (tenant, cycle), pushes, request, deadline)
-    }
-
-    /// Like [`Api::commit_cycle`] for a cycle without a lease. It is rolled back while the named group has leased the partition.
-    fn commit_flush(
-        &self,
-        tenant: Tenant,
-        flush: (QueryCycle, String),
-        pushes: Pushes<'_>,
-        request: RequestId,
-        deadline: Duration,
-    ) -> impl Future<Output = Result<CycleAnswer, CallError>> + Send {
-        self.commit_cycle(tenant, flush.0, pushes, request, deadline)
-    }
-
-    /// Like [`Api::commit_flush`], and also rolled back if a row that it deletes was written after
-    /// the caller's read.
-    fn commit_checked_flush(
-        &self,
-        _tenant: Tenant,
-        _flush: CheckedFlush,
-        _pushes: Pushes<'_>,
-        _request: RequestId,
-        _deadline: Duration,
-    ) -> impl Future<Output = Result<CycleAnswer, CallError>> + Send {
-        async { Err(fallback::unsupported("checked flushes")) }
+        fallback::commit_query_cycle(self, request, deadline)
     }
 
     /// Stores a trace.

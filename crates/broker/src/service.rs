@@ -23,19 +23,19 @@ use std::time::Duration;
 use queen_api::panic::fatal_future;
 use queen_api::{
     AckAnswer, Acks, Admission, Api, Backup, CallError, ClusterStats, CommitRequest, Compared,
-    Configured, ConsumeRequest, Consumed, CursorName, CursorStatus, CycleAnswer, DemotionToken,
-    Extended, GroupDeleted, Health, HeldGroup, KvOp, KvOutcome, LeaseExtension, LeaseRelease,
+    Configured, ConsumeRequest, Consumed, CursorName, CursorStatus, CycleAnswer, CycleCommit,
+    DemotionToken, GroupDeleted, Health, HeldGroup, KvOp, KvOutcome, LeaseExtension, LeaseRelease,
     LetterSelect, LinkChange, LinkError, LinkStatus, Members, MembersChange, MembersError, Pause,
-    PauseChange, PauseChanged, Place, PushAnswer, Pushes, QueryCycle, QueueChange, Registered,
-    Registration, Replay, ReplayRequest, RequestId, Seek, StopQuery, TimerChange, TimerResult,
-    Trace, TransactionAnswer, Unblock, Unblocked, WriteHold,
+    PauseChange, PauseChanged, Place, PushAnswer, Pushes, QueueChange, Registered, Registration,
+    Replay, ReplayRequest, RequestId, Seek, StopQuery, TimerChange, TimerResult, Trace,
+    TransactionAnswer, Unblock, Unblocked, WriteHold,
 };
 use queen_api::{
     CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Purged, Renewed, Selection,
 };
-use queen_api::{ExportPage, ImportBatch, ImportStart, Imported, QuotaUse};
+use queen_api::{ExportPage, ExportRequest, ImportBatch, ImportStart, Imported, QuotaUse};
 use queen_cycle::{Command, DeleteGroupCommand, DeleteQueueCommand, ResubscribeCommand};
-use queen_model::{Partitions, Quota, RetryPolicy};
+use queen_model::{Quota, RetryPolicy};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_service::Node;
 
@@ -66,7 +66,7 @@ impl Broker {
     reason = "defaults are for implementations of earlier releases"
 )]
 impl Api for Broker {
-    queen_api::forward_superseded!(Api);
+    queen_api::forward_superseded!(Api, "0.5");
 
     async fn place(&self, limit: Duration) -> Place {
         self.shared.node.find_leader(limit).await
@@ -184,40 +184,14 @@ impl Api for Broker {
         self.shared.service.register_query(tenant, registration, deadline).await
     }
 
-    async fn commit_cycle(
+    async fn commit_query_cycle(
         &self,
-        tenant: Tenant,
-        cycle: QueryCycle,
-        pushes: Pushes<'_>,
-        request: RequestId,
+        request: CycleCommit<'_>,
         deadline: Duration,
     ) -> Result<CycleAnswer, CallError> {
-        let service = &self.shared.service;
-        service.commit_cycle(tenant, (cycle, None, None), pushes, request, deadline).await
-    }
-
-    async fn commit_flush(
-        &self,
-        tenant: Tenant,
-        (cycle, group): (QueryCycle, String),
-        pushes: Pushes<'_>,
-        request: RequestId,
-        deadline: Duration,
-    ) -> Result<CycleAnswer, CallError> {
-        let service = &self.shared.service;
-        service.commit_cycle(tenant, (cycle, Some(group), None), pushes, request, deadline).await
-    }
-
-    async fn commit_checked_flush(
-        &self,
-        tenant: Tenant,
-        flush: queen_api::CheckedFlush,
-        pushes: Pushes<'_>,
-        request: RequestId,
-        deadline: Duration,
-    ) -> Result<CycleAnswer, CallError> {
-        let flush = (flush.cycle, flush.group, Some(flush.read_at));
-        self.shared.service.commit_cycle(tenant, flush, pushes, request, deadline).await
+        let CycleCommit { tenant, pushes, request: id, .. } = request;
+        let cycle = (request.cycle, request.flush_group, request.flush_read_at);
+        self.shared.service.commit_cycle(tenant, cycle, pushes, id, deadline).await
     }
 
     async fn trace(
@@ -227,14 +201,6 @@ impl Api for Broker {
         deadline: Duration,
     ) -> Result<(), CallError> {
         self.shared.service.keep_trace(trace, request, deadline).await
-    }
-
-    async fn extend_lease(
-        &self,
-        request: LeaseExtension,
-        deadline: Duration,
-    ) -> Result<Extended, CallError> {
-        self.shared.service.call(deadline, |reply| Command::ExtendLease(request, reply)).await
     }
 
     async fn renew_lease(
@@ -273,18 +239,9 @@ impl Api for Broker {
         self.erasure_status(tenant, id)
     }
 
-    async fn export(
+    async fn export_messages(
         &self,
-        selection: Selection,
-        cursor: Option<String>,
-    ) -> Result<Option<Vec<u8>>, CallError> {
-        Ok(self.export_page(selection, cursor).await?.map(|page| page.lines))
-    }
-
-    async fn export_page(
-        &self,
-        selection: Selection,
-        cursor: Option<String>,
+        ExportRequest { selection, cursor, .. }: ExportRequest,
     ) -> Result<Option<ExportPage>, CallError> {
         let id = self.shared.service.new_id();
         let service = &self.shared.service;
@@ -552,38 +509,20 @@ impl Api for Broker {
         self.shared.service.replay_one(request, apply_preset, deadline).await
     }
 
-    async fn replay_matching(
+    async fn replay_dead_letters(
         &self,
-        request: queen_api::BulkReplay,
+        request: queen_api::BulkReplayRequest,
         deadline: Duration,
     ) -> Result<queen_api::BulkReplayed, CallError> {
-        self.replay_matching_in(request, Partitions::All, deadline).await
+        self.shared.service.replay_in_bulk(request.replay, request.scope, deadline).await
     }
 
-    async fn replay_matching_in(
+    async fn delete_dead_letters(
         &self,
-        request: queen_api::BulkReplay,
-        scope: Partitions,
-        deadline: Duration,
-    ) -> Result<queen_api::BulkReplayed, CallError> {
-        self.shared.service.replay_in_bulk(request, scope, deadline).await
-    }
-
-    async fn delete_listed_letters(
-        &self,
-        filter: queen_api::DeadLetterQuery,
+        request: queen_api::DeadLetterRequest,
         deadline: Duration,
     ) -> Result<u64, CallError> {
-        self.delete_listed_letters_in(filter, Partitions::All, deadline).await
-    }
-
-    async fn delete_listed_letters_in(
-        &self,
-        filter: queen_api::DeadLetterQuery,
-        scope: Partitions,
-        deadline: Duration,
-    ) -> Result<u64, CallError> {
-        self.shared.service.remove_listed(filter, scope, deadline).await
+        self.shared.service.remove_listed(request.query, request.scope, deadline).await
     }
 
     async fn claim_quiet(

@@ -4,8 +4,8 @@ pub(super) mod bulk;
 
 use hyper::StatusCode;
 use queen_api::{
-    Api, DeadLetterQuery, LetterRef, LetterSelect, ListedLetter, PushStatus, Replay, ReplayEnd,
-    ReplayTo, escaped_len,
+    Api, DeadLetterQuery, DeadLetterRequest, LetterRef, LetterSelect, ListedLetter, PushStatus,
+    Replay, ReplayEnd, ReplayTo, escaped_len,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
@@ -65,7 +65,7 @@ async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
     let query = page_query(call)?;
     let (limit, offset) = (query.limit, query.offset);
     let scope = scope_of(call, &query, Purpose::Read)?;
-    let page = call.api()?.list_dead_letters_in(query, scope).await?;
+    let page = call.api()?.browse_dead_letters(DeadLetterRequest::new(query, scope)).await?;
     let bytes = page.rows.iter().map(json_len).sum::<u64>() + 128;
     let room = call.room(bytes).await?;
     let response = DeadLettersResponse {
@@ -382,7 +382,8 @@ async fn purge<A: Api>(call: &Call<'_, A>) -> Handled {
         let select = LetterSelect::Queue { queue: queue.clone(), group: group.clone() };
         call.api()?.delete_letters(call.tenant, select, call.deadline()).await?
     } else {
-        call.api()?.delete_listed_letters_in(filter, scope, call.deadline()).await?
+        let request = DeadLetterRequest::new(filter, scope);
+        call.api()?.delete_dead_letters(request, call.deadline()).await?
     };
     wire::ok(&PurgeResponse {
         success: true,

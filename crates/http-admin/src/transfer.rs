@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hyper::StatusCode;
-use queen_api::{Api, ImportBatch, ImportReport, ImportStart, Imported, Selection};
+use queen_api::{Api, ExportRequest, ImportBatch, ImportReport, ImportStart, Imported, Selection};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::kafka::HiddenPartition;
@@ -56,7 +56,7 @@ async fn export<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     call.some_room().await?;
     let page = call
         .api()?
-        .export_page(selection, cursor)
+        .export_messages(ExportRequest::new(selection, cursor))
         .await?
         .ok_or_else(|| ApiError::not_found("Queue not found"))?;
     if let Some((first, others)) = page.incomplete.split_first() {

@@ -5,7 +5,8 @@ use std::fmt::Write;
 
 use queen_access::{KafkaGroup, Scoped};
 use queen_api::{
-    Api, CursorName, CursorStatus, LagReason, Limited, PartitionLag, PartitionLagQuery, Throttle,
+    Api, CursorName, CursorStatus, LagReason, LagRequest, Limited, PartitionLag, PartitionLagQuery,
+    Throttle,
 };
 use queen_http_core::blocker::Blocker;
 use queen_http_core::call::Call;
@@ -117,7 +118,7 @@ async fn partition_lag<A: Api>(call: &Call<'_, A>) -> Handled {
     let api = call.api()?;
     let names = (query.queue.as_deref(), query.group.as_deref());
     let scope = ScopeFields::of_query(call)?.resolve(call, names, Purpose::Watch)?;
-    let Limited { value: rows, truncated } = api.partition_lag_in(query, scope).await?;
+    let Limited { value: rows, truncated } = api.explain_lag(LagRequest::new(query, scope)).await?;
     let mut partitions: Vec<_> = rows.iter().map(|lag| explained(api, call.tenant, lag)).collect();
     let is_blocked = |row: &&mut PartitionLagRow<'_>| row.is_blocked;
     for row in partitions.iter_mut().filter(is_blocked).take(NAMED_MAX) {

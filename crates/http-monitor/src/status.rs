@@ -324,7 +324,7 @@ async fn letters<A: Api>(
         limit: LETTERS_MAX,
         ..DeadLetterQuery::default()
     };
-    let page = call.api()?.list_dead_letters(query).await?;
+    let page = call.api()?.browse_dead_letters(query.into()).await?;
     let of = |name: &str| queues.iter().any(|queue| queue.name == name);
     let (mut reasons, mut partitions) = (BTreeMap::<&str, u64>::new(), BTreeSet::new());
     for letter in page.rows.iter().filter(|letter| of(&letter.queue)) {

@@ -8,7 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::ephemeral::split_headers;
-use queen_api::ephemeral::{Delivered, Depth, EphemeralPush, Outcome, Pop, QueueFigures, Settle};
+use queen_api::ephemeral::{
+    Delivered, Depth, EphemeralPop, EphemeralPush, Outcome, Pop, QueueFigures, Settle,
+};
 use queen_api::offload::offload;
 use queen_api::{Api, QUEUE_MODE, escaped_len};
 use queen_http_core::call::Call;
@@ -186,7 +188,8 @@ async fn pop<A: Api>(call: &Call<'_, A>) -> Handled {
         commits: commits.contains(&Some(true)),
     };
     call.some_room().await?;
-    let messages = call.api()?.ephemeral_pop(pop.clone(), waits.then_some(wait)).await?;
+    let request = EphemeralPop::new(pop.clone(), waits.then_some(wait));
+    let messages = call.api()?.ephemeral_consume(request).await?;
     let receipt = receipt(call, pop, &messages);
     let message_len = |message: &Delivered| {
         let headers = queen_api::headers_json_len(split_headers(&message.payload).1);

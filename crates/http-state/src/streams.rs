@@ -10,7 +10,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{
-    AckStatus, Api, CheckedFlush, CycleAnswer, NewMessage, PartitionRef, PushAnswer, PushStatus,
+    AckStatus, Api, CycleAnswer, CycleCommit, NewMessage, PartitionRef, PushAnswer, PushStatus,
     Pushes, QueryStateQuery, QueryStateRow, Registered, RollbackReason, escaped_len,
 };
 use queen_http_core::call::Call;
@@ -213,20 +213,14 @@ async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
         ELEMENT_JSON_MAX + escaped_len(item.queue) + item.transaction_id.map_or(0, escaped_len)
     };
     let room = call.mirror_room(items.iter().map(output).sum()).await?;
-    let (pushes, request) = (Pushes::Items(&items), call.request);
+    let pushes = Pushes::Items(&items);
     encryption::check_pushes(call, pushes);
     let last_read = LastRead::of(call.headers, query, partition);
-    let (tenant, deadline) = (call.tenant, call.deadline());
-    let answer = match (&cycle.settle, last_read.time(), given.group()) {
-        (None, Some(read_at), group) => {
-            let flush = CheckedFlush::new(cycle, group.map(str::to_owned), read_at);
-            api.commit_checked_flush(tenant, flush, pushes, request, deadline).await?
-        }
-        (None, None, Some(group)) => {
-            api.commit_flush(tenant, (cycle, group.to_owned()), pushes, request, deadline).await?
-        }
-        _ => api.commit_cycle(tenant, cycle, pushes, request, deadline).await?,
-    };
+    let mut request = CycleCommit::new(call.tenant, cycle, pushes, call.request);
+    if request.cycle.settle.is_none() {
+        request = request.with_flush(given.group().map(str::to_owned), last_read.time());
+    }
+    let answer = api.commit_query_cycle(request, call.deadline()).await?;
     let response = match answer {
         CycleAnswer::NoQuery => return Err(ApiError::unsuccessful_missing(NO_QUERY)),
         CycleAnswer::NoPartition => return Err(ApiError::unsuccessful_missing(NO_PARTITION)),

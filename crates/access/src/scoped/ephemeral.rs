@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use queen_api::Api;
 use queen_api::ephemeral::{
-    Delivered, Depth, EphemeralError, EphemeralList, EphemeralPush, GivenOptions, MessageId,
-    Outcome, Pop, Removed, Settle,
+    Delivered, Depth, EphemeralError, EphemeralList, EphemeralPop, EphemeralPush, GivenOptions,
+    MessageId, Outcome, Removed, Settle,
 };
 use queen_model::EphemeralOptions;
 use queen_record::ids::Tenant;
@@ -24,13 +24,12 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `consume` for the group on the partition, or on the whole queue.
-    pub async fn ephemeral_pop(self, pop: Pop, wait: Option<Duration>) -> Result<Vec<Delivered>> {
+    pub async fn ephemeral_consume(self, mut request: EphemeralPop) -> Result<Vec<Delivered>> {
+        let pop = &request.pop;
         let resource = Resource::filtered(Some(&pop.queue), pop.partition.as_deref());
         self.require(Consume, resource.group(&pop.group))?;
-        if !self.allows(Consume, Resource::queue(&pop.queue).group(&pop.group)) {
-            return Ok(self.api.ephemeral_pop_confined(pop, wait).await?);
-        }
-        Ok(self.api.ephemeral_pop(pop, wait).await?)
+        request.is_confined |= !self.allows(Consume, Resource::queue(&pop.queue).group(&pop.group));
+        Ok(self.api.ephemeral_consume(request).await?)
     }
 
     /// Needs `consume` for the group on the partition of each message.

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use queen_api::{
-    Api, BulkReplay, BulkReplayed, Configured, DeadLetterQuery, GroupDeleted, LetterRef,
-    LetterSelect, QueueChange, Replay, ReplayRequest,
+    Api, BulkReplayRequest, BulkReplayed, Configured, DeadLetterQuery, DeadLetterRequest,
+    GroupDeleted, LetterRef, LetterSelect, QueueChange, Replay, ReplayRequest,
 };
-use queen_model::{Partitions, RetryPolicy};
+use queen_model::RetryPolicy;
 use queen_record::ids::Tenant;
 
 use super::Scoped;
@@ -100,46 +100,26 @@ impl<A: Api> Scoped<'_, A> {
         queen_api::replays_to_failed_group(self.api, tenant, queue)
     }
 
-    /// Needs `manage` on what the filter selects, and for all groups if all of them receive the copies.
-    pub async fn replay_matching(
+    /// Needs `manage` on what is selected, and for all groups if all of them receive the copies.
+    pub async fn replay_dead_letters(
         self,
-        request: BulkReplay,
+        request: BulkReplayRequest,
         deadline: Duration,
     ) -> Result<BulkReplayed, Error> {
-        self.replay_matching_in(request, Partitions::All, deadline).await
+        let selected = letters_of(&request.replay.filter);
+        let receivers = if request.replay.is_group_only { selected } else { selected.groups(None) };
+        self.require_in(Manage, receivers, &request.scope)?;
+        Ok(self.api.replay_dead_letters(request, deadline).await?)
     }
 
-    /// The same for the partitions of a scope.
-    pub async fn replay_matching_in(
+    /// Needs `manage` on what the query and the scope select.
+    pub async fn delete_dead_letters(
         self,
-        request: BulkReplay,
-        scope: Partitions,
-        deadline: Duration,
-    ) -> Result<BulkReplayed, Error> {
-        let selected = letters_of(&request.filter);
-        let receivers = if request.is_group_only { selected } else { selected.groups(None) };
-        self.require_in(Manage, receivers, &scope)?;
-        Ok(self.api.replay_matching_in(request, scope, deadline).await?)
-    }
-
-    /// Needs `manage` on what the filter selects.
-    pub async fn delete_listed_letters(
-        self,
-        filter: DeadLetterQuery,
+        request: DeadLetterRequest,
         deadline: Duration,
     ) -> Result<u64, Error> {
-        self.delete_listed_letters_in(filter, Partitions::All, deadline).await
-    }
-
-    /// The same for the partitions of a scope.
-    pub async fn delete_listed_letters_in(
-        self,
-        filter: DeadLetterQuery,
-        scope: Partitions,
-        deadline: Duration,
-    ) -> Result<u64, Error> {
-        self.require_in(Manage, letters_of(&filter), &scope)?;
-        Ok(self.api.delete_listed_letters_in(filter, scope, deadline).await?)
+        self.require_in(Manage, letters_of(&request.query), &request.scope)?;
+        Ok(self.api.delete_dead_letters(request, deadline).await?)
     }
 
     /// Needs `manage` on what is selected.

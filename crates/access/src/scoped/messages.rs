@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use queen_api::{
-    Ack, AckAnswer, Acks, Api, CommitRequest, ConsumeRequest, Consumed, Extended, LeaseExtension,
-    PopRequest, PopTarget, PushAnswer, Pushes, RequestId, Seek, TransactionAnswer,
+    Ack, AckAnswer, Acks, Api, CommitRequest, ConsumeRequest, Consumed, LeaseExtension, PopRequest,
+    PopTarget, PushAnswer, Pushes, Renewed, RequestId, Seek, TransactionAnswer,
 };
 use queen_record::ids::{Micros, Tenant};
 
@@ -174,15 +174,15 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Extends the lease only on partitions that the caller may consume. The grants replace the request's filter.
-    pub async fn extend_lease(
+    pub async fn renew_lease(
         self,
         mut request: LeaseExtension,
         deadline: Duration,
-    ) -> Result<Extended, Error> {
+    ) -> Result<Renewed, Error> {
         if let Some(grants) = self.grants {
             request.filter = Some(grants.clone());
         }
-        Ok(self.api.extend_lease(request, deadline).await?)
+        Ok(self.api.renew_lease(request, deadline).await?)
     }
 
     /// Needs `consume` for the group on the partition, or on the whole queue.

@@ -1,13 +1,12 @@
 //! Reads of what the request names. A missing queue, partition or group filter stands for all of them.
 
 use queen_api::{
-    Api, BusyPartitions, Changed, ChangedQuery, DeadLetterQuery, FetchRequest, FetchedMessages,
-    Label, LabelSummary, Limited, ListedLetters, MessageQuery, OffsetFound, OffsetQuery, Overview,
-    PartitionLag, PartitionLagQuery, PartitionRef, QueueDepth, QueueDetail, QueueTotals,
-    SearchHits, SearchQuery,
+    Api, BrowseRequest, BusyPartitions, Changed, ChangedQuery, DeadLetterRequest, FetchRequest,
+    FetchedMessages, Label, LabelSummary, LagRequest, Limited, ListedLetters, OffsetFound,
+    OffsetQuery, Overview, PartitionLag, PartitionRef, QueueDepth, QueueDetail, QueueTotals,
+    SearchHits, SearchRequest,
 };
-use queen_api::{DeliveryStatus, DescribedMessage, MessageList, MessageReport};
-use queen_model::Partitions;
+use queen_api::{DescribedMessage, MessageList, MessageReport};
 use queen_record::ids::Tenant;
 
 use super::Scoped;
@@ -55,75 +54,43 @@ impl<A: Api> Scoped<'_, A> {
         Ok(self.api.busy_partitions(tenant, queue, limit).await?)
     }
 
-    /// Needs `read` or `consume` on what the query selects.
-    pub async fn partition_lag(
-        self,
-        query: PartitionLagQuery,
-    ) -> Result<Limited<Vec<PartitionLag>>, Error> {
-        self.partition_lag_in(query, Partitions::All).await
-    }
-
     /// Needs `read` or `consume` on what the query and the scope select.
-    pub async fn partition_lag_in(
+    pub async fn explain_lag(
         self,
-        query: PartitionLagQuery,
-        scope: Partitions,
+        request: LagRequest,
     ) -> Result<Limited<Vec<PartitionLag>>, Error> {
+        let query = &request.query;
         let selected = Resource::filtered(query.queue.as_deref(), query.partition.as_deref());
-        self.require_sight_in(selected.groups(query.group.as_deref()), &scope)?;
-        Ok(self.api.partition_lag_in(query, scope).await?)
-    }
-
-    /// Needs `read` on what the query selects.
-    pub async fn list_dead_letters(self, query: DeadLetterQuery) -> Result<ListedLetters, Error> {
-        self.list_dead_letters_in(query, Partitions::All).await
+        self.require_sight_in(selected.groups(query.group.as_deref()), &request.scope)?;
+        Ok(self.api.explain_lag(request).await?)
     }
 
     /// Needs `read` on what the query and the scope select.
-    pub async fn list_dead_letters_in(
+    pub async fn browse_dead_letters(
         self,
-        query: DeadLetterQuery,
-        scope: Partitions,
+        request: DeadLetterRequest,
     ) -> Result<ListedLetters, Error> {
-        self.require_in(Read, letters_of(&query), &scope)?;
-        Ok(self.api.list_dead_letters_in(query, scope).await?)
-    }
-
-    /// Needs `read` on what the query selects.
-    pub async fn list_messages(
-        self,
-        query: MessageQuery,
-        status: Option<DeliveryStatus>,
-    ) -> Result<Limited<MessageList>, Error> {
-        self.list_messages_in(query, status, Partitions::All).await
+        self.require_in(Read, letters_of(&request.query), &request.scope)?;
+        Ok(self.api.browse_dead_letters(request).await?)
     }
 
     /// Needs `read` on what the query and the scope select.
-    pub async fn list_messages_in(
+    pub async fn browse_messages(
         self,
-        query: MessageQuery,
-        status: Option<DeliveryStatus>,
-        scope: Partitions,
+        request: BrowseRequest,
     ) -> Result<Limited<MessageList>, Error> {
+        let query = &request.query;
         let selected = Resource::filtered(query.queue.as_deref(), query.partition.as_deref());
-        self.require_in(Read, selected, &scope)?;
-        Ok(self.api.list_messages_in(query, status, scope).await?)
-    }
-
-    /// Needs `read` on what the query selects.
-    pub async fn search_messages(self, query: SearchQuery) -> Result<Option<SearchHits>, Error> {
-        self.search_messages_in(query, Partitions::All).await
+        self.require_in(Read, selected, &request.scope)?;
+        Ok(self.api.browse_messages(request).await?)
     }
 
     /// Needs `read` on what the query and the scope select.
-    pub async fn search_messages_in(
-        self,
-        query: SearchQuery,
-        scope: Partitions,
-    ) -> Result<Option<SearchHits>, Error> {
+    pub async fn find_messages(self, request: SearchRequest) -> Result<Option<SearchHits>, Error> {
+        let query = &request.query;
         let selected = Resource::filtered(query.queue.as_deref(), query.partition.as_deref());
-        self.require_in(Read, selected, &scope)?;
-        Ok(self.api.search_messages_in(query, scope).await?)
+        self.require_in(Read, selected, &request.scope)?;
+        Ok(self.api.find_messages(request).await?)
     }
 
     /// Needs `read` on the partition, and shows only the groups that the caller may read.

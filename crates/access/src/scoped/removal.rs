@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use queen_api::{
-    Api, CallError, CancelRequest, Cancelled, ErasureStatus, LeaseExtension, PurgeRequest, Purged,
-    Renewed, Selection,
+    Api, CallError, CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Purged, Selection,
 };
-use queen_api::{ExportPage, ImportBatch, ImportStart, Imported};
+use queen_api::{ExportPage, ExportRequest, ImportBatch, ImportStart, Imported};
 use queen_record::ids::{Tenant, Uuid};
 use queen_transfer::Header;
 
@@ -68,28 +67,13 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `read` for all groups on every partition that the selection can cover.
-    pub async fn export(
+    pub async fn export_messages(
         self,
-        selection: Selection,
-        cursor: Option<String>,
-    ) -> Result<Option<Vec<u8>>, Error> {
-        self.require_on(Read, &selection)?;
-        let queue = cursor.is_none().then(|| selection.queue.clone());
-        let lines = self.api.export(selection, cursor).await?;
-        lines.map(|lines| self.hide_filters(queue.as_deref(), lines)).transpose()
-    }
-
-    /// As [`Scoped::export`].
-    pub async fn export_page(
-        self,
-        selection: Selection,
-        cursor: Option<String>,
+        request: ExportRequest,
     ) -> Result<Option<ExportPage>, Error> {
-        self.require_on(Read, &selection)?;
-        let queue = cursor.is_none().then(|| selection.queue.clone());
-        let Some(mut page) = self.api.export_page(selection, cursor).await? else {
-            return Ok(None);
-        };
+        self.require_on(Read, &request.selection)?;
+        let queue = request.cursor.is_none().then(|| request.selection.queue.clone());
+        let Some(mut page) = self.api.export_messages(request).await? else { return Ok(None) };
         page.lines = self.hide_filters(queue.as_deref(), page.lines)?;
         Ok(Some(page))
     }
@@ -141,17 +125,5 @@ impl<A: Api> Scoped<'_, A> {
             item.producer_sub = subject.map(str::to_owned);
         }
         Ok(self.api.import(batch, deadline).await?)
-    }
-
-    /// As [`Scoped::extend_lease`].
-    pub async fn renew_lease(
-        self,
-        mut request: LeaseExtension,
-        deadline: Duration,
-    ) -> Result<Renewed, Error> {
-        if let Some(grants) = self.grants {
-            request.filter = Some(grants.clone());
-        }
-        Ok(self.api.renew_lease(request, deadline).await?)
     }
 }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use queen_api::{
-    Api, CheckedFlush, CycleAnswer, PartitionRef, Pushes, QueryCycle, QueryStateQuery,
-    QueryStateRow, QuerySummary, QuietClaim, QuietClaimed, Registered, Registration, RequestId,
-    StatePartitions, StatePartitionsQuery, WindowEnd,
+    Api, CycleAnswer, CycleCommit, PartitionRef, QueryStateQuery, QueryStateRow, QuerySummary,
+    QuietClaim, QuietClaimed, Registered, Registration, StatePartitions, StatePartitionsQuery,
+    WindowEnd,
 };
 use queen_record::ids::{Micros, PartitionId, Tenant};
 
@@ -44,73 +44,29 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `consume` on the query's source and on the partition's queue, and `produce` on each destination.
-    pub async fn commit_cycle(
+    pub async fn commit_query_cycle(
         self,
-        tenant: Tenant,
-        cycle: QueryCycle,
-        pushes: Pushes<'_>,
-        request: RequestId,
+        request: CycleCommit<'_>,
         deadline: Duration,
     ) -> Result<CycleAnswer, Error> {
-        match self.check_cycle(tenant, &cycle, pushes)? {
-            Some(missing) => Ok(missing),
-            None => Ok(self.api.commit_cycle(tenant, cycle, pushes, request, deadline).await?),
+        self.check_pushes(request.pushes)?;
+        if self.grants.is_some() {
+            let source = self.api.query_source_by_id(request.tenant, request.cycle.query);
+            let Some(source) = source else { return Ok(CycleAnswer::NoQuery) };
+            if !self.allows(Consume, whole(&source)) {
+                let text = "the token has no consume grant for the source of this query";
+                return Err(Forbidden(text.to_owned()).into());
+            }
         }
-    }
-
-    /// Needs the same as [`Scoped::commit_cycle`].
-    pub async fn commit_flush(
-        self,
-        tenant: Tenant,
-        flush: (QueryCycle, String),
-        pushes: Pushes<'_>,
-        request: RequestId,
-        deadline: Duration,
-    ) -> Result<CycleAnswer, Error> {
-        match self.check_cycle(tenant, &flush.0, pushes)? {
-            Some(missing) => Ok(missing),
-            None => Ok(self.api.commit_flush(tenant, flush, pushes, request, deadline).await?),
+        if !self.check_source(request.tenant, request.cycle.partition)? {
+            return Ok(CycleAnswer::NoPartition);
         }
-    }
-
-    /// Needs the same as [`Scoped::commit_cycle`].
-    pub async fn commit_checked_flush(
-        self,
-        tenant: Tenant,
-        flush: CheckedFlush,
-        pushes: Pushes<'_>,
-        request: RequestId,
-        deadline: Duration,
-    ) -> Result<CycleAnswer, Error> {
-        if let Some(missing) = self.check_cycle(tenant, &flush.cycle, pushes)? {
-            return Ok(missing);
-        }
-        Ok(self.api.commit_checked_flush(tenant, flush, pushes, request, deadline).await?)
+        Ok(self.api.commit_query_cycle(request, deadline).await?)
     }
 
     /// Needs no grant.
     pub fn applied_time(self) -> Option<Micros> {
         self.api.applied_time()
-    }
-
-    /// Returns the response if the query or the partition does not exist.
-    fn check_cycle(
-        self,
-        tenant: Tenant,
-        cycle: &QueryCycle,
-        pushes: Pushes<'_>,
-    ) -> Result<Option<CycleAnswer>, Forbidden> {
-        self.check_pushes(pushes)?;
-        if self.grants.is_some() {
-            let source = self.api.query_source_by_id(tenant, cycle.query);
-            let Some(source) = source else { return Ok(Some(CycleAnswer::NoQuery)) };
-            if !self.allows(Consume, whole(&source)) {
-                return Err(Forbidden(
-                    "the token has no consume grant for the source of this query".to_owned(),
-                ));
-            }
-        }
-        Ok((!self.check_source(tenant, cycle.partition)?).then_some(CycleAnswer::NoPartition))
     }
 
     /// Needs `consume` on the queue of each partition.

@@ -4,16 +4,16 @@
 
 use std::time::Duration;
 
-use queen_model::Refusal;
+use queen_model::{Partitions, Refusal};
 use queen_record::ids::Tenant;
 
 use super::{AckItem, Transaction, TransactionAck};
 use crate::{
-    Ack, AckAnswer, Acks, Api, CallError, CommitRequest, Configured, ConsumeRequest, Consumed,
-    CycleAnswer, Extended, GroupAck, GroupOnQueue, LagReport, LaggingCursor, LeaseExtension,
-    Limited, LinkError, MembersError, MessageEntries, MessagePage, MessageQuery, PushAnswer,
-    Pushes, QueryCycle, QueueChange, QueueDetail, QueueTotals, Reads, Replay, ReplayRequest,
-    RequestId, TransactionAnswer,
+    Ack, AckAnswer, Acks, Api, CallError, CheckedFlush, CommitRequest, Configured, ConsumeRequest,
+    Consumed, CycleAnswer, CycleCommit, Extended, GroupAck, GroupOnQueue, LagReport, LaggingCursor,
+    LeaseExtension, Limited, LinkError, MembersError, MessageEntries, MessagePage, MessageQuery,
+    PushAnswer, Pushes, QueryCycle, QueueChange, QueueDetail, QueueTotals, Reads, Replay,
+    ReplayRequest, RequestId, TransactionAnswer,
 };
 
 /// The refusal of a request that uses a feature which the implementation lacks.
@@ -23,6 +23,16 @@ pub(crate) fn unsupported(feature: &str) -> CallError {
 
 pub(crate) fn refuse_if(is_used: bool, feature: &str) -> Result<(), CallError> {
     if is_used { Err(unsupported(feature)) } else { Ok(()) }
+}
+
+/// Puts a scope into the `partition` of a query.
+pub(crate) fn narrow(partition: &mut Option<String>, scope: Partitions) -> Result<(), CallError> {
+    match scope {
+        Partitions::All => {}
+        Partitions::One(name) if partition.is_none() => *partition = Some(name),
+        _ => return Err(unsupported("keys and prefixes")),
+    }
+    Ok(())
 }
 
 pub(crate) fn timer_ops(
@@ -66,6 +76,21 @@ pub(crate) async fn produce(
 ) -> Result<Vec<PushAnswer>, CallError> {
     refuse_if(pushes.has_headers(), "headers")?;
     api.push(tenant, super::messages::batch(pushes, &mut Vec::new()), request, deadline).await
+}
+
+pub(crate) async fn commit_query_cycle(
+    api: &(impl Api + ?Sized),
+    CycleCommit { tenant, cycle, pushes, request, flush_group, flush_read_at }: CycleCommit<'_>,
+    deadline: Duration,
+) -> Result<CycleAnswer, CallError> {
+    if let Some(read_at) = flush_read_at {
+        let flush = CheckedFlush::new(cycle, flush_group, read_at);
+        return api.commit_checked_flush(tenant, flush, pushes, request, deadline).await;
+    }
+    match flush_group {
+        Some(group) => api.commit_flush(tenant, (cycle, group), pushes, request, deadline).await,
+        None => api.commit_cycle(tenant, cycle, pushes, request, deadline).await,
+    }
 }
 
 pub(crate) async fn commit_cycle(

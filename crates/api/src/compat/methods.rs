@@ -6,7 +6,7 @@
 macro_rules! superseded_writes {
     () => {
         /// Does all of a query's cycle or nothing.
-        #[deprecated(note = "use `commit_cycle`")]
+        #[deprecated(note = "use `commit_query_cycle`")]
         fn cycle(
             &self,
             tenant: Tenant,
@@ -108,7 +108,7 @@ macro_rules! superseded_writes {
         }
 
         /// Moves the expiry of every live partition lease of this id.
-        #[deprecated(note = "use `extend_lease`")]
+        #[deprecated(note = "use `renew_lease`")]
         fn extend(
             &self,
             tenant: Tenant,
@@ -118,7 +118,7 @@ macro_rules! superseded_writes {
         ) -> impl Future<Output = Result<$crate::Extended, CallError>> + Send;
 
         /// Only on the partitions that `filter` allows.
-        #[deprecated(note = "use `extend_lease`")]
+        #[deprecated(note = "use `renew_lease`")]
         fn extend_within(
             &self,
             _tenant: Tenant,
@@ -178,6 +178,124 @@ macro_rules! superseded_writes {
         ) -> impl Future<Output = Result<Option<$crate::Replay>, CallError>> + Send {
             async { Err(fallback::unsupported("failedGroupOnly")) }
         }
+
+        /// Moves the expiry of the live partition leases of an id.
+        #[deprecated(note = "use `renew_lease`")]
+        fn extend_lease(
+            &self,
+            request: LeaseExtension,
+            deadline: Duration,
+        ) -> impl Future<Output = Result<Extended, CallError>> + Send {
+            fallback::extend_lease(self, request, deadline)
+        }
+
+        /// The [`ExportPage::lines`] of a page; `None` if the queue does not exist.
+        #[deprecated(note = "use `export_messages`")]
+        fn export(
+            &self,
+            _selection: Selection,
+            _cursor: Option<String>,
+        ) -> impl Future<Output = Result<Option<Vec<u8>>, CallError>> + Send {
+            async { Err(fallback::unsupported("exports")) }
+        }
+
+        /// Like [`Api::export`], and names the partitions that end at an open transaction.
+        #[deprecated(note = "use `export_messages`")]
+        fn export_page(
+            &self,
+            selection: Selection,
+            cursor: Option<String>,
+        ) -> impl Future<Output = Result<Option<ExportPage>, CallError>> + Send {
+            let lines = self.export(selection, cursor);
+            async { Ok(lines.await?.map(|lines| ExportPage { lines, incomplete: Vec::new() })) }
+        }
+
+        /// Replays the dead letters that match a filter, oldest first in each partition.
+        #[deprecated(note = "use `replay_dead_letters`")]
+        fn replay_matching(
+            &self,
+            _request: BulkReplay,
+            _deadline: Duration,
+        ) -> impl Future<Output = Result<BulkReplayed, CallError>> + Send {
+            async { Err(fallback::unsupported("bulk replay")) }
+        }
+
+        /// Like [`Api::replay_matching`].
+        #[deprecated(note = "use `replay_dead_letters`")]
+        fn replay_matching_in(
+            &self,
+            mut request: BulkReplay,
+            scope: queen_model::Partitions,
+            deadline: Duration,
+        ) -> impl Future<Output = Result<BulkReplayed, CallError>> + Send {
+            async move {
+                fallback::narrow(&mut request.filter.partition, scope)?;
+                self.replay_matching(request, deadline).await
+            }
+        }
+
+        /// Deletes the dead letters that [`Reads::list_dead_letters`] lists for one queue.
+        #[deprecated(note = "use `delete_dead_letters`")]
+        fn delete_listed_letters(
+            &self,
+            _filter: DeadLetterQuery,
+            _deadline: Duration,
+        ) -> impl Future<Output = Result<u64, CallError>> + Send {
+            async { Err(fallback::unsupported("deleting by filter")) }
+        }
+
+        /// Like [`Api::delete_listed_letters`].
+        #[deprecated(note = "use `delete_dead_letters`")]
+        fn delete_listed_letters_in(
+            &self,
+            mut filter: DeadLetterQuery,
+            scope: queen_model::Partitions,
+            deadline: Duration,
+        ) -> impl Future<Output = Result<u64, CallError>> + Send {
+            async move {
+                fallback::narrow(&mut filter.partition, scope)?;
+                self.delete_listed_letters(filter, deadline).await
+            }
+        }
+
+        /// Does all of a query's cycle or nothing.
+        #[deprecated(note = "use `commit_query_cycle`")]
+        fn commit_cycle(
+            &self,
+            tenant: Tenant,
+            cycle: QueryCycle,
+            pushes: Pushes<'_>,
+            request: RequestId,
+            deadline: Duration,
+        ) -> impl Future<Output = Result<CycleAnswer, CallError>> + Send {
+            fallback::commit_cycle(self, (tenant, cycle), pushes, request, deadline)
+        }
+
+        /// Commits a cycle with a [`CycleCommit::flush_group`].
+        #[deprecated(note = "use `commit_query_cycle`")]
+        fn commit_flush(
+            &self,
+            tenant: Tenant,
+            flush: (QueryCycle, String),
+            pushes: Pushes<'_>,
+            request: RequestId,
+            deadline: Duration,
+        ) -> impl Future<Output = Result<CycleAnswer, CallError>> + Send {
+            self.commit_cycle(tenant, flush.0, pushes, request, deadline)
+        }
+
+        /// Commits a cycle with a [`CycleCommit::flush_read_at`].
+        #[deprecated(note = "use `commit_query_cycle`")]
+        fn commit_checked_flush(
+            &self,
+            _tenant: Tenant,
+            _flush: CheckedFlush,
+            _pushes: Pushes<'_>,
+            _request: RequestId,
+            _deadline: Duration,
+        ) -> impl Future<Output = Result<CycleAnswer, CallError>> + Send {
+            async { Err(fallback::unsupported("checked flushes")) }
+        }
     };
 }
 
@@ -185,14 +303,14 @@ macro_rules! superseded_writes {
 macro_rules! superseded_reads {
     () => {
         /// A page of dead letters.
-        #[deprecated(note = "use `list_dead_letters`")]
+        #[deprecated(note = "use `browse_dead_letters`")]
         fn dead_letters(
             &self,
             query: DeadLetterQuery,
         ) -> impl Future<Output = Result<$crate::DeadLetterPage, CallError>> + Send;
 
         /// One step of a message search; `None` if the query names a queue that does not exist.
-        #[deprecated(note = "use `search_messages`")]
+        #[deprecated(note = "use `find_messages`")]
         fn search(
             &self,
             _query: $crate::SearchQuery,
@@ -233,14 +351,14 @@ macro_rules! superseded_reads {
         ) -> impl Future<Output = Result<Option<$crate::QueueDetail>, CallError>> + Send;
 
         /// A page of messages, newest first.
-        #[deprecated(note = "use `list_messages`")]
+        #[deprecated(note = "use `browse_messages`")]
         fn messages(
             &self,
             query: $crate::MessageQuery,
         ) -> impl Future<Output = Result<$crate::MessagePage, CallError>> + Send;
 
         /// A page of messages, newest first.
-        #[deprecated(note = "use `list_messages`")]
+        #[deprecated(note = "use `browse_messages`")]
         fn messages_limited(
             &self,
             query: $crate::MessageQuery,
@@ -273,7 +391,120 @@ macro_rules! superseded_reads {
             tenant: Tenant,
             seconds_min: i64,
         ) -> impl Future<Output = Result<Vec<$crate::LaggingCursor>, CallError>> + Send;
+
+        /// Partitions with a backlog, each with the reason. Only the leader knows who is polling.
+        #[deprecated(note = "use `explain_lag`")]
+        fn partition_lag(
+            &self,
+            _query: $crate::PartitionLagQuery,
+        ) -> impl Future<Output = Result<Limited<Vec<$crate::PartitionLag>>, CallError>> + Send {
+            async { Err(fallback::unsupported("explaining lag")) }
+        }
+
+        /// Like [`Reads::partition_lag`].
+        #[deprecated(note = "use `explain_lag`")]
+        fn partition_lag_in(
+            &self,
+            mut query: $crate::PartitionLagQuery,
+            scope: queen_model::Partitions,
+        ) -> impl Future<Output = Result<Limited<Vec<$crate::PartitionLag>>, CallError>> + Send {
+            async move {
+                fallback::narrow(&mut query.partition, scope)?;
+                self.partition_lag(query).await
+            }
+        }
+
+        /// One step of a message search; `None` if the query names a queue that does not exist.
+        #[deprecated(note = "use `find_messages`")]
+        fn search_messages(
+            &self,
+            query: $crate::SearchQuery,
+        ) -> impl Future<Output = Result<Option<$crate::SearchHits>, CallError>> + Send {
+            async move { Ok(self.search(query).await?.map(Into::into)) }
+        }
+
+        /// Like [`Reads::search_messages`].
+        #[deprecated(note = "use `find_messages`")]
+        fn search_messages_in(
+            &self,
+            mut query: $crate::SearchQuery,
+            scope: queen_model::Partitions,
+        ) -> impl Future<Output = Result<Option<$crate::SearchHits>, CallError>> + Send {
+            async move {
+                fallback::narrow(&mut query.partition, scope)?;
+                self.search_messages(query).await
+            }
+        }
+
+        /// A page of dead letters.
+        #[deprecated(note = "use `browse_dead_letters`")]
+        fn list_dead_letters(
+            &self,
+            query: DeadLetterQuery,
+        ) -> impl Future<Output = Result<ListedLetters, CallError>> + Send {
+            async move { self.dead_letters(query).await.map(Into::into) }
+        }
+
+        /// Like [`Reads::list_dead_letters`].
+        #[deprecated(note = "use `browse_dead_letters`")]
+        fn list_dead_letters_in(
+            &self,
+            mut query: DeadLetterQuery,
+            scope: queen_model::Partitions,
+        ) -> impl Future<Output = Result<ListedLetters, CallError>> + Send {
+            async move {
+                fallback::narrow(&mut query.partition, scope)?;
+                self.list_dead_letters(query).await
+            }
+        }
+
+        /// A page of messages, newest first. `status` replaces the query's own.
+        #[deprecated(note = "use `browse_messages`")]
+        fn list_messages(
+            &self,
+            query: MessageQuery,
+            status: Option<$crate::DeliveryStatus>,
+        ) -> impl Future<Output = Result<Limited<$crate::MessageList>, CallError>> + Send {
+            fallback::list_messages(self, query, status)
+        }
+
+        /// Like [`Reads::list_messages`].
+        #[deprecated(note = "use `browse_messages`")]
+        fn list_messages_in(
+            &self,
+            mut query: MessageQuery,
+            status: Option<$crate::DeliveryStatus>,
+            scope: queen_model::Partitions,
+        ) -> impl Future<Output = Result<Limited<$crate::MessageList>, CallError>> + Send {
+            async move {
+                fallback::narrow(&mut query.partition, scope)?;
+                self.list_messages(query, status).await
+            }
+        }
     };
 }
 
-pub(crate) use {superseded_reads, superseded_writes};
+/// Declares the superseded methods of `EphemeralQueues`.
+macro_rules! superseded_ephemeral {
+    () => {
+        /// Takes messages, and waits for some no longer than `wait`; dropped, it has taken none.
+        #[deprecated(note = "use `ephemeral_consume`")]
+        fn ephemeral_pop(
+            &self,
+            pop: Pop,
+            wait: Option<Duration>,
+        ) -> impl Future<Output = Result<Vec<Delivered>, EphemeralError>> + Send;
+
+        /// Takes messages with [`EphemeralPop::is_confined`].
+        #[deprecated(note = "use `ephemeral_consume`")]
+        fn ephemeral_pop_confined(
+            &self,
+            pop: Pop,
+            wait: Option<Duration>,
+        ) -> impl Future<Output = Result<Vec<Delivered>, EphemeralError>> + Send {
+            self.ephemeral_pop(pop, wait)
+        }
+    };
+}
+
+pub(crate) use {superseded_ephemeral, superseded_reads, superseded_writes};

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use queen_api::CallError;
 use queen_api::ephemeral::{
-    Delivered, Depth, EphemeralError, EphemeralList, EphemeralPush, EphemeralQueues, GivenOptions,
-    Outcome, Pop, Removed, Settle,
+    Delivered, Depth, EphemeralError, EphemeralList, EphemeralPop, EphemeralPush, EphemeralQueues,
+    GivenOptions, Outcome, Pop, Removed, Settle,
 };
 use queen_api::offload::offload;
 use queen_cycle::{Command, DeclareCommand};
@@ -28,17 +28,6 @@ fn act<T>(shared: &Shared, act: impl FnOnce(&mut Engine, Micros) -> T) -> Result
 }
 
 impl Broker {
-    /// The flag says whether the caller is confined to the pop's partition.
-    async fn take_ephemeral(
-        &self,
-        pop: (&Pop, bool),
-        wait: Option<Duration>,
-    ) -> Result<Vec<Delivered>, EphemeralError> {
-        self.shared.check_flag(Flag::Ephemeral)?;
-        let popped = self.shared.ephemeral.pop(pop, wait).await;
-        Ok(popped.map_err(|_| self.shared.node.lifecycle.gone())??)
-    }
-
     /// Declares a queue, or declares it no more; whether it was.
     async fn declare(
         &self,
@@ -57,6 +46,8 @@ impl Broker {
     reason = "defaults are for implementations of earlier releases"
 )]
 impl EphemeralQueues for Broker {
+    queen_api::forward_superseded!(EphemeralQueues, "0.5");
+
     fn ephemeral_push(&self, push: EphemeralPush<'_>) -> Result<(), EphemeralError> {
         self.shared.check_flag(Flag::Ephemeral)?;
         // Only a consumer frees this memory, so these pushes stop one level before the durable ones.
@@ -72,20 +63,13 @@ impl EphemeralQueues for Broker {
         Ok(act(&self.shared, |engine, now| engine.push(now, push))??)
     }
 
-    async fn ephemeral_pop(
+    async fn ephemeral_consume(
         &self,
-        pop: Pop,
-        wait: Option<Duration>,
+        EphemeralPop { pop, wait, is_confined, .. }: EphemeralPop,
     ) -> Result<Vec<Delivered>, EphemeralError> {
-        self.take_ephemeral((&pop, false), wait).await
-    }
-
-    async fn ephemeral_pop_confined(
-        &self,
-        pop: Pop,
-        wait: Option<Duration>,
-    ) -> Result<Vec<Delivered>, EphemeralError> {
-        self.take_ephemeral((&pop, true), wait).await
+        self.shared.check_flag(Flag::Ephemeral)?;
+        let popped = self.shared.ephemeral.pop((&pop, is_confined), wait).await;
+        Ok(popped.map_err(|_| self.shared.node.lifecycle.gone())??)
     }
 
     fn ephemeral_give_back(&self, pop: &Pop, leases: &[Delivered]) {

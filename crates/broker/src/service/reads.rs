@@ -3,19 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::{
-    BusyPartitions, CallError, Changed, ChangedQuery, DeadLetterQuery, FETCH_WAIT_MAX,
-    FetchRequest, FetchedMessages, GroupOnQueue, GroupSummary, KvNamespace, KvPage, KvQuery, Label,
-    LabelSummary, LaggingCursor, ListedLetters, MessageQuery, OffsetFound, OffsetQuery, Overview,
-    PartitionRef, Position, QueryStateQuery, QueryStateRow, QueueDepth, QueueDetail, QueueLiveness,
-    QueueSummary, QueueTally, Reads, Stored, TimerDetail, TimerListing, TimerQuery, TraceNames,
-    TracePage, TraceQuery,
+    BrowseRequest, BusyPartitions, CallError, Changed, ChangedQuery, DeadLetterRequest,
+    FETCH_WAIT_MAX, FetchRequest, FetchedMessages, GroupOnQueue, GroupSummary, KvNamespace, KvPage,
+    KvQuery, Label, LabelSummary, LagRequest, LaggingCursor, ListedLetters, OffsetFound,
+    OffsetQuery, Overview, PartitionRef, Position, QueryStateQuery, QueryStateRow, QueueDepth,
+    QueueDetail, QueueLiveness, QueueSummary, QueueTally, Reads, SearchRequest, Stored,
+    TimerDetail, TimerListing, TimerQuery, TraceNames, TracePage, TraceQuery,
 };
-use queen_api::{ConsumerActivity, PartitionLag, PartitionLagQuery, SearchHits, SearchQuery};
-use queen_api::{
-    DeliveryStatus, History, LagReport, Limited, MessageList, MessageReport, QueueTotals,
-};
+use queen_api::{ConsumerActivity, PartitionLag, SearchHits};
+use queen_api::{History, LagReport, Limited, MessageList, MessageReport, QueueTotals};
 use queen_api::{KeyPage, KeyQuery, OutcomeQuery, QueueCounters, Selection, Uncompleted};
-use queen_model::{Flag, Partitions};
+use queen_model::Flag;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_views::arrivals::Waiter;
 use queen_views::{self as views, Fetch};
@@ -40,7 +38,7 @@ impl Broker {
     reason = "defaults are for implementations of earlier releases"
 )]
 impl Reads for Broker {
-    queen_api::forward_superseded!(Reads);
+    queen_api::forward_superseded!(Reads, "0.5");
 
     async fn queues(&self, tenant: Tenant, counts: bool) -> Result<Vec<QueueSummary>, CallError> {
         self.shared.service.read(move |data| views::queues(&data.views, tenant, counts)).await
@@ -71,17 +69,9 @@ impl Reads for Broker {
             .await
     }
 
-    async fn partition_lag(
+    async fn explain_lag(
         &self,
-        query: PartitionLagQuery,
-    ) -> Result<Limited<Vec<PartitionLag>>, CallError> {
-        self.partition_lag_in(query, Partitions::All).await
-    }
-
-    async fn partition_lag_in(
-        &self,
-        query: PartitionLagQuery,
-        scope: Partitions,
+        LagRequest { query, scope, .. }: LagRequest,
     ) -> Result<Limited<Vec<PartitionLag>>, CallError> {
         let (service, tenant) = (&self.shared.service, query.tenant);
         let mut lag =
@@ -122,14 +112,9 @@ impl Reads for Broker {
         self.shared.service.last_backup()
     }
 
-    async fn search_messages(&self, query: SearchQuery) -> Result<Option<SearchHits>, CallError> {
-        self.search_messages_in(query, Partitions::All).await
-    }
-
-    async fn search_messages_in(
+    async fn find_messages(
         &self,
-        query: SearchQuery,
-        scope: Partitions,
+        SearchRequest { query, scope, .. }: SearchRequest,
     ) -> Result<Option<SearchHits>, CallError> {
         let service = &self.shared.service;
         service.read(move |data| views::search_messages_in(&data.views, &query, &scope)).await
@@ -181,14 +166,9 @@ impl Reads for Broker {
             .await
     }
 
-    async fn list_dead_letters(&self, query: DeadLetterQuery) -> Result<ListedLetters, CallError> {
-        self.list_dead_letters_in(query, Partitions::All).await
-    }
-
-    async fn list_dead_letters_in(
+    async fn browse_dead_letters(
         &self,
-        query: DeadLetterQuery,
-        scope: Partitions,
+        DeadLetterRequest { query, scope, .. }: DeadLetterRequest,
     ) -> Result<ListedLetters, CallError> {
         let service = &self.shared.service;
         service.read(move |data| views::list_dead_letters_in(&data.views, &query, &scope)).await
@@ -208,19 +188,9 @@ impl Reads for Broker {
             .await
     }
 
-    async fn list_messages(
+    async fn browse_messages(
         &self,
-        query: MessageQuery,
-        status: Option<DeliveryStatus>,
-    ) -> Result<Limited<MessageList>, CallError> {
-        self.list_messages_in(query, status, Partitions::All).await
-    }
-
-    async fn list_messages_in(
-        &self,
-        query: MessageQuery,
-        status: Option<DeliveryStatus>,
-        scope: Partitions,
+        BrowseRequest { query, status, scope, .. }: BrowseRequest,
     ) -> Result<Limited<MessageList>, CallError> {
         let service = &self.shared.service;
         service.read(move |data| views::list_messages_in(&data.views, &query, status, &scope)).await

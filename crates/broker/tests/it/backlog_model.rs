@@ -140,7 +140,7 @@ impl Run {
     async fn replay(&mut self) {
         let query = DeadLetterQuery { tenant: T, limit: 1, ..DeadLetterQuery::default() };
         let api = self.rig.api();
-        for letter in api.list_dead_letters(query).await.unwrap().rows {
+        for letter in api.browse_dead_letters(query.into()).await.unwrap().rows {
             let (id, to) = (LetterRef::Id(letter.id), ReplayTo::default());
             let mut request = ReplayRequest::new(T, id, to);
             request.is_group_only = letter.offset % 2 != 0;
@@ -268,14 +268,7 @@ impl Run {
             let status = Some(MessageStatus::Pending);
             let query = MessageQuery { tenant: T, status, limit: 1, ..MessageQuery::default() };
             assert_eq!(
-                self.rig
-                    .api()
-                    .list_messages(query, status.map(Into::into))
-                    .await
-                    .unwrap()
-                    .value
-                    .page
-                    .rows,
+                self.rig.api().browse_messages(query.into()).await.unwrap().value.page.rows,
                 []
             );
         } else if listed.is_empty() {
@@ -343,7 +336,7 @@ async fn the_slowest_of_several_groups_without_a_cursor_counts() {
     assert_eq!(run.reported_for_queue().await, pending(1));
 
     let query = DeadLetterQuery { tenant: T, limit: 2, ..DeadLetterQuery::default() };
-    let letters = run.rig.api().list_dead_letters(query).await.unwrap().rows;
+    let letters = run.rig.api().browse_dead_letters(query.into()).await.unwrap().rows;
     assert_eq!(letters.len(), 2);
     for letter in letters {
         let (id, to) = (LetterRef::Id(letter.id), ReplayTo::default());

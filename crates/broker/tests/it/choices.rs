@@ -47,8 +47,8 @@ async fn labels_share_one_budget_and_one_lease() {
     let answer = rig.consume(request.clone()).await;
     assert_eq!((answer.claims.len(), ids(&answer).len()), (2, 5));
     let lease = answer.lease.unwrap().to_string();
-    let extended =
-        rig.api().extend_lease(LeaseExtension::new(T, lease, 60), DEADLINE).await.unwrap();
+    let extension = LeaseExtension::new(T, lease, 60);
+    let extended = rig.api().renew_lease(extension, DEADLINE).await.unwrap().extended;
     assert_eq!(extended.renewed, 2);
     let rest = rig.consume(PopRequest { partitions: Some(9), ..request }).await;
     assert_eq!(ids(&rest).len(), 3);

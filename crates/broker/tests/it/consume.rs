@@ -131,13 +131,14 @@ async fn a_lease_can_be_extended_while_it_lives() {
     let request = PopRequest { lease_seconds: Some(10), ..pop("q", "g", 1) };
     let popped = rig.consume(request).await;
     let lease = popped.lease.unwrap().to_string();
-    let extended =
-        rig.api().extend_lease(LeaseExtension::new(T, lease.clone(), 60), DEADLINE).await.unwrap();
+    let extension = LeaseExtension::new(T, lease.clone(), 60);
+    let extended = rig.api().renew_lease(extension, DEADLINE).await.unwrap().extended;
     assert_eq!(extended.renewed, 1);
     rig.advance_seconds(30);
     assert!(rig.pop("q", "g", 1).await.claims.is_empty());
     rig.ack("g", &popped, &[("1", AckStatus::Completed)]).await;
-    let gone = rig.api().extend_lease(LeaseExtension::new(T, lease, 60), DEADLINE).await.unwrap();
+    let extension = LeaseExtension::new(T, lease, 60);
+    let gone = rig.api().renew_lease(extension, DEADLINE).await.unwrap().extended;
     assert_eq!((gone.renewed, gone.expires), (0, None));
 }
 

@@ -50,7 +50,7 @@ async fn detail(rig: &Rig, id: &str) -> Result<DescribedMessage, CallError> {
 
 async fn dead_payloads(rig: &Rig) -> Result<Vec<String>, CallError> {
     let query = DeadLetterQuery { tenant: T, limit: 10, ..Default::default() };
-    let page = rig.api().list_dead_letters(query).await?;
+    let page = rig.api().browse_dead_letters(query.into()).await?;
     Ok(page.rows.iter().map(|letter| text(&letter.payload)).collect())
 }
 
@@ -231,7 +231,7 @@ async fn by_offset(rig: &Rig, offset: u64) -> Result<(String, String, bool), Cal
     let request = fetch(vec![FetchEntry { bytes_max: 1, ..entry("q", "p", offset) }]);
     let fetched = rig.api().fetch_messages(request).await;
     let query = MessageQuery { tenant: T, limit: 10, ..MessageQuery::default() };
-    let listed = rig.api().list_messages(query, None).await?.value.page;
+    let listed = rig.api().browse_messages(query.into()).await?.value.page;
     assert_eq!(fetched.is_err(), !listed.damaged.is_empty(), "{listed:?}");
     let mut fetched = fetched?;
     let message = fetched.remove(0).messages.remove(0);
@@ -356,8 +356,9 @@ async fn every_way_in_is_encrypted() {
         ..item
     });
     let cycle = QueryCycle { query, partition: source, settle: None, ops: Vec::new() };
-    let done =
-        api.commit_cycle(T, cycle, Pushes::Items(&[output]), REQUEST, DEADLINE).await.unwrap();
+    let outputs = [output];
+    let request = queen_api::CycleCommit::new(T, cycle, Pushes::Items(&outputs), REQUEST);
+    let done = api.commit_query_cycle(request, DEADLINE).await.unwrap();
     assert!(matches!(done, CycleAnswer::Committed { .. }), "{done:?}");
     assert_eq!(payloads(&rig.pop("out", QUEUE_MODE, 10).await), [&*text]);
     let popped = rig.pop("q", QUEUE_MODE, 10).await;

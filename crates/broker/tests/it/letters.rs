@@ -21,7 +21,7 @@ async fn bury(rig: &Rig, queue: &str, id: &str) -> PartitionId {
 
 async fn letters(rig: &Rig) -> Vec<(Uuid, String)> {
     let query = DeadLetterQuery { tenant: T, limit: 100, ..DeadLetterQuery::default() };
-    let page = rig.api().list_dead_letters(query).await.unwrap();
+    let page = rig.api().browse_dead_letters(query.into()).await.unwrap();
     page.rows.into_iter().map(|row| (row.id, row.transaction_id)).collect()
 }
 
@@ -70,7 +70,7 @@ async fn pages_of_many_letters_follow_each_other() {
     }
     let api = rig.api();
     let page = async |query: DeadLetterQuery| {
-        let page = api.list_dead_letters(query).await.unwrap();
+        let page = api.browse_dead_letters(query.into()).await.unwrap();
         let rows = page.rows.into_iter().map(|row| (row.failed, row.id, row.queue));
         (rows.collect::<Vec<_>>(), page.total)
     };

@@ -148,7 +148,7 @@ async fn run(ops: Vec<Op>) {
             Op::Extend { held: at } if !held.is_empty() => {
                 let claim = held[at % held.len()].clone();
                 let extension = LeaseExtension::new(T, claim.lease.to_string(), LEASE_S);
-                let done = rig.api().extend_lease(extension, DEADLINE).await.unwrap();
+                let done = rig.api().renew_lease(extension, DEADLINE).await.unwrap().extended;
                 assert_eq!(done.renewed > 0, any_live(&mut model, &held, claim.lease), "{claim:?}");
                 let now = model.now_s;
                 for cursor in model.cursors.values_mut() {
@@ -169,7 +169,7 @@ async fn run(ops: Vec<Op>) {
         }
     }
     let query = queen_broker::api::DeadLetterQuery { tenant: T, limit: 1000, ..Default::default() };
-    let page = rig.api().list_dead_letters(query).await.unwrap();
+    let page = rig.api().browse_dead_letters(query.into()).await.unwrap();
     let mut filed: Vec<String> = page.rows.iter().map(|row| row.transaction_id.clone()).collect();
     filed.sort();
     model.dead.sort();

@@ -109,7 +109,7 @@ async fn run(ops: Vec<Op>, dice: Dice, pages: PageLimits) {
             Op::Look(queue) => {
                 let queue = QUEUES[..2].get(queue).map(|queue| (*queue).into());
                 let query = MessageQuery { tenant: T, queue, limit: 3, ..MessageQuery::default() };
-                rig.api().list_messages(query, None).await.unwrap();
+                rig.api().browse_messages(query.into()).await.unwrap();
             }
         }
     }
@@ -310,13 +310,7 @@ async fn check_browse(rig: &Rig, parts: &[Part], dice: &mut Roll) {
             )
         })
         .collect();
-    let page = rig
-        .api()
-        .list_messages(query.clone(), query.status.map(Into::into))
-        .await
-        .unwrap()
-        .value
-        .page;
+    let page = rig.api().browse_messages(query.clone().into()).await.unwrap().value.page;
     let found: Vec<_> = page
         .rows
         .iter()

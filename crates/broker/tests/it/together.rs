@@ -162,7 +162,7 @@ async fn dead_letters_outlive_their_group_and_are_filed_on_demand() {
     rig.api().delete_group(T, "g".into(), None, true, DEADLINE).await.unwrap();
     rig.restart();
     let query = DeadLetterQuery { tenant: T, limit: 10, ..Default::default() };
-    let page = rig.api().list_dead_letters(query).await.unwrap();
+    let page = rig.api().browse_dead_letters(query.into()).await.unwrap();
     assert_eq!(page.rows.iter().map(|row| &*row.transaction_id).collect::<Vec<_>>(), ["filed"]);
 }
 

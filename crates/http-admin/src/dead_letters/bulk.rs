@@ -1,7 +1,7 @@
 //! `POST /api/v1/dlq/replay`: replays the dead letters that match the filters of the list.
 
 use hyper::StatusCode;
-use queen_api::{Api, BulkReplay, DeadLetterQuery, Selection};
+use queen_api::{Api, BulkReplay, BulkReplayRequest, DeadLetterQuery, Selection};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
@@ -59,8 +59,8 @@ async fn replay<A: Api>(call: &Call<'_, A>) -> Handled {
     let scope = scope_of(call, &filter, Purpose::Change)?;
     let dry_run = filter.queue.clone().filter(|_| is_dry_run && scope.fields().1.is_some());
     let dry_run = dry_run.map(|queue| Selection::new(call.tenant, queue, scope.clone()));
-    let request = BulkReplay { filter, is_group_only, is_dry_run };
-    let done = call.api()?.replay_matching_in(request, scope, call.deadline()).await?;
+    let request = BulkReplayRequest::new(BulkReplay { filter, is_group_only, is_dry_run }, scope);
+    let done = call.api()?.replay_dead_letters(request, call.deadline()).await?;
     if let Some(queue) = call.query.text("queue")?
         && call.api()?.retry_policy(call.tenant, &queue).is_none()
     {

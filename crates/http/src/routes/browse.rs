@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::ops::Not;
 
 use queen_api::{
-    Api, DamagedMessages, DeliveryStatus, Limited, MessageEntry, MessageList, MessageQuery,
-    escaped_len,
+    Api, BrowseRequest, DamagedMessages, DeliveryStatus, Limited, MessageEntry, MessageList,
+    MessageQuery, escaped_len,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::Handled;
@@ -58,25 +58,21 @@ async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
     let queue = owned("queue")?;
     let scope =
         ScopeFields::of_query(call)?.resolve(call, (queue.as_deref(), None), Purpose::Read)?;
-    let Limited { value: MessageList { page, statuses, .. }, truncated } = call
-        .api()?
-        .list_messages_in(
-            MessageQuery {
-                tenant: call.tenant,
-                queue,
-                partition: None,
-                namespace: owned("namespace")?,
-                task: owned("task")?,
-                status: None,
-                from: query.time("from")?,
-                to: query.time("to")?,
-                limit,
-                offset,
-            },
-            status,
-            scope,
-        )
-        .await?;
+    let api = call.api()?;
+    let query = MessageQuery {
+        tenant: call.tenant,
+        queue,
+        partition: None,
+        namespace: owned("namespace")?,
+        task: owned("task")?,
+        status: None,
+        from: query.time("from")?,
+        to: query.time("to")?,
+        limit,
+        offset,
+    };
+    let Limited { value: MessageList { page, statuses, .. }, truncated } =
+        api.browse_messages(queen_api::build!(BrowseRequest { query, status, scope })).await?;
     let damaged = page.damaged.iter().map(damaged_len).sum::<u64>();
     let bytes = page.rows.iter().map(json_len).sum::<u64>() + damaged + 256;
     let room = call.room(bytes).await?;

@@ -7,21 +7,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use queen_api::{
-    Ack, AckAnswer, AckDone, Acks, Admission, Api, Backup, BatchSettled, BulkReplay, BulkReplayed,
-    CallError, ClusterStats, CommitRequest, Compared, Configured, ConsumeRequest, Consumed,
-    CycleAnswer, CycleDone, DeadLetterQuery, DemotionToken, Extended, FramedGroup, GroupAck,
-    GroupDeleted, Health, KvOp, KvOutcome, KvResult, LeaseExtension, LetterRef, LetterSelect,
-    LinkChange, LinkError, LinkStatus, Members, MembersChange, MembersError, MemoryPressure, Place,
-    PopRequest, PositionSet, PushAnswer, PushStatus, Pushes, QueryCycle, QueueChange, QuietClaim,
-    QuietClaimed, Registered, Registration, Replay, ReplayRequest, ReplayTo, RequestId, Seek,
-    StoredMessage, StuckPartitions, TimerChange, TimerResult, Trace, TransactionAnswer, WriteHold,
+    Ack, AckAnswer, AckDone, Acks, Admission, Api, Backup, BatchSettled, BulkReplayRequest,
+    BulkReplayed, CallError, ClusterStats, CommitRequest, Compared, Configured, ConsumeRequest,
+    Consumed, CycleAnswer, CycleCommit, CycleDone, DeadLetterRequest, DemotionToken, Extended,
+    FramedGroup, GroupAck, GroupDeleted, Health, KvOp, KvOutcome, KvResult, LeaseExtension,
+    LetterRef, LetterSelect, LinkChange, LinkError, LinkStatus, Members, MembersChange,
+    MembersError, MemoryPressure, Place, PopRequest, PositionSet, PushAnswer, PushStatus, Pushes,
+    QueryCycle, QueueChange, QuietClaim, QuietClaimed, Registered, Registration, Replay,
+    ReplayRequest, ReplayTo, RequestId, Seek, StoredMessage, StuckPartitions, TimerChange,
+    TimerResult, Trace, TransactionAnswer, WriteHold,
 };
-use queen_model::{KINDS_VERSION, Partitions, RetryPolicy, StoredOptions};
+use queen_model::{KINDS_VERSION, RetryPolicy, StoredOptions};
 use queen_record::ids::{Micros, Offset, Tenant, Uuid};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::fake_ephemeral::FakeEphemeral;
-use crate::fake_reads::{FakeReads, narrow};
+use crate::fake_reads::FakeReads;
 use crate::fake_switches::FakeSwitches;
 
 /// The message id of every push that is not scripted.
@@ -157,31 +158,11 @@ pub(crate) use unscripted;
 
 #[warn(clippy::missing_trait_methods, reason = "the tests must not run the defaults")]
 impl Api for Fake {
-    queen_api::forward_superseded!(Api);
+    queen_api::forward_superseded!(Api, "0.5");
 
     unscripted! {
         [async] retry_in(queen_api::Selection, String, Duration) -> Called<Option<queen_api::Retried>> = Ok(None);
         [async] record_backup(Duration) -> Called<()> = Ok(());
-    }
-
-    async fn replay_matching_in(
-        &self,
-        mut request: BulkReplay,
-        scope: Partitions,
-        deadline: Duration,
-    ) -> Called<BulkReplayed> {
-        narrow(&mut request.filter.partition, scope);
-        self.replay_matching(request, deadline).await
-    }
-
-    async fn delete_listed_letters_in(
-        &self,
-        mut filter: DeadLetterQuery,
-        scope: Partitions,
-        deadline: Duration,
-    ) -> Called<u64> {
-        narrow(&mut filter.partition, scope);
-        self.delete_listed_letters(filter, deadline).await
     }
 
     async fn usage(&self) -> Result<queen_api::usage::Usage, CallError> {
@@ -225,22 +206,6 @@ impl Api for Fake {
         None
     }
 
-    async fn export(
-        &self,
-        _: queen_api::Selection,
-        _: Option<String>,
-    ) -> Result<Option<Vec<u8>>, CallError> {
-        Ok(None)
-    }
-
-    async fn export_page(
-        &self,
-        _: queen_api::Selection,
-        _: Option<String>,
-    ) -> Result<Option<queen_api::ExportPage>, CallError> {
-        Ok(None)
-    }
-
     async fn begin_import(
         &self,
         _: queen_api::ImportStart,
@@ -268,14 +233,6 @@ impl Api for Fake {
 
     fn quota(&self, _: Tenant) -> queen_api::QuotaUse {
         queen_api::QuotaUse::default()
-    }
-
-    async fn renew_lease(
-        &self,
-        request: LeaseExtension,
-        deadline: Duration,
-    ) -> Result<queen_api::Renewed, CallError> {
-        self.extend_lease(request, deadline).await.map(Into::into)
     }
 
     async fn resume_expiry(
@@ -445,31 +402,17 @@ impl Api for Fake {
         Ok(self.registered.lock().unwrap().pop_front().unwrap_or(Registered::Fresh(ID)))
     }
 
-    async fn commit_flush(
-        &self,
-        tenant: Tenant,
-        flush: (QueryCycle, String),
-        pushes: Pushes<'_>,
-        request: RequestId,
-        deadline: Duration,
-    ) -> Called<CycleAnswer> {
-        self.commit_cycle(tenant, flush.0, pushes, request, deadline).await
-    }
-
     unscripted! {
         [async] produce_batches(Tenant, Pushes<'_>, queen_api::BatchAction, Duration) -> Called<Vec<queen_api::BatchAnswer>> = Ok(Vec::new());
-        [async] commit_checked_flush(Tenant, queen_api::CheckedFlush, Pushes<'_>, RequestId, Duration) -> Called<CycleAnswer> = Ok(CycleAnswer::NoQuery);
+        [async] export_messages(queen_api::ExportRequest) -> Called<Option<queen_api::ExportPage>> = Ok(None);
         [async] unread_by_queue(Tenant) -> Called<std::collections::BTreeMap<String, u64>> = Ok(std::collections::BTreeMap::new());
         [] excluded_partitions(Tenant, &str, &[&str]) -> Vec<bool> = Vec::new();
         [] kv_expiry(Tenant, &str, &str, u64) -> Option<Micros> = None;
     }
 
-    async fn commit_cycle(
+    async fn commit_query_cycle(
         &self,
-        _: Tenant,
-        cycle: QueryCycle,
-        pushes: Pushes<'_>,
-        _: RequestId,
+        CycleCommit { cycle, pushes, .. }: CycleCommit<'_>,
         _: Duration,
     ) -> Called<CycleAnswer> {
         let Pushes::Items(items) = pushes else { panic!("a cycle pushes items") };
@@ -487,14 +430,14 @@ impl Api for Fake {
         Ok(())
     }
 
-    async fn extend_lease(
+    async fn renew_lease(
         &self,
         LeaseExtension { lease, seconds, .. }: LeaseExtension,
         _: Duration,
-    ) -> Called<Extended> {
+    ) -> Called<queen_api::Renewed> {
         self.extended.lock().unwrap().push((lease, seconds));
         let none = Extended { renewed: 0, expires: None };
-        Ok(self.extends.lock().unwrap().pop_front().unwrap_or(none))
+        Ok(self.extends.lock().unwrap().pop_front().unwrap_or(none).into())
     }
 
     async fn configure_queue(&self, request: QueueChange, _: Duration) -> Called<Configured> {
@@ -627,9 +570,9 @@ impl Api for Fake {
         [] consumed_end(Tenant, &str, &str) -> u64 = 0;
         [async] release_lease(queen_api::LeaseRelease, Duration) -> Called<u32> = Ok(0);
         [] stuck_partitions(Option<Tenant>, usize) -> StuckPartitions = StuckPartitions::default();
-        [async] replay_matching(BulkReplay, Duration) -> Called<BulkReplayed> =
+        [async] replay_dead_letters(BulkReplayRequest, Duration) -> Called<BulkReplayed> =
             Ok(BulkReplayed { matched: 0, replayed: 0, remaining: 0, before: Micros(0), refusal: None });
-        [async] delete_listed_letters(DeadLetterQuery, Duration) -> Called<u64> = Ok(0);
+        [async] delete_dead_letters(DeadLetterRequest, Duration) -> Called<u64> = Ok(0);
         [async] claim_quiet(QuietClaim, Duration) -> Called<Option<QuietClaimed>> = Ok(None);
         [] memory_pressure() -> MemoryPressure = MemoryPressure::None;
         [] cluster_stats() -> Option<ClusterStats> = None;

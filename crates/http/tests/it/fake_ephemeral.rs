@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use queen_api::ephemeral::{
-    Delivered, Depth, EphemeralError, EphemeralList, EphemeralPush, EphemeralQueues, GivenOptions,
-    Outcome, Pop, Removed, Settle, Verdict,
+    Delivered, Depth, EphemeralError, EphemeralList, EphemeralPop, EphemeralPush, EphemeralQueues,
+    GivenOptions, Outcome, Pop, Removed, Settle, Verdict,
 };
 use queen_model::{EphemeralOptions, FullPolicy};
 use queen_record::ids::Tenant;
@@ -44,6 +44,8 @@ pub(crate) const OPTIONS: EphemeralOptions = EphemeralOptions {
 
 #[warn(clippy::missing_trait_methods, reason = "the tests must not run the defaults")]
 impl EphemeralQueues for Fake {
+    queen_api::forward_superseded!(EphemeralQueues, "0.5");
+
     fn ephemeral_give_back(&self, _: &Pop, _: &[Delivered]) {}
 
     fn ephemeral_push(&self, push: EphemeralPush<'_>) -> Ended<()> {
@@ -53,16 +55,8 @@ impl EphemeralQueues for Fake {
         self.ephemeral.refusals.lock().unwrap().pop_front().map_or(Ok(()), Err)
     }
 
-    async fn ephemeral_pop_confined(
-        &self,
-        pop: Pop,
-        wait: Option<Duration>,
-    ) -> Ended<Vec<Delivered>> {
-        self.ephemeral_pop(pop, wait).await
-    }
-
-    async fn ephemeral_pop(&self, pop: Pop, wait: Option<Duration>) -> Ended<Vec<Delivered>> {
-        self.ephemeral.popped.lock().unwrap().push((pop, wait));
+    async fn ephemeral_consume(&self, request: EphemeralPop) -> Ended<Vec<Delivered>> {
+        self.ephemeral.popped.lock().unwrap().push((request.pop, request.wait));
         Ok(self.ephemeral.messages.lock().unwrap().clone())
     }
 

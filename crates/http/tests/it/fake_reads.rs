@@ -3,18 +3,18 @@
 use std::sync::Mutex;
 
 use queen_api::{
-    Bounds, BusyPartitions, CallError, Changed, ChangedQuery, ConsumerActivity, DeadLetterQuery,
-    DescribedMessage, FetchRequest, FetchedMessages, GroupOnQueue, GroupSummary, KvNamespace,
-    KvPage, KvQuery, KvRead, Label, LabelSummary, LagReport, LaggingCursor, LetterOrigin,
-    LetterRef, Limited, ListedLetters, MessageEntries, MessageQuery, OffsetFound, OffsetQuery,
-    Overview, PartitionLag, PartitionLagQuery, PartitionRef, Position, QueryStateQuery,
-    QueryStateRow, QuerySummary, QueueDepth, QueueDetail, QueueLiveness, QueueSummary, QueueTally,
-    QueueTotals, Reads, SearchHits, SearchQuery, StatePartitions, StatePartitionsQuery, Stored,
-    TimerDetail, TimerListing, TimerPage, TimerQuery, TraceNames, TracePage, TraceQuery, WindowEnd,
+    Bounds, BrowseRequest, BusyPartitions, CallError, Changed, ChangedQuery, ConsumerActivity,
+    DeadLetterQuery, DeadLetterRequest, DescribedMessage, FetchRequest, FetchedMessages,
+    GroupOnQueue, GroupSummary, KvNamespace, KvPage, KvQuery, KvRead, Label, LabelSummary,
+    LagReport, LagRequest, LaggingCursor, LetterOrigin, LetterRef, Limited, ListedLetters,
+    MessageEntries, MessageQuery, OffsetFound, OffsetQuery, Overview, PartitionLag, PartitionRef,
+    Position, QueryStateQuery, QueryStateRow, QuerySummary, QueueDepth, QueueDetail, QueueLiveness,
+    QueueSummary, QueueTally, QueueTotals, Reads, SearchHits, SearchRequest, StatePartitions,
+    StatePartitionsQuery, Stored, TimerDetail, TimerListing, TimerPage, TimerQuery, TraceNames,
+    TracePage, TraceQuery, WindowEnd,
 };
 use queen_api::{
-    DeliveryStatus, KeyPage, KeyQuery, MessageList, OutcomeQuery, QueueCounters, Selection,
-    Uncompleted,
+    KeyPage, KeyQuery, MessageList, OutcomeQuery, QueueCounters, Selection, Uncompleted,
 };
 use queen_model::{Partitions, QueueOptions};
 use queen_record::ids::{Micros, PartitionId, Tenant};
@@ -67,7 +67,7 @@ pub(crate) struct FakeReads {
 }
 
 /// Records a scope of one partition in its query. The tests of other scopes use a real broker.
-pub(crate) fn narrow(partition: &mut Option<String>, scope: Partitions) {
+fn narrow(partition: &mut Option<String>, scope: Partitions) {
     match scope {
         Partitions::All => {}
         Partitions::One(name) => *partition = Some(name),
@@ -77,7 +77,7 @@ pub(crate) fn narrow(partition: &mut Option<String>, scope: Partitions) {
 
 #[warn(clippy::missing_trait_methods, reason = "the tests must not run the defaults")]
 impl Reads for Fake {
-    queen_api::forward_superseded!(Reads);
+    queen_api::forward_superseded!(Reads, "0.5");
 
     unscripted! {
         [async] keys(KeyQuery) -> Called<KeyPage> = Err(CallError::Internal("the fake has no keys".to_owned()));
@@ -86,43 +86,6 @@ impl Reads for Fake {
         [async] outcomes(Tenant, Vec<OutcomeQuery>) -> Called<Vec<Option<Uncompleted>>> = Ok(Vec::new());
         [] last_backup() -> Option<Micros> = None;
         [] queue_counters() -> Vec<QueueCounters> = Vec::new();
-    }
-
-    async fn partition_lag_in(
-        &self,
-        mut query: PartitionLagQuery,
-        scope: Partitions,
-    ) -> Called<Limited<Vec<PartitionLag>>> {
-        narrow(&mut query.partition, scope);
-        self.partition_lag(query).await
-    }
-
-    async fn list_dead_letters_in(
-        &self,
-        mut query: DeadLetterQuery,
-        scope: Partitions,
-    ) -> Called<ListedLetters> {
-        narrow(&mut query.partition, scope);
-        self.list_dead_letters(query).await
-    }
-
-    async fn list_messages_in(
-        &self,
-        mut query: MessageQuery,
-        status: Option<DeliveryStatus>,
-        scope: Partitions,
-    ) -> Called<Limited<MessageList>> {
-        narrow(&mut query.partition, scope);
-        self.list_messages(query, status).await
-    }
-
-    async fn search_messages_in(
-        &self,
-        mut query: SearchQuery,
-        scope: Partitions,
-    ) -> Called<Option<SearchHits>> {
-        narrow(&mut query.partition, scope);
-        self.search_messages(query).await
     }
 
     async fn queues(&self, _: Tenant, counts: bool) -> Called<Vec<QueueSummary>> {
@@ -192,7 +155,9 @@ impl Reads for Fake {
         Ok(self.reads.queue.lock().unwrap().clone().map(|detail| (detail, totals)))
     }
 
-    async fn list_dead_letters(&self, query: DeadLetterQuery) -> Called<ListedLetters> {
+    async fn browse_dead_letters(&self, request: DeadLetterRequest) -> Called<ListedLetters> {
+        let DeadLetterRequest { mut query, scope, .. } = request;
+        narrow(&mut query.partition, scope);
         self.reads.letter_queries.lock().unwrap().push(query);
         Ok(self.reads.letters.lock().unwrap().clone())
     }
@@ -207,12 +172,9 @@ impl Reads for Fake {
         Ok(self.reads.message.lock().unwrap().clone().map(Into::into))
     }
 
-    async fn list_messages(
-        &self,
-        query: MessageQuery,
-        status: Option<DeliveryStatus>,
-    ) -> Called<Limited<MessageList>> {
-        let query = MessageQuery { status: status.map(Into::into), ..query };
+    async fn browse_messages(&self, request: BrowseRequest) -> Called<Limited<MessageList>> {
+        let mut query = MessageQuery { status: request.status.map(Into::into), ..request.query };
+        narrow(&mut query.partition, request.scope);
         self.reads.page_queries.lock().unwrap().push(query);
         Ok(Limited::whole(self.reads.page.lock().unwrap().clone().into()))
     }
@@ -341,9 +303,9 @@ impl Reads for Fake {
         [async] stream_queries(Tenant, WindowEnd) -> Called<Vec<QuerySummary>> = Ok(Vec::new());
         [async] consumer_activity(Tenant) -> Called<ConsumerActivity> =
             Ok(ConsumerActivity::default());
-        [async] partition_lag(PartitionLagQuery) -> Called<Limited<Vec<PartitionLag>>> =
+        [async] explain_lag(LagRequest) -> Called<Limited<Vec<PartitionLag>>> =
             Ok(Limited::whole(Vec::new()));
-        [async] search_messages(SearchQuery) -> Called<Option<SearchHits>> = Ok(None);
+        [async] find_messages(SearchRequest) -> Called<Option<SearchHits>> = Ok(None);
         [async] locate_letter(Tenant, LetterRef) -> Called<Option<LetterOrigin>> = Ok(None);
         [] partition_names(Tenant, PartitionId) -> Option<(String, String)> = None;
         [] is_consumer(Tenant, &str, &str) -> bool = true;

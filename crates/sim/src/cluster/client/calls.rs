@@ -193,7 +193,8 @@ impl Client {
         let queue = Some(queue.to_owned());
         let query = DeadLetterQuery { queue, limit: 1000, ..DeadLetterQuery::default() };
         let node = self.current_leader().await?;
-        let listed = self.wait(&node, "a listing", node.api.list_dead_letters(query)).await?;
+        let listed =
+            self.wait(&node, "a listing", node.api.browse_dead_letters(query.into())).await?;
         Some(listed.rows)
     }
 

@@ -19,9 +19,9 @@ use std::time::Duration;
 use queen_broker::Broker;
 use queen_broker::api::{
     AckStatus, Api, BulkReplay, CallError, CancelRequest, CommitRequest, DeadLetterQuery,
-    FetchEntry, FetchRequest, FetchedMessages, IdempotencyKey, ImportBatch, ImportStart, Imported,
-    NewMessage, PopTarget, PurgeRequest, Pushes, Reads, RequestId, Selection, TimerChange,
-    TransactionAnswer,
+    ExportRequest, FetchEntry, FetchRequest, FetchedMessages, IdempotencyKey, ImportBatch,
+    ImportStart, Imported, NewMessage, PopTarget, PurgeRequest, Pushes, Reads, RequestId,
+    Selection, TimerChange, TransactionAnswer,
 };
 use queen_model::{Feature, OptionChanges, Partitions};
 use queen_record::ids::{Tenant, Uuid};
@@ -246,8 +246,9 @@ impl Client {
 
     /// Imports the customer's export under another name, and deletes that queue again.
     async fn copy_by_import(&self, customer: &Customer) -> Option<()> {
-        let export =
-            |api: Arc<Broker>| async move { api.export_page(customer.selection(), None).await };
+        let export = |api: Arc<Broker>| async move {
+            api.export_messages(ExportRequest::new(customer.selection(), None)).await
+        };
         let page = self.read("an export", export).await?.unwrap_or_default();
         let lines = text(&page.lines).replace(&customer.name, "copy");
         let is_item =
@@ -318,11 +319,8 @@ impl Client {
                 limit: 100,
                 ..DeadLetterQuery::default()
             };
-            api.replay_matching(
-                BulkReplay { filter, is_group_only: true, is_dry_run: false },
-                CALL_MAX,
-            )
-            .await
+            let replay = BulkReplay { filter, is_group_only: true, is_dry_run: false };
+            api.replay_dead_letters(replay.into(), CALL_MAX).await
         };
         let attempt = || async {
             let replayed = self.call("a bulk replay", &replay).await?;

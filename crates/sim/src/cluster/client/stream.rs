@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use queen_broker::Broker;
 use queen_broker::api::{
-    Api, BatchSettle, BatchStep, CycleAnswer, Pushes, QueryCycle, Registered, Registration, StateOp,
+    Api, BatchSettle, BatchStep, CycleAnswer, CycleCommit, Pushes, QueryCycle, Registered,
+    Registration, StateOp,
 };
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_state::State;
@@ -96,10 +97,8 @@ impl Client {
             let step = BatchStep::Whole;
             let settle = Some(BatchSettle { group: group.to_owned(), lease, step });
             let cycle = QueryCycle { query, partition, settle, ops };
-            async move {
-                api.commit_cycle(Tenant::DEFAULT, cycle, Pushes::Items(&[]), request, CALL_MAX)
-                    .await
-            }
+            let request = CycleCommit::new(Tenant::DEFAULT, cycle, Pushes::Items(&[]), request);
+            async move { api.commit_query_cycle(request, CALL_MAX).await }
         };
         match self.repeat("a cycle", &mut call, 200, made).await {
             Some(CycleAnswer::Committed { .. }) => {
