@@ -92,7 +92,7 @@ pub(crate) fn run(binary: &Path, python: &Python, lines: Option<usize>) -> anyho
     }
     let took = started.elapsed().as_secs_f64();
     node.stop()?;
-    let disk_bytes = bytes_below(&options.directory.join("qlog"))?;
+    let disk_bytes = queen_testkit::files::bytes(&options.directory.join("qlog"))?;
     report(&progress, count, disk_bytes, payload_bytes, took)
 }
 
@@ -177,16 +177,6 @@ pub(crate) fn unpack(
         count += 1;
     }
     Ok((path, count))
-}
-
-fn bytes_below(place: &Path) -> anyhow::Result<u64> {
-    let mut bytes = 0;
-    for entry in fs::read_dir(place)? {
-        let entry = entry?;
-        let metadata = entry.metadata()?;
-        bytes += if metadata.is_dir() { bytes_below(&entry.path())? } else { metadata.len() };
-    }
-    Ok(bytes)
 }
 
 fn report(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser};
 
-use crate::proxy::Link;
+use crate::link::Link;
 use crate::scenarios::compare::RATES;
 use crate::scenarios::network::ROWS;
 use crate::scenarios::peers::works::WORKS;

@@ -37,11 +37,11 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 
+use crate::link::Link;
 use crate::load::{End, Load, Pushed, Shape};
 use crate::measure::Line;
 use crate::node::{Node, Program, Scratch};
 use crate::options::{Options, PEERS};
-use crate::proxy::Link;
 use crate::site::{Site, Through};
 use crate::wire::{Lane, Pad};
 

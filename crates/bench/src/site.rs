@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use queen_testkit::cluster::{Cluster, MEMBERS};
 use queen_testkit::node::Health;
+use queen_testkit::proxy::Proxy;
 
+use crate::link::Link;
 use crate::measure::Line;
 use crate::node::{Metrics, Node, Program};
-use crate::proxy::{Link, Proxy};
 use crate::usage;
 use crate::wire::PAYLOAD_BYTES;
 
@@ -51,11 +52,9 @@ impl Site {
         link: Option<Link>,
     ) -> Result<Self> {
         let mut cluster = Cluster::new(scratch, program.binary())?;
-        let mut proxies: Vec<_> = cluster.all().filter_map(|_| link.map(Proxy::new)).collect();
+        let mut proxies: Vec<_> = cluster.all().filter_map(|_| link.map(Link::proxy)).collect();
         if link.is_some() {
-            cluster.advertise(|at, address| {
-                Ok((address.ip(), proxies[at].listen(address.port())?).into())
-            })?;
+            cluster.advertise(|at, address| Ok(proxies[at].listen(address)?))?;
         }
         let mut site = Self { proxies, ..Self::start(program, &mut cluster).await? };
         if through == Through::Follower {

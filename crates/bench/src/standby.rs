@@ -14,12 +14,13 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use queen_testkit::cluster::Cluster;
+use queen_testkit::proxy::Proxy;
 use serde_json::{Value, json};
 
+use crate::link::Link;
 use crate::load::{End, Load, Shape};
 use crate::measure::Line;
 use crate::node::{self, Node, Program};
-use crate::proxy::{Link, Proxy};
 use crate::site::Site;
 use crate::wire::Pad;
 use probe::PublishedClient;
@@ -53,11 +54,8 @@ pub(crate) struct Options {
 async fn start(options: &Options, scratch: &Path, proxy: &mut Proxy) -> anyhow::Result<[Site; 2]> {
     let mut site = |name| {
         let cluster = Cluster::of_size(&scratch.join(name), &options.binary, options.nodes.into())?;
-        let delayed = cluster
-            .raft_addresses()
-            .iter()
-            .map(|raft| Ok((raft.ip(), proxy.listen(raft.port())?).into()));
-        anyhow::Ok((delayed.collect::<anyhow::Result<Vec<_>>>()?, cluster))
+        let delayed = cluster.raft_addresses().iter().map(|raft| proxy.listen(*raft));
+        anyhow::Ok((delayed.collect::<Result<Vec<_>, _>>()?, cluster))
     };
     let ((to_source, mut source), (to_standby, mut standby)) = (site("source")?, site("standby")?);
     source.link_to(&to_standby, false);
@@ -77,7 +75,7 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<Line> {
     let time = Duration::from_secs(options.seconds);
     let scratch = node::scratch(&std::env::temp_dir())?;
     let link = Link::with_round_trip_ms(options.rtt_ms);
-    let mut proxy = Proxy::new(link);
+    let mut proxy = link.proxy();
     let sites = start(options, scratch.path(), &mut proxy).await?;
     let (source, standby) = (&*sites[0], &*sites[1]);
     let mut line = Line::default();

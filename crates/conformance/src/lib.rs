@@ -6,4 +6,13 @@
 pub mod broker;
 pub mod cases;
 pub mod driver;
+
+#[cfg(not(doc))]
+pub use queen_testkit::relay;
+
+// `cargo xtask api` cannot follow a re-export into another crate, so rustdoc gets the source.
+#[cfg(doc)]
+#[path = "../../testkit/src/relay.rs"]
 pub mod relay;
+#[cfg(doc)]
+use queen_testkit::{http, server, wait};

@@ -16,16 +16,8 @@ pub const REFERENCES: &str = "reference";
 
 /// The files below `directory` that have this extension, in order.
 fn files(directory: &Path, extension: &str) -> Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            found.extend(files(&path, extension)?);
-        } else if path.extension().is_some_and(|it| it == extension) {
-            found.push(path);
-        }
-    }
-    found.sort();
+    let mut found = queen_testkit::files::paths(directory)?;
+    found.retain(|path| path.extension().is_some_and(|it| it == extension));
     Ok(found)
 }
 

@@ -7,14 +7,18 @@
 #![expect(missing_docs, reason = "fields are documented where their name is not enough")]
 
 pub mod cluster;
+pub mod files;
 pub mod history;
 pub mod http;
 pub mod node;
 pub mod ports;
 pub mod process;
+pub mod proxy;
+pub mod relay;
 pub mod rng;
 pub mod scratch;
 pub mod sequence;
+pub mod server;
 pub mod tls;
 pub mod wait;
 pub mod workload;

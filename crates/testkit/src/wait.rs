@@ -10,7 +10,10 @@ pub const LIMIT: Duration = Duration::from_mins(2);
 
 /// Sleeps, to pace a load. Tests wait for a condition instead.
 pub fn pause(time: Duration) {
-    let until = Instant::now() + time;
+    pause_until(Instant::now() + time);
+}
+
+pub(crate) fn pause_until(until: Instant) {
     while let Some(left) = until.checked_duration_since(Instant::now()) {
         thread::park_timeout(left);
     }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use queen_testkit::proxy::Proxy;
 use rustix::process::Signal;
 
 use crate::drain::{Ask, Drain, Goal};
@@ -12,7 +13,6 @@ use crate::http::Client;
 use crate::load::{End, Load, Shape, micros};
 use crate::measure::Line;
 use crate::node::Node;
-use crate::proxy::Proxy;
 use crate::scenarios::{Bed, WARM_UP};
 use crate::site::{Site, Through};
 use crate::wire::{self, Item, Pusher};

@@ -10,8 +10,8 @@ use anyhow::{Context, anyhow, bail};
 use serde_json::json;
 
 use crate::http::Client;
+use crate::link::Link;
 use crate::measure::Line;
-use crate::proxy::Link;
 use crate::scenarios::failover::{self, Fault};
 use crate::scenarios::{Bed, consume, transactions};
 use crate::site::Through;

@@ -12,7 +12,6 @@ mod ipv6;
 mod leaving;
 mod members;
 mod paths;
-mod proxy;
 mod restart;
 mod retention;
 mod security;

@@ -10,18 +10,10 @@ const BALLAST: &str = "ballast";
 
 /// Every file below a directory, without following links. Whatever a running node removes meanwhile is left out.
 pub(crate) fn paths(dir: &Path) -> Vec<PathBuf> {
-    let entries = match std::fs::read_dir(dir) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Vec::new(),
-        entries => entries.unwrap().flatten(),
-    };
-    let below = |entry: std::fs::DirEntry| {
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            paths(&entry.path())
-        } else {
-            vec![entry.path()]
-        }
-    };
-    entries.flat_map(below).collect()
+    match queen_testkit::files::paths(dir) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+        found => found.unwrap(),
+    }
 }
 
 /// Every file below a directory, with its bytes. The ballast is represented by its length and modification time.
@@ -74,7 +66,6 @@ pub(crate) fn sealed(dir: &Path) -> Vec<PathBuf> {
         path.extension().is_some_and(|ext| ext == "qlog")
             && path.metadata().is_ok_and(|file| file.len() > 32)
     });
-    logs.sort();
     let next =
         |path: &PathBuf| logs.iter().any(|other| other > path && other.parent() == path.parent());
     logs.iter().filter(|path| next(path)).cloned().collect()

@@ -1,11 +1,9 @@
 //! A node that is given only an issuer finds its keys, through the proxy of its environment.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
-
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey};
 use queen_auth::{SigningAlgorithm, sign};
+use queen_testkit::server::stub;
 use serde_json::json;
 
 use crate::program::Program;
@@ -16,28 +14,20 @@ const P384: &[u8] = include_bytes!("../../../auth/tests/keys/p384.pem");
 
 /// The URL of a proxy that responds for the issuer.
 fn proxy() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
     let keys = [(P256, Algorithm::ES256), (P384, Algorithm::ES384)].map(|(pem, algorithm)| {
         Jwk::from_encoding_key(&EncodingKey::from_ec_pem(pem).unwrap(), algorithm).unwrap()
     });
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().map(Result::unwrap) {
-            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
-            let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
-            let body = match head[0].split(' ').nth(1).unwrap().strip_prefix(ISSUER) {
-                Some("/.well-known/openid-configuration") => {
-                    json!({"issuer": ISSUER, "jwks_uri": format!("{ISSUER}/keys")})
-                }
-                Some("/keys") => json!({"keys": keys}),
-                _ => json!({}),
-            };
-            // One write: a second one would fail if the node has stopped meanwhile.
-            let response = format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}");
-            stream.write_all(response.as_bytes()).unwrap();
-        }
+    let url = stub(move |request| {
+        let body = match request.path.strip_prefix(ISSUER) {
+            Some("/.well-known/openid-configuration") => {
+                json!({"issuer": ISSUER, "jwks_uri": format!("{ISSUER}/keys")})
+            }
+            Some("/keys") => json!({"keys": keys}),
+            _ => json!({}),
+        };
+        format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}")
     });
-    url
+    url.unwrap()
 }
 
 #[test]

@@ -1,13 +1,12 @@
 //! An identity provider that changes its keys, or is down.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey};
 use queen_auth::{SigningAlgorithm, sign};
+use queen_testkit::server::stub;
 use serde_json::{Value, json};
 
 use crate::program::Program;
@@ -30,27 +29,19 @@ fn published(pem: &[u8]) -> Jwk {
 
 /// A node that has loaded the old key, under the ID `k`.
 fn start() -> (Program, Arc<Mutex<Provider>>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}/keys", listener.local_addr().unwrap());
     let provider = Arc::new(Mutex::new(Provider { key: Some(published(OLD)), requests: 0 }));
     let served = provider.clone();
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().map(Result::unwrap) {
-            let mut head = BufReader::new(&stream).lines().map(Result::unwrap);
-            assert!(head.any(|line| line.is_empty()));
-            let mut served = served.lock().unwrap();
-            served.requests += 1;
-            let (status, body) =
-                (if served.key.is_some() { 200 } else { 502 }, json!({"keys": [served.key]}));
-            // One write: the node closes the connection as soon as it has read an error status.
-            let response = format!("HTTP/1.1 {status} X\r\nConnection: close\r\n\r\n{body}");
-            stream.write_all(response.as_bytes()).unwrap();
-        }
+    let url = stub(move |_| {
+        let mut served = served.lock().unwrap();
+        served.requests += 1;
+        let (status, body) =
+            (if served.key.is_some() { 200 } else { 502 }, json!({"keys": [served.key]}));
+        format!("HTTP/1.1 {status} X\r\nConnection: close\r\n\r\n{body}")
     });
     let mut node = Program::fresh(&[
         ("JWT_ENABLED", "true"),
         ("JWT_ALGORITHM", "RS256"),
-        ("JWT_JWKS_URL", &url),
+        ("JWT_JWKS_URL", &format!("{}/keys", url.unwrap())),
     ]);
     node.wait_for_line("the JWKS keys changed");
     assert_eq!(call(&node, &token(OLD, "k", &Value::Null)).0, 200);

@@ -7,9 +7,9 @@ use queen_testkit::rng::Rng;
 
 use super::{push_one, succeeds};
 use crate::http::Client;
+use crate::link::Link;
 use crate::measure::Line;
 use crate::node::Program;
-use crate::proxy::Link;
 use crate::scenarios::Bed;
 use crate::site::Site;
 

@@ -9,9 +9,9 @@ use tokio::task::JoinSet;
 
 use super::push_one;
 use crate::http::Client;
+use crate::link::Link;
 use crate::load::{gather, micros};
 use crate::measure::Line;
-use crate::proxy::Link;
 use crate::scenarios::{Bed, WARM_UP};
 
 /// The time that an occasional push may take beyond the round trip.

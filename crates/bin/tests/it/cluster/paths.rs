@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use queen_testkit::ports::free_address;
+use queen_testkit::proxy::{Mode, Proxy};
 use serde_json::{Value, json};
 
-use super::proxy::{Mode, Proxy};
 use super::trio::{Trio, wait};
 use super::{drain, item, push};
 use crate::client::call_at;
@@ -14,22 +14,23 @@ use crate::commands::run;
 /// Three nodes that reach each other through proxies.
 struct Proxied {
     trio: Trio,
-    raft: Vec<Proxy>,
-    http: Vec<Proxy>,
+    raft: [Proxy; 3],
+    http: [Proxy; 3],
     /// The HTTP ports themselves, behind their proxies.
     direct: [SocketAddr; 3],
 }
 
 impl Proxied {
     fn start() -> Self {
-        let (mut trio, mut raft, mut http) = (Trio::new(&[]), Vec::new(), Vec::new());
+        let mut trio = Trio::new(&[]);
+        let [mut raft, mut http] = <[[Proxy; 3]; 2]>::default();
         let direct = [(); 3].map(|()| free_address().unwrap());
         for (node, direct) in direct.iter().enumerate() {
-            let listen = free_address().unwrap().to_string();
-            raft.push(Proxy::start(trio.raft(node), listen.clone()));
-            http.push(Proxy::start(trio.http(node), direct.to_string()));
+            let listen = free_address().unwrap();
+            raft[node].listen_at(trio.raft(node).parse().unwrap(), listen).unwrap();
+            http[node].listen_at(trio.http(node).parse().unwrap(), *direct).unwrap();
             let port = direct.port().to_string();
-            trio.restart_with(node, &[("QUEEN_RAFT_LISTEN", &listen), ("PORT", &port)]);
+            trio.restart_with(node, &[("QUEEN_RAFT_LISTEN", &listen.to_string()), ("PORT", &port)]);
         }
         push(&trio, trio.leader(), 0);
         trio.wait_until_equal();

@@ -1,11 +1,11 @@
 //! Commands with a list of URLs.
 
-use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::io::Write;
 use std::process::Stdio;
 use std::time::Duration;
 
 use queen_testkit::process::Running;
+use queen_testkit::server::stub;
 use rustix::process::Signal;
 
 use super::trio::{Trio, wait};
@@ -68,17 +68,10 @@ fn a_request_leaves_a_node_that_freezes() {
 #[test]
 fn only_a_repeatable_request_goes_to_a_second_node() {
     // It passes the health check, and closes the connection of every other request.
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let healthy = "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{}";
+    let first = stub(move |it| if it.path.starts_with("/health") { healthy } else { "" }.into());
     let node = Program::fresh(&[]);
-    let urls = format!("http://{},{}", listener.local_addr().unwrap(), node.url());
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().map(Result::unwrap) {
-            let mut head = [0; 4096];
-            if stream.read(&mut head).unwrap() > 0 && head.starts_with(b"GET /health") {
-                stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{}").unwrap();
-            }
-        }
-    });
+    let urls = format!("{},{}", first.unwrap(), node.url());
     assert_eq!(queen(&urls, "push q 1").code, Some(0));
     let increment = queen(&urls, "kv incr n k --forever");
     assert!(increment.failed().contains("may have taken effect"), "{increment:?}");

@@ -12,10 +12,7 @@ use crate::cluster::trio::eventually;
 /// The files below a path that have the marker, plainly or in a zstd frame.
 pub(crate) fn files_with(marker: &str, path: &Path) -> Vec<PathBuf> {
     if path.is_dir() {
-        return std::fs::read_dir(path)
-            .unwrap()
-            .flat_map(|it| files_with(marker, &it.unwrap().path()))
-            .collect();
+        return crate::dirs::paths(path).iter().flat_map(|it| files_with(marker, it)).collect();
     }
     // The ballast has only zeros, and another file may have been removed since it was listed.
     let bytes = if path.ends_with("ballast") {

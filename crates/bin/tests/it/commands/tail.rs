@@ -7,7 +7,6 @@ use std::sync::mpsc::TryRecvError;
 
 use serde_json::Value;
 
-use super::relay::Relay;
 use super::{Fresh, Running};
 use crate::cluster::trio::wait;
 use crate::program::Program;
@@ -145,27 +144,26 @@ fn a_tail_waits_in_the_fetch_and_survives_a_restart() {
         node.ask("POST", "/api/v1/push", &item);
     };
     push(&node, "0");
-    let relay = Relay::new(node.address(), &[]);
+    let relay = node.relay("/", &[]);
     let arguments = ["tail", "q", "--partition", "p", "--from", "start", "--count", "3"];
     let tail = Running::start(&relay.url(), &arguments);
     assert_eq!(fields(&tail.line()), ("p", 0, "0"));
     push(&node, "1");
     assert_eq!(fields(&tail.line()), ("p", 1, "1"));
     // Where it begins, one message, one message: each fetch was a wait.
-    let fetches: Vec<_> = (0..3).map(|_| relay.next()).collect();
-    assert!(fetches[0].head.starts_with("POST /api/v1/fetch/offsets "), "{fetches:?}");
+    let fetches: Vec<_> = (0..3).map(|_| relay.next_answered().unwrap()).collect();
+    assert_eq!(fetches[0].path, "/api/v1/fetch/offsets");
     for (fetch, offset) in fetches[1..].iter().zip(0..) {
-        assert!(fetch.head.starts_with("POST /api/v1/fetch "), "{fetch:?}");
-        let body: Value = serde_json::from_str(&fetch.body).unwrap();
-        assert_eq!(body["maxWaitMs"], 20_000);
-        assert_eq!(body["entries"][0]["offset"], offset);
+        assert_eq!(fetch.path, "/api/v1/fetch");
+        assert_eq!(fetch.body["maxWaitMs"], 20_000);
+        assert_eq!(fetch.body["entries"][0]["offset"], offset);
     }
     relay.point_to(None);
     node.stop();
     let remark = tail.remark();
     assert!(remark.contains("retrying for 120 seconds"), "{remark}");
     let node = Program::start(dir.path(), &[]).unwrap();
-    relay.point_to(Some(node.address()));
+    relay.point_to(Some(node.address().parse().unwrap()));
     push(&node, "\"\u{9b}2J\"");
     let (status, rest) = tail.end();
     assert!(status.success());
@@ -178,7 +176,7 @@ fn a_tail_waits_in_the_fetch_and_survives_a_restart() {
 #[test]
 fn a_tail_of_a_queue_that_was_made_again_begins_again() {
     let fresh = Fresh::new(&[]);
-    let relay = Relay::new(fresh.node.address(), &[]);
+    let relay = fresh.node.relay("/", &[]);
     fresh.push("q", "p", &["0", "1", "2"]);
     let tail = Running::start(&relay.url(), &["tail", "q", "--from", "start", "--count", "5"]);
     for offset in 0..3 {
@@ -189,7 +187,7 @@ fn a_tail_of_a_queue_that_was_made_again_begins_again() {
     assert!(tail.remark().contains("stopped responding"));
     fresh.node.ask("DELETE", "/api/v1/resources/queues/q", "");
     fresh.push("q", "p", &["\"a\"", "\"b\""]);
-    relay.point_to(Some(fresh.node.address()));
+    relay.point_to(Some(fresh.node.address().parse().unwrap()));
     let (status, rest) = tail.end();
     assert!(status.success());
     let found: Vec<_> = rest.iter().map(|line| fields(line)).collect();

@@ -1,18 +1,11 @@
 //! What a command says when it cannot do its work, and what it never says.
 
-use std::io::{Read, Write};
-use std::net::TcpListener;
-use std::path::Path;
 use std::process::Stdio;
-use std::sync::Arc;
 
 use jsonwebtoken::{EncodingKey, Header, encode};
 use serde_json::json;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned, crypto};
 
-use super::relay::{Fate, Relay};
+use super::relay::Fate;
 use super::{Fresh, run, run_with};
 
 /// Every command, with what it needs.
@@ -72,13 +65,13 @@ fn what_is_no_node_is_named() {
             (404, "it is not a queen node"),
             (302, "returned a redirect (302)"),
         ] {
-            let relay = Relay::new(fresh.node.address(), &[Fate::Page(status)]);
+            let relay = fresh.node.relay("/", &[Fate::Page(status)]);
             let done = run(&relay.url(), command, b"");
             assert!(done.failed().contains(expected), "{command:?} {done:?}");
             assert!(!done.said.contains('\u{1b}'), "{done:?}");
         }
     }
-    let busy = Relay::new(fresh.node.address(), &[Fate::Busy(503)]);
+    let busy = fresh.node.relay("/", &[Fate::Busy(503)]);
     let done = run(&busy.url(), &["queues"], b"");
     assert!(done.failed().ends_with("(503: timeout: busy): try again later\n"), "{done:?}");
 }
@@ -151,65 +144,16 @@ fn a_reader_that_goes_away_is_no_failure() {
 
 #[test]
 fn https_is_spoken_with_the_certificates_of_the_system() {
-    let fresh = Fresh::new(&[]);
-    let (url, keys) = tls_before(fresh.node.address().to_owned());
-    let certificate = format!("{keys}/tls.crt.pem");
+    let keys = concat!(env!("CARGO_MANIFEST_DIR"), "/../auth/tests/keys");
+    let [certificate, key] = ["tls.crt.pem", "tls.pem"].map(|name| format!("{keys}/{name}"));
+    let fresh = Fresh::new(&[("QUEEN_TLS_CERT_FILE", &certificate), ("QUEEN_TLS_KEY_FILE", &key)]);
+    let url = fresh.url().replace("http://127.0.0.1", "https://localhost");
     let ask = |file: &str| {
         run_with(&[("QUEEN_URL", &url), ("SSL_CERT_FILE", file)], &["push", "q", "1"], b"")
     };
     assert_eq!(ask(&certificate).printed(), "pushed 1, duplicates 0\n");
-    let none = ask(&format!("{keys}/tls.pem"));
+    let none = ask(&key);
     assert!(none.failed().contains("no root certificates found"), "{none:?}");
     let unknown = run(&url, &["queues"], b"");
     assert!(unknown.failed().contains("ertificate"), "{unknown:?}");
-}
-
-/// TLS in front of a node, and where its keys lie.
-fn tls_before(node: String) -> (String, String) {
-    let keys = Path::new(env!("CARGO_MANIFEST_DIR")).join("../auth/tests/keys");
-    let chain = vec![CertificateDer::from_pem_file(keys.join("tls.crt.pem")).unwrap()];
-    let key = PrivateKeyDer::from_pem_file(keys.join("tls.pem")).unwrap();
-    let provider = Arc::new(crypto::ring::default_provider());
-    let config = ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth()
-        .with_single_cert(chain, key)
-        .unwrap();
-    let config = Arc::new(config);
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
-    std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            let connection = ServerConnection::new(Arc::clone(&config)).unwrap();
-            let mut stream = StreamOwned::new(connection, stream.unwrap());
-            let mut request = vec![0; 65_536];
-            // A client that does not trust the certificate sends none.
-            let Ok(len) = read_request(&mut stream, &mut request) else { continue };
-            let mut node = std::net::TcpStream::connect(&node).unwrap();
-            let request = String::from_utf8(request[..len].to_vec()).unwrap();
-            let request = request.replacen("\r\n", "\r\nConnection: close\r\n", 1);
-            node.write_all(request.as_bytes()).unwrap();
-            let mut answer = Vec::new();
-            node.read_to_end(&mut answer).unwrap();
-            stream.write_all(&answer).unwrap();
-            stream.conn.send_close_notify();
-            // A client that has the whole response may have closed already.
-            stream.flush().unwrap_or_default();
-        }
-    });
-    (format!("https://localhost:{port}"), keys.to_str().unwrap().to_owned())
-}
-
-/// Reads a push, or a request without a body.
-fn read_request(stream: &mut impl Read, buffer: &mut [u8]) -> std::io::Result<usize> {
-    let mut len = 0;
-    let is_get = |request: &[u8]| request.starts_with(b"GET") && request.ends_with(b"\r\n\r\n");
-    while !buffer[..len].ends_with(b"]}") && !is_get(&buffer[..len]) {
-        match stream.read(&mut buffer[len..])? {
-            0 => return Err(std::io::ErrorKind::UnexpectedEof.into()),
-            more => len += more,
-        }
-    }
-    Ok(len)
 }

@@ -5,17 +5,18 @@ mod post;
 mod processes;
 mod releases;
 
+use queen_testkit::relay::Relay;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::relay::{Fate, Relay};
+use super::relay::Fate;
 use super::{Fresh, Running, run};
 use crate::cluster::trio::wait;
 
-const ACK_AND_POP: &str = "POST /api/v1/ack/pop/q?";
-const ACK: &str = "POST /api/v1/ack/batch ";
+const ACK_AND_POP: &str = "/api/v1/ack/pop/q?";
+const ACK: &str = "/api/v1/ack/batch";
 /// Also the start of a renewal, which is not due in the tests that use it.
-const RELEASE: &str = "POST /api/v1/lease/";
+const RELEASE: &str = "/api/v1/lease/";
 
 fn arguments<'a>(flags: &[&'a str], script: &'a str) -> Vec<&'a str> {
     [&["work", "q", "--group", "g", "--from", "start"], flags, &["--", "/bin/sh", "-c", script]]
@@ -140,10 +141,10 @@ fn a_drain_waits_for_retries() {
     done.warned("completed 1, failed 1");
 }
 
-/// The head of the next ack or release that passed the relay.
+/// The path of the next ack or release that passed the relay.
 fn next_ack(relay: &Relay) -> String {
-    let mut heads = std::iter::repeat_with(|| relay.next().head);
-    heads.find(|head| head.starts_with("POST /api/v1/ack") || head.contains("/release ")).unwrap()
+    let mut paths = std::iter::repeat_with(|| relay.next_answered().unwrap().path);
+    paths.find(|path| path.starts_with("/api/v1/ack") || path.ends_with("/release")).unwrap()
 }
 
 #[test]
@@ -156,12 +157,12 @@ fn an_ack_pops_the_next_message_unless_the_node_lacks_the_route() {
         (&[Fate::Page(405)], [ACK_AND_POP, ACK, ACK]),
     ] {
         fresh.push("q", "p/1", &["1", "2", "3"]);
-        let relay = Relay::only(ACK_AND_POP, fresh.node.address(), fates);
+        let relay = fresh.node.relay(ACK_AND_POP, fates);
         let done = run(&relay.url(), &arguments(&["--drain", "--partition", "p/1"], "cat"), b"");
         assert_eq!(done.warned("completed 3, failed 0"), "1\n2\n3\n");
         for prefix in expected {
-            let head = next_ack(&relay);
-            assert!(head.starts_with(prefix), "{fates:?}: {head}");
+            let path = next_ack(&relay);
+            assert!(path.starts_with(prefix), "{fates:?}: {path}");
         }
     }
 }
@@ -170,12 +171,12 @@ fn an_ack_pops_the_next_message_unless_the_node_lacks_the_route() {
 fn a_message_that_arrives_after_a_signal_is_released() {
     let fresh = Fresh::new(&[]);
     fresh.push("q", "p", &["1", "2"]);
-    let relay = Relay::only(ACK_AND_POP, fresh.node.address(), &[Fate::Held]);
+    let (relay, gate) = fresh.node.holding_relay(ACK_AND_POP);
     let work = Running::start(&relay.url(), &arguments(&[], "cat"));
     assert!(next_ack(&relay).starts_with(ACK_AND_POP));
     work.child.signal(Signal::TERM).unwrap();
     assert!(work.remark().contains("stopping"));
-    relay.resume();
+    gate.open();
     let (status, lines) = work.end();
     assert!(status.success() && lines == ["1"], "{status}: {lines:?}");
     assert!(next_ack(&relay).starts_with(RELEASE));
@@ -186,7 +187,7 @@ fn a_message_that_arrives_after_a_signal_is_released() {
 fn a_drain_waits_for_the_message_in_a_lost_response() {
     let fresh = Fresh::new(&[]);
     fresh.push("q", "p", &["1", "2"]);
-    let relay = Relay::only(ACK_AND_POP, fresh.node.address(), &[Fate::Busy(503)]);
+    let relay = fresh.node.relay(ACK_AND_POP, &[Fate::Busy(503)]);
     let done = run(&relay.url(), &arguments(&["--drain", "--lease", "2s"], "cat"), b"");
     assert_eq!(done.warned("completed 2, failed 0"), "1\n2\n");
     assert!(next_ack(&relay).starts_with(ACK_AND_POP));

@@ -1,6 +1,5 @@
 //! Compaction and size-based retention over HTTP.
 
-use std::path::Path;
 use std::time::Duration;
 
 use queen_testkit::scratch::Scratch;
@@ -204,15 +203,6 @@ fn a_partition_keeps_its_size_limit_and_less_than_one_append_more() {
     }
 }
 
-/// The bytes of all log files with their side files.
-fn log_bytes(dir: &Path) -> u64 {
-    let size = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => log_bytes(&entry.path()),
-        metadata => metadata.map_or(0, |metadata| metadata.len()),
-    };
-    std::fs::read_dir(dir).into_iter().flatten().flatten().map(size).sum()
-}
-
 /// Writes each key `times` times on average, and checks what remains in the partition and on disk.
 #[expect(clippy::print_stdout, reason = "a long run reports its figures")]
 fn overwrite(keys: u64, times: u64, is_random: bool) {
@@ -244,9 +234,10 @@ fn overwrite(keys: u64, times: u64, is_random: bool) {
     let is_done = || (queue(&mut rig, "q")["totals"]["total"] == expected.len()).then_some(());
     assert!(poll(limit, is_done).is_some(), "it is not compacted");
     let live = retained_bytes(&mut rig, "q");
-    let is_freed = || (log_bytes(&dir.join("qlog")) <= 2 * live).then_some(());
+    let log_bytes = || queen_testkit::files::bytes(&dir.join("qlog")).unwrap();
+    let is_freed = || (log_bytes() <= 2 * live).then_some(());
     assert!(poll(limit, is_freed).is_some(), "the space is not freed");
-    println!("{live} live bytes, {} on disk", log_bytes(&dir.join("qlog")));
+    println!("{live} live bytes, {} on disk", log_bytes());
     assert_eq!(offsets(&mut rig, "q"), expected);
     stop(rig);
 

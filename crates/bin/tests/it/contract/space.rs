@@ -25,10 +25,7 @@ fn noise(seed: u64, bytes: usize) -> String {
 
 /// The files with this extension in the logs of a data directory.
 fn files(dir: &Path, extension: &str) -> Vec<std::path::PathBuf> {
-    let logs = std::fs::read_dir(dir.join("qlog"))
-        .unwrap()
-        .filter_map(|log| std::fs::read_dir(log.ok()?.path()).ok());
-    let paths = logs.flatten().filter_map(|file| Some(file.ok()?.path()));
+    let paths = crate::dirs::paths(&dir.join("qlog")).into_iter();
     paths.filter(|path| path.extension().is_some_and(|it| it == extension)).collect()
 }
 

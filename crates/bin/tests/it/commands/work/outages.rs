@@ -4,10 +4,11 @@ use std::io::Read;
 use std::net::TcpListener;
 
 use queen_testkit::process;
+use queen_testkit::proxy::Proxy;
 use queen_tls::testing::{Authority, LOOPBACK};
 use rustix::process::Signal;
 
-use super::super::relay::{Fate, Relay};
+use super::super::relay::Fate;
 use super::super::{Fresh, LIMIT, Running, piped, run};
 use super::{ACK_AND_POP, arguments, next_ack, remark_with};
 use crate::cluster::trio::wait_or;
@@ -21,13 +22,13 @@ fn a_proxy_response_does_not_end_the_worker() {
     let pages = [502, 503, 504, 500, 404, 403, 302, 200].map(Fate::Page);
     for (prefix, fates) in [
         ("", &pages[..3]),
-        ("GET /api/v1/consumer-groups", &pages[..]),
-        ("GET /api/v1/pop/", &pages),
-        ("POST /api/v1/ack", &pages),
-        ("GET /api/v1/resources/partition-lag", &pages),
+        ("/api/v1/consumer-groups", &pages[..]),
+        ("/api/v1/pop/", &pages),
+        ("/api/v1/ack", &pages),
+        ("/api/v1/resources/partition-lag", &pages),
     ] {
         fresh.push("q", "p", &["1", "2"]);
-        let relay = Relay::only(prefix, fresh.node.address(), fates);
+        let relay = fresh.node.relay(prefix, fates);
         let done = run(&relay.url(), &arguments(&["--drain"], "cat"), b"");
         assert_eq!(done.warned("completed 2, failed 0"), "1\n2\n", "{prefix}");
     }
@@ -62,70 +63,26 @@ fn rotated_certificates_are_named_and_reloaded() {
         ["--key-file", name(&client.key)],
     ]
     .concat();
-    // The tunnel can drop connections, as a restart of the node would.
-    let tunnel = tunnel::Tunnel::to(fresh.node.address());
-    let url = format!("https://{}", tunnel.address);
+    let mut proxy = Proxy::default();
+    let url = format!("https://{}", proxy.listen(fresh.node.address().parse().unwrap()).unwrap());
     let push = |payload| run(&url, &[&["push", "q", payload], &files[..]].concat(), b"");
     push("1").printed();
     let work = Running::start(&url, &arguments(&[&files[..], &["--lease", "5s"]].concat(), "cat"));
     assert_eq!(work.line(), "1");
     // The worker replaces an idle connection without a report.
     wait_or("no outage is reported", || {
-        tunnel.cut();
+        proxy.cut();
         work.said.try_iter().any(|line| line.contains("stopped responding"))
     });
 
     let new = Authority::new("new").unwrap();
     issue(&new, "node");
     wait_or("the node keeps its certificate", || push("0").said.contains("is not trusted"));
-    tunnel.cut();
+    proxy.cut();
     remark_with(&work, "the node's certificate is not trusted");
     issue(&new, "client");
     push("2").printed();
     while work.line() != "2" {}
-}
-
-mod tunnel {
-    use std::net::{Shutdown, TcpListener, TcpStream};
-    use std::sync::{Arc, Mutex};
-
-    /// Forwards TCP connections.
-    pub(super) struct Tunnel {
-        pub(super) address: String,
-        clients: Arc<Mutex<Vec<TcpStream>>>,
-    }
-
-    impl Tunnel {
-        pub(super) fn to(node: &str) -> Self {
-            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-            let address = listener.local_addr().unwrap().to_string();
-            let clients = Arc::new(Mutex::new(Vec::new()));
-            let (accepted, node) = (Arc::clone(&clients), node.to_owned());
-            std::thread::spawn(move || {
-                for client in listener.incoming().map(Result::unwrap) {
-                    let Ok(server) = TcpStream::connect(&node) else { return };
-                    accepted.lock().unwrap().push(client.try_clone().unwrap());
-                    copy(client.try_clone().unwrap(), server.try_clone().unwrap());
-                    copy(server, client);
-                }
-            });
-            Self { address, clients }
-        }
-
-        pub(super) fn cut(&self) {
-            for client in self.clients.lock().unwrap().drain(..) {
-                client.shutdown(Shutdown::Both).unwrap_or_default();
-            }
-        }
-    }
-
-    fn copy(mut from: TcpStream, mut to: TcpStream) {
-        std::thread::spawn(move || {
-            // Either side may close at any time.
-            std::io::copy(&mut from, &mut to).unwrap_or_default();
-            to.shutdown(Shutdown::Write).unwrap_or_default();
-        });
-    }
 }
 
 #[test]
@@ -188,7 +145,7 @@ fn assert_stops(mut work: Running) {
 fn a_second_signal_stops_a_worker_that_waits_for_the_network() {
     let fresh = Fresh::new(&[]);
     fresh.push("q", "p", &["1"]);
-    let relay = Relay::only(ACK_AND_POP, fresh.node.address(), &[Fate::Held]);
+    let relay = fresh.node.relay(ACK_AND_POP, &[Fate::Held]);
     let work = Running::start(&relay.url(), &arguments(&["--lease", "10m"], "cat"));
     next_ack(&relay);
     assert_stops(work);

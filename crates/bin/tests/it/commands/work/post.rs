@@ -1,13 +1,13 @@
 //! `queen work --post`.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::sync::mpsc::{Receiver, channel};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
+use queen_testkit::server::stub;
 
 use super::super::{Done, Fresh, Running, run_with};
 use super::remark_with;
@@ -24,27 +24,18 @@ type Received = (BTreeMap<String, String>, String);
 
 /// Sends these statuses, each with its headers, and then 204. It closes the connection for an empty one.
 fn endpoint(responses: &'static [&str]) -> (String, Receiver<Received>) {
-    let (listener, (sender, received)) = (TcpListener::bind("127.0.0.1:0").unwrap(), channel());
-    let url = format!("http://{}/hook?key=hidden", listener.local_addr().unwrap());
-    std::thread::spawn(move || {
-        for response in responses.iter().chain(std::iter::repeat(&"204 X")) {
-            let mut stream = BufReader::new(listener.accept().unwrap().0);
-            let lines = stream.by_ref().lines().skip(1).map(Result::unwrap);
-            let headers: BTreeMap<String, String> = lines
-                .map_while(|line| {
-                    line.split_once(": ").map(|(name, value)| (name.into(), value.into()))
-                })
-                .collect();
-            let mut body = vec![0; headers["content-length"].parse().unwrap()];
-            stream.read_exact(&mut body).unwrap();
-            sender.send((headers, String::from_utf8(body).unwrap())).unwrap();
-            if !response.is_empty() {
-                let head = format!("HTTP/1.1 {response}\r\nConnection: close\r\n\r\n");
-                stream.get_mut().write_all(head.as_bytes()).unwrap();
-            }
+    let (sender, received) = channel();
+    let mut responses = responses.iter().copied();
+    let url = stub(move |request| {
+        let headers = request.headers.lines().filter_map(|line| line.split_once(": "));
+        let headers = headers.map(|(name, value)| (name.into(), value.into())).collect();
+        sender.send((headers, String::from_utf8(request.body).unwrap())).unwrap();
+        match responses.next().unwrap_or("204 X") {
+            "" => String::new(),
+            response => format!("HTTP/1.1 {response}\r\nConnection: close\r\n\r\n"),
         }
     });
-    (url, received)
+    (url.unwrap() + "/hook?key=hidden", received)
 }
 
 fn drain(fresh: &Fresh, secret: &str, flags: &[&str]) -> Done {

@@ -2,7 +2,7 @@
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::super::relay::{Fate, Relay};
+use super::super::relay::Fate;
 use super::super::{Fresh, Running};
 use super::{arguments, next_delivery, remark_with};
 use crate::cluster::trio::wait_or;
@@ -23,9 +23,11 @@ fn one_message() -> Fresh {
 #[test]
 fn a_silent_network_ends_the_job_before_its_lease_expires() {
     let fresh = one_message();
-    let relay = Relay::only("POST /api/v1/lease/", fresh.node.address(), &[Fate::Held]);
+    let relay = fresh.node.relay("/api/v1/lease/", &[Fate::Held]);
     let work = Running::start(&relay.url(), &arguments(&["--lease", "4s"], STUBBORN));
     let processes = [work.line(), work.line()];
+    while !relay.next_answered().unwrap().path.ends_with("/extend") {}
+    relay.set_silent(true);
     next_delivery(&fresh);
     assert_eq!(processes.map(|id| is_running(&id)), [false; 2]);
 }
@@ -33,11 +35,11 @@ fn a_silent_network_ends_the_job_before_its_lease_expires() {
 #[test]
 fn a_message_whose_response_outlasted_its_lease_is_not_started() {
     let fresh = one_message();
-    let relay = Relay::only("GET /api/v1/pop/", fresh.node.address(), &[Fate::Held]);
+    let (relay, gate) = fresh.node.holding_relay("/api/v1/pop/");
     let work = Running::start(&relay.url(), &arguments(&["--lease", "1s"], "echo started"));
-    while !relay.next().head.starts_with("GET /api/v1/pop/") {}
+    while !relay.next_answered().unwrap().path.starts_with("/api/v1/pop/") {}
     next_delivery(&fresh);
-    relay.resume();
+    gate.open();
     assert!(work.remark().contains("was lost"));
     work.child.signal(Signal::TERM).unwrap();
     assert_eq!(work.end().1, [""; 0]);

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use queen_testkit::process;
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use super::super::relay::{Fate, Relay};
+use super::super::relay::Fate;
 use super::super::{Fresh, LIMIT, Running, piped, run};
 use super::{ACK, RELEASE, arguments, next_ack, next_delivery, remark_with};
 use crate::cluster::trio::wait_or;
@@ -110,12 +110,12 @@ fn exit_code_143_without_a_stop_is_a_failure() {
 #[test]
 fn the_last_poll_of_an_idle_worker_counts_no_delivery() {
     let fresh = strict_queue(&["1"]);
-    let relay = Relay::only("GET /api/v1/pop/", fresh.node.address(), &[Fate::Held]);
+    let (relay, gate) = fresh.node.holding_relay("/api/v1/pop/");
     let work = Running::start(&relay.url(), &arguments(&[], "cat"));
-    while !relay.next().head.starts_with("GET /api/v1/pop/") {}
+    while !relay.next_answered().unwrap().path.starts_with("/api/v1/pop/") {}
     work.child.signal(Signal::TERM).unwrap();
     remark_with(&work, "stopping");
-    relay.resume();
+    gate.open();
     let (status, lines) = work.end();
     assert!(status.success() && lines.is_empty(), "{status}: {lines:?}");
     assert_uncounted(&fresh);
@@ -126,7 +126,7 @@ fn a_node_that_cannot_release_gets_a_retry_ack() {
     for fate in [Fate::Page(404), Fate::Page(405), Fate::Refused(503)] {
         let fresh = Fresh::new(&[]);
         fresh.push("q", "p", &["1"]);
-        let relay = Relay::only(RELEASE, fresh.node.address(), &[fate]);
+        let relay = fresh.node.relay(RELEASE, &[fate]);
         let done = run(&relay.url(), &arguments(&[], "exit 127"), b"");
         assert!(done.said.contains("was released"), "{done:?}");
         assert!(next_ack(&relay).starts_with(RELEASE) && next_ack(&relay).starts_with(ACK));

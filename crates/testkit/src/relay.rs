@@ -1,18 +1,20 @@
 //! An HTTP relay that records requests, and loses, delays or reshapes them by a script.
 
+use std::collections::VecDeque;
 use std::fmt::Write as _;
-use std::io::{self, BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::io::{self, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::Instant;
 
-use anyhow::Result;
-use queen_testkit::http::{Answer, Client};
-use queen_testkit::wait::{LIMIT, poll, until};
+use anyhow::{Context, Result};
 use serde_json::Value;
+
+use crate::http::{Answer, Client};
+use crate::server::{ANY_PORT, Listener, Request, is_end_to_end};
+use crate::wait::{LIMIT, poll, until};
 
 /// Every request of a route.
 pub const EVERY: RangeInclusive<usize> = 1..=usize::MAX;
@@ -57,50 +59,68 @@ pub struct Seen {
     pub at: Instant,
 }
 
+#[derive(Clone)]
 struct Step {
     route: &'static str,
     /// Which of the route's requests it applies to. The first after the step was added is 1.
     numbers: RangeInclusive<usize>,
     counted: usize,
     action: Action,
+    is_after_broker: bool,
 }
 
 #[derive(Default)]
 struct State {
+    broker: Option<SocketAddr>,
     script: Vec<Step>,
     seen: Vec<Seen>,
+    /// The indexes in `seen` that [`Relay::next_answered`] has yet to return.
+    answered: VecDeque<usize>,
+    response_headers: &'static str,
     is_silent: bool,
     is_closed: bool,
 }
 
 /// It accepts connections until it is dropped. A route is any part of a path.
 pub struct Relay {
-    address: SocketAddr,
+    listener: Listener,
     state: Arc<Mutex<State>>,
 }
 
 impl Relay {
     pub fn start(broker: SocketAddr) -> Result<Self> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let relay = Self { address: listener.local_addr()?, state: Arc::default() };
-        let state = relay.state.clone();
-        thread::spawn(move || {
-            for stream in listener.incoming().flatten().take_while(|_| !lock(&state).is_closed) {
-                let state = state.clone();
-                // An error closes the connection, which the client must survive anyway.
-                thread::spawn(move || serve(&stream, broker, &state));
-            }
-        });
-        Ok(relay)
+        let state = Arc::new(Mutex::new(State { broker: Some(broker), ..State::default() }));
+        let shared = state.clone();
+        let listener = Listener::start(ANY_PORT, move |stream| serve(&stream, &shared))?;
+        Ok(Self { listener, state })
+    }
+
+    /// Adds these lines, each ending in CRLF, to the head of every response.
+    #[must_use]
+    pub fn with_headers(self, lines: &'static str) -> Self {
+        lock(&self.state).response_headers = lines;
+        self
+    }
+
+    /// Changes the broker. Without one, a request closes its connection.
+    pub fn point_to(&self, broker: Option<SocketAddr>) {
+        lock(&self.state).broker = broker;
     }
 
     pub fn url(&self) -> String {
-        format!("http://{}", self.address)
+        format!("http://{}", self.listener.address)
     }
 
     /// Adds a step to the script. If several apply to a request, the earliest counts.
     pub fn on(&self, route: &'static str, numbers: RangeInclusive<usize>, action: Action) {
-        lock(&self.state).script.push(Step { route, numbers, counted: 0, action });
+        let step = Step { route, numbers, counted: 0, action, is_after_broker: false };
+        lock(&self.state).script.push(step);
+    }
+
+    /// The same, but the broker first carries the request out: the action applies to the response.
+    pub fn after(&self, route: &'static str, numbers: RangeInclusive<usize>, action: Action) {
+        let step = Step { route, numbers, counted: 0, action, is_after_broker: true };
+        lock(&self.state).script.push(step);
     }
 
     /// Holds the route's next request.
@@ -127,6 +147,15 @@ impl Relay {
         lock(&self.state).seen.iter().filter(|it| it.path.contains(route)).cloned().collect()
     }
 
+    /// Waits for the next request whose response is decided, even if that is held or lost.
+    pub fn next_answered(&self) -> Result<Seen> {
+        let next = || {
+            let mut state = lock(&self.state);
+            state.answered.pop_front().and_then(|index| state.seen.get(index).cloned())
+        };
+        poll(LIMIT, next).context("timed out waiting for a request")
+    }
+
     /// Waits until the route has had so many requests, and returns all of them.
     pub fn wait_for(&self, route: &str, count: usize) -> Result<Vec<Seen>> {
         until(&format!("request {count} to {route}"), || Ok(self.seen(route).len() >= count))?;
@@ -137,50 +166,55 @@ impl Relay {
 impl Drop for Relay {
     fn drop(&mut self) {
         lock(&self.state).is_closed = true;
-        // Wakes the thread that accepts.
-        drop(TcpStream::connect(self.address));
     }
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+pub(crate) fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl State {
-    fn arrive(&mut self, request: &Request) -> Option<Action> {
+    /// Records a request. Returns its index, and the step that applies to it.
+    fn arrive(&mut self, request: &Request) -> (usize, Option<Step>) {
         self.seen.push(Seen {
             path: request.path.clone(),
             headers: request.headers.to_ascii_lowercase(),
             body: serde_json::from_slice(&request.body).unwrap_or_default(),
             at: Instant::now(),
         });
-        let mut action = None;
+        let mut chosen = None;
         for step in self.script.iter_mut().filter(|step| request.path.contains(step.route)) {
             step.counted += 1;
-            action = action.or(step.numbers.contains(&step.counted).then(|| step.action.clone()));
+            chosen = chosen.or(step.numbers.contains(&step.counted).then(|| step.clone()));
         }
-        action
+        (self.seen.len() - 1, chosen)
     }
 }
 
-fn serve(mut stream: &TcpStream, broker: SocketAddr, state: &Mutex<State>) -> io::Result<()> {
+fn serve(mut stream: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
     let mut reader = BufReader::new(stream);
-    while let Some(request) = Request::read(&mut reader)? {
-        let action = lock(state).arrive(&request);
-        if let Some(Action::Hold(gate)) = &action {
+    let hold = |step: Option<&Step>| {
+        if let Some(Step { action: Action::Hold(gate), .. }) = step {
             let is_over = || gate.0.load(Ordering::SeqCst) || lock(state).is_closed;
             poll(LIMIT, || is_over().then_some(()));
         }
-        let passes = || {
-            let state = lock(state);
-            !(state.is_silent || state.is_closed)
-        };
-        let answer = passes().then(|| respond(&request, broker, action)).transpose()?;
+    };
+    let passes = || {
+        let state = lock(state);
+        !(state.is_silent || state.is_closed)
+    };
+    while let Some(request) = Request::read(&mut reader)? {
+        let Some(broker) = lock(state).broker else { break };
+        let (index, step) = lock(state).arrive(&request);
+        hold(step.as_ref().filter(|step| !step.is_after_broker));
+        let answer = passes().then(|| respond(&request, broker, step.clone())).transpose()?;
+        lock(state).answered.push_back(index);
+        hold(step.as_ref().filter(|step| step.is_after_broker));
         let Some(answer) = answer.filter(|_| passes()) else {
             return io::copy(&mut reader, &mut io::sink()).map(drop);
         };
         let Some(answer) = answer else { return Ok(()) };
-        let mut head = format!("HTTP/1.1 {} -\r\n", answer.status);
+        let mut head = format!("HTTP/1.1 {} -\r\n{}", answer.status, lock(state).response_headers);
         for (name, value) in answer.headers.iter().filter(|(name, _)| is_end_to_end(name)) {
             write!(head, "{name}: {value}\r\n").map_err(io::Error::other)?;
         }
@@ -194,15 +228,17 @@ fn serve(mut stream: &TcpStream, broker: SocketAddr, state: &Mutex<State>) -> io
 fn respond(
     Request { method, path, headers, body }: &Request,
     broker: SocketAddr,
-    action: Option<Action>,
+    step: Option<Step>,
 ) -> io::Result<Option<Answer>> {
     let own = |status, (name, value): (&str, &str), body: &str| Answer {
         status,
         headers: vec![(name.to_owned(), value.to_owned())],
         body: body.into(),
     };
-    let forward = || Client::new(broker, LIMIT).with_headers(headers).call(method, path, body);
-    Ok(Some(match action {
+    let call = || Client::new(broker, LIMIT).with_headers(headers).call(method, path, body);
+    let early = step.as_ref().is_some_and(|step| step.is_after_broker).then(call).transpose()?;
+    let forward = || early.map_or_else(call, Ok);
+    Ok(Some(match step.map(|step| step.action) {
         // The location matters only to a client that follows redirects.
         Some(Action::Respond(status, body)) => {
             let text = body.as_str().map_or_else(|| body.to_string(), str::to_owned);
@@ -232,40 +268,4 @@ fn respond(
         }
         Some(Action::Hold(_) | Action::Forbid(_)) | None => forward()?,
     }))
-}
-
-fn is_end_to_end(header: &str) -> bool {
-    let own = ["host", "connection", "keep-alive", "content-length", "transfer-encoding"];
-    !own.iter().any(|name| header.eq_ignore_ascii_case(name))
-}
-
-struct Request {
-    method: String,
-    path: String,
-    /// Whole lines.
-    headers: String,
-    body: Vec<u8>,
-}
-
-impl Request {
-    /// `None` at the end of the connection. The libraries send no chunked body.
-    fn read(reader: &mut impl BufRead) -> io::Result<Option<Self>> {
-        let mut lines = reader.by_ref().lines();
-        let Some(first) = lines.next().transpose()? else { return Ok(None) };
-        let mut words = first.split(' ').map(str::to_owned);
-        let (method, path) = words.next().zip(words.next()).ok_or(io::ErrorKind::InvalidData)?;
-        let (mut headers, mut length) = (String::new(), 0);
-        for line in lines {
-            let line = line?;
-            let Some((name, value)) = line.split_once(':') else { break };
-            if name.eq_ignore_ascii_case("content-length") {
-                length = value.trim().parse().map_err(io::Error::other)?;
-            } else if is_end_to_end(name) {
-                headers.extend([&line, "\r\n"]);
-            }
-        }
-        let mut body = vec![0; length];
-        reader.read_exact(&mut body)?;
-        Ok(Some(Self { method, path, headers, body }))
-    }
 }
