@@ -63,7 +63,8 @@ class Node:
             "PORT": str(self.http_port),
             "QUEEN_BIND_ADDR": HOST,
             "QUEEN_RAFT_DIR": str(home / "data"),
-            "QUEEN_RAFT_DISK_HIGH_PCT": "100",
+            # xtask passes on the disk marks of the test kit.
+            **{name: value for name, value in os.environ.items() if name.startswith("QUEEN_RAFT_DISK_")},
             "QUEEN_KAFKA_EMBEDDED": "true",
             "QUEEN_KAFKA_ADDR": self.bootstrap,
             "QUEEN_KAFKA_ADVERTISED_ADDR": self.bootstrap,

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use queen_testkit::node::DISK_MARKS;
 
 use crate::baseline;
 use crate::python::Python;
@@ -42,7 +43,7 @@ pub(crate) fn run(binary: &Path, tier: Tier) -> anyhow::Result<Tally> {
     pytest
         .args(["-m", "pytest", "-qra", "--tb=short", "-p", "no:cacheprovider", "--junitxml"])
         .arg(&report);
-    pytest.arg("--basetemp").arg(scratch.path().join("nodes"));
+    pytest.envs(DISK_MARKS).arg("--basetemp").arg(scratch.path().join("nodes"));
     match tier {
         Tier::Standard => pytest.args(["-m", "not slow and not extended"]),
         Tier::Extended => pytest.args(["-m", "extended"]),
@@ -68,7 +69,8 @@ pub(crate) fn bench(binary: &Path) -> anyhow::Result<()> {
     let binary = binary.canonicalize().with_context(|| binary.display().to_string())?;
     let mut python = Command::new("python3");
     python.args(["-B", "throughput.py"]).current_dir(shell::root().join("tests/kafka"));
-    ensure!(python.env("QUEEN_TEST_BINARY", binary).status()?.success(), "the benchmark failed");
+    python.envs(DISK_MARKS).env("QUEEN_TEST_BINARY", binary);
+    ensure!(python.status()?.success(), "the benchmark failed");
     Ok(())
 }
 

@@ -18,6 +18,9 @@ use crate::process::{Running, tail};
 use crate::tls;
 use crate::wait::{LIMIT, poll};
 
+/// The settings that make a test independent of how full the host's disk is.
+pub const DISK_MARKS: [(&str, &str); 2] = [(HIGH_MARK, "100"), ("QUEEN_RAFT_DISK_LOW_PCT", "100")];
+const HIGH_MARK: &str = "QUEEN_RAFT_DISK_HIGH_PCT";
 const HEALTH_LIMIT: Duration = Duration::from_secs(5);
 /// Lines of a log in an error message.
 const LINES_SHOWN: usize = 40;
@@ -78,13 +81,14 @@ impl NodeOptions {
             command.args(arguments).arg(&self.binary);
         }
         let ip = Some(self.address.ip()).filter(|ip| !ip.is_unspecified());
+        // A test that sets the high mark gets the broker's default for the low one.
+        let has_mark = self.settings.iter().any(|(name, _)| name == HIGH_MARK);
         command
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .env("PORT", self.address.port().to_string())
             .envs(ip.map(|ip| ("QUEEN_BIND_ADDR", ip.to_string())))
-            // A machine that runs tests may have a fuller disk than a server.
-            .env("QUEEN_RAFT_DISK_HIGH_PCT", "100")
+            .envs(DISK_MARKS.into_iter().filter(|_| !has_mark))
             .env("QUEEN_RAFT_DIR", &self.directory)
             .envs(self.settings.iter().cloned());
         command
@@ -302,6 +306,19 @@ pub fn opened_at(line: &str) -> Option<String> {
 mod tests {
     use super::*;
     use crate::scratch::Scratch;
+
+    #[test]
+    fn a_node_gets_both_disk_marks_unless_it_has_its_own() {
+        let marks = |settings: &[_]| {
+            let options = NodeOptions::at(crate::server::ANY_PORT, ".".as_ref(), "queen".as_ref());
+            let command = options.with(settings).command();
+            let marks = command.get_envs().filter(|it| it.0.to_string_lossy().contains("_DISK_"));
+            marks.map(|(_, value)| value.unwrap().to_owned()).collect::<Vec<_>>()
+        };
+        assert_eq!(marks(&[]), ["100", "100"]);
+        assert_eq!(marks(&[(HIGH_MARK, "85")]), ["85"]);
+        assert_eq!(marks(&[("QUEEN_RAFT_DISK_LOW_PCT", "7")]), ["100", "7"]);
+    }
 
     #[test]
     fn a_failed_start_shows_the_log_and_a_restart_has_its_own() {

@@ -291,21 +291,12 @@ fn trap_t9_a_bad_page_of_the_store_is_a_line_and_exit_code_1() {
                     let fatal = log.lines().find(|line| line.contains("FATAL"));
                     let named = fatal.is_some_and(|line| line.contains("data.mdb"));
                     assert!(named, "page {page} byte {at}: {log}");
-                    let again = queen(&[], &variables_of(dir.path()));
+                    let again =
+                        crate::program::refused(dir.path(), &[("QUEEN_ENCRYPTION_KEY", KEY)]);
                     assert_eq!(again.status.code(), Some(1), "page {page} byte {at}: {again:?}");
                 }
             }
         }
     }
     assert!(refused > 0);
-}
-
-/// What a node needs to start over a directory.
-fn variables_of(dir: &Path) -> Vec<(&str, &str)> {
-    vec![
-        ("QUEEN_RAFT_DIR", dir.to_str().unwrap()),
-        ("QUEEN_ENCRYPTION_KEY", KEY),
-        ("PORT", "0"),
-        ("QUEEN_BIND_ADDR", "127.0.0.1"),
-    ]
 }

@@ -12,8 +12,6 @@ use serde_json::Value;
 use crate::client::{call_at, parse};
 
 pub(crate) const QUEEN: &str = env!("CARGO_BIN_EXE_queen");
-/// A machine that runs tests may have a fuller disk than a server.
-pub(crate) const ROOMY: (&str, &str) = ("QUEEN_RAFT_DISK_LOW_PCT", "100");
 
 /// A node that has opened its data. It is killed when dropped.
 #[derive(Debug)]
@@ -167,7 +165,7 @@ impl Program {
 
 /// The options of a node on a port that the kernel chooses.
 pub(crate) fn options(home: &Path, settings: &[(&str, &str)]) -> NodeOptions {
-    NodeOptions::at(([127, 0, 0, 1], 0).into(), home, QUEEN.as_ref()).with(&[ROOMY]).with(settings)
+    NodeOptions::at(([127, 0, 0, 1], 0).into(), home, QUEEN.as_ref()).with(settings)
 }
 
 /// Starts a node, and returns it with its address. If it refuses to start, returns its log.
@@ -175,6 +173,11 @@ pub(crate) fn open(options: &NodeOptions) -> Result<(Node, String), String> {
     let mut node = Node::launch(options).unwrap();
     let address = node.wait_open().map_err(|_| node.log())?;
     Ok((node, address))
+}
+
+/// Runs a node that is expected to refuse its directory.
+pub(crate) fn refused(dir: &Path, settings: &[(&str, &str)]) -> std::process::Output {
+    NodeOptions { directory: dir.into(), ..options(dir, settings) }.command().output().unwrap()
 }
 
 pub(crate) fn wait_for_line(node: &mut Node, text: &str) {

@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
+use queen_testkit::node::DISK_MARKS;
 use queen_testkit::process::Running;
 use queen_testkit::scratch::Scratch;
 use rustix::fs::{Mode, OFlags};
@@ -27,7 +28,7 @@ fn a_start_on_a_terminal_prints_the_changed_settings_and_a_link() {
     ];
     let mut command =
         crate::command(&["--port", "0", "--data-dir", directory.to_str().unwrap()], &variables);
-    let _node = Running::start(command.stderr(terminal.unwrap())).unwrap();
+    let _node = Running::start(command.envs(DISK_MARKS).stderr(terminal.unwrap())).unwrap();
 
     let (sender, lines) = channel();
     let mut shown = BufReader::new(File::from(screen)).lines().map_while(Result::ok);

@@ -106,12 +106,10 @@ fn truncate(path: &Path, len: u64) {
 /// A start ends with exit code 1 and one FATAL line with these words, and changes no byte that it could read before.
 fn refuses(dir: &Path, words: &[&str]) {
     let before = files(dir);
-    let path = dir.to_str().unwrap();
-    let variables = [("QUEEN_RAFT_DIR", path), ("PORT", "0"), ("QUEEN_BIND_ADDR", "127.0.0.1")];
     let mut log = String::new();
     // A supervisor starts it again: what the first one left behind must not turn the refusal into a start.
     for time in ["first", "second"] {
-        let output = queen(&[], &[&variables[..], &SMALL].concat());
+        let output = crate::program::refused(dir, &SMALL);
         log = text(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{time} {words:?}: {log}");
         let fatal: Vec<&str> = log.lines().filter(|line| line.contains("FATAL: ")).collect();
@@ -126,7 +124,7 @@ fn refuses(dir: &Path, words: &[&str]) {
     for (path, bytes) in before.iter().filter(|(path, _)| !is_waiting(path)) {
         assert!(after.get(path) == Some(bytes), "{} was changed: {log}", path.display());
     }
-    let output = queen(&["doctor", path], &[]);
+    let output = queen(&["doctor", dir.to_str().unwrap()], &[]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
 }
 

@@ -5,8 +5,6 @@ use super::trio::{self, Trio};
 /// A node with these takes its disk for full as soon as there is anything on it.
 const FULL: [(&str, &str); 2] =
     [("QUEEN_RAFT_DISK_HIGH_PCT", "1"), ("QUEEN_RAFT_DISK_LOW_PCT", "1")];
-const ROOMY: [(&str, &str); 2] =
-    [("QUEEN_RAFT_DISK_HIGH_PCT", "100"), ("QUEEN_RAFT_DISK_LOW_PCT", "100")];
 
 const PUSH: &str = r#"{"items":[{"queue":"q","payload":1}]}"#;
 
@@ -27,7 +25,7 @@ fn a_full_leader_refuses_what_a_node_with_room_has_prepared() {
     let leader = trio.leader();
     trio::wait(|| push(&trio, leader).0 == 507, || "the leader has room".to_owned());
     let follower = (leader + 1) % 3;
-    trio.crash_and_restart(follower, &ROOMY);
+    trio.crash_and_restart(follower, &queen_testkit::node::DISK_MARKS);
     trio.wait_for_health(follower, 200);
     let (status, answer) = push(&trio, follower);
     assert!(status == 507 && answer.contains("storage_full"), "{status} {answer}");

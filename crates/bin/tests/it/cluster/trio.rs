@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::client::{call_at, parse};
 use crate::logs::assert_logged;
-use crate::program::{self, QUEEN, ROOMY};
+use crate::program::{self, QUEEN};
 
 const WAIT_MAX: Duration = Duration::from_mins(1);
 
@@ -67,7 +67,7 @@ impl Trio {
     pub(crate) fn of_size(size: usize, settings: &[(&str, &str)]) -> Self {
         let home = Scratch::new("cluster").unwrap();
         let mut cluster = Cluster::of_size(home.path(), QUEEN.as_ref(), size).unwrap();
-        cluster.set_all(&[&[ROOMY], settings].concat());
+        cluster.set_all(settings);
         Self { cluster, _home: home }
     }
 

@@ -19,8 +19,7 @@ fn the_documented_setup_works_as_pasted() {
         format!("{}:{}", programs.parent().unwrap().display(), std::env::var("PATH").unwrap());
     let mut shell = Command::new("sh");
     shell.args(["-ec", &script]).env_clear().env("PATH", path).current_dir(&dir);
-    // A machine that runs tests may have a fuller disk than a server.
-    let output = shell.env("QUEEN_RAFT_DISK_HIGH_PCT", "100").output().unwrap();
+    let output = shell.envs(queen_testkit::node::DISK_MARKS).output().unwrap();
     let (printed, log) = (text(&output.stdout), text(&output.stderr));
     assert!(output.status.success(), "{printed}\n{log}");
     assert!(printed.contains("refused") && printed.contains(r#"{"celsius":21}"#), "{printed}");
