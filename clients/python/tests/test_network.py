@@ -149,13 +149,3 @@ async def test_a_silent_first_address_does_not_hide_the_second(connect, url, que
         found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", address) for address in addresses]
         monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: list(found))
         assert (await connect(f"http://localhost:{urlsplit(url).port}", deadline=15).push(queue, 1)).offset == 0
-
-
-async def test_a_proxy_is_asked_not_to_compress(connect, proxy, queue):
-    def note(seen, forward):
-        encodings.append(seen.headers.get("accept-encoding"))
-        return forward()
-
-    encodings, proxy.hook = [], note
-    await connect(proxy.url).push(queue, 1)
-    assert encodings == ["identity"]

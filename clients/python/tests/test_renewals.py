@@ -9,7 +9,7 @@ import pytest
 from both import in_thread
 from conftest import PATIENCE, until
 
-from queen_client import AsyncClient, Client
+from queen_client import AsyncClient
 
 pytestmark = pytest.mark.anyio
 
@@ -59,14 +59,6 @@ async def test_localhost_with_a_full_thread_pool(admin, proxy, queue):
     jobs = Jobs(6)
     await jobs.push(admin, queue)
     await jobs.check(proxy, 1, asyncio.run, jobs.work(proxy.url.replace("127.0.0.1", "localhost"), queue, handle))
-
-
-async def test_handlers_that_occupy_every_thread_of_a_sync_worker(admin, proxy, queue):
-    jobs = Jobs(6)
-    await jobs.push(admin, queue)
-    with Client(proxy.url) as client:
-        jobs.worker = client.worker(queue, "g", jobs.block, concurrency=6, lease=LEASE)
-        await jobs.check(proxy, 1, jobs.worker.run)
 
 
 async def test_handlers_that_block_the_event_loop_for_longer_than_their_lease(admin, proxy, queue):

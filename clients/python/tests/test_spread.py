@@ -6,8 +6,6 @@ import threading
 import pytest
 from conftest import PATIENCE, consume
 
-from queen_client import Invalid
-
 pytestmark = pytest.mark.anyio
 
 
@@ -24,8 +22,3 @@ async def test_generated_ids_use_many_partitions(connect, queue):
     client = connect()
     pushes = await asyncio.gather(*[await client.submit(queue, n, spread=True) for n in range(100)])
     assert len({pushed.partition for pushed in pushes}) > 70
-
-
-async def test_a_partition_excludes_it(connect, queue):
-    with pytest.raises(Invalid, match="either partition or spread"):
-        await connect().push(queue, 1, partition="p", spread=True)

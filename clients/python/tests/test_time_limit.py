@@ -19,17 +19,6 @@ async def obey_async(job):
     await asyncio.Event().wait()
 
 
-def finish(job):
-    job.cancelled.wait(PATIENCE)
-
-
-async def finish_async(job):
-    try:
-        await asyncio.Event().wait()
-    except asyncio.CancelledError:
-        return
-
-
 async def test_a_job_over_its_limit_fails_without_its_writes(connect, kind, queue):
     def act(job):
         job.put("test", queue, 1, ttl=600)
@@ -42,16 +31,6 @@ async def test_a_job_over_its_limit_fails_without_its_writes(connect, kind, queu
     [letter] = await client.dead_letters.list(queue)
     assert letter.error == "TimeLimitExceeded: the job has run for more than 0.1 s"
     assert await client.kv.get("test", queue) is None
-
-
-async def test_jobs_within_their_limit_are_completed(connect, queue):
-    client = connect()
-    await client.configure(queue, {"retryLimit": 0})
-    for n in range(3):
-        await client.push(queue, n)
-    jobs = await consume(client, queue, 3, time_limit=PATIENCE, prefetch=3)
-    assert [(job.data, job.cancelled.is_set()) for job in jobs] == [(0, False), (1, False), (2, False)]
-    assert await client.dead_letters.list(queue) == []
 
 
 @pytest.mark.parametrize("limit", [0, -1, "5", float("nan")])

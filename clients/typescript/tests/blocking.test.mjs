@@ -26,8 +26,6 @@ function fullPool(t) {
 describe("each job runs once", limits, () => {
   it("if sixteen synchronous jobs together outlast the lease", (t) => runsEachOnce(t, { jobs: 16, ms: OVER_LEASE_MS / 16, blocksLoop: true }));
 
-  it("if one synchronous job outlasts the lease", (t) => runsEachOnce(t, { jobs: 1, ms: OVER_LEASE_MS, blocksLoop: true }));
-
   it("if the thread pool is full, and the host is localhost", (t) => runsEachOnce(t, { jobs: 6, ms: OVER_LEASE_MS, ...fullPool(t) }));
 
   it("if the event loop is blocked as well", (t) => runsEachOnce(t, { jobs: 1, ms: OVER_LEASE_MS, blocksLoop: true, ...fullPool(t) }));

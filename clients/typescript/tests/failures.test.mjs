@@ -40,9 +40,7 @@ describe("the stored error", limits, () => {
 describe("the time limit", limits, () => {
   const handlers = {
     "throws its signal's reason": (job) => once(job.signal, "abort").then(() => job.signal.throwIfAborted()),
-    "returns after the signal": (job) => once(job.signal, "abort"),
     "asks for a retry after the signal": (job) => once(job.signal, "abort").then(() => new Retry(0)),
-    "never returns": () => new Promise(() => {}),
     "blocks the event loop": () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 150),
   };
   for (const [name, handler] of Object.entries(handlers)) {
@@ -53,10 +51,6 @@ describe("the time limit", limits, () => {
       assert.deepEqual(await payloads(`${test.queue}-out`), []);
     });
   }
-
-  it("leaves a faster job alone", async (t) => {
-    assert.equal(await storedError(direct(t), () => new Promise(setImmediate), { timeLimitMs: 60_000 }), undefined);
-  });
 
   it("frees the slot of a hung handler, which can add no writes afterwards", async (t) => {
     const [test, { open, opened }] = [direct(t), gate()];

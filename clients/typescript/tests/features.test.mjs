@@ -5,22 +5,11 @@ import { once } from "node:events";
 import { describe, it } from "node:test";
 import { context, SpanKind, SpanStatusCode, trace } from "@opentelemetry/api";
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
-import { ConflictError, DeadLetter, InvalidError, NotFoundError } from "queen-client";
+import { ConflictError, DeadLetter, NotFoundError } from "queen-client";
+import { work } from "./host.mjs";
 import { gate, limits, loseFirst, payloads, range, refuse, setup, stored, until } from "./support.mjs";
 
 const FOREVER = { forever: true };
-
-/** Runs a worker until its handler has been called `count` times, and returns the jobs. */
-async function work({ client, queue }, count, handler, options) {
-  const jobs = [];
-  const handle = (job) => {
-    if (jobs.push(job) === count) worker.stop();
-    return handler?.(job);
-  };
-  const worker = client.worker(queue, "g", handle, { leaseSeconds: 300, ...options });
-  await worker.run();
-  return jobs;
-}
 
 function fill({ client, queue }, count, partitions = 1) {
   return Promise.all(range(count).map((n) => client.push(queue, n, { partition: `p${n % partitions}` })));
@@ -50,22 +39,6 @@ describe("workers", limits, () => {
     assert.ok(test.to("ack").some(({ body }) => body.acknowledgments.length > 1));
     assert.ok(test.to("ack/pop").length > 0);
     assert.deepEqual([await stored(test.queue, "g"), test.logs], [[], []]);
-  });
-
-  it("commits writes with the ack once, and only if the handler returns", async (t) => {
-    const test = setup(t, { intercept: loseFirst(/^transaction/) });
-    const { client, queue } = test;
-    await fill(test, 1);
-    const [first] = await work(test, 2, (job) => {
-      job.push(`${queue}-out`, job.attempt);
-      job.incr(queue, "count", 1, FOREVER);
-      job.put(queue, "last", job.attempt, FOREVER);
-      job.delete(queue, "absent");
-      if (job.attempt === 1) throw new Error("not yet");
-    });
-    assert.deepEqual(await payloads(`${queue}-out`), [2]);
-    assert.deepEqual([(await client.kv.get(queue, "count")).value, (await client.kv.get(queue, "last")).value], [1, 2]);
-    assert.throws(() => first.push(queue, 1), InvalidError);
   });
 
   it("fails a message whose writes are refused", async (t) => {

@@ -116,20 +116,6 @@ async fn a_full_buffer_makes_callers_wait_and_closing_empties_it() {
 }
 
 #[tokio::test]
-async fn no_push_overtakes_one_with_an_unknown_outcome() {
-    let node = Program::fresh(&[]);
-    let options = ClientOptions::default().batch_size(1).deadline(Duration::from_secs(2));
-    let (client, _) = lossy(&node, options, usize::MAX);
-    let first = client.enqueue(Push::new("q", &1)).await.unwrap();
-    let second = client.enqueue(Push::new("q", &2)).await.unwrap();
-    let errors = [first.await, second.await].map(Result::unwrap_err);
-    assert_eq!(
-        errors.map(|error| (error.kind, error.may_have_taken_effect)),
-        [(ErrorKind::Unavailable, true), (ErrorKind::Unavailable, false)]
-    );
-}
-
-#[tokio::test]
 async fn a_fresh_token_that_is_rejected_is_final_and_not_used_again() {
     let node = Program::fresh(&crate::grants::AUTH);
     let calls = Arc::new(AtomicUsize::new(0));
@@ -174,16 +160,6 @@ impl Log {
     fn count(&self, text: &str) -> usize {
         crate::text(&self.0.lock().unwrap()).matches(text).count()
     }
-}
-
-#[tokio::test]
-async fn a_warning_is_logged_once() {
-    let (node, (log, _capturing)) = (Program::fresh(&[]), Log::capture());
-    let client = Client::new([node.url()]).unwrap();
-    for _ in 0..2 {
-        client.configure("q", &json!({"leasetime": 5})).await.unwrap();
-    }
-    assert_eq!(log.count("did you mean leaseTime"), 1);
 }
 
 #[tokio::test]

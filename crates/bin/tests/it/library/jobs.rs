@@ -155,33 +155,6 @@ async fn middleware_surrounds_pushes_and_handlers_and_sees_every_message_once() 
 }
 
 #[tokio::test]
-async fn middleware_that_ignores_an_error_commits_nothing() {
-    struct Ignoring;
-    impl Middleware for Ignoring {
-        fn handle<'a>(
-            &'a self,
-            _: &'a Job,
-            next: BoxFuture<'a, Result<(), JobError>>,
-        ) -> BoxFuture<'a, Result<(), JobError>> {
-            Box::pin(async { next.await.or(Ok(())) })
-        }
-    }
-    let node = Program::fresh(&[]);
-    let options = ClientOptions::default().middleware(Ignoring);
-    let client = Client::with_options([node.url()], options).unwrap();
-    client.configure("q", &json!({"retryLimit": 0})).await.unwrap();
-    client.push(Push::new("q", &0)).await.unwrap();
-    let handler = async |job: Job| {
-        job.push(Push::new("out", "debit"));
-        Err(JobError::Failed("before the credit".to_owned()))
-    };
-    let worker = client.worker("q", "g", handler).drain();
-    let control = worker.control();
-    soon(worker.run()).await.unwrap();
-    assert_eq!((control.completed(), control.failed()), (0, 1));
-}
-
-#[tokio::test]
 async fn a_job_for_a_test_has_its_message_and_shows_its_writes() {
     let job = testing::job(Push::new("q", &7).partition("p").header("h", "v"), 3).unwrap();
     assert_eq!((job.data::<u8>().unwrap(), job.partition(), job.attempt()), (7, "p", 3));

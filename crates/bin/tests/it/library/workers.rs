@@ -1,4 +1,4 @@
-//! Workers with blocked threads, suspects, missing grants and hung handlers.
+//! Workers with blocked threads, missing grants and hung handlers.
 
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
@@ -34,7 +34,7 @@ impl Facts {
     }
 }
 
-/// Records the path of each request that succeeds, and whether its response has a suspect.
+/// Records the path of each request that succeeds.
 struct Watched(Facts, HttpTransport);
 
 impl Transport for Watched {
@@ -42,9 +42,6 @@ impl Transport for Watched {
         Box::pin(async move {
             let body = self.1.send(attempt).await?;
             self.0.add(attempt.request.path.join("/"));
-            if crate::text(&body).contains(r#""suspect":true"#) {
-                self.0.add("suspect");
-            }
             Ok(body)
         })
     }
