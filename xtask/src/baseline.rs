@@ -28,9 +28,10 @@ pub(crate) struct Release {
 pub(crate) const FIRST: Release = Release { commit: "a530ce5", version: 6 };
 pub(crate) const SECOND: Release = Release { commit: "931a046", version: 7 };
 const THIRD: Release = Release { commit: "1a8b42e", version: 8 };
-pub(crate) const LAST: Release = Release { commit: "22effbb3", version: 9 };
+const FOURTH: Release = Release { commit: "22effbb3", version: 9 };
+pub(crate) const LAST: Release = Release { commit: "0d7ee4e2", version: 10 };
 /// Oldest first.
-pub(crate) const RELEASES: [Release; 4] = [FIRST, SECOND, THIRD, LAST];
+pub(crate) const RELEASES: [Release; 5] = [FIRST, SECOND, THIRD, FOURTH, LAST];
 
 impl std::str::FromStr for Release {
     type Err = anyhow::Error;
@@ -68,12 +69,12 @@ pub(crate) fn binary_in(
     println!("building {commit} into {}", binary.display());
     let source =
         source(release).with_context(|| format!("no source; {variable} can name a binary"))?;
-    let (mut cargo, build) = (shell::nice(&shell::cargo()), build_directory()?);
+    let (mut cargo, build) = (shell::cargo(), build_directory()?);
     cargo
         .args(["build", "--profile", profile, "--locked", "-p", "queen", "--target-dir"])
         .arg(&build);
     cargo.args(DEV_PROFILE.map(|setting| format!("--config=profile.dev.{setting}")));
-    shell::must(cargo.current_dir(source.path()), LIMIT)?;
+    shell::must(cargo.env("CARGO_INCREMENTAL", "0").current_dir(source.path()), LIMIT)?;
     // A rename, so that an interrupted build never looks like a cached one.
     fs::rename(
         build.join(if profile == "dev" { "debug" } else { profile }).join("queen"),

@@ -7,6 +7,7 @@ mod checks;
 mod content;
 mod generate;
 mod refused;
+mod scheduled;
 mod standby;
 mod unfinished;
 
@@ -59,16 +60,17 @@ enum Fixture {
     Standby,
     ShrunkFreeList,
     FailedMetaWrite,
+    ScheduledBackups,
 }
 
 impl Fixture {
     fn is_backup(self) -> bool {
-        matches!(self, Self::Backup | Self::GroupsBackup)
+        matches!(self, Self::Backup | Self::GroupsBackup | Self::ScheduledBackups)
     }
 }
 
 /// Each with its name, and the versions that can write it.
-const FIXTURES: [(Fixture, &str, RangeInclusive<u64>); 10] = [
+const FIXTURES: [(Fixture, &str, RangeInclusive<u64>); 11] = [
     (Fixture::Stopped, "stopped", 6..=u64::MAX),
     (Fixture::Killed, "killed", 6..=u64::MAX),
     (Fixture::SharedLogs, "shared-logs", 6..=u64::MAX),
@@ -79,6 +81,7 @@ const FIXTURES: [(Fixture, &str, RangeInclusive<u64>); 10] = [
     (Fixture::Standby, "standby", 7..=u64::MAX),
     (Fixture::ShrunkFreeList, "shrunk-free-list", 8..=8),
     (Fixture::FailedMetaWrite, "failed-meta-write", 8..=8),
+    (Fixture::ScheduledBackups, "scheduled-backups", 10..=u64::MAX),
 ];
 
 /// Open and check the data directories and the backups written by each released commit
@@ -90,7 +93,7 @@ pub(crate) struct Args {
     /// Regenerate the fixtures of --release
     #[arg(long, requires = "release")]
     generate: bool,
-    /// Released commit: a530ce5, 931a046, 1a8b42e or 22effbb3
+    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3 or 0d7ee4e2
     #[arg(long, value_name = "COMMIT", requires = "generate")]
     release: Option<Release>,
     /// Use this binary of the release instead of building it
@@ -152,8 +155,12 @@ fn check(fixture: Fixture, binary: &Path, archive: &Path) -> anyhow::Result<()> 
     }
     let options = node_options(fixture, base, binary)?.with(&[FAST_CHECKPOINTS]);
     if fixture.is_backup() {
+        let backup = match fixture {
+            Fixture::ScheduledBackups => scheduled::kept(base).map(|[_, newer]| newer)?,
+            _ => base.join(BACKUP),
+        };
         let mut restore = tool(binary, "restore");
-        restore.arg("--from").arg(base.join(BACKUP)).arg("--to").arg(&options.directory);
+        restore.arg("--from").arg(backup).arg("--to").arg(&options.directory);
         shell::must(&mut restore, LIMIT)?;
     }
     if matches!(fixture, Fixture::ShrunkFreeList | Fixture::FailedMetaWrite) {
@@ -163,6 +170,9 @@ fn check(fixture: Fixture, binary: &Path, archive: &Path) -> anyhow::Result<()> 
     checks.verify(&[options.address])?;
     if let Some(unfinished) = &unfinished {
         unfinished.finish(std::slice::from_ref(&options))?;
+    }
+    if fixture == Fixture::ScheduledBackups {
+        scheduled::check(base, &options)?;
     }
     node.stop()?;
     doctor(&options)

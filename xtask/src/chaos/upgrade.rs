@@ -37,7 +37,7 @@ const SETTINGS: [(&str, &str); 4] = [
 /// Test a rolling upgrade under load from each released commit
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Released commit: a530ce5, 931a046, 1a8b42e or 22effbb3
+    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3 or 0d7ee4e2
     #[arg(long, value_name = "COMMIT")]
     release: Option<baseline::Release>,
     /// Use this binary of the release instead of building it
