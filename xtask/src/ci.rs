@@ -1,9 +1,10 @@
-//! `cargo xtask ci`: exactly what is checked before a change lands; and `fix`, the twin that writes.
+//! The lints, `cargo xtask ci`, which runs them with the tests, and `cargo xtask fix`.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::{node, operator, scripts, shell, test, tidy};
+use crate::test::{self, Suite};
+use crate::{node, operator, shell, tidy};
 
 const STEP_LIMIT: Duration = Duration::from_hours(1);
 
@@ -15,33 +16,40 @@ pub(crate) struct Args {
     no_test: bool,
 }
 
-/// Runs every step until one fails; prints one line per step.
+/// The command.
 pub(crate) fn ci(args: &Args) -> anyhow::Result<()> {
-    step("format", || cargo(&["fmt", "--all", "--check"]))?;
-    let lints = ["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"];
-    step("lints", || cargo(&lints))?;
-    step("operator", || {
-        must(operator::cargo()?.args(["fmt", "--check"]))?;
-        // `cargo clippy` would check the Kubernetes libraries, which the unit tests have already built.
-        let mut lints = operator::cargo()?;
-        lints.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
-        let warnings =
-            shell::must(lints.args(["build", "--locked", "--all-targets", "--quiet"]), STEP_LIMIT)?;
-        anyhow::ensure!(warnings.is_empty(), "{warnings}");
-        Ok(())
-    })?;
-    step("scripts", scripts::check)?;
-    step("tidy", tidy::check)?;
-    step("documents", || {
-        let mut command = shell::cargo();
-        command.env("RUSTDOCFLAGS", "-D warnings");
-        command.env("RUSTDOC", shell::root().join("xtask/rustdoc-for-checks.sh"));
-        must(command.args(["doc", "--workspace", "--no-deps", "--quiet"]))
-    })?;
-    if !args.no_test {
-        test::test(test::Args::all())?;
-    }
+    let all = [Suite::Lints, Suite::Standard, Suite::Extended];
+    test::run_suites(if args.no_test { &[Suite::Lints] } else { &all }, test::Args::default())
+}
+
+pub(crate) fn format() -> anyhow::Result<()> {
+    cargo(&["fmt", "--all", "--check"])?;
+    must(operator::cargo()?.args(["fmt", "--check"]))
+}
+
+/// In the profile of the tests, it shares their macros and build scripts.
+pub(crate) fn clippy(profile: &str) -> anyhow::Result<()> {
+    let mut command = shell::cargo();
+    command.args(["clippy", "--workspace", "--all-targets", "--quiet", "--keep-going"]);
+    must(command.args(["--profile", profile, "--", "-D", "warnings"]))
+}
+
+pub(crate) fn operator_clippy() -> anyhow::Result<()> {
+    // `cargo clippy` would check the Kubernetes libraries, which the unit tests have already built.
+    let mut lints = operator::cargo()?;
+    lints.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+    let warnings =
+        shell::must(lints.args(["build", "--locked", "--all-targets", "--quiet"]), STEP_LIMIT)?;
+    anyhow::ensure!(warnings.is_empty(), "{warnings}");
     Ok(())
+}
+
+pub(crate) fn rustdoc(profile: &str) -> anyhow::Result<()> {
+    let mut command = shell::cargo();
+    command.env("RUSTDOCFLAGS", "-D warnings");
+    command.env("RUSTDOC", shell::root().join("xtask/rustdoc-for-checks.sh"));
+    command.args(["doc", "--workspace", "--all-features", "--no-deps", "--quiet", "--keep-going"]);
+    must(command.args(["--profile", profile]))
 }
 
 /// Formats, and applies what clippy can apply by itself.
@@ -50,7 +58,7 @@ pub(crate) fn fix() -> anyhow::Result<()> {
     step("lints", || cargo(&lints))?;
     step("format", || cargo(&["fmt", "--all"]))?;
     step("operator", || must(operator::cargo()?.arg("fmt")))?;
-    step("generated documents", || tidy::write_generated(&node::tested("queen")?))
+    step("generated documents", || tidy::write_generated(&node::build_in("dev", "queen")?))
 }
 
 fn cargo(arguments: &[&str]) -> anyhow::Result<()> {
@@ -66,4 +74,34 @@ fn step(name: &str, run: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<
     run()?;
     println!("{name:<20} ok {:>9}", shell::seconds(started));
     Ok(())
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn the_copy_of_a_new_clone_is_rebuilt_only_after_an_edit_a_revert_or_a_deletion() {
+        shell::need(&[("rsync", "rsync")]).unwrap();
+        let cache = shell::Scratch::new("copy").unwrap();
+        let run = |word: Option<&str>| {
+            let clone = shell::Scratch::new("clone").unwrap();
+            let write = |name, text| fs::write(clone.path().join(name), text).unwrap();
+            write("Cargo.toml", "[package]\nname = 'a'\n[[bin]]\nname = 'a'\npath = 'a.rs'");
+            write("a.rs", r#"fn main() { print!(include_str!("word")) }"#);
+            if let Some(word) = word {
+                write("word", word);
+            }
+            let mut script = Command::new(shell::root().join(".ci/in-copy"));
+            script.arg(cache.path().join("copy")).args(["cargo", "run", "--target-dir=target"]);
+            shell::capture(script.current_dir(clone.path()), STEP_LIMIT).unwrap()
+        };
+        for (word, is_built) in [("one", true), ("one", false), ("two", true), ("one", true)] {
+            let text = run(Some(word)).text;
+            assert!(text.ends_with(word) && text.contains("Compiling") == is_built, "{text}");
+        }
+        assert!(!run(None).status.success());
+    }
 }

@@ -52,13 +52,14 @@ fn llvm_tools() -> Result<PathBuf> {
 fn build() -> Result<PathBuf> {
     let mut cargo = shell::cargo();
     cargo.env("RUSTC_BOOTSTRAP", "1").args(["build", "-Zprofile-rustflags", "-p", "queen-sim"]);
+    cargo.arg("--profile=checked");
     for name in CRATES.into_iter().chain(["sim"]) {
         let flags =
-            format!(r#"profile.dev.package.queen-{name}.rustflags=["-Cinstrument-coverage"]"#);
+            format!(r#"profile.checked.package.queen-{name}.rustflags=["-Cinstrument-coverage"]"#);
         cargo.args(["--config", &flags]);
     }
     ensure!(cargo.status().context("cannot run cargo")?.success(), "the build failed");
-    Ok(shell::target()?.join("debug"))
+    Ok(shell::target()?.join("checked"))
 }
 
 /// Whether any instance of a function has run, by its file and first line.

@@ -10,11 +10,11 @@ use crate::cluster::Cluster;
 use crate::node::{Node, NodeOptions};
 use crate::python::Python;
 use crate::shell::{self, Scratch, capture, tail};
-use crate::test::{Lane, Parts, Tally};
+use crate::test::Tally;
 use crate::{demo, npm};
 
 /// Files that want a node alone, the longest first.
-const ALONE: [&str; 10] = [
+pub(crate) const ALONE: [&str; 11] = [
     "look",
     "figures",
     "names",
@@ -25,10 +25,9 @@ const ALONE: [&str; 10] = [
     "stalled",
     "keyboard",
     "cross-site",
+    TOKENS,
 ];
 const TOKENS: &str = "tokens";
-const CLUSTER: &str = "cluster";
-const STANDBY: &str = "standby";
 /// Ends a file that hangs. Beside the other parts, the longest can take over ten minutes.
 const FILE_LIMIT: Duration = Duration::from_mins(30);
 /// What a node did is soon a row of its history.
@@ -36,43 +35,19 @@ const REMEMBERS: [(&str, &str); 1] = [("METRICS_FLUSH_MS", "1000")];
 /// Secret of the node that wants tokens.
 const SECRET: &str = "a secret of the tests, long enough for every HMAC";
 
-fn name(file: &str) -> String {
-    format!("dashboard, {file}")
-}
-
 /// A copy of the tests below the target directory, with the packages that they need beside them.
 pub(crate) struct Browser {
     place: PathBuf,
-    flights: PathBuf,
     is_slow: bool,
 }
 
 impl Browser {
-    /// Whether any part has a wanted name.
-    pub(crate) fn is_wanted(wants: impl Fn(&str) -> bool) -> bool {
-        ALONE.iter().chain(&[TOKENS, CLUSTER, STANDBY]).any(|file| wants(&name(file)))
-    }
-
-    /// Adds a part for each file that needs one node.
-    pub(crate) fn parts<'a>(&'a self, parts: Parts<'_, 'a>, binary: &'a Path) {
-        for file in ALONE {
-            parts.add(Lane::Busy, name(file), move || self.alone(binary, file, &REMEMBERS));
-        }
-        let settings = [("JWT_ENABLED", "true"), ("JWT_SECRET", SECRET)];
-        parts.add(Lane::Busy, name(TOKENS), move || self.alone(binary, TOKENS, &settings));
-    }
-
-    /// Adds the files that need several nodes.
-    pub(crate) fn slow_parts<'a>(&'a self, parts: Parts<'_, 'a>, binary: &'a Path) {
-        parts.add(Lane::Serial, name(CLUSTER), || self.cluster(binary));
-        parts.add(Lane::Serial, name(STANDBY), || self.standby(binary));
-    }
-
-    pub(crate) fn set_up(python: &Python, is_slow: bool) -> Result<Self> {
-        shell::need(&[("chromium", "chromium")])?;
-        let place = npm::install("browser")?;
-        let (flights, _) = demo::unpack(python, &place, None)?;
-        Ok(Self { place, flights, is_slow })
+    pub(crate) fn set_up(is_slow: bool) -> Result<Self> {
+        shell::once("browser", || {
+            shell::need(&[("chromium", "chromium")])?;
+            demo::unpack(&Python::set_up()?, &npm::install("browser")?, None).map(drop)
+        })?;
+        Ok(Self { place: shell::target()?.join("browser"), is_slow })
     }
 
     /// Takes a screenshot of the overview of a new node, after five minutes of load.
@@ -92,7 +67,9 @@ impl Browser {
     }
 
     /// One file against a node of its own.
-    fn alone(&self, binary: &Path, file: &str, settings: &[(&str, &str)]) -> Result<Tally> {
+    pub(crate) fn alone(&self, binary: &Path, file: &str) -> Result<Tally> {
+        let tokens = [("JWT_ENABLED", "true"), ("JWT_SECRET", SECRET)];
+        let settings: &[_] = if file == TOKENS { &tokens } else { &REMEMBERS };
         let scratch = Scratch::new("dashboard")?;
         let options = NodeOptions::below(scratch.path(), binary)?.with(settings);
         let node = Node::start(&options)?;
@@ -102,7 +79,7 @@ impl Browser {
     }
 
     /// Three nodes, of which one is replaced and then two are lost.
-    fn cluster(&self, binary: &Path) -> Result<Tally> {
+    pub(crate) fn cluster(&self, binary: &Path) -> Result<Tally> {
         let scratch = Scratch::new("dashboard")?;
         let mut cluster = Cluster::new(scratch.path(), binary)?;
         cluster.start_all()?;
@@ -128,10 +105,10 @@ impl Browser {
     }
 
     /// A standby and its source, of one node each.
-    fn standby(&self, binary: &Path) -> Result<Tally> {
+    pub(crate) fn standby(&self, binary: &Path) -> Result<Tally> {
         let (scratch, name) = (Scratch::new("dashboard")?, [("QUEEN_LINK_NAME", "dublin")]);
         let [source, standby] = crate::standby::linked(scratch.path(), binary, &name)?;
-        self.run(STANDBY, standby.options(0)?, &[("QUEEN_SOURCE_URL", &source.options(0)?.url())])
+        self.run("standby", standby.options(0)?, &[("QUEEN_SOURCE_URL", &source.options(0)?.url())])
     }
 
     fn run(&self, file: &str, options: &NodeOptions, more: &[(&str, &str)]) -> Result<Tally> {
@@ -141,7 +118,7 @@ impl Browser {
             .env("QUEEN_URL", options.url())
             .env("QUEEN_PROGRAM", &options.binary)
             .env("QUEEN_SECRET", SECRET)
-            .env("QUEEN_FLIGHTS", &self.flights)
+            .env("QUEEN_FLIGHTS", self.place.join("flights.jsonl"))
             .env("QUEEN_PICTURES", self.place.join("pictures"))
             .envs(more.iter().copied())
             .envs(self.is_slow.then_some(("QUEEN_TEST_SLOW", "1")))

@@ -8,27 +8,24 @@ use anyhow::Context;
 use crate::node::{Node, NodeOptions};
 use crate::python::{self, Python};
 use crate::shell::{self, Scratch, capture};
-use crate::test::{Lane, Parts, Tally};
+use crate::test::Tally;
 
 const LIMIT: Duration = Duration::from_mins(10);
 
 /// Layouts: what they are called, and the setting that makes them.
-const LAYOUTS: [(&str, &str, &str); 3] = [
+pub(crate) const LAYOUTS: [(&str, &str, &str); 3] = [
     ("a log per queue", "QUEEN_QLOG_LANES", "1"),
     ("shared logs", "QUEEN_QLOG_SHARDS", "3"),
     ("lanes", "QUEEN_QLOG_LANES", "4"),
 ];
 
-/// Runs every layout as a part of its own.
-pub(crate) fn parts<'a>(parts: Parts<'_, 'a>, binary: &'a Path, python: &'a Python) {
-    for (name, setting, value) in LAYOUTS {
-        parts.add(Lane::Waiting, format!("decoder, {name}"), move || {
-            run(binary, python, setting, value)
-        });
-    }
-}
-
-fn run(binary: &Path, python: &Python, setting: &str, value: &str) -> anyhow::Result<Tally> {
+/// Writes a directory with one setting, and decodes it.
+pub(crate) fn run(
+    binary: &Path,
+    python: &Python,
+    setting: &str,
+    value: &str,
+) -> anyhow::Result<Tally> {
     let scratch = Scratch::new("decode")?;
     // The smallest files, so that some are sealed.
     let options = NodeOptions::below(scratch.path(), binary)?

@@ -11,7 +11,6 @@ use anyhow::{Context, Result, ensure};
 use queen_manual::{REFERENCES, book, chart, links};
 
 use crate::dashboard::Browser;
-use crate::python::Python;
 use crate::test::Tally;
 use crate::{node, shell, tutorial};
 
@@ -38,7 +37,7 @@ pub(crate) fn docs(args: &Args) -> Result<()> {
     if args.pictures {
         fs::write(image("benchmark.svg"), chart::draw(&shell::root())?)?;
         let binary = node::tested("queen")?;
-        let browser = Browser::set_up(&Python::set_up()?, false)?;
+        let browser = Browser::set_up(false)?;
         browser.picture_under_load(&binary, &image("dashboard.png"))?;
         tutorial::run(&binary, Some(&browser))?;
     }

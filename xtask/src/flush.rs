@@ -112,12 +112,6 @@ pub(crate) fn run(binary: &Path) -> Result<Tally> {
     run_cases(binary, &FileSystem::ALL, &CASES.map(|(name, _)| name), Rng::fresh_seed())
 }
 
-/// Runs the cases that depend on `syncfs`, on XFS.
-pub(crate) fn run_short(binary: &Path) -> Result<Tally> {
-    let cases = ["logs", "old-error", "foreign-error", "own-error"];
-    run_cases(binary, &[FileSystem::Xfs], &cases, Rng::fresh_seed())
-}
-
 fn run_cases(binary: &Path, kinds: &[FileSystem], cases: &[&str], seed: u64) -> Result<Tally> {
     let mut tally = Tally::default();
     for &kind in kinds {

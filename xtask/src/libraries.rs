@@ -3,14 +3,13 @@
 mod bench;
 pub(crate) mod go;
 pub(crate) mod python;
-mod rust;
-mod scenarios;
+pub(crate) mod rust;
+pub(crate) mod scenarios;
 mod team;
 pub(crate) mod typescript;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
@@ -18,11 +17,8 @@ use queen_conformance::cases;
 use queen_conformance::driver::Library;
 
 use crate::node;
-use crate::python::Python;
-use crate::test::{Lane, Parts, Tally};
+use crate::test::Tally;
 use scenarios::SCENARIOS;
-
-const PART: &str = "libraries";
 
 /// Run the conformance suite against the client libraries, or measure their batching
 #[derive(clap::Args)]
@@ -95,44 +91,21 @@ fn install(only: Option<&str>, is_optimized: bool) -> Result<Vec<Library>> {
     Ok(libraries)
 }
 
-/// Adds the scenarios, and the tests and packages of the libraries that need no compiler.
-pub(crate) fn parts<'env>(parts: Parts<'_, 'env>, binary: &'env Path) {
-    if !parts.schedule().wants_below(PART) {
-        return;
-    }
-    parts.task(Lane::Background, move || match install(None, false) {
-        Err(error) => parts.schedule().record(PART, Instant::now(), Err(error)),
-        Ok(libraries) => {
-            let libraries = Arc::new(libraries);
-            for (name, scenario) in SCENARIOS {
-                let libraries = libraries.clone();
-                parts.add(Lane::Waiting, format!("{PART}, {name}"), move || {
-                    scenarios::run(scenario, binary, &libraries)
-                });
-            }
-            // Each of these starts many processes that hold short leases, so they run one at a time. They queue behind the
-            // browser tests, because Chromium raises its own priority when it runs as root.
-            parts.task(Lane::Busy, move || {
-                parts.add(Lane::Serial, format!("{PART}, conformance"), move || {
-                    Ok(Tally { passed: cases::run(binary, &libraries, |_| true)?, failed: 0 })
-                });
-                parts.add(Lane::Serial, format!("{PART}, Python"), move || {
-                    sum(python::tests(binary)?, python::package(binary))
-                });
-                parts.add(Lane::Serial, format!("{PART}, TypeScript"), move || {
-                    sum(typescript::tests(binary)?, typescript::package(binary))
-                });
-            });
-            parts.add(Lane::Waiting, format!("{PART}, Go"), move || go::tests(binary));
-        }
-    });
+/// The drivers of all libraries, which are built once in a run.
+pub(crate) fn installed() -> Result<Vec<Library>> {
+    install(None, false)
 }
 
-/// Adds the Rust and Go packages, which new projects compile from cold, and the libraries inside other tools.
-pub(crate) fn slow_parts<'env>(parts: Parts<'_, 'env>, binary: &'env Path, python: &'env Python) {
-    parts.add(Lane::Serial, format!("{PART}, Go package"), move || go::package(binary, python));
-    parts.add(Lane::Serial, format!("{PART}, Rust package"), move || rust::package(binary));
-    parts.add(Lane::Serial, format!("{PART}, Node.js tools"), move || typescript::tools(binary));
+pub(crate) fn conformance(binary: &Path) -> Result<Tally> {
+    Ok(Tally { passed: cases::run(binary, &installed()?, |_| true)?, failed: 0 })
+}
+
+pub(crate) fn python_tests(binary: &Path) -> Result<Tally> {
+    sum(python::tests(binary)?, python::package(binary))
+}
+
+pub(crate) fn typescript_tests(binary: &Path) -> Result<Tally> {
+    sum(typescript::tests(binary)?, typescript::package(binary))
 }
 
 /// Builds the TypeScript library. Returns its archive.

@@ -73,6 +73,13 @@ enum Command {
     Fix,
     Tidy(tidy::Args),
     Test(test::Args),
+    /// Run one row of the table of checks, without its needs
+    #[command(hide = true)]
+    RunCheck {
+        name: String,
+        #[command(flatten)]
+        run: test::Run,
+    },
     Api(api::Args),
     Docs(docs::Args),
     /// Compile the program for macOS and the client library for Windows, without linking
@@ -143,6 +150,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Fix => ci::fix(),
         Command::Tidy(args) => tidy::tidy(&args),
         Command::Test(args) => test::test(args),
+        Command::RunCheck { name, run } => run.execute(&name),
         Command::Api(args) => api::api(&args),
         Command::Docs(args) => docs::docs(&args),
         Command::Platforms => cross::check_platforms().map(drop),

@@ -57,7 +57,7 @@ pub(crate) fn operator(args: Args) -> anyhow::Result<()> {
 
 /// Runs the operator's unit tests.
 pub(crate) fn unit_tests() -> anyhow::Result<Tally> {
-    test::libtest(shell::nice(&cargo()?).args(["test", "--locked", "--quiet"]))
+    test::libtest(cargo()?.args(["test", "--locked", "--quiet"]))
 }
 
 /// Runs the tests of its alert rules, and every stage.

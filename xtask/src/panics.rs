@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::shell;
 use crate::test::Tally;
+use crate::{node, shell};
 
 /// Includes a build with link-time optimization.
 const LIMIT: Duration = Duration::from_hours(1);
@@ -24,12 +24,11 @@ pub(crate) fn panics(args: &Args) -> anyhow::Result<()> {
 /// Builds the example in a Cargo profile and runs it.
 pub(crate) fn run(profile: &str) -> anyhow::Result<Tally> {
     let mut build = shell::cargo();
-    // With the features of the whole workspace, the dev profile reuses what the tests have built.
-    let packages: &[&str] = if profile == "dev" { &["--workspace"] } else { &["-p", "queen"] };
+    // With the features of the whole workspace, the other profiles reuse what the tests have built.
+    let packages: &[&str] = if profile == "dist" { &["-p", "queen"] } else { &["--workspace"] };
     build.args(["build", "--example", "panics", "--profile", profile]).args(packages);
     shell::must(&mut build, LIMIT)?;
-    let directory = if profile == "dev" { "debug" } else { profile };
-    let program = shell::target()?.join(directory).join("examples/panics");
+    let program = node::directory(profile)?.join("examples/panics");
     print!("{}", shell::must(&mut std::process::Command::new(program), LIMIT)?);
     Ok(Tally::one(true))
 }

@@ -30,9 +30,7 @@ impl Python {
 
     /// The same from another list, at a place of its own.
     pub(crate) fn from_list(list: &str, place: &str) -> anyhow::Result<Self> {
-        // Concurrent parts can share an environment.
-        static INSTALLING: std::sync::Mutex<()> = std::sync::Mutex::new(());
-        let _installing = INSTALLING.lock();
+        let _installing = shell::lock(place)?;
         let list = directory().join(list);
         let wanted = fs::read_to_string(&list).with_context(|| list.display().to_string())?;
         let place = shell::target()?.join(place);
@@ -65,21 +63,26 @@ impl Python {
     /// The client's own tests, unpacked from its source archive beside our fixtures and what we test through it.
     pub(crate) fn client_tests(&self) -> anyhow::Result<PathBuf> {
         let place = shell::target()?.join("client-tests");
+        shell::once("client-tests", || self.unpack_tests(&place))?;
+        Ok(place.join("tests"))
+    }
+
+    fn unpack_tests(&self, place: &Path) -> anyhow::Result<()> {
         let stamp = place.join("archive.done");
         if !fs::read_to_string(&stamp).is_ok_and(|text| text == CLIENT) {
-            drop(fs::remove_dir_all(&place));
-            fs::create_dir_all(&place)?;
+            drop(fs::remove_dir_all(place));
+            fs::create_dir_all(place)?;
             let mut command = self.command();
             command.args(["-m", "pip", "download", "--quiet", "--disable-pip-version-check"]);
-            command.args(["--no-deps", "--no-binary", ":all:", "--dest"]).arg(&place).arg(CLIENT);
+            command.args(["--no-deps", "--no-binary", ":all:", "--dest"]).arg(place).arg(CLIENT);
             shell::must(&mut command, INSTALL_LIMIT)?;
-            let archive = find(&place, |name| name.contains(".tar.gz"))?;
+            let archive = find(place, |name| name.contains(".tar.gz"))?;
             let mut command = self.command();
-            command.args(["-m", "tarfile", "-e"]).arg(archive).arg(&place);
+            command.args(["-m", "tarfile", "-e"]).arg(archive).arg(place);
             shell::must(&mut command, INSTALL_LIMIT)?;
             fs::write(&stamp, CLIENT)?;
         }
-        let source = find(&place, |name| name.starts_with("queen") && !name.contains(".tar"))?;
+        let source = find(place, |name| name.starts_with("queen") && !name.contains(".tar"))?;
         // The package itself comes from the environment; beside it lies only what runs it.
         let tests = place.join("tests");
         drop(fs::remove_dir_all(&tests));
@@ -95,7 +98,7 @@ impl Python {
                 fs::copy(directory().join(&name), tests.join(&name))?;
             }
         }
-        Ok(tests)
+        Ok(())
     }
 }
 

@@ -1,9 +1,10 @@
 //! The workspace, Cargo, and the programs that commands need.
 
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -59,18 +60,32 @@ pub(crate) fn metadata_by(mut cargo: Command) -> Result<serde_json::Value> {
     serde_json::from_slice(&output.stdout).context("cargo metadata: no JSON")
 }
 
-/// The same command at a low priority, so that it delays no test with a deadline.
-pub(crate) fn nice(command: &Command) -> Command {
-    let mut nice = Command::new("nice");
-    nice.args(["-n", "10"]).arg(command.get_program()).args(command.get_args());
-    nice.current_dir(command.get_current_dir().unwrap_or(Path::new(".")));
-    for (name, value) in command.get_envs() {
-        match value {
-            Some(value) => nice.env(name, value),
-            None => nice.env_remove(name),
-        };
+/// Passes [`RUN_ID`] to the processes of the checks.
+pub(crate) const RUN_VARIABLE: &str = "QUEEN_XTASK_RUN";
+/// Tells this run of xtask from earlier ones.
+pub(crate) static RUN_ID: LazyLock<String> = LazyLock::new(|| {
+    std::env::var(RUN_VARIABLE).unwrap_or_else(|_| crate::rng::Rng::fresh_seed().to_string())
+});
+
+/// Excludes other threads and processes that use this name, until the file is closed.
+pub(crate) fn lock(name: &str) -> Result<fs::File> {
+    let directory = target()?.join("locks");
+    fs::create_dir_all(&directory)?;
+    let file =
+        fs::File::options().create(true).read(true).append(true).open(directory.join(name))?;
+    file.lock()?;
+    Ok(file)
+}
+
+/// Calls `work` unless a process of this run has completed it.
+pub(crate) fn once(name: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {
+    let mut file = lock(name)?;
+    if std::io::read_to_string(&file)? != *RUN_ID {
+        file.set_len(0)?;
+        work()?;
+        file.write_all(RUN_ID.as_bytes())?;
     }
-    nice
+    Ok(())
 }
 
 /// Where cargo builds.
@@ -81,9 +96,8 @@ pub(crate) fn target() -> Result<PathBuf> {
 
 /// Installs the Debian packages of programs that are not there; each comes with the name of its package.
 pub(crate) fn need(programs: &[(&str, &str)]) -> Result<()> {
-    // Parts of the test suite run concurrently, and apt does not.
-    static INSTALLING: std::sync::Mutex<()> = std::sync::Mutex::new(());
-    let _installing = INSTALLING.lock();
+    // Checks run concurrently, and apt does not.
+    let _installing = lock("apt")?;
     let limit = Duration::from_mins(15);
     let is_there = |program: &str| {
         // OpenSSL 3.0 has no `--version`.
@@ -112,6 +126,7 @@ pub(crate) fn need(programs: &[(&str, &str)]) -> Result<()> {
 
 /// Installs conda-forge packages into `target/<name>` unless their programs are there, and returns the programs' directory.
 pub(crate) fn from_conda(name: &str, packages: &[&str], programs: &[&str]) -> Result<PathBuf> {
+    let _installing = lock("conda")?;
     let prefix = target()?.join(name);
     let bin = prefix.join("bin");
     if !programs.iter().all(|program| bin.join(program).is_file()) {

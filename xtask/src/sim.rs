@@ -1,14 +1,13 @@
 //! The programs of `crates/sim`: `cargo xtask age`, `crash`, `damage` and `simulate` in release mode, and the clusters of the
 //! tests.
 
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
 use crate::node;
-use crate::shell::{capture, must, nice, tail};
+use crate::shell::{capture, must, tail};
 use crate::test::Tally;
 
 /// Clusters that the gate runs, and their simulated time.
@@ -27,10 +26,8 @@ const SINGLE_CUTS: &str = "5";
 const OTHER_SEED_FACTOR: u64 = 5;
 /// The images that `cargo xtask test --faults` samples, besides those of all changes of names.
 const SHORT_CRASH_IMAGES: &str = "8000";
-/// How long that may take.
-const GATE_LIMIT: Duration = Duration::from_mins(45);
-/// The crash enumeration of the slow tier needs more than an hour of CPU time, at a low priority.
-const LONG_CRASH_LIMIT: Duration = Duration::from_hours(4);
+/// The simulators get only the CPU time that the other checks leave.
+const LIMIT: Duration = Duration::from_hours(6);
 
 /// Runs one of them with the words after its name.
 pub(crate) fn run(program: &str, args: &[String]) -> anyhow::Result<()> {
@@ -41,7 +38,7 @@ pub(crate) fn run(program: &str, args: &[String]) -> anyhow::Result<()> {
 }
 
 /// Runs the single nodes and the clusters of the gate: each counts as one.
-pub(crate) fn simulations(program: &Path, seed: u64) -> anyhow::Result<Tally> {
+pub(crate) fn simulations(seed: u64) -> anyhow::Result<Tally> {
     let runs: [(u64, &[&str]); 4] = [
         (SINGLE_SEEDS, &["--single", SINGLE_CUTS]),
         (ALONE_SEEDS, &["--alone", "--seconds", ALONE_SECONDS]),
@@ -51,9 +48,9 @@ pub(crate) fn simulations(program: &Path, seed: u64) -> anyhow::Result<Tally> {
     let factor = if seed == 1 { 1 } else { OTHER_SEED_FACTOR };
     let runs = runs.map(|(seeds, arguments)| (seeds * factor, arguments));
     for (seeds, arguments) in runs {
-        let mut command = nice(&Command::new(program));
+        let mut command = Command::new(node::tested("simulate")?);
         command.args(["--seed", &seed.to_string(), "--seeds", &seeds.to_string()]).args(arguments);
-        let done = capture(&mut command, GATE_LIMIT)?;
+        let done = capture(&mut command, LIMIT)?;
         if !done.status.success() {
             println!("{}", tail(&done.text, 300));
             return Ok(Tally::one(false));
@@ -65,12 +62,11 @@ pub(crate) fn simulations(program: &Path, seed: u64) -> anyhow::Result<Tally> {
 /// Runs the crash enumeration: all of it in an optimized build, or a part.
 pub(crate) fn crashes(is_long: bool, seed: u64) -> anyhow::Result<Tally> {
     let program = if is_long { node::released("crash") } else { node::tested("crash") };
-    let mut command = nice(&Command::new(program?));
+    let mut command = Command::new(program?);
     command.args(["--seed", &seed.to_string()]);
     if !is_long {
         command.args(["--images", SHORT_CRASH_IMAGES]);
     }
-    let limit = if is_long { LONG_CRASH_LIMIT } else { GATE_LIMIT };
-    println!("{}", tail(&must(&mut command, limit)?, 12));
+    println!("{}", tail(&must(&mut command, LIMIT)?, 12));
     Ok(Tally::one(true))
 }

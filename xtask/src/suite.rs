@@ -1,7 +1,7 @@
 //! The published client's own tests, one file at a time: each against a fresh node, and through a follower of three.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, MEMBERS};
 use crate::node::{Node, NodeOptions};
 use crate::python::Python;
 use crate::shell::{Scratch, capture, root, tail};
-use crate::test::{Lane, Parts, Tally};
+use crate::test::Tally;
 
 /// How long one file may take; the longest sleeps for most of a minute by itself.
 const FILE_LIMIT: Duration = Duration::from_mins(30);
@@ -77,13 +77,13 @@ const SECRET: &str = "a secret of the tests, long enough for every HMAC";
 
 /// One run of one file.
 #[derive(Clone, Copy)]
-struct Run {
+pub(crate) struct Run {
     file: &'static str,
     /// Only the tests whose names hold this.
     only: Option<&'static str>,
     secret: Option<&'static str>,
     /// Whether the client sends and takes the binary forms.
-    forms: bool,
+    pub(crate) forms: bool,
     /// Whether the cluster requires TLS from clients and between nodes.
     tls: bool,
 }
@@ -98,63 +98,56 @@ impl Run {
     fn with_tokens() -> Self {
         Self { only: Some("jwt"), secret: Some(SECRET), ..Self::of("test_auth") }
     }
+
+    fn with_forms(file: &'static str) -> Self {
+        Self { forms: true, ..Self::of(file) }
+    }
+
+    pub(crate) fn name(&self) -> String {
+        let tokens = if self.secret.is_some() { ", tokens" } else { "" };
+        format!("client {}{tokens}{}", self.file, if self.forms { ", binary" } else { "" })
+    }
+}
+
+/// The runs against a single node. The longest come first.
+pub(crate) fn single_runs() -> impl Iterator<Item = Run> {
+    let errors = Run { secret: Some(SECRET), ..Run::of("test_consume_errors") };
+    let plain = FILES.into_iter().rev().map(Run::of);
+    plain.chain([Run::with_tokens(), errors]).chain(FORMS.map(Run::with_forms))
+}
+
+/// Each needs a new cluster, because a file that runs twice on one directory finds its old data.
+pub(crate) fn slow_follower_runs() -> [(&'static str, Vec<Run>); 5] {
+    let others = FILES.into_iter().filter(|file| !FOLLOWED.contains(file)).map(Run::of);
+    [
+        ("others", others.collect()),
+        ("binary", FORMS.map(Run::with_forms).to_vec()),
+        ("tokens", vec![Run::with_tokens()]),
+        ("TLS", FILES.map(|file| Run { tls: true, ..Run::of(file) }).to_vec()),
+        ("TLS, tokens", vec![Run { tls: true, ..Run::with_tokens() }]),
+    ]
 }
 
 /// The client's tests, and what they run against.
-#[derive(Clone, Copy)]
 pub(crate) struct Suite<'a> {
-    pub(crate) tests: &'a Path,
-    pub(crate) binary: &'a Path,
-    pub(crate) python: &'a Python,
+    tests: PathBuf,
+    binary: &'a Path,
+    python: Python,
 }
 
 impl<'a> Suite<'a> {
-    /// Adds a part for the main files through a follower.
-    pub(crate) fn follower_part(self, parts: Parts<'_, 'a>) {
-        parts.add(Lane::Waiting, "client, through a follower", move || {
-            self.following(&FOLLOWED.map(Run::of))
-        });
+    pub(crate) fn new(binary: &'a Path) -> anyhow::Result<Self> {
+        let python = Python::set_up()?;
+        Ok(Self { tests: python.client_tests()?, binary, python })
     }
 
-    /// Adds a part for each file. The longest come first.
-    pub(crate) fn parts(self, parts: Parts<'_, 'a>) {
-        for file in FILES.into_iter().rev() {
-            parts.add(Lane::Waiting, format!("client {file}"), move || self.alone(&Run::of(file)));
-        }
-        parts.add(Lane::Waiting, "client test_auth, tokens", move || {
-            self.alone(&Run::with_tokens())
-        });
-        parts.add(Lane::Waiting, "client test_consume_errors", move || {
-            self.alone(&Run { secret: Some(SECRET), ..Run::of("test_consume_errors") })
-        });
-    }
-
-    /// Adds the runs with binary formats, restarts, tokens and TLS.
-    pub(crate) fn slow_parts(self, parts: Parts<'_, 'a>) {
-        let binary = FORMS.map(|file| Run { forms: true, ..Run::of(file) });
-        for run in binary {
-            parts.add(Lane::Serial, format!("client {}, binary", run.file), move || {
-                self.alone(&run)
-            });
-        }
-        parts.add(Lane::Serial, "client, a restart between files", move || self.restarting());
-        let others = FILES.into_iter().filter(|file| !FOLLOWED.contains(file)).map(Run::of);
-        // Each gets a new cluster, because a file that runs twice on one directory finds its old data.
-        for (name, runs) in [
-            ("others", others.collect()),
-            ("binary", binary.to_vec()),
-            ("tokens", vec![Run::with_tokens()]),
-            ("TLS", FILES.map(|file| Run { tls: true, ..Run::of(file) }).to_vec()),
-            ("TLS, tokens", vec![Run { tls: true, ..Run::with_tokens() }]),
-        ] {
-            parts.add(Lane::Serial, format!("client, follower, {name}"), move || {
-                self.following(&runs)
-            });
-        }
+    /// The main files through a follower.
+    pub(crate) fn followed(&self) -> anyhow::Result<Tally> {
+        self.following(&FOLLOWED.map(Run::of))
     }
 
     /// One file against a node of its own.
-    fn alone(&self, run: &Run) -> anyhow::Result<Tally> {
+    pub(crate) fn alone(&self, run: &Run) -> anyhow::Result<Tally> {
         let scratch = Scratch::new(run.file)?;
         let mut options = NodeOptions::below(scratch.path(), self.binary)?;
         if run.file == "test_admin" {
@@ -171,7 +164,7 @@ impl<'a> Suite<'a> {
     }
 
     /// All files against one directory; the node is killed and started again between two of them.
-    fn restarting(&self) -> anyhow::Result<Tally> {
+    pub(crate) fn restarting(&self) -> anyhow::Result<Tally> {
         let scratch = Scratch::new("restarting")?;
         let options = NodeOptions::below(scratch.path(), self.binary)?;
         let mut sum = Tally::default();
@@ -190,7 +183,7 @@ impl<'a> Suite<'a> {
     }
 
     /// Files one after the other, all through one member that does not lead. The runs have the same secret and TLS.
-    fn following(&self, runs: &[Run]) -> anyhow::Result<Tally> {
+    pub(crate) fn following(&self, runs: &[Run]) -> anyhow::Result<Tally> {
         let scratch = Scratch::new("following")?;
         let mut cluster = Cluster::new(scratch.path(), self.binary)?;
         if let Some(secret) = runs.first().and_then(|run| run.secret) {
@@ -224,7 +217,7 @@ impl<'a> Suite<'a> {
         let report = scratch.join("report.xml");
         let mut command = self.python.command();
         command
-            .current_dir(self.tests)
+            .current_dir(&self.tests)
             .env("QUEEN_SERVER_URL", options.url())
             .env("QUEEN_URL", options.url())
             .env("QUEEN_BINARY", self.binary)

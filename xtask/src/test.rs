@@ -1,30 +1,26 @@
-//! `cargo xtask test`: which parts each tier has. It prints one line per part, and the sum at the end.
+//! `cargo xtask test`: selects checks, runs them, and prints a line for each and their sum.
 
+mod checks;
+mod process;
 mod schedule;
 mod workspace;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use anyhow::ensure;
 use queen_testkit::rng::Rng;
 
-use crate::chaos::{self, ChaosOptions};
-use crate::clients::{self, ClientsOptions};
-use crate::dashboard::Browser;
-use crate::python::Python;
-use crate::suite::Suite;
-use crate::{
-    baseline, decode, demo, device, docs, examples, fixtures, flush, fuzz, healthcheck, kafka,
-    libraries, monitoring, node, operator, panics, procedures, readme, restart, schema, shell, sim,
-    standby, tidy, tutorial, volumes,
-};
-use schedule::Schedule;
-pub(crate) use schedule::{Lane, Parts};
-pub(crate) use workspace::run as libtest;
+use crate::{node, shell};
+use checks::Check;
+pub(crate) use checks::Suite;
+use process::Outcome;
+pub(crate) use process::Run;
+pub(crate) use workspace::libtest;
 
-/// Lines of the short demo.
-const SHORT_DEMO_LINES: usize = 3000;
+/// Lines of a failed check's output that are repeated at the end.
+const ERROR_LINES: usize = 15;
 
 /// What a part counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,17 +43,27 @@ impl Tally {
     }
 }
 
+/// A check that counts nothing is one test.
+impl From<()> for Tally {
+    fn from((): ()) -> Self {
+        Self::one(true)
+    }
+}
+
 /// Run the tests that need only Rust, a C compiler and Python
 #[derive(clap::Args, Default)]
-#[command(group = clap::ArgGroup::new("tier").args(["all", "extended", "slow", "faults"]))]
+#[command(group = clap::ArgGroup::new("tier").args(["all", "extended", "ci", "slow", "faults"]))]
 #[expect(clippy::struct_excessive_bools, reason = "flags that exclude each other")]
 pub(crate) struct Args {
-    /// Add the tests that need Java, Node.js, a browser or other programs, and the long simulations
+    /// Add the long tests, and those that need Java, Node.js, a browser or other programs
     #[arg(long)]
     all: bool,
     /// Run only what --all adds
     #[arg(long)]
     extended: bool,
+    /// Run --all, the lints, the request budget and the fault tests
+    #[arg(long)]
+    ci: bool,
     /// Run --all and the fault tests at full length, with fuzzing, the operator and schema tests
     #[arg(long)]
     slow: bool,
@@ -67,205 +73,107 @@ pub(crate) struct Args {
     /// Run only the fault tests: crash enumeration, cache flushes, short chaos and rolling upgrades
     #[arg(long)]
     faults: bool,
-    /// Run only the parts whose name contains WORD
+    /// Run only the checks whose name contains WORD; can be repeated
     #[arg(long, value_name = "WORD")]
-    only: Option<String>,
+    only: Vec<String>,
+    /// List the selected checks with their CPU weights and needs, and run nothing
+    #[arg(long)]
+    list: bool,
     /// Test this broker binary instead of building one
     #[arg(long, value_name = "PATH", value_parser = shell::existing_path)]
     binary: Option<PathBuf>,
 }
 
-impl Args {
-    pub(crate) fn all() -> Self {
-        Self { all: true, ..Self::default() }
-    }
-}
-
-/// Which of the parts without faults run.
-#[derive(Clone, Copy)]
-pub(crate) struct Tiers {
-    /// Those that need only Rust, a C compiler and Python.
-    pub(crate) standard: bool,
-    pub(crate) extended: bool,
-    /// Whether they run at full length.
-    pub(crate) slow: bool,
-}
-
-/// Runs all parts, also after one has failed.
+/// The command.
 pub(crate) fn test(args: Args) -> anyhow::Result<()> {
-    let Args { all, extended, slow: is_slow, seed, faults: only_faults, only, binary } = args;
+    use Suite::{Budget, Extended, Faults, Lints, Slow, Standard};
+    let suites: &[Suite] = match args {
+        Args { all: true, .. } => &[Standard, Extended],
+        Args { extended: true, .. } => &[Extended],
+        Args { faults: true, .. } => &[Faults],
+        Args { ci: true, .. } => &[Lints, Standard, Extended, Budget, Faults],
+        Args { slow: true, .. } => &[Standard, Extended, Faults, Slow],
+        _ => &[Standard],
+    };
+    run_suites(suites, args)
+}
+
+/// Runs all checks of these suites, also after one has failed.
+pub(crate) fn run_suites(suites: &[Suite], args: Args) -> anyhow::Result<()> {
+    let Args { slow: is_slow, seed, only, list, binary, .. } = args;
+    let checks = checks::select(checks::table(is_slow)?, |check| {
+        suites.contains(&check.suite)
+            && (only.is_empty() || only.iter().any(|word| check.name.contains(word)))
+    });
+    ensure!(!checks.is_empty(), "no check of {suites:?} has such a name; --ci --list shows more");
+    if list {
+        for Check { suite, name, load, needs, .. } in checks {
+            println!("{name:<44} {:<24} {}", format!("{suite:?}, {load:?}"), needs.join("; "));
+        }
+        return Ok(());
+    }
     let seed = seed.unwrap_or_else(|| if is_slow { Rng::fresh_seed() } else { 1 });
     if is_slow {
         println!("repeat this run with --seed {seed}");
     }
-    let tiers = Tiers { standard: !extended, extended: all || extended || is_slow, slow: is_slow };
-    let (schedule, started) = (Schedule::new(only), Instant::now());
-    // The slow tier tests an optimized build. The others compile nothing that the workspace's tests do not need.
-    let build = || if is_slow { node::build() } else { node::tested("queen") };
-    let build = || binary.map_or_else(build, Ok);
-    if only_faults {
-        faults(&schedule, &build()?, false, seed);
-    } else {
-        // Before the long build, so that a missing program is reported at once.
-        let tools = Tools::install(&schedule, tiers)?;
-        let binary = build()?;
-        println!("built the broker in {}", shell::seconds(started));
-        schedule.run(|parts| {
-            if tiers.extended {
-                extended_parts(parts, &binary, &tools, is_slow, seed);
+    // The other suites need the optimized build, and a run compiles everything only once.
+    let is_light = matches!(suites, [Suite::Standard | Suite::Lints]);
+    let profile = if is_light { "dev" } else { node::CHECKED };
+    let is_given = binary.is_some();
+    let built = node::directory(if is_slow { "release" } else { profile })?.join("queen");
+    let binary = binary.unwrap_or(built);
+    run_checks(&checks, &Run { profile: profile.to_owned(), seed, binary, is_given, is_slow })
+}
+
+fn run_checks(checks: &[Check], run: &Run) -> anyhow::Result<()> {
+    let started = Instant::now();
+    let outcomes = Mutex::new(Vec::new());
+    let results = schedule::run(checks, std::thread::available_parallelism()?.get(), |check| {
+        let outcome = run_check(check, run);
+        let has_passed = outcome.tally.failed == 0;
+        outcomes.lock().unwrap_or_else(PoisonError::into_inner).push((check.name.clone(), outcome));
+        has_passed
+    });
+    let outcomes = outcomes.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut sum = Tally::default();
+    for Check { name, suite, needs, .. } in checks {
+        match outcomes.iter().find(|(finished, _)| finished == name) {
+            Some((_, Outcome { tally, output, .. })) if tally.failed > 0 => {
+                println!("failed: {name}\n{}", shell::tail(output, ERROR_LINES).trim_end());
+                sum.add(*tally);
             }
-            workspace::parts(parts, tiers);
-            if tiers.standard {
-                standard_parts(parts, &binary, &tools, is_slow);
+            Some(_) if *suite == Suite::SetUp => {}
+            Some((_, outcome)) => sum.add(outcome.tally),
+            None => {
+                let mut unmet = needs.clone();
+                unmet.retain(|need| results.get(&**need) != Some(&true));
+                println!("not run: {name}: could not {}", unmet.join(" or "));
+                sum.failed += 1;
             }
-        });
-        if is_slow {
-            faults(&schedule, &binary, true, seed);
-            slow(&schedule, &binary, &tools, seed);
         }
     }
-    let Tally { passed, failed } = schedule.sum();
-    ensure!(passed + failed > 0, "no part has such a name");
-    for failure in schedule.failures() {
-        println!("{failure}");
-    }
+    let Tally { passed, failed } = sum;
     println!("finished in {}\n{passed} passed, {failed} failed", shell::seconds(started));
     ensure!(failed == 0, "the tests failed");
     Ok(())
 }
 
-/// What the parts share, apart from the broker.
-struct Tools {
-    python: Python,
-    client_tests: PathBuf,
-    /// `None` if no dashboard test runs.
-    browser: Option<Browser>,
-}
-
-impl Tools {
-    fn install(schedule: &Schedule, tiers: Tiers) -> anyhow::Result<Self> {
-        let python = Python::set_up()?;
-        let browser = tiers.extended && Browser::is_wanted(|name| schedule.wants(name));
-        let browser = browser.then(|| Browser::set_up(&python, tiers.slow)).transpose()?;
-        Ok(Self { client_tests: python.client_tests()?, python, browser })
+/// Runs a check and prints its result. An error counts as one failure.
+fn run_check(check: &Check, run: &Run) -> Outcome {
+    let started = Instant::now();
+    let is_set_up = check.suite == Suite::SetUp;
+    if is_set_up {
+        println!("{} ...", check.name);
     }
-
-    fn suite<'a>(&'a self, binary: &'a Path) -> Suite<'a> {
-        Suite { tests: &self.client_tests, binary, python: &self.python }
-    }
-}
-
-/// Within a lane, the longest parts come first.
-fn standard_parts<'a>(parts: Parts<'_, 'a>, binary: &'a Path, tools: &'a Tools, is_slow: bool) {
-    let python = &tools.python;
-    parts
-        .add(Lane::Background, "panics", move || panics::run(if is_slow { "dist" } else { "dev" }));
-    let lines = (!is_slow).then_some(SHORT_DEMO_LINES);
-    parts.add(Lane::Waiting, "demo", move || demo::run(binary, python, lines));
-    tools.suite(binary).parts(parts);
-    parts.add(Lane::Waiting, "rolling restart", || restart::run(binary, python, 1, 1));
-    if !is_slow {
-        parts.add(Lane::Waiting, "Kafka", || kafka::run(binary, kafka::Tier::Standard));
-    }
-    parts.add(Lane::Waiting, "fixtures of the releases", || Ok(fixtures::run(binary)));
-    parts.add(Lane::Waiting, "switchover", || standby::switchover(binary, python));
-    decode::parts(parts, binary, python);
-    parts.add(Lane::Waiting, "generated documents", || {
-        tidy::check_generated(binary).map(|()| Tally::one(true))
+    let outcome = run.spawn(check).unwrap_or_else(|error| Outcome {
+        tally: Tally::one(false),
+        cpu_seconds: None,
+        output: format!("{error:#}\n"),
     });
-}
-
-/// The parts that need further programs, and the long simulations.
-fn extended_parts<'a>(
-    parts: Parts<'_, 'a>,
-    binary: &'a Path,
-    tools: &'a Tools,
-    is_slow: bool,
-    seed: u64,
-) {
-    libraries::parts(parts, binary);
-    tools.suite(binary).follower_part(parts);
-    if let Some(browser) = &tools.browser {
-        browser.parts(parts, binary);
-    }
-    let kafka = if is_slow { kafka::Tier::Slow } else { kafka::Tier::Extended };
-    parts.add(Lane::Waiting, "Kafka, Java and clusters", move || kafka::run(binary, kafka));
-    parts.add(Lane::Waiting, "procedures", || procedures::run(binary));
-    match device::check_available() {
-        // The fault tests have all cases.
-        _ if is_slow => {}
-        Ok(()) => parts.add(Lane::Waiting, "cache flushes", || flush::run_short(binary)),
-        Err(reason) => println!("cache flushes are checked by unit tests only: {reason:#}"),
-    }
-    parts.add(Lane::Waiting, "examples", || examples::run(binary, &tools.python));
-    parts.add(Lane::Waiting, "tutorial", || tutorial::run(binary, None));
-    if !is_slow {
-        parts.add(Lane::Waiting, "manual", || docs::check(docs::Extent::Manual));
-    }
-    parts.add(Lane::Waiting, "README", || readme::run(binary));
-    parts.add(Lane::Waiting, "health check of the image", || healthcheck::run(binary));
-    if parts.schedule().wants("simulations") {
-        // It runs in another lane, so that the builds in this one continue.
-        parts.task(Lane::Background, move || {
-            let program = node::tested("simulate");
-            parts.add(Lane::Waiting, "simulations", move || sim::simulations(&program?, seed));
-        });
-    }
-    parts.add(Lane::Background, "operator, unit tests", operator::unit_tests);
-}
-
-/// Crashes, power loss, kills and upgrades.
-fn faults(schedule: &Schedule, binary: &Path, is_long: bool, seed: u64) {
-    let all_but_two = baseline::RELEASES.len() - 2;
-    let (profile, skipped) = if is_long { ("release", 0) } else { ("dev", all_but_two) };
-    schedule.run(|parts| {
-        parts.add(Lane::Serial, "cache flushes", || flush::run(binary));
-        let (one, three) = if is_long { (120, 180) } else { (30, 60) };
-        let options = ChaosOptions { seconds: one, seed, ..ChaosOptions::default() };
-        parts.add(Lane::Serial, "chaos", move || chaos::run(binary, &options));
-        let file_system = device::FileSystem::Xfs;
-        let options =
-            ChaosOptions { seconds: three, seed, nodes: 3, file_system, ..ChaosOptions::default() };
-        parts.add(Lane::Serial, "chaos, three nodes", move || chaos::run(binary, &options));
-        for release in baseline::RELEASES.into_iter().skip(skipped) {
-            let name = format!("rolling upgrade from {}", release.commit);
-            if schedule.wants(&name) {
-                parts.task(Lane::Background, move || {
-                    let old = baseline::binary_in(release, profile, None);
-                    parts.add(Lane::Serial, name, move || chaos::upgrade::run(&old?, binary, seed));
-                });
-            }
-        }
-        if schedule.wants("small volumes") {
-            parts.task(Lane::Background, move || {
-                let old = volumes::old_binary(profile);
-                parts.add(Lane::Serial, "small volumes", move || volumes::run(binary, &old?, seed));
-            });
-        }
-        parts.add(Lane::Background, "crash enumeration", move || sim::crashes(is_long, seed));
-    });
-}
-
-/// The rest of the slow tier. These parts measure pauses or need much memory, so each runs alone.
-fn slow(schedule: &Schedule, binary: &Path, tools: &Tools, seed: u64) {
-    schedule.run(|parts| {
-        parts.add(Lane::Serial, "fuzz", fuzz::run);
-        tools.suite(binary).slow_parts(parts);
-        if let Some(browser) = &tools.browser {
-            browser.slow_parts(parts, binary);
-        }
-        libraries::slow_parts(parts, binary, &tools.python);
-        parts.add(Lane::Serial, "manual", || docs::check(docs::Extent::WithReferences));
-        parts.add(Lane::Serial, "public items", || crate::api::run(&[]));
-        parts.add(Lane::Serial, "other platforms", crate::cross::check_platforms);
-        parts.add(Lane::Serial, "monitoring", || monitoring::run(binary));
-        parts.add(Lane::Serial, "operator", || operator::run(binary, 1));
-        parts.add(Lane::Serial, "outbox", || crate::outbox::run(binary));
-        parts.add(Lane::Serial, "generated clients", || crate::generated::run(binary));
-        parts.add(Lane::Serial, "generated calls", || schema::run(binary, 60));
-        let options = ClientsOptions { seconds: 60, every: 15, seed };
-        parts.add(Lane::Serial, "clients, killed leaders", move || {
-            clients::run(binary, &tools.python, &options)
-        });
-    });
+    let Tally { passed, failed } = outcome.tally;
+    let output = if is_set_up && failed == 0 { "" } else { &outcome.output };
+    let cpu = outcome.cpu_seconds.map(|it| format!("{it:>8.1} s of CPU")).unwrap_or_default();
+    let took = shell::seconds(started);
+    println!("{output}{:<44} {passed:>5} ok {failed:>3} not ok {took:>9}{cpu}", check.name);
+    outcome
 }

@@ -1,5 +1,6 @@
 //! `cargo xtask tidy`: what neither the compiler nor clippy checks. Every finding names its file and line.
 
+mod features;
 pub(crate) mod files;
 mod layers;
 mod targets;
@@ -47,7 +48,7 @@ pub(crate) struct Args {
 pub(crate) fn tidy(args: &Args) -> anyhow::Result<()> {
     check()?;
     if args.docs {
-        check_generated(&node::tested("queen")?)?;
+        check_generated(&node::build_in("dev", "queen")?)?;
     }
     Ok(())
 }
@@ -59,6 +60,7 @@ pub(crate) fn check() -> anyhow::Result<()> {
     findings.extend(files::check(&files));
     findings.extend(targets::check(shell::metadata()?, &files)?);
     findings.extend(versions::check(&files)?);
+    findings.extend(features::check(shell::metadata()?)?);
     findings.extend(unused::check(&files));
     findings.extend(words::check(&files));
     findings.extend(traps::check(&files));

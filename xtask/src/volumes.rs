@@ -21,7 +21,7 @@ use crate::{baseline, device, node};
 /// How full the volumes of one seed are, in percent.
 const LEVELS: [u64; 6] = [50, 70, 78, 83, 90, 95];
 /// The release that could fill a volume with an erasure's copies.
-const FILLING_RELEASE: &str = "22effbb3";
+pub(crate) const FILLING_RELEASE: &str = "22effbb3";
 const CASES_AT_ONCE: usize = 4;
 
 /// Works in a scratch directory, and returns what it measured.
@@ -48,17 +48,12 @@ pub(crate) struct Args {
 pub(crate) fn volumes(args: Args) -> Result<()> {
     let Args { seed, seeds, only, binary } = args;
     let binary = binary.map_or_else(|| node::tested("queen"), Ok)?;
-    let old = old_binary("dev")?;
+    let old = baseline::binary_in(FILLING_RELEASE.parse()?, "dev", None)?;
     let seeds = (0..seeds).map(|count| seed.wrapping_add(count));
     let Tally { passed, failed } = run_cases((&binary, &old), seeds, &only)?;
     println!("{passed} passed, {failed} failed");
     ensure!(failed == 0 && passed > 0, "the volume test failed, or has no such case");
     Ok(())
-}
-
-/// The release whose directories some cases start from.
-pub(crate) fn old_binary(profile: &str) -> Result<PathBuf> {
-    baseline::binary_in(FILLING_RELEASE.parse()?, profile, None)
 }
 
 /// Runs every case with one seed.

@@ -34,10 +34,10 @@ fn go(arguments: &[&str]) -> Result<Command> {
 /// Builds one of the programs in `internal`.
 pub(crate) fn built(name: &str) -> Result<PathBuf> {
     let program = shell::target()?.join(format!("go-{name}"));
-    must(
-        go(&["build", "-buildvcs=false", "-o"])?.arg(&program).arg(format!("./internal/{name}")),
-        LIMIT,
-    )?;
+    shell::once(&format!("go-{name}"), || {
+        let mut build = go(&["build", "-buildvcs=false", "-o"])?;
+        must(build.arg(&program).arg(format!("./internal/{name}")), LIMIT).map(drop)
+    })?;
     Ok(program)
 }
 
@@ -53,7 +53,7 @@ pub(super) fn driver() -> Result<Vec<(&'static str, Command)>> {
 }
 
 /// Runs the tests and the examples with the race detector.
-pub(super) fn tests(binary: &Path) -> Result<Tally> {
+pub(crate) fn tests(binary: &Path) -> Result<Tally> {
     let scratch = Scratch::new("go")?;
     let options = NodeOptions::below(scratch.path(), binary)?;
     let node = Node::start(&options)?;
@@ -90,7 +90,7 @@ pub(super) fn check() -> Result<()> {
 }
 
 /// A new module installs the library from a git repository, and processes the flights while the leader is killed.
-pub(super) fn package(binary: &Path, python: &Python) -> Result<Tally> {
+pub(crate) fn package(binary: &Path, python: &Python) -> Result<Tally> {
     Scratch::keep_on_error("go-package", |base| {
         let program = installed(base)?;
         let (flights, count) = demo::unpack(python, base, None)?;

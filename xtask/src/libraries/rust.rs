@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use crate::node::{Node, NodeOptions};
+use crate::node::{self, Node, NodeOptions};
 use crate::shell::{self, Scratch, must};
 use crate::test::Tally;
 
@@ -15,12 +15,7 @@ const BUILD_LIMIT: Duration = Duration::from_hours(1);
 const DRIVER: &str = "scenario_driver";
 
 pub(super) fn driver() -> anyhow::Result<Vec<(&'static str, Command)>> {
-    // With the whole workspace, Cargo picks the same features as for the tests, so no library is compiled twice.
-    must(
-        shell::cargo().args(["build", "--workspace", "--quiet", "--example", DRIVER]),
-        BUILD_LIMIT,
-    )?;
-    Ok(vec![("rust", Command::new(shell::target()?.join("debug/examples").join(DRIVER)))])
+    Ok(vec![("rust", Command::new(node::tested(&format!("examples/{DRIVER}"))?))])
 }
 
 pub(super) fn optimized_driver() -> anyhow::Result<Vec<(&'static str, Command)>> {
@@ -30,7 +25,7 @@ pub(super) fn optimized_driver() -> anyhow::Result<Vec<(&'static str, Command)>>
 }
 
 /// Builds a new project from the README's first two blocks, and runs it. That compiles every dependency again.
-pub(super) fn package(binary: &Path) -> anyhow::Result<Tally> {
+pub(crate) fn package(binary: &Path) -> anyhow::Result<Tally> {
     let (root, scratch) = (shell::root(), Scratch::new("rust-package")?);
     let library = root.join("crates/client");
     let readme = fs::read_to_string(library.join("README.md"))?;

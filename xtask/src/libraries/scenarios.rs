@@ -21,9 +21,9 @@ use crate::shell::{self, Scratch};
 use crate::standby;
 use crate::test::Tally;
 
-pub(super) type Scenario = fn(&Stage<'_>) -> Result<()>;
+pub(crate) type Scenario = fn(&Stage<'_>) -> Result<()>;
 
-pub(super) const SCENARIOS: [(&str, Scenario); 7] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 7] = [
     ("rolling restart", rolling_restart),
     ("leader kill", leader_kill),
     ("lost lease", lost_lease),
@@ -39,14 +39,14 @@ const PROGRESS: usize = 60;
 const PACE: Duration = Duration::from_millis(100);
 
 /// What a scenario runs with.
-pub(super) struct Stage<'a> {
+pub(crate) struct Stage<'a> {
     base: &'a Path,
     binary: &'a Path,
     libraries: &'a [Library],
 }
 
 /// Counts one test for each library. After a failure, the logs and events are kept.
-pub(super) fn run(scenario: Scenario, binary: &Path, libraries: &[Library]) -> Result<Tally> {
+pub(crate) fn run(scenario: Scenario, binary: &Path, libraries: &[Library]) -> Result<Tally> {
     Scratch::keep_on_error("libraries", |base| scenario(&Stage { base, binary, libraries }))?;
     Ok(Tally { passed: libraries.len() as u64, failed: 0 })
 }

@@ -5,7 +5,6 @@ mod tools;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -13,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use crate::node::{Node, NodeOptions};
 use crate::shell::{self, Scratch, capture, must, tail};
 use crate::test::Tally;
-pub(super) use tools::tools;
+pub(crate) use tools::tools;
 
 const LIMIT: Duration = Duration::from_mins(30);
 /// `npm pack` uses this name if package.json has the product's version.
@@ -32,49 +31,26 @@ fn source() -> PathBuf {
     shell::root().join("clients/typescript")
 }
 
-/// Copies the package and installs its tools, once per run.
-fn installed() -> Result<PathBuf> {
-    static IS_DONE: Mutex<bool> = Mutex::new(false);
-    let mut is_done = IS_DONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let place = shell::target()?.join("client-typescript");
-    if *is_done {
-        return Ok(place);
-    }
-    shell::need(&[("node", "nodejs"), ("npm", "npm")])?;
-    copy_package(&place)?;
-    let wanted = fs::read_to_string(place.join("package-lock.json"))?;
-    let stamp = place.join("packages.done");
-    if !fs::read_to_string(&stamp).is_ok_and(|text| text == wanted) {
-        // The `prepare` script would compile the package, as `npm pack` does later.
-        must(&mut npm(&place, &["ci", "--ignore-scripts"]), LIMIT)?;
-        fs::write(&stamp, &wanted)?;
-    }
-    *is_done = true;
-    Ok(place)
-}
-
-/// Compiles the package and packs it, once per run. Returns its directory and the archive.
+/// Copies, compiles and packs the package, once per run. Returns its directory and the archive.
 pub(crate) fn built() -> Result<(PathBuf, PathBuf)> {
-    static ARCHIVE: Mutex<Option<PathBuf>> = Mutex::new(None);
-    let mut archive = ARCHIVE.lock().unwrap_or_else(PoisonError::into_inner);
-    let place = installed()?;
-    if let Some(archive) = &*archive {
-        return Ok((place, archive.clone()));
-    }
-    let path = place.join(ARCHIVE_NAME);
-    if path.exists() {
-        fs::remove_file(&path)?;
-    }
-    let output = must(&mut npm(&place, &["pack"]), LIMIT)?;
-    ensure!(path.exists(), "package.json does not have the product's version:\n{output}");
-    Ok((place, archive.insert(path).clone()))
+    let place = shell::target()?.join("client-typescript");
+    let archive = place.join(ARCHIVE_NAME);
+    shell::once("client-typescript", || {
+        crate::npm::clear(&place)?;
+        copy_package(&place)?;
+        // The `prepare` script would compile the package, as `npm pack` does.
+        crate::npm::install_locked(&place, &["--ignore-scripts"])?;
+        let output = must(&mut npm(&place, &["pack"]), LIMIT)?;
+        ensure!(archive.exists(), "package.json does not have the product's version:\n{output}");
+        Ok(())
+    })?;
+    Ok((place, archive))
 }
 
 /// Copies the sources, without `node_modules` and `dist`.
 fn copy_package(to: &Path) -> Result<()> {
     copy_files(&source(), to)?;
     for name in DIRECTORIES {
-        remove(&to.join(name))?;
         copy_files(&source().join(name), &to.join(name))?;
     }
     Ok(())
@@ -87,13 +63,6 @@ fn copy_files(from: &Path, to: &Path) -> Result<()> {
         if entry.file_type()?.is_file() {
             fs::copy(entry.path(), to.join(entry.file_name()))?;
         }
-    }
-    Ok(())
-}
-
-fn remove(directory: &Path) -> Result<()> {
-    if directory.exists() {
-        fs::remove_dir_all(directory)?;
     }
     Ok(())
 }
@@ -189,7 +158,7 @@ fn js_blocks(page: &str) -> Vec<&str> {
 
 /// Type-checks the source and the examples, those of the guides too, and lints every file.
 pub(super) fn check() -> Result<()> {
-    let place = installed()?;
+    let (place, _) = built()?;
     copy_files(&shell::root().join("examples/node"), &place.join("examples/guides"))?;
     must(&mut npm(&place, &["run", "check"]), LIMIT)?;
     Ok(())

@@ -1,202 +1,138 @@
-//! Runs the parts of the test suite concurrently, so that the parts that wait overlap with those that compute.
+//! Runs checks concurrently, in the order of their table, as their needs and the CPUs allow.
 
-use std::num::NonZero;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, Scope};
-use std::time::Instant;
+use std::collections::BTreeMap;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::mpsc;
+use std::thread;
 
-use super::Tally;
-use crate::shell;
+use super::checks::Check;
 
-/// Lines of an error that the list of failures repeats.
-const ERROR_LINES: usize = 15;
-
-/// How a part uses the machine. Each lane runs its parts in the order in which they were added.
+/// How a check uses the machine. A weight is its usual use of one CPU, in percent.
+///
+/// Each kind has all CPUs to divide among its checks, and a lower priority than the kind before
+/// it. Builds and batch work therefore get the time that checks with deadlines leave unused.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Lane {
-    /// Mostly waits for other processes or for timeouts. Two run per CPU.
-    Waiting,
-    /// Keeps a CPU busy, and has deadlines. One runs per CPU.
-    Busy,
-    /// Computes without any deadline, in processes that it starts with [`shell::nice`]. One runs at a time, and may use all CPUs.
-    Background,
-    /// One runs at a time.
-    Serial,
+pub(super) enum Load {
+    /// Has leases, elections or timeouts, and can fail if it is starved.
+    Deadlines(usize),
+    /// Runs Cargo, which uses all CPUs and locks its directory.
+    Build,
+    /// Only computes.
+    Batch(usize),
+    /// Measures pauses or needs much memory, so nothing runs beside it.
+    Alone,
 }
 
-/// The shared state of one run.
-pub(crate) struct Schedule {
-    /// A word that the name of a part must contain.
-    only: Option<String>,
-    lanes: [Queue; 4],
-    sum: Mutex<Tally>,
-    /// The names of the parts that failed, each with its error if it had one.
-    failures: Mutex<Vec<String>>,
-}
-
-/// A first-come, first-served semaphore.
-struct Queue {
-    width: usize,
-    counts: Mutex<Counts>,
-    finished: Condvar,
-}
-
-#[derive(Default)]
-struct Counts {
-    added: usize,
-    finished: usize,
-}
-
-/// Adds parts to a running schedule. A part can add further ones.
-#[derive(Clone, Copy)]
-pub(crate) struct Parts<'scope, 'env> {
-    scope: &'scope Scope<'scope, 'env>,
-    schedule: &'env Schedule,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl Schedule {
-    pub(crate) fn new(only: Option<String>) -> Self {
-        let cpus = thread::available_parallelism().map_or(1, NonZero::get);
-        let queue = |width| Queue { width, counts: Mutex::default(), finished: Condvar::new() };
-        let (sum, failures) = Default::default();
-        Self { only, lanes: [2 * cpus, cpus, 1, 1].map(queue), sum, failures }
-    }
-
-    /// Whether a part of this name runs.
-    pub(crate) fn wants(&self, name: &str) -> bool {
-        self.only.as_deref().is_none_or(|word| name.contains(word))
-    }
-
-    /// Whether any part whose name starts with `prefix` can run.
-    pub(crate) fn wants_below(&self, prefix: &str) -> bool {
-        self.wants(prefix) || self.only.as_deref().is_some_and(|word| word.starts_with(prefix))
-    }
-
-    /// Returns when all parts that `add` has added, and those that they added, have finished.
-    pub(crate) fn run<'env>(&'env self, add: impl for<'scope> FnOnce(Parts<'scope, 'env>)) {
-        thread::scope(|scope| add(Parts { scope, schedule: self }));
-    }
-
-    /// Prints the result of a part and adds it to the sum. An error, or a part that tested nothing, counts as one failure.
-    pub(crate) fn record(&self, name: &str, started: Instant, result: anyhow::Result<Tally>) {
-        let (tally, reason) = match result {
-            Ok(tally) if tally != Tally::default() => (tally, String::new()),
-            Ok(_) => (Tally::one(false), format!("{name}: nothing was tested\n")),
-            Err(reason) => (Tally::one(false), format!("{name}: {reason:#}\n")),
-        };
-        let (Tally { passed, failed }, took) = (tally, shell::seconds(started));
-        println!("{reason}{name:<44} {passed:>5} ok {failed:>3} not ok {took:>9}");
-        lock(&self.sum).add(tally);
-        if failed > 0 {
-            let error = shell::tail(&reason, ERROR_LINES);
-            lock(&self.failures).push(format!("failed: {name}\n{error}").trim_end().to_owned());
+impl Load {
+    pub(super) fn niceness(self) -> u8 {
+        match self {
+            Self::Deadlines(_) | Self::Alone => 0,
+            Self::Build => 8,
+            Self::Batch(_) => 15,
         }
     }
 
-    /// What failed, to be repeated at the end of a long output.
-    pub(crate) fn failures(&self) -> Vec<String> {
-        lock(&self.failures).clone()
-    }
-
-    pub(crate) fn sum(&self) -> Tally {
-        *lock(&self.sum)
+    fn fits_beside(self, running: impl Iterator<Item = Self>, cpus: usize) -> bool {
+        let mut used = 0;
+        for other in running {
+            match (self, other) {
+                (Self::Alone, _) | (_, Self::Alone) | (Self::Build, Self::Build) => return false,
+                (Self::Deadlines(own), Self::Deadlines(weight))
+                | (Self::Batch(own), Self::Batch(weight)) => {
+                    used += weight;
+                    if used + own > 100 * cpus {
+                        return false;
+                    }
+                }
+                _ => {}
+            }
+        }
+        true
     }
 }
 
-impl<'scope> Parts<'scope, '_> {
-    /// Adds a part, unless `--only` excludes it.
-    pub(crate) fn add(
-        self,
-        lane: Lane,
-        name: impl Into<String>,
-        run: impl FnOnce() -> anyhow::Result<Tally> + Send + 'scope,
-    ) {
-        let name = name.into();
-        if self.schedule.wants(&name) {
-            self.task(lane, move || {
-                let started = Instant::now();
-                self.schedule.record(&name, started, run());
+/// Calls `execute` for each check whose needs have passed, and returns whether each one passed.
+/// A check that could not start is missing from the result.
+pub(super) fn run(
+    checks: &[Check],
+    cpus: usize,
+    execute: impl Fn(&Check) -> bool + Sync,
+) -> BTreeMap<&str, bool> {
+    let mut waiting: Vec<&Check> = checks.iter().collect();
+    let mut running = BTreeMap::new();
+    let mut results = BTreeMap::new();
+    let (sender, finished) = mpsc::channel();
+    thread::scope(|scope| {
+        loop {
+            waiting.retain(|&check| {
+                let can_start = check.needs.iter().all(|need| results.get(&**need) == Some(&true))
+                    && check.load.fits_beside(running.values().copied(), cpus);
+                if can_start {
+                    running.insert(&*check.name, check.load);
+                    scope.spawn({
+                        let (sender, execute) = (&sender, &execute);
+                        move || {
+                            let passed = panic::catch_unwind(AssertUnwindSafe(|| execute(check)));
+                            sender.send((&*check.name, passed.unwrap_or(false)))
+                        }
+                    });
+                }
+                !can_start
             });
+            let next = (!running.is_empty()).then(|| finished.recv());
+            let Some(Ok((name, passed))) = next else { break };
+            running.remove(name);
+            results.insert(name, passed);
         }
-    }
-
-    /// Adds work that records its own results, if it has any.
-    pub(crate) fn task(self, lane: Lane, run: impl FnOnce() + Send + 'scope) {
-        let [waiting, busy, background, serial] = &self.schedule.lanes;
-        let queue = match lane {
-            Lane::Waiting => waiting,
-            Lane::Busy => busy,
-            Lane::Background => background,
-            Lane::Serial => serial,
-        };
-        let ticket = {
-            let mut counts = lock(&queue.counts);
-            counts.added += 1;
-            counts.added
-        };
-        self.scope.spawn(move || {
-            let is_early = |counts: &mut Counts| ticket > counts.finished + queue.width;
-            drop(queue.finished.wait_while(lock(&queue.counts), is_early));
-            let _turn = Turn(queue);
-            run();
-        });
-    }
-
-    pub(crate) fn schedule(self) -> &'scope Schedule {
-        self.schedule
-    }
-}
-
-/// Frees a place in a lane, also if its part panics.
-struct Turn<'a>(&'a Queue);
-
-impl Drop for Turn<'_> {
-    fn drop(&mut self) {
-        lock(&self.0.counts).finished += 1;
-        self.0.finished.notify_all();
-    }
+    });
+    results
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Barrier;
+    use std::sync::{Barrier, Mutex};
 
+    use super::super::checks::Suite;
+    use super::Load::{Alone, Batch, Build, Deadlines};
     use super::*;
 
-    #[test]
-    fn a_lane_keeps_its_order_and_overlaps_with_the_others() {
-        let (schedule, order, both) =
-            (Schedule::new(None), &Mutex::new(Vec::new()), &Barrier::new(2));
-        let meet = move || {
-            both.wait();
-            Ok(Tally::one(true))
-        };
-        schedule.run(|parts| {
-            parts.add(Lane::Serial, "first", meet);
-            for number in 0..20 {
-                parts.task(Lane::Serial, move || lock(order).push(number));
-            }
-            parts.task(Lane::Background, move || parts.add(Lane::Busy, "added later", meet));
-        });
-        assert_eq!(*lock(order), (0..20).collect::<Vec<_>>());
-        assert_eq!(schedule.sum(), Tally { passed: 2, failed: 0 });
+    fn check(name: &str, load: Load, needs: &[&str]) -> Check {
+        Check::new(Suite::Standard, name, load, needs, |_| Ok(()))
     }
 
     #[test]
-    fn an_error_and_an_empty_part_fail_and_an_excluded_part_does_not_run() {
-        let schedule = Schedule::new(Some("wanted".to_owned()));
-        schedule.run(|parts| {
-            parts.add(Lane::Busy, "wanted, empty", || Ok(Tally::default()));
-            parts.add(Lane::Busy, "wanted, error", || anyhow::bail!("broken"));
-            parts.add(Lane::Busy, "other", || Ok(Tally::one(true)));
+    fn checks_with_deadlines_never_ask_for_more_than_the_cpus() {
+        let fits = |load: Load, running: &[Load]| load.fits_beside(running.iter().copied(), 2);
+        assert!(fits(Deadlines(50), &[Deadlines(100), Deadlines(50), Build, Batch(200)]));
+        assert!(!fits(Deadlines(60), &[Deadlines(100), Deadlines(50)]));
+        assert!(fits(Deadlines(900), &[Build]), "a check that is too heavy must still run");
+        assert!(!fits(Alone, &[Batch(1)]) && !fits(Batch(1), &[Alone]));
+    }
+
+    #[test]
+    fn builds_keep_their_order_and_overlap_with_tests() {
+        let checks = [
+            check("a", Build, &[]),
+            check("test", Deadlines(100), &["a"]),
+            check("b", Build, &[]),
+            check("c", Build, &[]),
+        ];
+        let order = Mutex::new(String::new());
+        let both = Barrier::new(2);
+        run(&checks, 1, |check| {
+            if matches!(&*check.name, "test" | "b") {
+                both.wait();
+            }
+            order.lock().unwrap().push_str(check.name.trim_start_matches("test"));
+            true
         });
-        assert_eq!(schedule.sum(), Tally { passed: 0, failed: 2 });
-        assert!(
-            schedule.failures().contains(&"failed: wanted, error\nwanted, error: broken".into())
-        );
+        assert_eq!(*order.lock().unwrap(), "abc");
+    }
+
+    #[test]
+    fn a_failure_stops_only_the_checks_that_need_it() {
+        let checks = [check("a", Build, &[]), check("b", Build, &["a"]), check("c", Build, &[])];
+        let results = run(&checks, 2, |check| check.name != "a");
+        assert_eq!(results, [("a", false), ("c", true)].into());
     }
 }

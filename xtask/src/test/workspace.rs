@@ -1,129 +1,135 @@
-//! The Rust tests. Each test executable is a part, which starts as soon as Cargo has built it.
+//! The Rust tests: one build for each suite, and one check for each test executable.
 
-use std::io::{BufRead, BufReader};
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
 use queen_testkit::rng::Rng;
 use serde_json::Value;
 
-use super::{Lane, Parts, Tally, Tiers};
+use super::{Run, Suite, Tally};
+use crate::node;
 use crate::shell::{self, capture, tail};
 
-const PREFIX: &str = "workspace tests";
-/// The crates whose tests run on the simulator, and so belong to the extended suite. They have no documentation examples.
-const SIMULATED: [&str; 2] = ["sim", "relayout"];
-/// The tests of the program that need `curl` and `openssl`, and so belong to the extended suite.
-const DOCUMENTED_SETUP: &str = "grants::setup::";
-const LIMIT: Duration = Duration::from_hours(1);
+/// The crates that are not part of the program, or whose tests run on the simulator.
+pub(super) const EXTENDED: [&str; 8] =
+    ["bench", "conformance", "manual", "relayout", "rollout", "sim", "sim-env", "xtask"];
+/// The tests of the program that run several nodes, or need `curl` and `openssl`.
+const LONG: [&str; 3] = ["cluster::", "standby::", "grants::setup::"];
+const PROGRAM_TESTS: &str = "bin (it)";
+const LIMIT: Duration = Duration::from_hours(2);
 
-/// Adds the build of the tests, the tests and the documentation examples.
-pub(super) fn parts(parts: Parts<'_, '_>, tiers: Tiers) {
-    if parts.schedule().wants_below(PREFIX) {
-        parts.task(Lane::Background, move || {
-            let started = Instant::now();
-            match build(tiers, |executable| executable.add(parts, tiers)) {
-                Ok(count) => {
-                    println!("built {count} test executables in {}", shell::seconds(started));
-                }
-                Err(reason) => parts.schedule().record(PREFIX, started, Err(reason)),
-            }
-        });
-    }
-    if tiers.standard {
-        parts.add(Lane::Background, "documentation examples", || {
-            let mut command = shell::nice(&shell::cargo());
-            command.args(["test", "--workspace"]).args(without_simulator());
-            run(command.args(["--doc", "--quiet", "--no-fail-fast"]))
-        });
-    }
-}
-
-fn without_simulator() -> [String; 2] {
-    SIMULATED.map(|name| format!("--exclude=queen-{name}"))
-}
-
-/// Calls `built` for each test executable, and returns their number.
-fn build(tiers: Tiers, built: impl Fn(Executable)) -> anyhow::Result<usize> {
-    let mut command = shell::nice(&shell::cargo());
-    command.args(["test", "--workspace", "--no-run"]);
-    if !tiers.extended {
-        command.args(without_simulator());
-    }
-    // The results of other parts would break a progress bar.
-    command.env("CARGO_TERM_PROGRESS_WHEN", "never");
-    command.env("RUSTC_WRAPPER", shell::root().join("xtask/rustc-for-tests.sh"));
-    command.env("NEXT_RUSTC_WRAPPER", std::env::var_os("RUSTC_WRAPPER").unwrap_or_default());
-    command.arg("--message-format=json-render-diagnostics");
-    let mut cargo = command.stdout(Stdio::piped()).spawn().context("cannot run cargo")?;
-    let mut count = 0;
-    for line in BufReader::new(cargo.stdout.take().context("no output")?).lines() {
-        if let Some(executable) = Executable::from_message(&serde_json::from_str(&line?)?) {
-            built(executable);
-            count += 1;
-        }
-    }
-    ensure!(cargo.wait()?.success(), "the build of the tests failed");
-    Ok(count)
-}
-
-struct Executable {
-    name: String,
-    path: PathBuf,
+/// A Cargo target that has tests.
+pub(super) struct Target {
+    /// Such as `planner (lib)`.
+    pub(super) label: String,
     package: PathBuf,
+    source: Value,
 }
 
-impl Executable {
-    fn from_message(message: &Value) -> Option<Self> {
-        let text = |pointer| message.pointer(pointer)?.as_str();
-        message.pointer("/profile/test")?.as_bool().filter(|is_test| *is_test)?;
-        let package = Path::new(text("/manifest_path")?).parent()?;
-        let target = if text("/target/kind/0")? == "lib" { "lib" } else { text("/target/name")? };
-        let name = format!("{PREFIX}, {} ({target})", package.file_name()?.display());
-        Some(Self { name, path: text("/executable")?.into(), package: package.to_owned() })
+pub(super) fn targets() -> Result<Vec<Target>> {
+    let mut found = Vec::new();
+    for package in shell::metadata()?["packages"].as_array().context("no packages")? {
+        let targets = package["targets"].as_array().context("no targets")?;
+        for target in targets.iter().filter(|target| target["test"] == true) {
+            found.push(Target::new(package, target).context("unexpected cargo metadata")?);
+        }
+    }
+    Ok(found)
+}
+
+fn cargo_test(run: &Run, suite: Suite) -> Command {
+    let mut command = shell::cargo();
+    command.args(["test", "--workspace", "--profile", &run.profile]);
+    if suite == Suite::Standard {
+        // A pattern, because `xtask` has no prefix.
+        command.args(EXTENDED.map(|name| format!("--exclude=*{name}")));
+    }
+    command
+}
+
+/// The file with Cargo's messages, which name the executables.
+fn messages(run: &Run, suite: Suite) -> Result<PathBuf> {
+    Ok(shell::target()?.join(format!("tests-{}-{suite:?}.jsonl", run.profile)))
+}
+
+pub(super) fn build(run: &Run, suite: Suite) -> Result<()> {
+    let mut command = cargo_test(run, suite);
+    command.args(["--no-run", "--tests", "--message-format=json-render-diagnostics"]);
+    if run.profile == node::CHECKED {
+        command.env("RUSTC_WRAPPER", shell::root().join("xtask/rustc-for-tests.sh"));
+        command.env("NEXT_RUSTC_WRAPPER", std::env::var_os("RUSTC_WRAPPER").unwrap_or_default());
+    }
+    command.stdout(File::create(messages(run, suite)?)?);
+    ensure!(command.status()?.success(), "the build of the tests failed");
+    Ok(())
+}
+
+/// Runs the examples in the crates' documentation.
+pub(super) fn examples(run: &Run) -> Result<Tally> {
+    let suite = if run.profile == node::CHECKED { Suite::Extended } else { Suite::Standard };
+    libtest(cargo_test(run, suite).args(["--doc", "--quiet", "--no-fail-fast"]))
+}
+
+/// Runs the tests of the program that [`Target::test`] leaves out.
+pub(super) fn long(run: &Run) -> Result<Tally> {
+    let target = targets()?.into_iter().find(|target| target.label == PROGRAM_TESTS);
+    libtest(target.context("the program has no tests")?.command(run)?.args(LONG))
+}
+
+impl Target {
+    fn new(package: &Value, target: &Value) -> Option<Self> {
+        let package = Path::new(package["manifest_path"].as_str()?).parent()?.to_owned();
+        let is_library = target.pointer("/kind/0")? == "lib";
+        let name = if is_library { "lib" } else { target["name"].as_str()? };
+        let label = format!("{} ({name})", package.file_name()?.display());
+        Some(Self { label, package, source: target.get("src_path")?.clone() })
     }
 
-    fn command(&self) -> Command {
-        let mut command = Command::new(&self.path);
-        command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
-        command
+    pub(super) fn is_in(&self, crates: &[&str]) -> bool {
+        crates.iter().any(|name| self.package.ends_with(name))
     }
 
-    fn add(self, parts: Parts<'_, '_>, tiers: Tiers) {
-        let is_simulation = SIMULATED.iter().any(|name| self.package.ends_with(name));
-        let has_nodes = self.package.ends_with("bin") && self.name.ends_with("(it)");
-        if has_nodes && tiers.extended {
-            let mut command = self.command();
-            parts.add(Lane::Waiting, format!("{PREFIX}, setup of security.md"), move || {
-                shell::need(&[("curl", "curl"), ("openssl", "openssl")])?;
-                let tally = run(command.arg(DOCUMENTED_SETUP))?;
-                ensure!(tally != Tally::default(), "no test is named {DOCUMENTED_SETUP}");
-                Ok(tally)
-            });
-        }
-        if !(if is_simulation { tiers.extended } else { tiers.standard }) {
-            return;
-        }
-        // The program's tests wait for the nodes that they start, and take longest, so they must not queue behind others.
-        let (lane, threads) = if has_nodes { (Lane::Serial, 2) } else { (Lane::Busy, 1) };
-        let mut command = self.command();
-        parts.add(lane, self.name, move || {
-            let threads = threads * std::thread::available_parallelism()?.get();
-            command.args(["--skip", DOCUMENTED_SETUP]);
-            if tiers.slow {
-                let seed = Rng::fresh_seed().to_string();
-                println!("{}: PROPTEST_RNG_SEED={seed}", command.get_program().display());
-                command.env("QUEEN_TEST_SLOW", "1").env("PROPTEST_RNG_SEED", seed);
+    pub(super) fn test(&self, run: &Run) -> Result<Tally> {
+        let skipped = LONG.iter().filter(|_| self.label == PROGRAM_TESTS);
+        libtest(self.command(run)?.args(skipped.map(|name| format!("--skip={name}"))))
+    }
+
+    fn executable(&self, run: &Run) -> Result<PathBuf> {
+        let suite = if self.is_in(&EXTENDED) { Suite::Extended } else { Suite::Standard };
+        for line in fs::read_to_string(messages(run, suite)?)?.lines() {
+            let message: Value = serde_json::from_str(line)?;
+            if message.pointer("/target/src_path") == Some(&self.source)
+                && message.pointer("/profile/test") == Some(&Value::Bool(true))
+                && let Some(Value::String(path)) = message.get("executable")
+            {
+                return Ok(path.into());
             }
-            run(command.arg("--quiet").arg(format!("--test-threads={threads}")))
-        });
+        }
+        anyhow::bail!("the tests of {} were not built", self.label)
+    }
+
+    fn command(&self, run: &Run) -> Result<Command> {
+        let mut command = Command::new(self.executable(run)?);
+        command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package).arg("--quiet");
+        if self.label == PROGRAM_TESTS {
+            // These mostly wait for the nodes that they start.
+            let threads = 2 * std::thread::available_parallelism()?.get();
+            command.arg(format!("--test-threads={threads}"));
+        }
+        if run.is_slow {
+            let seed = Rng::fresh_seed().to_string();
+            println!("{}: PROPTEST_RNG_SEED={seed}", self.label);
+            command.env("QUEEN_TEST_SLOW", "1").env("PROPTEST_RNG_SEED", seed);
+        }
+        Ok(command)
     }
 }
 
 /// Shows the output if anything failed. A failure that no line reports counts as one.
-pub(crate) fn run(command: &mut Command) -> anyhow::Result<Tally> {
+pub(crate) fn libtest(command: &mut Command) -> Result<Tally> {
     let done = capture(command, LIMIT)?;
     let mut tally = libtest_tally(&done.text);
     tally.failed = tally.failed.max(u64::from(!done.status.success()));

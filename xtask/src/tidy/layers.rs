@@ -71,6 +71,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("conformance", &["testkit"]),
     ("bench", &["client", "kafka-wire", "testkit", "tls"]),
     ("rollout", &[]),
+    // No layer lists it, so only tests can depend on it.
+    ("unify", &["tls"]),
 ];
 
 /// The pure core: no clock, environment, thread or file, not even in tests of another layer.
@@ -139,7 +141,7 @@ fn package_edges(package: &Value, findings: &mut Vec<Finding>) -> anyhow::Result
         let target = text(dependency, "name").context("a dependency without a name")?;
         let there = directory(&target);
         let is_wrong = match text(dependency, "kind").as_deref() {
-            Some("dev") => CORE.contains(&here) && !CORE.contains(&there),
+            Some("dev") => CORE.contains(&here) && !CORE.contains(&there) && there != "unify",
             _ => !reaches(allowed, there),
         };
         if is_wrong {
@@ -244,6 +246,7 @@ mod tests {
         assert_eq!(package("queen-http", "queen-qlog", &Value::Null).len(), 1);
         assert_eq!(package("queen-qlog", "queen-io", &Value::Null).len(), 0);
         assert_eq!(package("queen", "queen-http", &Value::Null).len(), 0);
+        assert_eq!(package("queen", "queen-unify", &Value::Null).len(), 1);
         assert_eq!(package("xtask", "queen-record", &Value::Null).len(), 1);
     }
 

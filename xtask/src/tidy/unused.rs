@@ -18,7 +18,8 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
                     files.iter().filter(|file| file.is("rs") && file.name.starts_with(directory));
                 sources.any(|file| names(&file.text, &name.replace('-', "_")))
             };
-            if !is_used {
+            // `queen-unify` only selects features.
+            if !is_used && name != "queen-unify" && directory != "crates/unify/" {
                 let text = format!("unused dependency {name}");
                 findings.push(Finding::new(&manifest.name, line, text));
             }

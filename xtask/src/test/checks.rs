@@ -1,0 +1,241 @@
+//! The table of all checks. An earlier row starts first, and a row needs only earlier ones.
+
+use anyhow::Result;
+
+use super::schedule::Load::{self, Alone, Batch, Build, Deadlines};
+use super::{Run, Tally, workspace};
+use crate::baseline::{self, RELEASES};
+use crate::chaos::{self, ChaosOptions};
+use crate::clients::{self, ClientsOptions};
+use crate::dashboard::{self, Browser};
+use crate::device::{self, FileSystem};
+use crate::python::Python;
+use crate::{
+    api, bench, ci, cross, decode, demo, docs, examples, fixtures, flush, fuzz, generated,
+    healthcheck, kafka, libraries, monitoring, node, operator, outbox, panics, procedures, readme,
+    restart, schema, scripts, shell, sim, standby, suite, tidy, tutorial, volumes,
+};
+use Suite::{Budget, Extended, Faults, Lints, SetUp, Slow, Standard};
+
+/// The flags of `cargo xtask test` select checks by this.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Suite {
+    /// Runs if a selected check needs it, and does not count as a test.
+    SetUp,
+    Lints,
+    /// Needs only Rust, a C compiler and Python, and passes without optimization.
+    Standard,
+    Extended,
+    Budget,
+    Faults,
+    Slow,
+}
+
+type Body = Box<dyn Fn(&Run) -> Result<Tally> + Sync>;
+
+pub(super) struct Check {
+    pub(super) suite: Suite,
+    pub(super) name: String,
+    pub(super) load: Load,
+    /// The names of the checks that must have passed.
+    pub(super) needs: Vec<String>,
+    pub(super) body: Body,
+}
+
+impl Check {
+    pub(super) fn new<T: Into<Tally>>(
+        suite: Suite,
+        name: &str,
+        load: Load,
+        needs: &[&str],
+        body: impl Fn(&Run) -> Result<T> + Sync + 'static,
+    ) -> Self {
+        let needs = needs.iter().map(ToString::to_string).collect();
+        let body = Box::new(move |run: &Run| body(run).map(Into::into));
+        Self { suite, name: name.to_owned(), load, needs, body }
+    }
+}
+
+const PYTHON: &str = "install Python packages";
+const BROWSER: &str = "install the browser";
+const JAVA: &str = "install Java";
+const TOOLS: &str = "install curl and openssl";
+const ROOT: &str = "find root, FUSE and loop devices";
+const BROKER: &str = "build the broker";
+const PROGRAMS: &str = "build the simulators and drivers";
+const LIBRARIES: &str = "build the libraries";
+const TESTS: &str = "build the standard tests";
+const MORE_TESTS: &str = "build the extended tests";
+
+/// The weights come from the CPU and wall times that a run prints.
+#[rustfmt::skip]
+#[expect(clippy::too_many_lines, reason = "one table")]
+pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
+    let mut rows = Vec::new();
+    macro_rules! row {
+        ($suite:expr, $name:expr, $load:expr, $needs:expr, $body:expr) => {
+            rows.push(Check::new($suite, &$name, $load, &$needs, $body))
+        };
+    }
+    let python = Python::set_up;
+
+    row!(Lints, "format", Build, [], |_| ci::format());
+    row!(Lints, "tidy", Build, [], |_| tidy::check());
+    row!(Lints, "scripts", Deadlines(100), [], |_| scripts::check());
+    row!(Lints, "clippy", Build, [], |run| ci::clippy(&run.profile));
+
+    row!(SetUp, PYTHON, Deadlines(50), [], move |_| python()?.client_tests().map(drop));
+    row!(SetUp, BROWSER, Deadlines(50), [PYTHON], |_| Browser::set_up(false).map(drop));
+    row!(SetUp, JAVA, Deadlines(20), [], |_| shell::need(&[("javac", "default-jdk-headless"), ("mvn", "maven")]));
+    row!(SetUp, TOOLS, Deadlines(20), [], |_| shell::need(&[("curl", "curl"), ("openssl", "openssl")]));
+    row!(SetUp, ROOT, Deadlines(20), [], |_| device::check_available());
+    row!(SetUp, BROKER, Build, [], Run::build_broker);
+    row!(SetUp, PROGRAMS, Build, [], |_| node::build_tools());
+    row!(SetUp, LIBRARIES, Deadlines(100), [PROGRAMS], |_| libraries::installed().map(drop));
+    row!(SetUp, TESTS, Build, [], |run| workspace::build(run, Standard));
+    row!(SetUp, MORE_TESTS, Build, [], |run| workspace::build(run, Extended));
+
+    // The tests of the program take longest, so they do not queue behind the others.
+    row!(Extended, "workspace tests, bin (long)", Deadlines(150), [TESTS, TOOLS], workspace::long);
+    for target in workspace::targets()? {
+        let (suite, load) = match &*target.label {
+            "bin (it)" => (Standard, Deadlines(150)),
+            _ if target.is_in(&["sim", "relayout"]) => (Extended, Batch(200)),
+            _ if target.is_in(&workspace::EXTENDED) => (Extended, Deadlines(100)),
+            _ => (Standard, Deadlines(100)),
+        };
+        let built = if suite == Standard { TESTS } else { MORE_TESTS };
+        row!(suite, format!("workspace tests, {}", target.label), load, [built], move |run| target.test(run));
+    }
+    row!(Standard, "documentation examples", Build, [TESTS], workspace::examples);
+    row!(Standard, "panics", Build, [], move |run| panics::run(if is_slow { "dist" } else { &run.profile }));
+
+    let old_profile = if is_slow { "release" } else { "dev" };
+    let old = move |release| baseline::binary_in(release, old_profile, None);
+    for (age, release) in RELEASES.into_iter().rev().enumerate() {
+        let built = format!("build {}", release.commit);
+        let suite = if age < 2 { Faults } else { Slow };
+        row!(SetUp, built, Build, [], move |_| old(release).map(drop));
+        row!(suite, format!("rolling upgrade from {}", release.commit), Deadlines(170), [BROKER, &built],
+            move |run| chaos::upgrade::run(&old(release)?, &run.binary, run.seed));
+        if release.commit == volumes::FILLING_RELEASE {
+            row!(Faults, "small volumes", Deadlines(120), [BROKER, ROOT, &built],
+                move |run| volumes::run(&run.binary, &old(release)?, run.seed));
+        }
+    }
+    let (one, three) = if is_slow { (120, 180) } else { (30, 60) };
+    let options = |run: &Run, seconds| ChaosOptions { seconds, seed: run.seed, ..ChaosOptions::default() };
+    row!(Faults, "cache flushes", Deadlines(60), [BROKER, ROOT], |run| flush::run(&run.binary));
+    row!(Faults, "chaos", Deadlines(120), [BROKER, ROOT], move |run| chaos::run(&run.binary, &options(run, one)));
+    row!(Faults, "chaos, three nodes", Deadlines(170), [BROKER, ROOT], move |run| {
+        chaos::run(&run.binary, &ChaosOptions { nodes: 3, file_system: FileSystem::Xfs, ..options(run, three) })
+    });
+    row!(Faults, "crash enumeration", Batch(200), [PROGRAMS], move |run| sim::crashes(is_slow, run.seed));
+    row!(Extended, "simulations", Batch(200), [PROGRAMS], |run| sim::simulations(run.seed));
+    row!(Budget, "request budget", Deadlines(120), [PROGRAMS], |_| bench::budget(Vec::new()));
+
+    row!(Extended, "libraries, conformance", Deadlines(170), [BROKER, LIBRARIES], |run| libraries::conformance(&run.binary));
+    row!(Extended, "libraries, Python", Deadlines(60), [BROKER, LIBRARIES], |run| libraries::python_tests(&run.binary));
+    row!(Extended, "libraries, TypeScript", Deadlines(100), [BROKER, LIBRARIES], |run| libraries::typescript_tests(&run.binary));
+    row!(Extended, "libraries, Go", Deadlines(100), [BROKER, LIBRARIES], |run| libraries::go::tests(&run.binary));
+    for (name, scenario) in libraries::scenarios::SCENARIOS {
+        row!(Extended, format!("libraries, {name}"), Deadlines(100), [BROKER, LIBRARIES],
+            move |run| libraries::scenarios::run(scenario, &run.binary, &libraries::installed()?));
+    }
+    if is_slow {
+        row!(Slow, "Kafka, all clients", Deadlines(100), [BROKER, JAVA], |run| kafka::run(&run.binary, kafka::Tier::Slow));
+    } else {
+        row!(Extended, "Kafka, one node", Deadlines(40), [BROKER], |run| kafka::run(&run.binary, kafka::Tier::Standard));
+        row!(Extended, "Kafka, Java and clusters", Deadlines(60), [BROKER, JAVA], |run| kafka::run(&run.binary, kafka::Tier::Extended));
+    }
+    for file in dashboard::ALONE {
+        row!(Extended, format!("dashboard, {file}"), Deadlines(110), [BROKER, BROWSER],
+            move |run| Browser::set_up(is_slow)?.alone(&run.binary, file));
+    }
+    row!(Extended, "procedures", Deadlines(30), [BROKER, TOOLS], |run| procedures::run(&run.binary));
+    row!(Extended, "rolling restart", Deadlines(100), [BROKER, PYTHON], move |run| restart::run(&run.binary, &python()?, 1, 1));
+    row!(Extended, "switchover", Deadlines(60), [BROKER, PYTHON], move |run| standby::switchover(&run.binary, &python()?));
+    row!(Extended, "examples", Deadlines(30), [BROKER, PYTHON, LIBRARIES], move |run| examples::run(&run.binary, &python()?));
+    row!(Extended, "tutorial", Deadlines(20), [BROKER], |run| tutorial::run(&run.binary, None));
+    row!(Extended, "README", Deadlines(20), [BROKER, TOOLS], |run| readme::run(&run.binary));
+    row!(Extended, "health check of the image", Deadlines(20), [BROKER, TOOLS], |run| healthcheck::run(&run.binary));
+    row!(Extended, "client, through a follower", Deadlines(30), [BROKER, PYTHON], |run| suite::Suite::new(&run.binary)?.followed());
+
+    row!(Standard, "demo", Deadlines(100), [BROKER, PYTHON], move |run| demo::run(&run.binary, &python()?, (!is_slow).then_some(3000)));
+    row!(Standard, "fixtures of the releases", Deadlines(40), [BROKER], |run| Ok(fixtures::run(&run.binary)));
+    row!(Standard, "generated documents", Deadlines(40), [BROKER], |run| tidy::check_generated(&run.binary));
+    for file in suite::single_runs() {
+        let suite = if file.forms { Slow } else { Standard };
+        row!(suite, file.name(), Deadlines(25), [BROKER, PYTHON], move |run| suite::Suite::new(&run.binary)?.alone(&file));
+    }
+    for (name, setting, value) in decode::LAYOUTS {
+        row!(Standard, format!("decoder, {name}"), Deadlines(80), [BROKER, PYTHON],
+            move |run| decode::run(&run.binary, &python()?, setting, value));
+    }
+
+    row!(Lints, "rustdoc", Build, [], |run| ci::rustdoc(&run.profile));
+    row!(Extended, "operator, unit tests", Build, [], |_| operator::unit_tests());
+    row!(Lints, "operator, clippy", Build, [], |_| ci::operator_clippy());
+    let extent = if is_slow { docs::Extent::WithReferences } else { docs::Extent::Manual };
+    row!(Extended, "manual", Build, [], move |_| docs::check(extent));
+
+    row!(Slow, "standard suite, unoptimized", Alone, [], |_| super::test(super::Args::default()));
+    row!(Slow, "fuzz", Alone, [], |_| fuzz::run());
+    row!(Slow, "client, a restart between files", Alone, [BROKER, PYTHON], |run| suite::Suite::new(&run.binary)?.restarting());
+    for (name, files) in suite::slow_follower_runs() {
+        row!(Slow, format!("client, follower, {name}"), Alone, [BROKER, PYTHON],
+            move |run| suite::Suite::new(&run.binary)?.following(&files));
+    }
+    row!(Slow, "dashboard, cluster", Alone, [BROKER, BROWSER], |run| Browser::set_up(true)?.cluster(&run.binary));
+    row!(Slow, "dashboard, standby", Alone, [BROKER, BROWSER], |run| Browser::set_up(true)?.standby(&run.binary));
+    row!(Slow, "libraries, Go package", Alone, [BROKER, PYTHON], move |run| libraries::go::package(&run.binary, &python()?));
+    row!(Slow, "libraries, Rust package", Alone, [BROKER], |run| libraries::rust::package(&run.binary));
+    row!(Slow, "libraries, Node.js tools", Alone, [BROKER], |run| libraries::typescript::tools(&run.binary));
+    row!(Slow, "public items", Alone, [], |_| api::run(&[]));
+    row!(Slow, "other platforms", Alone, [], |_| cross::check_platforms());
+    row!(Slow, "monitoring", Alone, [BROKER], |run| monitoring::run(&run.binary));
+    row!(Slow, "operator", Alone, [BROKER], |run| operator::run(&run.binary, 1));
+    row!(Slow, "outbox", Alone, [BROKER], |run| outbox::run(&run.binary));
+    row!(Slow, "generated clients", Alone, [BROKER, JAVA], |run| generated::run(&run.binary));
+    row!(Slow, "generated calls", Alone, [BROKER], |run| schema::run(&run.binary, 60));
+    row!(Slow, "clients, killed leaders", Alone, [BROKER, PYTHON], move |run| {
+        clients::run(&run.binary, &python()?, &ClientsOptions { seconds: 60, every: 15, seed: run.seed })
+    });
+    Ok(rows)
+}
+
+/// The wanted checks and all that they need, in the table's order.
+pub(super) fn select(table: Vec<Check>, is_wanted: impl Fn(&Check) -> bool) -> Vec<Check> {
+    let mut selected: Vec<Check> = Vec::new();
+    for check in table.into_iter().rev() {
+        if is_wanted(&check) || selected.iter().any(|later| later.needs.contains(&check.name)) {
+            selected.insert(0, check);
+        }
+    }
+    selected
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn names_are_unique_and_needs_come_first() {
+        for is_slow in [false, true] {
+            let mut earlier = BTreeSet::new();
+            for Check { name, needs, .. } in table(is_slow).unwrap() {
+                assert!(needs.iter().all(|need| earlier.contains(need)), "{name}");
+                assert!(earlier.insert(name.clone()), "{name}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_standard_suite_needs_only_python_and_its_own_builds() {
+        let selected = select(table(false).unwrap(), |check| check.suite == Standard);
+        let others = selected.iter().filter(|check| check.suite != Standard);
+        assert_eq!(others.map(|check| &check.name).collect::<Vec<_>>(), [PYTHON, BROKER, TESTS]);
+    }
+}
