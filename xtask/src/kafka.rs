@@ -1,6 +1,5 @@
 //! The tests in `tests/kafka`, which run Kafka clients against nodes of their own.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -10,8 +9,8 @@ use queen_testkit::node::DISK_MARKS;
 
 use crate::baseline;
 use crate::python::Python;
-use crate::shell::{self, Scratch, capture, tail};
-use crate::suite::junit_tally;
+use crate::shell::{self, Scratch, capture};
+use crate::suite::{PYTEST, pytest_tally};
 use crate::test::Tally;
 
 const LIMIT: Duration = Duration::from_hours(2);
@@ -38,11 +37,9 @@ pub(crate) fn run(binary: &Path, tier: Tier) -> anyhow::Result<Tally> {
         Python::from_list("../kafka/requirements.txt", "kafka-venv")?
     };
     let scratch = Scratch::new("kafka")?;
-    let (mut pytest, report) = (python.command(), scratch.path().join("report.xml"));
+    let mut pytest = python.command();
     pytest.current_dir(shell::root().join("tests/kafka")).env("QUEEN_TEST_BINARY", binary);
-    pytest
-        .args(["-m", "pytest", "-qra", "--tb=short", "-p", "no:cacheprovider", "--junitxml"])
-        .arg(&report);
+    pytest.args(PYTEST).arg("-ra");
     pytest.envs(DISK_MARKS).arg("--basetemp").arg(scratch.path().join("nodes"));
     match tier {
         Tier::Standard => pytest.args(["-m", "not slow and not extended"]),
@@ -52,15 +49,7 @@ pub(crate) fn run(binary: &Path, tier: Tier) -> anyhow::Result<Tally> {
             .env("QUEEN_TEST_GO", go()?)
             .env("QUEEN_TEST_RELEASED_BINARY", baseline::binary(baseline::SECOND, None)?),
     };
-    let done = capture(&mut pytest, LIMIT)?;
-    let counts = fs::read_to_string(&report)
-        .with_context(|| format!("pytest left no report\n{}", tail(&done.text, 60)))?;
-    let tally = junit_tally(&counts)?;
-    if !done.status.success() || tally.failed > 0 {
-        println!("{}", tail(&done.text, 200));
-    }
-    ensure!(done.status.success() || tally.failed > 0, "pytest ended with {}", done.status);
-    Ok(tally)
+    pytest_tally(&mut pytest, scratch.path(), LIMIT, None)
 }
 
 /// `cargo xtask bench java`: the Java producer against this broker and against Apache Kafka.

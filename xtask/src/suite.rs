@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -14,6 +15,8 @@ use crate::test::Tally;
 
 /// How long one file may take; the longest sleeps for most of a minute by itself.
 const FILE_LIMIT: Duration = Duration::from_mins(30);
+
+pub(crate) const PYTEST: [&str; 6] = ["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"];
 
 /// The files that are run; the last ones are our own.
 const FILES: [&str; 21] = [
@@ -214,7 +217,6 @@ impl<'a> Suite<'a> {
     }
 
     fn run(&self, run: &Run, options: &NodeOptions, scratch: &Path) -> anyhow::Result<Tally> {
-        let report = scratch.join("report.xml");
         let mut command = self.python.command();
         command
             .current_dir(&self.tests)
@@ -224,8 +226,7 @@ impl<'a> Suite<'a> {
             .env("QUEEN_EXAMPLES", root().join("examples/queen-mq"))
             .env("QUEEN_TEST_FORMS", if run.forms { "1" } else { "" })
             .env("JWT_SECRET", run.secret.unwrap_or_default())
-            .args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--junitxml"])
-            .arg(&report)
+            .args(PYTEST)
             .arg(format!("{}.py", run.file));
         if let Some(ca) = &options.ca {
             command.env("SSL_CERT_FILE", ca);
@@ -233,20 +234,32 @@ impl<'a> Suite<'a> {
         if let Some(only) = run.only {
             command.args(["-k", only]);
         }
-        let done = capture(&mut command, FILE_LIMIT)?;
-        let counts = fs::read_to_string(&report)
-            .with_context(|| format!("pytest left no report\n{}", tail(&done.text, 60)))?;
-        let tally = junit_tally(&counts)?;
-        if tally.failed > 0 || !done.status.success() {
-            println!("{}\n--- the node's log\n{}", tail(&done.text, 120), options.log_tail());
-        }
-        ensure!(done.status.success() || tally.failed > 0, "pytest ended with {}", done.status);
-        Ok(tally)
+        pytest_tally(&mut command, scratch, FILE_LIMIT, Some(options))
     }
 }
 
+/// Runs a pytest command. After a failure, prints its output and the log of `node`.
+pub(crate) fn pytest_tally(
+    pytest: &mut Command,
+    scratch: &Path,
+    limit: Duration,
+    node: Option<&NodeOptions>,
+) -> anyhow::Result<Tally> {
+    let report = scratch.join("report.xml");
+    let done = capture(pytest.arg("--junitxml").arg(&report), limit)?;
+    let output = tail(&done.text, 200);
+    let counts = fs::read_to_string(&report);
+    let tally = junit_tally(&counts.with_context(|| format!("pytest left no report\n{output}"))?)?;
+    if tally.failed > 0 || !done.status.success() {
+        let log = node.map(|node| format!("\n--- the node's log\n{}", node.log_tail()));
+        println!("{output}{}", log.unwrap_or_default());
+    }
+    ensure!(done.status.success() || tally.failed > 0, "pytest ended with {}", done.status);
+    Ok(tally)
+}
+
 /// Reads the counts of a junit report; whatever did not pass failed, skips included.
-pub(crate) fn junit_tally(text: &str) -> anyhow::Result<Tally> {
+fn junit_tally(text: &str) -> anyhow::Result<Tally> {
     let Some((_, suite)) = text.split_once("<testsuite ") else {
         bail!("a report without a suite")
     };

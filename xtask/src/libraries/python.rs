@@ -10,11 +10,10 @@ use anyhow::{Context, Result, ensure};
 use crate::node::{Node, NodeOptions};
 use crate::python::Python;
 use crate::shell::{self, Scratch};
-use crate::suite::junit_tally;
+use crate::suite::{PYTEST, pytest_tally};
 use crate::test::Tally;
 
 const LIMIT: Duration = Duration::from_mins(30);
-const PYTEST: [&str; 6] = ["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"];
 const FIRST_EXAMPLE_LINES_MAX: usize = 15;
 /// Each example and its output. The README starts with the first.
 const EXAMPLES: [(&str, &str); 3] = [
@@ -73,17 +72,9 @@ pub(crate) fn pytest(python: &mut Command, paths: &[&str], binary: &Path) -> Res
     let scratch = Scratch::new("python-tests")?;
     let options = NodeOptions::below(scratch.path(), binary)?;
     let node = Node::start(&options)?;
-    let report = scratch.path().join("report.xml");
     python.current_dir(directory()).env("QUEEN_URL", options.url());
     python.env("QUEEN_BIN", path::absolute(binary)?).args(PYTEST).args(paths);
-    let done = shell::capture(python.arg("--junitxml").arg(&report), LIMIT)?;
-    let output = shell::tail(&done.text, 120);
-    let report = fs::read_to_string(&report);
-    let tally = junit_tally(&report.with_context(|| format!("pytest left no report\n{output}"))?)?;
-    if !done.status.success() {
-        println!("{output}\n--- the node's log\n{}", options.log_tail());
-    }
-    ensure!(done.status.success() || tally.failed > 0, "pytest ended with {}", done.status);
+    let tally = pytest_tally(python, scratch.path(), LIMIT, Some(&options))?;
     node.stop()?;
     Ok(tally)
 }
