@@ -163,30 +163,18 @@ impl Api for Fake {
     unscripted! {
         [async] retry_in(queen_api::Selection, String, Duration) -> Called<Option<queen_api::Retried>> = Ok(None);
         [async] record_backup(Duration) -> Called<()> = Ok(());
-    }
-
-    async fn usage(&self) -> Result<queen_api::usage::Usage, CallError> {
-        Ok(queen_api::usage::Usage::default())
-    }
-
-    fn suspended_expiry(&self) -> Vec<(Tenant, String)> {
-        Vec::new()
-    }
-
-    async fn cancel(
-        &self,
-        _: queen_api::CancelRequest,
-        _: Duration,
-    ) -> Result<Option<queen_api::Cancelled>, CallError> {
-        Ok(Some(queen_api::Cancelled::default()))
-    }
-
-    async fn purge(
-        &self,
-        _: queen_api::PurgeRequest,
-        _: Duration,
-    ) -> Result<Option<queen_api::Purged>, CallError> {
-        Ok(Some(queen_api::Purged::default()))
+        [async] usage() -> Called<queen_api::usage::Usage> = Ok(queen_api::usage::Usage::default());
+        [] suspended_expiry() -> Vec<(Tenant, String)> = Vec::new();
+        [async] cancel(queen_api::CancelRequest, Duration) -> Called<Option<queen_api::Cancelled>> =
+            Ok(Some(queen_api::Cancelled::default()));
+        [async] purge(queen_api::PurgeRequest, Duration) -> Called<Option<queen_api::Purged>> =
+            Ok(Some(queen_api::Purged::default()));
+        [] erasure(Tenant, Uuid) -> Option<queen_api::ErasureStatus> = None;
+        [async] begin_import(queen_api::ImportStart, Duration) -> Called<queen_api::Imported> =
+            Ok(queen_api::Imported::At(String::new()));
+        [async] set_quota(Tenant, queen_model::Quota, Duration) -> Called<()> = Ok(());
+        [] quota(Tenant) -> queen_api::QuotaUse = queen_api::QuotaUse::default();
+        [async] forward_kafka(Vec<u8>, Duration) -> Called<Vec<u8>> = Err(CallError::NoLeader);
     }
 
     async fn erase(
@@ -202,37 +190,12 @@ impl Api for Fake {
         Ok(queen_api::ErasureStatus::new(None, erasure, Vec::new()))
     }
 
-    fn erasure(&self, _: Tenant, _: Uuid) -> Option<queen_api::ErasureStatus> {
-        None
-    }
-
-    async fn begin_import(
-        &self,
-        _: queen_api::ImportStart,
-        _: Duration,
-    ) -> Result<queen_api::Imported, CallError> {
-        Ok(queen_api::Imported::At(String::new()))
-    }
-
     async fn import(
         &self,
         batch: queen_api::ImportBatch,
         _: Duration,
     ) -> Result<queen_api::Imported, CallError> {
         Ok(queen_api::Imported::At(batch.positions.1))
-    }
-
-    async fn set_quota(
-        &self,
-        _: Tenant,
-        _: queen_model::Quota,
-        _: Duration,
-    ) -> Result<(), CallError> {
-        Ok(())
-    }
-
-    fn quota(&self, _: Tenant) -> queen_api::QuotaUse {
-        queen_api::QuotaUse::default()
     }
 
     async fn resume_expiry(
@@ -450,10 +413,6 @@ impl Api for Fake {
     fn retry_policy(&self, _: Tenant, _: &str) -> Option<RetryPolicy> {
         let options = self.options.lock().unwrap();
         Some(RetryPolicy::new(&options.base, options.retry, 0))
-    }
-
-    async fn forward_kafka(&self, _: Vec<u8>, _: Duration) -> Called<Vec<u8>> {
-        Err(CallError::NoLeader)
     }
 
     async fn delete_queue(&self, _: Tenant, queue: String, _: Duration) -> Called<bool> {

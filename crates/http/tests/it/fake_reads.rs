@@ -86,6 +86,13 @@ impl Reads for Fake {
         [async] outcomes(Tenant, Vec<OutcomeQuery>) -> Called<Vec<Option<Uncompleted>>> = Ok(Vec::new());
         [] last_backup() -> Option<Micros> = None;
         [] queue_counters() -> Vec<QueueCounters> = Vec::new();
+        [] stored(Tenant) -> Stored = Stored { keys: 3, key_bytes: 40, timers: 2, timer_bytes: 50 };
+        [] dead_letter_counts() -> Vec<(Tenant, String, u64)> =
+            vec![(Tenant::DEFAULT, "a\"b".to_owned(), 3)];
+        [async] queue_tallies() -> Called<Vec<QueueTally>> = Ok(Vec::new());
+        [] partition_numbers(Tenant, &std::collections::BTreeSet<queen_record::ids::Uuid>)
+            -> std::collections::BTreeMap<queen_record::ids::Uuid, PartitionId> =
+            std::collections::BTreeMap::new();
     }
 
     async fn queues(&self, _: Tenant, counts: bool) -> Called<Vec<QueueSummary>> {
@@ -96,18 +103,6 @@ impl Reads for Fake {
             }
         }
         Ok(queues)
-    }
-
-    fn stored(&self, _: Tenant) -> Stored {
-        Stored { keys: 3, key_bytes: 40, timers: 2, timer_bytes: 50 }
-    }
-
-    fn dead_letter_counts(&self) -> Vec<(Tenant, String, u64)> {
-        vec![(Tenant::DEFAULT, "a\"b".to_owned(), 3)]
-    }
-
-    async fn queue_tallies(&self) -> Called<Vec<QueueTally>> {
-        Ok(Vec::new())
     }
 
     async fn liveness(&self, _: Tenant) -> Called<Vec<QueueLiveness>> {
@@ -177,14 +172,6 @@ impl Reads for Fake {
         narrow(&mut query.partition, request.scope);
         self.reads.page_queries.lock().unwrap().push(query);
         Ok(Limited::whole(self.reads.page.lock().unwrap().clone().into()))
-    }
-
-    fn partition_numbers(
-        &self,
-        _: Tenant,
-        _: &std::collections::BTreeSet<queen_record::ids::Uuid>,
-    ) -> std::collections::BTreeMap<queen_record::ids::Uuid, PartitionId> {
-        std::collections::BTreeMap::new()
     }
 
     async fn query_state(&self, query: QueryStateQuery) -> Called<Option<Vec<QueryStateRow>>> {

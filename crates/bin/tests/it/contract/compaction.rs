@@ -6,6 +6,7 @@ use queen_testkit::scratch::Scratch;
 use queen_testkit::wait::{LIMIT, poll};
 use serde_json::{Value, json};
 
+use super::retention::{fetch, start};
 use super::{Rig, all_succeed};
 use crate::cluster::trio::wait_or;
 use crate::program::Program;
@@ -31,16 +32,6 @@ fn push(rig: &mut Rig, queue: &str, payloads: impl IntoIterator<Item = Value>) {
 
 fn push_keys(rig: &mut Rig, queue: &str, keys: &[u64]) {
     push(rig, queue, keys.iter().map(|key| record(*key, Some("AAAA"))));
-}
-
-fn fetch(rig: &mut Rig, queue: &str, offset: u64) -> Value {
-    let entry = json!({"queue": queue, "partition": "p", "offset": offset});
-    rig.client.post("/api/v1/fetch", &json!({"entries": [entry], "minBytes": 0}))["entries"][0]
-        .take()
-}
-
-fn start(rig: &mut Rig, queue: &str) -> u64 {
-    fetch(rig, queue, 0)["logStartOffset"].as_u64().unwrap()
 }
 
 fn offsets_of(messages: &[Value]) -> Vec<u64> {

@@ -16,13 +16,13 @@ fn rig(more: &[(&str, &str)]) -> Rig {
     Rig::with(&[&EAGER, more].concat())
 }
 
-fn fetch(rig: &mut Rig, queue: &str, offset: u64) -> Value {
+pub(super) fn fetch(rig: &mut Rig, queue: &str, offset: u64) -> Value {
     let entry = json!({"queue": queue, "partition": "p", "offset": offset});
     rig.client.post("/api/v1/fetch", &json!({"entries": [entry], "minBytes": 0}))["entries"][0]
         .take()
 }
 
-fn start(rig: &mut Rig, queue: &str) -> u64 {
+pub(super) fn start(rig: &mut Rig, queue: &str) -> u64 {
     fetch(rig, queue, 0)["logStartOffset"].as_u64().unwrap()
 }
 
