@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use crate::cross::{GLIBC, Linux};
 use crate::json::{items, text};
-use crate::tidy::{files, versions};
 use crate::{pgo, readme, shell};
+use queen_tidy::{files, versions};
 
 const LIMIT: Duration = Duration::from_mins(5);
 /// Files and directories beside the program.

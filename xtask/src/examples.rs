@@ -12,7 +12,7 @@ use crate::node::{Node, NodeOptions};
 use crate::python::Python;
 use crate::shell::{self, Running, Scratch};
 use crate::test::Tally;
-use crate::tidy::files::{self, SourceFile};
+use queen_tidy::files::{self, SourceFile};
 
 const LIMIT: Duration = Duration::from_mins(3);
 /// The tests of each library run the programs in its own directory.

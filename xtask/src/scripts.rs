@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::ensure;
 
 use crate::python::Python;
-use crate::{libraries, npm, shell, tidy};
+use crate::{libraries, npm, shell};
 
 const LIMIT: Duration = Duration::from_mins(10);
 
@@ -18,7 +18,7 @@ const LIMIT: Duration = Duration::from_mins(10);
 pub(crate) fn check() -> anyhow::Result<()> {
     let exempt = fs::read_to_string(shell::root().join("tests/lint/exempt.txt"))?;
     let exempt: BTreeSet<&str> = exempt.lines().collect();
-    let files = tidy::files::read(&shell::root())?;
+    let files = queen_tidy::files::read(&shell::root())?;
     let named = |extensions: &[&str]| -> Vec<&str> {
         let found =
             files.iter().filter(|file| extensions.iter().any(|extension| file.is(extension)));

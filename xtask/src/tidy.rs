@@ -1,40 +1,15 @@
 //! `cargo xtask tidy`: what neither the compiler nor clippy checks. Every finding names its file and line.
 
-mod features;
-pub(crate) mod files;
-mod layers;
-mod targets;
-mod traps;
-mod unused;
-pub(crate) mod versions;
-mod words;
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
+use queen_tidy::{Finding, files};
 
 use crate::{node, shell};
-
-/// A rule broken somewhere.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Finding {
-    /// Relative to the workspace.
-    pub(crate) file: String,
-    /// From 1; 0 for the file as a whole.
-    pub(crate) line: usize,
-    pub(crate) text: String,
-}
-
-impl Finding {
-    /// A finding in a file.
-    pub(crate) fn new(file: &str, line: usize, text: impl Into<String>) -> Self {
-        Self { file: file.to_owned(), line, text: text.into() }
-    }
-}
 
 /// Check layers, dependencies and file rules
 #[derive(clap::Args)]
@@ -55,16 +30,7 @@ pub(crate) fn tidy(args: &Args) -> anyhow::Result<()> {
 
 /// All checks that need no build.
 pub(crate) fn check() -> anyhow::Result<()> {
-    let files = files::read(&shell::root())?;
-    let mut findings = layers::check(shell::metadata()?, &files)?;
-    findings.extend(files::check(&files));
-    findings.extend(targets::check(shell::metadata()?, &files)?);
-    findings.extend(versions::check(&files)?);
-    findings.extend(features::check(shell::metadata()?)?);
-    findings.extend(unused::check(&files));
-    findings.extend(words::check(&files));
-    findings.extend(traps::check(&files));
-    report(findings)
+    report(queen_tidy::check(&shell::root(), shell::metadata()?)?)
 }
 
 /// A directory that contains only generated pages.
@@ -136,16 +102,10 @@ fn report(mut findings: Vec<Finding>) -> anyhow::Result<()> {
     if findings.is_empty() {
         return Ok(());
     }
-    for Finding { file, line, text } in &findings {
+    for Finding { file, line, text, .. } in &findings {
         println!("{file}:{line}: {text}");
     }
     bail!("tidy: {} findings", findings.len());
-}
-
-/// Reads a table of a JSON object.
-fn array<'a>(value: &'a serde_json::Value, name: &str) -> anyhow::Result<&'a [serde_json::Value]> {
-    let found = value.get(name).and_then(serde_json::Value::as_array);
-    Ok(found.with_context(|| format!("cargo metadata without {name}"))?)
 }
 
 #[cfg(test)]

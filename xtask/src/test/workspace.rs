@@ -14,8 +14,8 @@ use crate::node;
 use crate::shell::{self, capture, tail};
 
 /// The crates that are not part of the program, or whose tests run on the simulator.
-pub(super) const EXTENDED: [&str; 8] =
-    ["bench", "conformance", "manual", "relayout", "rollout", "sim", "sim-env", "xtask"];
+pub(super) const EXTENDED: [&str; 9] =
+    ["bench", "conformance", "manual", "relayout", "rollout", "sim", "sim-env", "tidy", "xtask"];
 /// The tests of the program that run several nodes, or need `curl` and `openssl`.
 const LONG: [&str; 3] = ["cluster::", "standby::", "grants::setup::"];
 const PROGRAM_TESTS: &str = "bin (it)";

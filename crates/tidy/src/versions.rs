@@ -19,7 +19,7 @@ const PLACES: [(&str, &str); 7] = [
 ];
 
 /// The workspace's version.
-pub(crate) fn current(files: &[SourceFile]) -> anyhow::Result<&str> {
+pub fn current(files: &[SourceFile]) -> anyhow::Result<&str> {
     let manifest = files.iter().find(|file| file.name == "Cargo.toml");
     let version = manifest.and_then(|file| file.text.get(stated(file, PLACES[0]).next()?));
     version.context("Cargo.toml has no version directly below [workspace.package]")
@@ -46,7 +46,7 @@ pub(super) fn check(files: &[SourceFile]) -> anyhow::Result<Vec<Finding>> {
     for place in PLACES {
         if files.iter().all(|file| stated(file, place).next().is_none()) {
             let text = format!("no file has a version after {:?}", place.1);
-            findings.push(Finding::new("xtask/src/tidy/versions.rs", 0, text));
+            findings.push(Finding::new("crates/tidy/src/versions.rs", 0, text));
         }
         for file in files {
             for range in stated(file, place).filter(|it| file.text.get(it.clone()) != Some(version))
@@ -61,7 +61,7 @@ pub(super) fn check(files: &[SourceFile]) -> anyhow::Result<Vec<Finding>> {
 }
 
 /// Sets the version at all places, and returns the files that state it.
-pub(crate) fn set(mut files: Vec<SourceFile>, version: &str) -> Vec<SourceFile> {
+pub fn set(mut files: Vec<SourceFile>, version: &str) -> Vec<SourceFile> {
     files.retain_mut(|file| {
         let mut ranges: Vec<_> = PLACES.iter().flat_map(|place| stated(file, *place)).collect();
         ranges.sort_by_key(|range| range.start);
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn a_release_sets_every_place_and_one_left_behind_is_found() {
-        let mut files = set(crate::tidy::files::read(&crate::shell::root()).unwrap(), "98.7.6");
+        let mut files = set(crate::files::read("../..".as_ref()).unwrap(), "98.7.6");
         assert_eq!(current(&files).unwrap(), "98.7.6");
         assert_eq!(check(&files).unwrap(), []);
         let lock = files.iter().find(|file| file.name == "operator/Cargo.lock").unwrap();

@@ -79,6 +79,10 @@ fn modules<'a>(
         };
         for (number, declaration, is_test) in declarations(&parent.file.text) {
             let Some(child) = declaration.strip_suffix(';') else { continue };
+            // With `#[path]`, it is a file of another crate, and is checked there.
+            if parent.file.text.contains(&format!("/{child}.rs\"]\n")) {
+                continue;
+            }
             let file = find(&format!("{directory}/{child}.rs"));
             match file.or_else(|| find(&format!("{directory}/{child}/mod.rs"))) {
                 Some(file) => open.push(Module { file, is_test: is_test || parent.is_test }),

@@ -10,21 +10,21 @@ use super::Finding;
 const LINES_MAX: usize = 700;
 
 /// A text file of the repository.
-pub(crate) struct SourceFile {
+pub struct SourceFile {
     /// Relative to the workspace, with `/`.
-    pub(crate) name: String,
-    pub(crate) text: String,
+    pub name: String,
+    pub text: String,
 }
 
 impl SourceFile {
     /// Whether its name ends so.
-    pub(crate) fn is(&self, extension: &str) -> bool {
+    pub fn is(&self, extension: &str) -> bool {
         Path::new(&self.name).extension().is_some_and(|found| found == extension)
     }
 }
 
 /// Reads every text file that the repository carries; what cannot be text is left out.
-pub(crate) fn read(root: &Path) -> anyhow::Result<Vec<SourceFile>> {
+pub fn read(root: &Path) -> anyhow::Result<Vec<SourceFile>> {
     let mut files = Vec::new();
     visit(root, root, &mut files)?;
     files.sort_by(|a, b| a.name.cmp(&b.name));
@@ -76,8 +76,9 @@ fn series(files: &[SourceFile], findings: &mut Vec<Finding>) {
     let page = page.map_or("", |file| &*file.text);
     let emits = |file: &&SourceFile| {
         // The benchmarks only read metrics, and the default of a setting is not one.
-        let has_none =
-            ["crates/bench/", "crates/config/"].iter().any(|dir| file.name.starts_with(dir));
+        let has_none = ["crates/bench/", "crates/config/", "crates/tidy/"]
+            .iter()
+            .any(|dir| file.name.starts_with(dir));
         let has_series = file.name.starts_with("crates/") && !has_none;
         has_series && file.name.contains("/src/") && file.is("rs")
     };

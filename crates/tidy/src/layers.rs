@@ -68,6 +68,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("sim", &["doctor", "sim-env"]),
     ("testkit", &[]),
     ("manual", &["testkit"]),
+    ("tidy", &["testkit"]),
     ("conformance", &["testkit"]),
     ("bench", &["client", "kafka-wire", "testkit", "tls"]),
     ("rollout", &[]),
@@ -125,7 +126,7 @@ fn package_edges(package: &Value, findings: &mut Vec<Finding>) -> anyhow::Result
     let name = text(package, "name").context("a package without a name")?;
     let here = directory(&name);
     let (manifest, allowed) = if here == "xtask" {
-        ("xtask/Cargo.toml".into(), Some(["conformance", "manual"].as_slice()))
+        ("xtask/Cargo.toml".into(), Some(["conformance", "manual", "tidy"].as_slice()))
     } else {
         let layer = LAYERS.iter().find(|(layer, _)| *layer == here);
         (format!("crates/{here}/Cargo.toml"), layer.map(|(_, allowed)| *allowed))
