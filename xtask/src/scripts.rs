@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::ensure;
 
 use crate::python::Python;
-use crate::{libraries, npm, shell};
+use crate::{libraries, shell};
 
 const LIMIT: Duration = Duration::from_mins(10);
 
@@ -69,9 +69,12 @@ fn python(files: &[&str]) -> anyhow::Result<()> {
 }
 
 fn javascript(files: &[&str], exempt: &BTreeSet<&str>) -> anyhow::Result<()> {
-    let place = npm::install("lint")?;
+    let (place, _) = libraries::typescript::built()?;
+    // The configuration imports packages, so it must be beside them.
+    let config = place.join("repository.config.mjs");
+    fs::copy(shell::root().join("tests/lint/eslint.config.mjs"), &config)?;
     let mut eslint = Command::new(place.join("node_modules/.bin/eslint"));
-    eslint.arg("--config").arg(place.join("eslint.config.mjs")).arg("--max-warnings=0").args(files);
+    eslint.arg("--config").arg(config).arg("--max-warnings=0").args(files);
     shell::must(eslint.current_dir(shell::root()), LIMIT)?;
     let sources = sources(files);
     if !sources.is_empty() {
