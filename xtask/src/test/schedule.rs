@@ -58,34 +58,49 @@ pub(super) fn run(
     cpus: usize,
     execute: impl Fn(&Check) -> bool + Sync,
 ) -> BTreeMap<&str, bool> {
-    let mut waiting: Vec<&Check> = checks.iter().collect();
     let mut running = BTreeMap::new();
     let mut results = BTreeMap::new();
     let (sender, finished) = mpsc::channel();
     thread::scope(|scope| {
         loop {
-            waiting.retain(|&check| {
-                let can_start = check.needs.iter().all(|need| results.get(&**need) == Some(&true))
-                    && check.load.fits_beside(running.values().copied(), cpus);
-                if can_start {
-                    running.insert(&*check.name, check.load);
-                    scope.spawn({
-                        let (sender, execute) = (&sender, &execute);
-                        move || {
-                            let passed = panic::catch_unwind(AssertUnwindSafe(|| execute(check)));
-                            sender.send((&*check.name, passed.unwrap_or(false)))
-                        }
-                    });
-                }
-                !can_start
-            });
-            let next = (!running.is_empty()).then(|| finished.recv());
-            let Some(Ok((name, passed))) = next else { break };
-            running.remove(name);
+            while let Some((row, check)) = next(checks, &running, &results, cpus) {
+                running.insert(row, check.load);
+                let sender = &sender;
+                let execute = &execute;
+                scope.spawn(move || {
+                    let passed = panic::catch_unwind(AssertUnwindSafe(|| execute(check)));
+                    sender.send((row, &*check.name, passed.unwrap_or(false)))
+                });
+            }
+            let ended = (!running.is_empty()).then(|| finished.recv());
+            let Some(Ok((row, name, passed))) = ended else { break };
+            running.remove(&row);
             results.insert(name, passed);
         }
     });
     results
+}
+
+/// The first check that can start, and its row. `running` has the load of each running row.
+fn next<'a>(
+    checks: &'a [Check],
+    running: &BTreeMap<usize, Load>,
+    results: &BTreeMap<&str, bool>,
+    cpus: usize,
+) -> Option<(usize, &'a Check)> {
+    // Later rows leave room for the first waiting one, or light checks would keep a heavy one out.
+    let mut reserved = Vec::new();
+    checks.iter().enumerate().find(|(row, Check { name, load, needs, .. })| {
+        let is_ready = needs.iter().all(|need| results.get(&**need) == Some(&true));
+        if !is_ready || running.contains_key(row) || results.contains_key(&**name) {
+            return false;
+        }
+        let fits = load.fits_beside(running.values().copied(), cpus);
+        if !fits && reserved.is_empty() && matches!(load, Load::Deadlines(_)) {
+            reserved.extend(running.range(row..).map(|(_, later)| later).chain([load]));
+        }
+        fits && load.fits_beside(reserved.iter().copied(), cpus)
+    })
 }
 
 #[cfg(test)]
@@ -107,6 +122,17 @@ mod tests {
         assert!(!fits(Deadlines(60), &[Deadlines(100), Deadlines(50)]));
         assert!(fits(Deadlines(900), &[Build]), "a check that is too heavy must still run");
         assert!(!fits(Alone, &[Batch(1)]) && !fits(Batch(1), &[Alone]));
+    }
+
+    #[test]
+    fn light_checks_leave_room_for_an_earlier_heavy_one() {
+        let checks = [150, 150, 40, 40].map(|weight| check("", Deadlines(weight), &[]));
+        let beside = |row: usize| {
+            let running = [(row, checks[row].load), (0, Deadlines(100))].into();
+            next(&checks, &running, &BTreeMap::new(), 2).map(|(row, _)| row)
+        };
+        assert_eq!(beside(0), Some(2));
+        assert_eq!(beside(2), None);
     }
 
     #[test]
