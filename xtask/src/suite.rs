@@ -106,6 +106,10 @@ impl Run {
         Self { forms: true, ..Self::of(file) }
     }
 
+    pub(crate) fn is_basic(&self) -> bool {
+        ["test_push", "test_pop", "test_ack_commit", "test_transaction"].contains(&self.file)
+    }
+
     pub(crate) fn name(&self) -> String {
         let tokens = if self.secret.is_some() { ", tokens" } else { "" };
         format!("client {}{tokens}{}", self.file, if self.forms { ", binary" } else { "" })

@@ -1,6 +1,7 @@
 //! `cargo xtask test`: selects checks, runs them, and prints a line for each and their sum.
 
 mod checks;
+mod long;
 mod process;
 mod schedule;
 mod workspace;

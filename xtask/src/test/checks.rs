@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use super::schedule::Load::{self, Alone, Batch, Build, Deadlines};
-use super::{Run, Tally, workspace};
+use super::{Run, Tally, long, workspace};
 use crate::baseline::{self, RELEASES};
 use crate::chaos::{self, ChaosOptions};
 use crate::clients::{self, ClientsOptions};
@@ -95,17 +95,15 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(SetUp, TESTS, Build, [], |run| workspace::build(run, Standard));
     row!(SetUp, MORE_TESTS, Build, [], |run| workspace::build(run, Extended));
 
-    // The tests of the program take longest, so they do not queue behind the others.
-    row!(Extended, "workspace tests, bin (long)", Deadlines(150), [TESTS, TOOLS], workspace::long);
     for target in workspace::targets()? {
-        let (suite, load) = match &*target.label {
-            "bin (it)" => (Standard, Deadlines(150)),
-            _ if target.is_in(&["sim", "relayout"]) => (Extended, Batch(200)),
-            _ if target.is_in(&workspace::EXTENDED) => (Extended, Deadlines(100)),
-            _ => (Standard, Deadlines(100)),
-        };
-        let built = if suite == Standard { TESTS } else { MORE_TESTS };
-        row!(suite, format!("workspace tests, {}", target.label), load, [built], move |run| target.test(run));
+        let name = format!("workspace tests, {}", target.label);
+        if !long::filters(&target.label, true).is_empty() {
+            let target = target.clone();
+            row!(Extended, format!("{name}, long"), Deadlines(120), [TESTS, TOOLS], move |run| target.test(run, true));
+        }
+        let (suite, built) = if target.is_in(&workspace::EXTENDED) { (Extended, MORE_TESTS) } else { (Standard, TESTS) };
+        let load = if target.is_in(&["sim", "relayout"]) { Batch(200) } else { Deadlines(80) };
+        row!(suite, name, load, [built], move |run| target.test(run, false));
     }
     row!(Standard, "documentation examples", Build, [TESTS], workspace::examples);
     row!(Standard, "panics", Build, [], move |run| panics::run(if is_slow { "dist" } else { &run.profile }));
@@ -162,10 +160,10 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Extended, "client, through a follower", Deadlines(30), [BROKER, PYTHON], |run| suite::Suite::new(&run.binary)?.followed());
 
     row!(Standard, "demo", Deadlines(100), [BROKER, PYTHON], move |run| demo::run(&run.binary, &python()?, (!is_slow).then_some(3000)));
-    row!(Standard, "fixtures of the releases", Deadlines(40), [BROKER], |run| Ok(fixtures::run(&run.binary)));
+    row!(Extended, "fixtures of the releases", Deadlines(40), [BROKER], |run| Ok(fixtures::run(&run.binary)));
     row!(Standard, "generated documents", Deadlines(40), [BROKER], |run| tidy::check_generated(&run.binary));
     for file in suite::single_runs() {
-        let suite = if file.forms { Slow } else { Standard };
+        let suite = if file.forms { Slow } else if file.is_basic() { Standard } else { Extended };
         row!(suite, file.name(), Deadlines(25), [BROKER, PYTHON], move |run| suite::Suite::new(&run.binary)?.alone(&file));
     }
     for (name, setting, value) in decode::LAYOUTS {

@@ -9,19 +9,17 @@ use anyhow::{Context, Result, ensure};
 use queen_testkit::rng::Rng;
 use serde_json::Value;
 
-use super::{Run, Suite, Tally};
+use super::{Run, Suite, Tally, long};
 use crate::node;
 use crate::shell::{self, capture, tail};
 
 /// The crates that are not part of the program, or whose tests run on the simulator.
 pub(super) const EXTENDED: [&str; 9] =
     ["bench", "conformance", "manual", "relayout", "rollout", "sim", "sim-env", "tidy", "xtask"];
-/// The tests of the program that run several nodes, or need `curl` and `openssl`.
-const LONG: [&str; 3] = ["cluster::", "standby::", "grants::setup::"];
-const PROGRAM_TESTS: &str = "bin (it)";
 const LIMIT: Duration = Duration::from_hours(2);
 
 /// A Cargo target that has tests.
+#[derive(Clone)]
 pub(super) struct Target {
     /// Such as `planner (lib)`.
     pub(super) label: String,
@@ -73,12 +71,6 @@ pub(super) fn examples(run: &Run) -> Result<Tally> {
     libtest(cargo_test(run, suite).args(["--doc", "--quiet", "--no-fail-fast"]))
 }
 
-/// Runs the tests of the program that [`Target::test`] leaves out.
-pub(super) fn long(run: &Run) -> Result<Tally> {
-    let target = targets()?.into_iter().find(|target| target.label == PROGRAM_TESTS);
-    libtest(target.context("the program has no tests")?.command(run)?.args(LONG))
-}
-
 impl Target {
     fn new(package: &Value, target: &Value) -> Option<Self> {
         let package = Path::new(package["manifest_path"].as_str()?).parent()?.to_owned();
@@ -90,11 +82,6 @@ impl Target {
 
     pub(super) fn is_in(&self, crates: &[&str]) -> bool {
         crates.iter().any(|name| self.package.ends_with(name))
-    }
-
-    pub(super) fn test(&self, run: &Run) -> Result<Tally> {
-        let skipped = LONG.iter().filter(|_| self.label == PROGRAM_TESTS);
-        libtest(self.command(run)?.args(skipped.map(|name| format!("--skip={name}"))))
     }
 
     fn executable(&self, run: &Run) -> Result<PathBuf> {
@@ -111,10 +98,10 @@ impl Target {
         anyhow::bail!("the tests of {} were not built", self.label)
     }
 
-    fn command(&self, run: &Run) -> Result<Command> {
+    pub(super) fn test(&self, run: &Run, is_long: bool) -> Result<Tally> {
         let mut command = Command::new(self.executable(run)?);
         command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package).arg("--quiet");
-        if self.label == PROGRAM_TESTS {
+        if self.label == long::PROGRAM {
             // These mostly wait for the nodes that they start.
             let threads = 2 * std::thread::available_parallelism()?.get();
             command.arg(format!("--test-threads={threads}"));
@@ -124,7 +111,7 @@ impl Target {
             println!("{}: PROPTEST_RNG_SEED={seed}", self.label);
             command.env("QUEEN_TEST_SLOW", "1").env("PROPTEST_RNG_SEED", seed);
         }
-        Ok(command)
+        libtest(command.args(long::filters(&self.label, is_long)))
     }
 }
 
