@@ -20,6 +20,8 @@ pub(crate) struct Python {
     program: PathBuf,
     /// Where the packages are when the environment has none of its own.
     path: Option<PathBuf>,
+    /// Keeps compiled modules, outside the source tree.
+    cache: PathBuf,
 }
 
 impl Python {
@@ -43,17 +45,18 @@ impl Python {
             install(&place, &bare, &list)?;
             fs::write(&stamp, &wanted)?;
         }
+        let cache = place.join("bytecode");
         Ok(if bare.is_dir() {
-            Self { program: "python3".into(), path: Some(bare) }
+            Self { program: "python3".into(), path: Some(bare), cache }
         } else {
-            Self { program: place.join("bin").join("python"), path: None }
+            Self { program: place.join("bin").join("python"), path: None, cache }
         })
     }
 
     /// An interpreter to add arguments to.
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
-        command.env("PYTHONDONTWRITEBYTECODE", "1").env("PYTHONUNBUFFERED", "1");
+        command.env("PYTHONPYCACHEPREFIX", &self.cache).env("PYTHONUNBUFFERED", "1");
         if let Some(path) = &self.path {
             command.env("PYTHONPATH", path);
         }

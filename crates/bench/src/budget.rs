@@ -54,8 +54,8 @@ const LAYERS: [(&str, &[&str]); 6] = [
     ("libraries", &[""]),
 ];
 
-/// Instructions and allocations per message of the `dev` profile on x86-64, for the HTTP and the core thread. They are about
-/// 10% above the counts with `CARGO_INCREMENTAL=0`, as in CI; an incremental build has fewer. A change that needs more raises them, and says why.
+/// Instructions and allocations per message of the `checked` profile on x86-64, for the HTTP and the core thread. They are about
+/// 10% above the counts with `CARGO_INCREMENTAL=0`; an incremental build, as in CI, has fewer. A change that needs more raises them, and says why.
 const BUDGETS: [(&str, [[u64; 2]; 2]); 6] = [
     ("push of 1", [[175_000, 27], [70_000, 21]]),
     ("pop of 1", [[254_000, 30], [113_000, 37]]),

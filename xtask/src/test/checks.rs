@@ -99,7 +99,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
         let name = format!("workspace tests, {}", target.label);
         if !long::filters(&target.label, true).is_empty() {
             let target = target.clone();
-            row!(Extended, format!("{name}, long"), Deadlines(120), [TESTS, TOOLS], move |run| target.test(run, true));
+            row!(Extended, format!("{name}, long"), Deadlines(90), [TESTS, TOOLS], move |run| target.test(run, true));
         }
         let (suite, built) = if target.is_in(&workspace::EXTENDED) { (Extended, MORE_TESTS) } else { (Standard, TESTS) };
         let load = if target.is_in(&["sim", "relayout"]) { Batch(200) } else { Deadlines(80) };
@@ -114,30 +114,30 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
         let built = format!("build {}", release.commit);
         let suite = if age < 2 { Faults } else { Slow };
         row!(SetUp, built, Build, [], move |_| old(release).map(drop));
-        row!(suite, format!("rolling upgrade from {}", release.commit), Deadlines(170), [BROKER, &built],
+        row!(suite, format!("rolling upgrade from {}", release.commit), Deadlines(100), [BROKER, &built],
             move |run| chaos::upgrade::run(&old(release)?, &run.binary, run.seed));
         if release.commit == volumes::FILLING_RELEASE {
-            row!(Faults, "small volumes", Deadlines(120), [BROKER, ROOT, &built],
+            row!(Faults, "small volumes", Deadlines(80), [BROKER, ROOT, &built],
                 move |run| volumes::run(&run.binary, &old(release)?, run.seed));
         }
     }
     let (one, three) = if is_slow { (120, 180) } else { (30, 60) };
     let options = |run: &Run, seconds| ChaosOptions { seconds, seed: run.seed, ..ChaosOptions::default() };
     row!(Faults, "cache flushes", Deadlines(60), [BROKER, ROOT], |run| flush::run(&run.binary));
-    row!(Faults, "chaos", Deadlines(120), [BROKER, ROOT], move |run| chaos::run(&run.binary, &options(run, one)));
-    row!(Faults, "chaos, three nodes", Deadlines(170), [BROKER, ROOT], move |run| {
+    row!(Faults, "chaos", Deadlines(80), [BROKER, ROOT], move |run| chaos::run(&run.binary, &options(run, one)));
+    row!(Faults, "chaos, three nodes", Deadlines(90), [BROKER, ROOT], move |run| {
         chaos::run(&run.binary, &ChaosOptions { nodes: 3, file_system: FileSystem::Xfs, ..options(run, three) })
     });
     row!(Faults, "crash enumeration", Batch(200), [PROGRAMS], move |run| sim::crashes(is_slow, run.seed));
     row!(Extended, "simulations", Batch(200), [PROGRAMS], |run| sim::simulations(run.seed));
-    row!(Budget, "request budget", Deadlines(120), [PROGRAMS], |_| bench::budget(Vec::new()));
+    row!(Budget, "request budget", Deadlines(100), [PROGRAMS], |_| bench::budget(Vec::new()));
 
-    row!(Extended, "libraries, conformance", Deadlines(170), [BROKER, LIBRARIES], |run| libraries::conformance(&run.binary));
+    row!(Extended, "libraries, conformance", Deadlines(150), [BROKER, LIBRARIES], |run| libraries::conformance(&run.binary));
     row!(Extended, "libraries, Python", Deadlines(60), [BROKER, LIBRARIES], |run| libraries::python_tests(&run.binary));
     row!(Extended, "libraries, TypeScript", Deadlines(100), [BROKER, LIBRARIES], |run| libraries::typescript_tests(&run.binary));
     row!(Extended, "libraries, Go", Deadlines(100), [BROKER, LIBRARIES], |run| libraries::go::tests(&run.binary));
     for (name, scenario) in libraries::scenarios::SCENARIOS {
-        row!(Extended, format!("libraries, {name}"), Deadlines(100), [BROKER, LIBRARIES],
+        row!(Extended, format!("libraries, {name}"), Deadlines(90), [BROKER, LIBRARIES],
             move |run| libraries::scenarios::run(scenario, &run.binary, &libraries::installed()?));
     }
     if is_slow {
@@ -157,14 +157,14 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Extended, "tutorial", Deadlines(20), [BROKER], |run| tutorial::run(&run.binary, None));
     row!(Extended, "README", Deadlines(20), [BROKER, TOOLS], |run| readme::run(&run.binary));
     row!(Extended, "health check of the image", Deadlines(20), [BROKER, TOOLS], |run| healthcheck::run(&run.binary));
-    row!(Extended, "client, through a follower", Deadlines(30), [BROKER, PYTHON], |run| suite::Suite::new(&run.binary)?.followed());
+    row!(Extended, "client, through a follower", Deadlines(60), [BROKER, PYTHON], |run| suite::Suite::new(&run.binary)?.followed());
 
-    row!(Standard, "demo", Deadlines(100), [BROKER, PYTHON], move |run| demo::run(&run.binary, &python()?, (!is_slow).then_some(3000)));
+    row!(Standard, "demo", Deadlines(80), [BROKER, PYTHON], move |run| demo::run(&run.binary, &python()?, (!is_slow).then_some(3000)));
     row!(Extended, "fixtures of the releases", Deadlines(40), [BROKER], |run| Ok(fixtures::run(&run.binary)));
     row!(Standard, "generated documents", Deadlines(40), [BROKER], |run| tidy::check_generated(&run.binary));
     for file in suite::single_runs() {
         let suite = if file.forms { Slow } else if file.is_basic() { Standard } else { Extended };
-        row!(suite, file.name(), Deadlines(25), [BROKER, PYTHON], move |run| suite::Suite::new(&run.binary)?.alone(&file));
+        row!(suite, file.name(), Deadlines(40), [BROKER, PYTHON], move |run| suite::Suite::new(&run.binary)?.alone(&file));
     }
     for (name, setting, value) in decode::LAYOUTS {
         row!(Standard, format!("decoder, {name}"), Deadlines(80), [BROKER, PYTHON],
