@@ -71,7 +71,7 @@ pub(crate) struct Args {
     /// The seed of the fault tests and simulations of --slow, to repeat a run; by default a new one
     #[arg(long, value_name = "N", requires = "slow")]
     seed: Option<u64>,
-    /// Run only the fault tests: crash enumeration, cache flushes, short chaos and rolling upgrades
+    /// Run only the fault tests, as root: crashes, cache flushes, small volumes, chaos and upgrades
     #[arg(long)]
     faults: bool,
     /// Run only the checks whose name contains WORD; can be repeated
@@ -106,8 +106,12 @@ pub(crate) fn run_suites(suites: &[Suite], args: Args) -> anyhow::Result<()> {
         suites.contains(&check.suite)
             && (only.is_empty() || only.iter().any(|word| check.name.contains(word)))
     });
-    ensure!(!checks.is_empty(), "no check of {suites:?} has such a name; --ci --list shows more");
+    ensure!(
+        !checks.is_empty(),
+        "no check of {suites:?} matches {only:?}: choose another suite, such as --all, or use --list"
+    );
     if list {
+        println!("{:<44} {:<24} NEEDS", "CHECK", "SUITE, LOAD");
         for Check { suite, name, load, needs, .. } in checks {
             println!("{name:<44} {:<24} {}", format!("{suite:?}, {load:?}"), needs.join("; "));
         }
