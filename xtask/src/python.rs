@@ -57,6 +57,8 @@ impl Python {
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
         command.env("PYTHONPYCACHEPREFIX", &self.cache).env("PYTHONUNBUFFERED", "1");
+        // With an empty cache that it cannot fill, Python would compile its own library each time.
+        command.env_remove("PYTHONDONTWRITEBYTECODE");
         if let Some(path) = &self.path {
             command.env("PYTHONPATH", path);
         }

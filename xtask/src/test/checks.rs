@@ -105,8 +105,6 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
         let load = if target.is_in(&["sim", "relayout"]) { Batch(200) } else { Deadlines(80) };
         row!(suite, name, load, [built], move |run| target.test(run, false));
     }
-    row!(Standard, "documentation examples", Build, [TESTS], workspace::examples);
-    row!(Standard, "panics", Build, [], move |run| panics::run(if is_slow { "dist" } else { &run.profile }));
 
     let old_profile = if is_slow { "release" } else { "dev" };
     let old = move |release| baseline::binary_in(release, old_profile, None);
@@ -130,7 +128,8 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     });
     row!(Faults, "crash enumeration", Batch(200), [PROGRAMS], move |run| sim::crashes(is_slow, run.seed));
     row!(Extended, "simulations", Batch(200), [PROGRAMS], |run| sim::simulations(run.seed));
-    row!(Budget, "request budget", Deadlines(100), [PROGRAMS], |_| bench::budget(Vec::new()));
+    // On a busy host, it counts more allocations.
+    row!(Budget, "request budget", Alone, [PROGRAMS], |_| bench::budget(Vec::new()));
 
     row!(Extended, "libraries, conformance", Deadlines(150), [BROKER, LIBRARIES], |run| libraries::conformance(&run.binary));
     row!(Extended, "libraries, Python", Deadlines(60), [BROKER, LIBRARIES], |run| libraries::python_tests(&run.binary));
@@ -171,6 +170,8 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
             move |run| decode::run(&run.binary, &python()?, setting, value));
     }
 
+    row!(Standard, "documentation examples", Build, [TESTS], workspace::examples);
+    row!(Standard, "panics", Build, [], move |run| panics::run(if is_slow { "dist" } else { &run.profile }));
     row!(Lints, "rustdoc", Build, [], |run| ci::rustdoc(&run.profile));
     row!(Extended, "operator, unit tests", Build, [], |_| operator::unit_tests());
     row!(Lints, "operator, clippy", Build, [], |_| ci::operator_clippy());
