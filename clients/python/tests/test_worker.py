@@ -26,7 +26,9 @@ async def collect(client, queue, total, act=None, **options):
     return jobs
 
 
-async def test_concurrent_handlers_share_acks_and_pops(client, proxy, queue):
+async def test_concurrent_handlers_share_acks_and_pops(client, proxy, queue, monkeypatch):
+    # A host that stalls the event loop looks like a blocking handler, after which acks are sent early.
+    monkeypatch.setattr("queen_client._asyncio._TURN_MAX", PATIENCE)
     await asyncio.gather(*(client.push(queue, n, partition=f"p{n % 8}") for n in range(24)))
     jobs = await collect(client, queue, 24, concurrency=8)
     assert [[job.data for job in jobs if job.partition == f"p{n}"] for n in range(8)] == [
