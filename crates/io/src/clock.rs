@@ -1,7 +1,15 @@
 //! Wall and monotonic time.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use rustix::time::{ClockId, clock_gettime};
+
+#[cfg(target_os = "linux")]
+const BOOT_CLOCK: ClockId = ClockId::Boottime;
+/// On macOS this clock runs during sleep, unlike that of [`Instant`].
+#[cfg(not(target_os = "linux"))]
+const BOOT_CLOCK: ClockId = ClockId::Monotonic;
 
 /// Source of time. Units: microseconds everywhere.
 pub trait Clock: Send + Sync + 'static {
@@ -9,6 +17,10 @@ pub trait Clock: Send + Sync + 'static {
     fn wall_us(&self) -> i64;
     /// Monotonic clock from an arbitrary start. Never goes back.
     fn monotonic_us(&self) -> i64;
+    /// Like [`Clock::monotonic_us`], but it also counts the time for which the host was suspended.
+    fn boot_us(&self) -> i64 {
+        self.monotonic_us()
+    }
 }
 
 /// The operating system's clocks.
@@ -37,6 +49,12 @@ impl Clock for SystemClock {
 
     fn monotonic_us(&self) -> i64 {
         i64::try_from(self.start.elapsed().as_micros()).unwrap_or(i64::MAX)
+    }
+
+    fn boot_us(&self) -> i64 {
+        let time = clock_gettime(BOOT_CLOCK);
+        let since = Duration::try_from(time).unwrap_or_default();
+        i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
     }
 }
 

@@ -17,7 +17,7 @@ pub mod suite;
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use disk::{DirEntry, Disk, DiskFile, OpenMode, Space, Volume};
 pub use pool::{SyncJob, SyncPool};
-pub use real::{RealDisk, is_inaccessible};
+pub use real::{PinnedDir, RealDisk, is_inaccessible, pinned_path};
 pub use scratch::{Change, ChangeKind, ScratchDisk};
 pub use sim::SimDisk;
 pub use site::{SiteGuard, site};

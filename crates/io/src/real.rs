@@ -1,4 +1,5 @@
 //! The operating system's disk. Each call is the system call it names; nothing is decided here.
+//! Paths below a [`PinnedDir`] stay in that directory.
 //!
 //! Directories are made with mode 0700 and files with 0600. A symbolic link in the last place of a path is
 //! refused, not followed: a data directory holds none. So is everything else that is no regular file, without waiting
@@ -7,6 +8,7 @@
 #[cfg(target_os = "linux")]
 mod linux;
 mod opened;
+mod pinned;
 #[cfg(any(test, not(target_os = "linux")))]
 mod portable;
 #[cfg(target_os = "linux")]
@@ -25,6 +27,8 @@ use crate::disk::{DirEntry, Disk, DiskFile, OpenMode, Space};
 #[cfg(target_os = "linux")]
 use linux as platform;
 use opened::Opened;
+use pinned::Location;
+pub use pinned::{PinnedDir, pinned_path};
 #[cfg(not(target_os = "linux"))]
 use portable as platform;
 
@@ -49,7 +53,7 @@ impl Disk for RealDisk {
                 options.write(true).create(true).truncate(true);
             }
         }
-        let file = match options.open(path) {
+        let file = match options.open(pinned_path(path)?) {
             // What a socket and a device without a driver answer.
             Err(error) if Errno::from_io_error(&error) == Some(Errno::NXIO) => {
                 return Err(not_regular());
@@ -60,10 +64,15 @@ impl Disk for RealDisk {
         if !metadata.is_file() {
             return Err(not_regular());
         }
-        Ok(Arc::new(RealFile { file, opened: Opened::new(&metadata) }))
+        Ok(Arc::new(RealFile {
+            file,
+            opened: Opened::new(&metadata),
+            location: Location::of(path),
+        }))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
+        let path = &*pinned_path(path)?;
         match DirBuilder::new().mode(0o700).create(path) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                 if std::fs::symlink_metadata(path)?.is_dir() { Ok(()) } else { Err(error) }
@@ -74,7 +83,7 @@ impl Disk for RealDisk {
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
-        for entry in std::fs::read_dir(path)? {
+        for entry in std::fs::read_dir(pinned_path(path)?)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             entries.push(DirEntry { name, is_dir: entry.file_type()?.is_dir() });
@@ -84,31 +93,32 @@ impl Disk for RealDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        std::fs::rename(from, to)
+        std::fs::rename(pinned_path(from)?, pinned_path(to)?)
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        std::fs::hard_link(from, to)
+        std::fs::hard_link(pinned_path(from)?, pinned_path(to)?)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        std::fs::remove_file(path)
+        std::fs::remove_file(pinned_path(path)?)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        std::fs::remove_dir(path)
+        std::fs::remove_dir(pinned_path(path)?)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let directory = OpenOptions::new()
             .read(true)
             .custom_flags(flags(OFlags::DIRECTORY | OFlags::NOFOLLOW))
-            .open(path)?;
-        directory.sync_all()
+            .open(pinned_path(path)?)?;
+        directory.sync_all()?;
+        Location::of(path).check()
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        match std::fs::symlink_metadata(path) {
+        match std::fs::symlink_metadata(pinned_path(path)?) {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
             Err(error) => Err(error),
@@ -121,7 +131,7 @@ impl Disk for RealDisk {
     }
 
     fn space(&self, path: &Path) -> io::Result<Option<Space>> {
-        let volume = rustix::fs::statvfs(path)?;
+        let volume = rustix::fs::statvfs(&*pinned_path(path)?)?;
         // A tmpfs without a limit, and some network and FUSE file systems, report no size.
         if volume.f_blocks == 0 || volume.f_frsize == 0 {
             return Ok(None);
@@ -157,6 +167,7 @@ fn flags(flags: OFlags) -> i32 {
 struct RealFile {
     file: File,
     opened: Opened,
+    location: Location,
 }
 
 impl DiskFile for RealFile {
@@ -190,7 +201,8 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.file.sync_data()
+        self.file.sync_data()?;
+        self.location.check()
     }
 
     fn len(&self) -> io::Result<u64> {

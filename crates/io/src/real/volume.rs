@@ -15,6 +15,7 @@ use std::time::SystemTime;
 
 use rustix::fs::{Mode, OFlags, syncfs};
 
+use super::pinned::{Location, pinned_path};
 use crate::disk::Volume;
 
 const EXT4: u32 = 0xef53;
@@ -31,10 +32,11 @@ struct RealVolume {
     witness: File,
     /// An empty file without a name. Syncing it flushes the device's cache, which syncing a directory does not.
     flusher: File,
+    location: Location,
 }
 
 pub(super) fn open(dir: &Path) -> io::Result<Option<Arc<dyn Volume>>> {
-    let kind = u32::try_from(rustix::fs::statfs(dir)?.f_type);
+    let kind = u32::try_from(rustix::fs::statfs(&*pinned_path(dir)?)?.f_type);
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").ok();
     let is_safe =
         matches!(kind, Ok(EXT4 | XFS)) && release.as_deref().and_then(version) >= Some(KERNEL_MIN);
@@ -42,7 +44,7 @@ pub(super) fn open(dir: &Path) -> io::Result<Option<Arc<dyn Volume>>> {
         return Ok(None);
     }
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-    match rustix::fs::open(dir, flags, Mode::RUSR | Mode::WUSR) {
+    match rustix::fs::open(&*pinned_path(dir)?, flags, Mode::RUSR | Mode::WUSR) {
         Ok(flusher) => Ok(Some(Arc::new(RealVolume::new(dir, flusher.into())?))),
         // The volume is full or read-only, for example. Files are then synced one by one.
         Err(_) => Ok(None),
@@ -51,10 +53,12 @@ pub(super) fn open(dir: &Path) -> io::Result<Option<Arc<dyn Volume>>> {
 
 impl RealVolume {
     fn new(dir: &Path, flusher: File) -> io::Result<Self> {
+        let location = Location::of(dir);
+        let dir = &*pinned_path(dir)?;
         // A new descriptor inherits the last writeback error on the file system, however old, until some `syncfs` has reported
         // it. This call takes that report. The error stays with its own file, whose next sync still fails.
         let _old_error = syncfs(File::open(dir)?);
-        Ok(Self { witness: File::open(dir)?, dir: File::open(dir)?, flusher })
+        Ok(Self { witness: File::open(dir)?, dir: File::open(dir)?, flusher, location })
     }
 
     /// Whether the `syncfs` that just failed reported the writeback of some file, and the file system itself works.
@@ -84,7 +88,7 @@ impl Volume for RealVolume {
     fn try_sync(&self) -> io::Result<bool> {
         match syncfs(&self.dir) {
             // XFS flushes only if its log is dirty. Without a journal, ext4 writes metadata after its flush.
-            Ok(()) => self.flusher.sync_data().map(|()| true),
+            Ok(()) => self.flusher.sync_data().and_then(|()| self.location.check()).map(|()| true),
             Err(_) if self.is_error_of_a_file() => Ok(false),
             Err(error) => Err(error.into()),
         }
