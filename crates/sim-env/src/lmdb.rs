@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use queen_io::{DirEntry, Disk, DiskFile, OpenMode, RealDisk, SimDisk, Space};
-use queen_space::{Account, Claim};
+use queen_space::{Account, Claim, Purpose};
 use queen_state::{Keyspace, StoredRow};
 use queen_store::{Change, Checkpoint, LmdbOptions, LmdbStore, Loaded, Merged, OnRow};
 use queen_store::{CopyError, IsSame, MapBytes, ScrubPlace, StoreError, Written};
@@ -245,12 +245,13 @@ impl Checkpoint for SimLmdb {
         self.store.copy_image(to)
     }
 
-    fn copy_image_within(
+    fn copy_image_for(
         &mut self,
         to: &Path,
         account: &Account,
+        purpose: Purpose,
     ) -> Result<(&'static str, Claim), CopyError> {
-        self.store.copy_image_within(to, account)
+        self.store.copy_image_for(to, account, purpose)
     }
 
     fn compact_within(&mut self, account: &Account, is_urgent: bool) -> Result<u64, CopyError> {

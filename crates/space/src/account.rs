@@ -32,6 +32,8 @@ struct Shared {
     is_tight: AtomicBool,
     /// The bytes that pushes may add until the next measurement.
     push_room: AtomicU64,
+    snapshot_room: AtomicU64,
+    is_reserve_threatened: AtomicBool,
 }
 
 #[derive(Default)]
@@ -64,6 +66,7 @@ impl Books {
         for claim in self.claims.values() {
             let unwritten = claim.bytes.saturating_sub(claim.written);
             totals.unwritten += unwritten;
+            totals.is_sending |= claim.purpose == Purpose::Snapshot;
             if claim.purpose.is_copy() {
                 totals.copies += claim.bytes;
                 totals.written_copies += claim.written;
@@ -89,6 +92,8 @@ pub struct Usage {
     pub space: Space,
     /// The usage that the disk limit applies to: without copies, and with pending checkpoints.
     pub percent: u32,
+    /// The bytes that pushes may add while the gate is open.
+    pub push_bytes: u64,
 }
 
 impl Account {
@@ -102,6 +107,8 @@ impl Account {
             is_full: AtomicBool::new(false),
             is_tight: AtomicBool::new(false),
             push_room: AtomicU64::new(u64::MAX),
+            snapshot_room: AtomicU64::new(u64::MAX),
+            is_reserve_threatened: AtomicBool::new(false),
         }))
     }
 
@@ -113,7 +120,11 @@ impl Account {
         let books = self.0.books.lock();
         let balance = self.read(&books)?;
         self.publish(balance, &books);
-        Ok(balance.map(|balance| Usage { space: balance.space, percent: balance.percent() }))
+        Ok(balance.map(|balance| Usage {
+            space: balance.space,
+            percent: balance.percent(),
+            push_bytes: balance.push_room(),
+        }))
     }
 
     /// The volume's usage without the temporary copies; `None` if it cannot be determined.
@@ -136,6 +147,16 @@ impl Account {
     /// Whether so little is left that nothing may be written ahead of need. No I/O.
     pub fn is_tight(&self) -> bool {
         self.0.is_tight.load(Ordering::Relaxed)
+    }
+
+    /// The largest claim for [`Purpose::Snapshot`] that fits once other copies are done. No I/O.
+    pub fn snapshot_room(&self) -> u64 {
+        self.0.snapshot_room.load(Ordering::Relaxed)
+    }
+
+    /// Whether little more is left than the reserves for checkpoints and acks. No I/O.
+    pub fn is_reserve_threatened(&self) -> bool {
+        self.0.is_reserve_threatened.load(Ordering::Relaxed)
     }
 
     /// Takes `bytes` until the claim is dropped.
@@ -222,6 +243,8 @@ impl Account {
         let balance = Balance { totals: books.totals(), ..balance };
         let room = balance.push_room();
         self.0.push_room.store(room, Ordering::Relaxed);
+        self.0.snapshot_room.store(balance.snapshot_room(), Ordering::Relaxed);
+        self.0.is_reserve_threatened.store(balance.is_reserve_threatened(), Ordering::Relaxed);
         self.0.is_full.store(balance.is_full, Ordering::Relaxed);
         self.0.is_tight.store(room < TIGHT_BYTES && balance.is_above_low_mark(), Ordering::Relaxed);
     }

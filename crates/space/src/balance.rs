@@ -46,7 +46,7 @@ pub enum Purpose {
     StoreMerge,
     /// Files that stay, such as side files. They must not be what closes the gate.
     Lasting,
-    /// A copy that the node cannot do without, such as a snapshot. It may exceed the disk limit.
+    /// A copy that the node cannot do without, such as a received snapshot. It may exceed the limit.
     Required,
     /// A backup's copy of the store. It must fit below the disk limit.
     Backup,
@@ -54,12 +54,15 @@ pub enum Purpose {
     Rewrite,
     /// A copy that only reduces the number of files. It must fit below the disk limit.
     Merge,
+    /// The copy of the store in a snapshot that this node sends. It may exceed the disk limit,
+    /// because a snapshot is how a full cluster gets to larger volumes.
+    Snapshot,
 }
 
 impl Purpose {
     /// Whether the space comes back when the job has finished.
     pub(crate) fn is_copy(self) -> bool {
-        matches!(self, Self::Required | Self::Backup | Self::Rewrite | Self::Merge)
+        matches!(self, Self::Required | Self::Backup | Self::Rewrite | Self::Merge | Self::Snapshot)
     }
 }
 
@@ -123,6 +126,8 @@ pub(crate) struct Totals {
     pub(crate) pending_rows: u64,
     /// What the next checkpoints write besides their rows.
     pub(crate) checkpoint_overhead: u64,
+    /// Whether a snapshot is being sent. Until it has arrived, no log file gives its space back.
+    pub(crate) is_sending: bool,
 }
 
 /// A measurement, with what has been promised.
@@ -170,6 +175,16 @@ impl Balance {
         self.space.available.saturating_sub(kept).saturating_sub(unwritten - unwritten_store)
     }
 
+    /// The largest claim for [`Purpose::Snapshot`] that fits once the other copies are done.
+    pub(crate) fn snapshot_room(&self) -> u64 {
+        self.settled().available.saturating_sub(self.needed(Purpose::Snapshot, 0))
+    }
+
+    /// Whether acks are about to use their reserve. A snapshot starts with more room than this.
+    pub(crate) fn is_reserve_threatened(&self) -> bool {
+        self.space.available < self.kept() + self.ack_bytes() / 2
+    }
+
     /// The bytes that one more copy could take.
     pub(crate) fn spare(&self) -> u64 {
         self.space.available.saturating_sub(self.totals.unwritten).saturating_sub(self.kept())
@@ -204,7 +219,10 @@ impl Balance {
         }
         self.has_free(needed)?;
         let takes_turns = matches!(purpose, Purpose::Rewrite | Purpose::Merge);
-        if takes_turns && self.totals.copies > 0 && !self.is_ample(bytes) {
+        // A snapshot has a link to every log file, so a rewrite would only add to them.
+        let must_wait = self.totals.is_sending && self.is_above_low_mark()
+            || self.totals.copies > 0 && !self.is_ample(bytes);
+        if takes_turns && must_wait {
             return Err(self.refusal(bytes, true));
         }
         Ok(())
@@ -230,6 +248,7 @@ impl Balance {
         let left = match purpose {
             Purpose::Checkpoint => 0,
             Purpose::StoreMerge | Purpose::Required => self.kept(),
+            Purpose::Snapshot => self.kept() + self.ack_bytes(),
             Purpose::Lasting | Purpose::Backup | Purpose::Rewrite | Purpose::Merge => {
                 let kept = self.kept() + bytes / COPY_MARGIN_DIVISOR;
                 // While the gate is open, pushes keep some room too.
@@ -248,7 +267,10 @@ impl Balance {
     fn push_floor(&self) -> u64 {
         let above_limit = self.size() / 100 * u64::from(100 - self.marks.high_percent.min(100));
         let reserve = PUSH_RESERVE_BYTES_MAX.min(above_limit / 2);
-        (self.totals.pending_rows + reserve).max(self.kept())
+        // A large copy of the store takes the space above the limit. Pushes must not take the rest,
+        // or the acks during the transfer would end it.
+        let for_transfer = if self.totals.is_sending { above_limit / 4 } else { 0 };
+        (self.totals.pending_rows + reserve).max(self.kept() + for_transfer)
     }
 
     fn ack_bytes(&self) -> u64 {

@@ -154,3 +154,33 @@ fn a_claim_grows_only_into_spare_space() {
     claim.finish();
     assert_eq!(claim.bytes(), MIB);
 }
+
+#[test]
+fn a_snapshot_is_sent_above_the_limit_and_leaves_the_reserve_for_acks() {
+    let volume = Volume::at(860);
+    let account = &volume.account;
+    assert!(account.check(Purpose::Backup, MIB).is_err());
+    let room = account.snapshot_room();
+    assert!(account.check(Purpose::Snapshot, room + 1).is_err());
+    let claim = account.claim(Purpose::Snapshot, room).unwrap();
+    claim.wrote(room);
+    volume.set(860 + room.div_ceil(MIB));
+    assert!(!account.is_reserve_threatened());
+    volume.set(980);
+    assert!(account.is_reserve_threatened() && account.spare() > 0);
+}
+
+#[test]
+fn pushes_and_rewrites_leave_room_for_the_acks_during_a_transfer() {
+    let volume = Volume::at(700);
+    let claim = volume.account.claim(Purpose::Snapshot, 200 * MIB).unwrap();
+    claim.wrote(200 * MIB);
+    volume.set(950);
+    assert!(!volume.account.admit(1) && !volume.account.is_reserve_threatened());
+
+    let volume = Volume::at(860);
+    let claim = volume.account.claim(Purpose::Snapshot, MIB).unwrap();
+    assert!(volume.account.check(Purpose::Rewrite, MIB).unwrap_err().is_busy());
+    drop(claim);
+    volume.account.check(Purpose::Rewrite, MIB).unwrap();
+}

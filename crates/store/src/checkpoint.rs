@@ -103,8 +103,21 @@ pub trait Checkpoint: Send {
         to: &Path,
         account: &Account,
     ) -> Result<(&'static str, Claim), CopyError> {
+        self.copy_image_for(to, account, Purpose::Backup)
+    }
+
+    /// [`Checkpoint::copy_image_within`], which is for a backup, with a claim for any `purpose`.
+    ///
+    /// # Errors
+    /// Something may be left under the name `to`. Poisons nothing.
+    fn copy_image_for(
+        &mut self,
+        to: &Path,
+        account: &Account,
+        purpose: Purpose,
+    ) -> Result<(&'static str, Claim), CopyError> {
         let bytes = self.map_bytes().map_or(0, |map| map.used);
-        let claim = account.claim(Purpose::Backup, bytes)?;
+        let claim = account.claim(purpose, bytes)?;
         let name = self.copy_image(to)?;
         claim.wrote(bytes);
         Ok((name, claim))

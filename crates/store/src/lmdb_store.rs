@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use queen_io::{Clock, Disk, DiskFile, OpenMode, RealDisk, SystemClock};
-use queen_space::{Account, Claim};
+use queen_space::{Account, Claim, Purpose};
 use queen_state::{Keyspace, StoredRow};
 
 use crate::checkpoint::{Change, Checkpoint, IsSame, Loaded, MapBytes, Merged, OnRow, Written};
@@ -370,12 +370,13 @@ impl Checkpoint for LmdbStore {
         })
     }
 
-    fn copy_image_within(
+    fn copy_image_for(
         &mut self,
         to: &Path,
         account: &Account,
+        purpose: Purpose,
     ) -> Result<(&'static str, Claim), CopyError> {
-        let claim = self.claim_for_backup(account)?;
+        let claim = self.claim_for_copy(account, purpose)?;
         self.copy_to(to, Some(&claim))?;
         Ok(("data.mdb", claim))
     }
@@ -473,7 +474,9 @@ fn lock(path: &Path) -> Result<File, StoreError> {
         | rustix::fs::OFlags::CREATE
         | rustix::fs::OFlags::NOFOLLOW
         | rustix::fs::OFlags::CLOEXEC;
-    let file = rustix::fs::open(path, flags, mode).map_err(|error| fault("open")(error.into()))?;
+    let pinned = queen_io::pinned_path(path).map_err(fault("open"))?;
+    let file =
+        rustix::fs::open(&*pinned, flags, mode).map_err(|error| fault("open")(error.into()))?;
     let operation = rustix::fs::FlockOperation::NonBlockingLockExclusive;
     rustix::fs::flock(&file, operation).map_err(|error| fault("lock")(error.into()))?;
     Ok(file.into())

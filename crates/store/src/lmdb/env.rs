@@ -68,6 +68,7 @@ unsafe impl Send for Env {}
 impl Env {
     /// Opens or creates the file. The caller must be the only one that has it open, and must have verified it.
     pub(crate) fn open(directory: &Path, options: EnvOptions) -> Result<Self, LmdbError> {
+        let directory = queen_io::pinned_path(directory).map_err(LmdbError::System)?;
         let path = CString::new(directory.as_os_str().as_bytes())
             .map_err(|error| LmdbError::System(error.into()))?;
         let mut raw = ptr::null_mut();

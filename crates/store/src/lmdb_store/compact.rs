@@ -144,8 +144,19 @@ impl LmdbStore {
         Ok(bytes)
     }
 
-    pub(super) fn claim_for_backup(&mut self, account: &Account) -> Result<Claim, CopyError> {
-        Ok(account.claim(Purpose::Backup, self.sizes()?.copy)?)
+    pub(super) fn claim_for_copy(
+        &mut self,
+        account: &Account,
+        purpose: Purpose,
+    ) -> Result<Claim, CopyError> {
+        let bytes = self.sizes()?.copy;
+        match account.claim(purpose, bytes) {
+            // A member waits for a snapshot, so an exact count is worth reading the whole file.
+            Err(no_room) if purpose == Purpose::Snapshot && !no_room.is_busy() => {
+                Ok(account.claim(purpose, self.count_copy_bytes()?.min(bytes))?)
+            }
+            other => Ok(other?),
+        }
     }
 
     fn replace_within(&mut self, budget: Budget<'_>, bytes: u64) -> Result<bool, CopyError> {
