@@ -106,6 +106,7 @@ forward! {
         fn memory_pressure() -> MemoryPressure;
         fn members() -> Option<Members>;
         fn cluster_stats() -> Option<ClusterStats>;
+        fn member_reports() -> Vec<MemberReport>;
         fn link_status() -> LinkStatus;
         fn write_hold(held: Duration) -> WriteHold;
         fn was_demoted_within(age: Duration) -> bool;

@@ -28,7 +28,8 @@ pub enum CallError {
     },
     /// The disk gate is closed: writes that grow storage are refused.
     #[error(
-        "storage is full: the data directory's file system is above the high-water mark; free space or grow the volume"
+        "storage is full: the data directory's file system is above the high-water mark; free space or grow the volume \
+         (in a cluster, `queen cluster status` shows which nodes are full)"
     )]
     StorageFull,
     /// Something large does not fit on the disk; nothing was done.

@@ -119,8 +119,8 @@ pub use push::{
 };
 pub use queen_cluster_types::{
     ClusterRole, Compared, DemotionToken, Digested, FenceStatus, FollowerState, FollowerStatus,
-    LinkChange, LinkDetail, LinkError, LinkStatus, OtherCluster, PeerStats, ReaderStatus, Refused,
-    Skipped, Traffic, WriteHold,
+    LinkChange, LinkDetail, LinkError, LinkStatus, MemberReport, OtherCluster, PeerStats,
+    ReaderStatus, Refused, Skipped, SnapshotReport, Traffic, WriteHold,
 };
 pub use queen_filter::{Filter, InvalidFilter, Limits as FilterLimits};
 pub use queen_model::INTERNAL_TENANT;

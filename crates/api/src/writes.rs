@@ -559,6 +559,11 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         None
     }
 
+    /// The latest report of each live member, from memory only; empty for a single node.
+    fn member_reports(&self) -> Vec<MemberReport> {
+        Vec::new()
+    }
+
     /// Compares the rows of all members after the next entry, on the node that leads. Members that have not answered within
     /// `limit` are left open.
     ///

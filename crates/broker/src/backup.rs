@@ -30,7 +30,7 @@ use queen_qlog::{Damage, DurablePoint, Linked, Qlog};
 use queen_raft::{Snapshot, SnapshotSource};
 use queen_record::ids::EntryIndex;
 use queen_record::passing::Passing;
-use queen_space::{Account, Claim, NoRoom};
+use queen_space::{Account, Claim, NoRoom, Purpose};
 use queen_store::{Checkpoint, CopyError, StoreError};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -38,11 +38,14 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use crate::checkpoint::Handles;
 use crate::damage::DamageReporter;
 use crate::lifecycle::Lifecycle;
+use crate::shared::Progress;
 
 /// Where a backup's files have their second names, in the data directory.
 pub const STAGING: &str = "backup.staging";
 /// Pieces that wait to be taken.
 const PIECES_WAITING: usize = 4;
+/// What a copy of the store claims besides its rows.
+const COPY_OVERHEAD_BYTES: u64 = 256 << 10;
 
 /// Why a backup was not staged; nothing of the node is wrong for that.
 #[derive(Debug, thiserror::Error)]
@@ -169,6 +172,7 @@ pub(crate) struct Stager {
 pub(crate) struct Request {
     reply: oneshot::Sender<Result<Staged, StageError>>,
     turn: Turn,
+    purpose: Purpose,
 }
 
 impl Request {
@@ -244,7 +248,7 @@ impl Stager {
         store: &mut dyn Checkpoint,
         request: Request,
     ) -> Result<(), StoreError> {
-        let Request { reply, turn } = request;
+        let Request { reply, turn, purpose } = request;
         let started = std::time::Instant::now();
         // From here on the staging is this backup's.
         self.has_leftover.store(false, Ordering::SeqCst);
@@ -258,7 +262,7 @@ impl Stager {
         let staged = clear(&*self.disk, &self.dir).and_then(|()| {
             handles.erasures.store.lock().stagings += 1;
             let now = self.clock.now().0;
-            let (copy, claim) = self.copy_store(store, &handles.account)?;
+            let (copy, claim) = self.copy_store(store, &handles.account, purpose)?;
             staging.claim = Some(claim);
             pack_staged(&*self.disk, &self.dir, (&handles.qlog, point), copy, now)
         });
@@ -282,14 +286,19 @@ impl Stager {
         &self,
         store: &mut dyn Checkpoint,
         account: &Account,
+        purpose: Purpose,
     ) -> Result<(Source, Claim), StageError> {
         let path = create_staging(&*self.disk, &self.dir)?;
-        let (name, claim) =
-            store.copy_image_within(&path, account).map_err(|error| match error {
-                CopyError::NoRoom(no_room) => no_room.into(),
-                CopyError::Store(error) | CopyError::Dropped(error) => error.into(),
-                other => StageError::io(&path, "copy the store to")(io::Error::other(other)),
-            })?;
+        let copied = match purpose {
+            // A store that was written against an earlier release overrides only this method.
+            Purpose::Backup => store.copy_image_within(&path, account),
+            _ => store.copy_image_for(&path, account, purpose),
+        };
+        let (name, claim) = copied.map_err(|error| match error {
+            CopyError::NoRoom(no_room) => no_room.into(),
+            CopyError::Store(error) | CopyError::Dropped(error) => error.into(),
+            other => StageError::io(&path, "copy the store to")(io::Error::other(other)),
+        })?;
         Ok((source(&*self.disk, format!("store/{name}"), path)?, claim))
     }
 
@@ -306,7 +315,13 @@ impl Stager {
 
 /// Takes a backup.
 pub(crate) async fn take(backups: &Arc<Backups>) -> Result<Backup, CallError> {
-    take_with_term(backups, false).await.map(|(backup, _)| backup)
+    take_with_term(backups, Purpose::Backup).await.map(|(backup, _)| backup)
+}
+
+/// Estimates the space that is missing for a snapshot's copy of the store. No I/O.
+pub(crate) fn snapshot_missing_bytes(account: &Account, progress: &Progress) -> u64 {
+    let store_bytes = progress.store_bytes.load(Ordering::Relaxed);
+    (store_bytes + store_bytes / 8 + COPY_OVERHEAD_BYTES).saturating_sub(account.snapshot_room())
 }
 
 /// Backups for members of the cluster that lack what the others have purged.
@@ -316,8 +331,9 @@ impl SnapshotSource for Snapshots {
     fn open(&self) -> BoxFuture<'_, Result<Snapshot, String>> {
         Box::pin(async move {
             let backups = self.0.upgrade().ok_or("the node is stopping")?;
-            let (backup, term) =
-                take_with_term(&backups, true).await.map_err(|error| error.to_string())?;
+            let (backup, term) = take_with_term(&backups, Purpose::Snapshot)
+                .await
+                .map_err(|error| error.to_string())?;
             let Backup { index, bytes, pieces } = backup;
             Ok(Snapshot { index: EntryIndex(index), term, bytes, pieces })
         })
@@ -327,15 +343,16 @@ impl SnapshotSource for Snapshots {
 /// Takes a backup, which for a member must be sound; also the term of the last entry in it.
 async fn take_with_term(
     backups: &Arc<Backups>,
-    must_be_sound: bool,
+    purpose: Purpose,
 ) -> Result<(Backup, u64), CallError> {
+    let must_be_sound = purpose == Purpose::Snapshot;
     let turn = backups.turn().ok_or(CallError::BackupRunning)?;
     let (reply, answer) = oneshot::channel();
     let stopping = || {
         let reason = backups.lifecycle.failed.lock().clone();
         CallError::NotServing(reason.unwrap_or_else(|| "the node is stopping".to_owned()))
     };
-    backups.requests.send(Request { reply, turn }).map_err(|_| stopping())?;
+    backups.requests.send(Request { reply, turn, purpose }).map_err(|_| stopping())?;
     let staged = answer.await.map_err(|_| stopping())?;
     let staged = staged.map_err(|error| {
         match &error {

@@ -1,8 +1,10 @@
 //! A node as a member of a cluster: what it tells the replicator of its state, and where calls are served.
 
+mod host;
 mod members;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::RwLock;
@@ -15,7 +17,10 @@ use queen_state::State;
 use crate::lifecycle::Lifecycle;
 use crate::readiness::Readiness;
 use crate::shared::Shared;
-pub(crate) use members::{change_members, compare_members, members, stats, transfer_leadership};
+pub(crate) use host::NodeHost;
+pub(crate) use members::{
+    change_members, compare_members, members, reports, stats, transfer_leadership,
+};
 
 /// A follower that is behind applies something within this time, however little is written.
 const STUCK_MAX: Duration = Duration::from_secs(15);
@@ -62,7 +67,8 @@ pub(crate) async fn place_within(lifecycle: &Lifecycle, limit: Duration) -> Plac
     let until = tokio::time::Instant::now() + limit;
     loop {
         let place = place(lifecycle);
-        let is_refused = lifecycle.cluster.get().is_some_and(|it| is_refusing(it));
+        let is_refused =
+            lifecycle.cluster.get().is_some_and(|it| is_refusing(it) || it.is_outside());
         let has_failed = lifecycle.failed.lock().is_some();
         let is_over = tokio::time::Instant::now() >= until || has_failed || is_refused;
         if place != Place::Nowhere || is_over {
@@ -78,14 +84,21 @@ pub(crate) async fn place_within(lifecycle: &Lifecycle, limit: Duration) -> Plac
 /// When there is no leader, or this node does not come as far in time; nothing was done.
 pub(crate) async fn ready_to_read(lifecycle: &Lifecycle, limit: Duration) -> Result<(), CallError> {
     let Some(cluster) = lifecycle.cluster.get() else { return Ok(()) };
-    if is_refusing(cluster) || lifecycle.failed.lock().is_some() {
+    if is_refusing(cluster) || cluster.is_outside() || lifecycle.failed.lock().is_some() {
         return Err(CallError::NoLeader);
     }
     // A follower applies nothing while its disk is stalled, so the leader serves the read sooner.
     if cluster.disk_stall().is_some() && !lifecycle.is_leading() {
         return Err(CallError::NoLeader);
     }
-    match tokio::time::timeout(limit, cluster.ready_to_read()).await {
+    let ready = async {
+        let ready = cluster.ready_to_read().await;
+        while ready.is_ok() && lifecycle.reads_await_time.load(Ordering::Acquire) {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        ready
+    };
+    match tokio::time::timeout(limit, ready).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) | Err(_) => Err(CallError::NoLeader),
     }
@@ -178,7 +191,11 @@ pub(crate) fn standing(shared: &Shared, applied: u64) -> Standing {
     let reason = (cluster.disk_stall().map(disk_problem))
         .or_else(|| cut_off.map(|cause| cause.to_string()))
         .or(reason)
-        .or_else(|| Readiness::stuck(behind, moved));
+        .or_else(|| Readiness::stuck(behind, moved))
+        .or_else(|| {
+            let is_waiting = shared.node.lifecycle.reads_await_time.load(Ordering::Acquire);
+            is_waiting.then(|| "this node has not compared its clock with a majority's yet".into())
+        });
     Standing {
         role,
         term: view.term,

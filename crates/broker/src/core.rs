@@ -14,6 +14,7 @@ use queen_lookup::{FilterRead, Lookup};
 use queen_record::ids::Micros;
 use tokio::time::Instant;
 
+use crate::clock::ClockCheck;
 use crate::cluster::standing;
 use crate::log_spread::LogSpread;
 use crate::machine::{Machine, MachineError, Round};
@@ -24,6 +25,8 @@ const FINISH_MAX: Duration = Duration::from_secs(20);
 
 /// An idle core wakes this often to notice a step of the clock.
 const SLEEP_MAX: Duration = Duration::from_millis(500);
+/// The same while its time is in doubt, because reads wait for that to end.
+const SLEEP_IN_DOUBT: Duration = Duration::from_millis(25);
 
 /// Entries that a single node has in flight at most.
 const PIPELINE_ENTRIES: usize = 8;
@@ -61,6 +64,8 @@ pub(crate) struct Core {
     pub(crate) seen: Seen,
     pub(crate) metrics: crate::metrics::CoreMetrics,
     pub(crate) clock_monitor: ClockMonitor,
+    /// `None` on a single node.
+    pub(crate) clock_check: Option<ClockCheck>,
     /// Set until key versions have jumped after a restore.
     pub(crate) restored: Option<crate::restored::Mark>,
 }
@@ -175,7 +180,7 @@ impl Core {
         let wait = due.map_or(SLEEP_MAX, |due| {
             Duration::from_micros(u64::try_from(due.0 - now.0).unwrap_or(0).max(1))
         });
-        Work::Sleep(wait.min(SLEEP_MAX))
+        Work::Sleep(wait.min(if self.is_time_in_doubt() { SLEEP_IN_DOUBT } else { SLEEP_MAX }))
     }
 
     /// Runs one round. `None` if it has failed, which stops the node.
@@ -251,6 +256,7 @@ impl Core {
         inputs.push(Command::Stop);
         let until = Instant::now() + FINISH_MAX;
         while Instant::now() < until
+            && !self.machine.awaits_time()
             && (!inputs.is_empty()
                 || self.shared.node.inbox.depth() > 0
                 || self.is_syncing()
@@ -276,7 +282,7 @@ impl Core {
         #[expect(clippy::cast_precision_loss, reason = "a histogram sample")]
         self.shared.metrics.drain_commands.record(inputs.len() as f64);
         self.machine.set_budgets(self.shared.node.memory.budgets());
-        self.machine.hold_growth(self.shared.node.disk_gate.is_closed());
+        self.machine.hold_growth(self.shared.node.is_full());
         let round = self.timed_round(now, inputs)?;
         let metrics = &self.shared.metrics;
         metrics.plan_seconds.record(round.took.plan.as_secs_f64());
@@ -285,7 +291,10 @@ impl Core {
         }
         if round.applied > 0 {
             self.shared.node.inbox.committed(round.took.sync);
-            metrics.fsync_seconds.record(round.took.sync.as_secs_f64());
+            // A follower's core thread waits for no sync, so its log writer records them.
+            if self.machine.is_leading() {
+                metrics.fsync_seconds.record(round.took.sync.as_secs_f64());
+            }
             metrics.apply_seconds.record(round.took.apply.as_secs_f64());
             let apply_us = u64::try_from(round.took.apply.as_micros()).unwrap_or(u64::MAX);
             self.shared.progress.apply_us.fetch_add(apply_us, Ordering::Relaxed);
@@ -361,12 +370,28 @@ impl Core {
         }
     }
 
+    fn is_time_in_doubt(&self) -> bool {
+        self.clock_check.as_ref().is_some_and(ClockCheck::is_in_doubt)
+    }
+
     fn read_clock(&mut self) -> ClockReading {
-        let reading = self.shared.data.clock.follow_wall();
+        let clock = &self.shared.data.clock;
+        let lifecycle = &self.shared.node.lifecycle;
+        let reading = match self.clock_check.as_mut().zip(lifecycle.cluster.get()) {
+            Some((check, cluster)) => {
+                let reading = check.read(clock, cluster, self.machine.is_leading());
+                let holds_reads = check.holds_reads(self.machine.is_leading(), reading.monotonic_us);
+                lifecycle.reads_await_time.store(holds_reads, Ordering::Release);
+                reading
+            }
+            None => clock.follow_wall(),
+        };
+        let calendar = (!self.is_time_in_doubt()).then(|| clock.calendar(reading.monotonic_us));
+        self.machine.observe_calendar(calendar);
         self.machine.observe_clock(reading);
         let ahead_us =
             if self.machine.is_planning() { 0 } else { self.machine.cycle().ahead_of_log_us() };
-        self.clock_monitor.observe(&self.shared.data.clock, reading, ahead_us);
+        self.clock_monitor.observe(clock, reading, ahead_us);
         reading
     }
 

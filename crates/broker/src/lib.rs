@@ -4,6 +4,7 @@
 pub mod backup;
 mod checkpoint;
 pub mod cleanup;
+mod clock;
 mod cluster;
 #[deprecated(note = "each item names its replacement")]
 pub mod compat;

@@ -35,6 +35,8 @@ pub(crate) struct Lifecycle {
     pub(crate) leads: AtomicBool,
     /// Whether the first entry after a restore or a forced recovery is yet to be applied.
     pub(crate) is_restoring: AtomicBool,
+    /// Whether reads wait until this member has compared its clock with the others'.
+    pub(crate) reads_await_time: AtomicBool,
     /// Why the node stopped, once it has.
     pub(crate) failed: Mutex<Option<String>>,
     /// Why the process must end, once it must.
@@ -60,6 +62,7 @@ impl Lifecycle {
             kafka: OnceLock::new(),
             leads: leads.into(),
             is_restoring: false.into(),
+            reads_await_time: (!leads).into(),
             failed: Mutex::new(None),
             end: watch::Sender::new(None),
             storage_failure: watch::Sender::new(None),

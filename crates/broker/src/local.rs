@@ -9,7 +9,7 @@ use metrics::Counter;
 use queen_api::panic::fatal_future;
 use queen_api::{CallError, Place};
 use queen_cycle::Command;
-use queen_raft::NotRun;
+use queen_raft::{Cluster, NotRun};
 use queen_record::ids::Uuid;
 use queen_service::{Growth, NoResponse};
 use tokio::sync::oneshot;
@@ -67,6 +67,15 @@ impl LocalNode {
         }
     }
 
+    /// Whether this node is over its disk limit, or leads a cluster in which no majority has room.
+    pub(crate) fn is_full(&self) -> bool {
+        self.disk_gate.is_closed() || self.led_cluster().is_some_and(Cluster::is_majority_full)
+    }
+
+    fn led_cluster(&self) -> Option<&Cluster> {
+        self.lifecycle.cluster.get().filter(|_| self.lifecycle.is_leading()).map(Arc::as_ref)
+    }
+
     async fn passes_on(&self) -> bool {
         match self.lifecycle.cluster.get() {
             Some(cluster) => cluster.pass_on().await,
@@ -118,7 +127,10 @@ impl queen_service::Node for LocalNode {
             Growth::Data(bytes) => self.memory.check_growth().map(|()| bytes)?,
             Growth::Locks(bytes) => bytes,
         };
-        if self.disk_gate.account.admit(bytes as u64) {
+        if !self.is_full()
+            && self.disk_gate.account.admit(bytes as u64)
+            && self.led_cluster().is_none_or(|cluster| cluster.admit(bytes as u64))
+        {
             return Ok(());
         }
         // Free space would not help a node that has failed.

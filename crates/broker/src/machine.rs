@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{RwLock, RwLockWriteGuard};
-use queen_clock::ClockReading;
+use queen_clock::{Calendar, ClockReading};
 use queen_cycle::Budgets;
 use queen_cycle::{Command, Cycle, RetentionDone, wants_digest};
 use queen_lookup::{Lookup, Reader};
@@ -22,6 +22,9 @@ use queen_record::layout::SYSTEM_LOG;
 use queen_standby::{Conditions, Mirror};
 use queen_state::{ApplyError, State};
 use tokio::time::Instant;
+
+/// How often a leader whose time is in doubt looks for the other members' clocks.
+const RECHECK_TIME_EVERY: Duration = Duration::from_millis(5);
 
 /// A node's moving parts.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts about the node")]
@@ -39,6 +42,7 @@ pub struct Machine {
     /// Whether the entries in flight are the mirror's. They are never mixed with the cycle's.
     has_mirrored: bool,
     is_full: bool,
+    is_time_in_doubt: bool,
     steps: Vec<Step>,
     /// When each entry in flight was proposed, oldest first.
     proposed_at: VecDeque<Instant>,
@@ -139,6 +143,7 @@ impl Machine {
             mirror: None,
             has_mirrored: false,
             is_full: false,
+            is_time_in_doubt: false,
             steps,
             proposed_at: VecDeque::new(),
             pipelined: 0,
@@ -200,6 +205,19 @@ impl Machine {
     /// Call before each round, with the reading whose time that round gets. Without it, a jump of the time ends leases.
     pub fn observe_clock(&mut self, reading: ClockReading) {
         self.cycle.observe_clock(reading);
+    }
+
+    /// `None` keeps this node from planning, because its time is in doubt.
+    pub(crate) fn observe_calendar(&mut self, calendar: Option<Calendar>) {
+        self.is_time_in_doubt = calendar.is_none();
+        if let Some(calendar) = calendar {
+            self.cycle.observe_calendar(calendar);
+        }
+    }
+
+    /// Whether this node leads, and has not been able to plan since its start.
+    pub(crate) fn awaits_time(&self) -> bool {
+        self.is_leading && self.is_time_in_doubt
     }
 
     /// Call now and then while no round is due, so that an idle node frees its duplicate filter.
@@ -289,6 +307,9 @@ impl Machine {
 
     /// Time until the next entry may be planned; `Duration::MAX` if an entry in flight must commit first.
     pub fn plan_delay(&self) -> Duration {
+        if self.awaits_time() {
+            return RECHECK_TIME_EVERY;
+        }
         if self.is_draining() { Duration::MAX } else { self.replicator.proposal_delay() }
     }
 
@@ -330,7 +351,7 @@ impl Machine {
             self.take_role(true, &mut begun.round);
         }
         begun.round.answered += self.cycle.release();
-        begun.round.is_held = !may_plan || self.is_draining();
+        begun.round.is_held = !may_plan || self.is_draining() || self.awaits_time();
         if !begun.round.is_held {
             self.plan(now, entropy, inputs, &mut begun)?;
         }

@@ -113,6 +113,16 @@ impl Node {
         }
     }
 
+    /// Returns a function that stops the node as a failed write does, for the given reason.
+    pub fn storage_failure_hook(&self) -> impl Fn(&str) + Send + use<> {
+        let shared = Arc::downgrade(&self.shared);
+        move |reason| {
+            if let Some(shared) = shared.upgrade() {
+                shared.node.lifecycle.fail_of_storage(reason);
+            }
+        }
+    }
+
     /// Why the node stopped serving, once it has.
     pub fn failed(&self) -> Option<String> {
         self.shared.node.lifecycle.failed.lock().clone()

@@ -15,7 +15,7 @@ pub use crate::compat::prepare;
 
 /// Source of message ids.
 pub trait MintIds: Send + Sync + 'static {
-    /// `count` ids that ascend, above every id minted before on this node.
+    /// `count` ids that ascend, above every id minted before on this node while its time was right.
     fn mint(&self, count: usize) -> Vec<Uuid>;
 }
 
@@ -23,6 +23,8 @@ pub trait MintIds: Send + Sync + 'static {
 pub struct ClockIds {
     clock: Arc<LeaderClock>,
     last: AtomicU64,
+    /// The last stored time at the start.
+    stored: Micros,
     tails: Box<dyn Fn() -> u64 + Send + Sync>,
 }
 
@@ -38,19 +40,23 @@ impl ClockIds {
         last: Micros,
         tails: impl Fn() -> u64 + Send + Sync + 'static,
     ) -> Self {
-        Self { clock, last: AtomicU64::new(tick_max(last)), tails: Box::new(tails) }
+        Self { clock, last: AtomicU64::new(tick_max(last)), stored: last, tails: Box::new(tails) }
     }
 }
 
 impl MintIds for ClockIds {
     fn mint(&self, count: usize) -> Vec<Uuid> {
-        let now_us = u64::try_from(self.clock.now().0).unwrap_or(0);
+        let time = self.clock.now();
+        let now_us = u64::try_from(time.0).unwrap_or(0);
         // Twelve bits below the millisecond: 4096 steps of about a quarter microsecond.
         let now = ((now_us / 1000) << 12) | ((now_us % 1000) * 4096 / 1000);
         let count = count as u64;
-        let reserve = |last: u64| Some(last.max(now) + count);
+        // The leader replaces IDs from a wrong clock. Staying above them would make it replace all.
+        let plausible = tick_max(time.max(self.stored).plus_seconds(5));
+        let floor = |last: u64| if last > plausible { now } else { last.max(now) };
+        let reserve = |last: u64| Some(floor(last) + count);
         let before = self.last.fetch_update(Ordering::Relaxed, Ordering::Relaxed, reserve);
-        let first = before.unwrap_or_else(|last| last).max(now) + 1;
+        let first = floor(before.unwrap_or_else(|last| last)) + 1;
         // One random tail for the whole push: the ordered part already differs, and equal bytes compress.
         let tail = (self.tails)();
         (first..first + count)
@@ -90,6 +96,16 @@ mod tests {
     use queen_planner::push::tick_of;
 
     use super::*;
+
+    #[test]
+    fn ids_return_from_a_wrong_clock() {
+        let manual = Arc::new(ManualClock::new(900_000_000));
+        let clock = Arc::new(LeaderClock::new(manual));
+        let ids = ClockIds::new(clock.clone(), Micros(0));
+        ids.mint(1);
+        let now = clock.follow(false, |_| Some(Micros(5_000_000))).now;
+        assert!(tick_of(ids.mint(1)[0]) <= tick_max(now));
+    }
 
     #[test]
     fn ids_ascend_although_the_clock_stands() {

@@ -608,6 +608,11 @@ impl Api for Broker {
         cluster::members(&self.shared)
     }
 
+    fn member_reports(&self) -> Vec<queen_api::MemberReport> {
+        let _fatal = queen_api::panic::fatal();
+        cluster::reports(&self.shared)
+    }
+
     fn cluster_stats(&self) -> Option<ClusterStats> {
         let _fatal = queen_api::panic::fatal();
         cluster::stats(&self.shared)

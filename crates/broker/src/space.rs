@@ -22,6 +22,7 @@ use metrics::Gauge;
 use parking_lot::{Mutex, RwLock};
 use queen_api::usage::Volume;
 use queen_io::{Disk, OpenMode, Space};
+use queen_members::DiskSpace;
 use queen_space::{Account, CheckpointReserve, Marks, Purpose, Usage};
 use queen_state::State;
 use tokio::time::Instant;
@@ -97,6 +98,7 @@ pub(crate) struct DiskGate {
     shown: Gauge,
     used: Gauge,
     measured: Mutex<Measured>,
+    report: Mutex<Option<DiskSpace>>,
 }
 
 /// The last measurement, and the bytes in use once a minute for a day.
@@ -110,7 +112,7 @@ impl DiskGate {
         (shown, used): (Gauge, Gauge),
     ) -> Self {
         shown.set(0.0);
-        Self { account, limits, shown, used, measured: Mutex::default() }
+        Self { account, limits, shown, used, measured: Mutex::default(), report: Mutex::default() }
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -128,6 +130,22 @@ impl DiskGate {
             (space.used.wrapping_sub(*used_then).cast_signed(), since.elapsed());
         volume.is_full = self.is_closed();
         Some(volume)
+    }
+
+    /// The last measurement, for the other members.
+    pub(crate) fn report(&self) -> Option<DiskSpace> {
+        *self.report.lock()
+    }
+
+    fn set_report(&self, usage: Usage, applied: u64) {
+        *self.report.lock() = Some(queen_api::build!(DiskSpace {
+            index: applied,
+            used_percent: usage.percent,
+            free_bytes: usage.space.available,
+            push_bytes: usage.push_bytes,
+            is_full: self.is_closed(),
+            is_nearly_full: usage.percent >= self.limits.low_percent,
+        }));
     }
 
     fn record(&self, space: Space) {
@@ -269,8 +287,9 @@ impl SpaceWatch {
         }
     }
 
-    fn measured(&mut self, usage: Usage) {
+    fn measured(&mut self, usage: Usage, applied: u64) {
         let Handles { gate, disk, .. } = &self.handles;
+        gate.set_report(usage, applied);
         self.is_closed = gate.show(usage, self.is_closed);
         if self.ballast.is_some()
             && !self.is_closed
@@ -293,9 +312,10 @@ impl Job for SpaceWatch {
         let Handles { state, gate, progress, .. } = &self.handles;
         let overhead = point_overhead_bytes(progress.store_bytes.load(Ordering::Relaxed));
         self.reserve.set(pending_row_bytes(state, &gate.account), overhead);
+        let applied = progress.applied.load(Ordering::Acquire);
         match gate.account.measure() {
             // A volume without a known size needs no watch.
-            Ok(usage) => self.measured(usage?),
+            Ok(usage) => self.measured(usage?, applied),
             Err(error) => {
                 if !std::mem::replace(&mut self.has_complained, true) {
                     tracing::warn!("cannot determine disk usage: {error}");

@@ -166,7 +166,7 @@ impl SteppedCore {
         node.inbox.wake_on_input(waker);
         let held_for = || self.core.machine.plan_delay().max(Duration::from_millis(1));
         let wait = if turn.is_held { held_for() } else { Duration::ZERO };
-        Ok(CoreStep { wait, role_changed: turn.role_changed, was_full: node.disk_gate.is_closed() })
+        Ok(CoreStep { wait, role_changed: turn.role_changed, was_full: node.is_full() })
     }
 
     /// Whether the node has stopped so that its next start loads a snapshot.

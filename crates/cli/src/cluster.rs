@@ -3,6 +3,7 @@
 mod groups;
 mod membership;
 mod procedure;
+mod report;
 mod view;
 mod wait;
 
@@ -147,6 +148,10 @@ fn status(node: &Node, json: bool) -> Result<(), Failure> {
                 Text("VERSION").with(or_dash(member.version.as_ref())),
                 Text("RAFT").with(&member.raft),
                 Text("HTTP").with(&member.http),
+                Number("DISK").with(or_dash(member.report.disk())),
+                Number("FREE").with(or_dash(member.report.free())),
+                Number("CLOCK").with(or_dash(member.report.clock())),
+                Number("SYNC").with(or_dash(member.report.sync())),
             ]
         });
         output.table(&table, "no members")?;
@@ -159,6 +164,9 @@ fn status(node: &Node, json: bool) -> Result<(), Failure> {
         note(
             "the node at --url cannot reach the leader, so this is only its own view: use another node for the leader's",
         );
+    }
+    if let Some(shortage) = view.disk_shortage() {
+        note(&shortage);
     }
     if view.change_in_flight {
         note("a membership change is in progress; if it was interrupted, run its command again");

@@ -2,10 +2,8 @@
 
 use metrics::{Counter, Gauge, Recorder};
 
-use super::{ClockReading, LeaderClock};
+use super::{ClockReading, LARGE_US, LeaderClock};
 
-/// A disagreement of this size is logged. It ends below half of it.
-const LARGE_US: i64 = 5_000_000;
 /// How often the disagreement is measured.
 const INTERVAL_US: i64 = 250_000;
 
@@ -16,6 +14,7 @@ pub struct ClockMonitor {
     steps: [Counter; 2],
     next_us: i64,
     disagrees: bool,
+    is_ignored: bool,
 }
 
 impl ClockMonitor {
@@ -34,6 +33,7 @@ impl ClockMonitor {
                     .map(|to| metrics::counter!(steps, "direction" => to)),
                 next_us: i64::MIN,
                 disagrees: false,
+                is_ignored: false,
             }
         })
     }
@@ -48,7 +48,18 @@ impl ClockMonitor {
             return;
         }
         self.next_us = reading.monotonic_us + INTERVAL_US;
-        let offset_us = (clock.own().0 - reading.now.0).min(0) + ahead_us;
+        let refused_us = clock.refused_us();
+        if !self.is_ignored && refused_us.abs() >= LARGE_US {
+            self.is_ignored = true;
+            tracing::warn!(
+                offset_seconds = seconds(refused_us),
+                "the system clock is ignored until it is confirmed: check time synchronization on this node"
+            );
+        } else if refused_us.abs() < LARGE_US / 2 {
+            self.is_ignored = false;
+        }
+        let trusted = clock.calendar(reading.monotonic_us).trusted;
+        let offset_us = trusted.0 + refused_us - reading.now.0 + ahead_us;
         let offset_seconds = seconds(offset_us);
         self.offset.set(offset_seconds);
         if !self.disagrees && offset_us.abs() >= LARGE_US {

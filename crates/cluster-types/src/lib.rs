@@ -4,6 +4,7 @@
 mod address;
 mod digest;
 mod link;
+mod report;
 mod skip;
 mod traffic;
 
@@ -13,5 +14,6 @@ pub use link::{
     ClusterRole, DemotionToken, FenceStatus, FollowerState, FollowerStatus, LinkChange, LinkDetail,
     LinkError, LinkStatus, OtherCluster, ReaderStatus, WriteHold,
 };
+pub use report::{MemberReport, SnapshotReport};
 pub use skip::{Refused, Skip, Skipped, entry_digest};
 pub use traffic::{PeerStats, Traffic};

@@ -3,6 +3,7 @@
 //! The *offset* is entry time minus this node's monotonic time. It is constant while entry time runs at the real rate, so a
 //! change between two plans is the amount to compensate.
 
+use queen_clock::Calendar;
 use queen_model::Effect;
 use queen_model::{ClockReading, Feature};
 use queen_planner::consume::LeaseSet;
@@ -44,6 +45,11 @@ impl Cycle {
         self.timeline.reading = Some(reading);
         let offset_us = reading.now.0 - reading.monotonic_us;
         self.timeline.planned_us.get_or_insert(offset_us);
+    }
+
+    /// Call before each plan, so that schedules and dates follow the trusted time.
+    pub fn observe_calendar(&mut self, calendar: Calendar) {
+        self.cx.calendar = Some(calendar);
     }
 
     /// How far this node's time is ahead of the entries that it receives; 0 if unknown.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use queen_clock::Calendar;
 use queen_model::{
     DeliveryEffect, Effect, Entry, ExtensionEffect, Features, Flags, TransactionEffect,
 };
@@ -35,6 +36,8 @@ pub(super) struct Context {
     pub(super) flags: Flags,
     /// Whether the disk is full. No timer fires then, and no dead letter is filed.
     pub(super) is_full: bool,
+    /// `None` if the node does not tell its trusted time. Schedules then follow entry time.
+    pub(super) calendar: Option<Calendar>,
 
     pub(super) plans: Plans,
     pub(super) lookups: Lookups,
@@ -63,6 +66,7 @@ impl Context {
             features: Features::default(),
             flags: state.flags(),
             is_full: false,
+            calendar: None,
             plans: Plans::new(state, false),
             lookups: Lookups::default(),
             requests: Requests::default(),
@@ -88,6 +92,7 @@ impl Context {
         self.requests.begin_anew();
         Self {
             budgets: self.budgets,
+            calendar: self.calendar,
             plans: Plans::new(state, self.plans.confirms_leadership()),
             lookups: self.lookups.after_role_change(),
             requests: std::mem::take(&mut self.requests),

@@ -259,6 +259,7 @@ impl Cycle {
         self.starts.count_backlogs(&mut self.cx, state);
         self.pops.revoke_undelivered(&mut self.cx, state);
         self.upkeep.collect_groups(&mut self.cx, &self.pops, now);
+        timers::realign(&mut self.cx, state, &mut draft);
         timers::fire_timers(&mut self.cx, &mut self.pushes, state, reader.vault(), &mut draft);
         open_transactions::time_out_transactions(&mut self.cx, state, &mut draft);
         self.pops.continue_unfinished(&mut self.cx, state, reader, &mut draft);
@@ -371,6 +372,7 @@ impl Cycle {
             || self.cx.overlay.caps().has_work()
             || self.cx.scans.next_group(self.cx.plans.applied()).is_some()
             || self.timeline.is_due()
+            || timers::must_realign(&self.cx)
             || self.pops.has_work(&self.cx)
             || self.cx.plans.may_sweep(state)
     }

@@ -8,6 +8,7 @@
 //! - F5: a timer waits while a cap would refuse its message, and delays no other partition (`waiting.rs`).
 
 mod hidden;
+mod realign;
 mod recurring;
 mod waiting;
 
@@ -27,6 +28,7 @@ use super::pushes::{PushReply, Pushes};
 use super::requests::Arrival;
 use super::{Context, Cycle, Ready, Reply, Table, flags, outcome};
 use crate::duplicates::note_leaders;
+pub(super) use realign::{must_realign, realign};
 use recurring::advance_timer;
 pub(super) use recurring::resolve_timers;
 
@@ -79,6 +81,7 @@ pub(super) struct Timers {
     firing: Table<Uuid, ()>,
     waiting: waiting::Waiting,
     hidden: hidden::HiddenLog,
+    alignment: realign::Alignment,
 }
 
 impl Timers {
@@ -151,8 +154,16 @@ pub(super) fn carry_out_timers(
     tenant: Tenant,
     mut ops: Vec<TimerChange>,
 ) -> Vec<TimerResult> {
-    recurring::name_occurrences(&mut ops);
-    timer::apply(state, &mut cx.timers.overlay, draft, (cx.plans.current(), tenant), ops)
+    let occurrences: Vec<_> =
+        ops.iter_mut().map(|op| recurring::set_due(cx, state, draft.now(), tenant, op)).collect();
+    let mut results =
+        timer::apply(state, &mut cx.timers.overlay, draft, (cx.plans.current(), tenant), ops);
+    for (result, occurrence) in results.iter_mut().zip(occurrences) {
+        if let (TimerResult::Set { due, .. }, Some(occurrence)) = (result, occurrence) {
+            *due = occurrence;
+        }
+    }
+    results
 }
 
 /// When timers are to be looked at next; never while they are switched off.

@@ -19,6 +19,22 @@ const STATES = {
   shutdown: "bad",
 };
 
+/** @param {{ diskUsedPct?: number, diskFreeBytes?: number, diskFull: boolean } | undefined} report */
+function disk(report) {
+  if (report?.diskUsedPct === undefined) return UNKNOWN;
+  const used = `${report.diskUsedPct}%`;
+  return [
+    report.diskFull ? badge(`${used}, full`, "bad") : used,
+    h("small", null, `${bytes(report.diskFreeBytes)} free`),
+  ];
+}
+
+/** @param {number | undefined} ms A member's clock minus the leader's. */
+function offset(ms) {
+  if (ms === undefined) return UNKNOWN;
+  return Math.abs(ms) < 1000 ? "under 1 s" : badge(`${span(Math.abs(ms) / 1000)} ${ms > 0 ? "ahead" : "behind"}`, "fair");
+}
+
 /** A table of the answer of `raft/members`; `changed()` is called after an action. */
 export const members = ({ members: rows, voters }, changed) =>
   table({
@@ -40,6 +56,7 @@ export const members = ({ members: rows, voters }, changed) =>
         cell: (row) => [
           badge(row.state, row.reason ? "bad" : STATES[row.state]),
           (row.error ?? row.reason) && h("small", null, row.error ?? `Not serving: ${row.reason}`),
+          row.report?.snapshot && h("small", null, `This node is ${row.report.snapshot.description}.`),
         ],
       },
       {
@@ -51,11 +68,13 @@ export const members = ({ members: rows, voters }, changed) =>
       { title: "Log", number: true, more: true, cell: (row) => bytes(row.log?.bytes) },
       { title: "Store", number: true, more: true, cell: (row) => bytes(row.store?.usedBytes) },
       { title: "Memory", number: true, more: true, cell: (row) => bytes(row.host?.anonBytes ?? row.host?.rssBytes) },
+      { title: "Disk", number: true, cell: (row) => disk(row.report) },
+      { title: "Clock offset", number: true, more: true, cell: (row) => offset(row.report?.clockOffsetMs) },
       {
-        title: "Disk",
+        title: "Sync time",
         number: true,
         more: true,
-        cell: (row) => (row.host?.disk ? `${row.host.disk.usedPct} %` : UNKNOWN),
+        cell: (row) => (row.report?.syncUs ? span(row.report.syncUs / 1e6) : UNKNOWN),
       },
       { title: "Uptime", more: true, cell: (row) => span(row.uptimeSeconds) },
       { title: "Version", more: true, cell: (row) => row.version ?? UNKNOWN },

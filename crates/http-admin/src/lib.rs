@@ -22,6 +22,7 @@ pub mod queues;
 mod quota;
 mod raft;
 mod removal;
+mod reports;
 mod retries;
 mod schemas;
 mod switches;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use queen_api::{Api, Member, Members, MembersChange, MembersError};
+use queen_api::{Api, Member, MemberReport, Members, MembersChange, MembersError};
 use queen_groups::raft_address;
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
@@ -17,6 +17,8 @@ use queen_http_core::wire::{self, ErrorResponse};
 use queen_http_core::{fields, parameters, routes};
 use serde::Serialize;
 use utoipa::{IntoResponses, ToSchema};
+
+use crate::reports::ReportRow;
 
 /// Members of one call at most.
 const IDS_MAX: usize = 64;
@@ -86,6 +88,7 @@ routes! {
 /// | `matched` | The last log entry that the leader knows the member has. |
 /// | `lag` | The number of entries by which the member is behind. |
 /// | `live` | Whether the member responded to the leader within `liveWithinMs`. |
+/// | `report` | A live member's [disk, clock and snapshot](cluster.md#member-reports). |
 /// | `joint` | During a change of voters, the voter sets that must all agree. Otherwise null. |
 ///
 /// With several [Raft groups](raft-groups.md), `groups` adds each group's `status` and `body`, here and in the response to a change.
@@ -100,7 +103,10 @@ routes! {
 )]
 async fn view<A: Api>(call: &Call<'_, A>) -> Handled {
     let members = known(call)?;
-    let response = MembershipResponse { engine: "raft", membership: membership(&members) };
+    let response = MembershipResponse {
+        engine: "raft",
+        membership: membership(&members, &call.node()?.member_reports()),
+    };
     call.respond(&response).await
 }
 
@@ -237,14 +243,20 @@ async fn transfer<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     if let Some(state) = call.gate.state(call.group).filter(|_| members.node == to) {
         state.keep_leadership();
     }
-    wire::ok(&MembershipChanged { ok: true, membership: membership(&members) })
+    wire::ok(&MembershipChanged {
+        ok: true,
+        membership: membership(&members, &call.node()?.member_reports()),
+    })
 }
 
 async fn change<A: Api>(call: &Call<'_, A>, change: MembersChange) -> Handled {
     let limit = limit(&call.query)?;
     call.node()?.change_members(change, limit).await.map_err(refused)?;
     let members = known(call)?;
-    wire::ok(&MembershipChanged { ok: true, membership: membership(&members) })
+    wire::ok(&MembershipChanged {
+        ok: true,
+        membership: membership(&members, &call.node()?.member_reports()),
+    })
 }
 
 #[derive(Serialize, ToSchema)]
@@ -389,7 +401,7 @@ fields!(MembershipRequest<'de>, "an object", {
 });
 
 /// The membership as the leader knows it, or as a node without one remembers it.
-fn membership(members: &Members) -> Membership<'_> {
+fn membership<'a>(members: &'a Members, reports: &[MemberReport]) -> Membership<'a> {
     let joint = members.voters.len() > 1;
     Membership {
         node_id: members.node,
@@ -419,6 +431,7 @@ fn membership(members: &Members) -> Membership<'_> {
                 lag: member.matched.map(|matched| members.last.saturating_sub(matched)),
                 last_ack_ms: member.answered.map(millis),
                 live: is_live(members, member),
+                report: ReportRow::find(reports, member.node),
             })
             .collect(),
     }
@@ -470,6 +483,8 @@ pub(crate) struct MemberRow<'a> {
     #[schema(required)]
     last_ack_ms: Option<u64>,
     live: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    report: Option<ReportRow>,
 }
 
 /// Whether a member answered the leader lately.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::thread::available_parallelism;
 
-use queen_api::{Api, Member, Members};
+use queen_api::{Api, Member, MemberReport, Members};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use utoipa::ToSchema;
 
 use crate::members::{is_live, known, list, millis, view_age};
+use crate::reports::ReportRow;
 
 /// The largest status response of a member.
 const BLOCK_BYTES_MAX: usize = 64 << 10;
@@ -252,6 +253,13 @@ pub(crate) struct ClusterIdentity<'a> {
 /// This node's own fields, without the braces; `null` is what this version does not measure.
 fn block<'a, A: Api>(call: &Call<'_, A>, members: &'a Members) -> MemberStatus<'a> {
     let own = members.members.iter().find(|member| member.node == members.node);
+    let mut reports = call.node().map(Api::member_reports).unwrap_or_default();
+    if !members.leads {
+        // Here the offsets are from the leader's clock.
+        for report in &mut reports {
+            report.clock_offset_ms = None;
+        }
+    }
     MemberStatus {
         node_id: members.node,
         hostname: Null,
@@ -280,7 +288,8 @@ fn block<'a, A: Api>(call: &Call<'_, A>, members: &'a Members) -> MemberStatus<'
         },
         version: call.options.version,
         uptime_seconds: call.options.stats.uptime().as_secs(),
-        replication: members.leads.then(|| replication(members)),
+        replication: members.leads.then(|| replication(members, &reports)),
+        report: ReportRow::find(&reports, members.node),
         error: Null,
         host: HostUsage {
             cpu_pct: Null,
@@ -326,6 +335,8 @@ pub(crate) struct MemberStatus<'a> {
     replication: Option<Vec<Replication>>,
     error: Null,
     host: HostUsage,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    report: Option<ReportRow>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -358,13 +369,14 @@ pub(crate) struct HostUsage {
 }
 
 /// How far the leader has brought the others.
-fn replication(members: &Members) -> Vec<Replication> {
+fn replication(members: &Members, reports: &[MemberReport]) -> Vec<Replication> {
     let others = members.members.iter().filter(|member| member.node != members.node);
     others
         .map(|member| Replication {
             node_id: member.node,
             match_index: member.matched,
             heartbeat_age_ms: member.answered.map(millis),
+            report: ReportRow::find(reports, member.node),
         })
         .collect()
 }
@@ -377,6 +389,8 @@ pub(crate) struct Replication {
     match_index: Option<u64>,
     #[schema(required)]
     heartbeat_age_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    report: Option<ReportRow>,
 }
 
 /// What a member tells of itself.
@@ -435,6 +449,10 @@ fn add_progress(blocks: &mut BTreeMap<u64, Map<String, Value>>) {
         block.insert("heartbeatAgeMs".to_owned(), age);
         let lag = matched.map(|matched| last.saturating_sub(matched));
         block.insert("lagEntries".to_owned(), json!(lag));
+        let row = rows.iter().find(|row| row.get("nodeId") == Some(&json!(node)));
+        if let Some(report) = row.and_then(|row| row.get("report")) {
+            block.insert("report".to_owned(), report.clone());
+        }
     }
 }
 

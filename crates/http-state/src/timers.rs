@@ -345,12 +345,14 @@ pub(crate) enum TimerStatus {
 
 fn fields<'a>(queue: &'a str, timer: &'a TimerDetail) -> Timer<'a> {
     let (row, schedule) = (&timer.row, timer.options.schedule.as_ref());
+    // The row is due later than that while stored times are ahead of the clock.
+    let occurrence = schedule.and_then(|_| queen_time::occurrence_time(&row.transaction_id));
     // A message is pushed by the entry that removes its timer: nothing is ever tried, or held.
     Timer {
         queue,
         timer_key: &row.key,
         partition: &row.partition,
-        deliver_at: TimeMicros(row.due),
+        deliver_at: TimeMicros(occurrence.unwrap_or(row.due)),
         cron: schedule.map(|it| &*it.cron),
         timezone: schedule.map(|it| &*it.timezone),
         txn: &row.transaction_id,

@@ -95,6 +95,9 @@ pub enum Feature {
     KeyScopes,
     /// The row with the time of the last verified backup.
     BackupTime,
+
+    /// The reports of members about their disks, clocks and snapshots.
+    MemberReports,
 }
 
 impl Feature {
@@ -144,6 +147,7 @@ impl Feature {
             | Self::LinkedClusters
             | Self::KeyScopes
             | Self::BackupTime => 10,
+            Self::MemberReports => 11,
         }
     }
 }

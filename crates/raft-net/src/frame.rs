@@ -66,6 +66,8 @@ pub mod kind {
     pub const LINK_OPEN: u8 = 19;
     /// Whether a standby's member can connect to the source. Version 7.
     pub const REACHES_SOURCE: u8 = 20;
+    /// Asks for the member's report. Version 11.
+    pub const REPORT: u8 = 21;
     /// The response to a request.
     pub const ANSWER: u8 = 64;
     /// The call failed: a text.

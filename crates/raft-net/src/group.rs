@@ -27,6 +27,11 @@ impl Group {
         Self { number, count }
     }
 
+    /// The number of groups on the node.
+    pub fn count(self) -> u8 {
+        self.count
+    }
+
     /// Whether the node has no other group.
     pub fn is_only(self) -> bool {
         self.count <= 1

@@ -32,7 +32,7 @@ pub use cluster::{
     SecurityOptions, Snapshot, SnapshotSource, Tasks, Tokens, Traffic, View, WINDOW_ENTRIES_MAX,
     check_files, load_staged, promote, remote, start_here, start_with,
 };
-pub use cluster::{CutOff, Group, SnapshotNeed};
+pub use cluster::{CutOff, Group, Host, SnapshotNeed};
 #[expect(deprecated, reason = "released paths")]
 pub use compat::start;
 pub use local::LocalReplicator;

@@ -102,6 +102,7 @@ pub struct Reclaimer {
     used: BTreeMap<LogId, EntryIndex>,
     pub(crate) sealer: Sealer,
     id_bytes: IdBytes,
+    last_pass: Micros,
 }
 
 /// One pass under way.
@@ -141,6 +142,7 @@ impl Reclaimer {
             used: BTreeMap::new(),
             sealer: Sealer::default(),
             id_bytes: IdBytes::default(),
+            last_pass: Micros(0),
         }
     }
 
@@ -155,6 +157,14 @@ impl Reclaimer {
     /// # Errors
     /// [`Fault`]: the node must stop.
     pub fn pass(&mut self, now: Micros) -> Result<Pass, Fault> {
+        if now.plus_seconds(1) < std::mem::replace(&mut self.last_pass, now) {
+            // The node's clock was wrong, and so is every time that was planned by it.
+            self.watches.clear();
+            self.small.clear();
+            self.damaged_indexes.values_mut().for_each(|due| *due = now);
+            self.next_warning = now;
+            self.sealer = Sealer::default();
+        }
         let mut work = Work {
             now,
             pass: Pass { reclaimed: self.qlog.carry_out()?, ..Pass::default() },

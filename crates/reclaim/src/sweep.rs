@@ -78,6 +78,12 @@ impl Sweep {
         self.met.awaits_turn
     }
 
+    /// The log and the number of a file that the last step could not rewrite, because it or its
+    /// index is damaged.
+    pub fn damaged_file(&self) -> Option<(LogId, u64)> {
+        self.met.damaged
+    }
+
     /// Damage that the sweep has found since the last call.
     pub fn take_damage(&mut self) -> Option<Damage> {
         self.damage.take()
@@ -96,7 +102,8 @@ struct Hindrances {
     /// Whether a copy has to wait for the space of other jobs.
     awaits_turn: bool,
     is_held: bool,
-    is_damaged: bool,
+    /// The first damaged file.
+    damaged: Option<(LogId, u64)>,
     has_failed: bool,
     no_room: Option<NoRoom>,
 }
@@ -115,7 +122,7 @@ impl Hindrances {
         self.is_working |= other.is_working;
         self.awaits_turn |= other.awaits_turn;
         self.is_held |= other.is_held;
-        self.is_damaged |= other.is_damaged;
+        self.damaged = self.damaged.or(other.damaged);
         self.has_failed |= other.has_failed;
         if let Some(no_room) = other.no_room {
             self.refused(no_room);
@@ -123,13 +130,13 @@ impl Hindrances {
     }
 
     fn is_stuck(self) -> bool {
-        self.is_damaged || self.no_room.is_some()
+        self.damaged.is_some() || self.no_room.is_some()
     }
 
     /// A lack of room comes last, because the other work may end it.
     fn reason(self) -> Option<Unswept> {
         let reasons = [
-            (self.is_damaged, Unswept::Damaged),
+            (self.damaged.is_some(), Unswept::Damaged),
             (self.has_failed, Unswept::Failed),
             (self.is_held, Unswept::Held),
             (self.is_working, Unswept::Working),
@@ -274,7 +281,7 @@ impl Reclaimer {
         let name = (step.log, file.number);
         if self.damaged.contains(&name) {
             // A pass deletes it once nothing in it is needed.
-            step.met.is_damaged = true;
+            step.met.damaged.get_or_insert(name);
             return Ok(());
         }
         if step.sweep.is_paused() {
@@ -338,7 +345,7 @@ impl Reclaimer {
             Some(damage) => {
                 tracing::error!("an erasure cannot rewrite a log file: {}", damage.text);
                 step.sweep.damage.get_or_insert(damage);
-                step.met.is_damaged = true;
+                step.met.damaged.get_or_insert((step.log, file.number));
             }
             None => step.pause(),
         }

@@ -43,8 +43,7 @@ impl<N: Node> Service<N> {
             TimerAction::Cancel => None,
         })))?;
         let sealing = self.data.reader.vault().sealing(&self.data.state);
-        for TimerChange { op: TimerOp { queue, key, action }, at, .. } in ops {
-            *at = at.map(|wall| self.data.clock.entry_time_at(wall));
+        for TimerChange { op: TimerOp { queue, key, action }, .. } in ops {
             let TimerAction::Set { partition, payload, encrypted, .. } = action else { continue };
             check_names(queue, partition)?;
             let (bytes, max) = (queue.len() + key.len(), TIMER_NAMES_BYTES_MAX);

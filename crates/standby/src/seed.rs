@@ -17,6 +17,8 @@ use crate::protocol::{self, PIECE, Problem, Request, Response, SILENCE_MAX};
 const SNAPSHOT_SILENCE_MAX: Duration = Duration::from_mins(10);
 const PIECE_SILENCE_MAX: Duration = Duration::from_mins(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// Each attempt costs the source a copy of its store.
+const NO_ROOM_PAUSE: Duration = Duration::from_secs(30);
 const PIECES_WAITING: usize = 4;
 
 /// Downloads a snapshot into the empty directory `dir`, and stages it for the next open. It retries until it succeeds.
@@ -28,10 +30,11 @@ pub async fn seed(
 ) {
     let (id, mut logged) = (remote::random(), None);
     loop {
+        let mut pause = RETRY_PAUSE;
         let attempt = async {
             let (address, mut channel) = choose(dialer, options, id).await?;
             let place = (disk.clone(), dir);
-            download(&mut channel, (id, &address), place, member.clone())
+            download(&mut channel, (id, &address), place, member.clone(), &mut pause)
                 .await
                 .map_err(|problem| problem.at(&address))
         };
@@ -40,7 +43,7 @@ pub async fn seed(
             tracing::warn!("cannot seed this standby yet, and will retry: {problem}");
         }
         logged = Some(problem);
-        tokio::time::sleep(RETRY_PAUSE).await;
+        tokio::time::sleep(pause).await;
     }
 }
 
@@ -74,6 +77,7 @@ async fn download(
     (id, address): (u32, &str),
     place: (Arc<dyn Disk>, &Path),
     member: (u64, Member),
+    pause: &mut Duration,
 ) -> Result<(), Problem> {
     let response = protocol::ask(channel, &Request::Snapshot, SNAPSHOT_SILENCE_MAX).await?;
     let Response::Snapshot { index, term, bytes } = response else {
@@ -92,8 +96,16 @@ async fn download(
             }
         }
     };
+    let (disk, dir) = place.clone();
     let seed = Seed { id, source: address.to_owned(), index, term };
     let ((), staged): ((), io::Result<()>) =
         tokio::join!(biased; receive, seed.stage(place, member, pieces));
+    if staged.is_err()
+        && let Some(space) = disk.space(dir)?.filter(|space| space.available < bytes)
+    {
+        let mib = (bytes - space.available).div_ceil(1 << 20);
+        tracing::warn!("the seed does not fit on this standby's volume: add at least {mib} MiB");
+        *pause = NO_ROOM_PAUSE;
+    }
     Ok(staged?)
 }

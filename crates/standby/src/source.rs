@@ -327,9 +327,19 @@ impl Session {
         }
     }
 
+    /// A standby whose seed the log does not continue from must be wiped, so no such seed is sent.
+    async fn hold_for_seed(&self, after: u64) -> Result<(), Problem> {
+        self.hold(after).await?;
+        if self.remote.has_room_for_holds().await? {
+            return Ok(());
+        }
+        let text = "it cannot keep its log for a seed, because its disk has reached QUEEN_LINK_HOLD_DISK_PCT: free space there, or enlarge its volume";
+        Err(Problem::Waiting(text.to_owned()))
+    }
+
     async fn snapshot(&mut self) -> Result<(), Problem> {
         let applied = self.remote.applied().borrow().0;
-        self.hold(applied).await?;
+        self.hold_for_seed(applied).await?;
         let mut snapshot = self.remote.snapshot().await.map_err(Problem::Waiting)?;
         let (index, term, bytes) = (snapshot.index.0, snapshot.term, snapshot.bytes);
         tracing::info!(standby = self.greeting.name, index, bytes, "sending a seed to a standby");
@@ -337,7 +347,7 @@ impl Session {
         while let Some(piece) = snapshot.pieces.recv().await {
             let piece = piece.map_err(Problem::Waiting)?;
             self.channel.send(PIECE, |out| out.extend_from_slice(&piece)).await?;
-            self.hold(index).await?;
+            self.hold_for_seed(index).await?;
         }
         Ok(())
     }

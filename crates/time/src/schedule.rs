@@ -39,6 +39,11 @@ pub fn occurrence_id(prefix: &str, time: Micros) -> String {
     format!("{prefix}@{}", String::from_utf8_lossy(&text))
 }
 
+/// The time in a transactionId that [`occurrence_id`] made.
+pub fn occurrence_time(id: &str) -> Option<Micros> {
+    super::parse(id.rsplit_once('@')?.1)
+}
+
 /// A cron expression in a time zone.
 ///
 /// ```

@@ -33,7 +33,8 @@ pub struct Views {
     pub(crate) keys: crate::keys::KeyCache,
     pub(crate) recent: Recent,
     pub(crate) polls: Polls,
-    pub(crate) started: queen_record::ids::Micros,
+    /// On the monotonic clock.
+    pub(crate) started_us: i64,
     pub(crate) last_lag: crate::lag_report::LastReport,
 }
 
@@ -50,7 +51,7 @@ impl Views {
             state,
             reader,
             polls: Polls::new(clock.clone()),
-            started: clock.now(),
+            started_us: clock.monotonic_us(),
             last_lag: crate::lag_report::LastReport::default(),
             clock,
             storage,

@@ -102,7 +102,7 @@ impl Large {
     /// Figures that were taken for other subscriptions are not used: a new group would show no lag.
     fn known(&self, now: Micros, subscriptions: Option<u64>) -> Option<Arc<QueueFigures>> {
         let is_good = |estimate: &&Arc<QueueFigures>| {
-            now.0.saturating_sub(estimate.taken.0) < ESTIMATE_US_MAX
+            now.0.saturating_sub(estimate.taken.0).abs() < ESTIMATE_US_MAX
         };
         let mut known = self.figures.iter().chain(self.estimate.iter().filter(is_good));
         known.find(|figures| figures.subscriptions == subscriptions).cloned()
@@ -273,7 +273,7 @@ async fn walk_queue(views: &Weak<Views>, id: Uuid, target: &Target) -> Option<()
         let figures = gathering.finish(&node, &target, &mut lookups);
         // What it met is noted where it was met; the last good figures stay.
         if let (Ok(figures), Some(large)) = (figures, node.sampled.inner.lock().queues.get_mut(&id))
-            && large.figures.as_ref().is_none_or(|known| known.taken <= figures.taken)
+            && large.figures.as_ref().is_none_or(|known| known.taken <= figures.taken || known.taken > node.clock.now())
         {
             large.figures = Some(Arc::new(figures));
         }

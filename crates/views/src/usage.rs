@@ -61,7 +61,7 @@ fn share(bytes: u64, part: u64, whole: u64) -> u64 {
 pub fn usage(views: &Views, node: &NodeUsage) -> Result<Usage, CallError> {
     let qlog = views.reader.qlog();
     let uptime_s =
-        u64::try_from((views.clock.now().0 - views.started.0) / 1_000_000).unwrap_or(0).max(1);
+        u64::try_from((views.clock.monotonic_us() - views.started_us) / 1_000_000).unwrap_or(0).max(1);
     let totals_of = |queue: &Queue| {
         let window_s = u64::try_from(queue.options.dedup_window_seconds).unwrap_or(0).max(1);
         Totals {

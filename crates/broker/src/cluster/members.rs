@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use queen_api::{ClusterStats, Compared, Member, Members, MembersChange, MembersError, Place};
+use queen_api::{
+    ClusterStats, Compared, Member, MemberReport, Members, MembersChange, MembersError, Place,
+    SnapshotReport,
+};
 use queen_cycle::Command;
 use queen_raft::{Change, MemberView, NotChanged, View};
 use queen_record::hash::checksum;
@@ -53,6 +56,40 @@ pub(crate) fn stats(shared: &Shared) -> Option<ClusterStats> {
         traffic: cluster.traffic(),
         peers: cluster.peers(),
     })
+}
+
+/// The latest report of each live member.
+pub(crate) fn reports(shared: &Shared) -> Vec<MemberReport> {
+    let Some(cluster) = shared.node.lifecycle.cluster.get() else { return Vec::new() };
+    let view = cluster.members();
+    let own_wall_us = view.get(view.own).and_then(queen_members::Member::wall_us);
+    let shown = |member: &queen_members::Member| {
+        let report = member.report.as_ref();
+        let clocks = member.wall_us().zip(own_wall_us);
+        let snapshot = member.snapshot.as_ref().map(|snapshot| {
+            queen_api::build!(SnapshotReport {
+                phase: snapshot.phase.name(),
+                description: snapshot.to_string(),
+                done_bytes: snapshot.received_bytes,
+                total_bytes: snapshot.total_bytes,
+                missing_bytes: snapshot.missing_bytes,
+            })
+        });
+        (report.is_some() || snapshot.is_some()).then(|| {
+            queen_api::build!(MemberReport {
+                node: member.node,
+                age: member.age,
+                used_percent: member.space().map(|space| space.used_percent),
+                free_bytes: member.space().map(|space| space.free_bytes),
+                is_full: member.is_full(),
+                clock_offset_ms: clocks.map(|(its, own)| its.saturating_sub(own) / 1000),
+                sync_us: report.map(|report| report.sync_us).filter(|time| *time > 0),
+                copy_missing_bytes: report.map_or(0, |report| report.copy_missing_bytes),
+                snapshot: snapshot,
+            })
+        })
+    };
+    view.members.iter().filter_map(shown).collect()
 }
 
 /// A member, with the figures that only a leader has.

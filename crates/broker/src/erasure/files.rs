@@ -93,7 +93,7 @@ impl Sweeper {
         let Some(mut round) = self.round.take().or_else(begin) else { return Ok(()) };
         let unswept = reclaimer.sweep(&mut round.sweep)?;
         if let Some(found) = round.sweep.take_damage() {
-            // Health says so; the file stays while it is needed.
+            // The file stays while it is needed.
             drop(damage.report(found));
         }
         if round.sweep.is_held() {
@@ -104,7 +104,12 @@ impl Sweeper {
             (Some(Unswept::NoRoom), Some(no_room)) => {
                 Some(Waiting::NoRoom("rewrite a log file", no_room))
             }
-            (Some(Unswept::Damaged), _) => Some(Waiting::DamagedLog),
+            (Some(Unswept::Damaged), _) => {
+                let Some((log, number)) = round.sweep.damaged_file() else {
+                    unreachable!("a sweep knows the damaged file that it waits for");
+                };
+                Some(Waiting::DamagedLog(log, number))
+            }
             (Some(Unswept::Failed), _) => Some(Waiting::Failed("copy or remove a log file")),
             (Some(_), _) if round.sweep.awaits_turn() && self.has_files(STAGING) => {
                 Some(Waiting::Sending)

@@ -4,10 +4,11 @@
 //! PREFIX | node u64 | version u64 | reason, as UTF-8 text
 //! ```
 //!
-//! Released nodes compare these texts, so they must not change.
+//! Released nodes compare the texts of [`Waiting::PLAIN`], so those must not change.
 
 use std::fmt;
 
+use queen_record::ids::LogId;
 use queen_space::NoRoom;
 
 /// No forwarded push has that many parts.
@@ -28,7 +29,8 @@ pub(crate) enum Waiting {
     NotBegun,
     HeldLogs,
     RewritingLogs,
-    DamagedLog,
+    /// The file of this log and number, or its index, is damaged.
+    DamagedLog(LogId, u64),
     RewritingStore,
     Sending,
     Receiving,
@@ -47,11 +49,10 @@ pub(crate) enum Waiting {
 
 impl Waiting {
     /// The reasons whose text is always the same.
-    const PLAIN: [Self; 10] = [
+    const PLAIN: [Self; 9] = [
         Self::NotBegun,
         Self::HeldLogs,
         Self::RewritingLogs,
-        Self::DamagedLog,
         Self::RewritingStore,
         Self::Sending,
         Self::Receiving,
@@ -74,7 +75,15 @@ impl fmt::Display for Waiting {
                 "keeps log files until a checkpoint, a member or a standby has passed them"
             }
             Self::RewritingLogs => "is rewriting log files",
-            Self::DamagedLog => "has a damaged log file: see its health",
+            Self::DamagedLog(log, number) => {
+                return write!(
+                    f,
+                    "has a damaged log file, q{log}/r{number:08}.qlog, and cannot rewrite it: if only \
+                     its index is damaged, restart the node; if other members have intact copies, \
+                     replace the node; otherwise wait until the file's messages expire, or save them \
+                     and erase their partitions too (docs/removing.md#a-damaged-file)"
+                );
+            }
             Self::RewritingStore => "is rewriting its store",
             Self::Sending => "is sending a backup or a snapshot",
             Self::Receiving => "is receiving a snapshot",

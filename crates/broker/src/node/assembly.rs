@@ -26,7 +26,8 @@ use queen_views::Views;
 
 use crate::backup::{Backups, Snapshots, Stager};
 use crate::checkpoint::{self, Checkpoints};
-use crate::cluster::StateOwners;
+use crate::clock::ClockCheck;
+use crate::cluster::{NodeHost, StateOwners};
 use crate::core::{Core, Overlap, Seen};
 use crate::damage::{DamageMet, DamageReporter};
 use crate::encryption::EncryptionWatch;
@@ -215,6 +216,7 @@ impl Assembly {
             checkpoint::scrub_whole(&checkpoint::Handles::of(&shared), &mut **store.lock())?;
         }
         shared.data.clock.begin_after(last_time);
+        shared.data.clock.set_in_doubt(options.cluster.is_some());
         let now = shared.data.clock.now();
         let mut cycle = new_cycle(&shared, &options)?;
         let qlog = shared.data.reader.qlog();
@@ -290,6 +292,7 @@ impl Assembly {
 
     /// Makes the node a member of the cluster that was started with its parts.
     pub(crate) fn join(&self, cluster: Cluster) {
+        cluster.set_host(Arc::new(NodeHost::new(&self.shared, self.clock.clone())));
         let is_first = self.shared.node.lifecycle.cluster.set(Arc::new(cluster)).is_ok();
         assert!(is_first, "a node joins once");
     }
@@ -343,6 +346,7 @@ impl Assembly {
             seen: Seen::default(),
             metrics: CoreMetrics::new(recorder),
             clock_monitor: ClockMonitor::new(recorder),
+            clock_check: (!is_alone).then(ClockCheck::default),
             restored: self.restored,
         };
         Assembled { core, checkpoints, jobs, lookups, filter_reads }
@@ -419,7 +423,9 @@ fn new_cycle(shared: &Shared, options: &NodeOptions) -> Result<Cycle, StartError
     let filter = DuplicateFilter::with_table_limit(budgets.filter_table);
     let state = state.read();
     let window_s = options.cycle.hash_window_min_s;
-    let filter = recover::fill_filter(filter, (&state, reader.qlog()), window_s, clock.now())?;
+    // A member's clock may turn out to be ahead, so it must not end a window.
+    let now = if options.cluster.is_some() { state.last_time() } else { clock.now() };
+    let filter = recover::fill_filter(filter, (&state, reader.qlog()), window_s, now)?;
     Ok(Cycle::new(&state, filter, options.cycle).with_tallies(shared.tallies.clone()))
 }
 

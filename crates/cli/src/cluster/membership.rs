@@ -65,7 +65,8 @@ struct Join {
 
 #[derive(Debug, clap::Args)]
 struct Leave {
-    /// Continue although another voter is unhealthy. The leader still requires a live majority.
+    /// Continue although another voter is unhealthy, or the leader has no room to send a
+    /// replacement its snapshot. The leader still requires a live majority.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -148,7 +149,7 @@ pub(super) fn remove(args: &Remove, node: &Node) -> Result<(), Failure> {
     };
     check_removal(node, &view, member, &args.leave, "removed")?;
     let procedure = Procedure::new(node, args.timeout, "run the command again to continue".into());
-    let view = leave(&procedure, &view, id)?;
+    let view = leave(&procedure, &view, id, &args.leave)?;
     print_line(&format!("removed node {id}; voters: {}", view.voter_list()))?;
     note(&format!("on node {id}: stop queen, and do not start it on its old data directory again"));
     warn_about_size(&view);
@@ -175,11 +176,19 @@ pub(super) fn replace(args: &Replace, node: &Node) -> Result<(), Failure> {
         note(&format!(
             "nothing was changed: to replace node {id} although it is healthy, stop it first"
         ));
+        if let Some(obstacle) = snapshot_obstacle(&view, id) {
+            note(&format!("warning: do not stop node {id} yet, because {obstacle}"));
+        }
         return print_line(&format!("node {id} is a healthy voter; voters: {}", view.voter_list()));
     }
     let is_joining = is_in_place && (is_healthy || !is_voter);
     let outgoing = member.filter(|_| !is_joining);
     if let Some(member) = outgoing {
+        if let Some(obstacle) = snapshot_obstacle(&view, id).filter(|_| !args.leave.force) {
+            return Err(Failure::said(format!(
+                "node {id} was not removed, because {obstacle}. If node {id} is lost, `queen cluster remove {id}` still removes it"
+            )));
+        }
         check_removal(
             node,
             &view,
@@ -193,7 +202,7 @@ pub(super) fn replace(args: &Replace, node: &Node) -> Result<(), Failure> {
     note(&format!("if this is interrupted, {resume}"));
     let procedure = Procedure::new(node, args.join.timeout, resume);
     if outgoing.is_some() {
-        let view = leave(&procedure, &view, id)?;
+        let view = leave(&procedure, &view, id, &args.leave)?;
         note(&format!("removed node {id}; voters: {}", view.voter_list()));
     }
     if !is_joining {
@@ -204,6 +213,18 @@ pub(super) fn replace(args: &Replace, node: &Node) -> Result<(), Failure> {
         procedure.add_learner(id, &addresses)?;
     }
     promote(&procedure, id)
+}
+
+/// Why a replacement of node `id` would get no snapshot, and the remedy.
+fn snapshot_obstacle(view: &View, id: u64) -> Option<String> {
+    let successor = view.best_voter(Some(id)).filter(|_| view.leads_any(id));
+    let sends = |it: &Member| successor.map_or(view.leads_any(it.id), |next| next.id == it.id);
+    let sender = view.members.iter().find(|it| sends(it) && it.report.copy_missing_bytes > 0)?;
+    Some(format!(
+        "node {} lacks about {} MiB to send a snapshot: free space on its volume, or transfer the leadership to a voter with room",
+        sender.id,
+        sender.report.copy_missing_bytes.div_ceil(1 << 20)
+    ))
 }
 
 /// Checks that the cluster can do without a member, and asks for confirmation.
@@ -246,7 +267,11 @@ fn check_removal(
 }
 
 /// Removes a member. A leader hands over first, which avoids an election timeout.
-fn leave(procedure: &Procedure<'_>, view: &View, id: u64) -> Result<View, Failure> {
+fn leave(procedure: &Procedure<'_>, view: &View, id: u64, args: &Leave) -> Result<View, Failure> {
+    if view.voters.contains(&id) && !args.force {
+        procedure
+            .wait_until_current("the other voters to catch up", |it| it.voter && it.id != id)?;
+    }
     if view.leads_any(id)
         && !view.change_in_flight
         && let Some(successor) = view.best_voter(Some(id))
@@ -284,7 +309,7 @@ fn add_learner(
 
 fn promote(procedure: &Procedure<'_>, id: u64) -> Result<(), Failure> {
     let view = procedure.promote(id)?;
-    procedure.wait_until_healthy(id)?;
+    procedure.wait_until_current(&format!("node {id} to be healthy"), |member| member.id == id)?;
     print_line(&format!("node {id} is a healthy voter; voters: {}", view.voter_list()))?;
     warn_about_size(&view);
     Ok(())

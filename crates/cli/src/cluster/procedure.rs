@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::view::View;
+use super::view::{Member, View};
 use crate::failure::Failure;
 use crate::node::{Call, CallError, Node};
 use crate::time::{as_millis, span};
@@ -137,16 +137,25 @@ impl<'a> Procedure<'a> {
         self.change(&format!("node {id} to lead"), &Call::post(&route, &json!({"id": id}))?)
     }
 
-    /// Waits until the cluster sees a member as healthy.
-    pub(super) fn wait_until_healthy(&self, id: u64) -> Result<(), Failure> {
-        self.wait_for(&format!("node {id} to be healthy"), || {
-            Ok(match View::fetch(self.node) {
-                Ok(view) => view
-                    .problems(|member| member.id == id)
-                    .map_or(Attempt::Done(()), Attempt::Waiting),
-                Err(Failure::Said(reason)) => Attempt::Waiting(reason),
+    /// Waits until the selected members are healthy, and have what was committed by then.
+    pub(super) fn wait_until_current(
+        &self,
+        goal: &str,
+        include: impl Fn(&Member) -> bool,
+    ) -> Result<(), Failure> {
+        let mut commit_indexes = None;
+        self.wait_for(goal, || {
+            let obstacle = match View::fetch(self.node) {
+                Ok(view) => view.problems(&include).or_else(|| {
+                    view.behind(
+                        commit_indexes.get_or_insert_with(|| view.commit_indexes()),
+                        &include,
+                    )
+                }),
+                Err(Failure::Said(reason)) => Some(reason),
                 Err(other) => return Err(other),
-            })
+            };
+            Ok(obstacle.map_or(Attempt::Done(()), Attempt::Waiting))
         })
     }
 }

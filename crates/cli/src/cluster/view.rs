@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::groups::Group;
+use super::report::MemberReport;
 use crate::failure::Failure;
 use crate::node::{Call, Node, Reply};
 
@@ -24,6 +25,8 @@ pub(super) struct View {
     pub(super) voters: Vec<u64>,
     pub(super) change_in_flight: bool,
     promote_max_lag: u64,
+    #[serde(default, skip_serializing)]
+    committed_index: u64,
     pub(super) members: Vec<Member>,
     /// The node at `--url`.
     #[serde(skip)]
@@ -41,8 +44,13 @@ pub(super) struct Member {
     pub(super) raft: String,
     pub(super) http: String,
     live: bool,
+    /// The last entry that the leader knows it has.
+    #[serde(skip_serializing)]
+    matched: Option<u64>,
     /// Log entries behind the leader.
     pub(super) lag: Option<u64>,
+    #[serde(default)]
+    pub(super) report: MemberReport,
     #[serde(skip_deserializing)]
     pub(super) version: Option<String>,
     /// Why the member is not healthy.
@@ -154,6 +162,7 @@ impl View {
         for theirs in &view.members {
             if let Some(own) = self.members.iter_mut().find(|own| own.id == theirs.id) {
                 own.live &= theirs.live;
+                own.report.include(&theirs.report);
                 own.lag = own.lag.zip(theirs.lag).map(|(a, b)| a.max(b));
                 continue;
             }
@@ -184,7 +193,7 @@ impl View {
         self.members.iter().find(|member| member.id == id)
     }
 
-    /// The healthy voter with the least lag, other than `excluded`.
+    /// The healthy voter with the least lag, other than `excluded`. A full one comes last.
     pub(super) fn best_voter(&self, excluded: Option<u64>) -> Option<&Member> {
         self.members
             .iter()
@@ -192,7 +201,7 @@ impl View {
                 let is_healthy = member.problem.is_none() && member.refusal.is_none();
                 member.voter && is_healthy && Some(member.id) != excluded
             })
-            .min_by_key(|member| member.lag)
+            .min_by_key(|member| (member.report.disk_full, member.lag))
     }
 
     /// Describes the unhealthy members among those that `include` selects.
@@ -205,6 +214,54 @@ impl View {
         (!problems.is_empty()).then(|| problems.join(", "))
     }
 
+    /// What the full disks mean for clients, if there are any.
+    pub(super) fn disk_shortage(&self) -> Option<String> {
+        let is_full = |member: &&Member| member.report.disk_full;
+        let full: Vec<String> =
+            self.members.iter().filter(is_full).map(|it| format!("node {}", it.id)).collect();
+        let has_room =
+            |it: &&Member| it.voter && it.live && it.report.snapshot.is_none() && !is_full(it);
+        let effect = if self.members.iter().filter(is_full).any(|it| self.leads_any(it.id))
+            || self.members.iter().filter(has_room).count() <= self.voters.len() / 2
+        {
+            "Every node refuses pushes"
+        } else {
+            "A full node refuses its own clients' pushes, and stops if other writes fill its disk"
+        };
+        (self.has_leader() && !full.is_empty()).then(|| {
+            format!(
+                "over the disk limit: {}. {effect}: free space or grow the volume",
+                full.join(", ")
+            )
+        })
+    }
+
+    /// Each Raft group's own view.
+    fn of_groups(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(self.groups.iter().skip(1).map(|group| &group.view))
+    }
+
+    /// The commit index of each Raft group.
+    pub(super) fn commit_indexes(&self) -> Vec<u64> {
+        self.of_groups().map(|view| view.committed_index).collect()
+    }
+
+    /// Describes a selected member that has not reached these earlier commit indexes. A small lag
+    /// is no substitute, because a few entries can be gigabytes.
+    pub(super) fn behind(
+        &self,
+        indexes: &[u64],
+        include: impl Fn(&Member) -> bool,
+    ) -> Option<String> {
+        self.of_groups().zip(indexes).enumerate().find_map(|(group, (view, &index))| {
+            let member = view.members.iter().find(|it| include(it) && it.matched < Some(index))?;
+            let matched = member.matched.unwrap_or(0);
+            let place =
+                if self.groups.is_empty() { String::new() } else { format!(" in group {group}") };
+            Some(format!("node {} is at entry {matched} of {index}{place}", member.id))
+        })
+    }
+
     pub(super) fn voter_list(&self) -> String {
         self.voters.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
     }
@@ -213,6 +270,11 @@ impl View {
 impl Member {
     /// `lag_max` is absent if there is no leader to measure the lag.
     fn diagnose(&self, state: Option<&str>, lag_max: Option<u64>) -> Option<String> {
+        if let Some(snapshot) = &self.report.snapshot
+            && (snapshot.phase != "waiting" || self.live)
+        {
+            return Some(snapshot.description.clone());
+        }
         match (state, lag_max, self.lag) {
             (None | Some("unreachable"), ..) => Some("unreachable".to_owned()),
             (_, None, _) => Some("without a leader".to_owned()),

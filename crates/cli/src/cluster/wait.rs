@@ -30,19 +30,25 @@ pub(super) fn run(&Wait { healthy_for, timeout }: &Wait, node: &Node) -> Result<
     }
     let procedure = Procedure::new(node, timeout, "do not stop another node yet".to_owned());
     let mut healthy_since = None;
+    // Taken again after a failed check, so that they include all that a stopped node has missed.
+    let mut commit_indexes = None;
     let view = procedure.wait_for(&format!("all members to be healthy for {span}"), || {
         let asked = Instant::now();
         let view = match check(node)? {
             Attempt::Done(view) => view,
             waiting @ Attempt::Waiting(_) => {
                 healthy_since = None;
+                commit_indexes = None;
                 return Ok(waiting);
             }
         };
         // From the end of the first good check to the start of this one.
         let elapsed =
             asked.saturating_duration_since(*healthy_since.get_or_insert_with(Instant::now));
-        Ok(if elapsed.as_secs() >= healthy_for {
+        let indexes = commit_indexes.get_or_insert_with(|| view.commit_indexes());
+        Ok(if let Some(behind) = view.behind(indexes, |_| true) {
+            Attempt::Waiting(behind)
+        } else if elapsed.as_secs() >= healthy_for {
             Attempt::Done(view)
         } else {
             Attempt::Waiting(format!("healthy for {}s so far", elapsed.as_secs()))

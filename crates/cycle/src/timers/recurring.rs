@@ -1,38 +1,79 @@
 //! Recurring timers. The row of one always describes its next occurrence.
 //!
 //! - R1: the entry that pushes an occurrence moves the timer to the next one, so each is pushed once.
-//! - R2: the next occurrence is the first after that entry's time. The ones that were missed in between are not pushed.
+//! - R2: the next occurrence is the first after both this one and the trusted time. The ones that
+//!   were missed in between are not pushed.
 //! - R3: the transactionId of an occurrence ends with its time, so that deduplication keeps it.
 //! - R4: setting a timer again with the same schedule keeps its next occurrence, also one that is overdue.
 //! - R5: only the leader evaluates a schedule, so nodes with different time zone data have the same state.
+//! - R6: an occurrence is a trusted time, and the row is due at the corresponding entry time.
+//! - R7: a timer that a wrong clock has carried far ahead is *displaced*. Waiting would silence it,
+//!   and going back would repeat occurrences. It pushes its next one at the next scheduled time.
 
 use queen_api::CallError;
+use queen_clock::Calendar;
 use queen_model::{Feature, Refusal, TimerSchedule};
 use queen_planner::draft::Draft;
-use queen_planner::timer::{self, TimerAction, TimerChange};
+use queen_planner::timer::{self, Pending, TimerAction, TimerChange};
 use queen_record::ids::{Micros, Tenant};
 use queen_state::State;
-use queen_time::{Schedule, ScheduleError, occurrence_id};
+use queen_time::{Schedule, ScheduleError, occurrence_id, occurrence_time};
 
 use crate::Context;
+
+/// A timer waits for a clock that was set back by up to this, plus one period (R7).
+const WAIT_MAX_S: i64 = 3 * 3600;
+/// A due time may be this far from the entry time of its occurrence.
+pub(super) const PRECISION_US: i64 = 250_000;
 
 pub(super) fn parse(schedule: &TimerSchedule) -> Result<Schedule, ScheduleError> {
     Schedule::new(&schedule.cron, &schedule.timezone)
 }
 
-/// Gives each recurring timer the transactionId of the occurrence that [`resolve_timers`] chose (R3).
-pub(super) fn name_occurrences(changes: &mut [TimerChange]) {
-    for change in changes.iter_mut().filter(|change| change.options.schedule.is_some()) {
-        if let (TimerAction::Set { transaction_id, .. }, Some(due)) =
-            (&mut change.op.action, change.at)
-        {
-            *transaction_id = occurrence_id(transaction_id, due);
-        }
-    }
+/// The calendar of the plan that has this time.
+pub(super) fn calendar(cx: &Context, now: Micros) -> Calendar {
+    cx.calendar.filter(|it| it.catches_up_at().is_some()).unwrap_or(Calendar::new(now, now))
 }
 
-/// Refuses options that the cluster cannot store, and sets the due time of each recurring timer. It adds no effect, and can be
-/// repeated if the request has to wait.
+/// The next occurrence of a recurring timer (R3).
+pub(super) fn occurrence(timer: &Pending) -> Micros {
+    occurrence_time(&timer.transaction_id).unwrap_or(timer.due)
+}
+
+/// When a displaced timer fires: at the first scheduled time after `after`. `None` for any other.
+pub(super) fn displaced(schedule: &Schedule, occurrence: Micros, after: Micros) -> Option<Micros> {
+    let limit = Some(after.plus_seconds(WAIT_MAX_S)).filter(|limit| *limit < occurrence)?;
+    // An error means that the schedule has no later time.
+    let earlier = |after| schedule.next_after(after).ok().filter(|next| *next < occurrence);
+    earlier(earlier(limit)?)?;
+    earlier(after)
+}
+
+/// Converts the date of a change to entry time. For a recurring timer, it also sets the
+/// transactionId of the occurrence that [`resolve_timers`] chose, and returns that occurrence.
+pub(super) fn set_due(
+    cx: &Context,
+    state: &State,
+    now: Micros,
+    tenant: Tenant,
+    change: &mut TimerChange,
+) -> Option<Micros> {
+    let TimerChange { op, at, options, .. } = change;
+    let date = (*at)?;
+    *at = Some(calendar(cx, now).entry_time_at(date));
+    options.schedule.as_ref()?;
+    if let TimerAction::Set { transaction_id, .. } = &mut op.action {
+        *transaction_id = occurrence_id(transaction_id, date);
+    }
+    let pending = cx.timers.overlay.pending(state, tenant, &op.queue, &op.key);
+    if let Some(same) = pending.filter(|it| it.schedule.is_some() && occurrence(it) == date) {
+        *at = Some(same.due);
+    }
+    Some(date)
+}
+
+/// Refuses options that the cluster cannot store, and chooses the occurrence of each recurring
+/// timer. It adds no effect, and can be repeated if the request has to wait.
 pub(crate) fn resolve_timers(
     cx: &Context,
     state: &State,
@@ -53,8 +94,8 @@ pub(crate) fn resolve_timers(
         let schedule = parse(schedule).map_err(invalid)?;
         let is_same = |old: &TimerSchedule| parse(old).is_ok_and(|old| old.is_same(&schedule));
         *at = Some(match cx.timers.overlay.pending(state, tenant, &op.queue, &op.key) {
-            Some(pending) if pending.schedule.as_ref().is_some_and(is_same) => pending.due,
-            _ => schedule.next_after(now).map_err(invalid)?,
+            Some(pending) if pending.schedule.as_ref().is_some_and(is_same) => occurrence(&pending),
+            _ => schedule.next_after(calendar(cx, now).trusted).map_err(invalid)?,
         });
     }
     Ok(())
@@ -68,18 +109,24 @@ pub(super) fn advance_timer(
     place: (Tenant, &str, &str),
     schedule: &Schedule,
 ) {
-    let ((tenant, queue, key), plan, now) = (place, cx.plans.current(), draft.now());
+    let (tenant, queue, key) = place;
+    let plan = cx.plans.current();
+    let calendar = calendar(cx, draft.now());
+    let now = calendar.trusted;
     let Some(mut timer) = cx.timers.overlay.pending(state, tenant, queue, key) else { return };
-    let mut next = schedule.next_after(timer.due);
+    let mut next = schedule.next_after(occurrence(&timer));
     let has_missed = next.as_ref().is_ok_and(|next| *next <= now);
     if has_missed {
         next = schedule.next_after(now);
     }
     cx.tallies.occurrence_fired(has_missed);
     match next {
-        Ok(due) => {
+        Ok(next) => {
             let prefix = timer.transaction_id.rsplit_once('@').map_or(key, |(prefix, _)| prefix);
-            (timer.transaction_id, timer.due) = (occurrence_id(prefix, due), due);
+            timer.transaction_id = occurrence_id(prefix, next);
+            // The scheduled time for which it fires now may still be slightly ahead.
+            let sooner = displaced(schedule, next, Micros(now.0 + 2 * PRECISION_US));
+            timer.due = calendar.entry_time_at(sooner.unwrap_or(next));
             timer::advance(&mut cx.timers.overlay, draft, plan, place, timer);
         }
         Err(error) => {

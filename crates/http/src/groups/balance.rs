@@ -48,7 +48,14 @@ impl<A: Api> App<A> {
             let members = api.members();
             let is_held = state.chosen.borrow().is_some_and(|at| at.elapsed() < HOLD);
             let target = members.as_ref().and_then(|members| successor(members, group));
-            let Some(target) = target.filter(|_| !is_held) else {
+            // A full node would hand the leadership back, and a new leader restarts a snapshot.
+            let must_wait = |target: &Member| {
+                api.member_reports().iter().any(|report| {
+                    report.node == target.node && report.is_full
+                        || report.snapshot.as_ref().is_some_and(|it| it.phase == "transferring")
+                })
+            };
+            let Some(target) = target.filter(|target| !is_held && !must_wait(target)) else {
                 current = None;
                 continue;
             };

@@ -22,7 +22,8 @@ use super::network::{Peer, kind};
 use super::types::{Member, Metrics, Raft, Types, Vote};
 pub(crate) use joint::JointFinisher;
 pub(crate) use plan::Rules;
-use plan::plan;
+use plan::{Gaps, plan};
+pub(crate) use transfer::at_rest;
 
 /// How long writes in flight have to come to rest before a change.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
@@ -120,14 +121,15 @@ impl Cluster {
         let _named = self.naming.lock().await;
         // Before the view: what the view shows is this membership, or a later one, which the library then refuses.
         let checked = *self.raft.metrics().borrow_watched().membership_config.log_id();
-        let view = self.view();
+        let (view, gaps) = self.view_with_gaps();
         if !view.is_leader {
             return not("leader_changed", "this node is no longer the leader: retry");
         }
-        let Some(members) = plan(&view, &change, self.rules)? else { return Ok(()) };
+        let Some(members) = plan(&view, &gaps, &change, self.rules)? else { return Ok(()) };
         if let Change::AddLearner { id, .. } = change {
             // Whoever was met under this number before may be another directory.
             self.identity.forget(id);
+            self.caller.store.transfers.forget(id);
         }
         if let Change::Promote { ids, force: false }
         | Change::SetVoters { voters: ids, force: false } = &change
@@ -147,14 +149,26 @@ impl Cluster {
 }
 
 impl Cluster {
+    fn view_with_gaps(&self) -> (View, Gaps) {
+        let store = &self.caller.store;
+        // Before the view, so that a member that keeps up is never behind the purge point.
+        let purged = store.purged_count();
+        let viewed = Instant::now();
+        let view = self.view();
+        store.transfers.observe(&view, viewed, view.committed.0);
+        let snapshot = |it: &MemberView| Some((it.node, store.transfers.outgoing(&view, it.node)?));
+        let snapshots = view.members.iter().filter_map(snapshot).collect();
+        (view, Gaps { purged, snapshots })
+    }
+
     /// A new leader is still connecting to its followers. Waits a moment for them instead of refusing with `no_quorum`.
     async fn await_first_responses(&self, change: &Change) {
         let until = Instant::now() + FIRST_RESPONSE_MAX;
         while Instant::now() < until {
-            let view = self.view();
+            let (view, gaps) = self.view_with_gaps();
             let is_unheard = |member: &MemberView| member.answered.is_none();
-            let lacks_quorum =
-                plan(&view, change, self.rules).is_err_and(|refused| refused.code == "no_quorum");
+            let lacks_quorum = plan(&view, &gaps, change, self.rules)
+                .is_err_and(|refused| refused.code == "no_quorum");
             if !(view.is_leader && lacks_quorum && view.members.iter().any(is_unheard)) {
                 return;
             }

@@ -27,6 +27,8 @@ struct Inner {
     busy_since: Option<Instant>,
     /// Whether openraft waits for the writer. It then handles no message at all.
     is_awaited: bool,
+    /// The moving average of the time to write and sync a group of entries.
+    sync_time: Duration,
     /// Oldest first.
     unsynced: VecDeque<Append>,
 }
@@ -60,8 +62,17 @@ impl DiskWatch {
     }
 
     pub(crate) fn synced(&self, index: EntryIndex) {
-        let unsynced = &mut self.0.lock().unsynced;
+        let Inner { unsynced, busy_since, sync_time, .. } = &mut *self.0.lock();
         while unsynced.pop_front_if(|append| append.last <= index).is_some() {}
+        if let Some(took) = busy_since.map(|since| since.elapsed()) {
+            *sync_time = if sync_time.is_zero() { took } else { (*sync_time * 7 + took) / 8 };
+        }
+    }
+
+    /// The recent time of a write with its sync, or that of the current one if it is longer.
+    pub(crate) fn sync_time(&self) -> Duration {
+        let current = self.busy_for().unwrap_or_default();
+        self.0.lock().sync_time.max(current)
     }
 
     /// How long the current write has taken so far.

@@ -108,6 +108,7 @@ impl Machine {
         match payload {
             Payload::Normal(command) => {
                 self.fallback.observe(&command.0).await;
+                self.store.reports.observe(&command.0);
                 self.core.tell(Event::Entry { index, term, entry: command.0 });
             }
             Payload::Blank => self.core.tell(Event::Own { index, term }),

@@ -1,6 +1,7 @@
 //! The handle on a running member: who leads, who belongs to it, and its end.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use super::agree::{Compared, Digested};
-use super::changes::Rules;
+use super::changes::{Rules, at_rest};
 use super::errands::NotRun;
 use super::identity::Identity;
 use super::machine::{Core, Event};
@@ -161,7 +162,15 @@ impl View {
     }
 
     /// The voter that is best to lead next: it has answered lately, holds an entry, and has the most of the log.
-    pub(crate) fn successor(&self, holds: EntryIndex, timing: Timing) -> Option<u64> {
+    /// A full voter comes last.
+    pub(crate) fn successor(
+        &self,
+        holds: EntryIndex,
+        timing: Timing,
+        store: &Shared,
+    ) -> Option<u64> {
+        let reports = store.members();
+        let has_room = |node| reports.get(node).is_none_or(|member| !member.is_full());
         let is_able = |member: &&MemberView| {
             member.is_voter
                 && member.node != self.node
@@ -169,7 +178,9 @@ impl View {
                 && member.matched.unwrap_or(EntryIndex(0)) >= holds
         };
         // Of two that have the same, who answered last.
-        let most = |member: &&MemberView| (member.matched, std::cmp::Reverse(member.answered));
+        let most = |member: &&MemberView| {
+            (has_room(member.node), member.matched, std::cmp::Reverse(member.answered))
+        };
         self.members.iter().filter(is_able).max_by_key(most).map(|member| member.node)
     }
 }
@@ -273,6 +284,16 @@ impl Cluster {
     /// Why this member should refuse requests at once, if it should.
     pub fn cut_off(&self) -> Option<CutOff> {
         self.shared.cut_off.borrow().clone()
+    }
+
+    /// Whether this node is outside its cluster, so that no leader serves it until it is added.
+    pub fn is_outside(&self) -> bool {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let membership = &metrics.membership_config;
+        let has_cluster =
+            membership.nodes().next().is_some() || self.shared.is_joining.load(Ordering::Relaxed);
+        has_cluster && membership.get_node(&self.node).is_none() && !metrics.state.is_leader()
     }
 
     /// Records a probe of the leader's HTTP port at `address`, which took `took` and has just ended.
@@ -382,9 +403,13 @@ impl Cluster {
                 }
                 return;
             }
-            let Some(to) = view.successor(EntryIndex(0), self.caller.timing) else { return };
+            let Some(to) = view.successor(EntryIndex(0), self.caller.timing, &self.shared) else {
+                return;
+            };
             let raft = self.raft.clone();
-            runtime.spawn(self.at_rest(async move { raft.trigger().transfer_leader(to).await }));
+            runtime.spawn(at_rest(self.turn.clone(), async move {
+                raft.trigger().transfer_leader(to).await
+            }));
             successor = Some(to);
             std::thread::park_timeout(HAND_OVER_EVERY);
         }

@@ -7,7 +7,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver;
 use queen_record::ids::EntryIndex;
+use tokio::sync::RwLock;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -15,11 +17,13 @@ use super::disk_watch::LostTime;
 use super::member::View;
 use super::network::{Caller, Peer};
 use super::reach::{CutOff, Port};
+use super::room::RoomWatch;
 use super::runtime::spawn;
 use super::store::Shared;
 use super::types::Raft;
 
-const PING_EVERY: Duration = Duration::from_secs(1);
+pub(crate) const PING_EVERY: Duration = Duration::from_secs(1);
+const LEADER_PING_EVERY: Duration = Duration::from_millis(150);
 /// After this long without a leader, and at least five leases, requests no longer wait for one.
 const LEADERLESS_MAX: Duration = Duration::from_secs(8);
 /// A leader is stalled when it has applied nothing for this long although entries wait, and no voter is receiving any. A disk
@@ -50,6 +54,8 @@ pub(crate) struct Monitor {
     /// The last unbroken period in which this node led a majority or heard a leader.
     had_leader: Option<Range<Instant>>,
     has_lost_quorum: bool,
+    was_leader: bool,
+    room: RoomWatch,
     lost_to_disk: LostTime,
     /// The applied index, and when it last moved or nothing was waiting.
     applied: (EntryIndex, Instant),
@@ -58,8 +64,11 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    pub(crate) fn new(node: u64, raft: Raft, caller: Caller, store: Arc<Shared>) -> Self {
+    pub(crate) fn new(node: u64, raft: Raft, caller: Caller, turn: Arc<RwLock<()>>) -> Self {
+        let store = caller.store.clone();
         Self {
+            room: RoomWatch::new(raft.clone(), turn),
+            was_leader: false,
             node,
             raft,
             caller,
@@ -83,6 +92,7 @@ impl Monitor {
                 // openraft has stopped, which the role watcher reports.
                 return;
             }
+            self.room.check(&view, &self.caller.refresh_members(&view));
             // openraft's leader never steps down by itself, however long no majority responds.
             let has_leader = view.is_leader && !self.has_lost_quorum
                 || view.heard.is_some_and(|age| age < self.caller.timing.lease());
@@ -99,7 +109,26 @@ impl Monitor {
             *self.store.status.lock() = self.status;
             self.check_cut_off(&view, leader_since);
             self.check_disk(&view).await;
-            sleep(self.caller.timing.heartbeat).await;
+            self.pause(&view).await;
+        }
+    }
+
+    /// Waits for one heartbeat interval, or until this node is elected.
+    async fn pause(&self, view: &View) {
+        let mut metrics = self.raft.server_metrics();
+        let elected = async {
+            while metrics.changed().await.is_ok() {
+                if metrics.borrow_watched().state.is_leader() {
+                    return true;
+                }
+            }
+            false
+        };
+        let has_resigned = *self.store.resigned.borrow() == Some(view.term);
+        tokio::select! {
+            biased;
+            () = sleep(self.caller.timing.heartbeat) => {}
+            true = elected, if !view.is_leader && !has_resigned => {}
         }
     }
 
@@ -167,7 +196,8 @@ impl Monitor {
         if self.lost_to_disk.count(timing.heartbeat, peers.is_some()) < timing.lease() {
             return;
         }
-        let (Some(peers), Some(to)) = (peers, view.successor(view.committed, timing)) else {
+        let (Some(peers), Some(to)) = (peers, view.successor(view.committed, timing, &self.store))
+        else {
             return;
         };
         tracing::error!(
@@ -224,15 +254,24 @@ impl Monitor {
         view.voters.iter().filter_map(of_set).max().unwrap_or_default()
     }
 
-    /// Measures the round trip to each member, which also keeps a connection ready for an election. A leader has its
-    /// heartbeats for that. A failed ping of the leader is recorded, and repeated sooner.
+    /// Gets each member's report and measures the round trip, which also keeps a connection ready
+    /// for an election. A failed ping of the leader is recorded, and repeated sooner.
     fn ping(&mut self, view: &View) {
+        let is_leader = view.is_leader;
+        if !std::mem::replace(&mut self.was_leader, is_leader) && is_leader {
+            // A new leader asks at once.
+            std::mem::take(&mut self.pings).values().for_each(JoinHandle::abort);
+        }
         self.pings.retain(|_, ping| !ping.is_finished());
-        if view.is_leader
-            || *self.store.applied.borrow() < view.membership_index.unwrap_or(EntryIndex(0))
-        {
+        let has_reports = self.store.reports.is_enabled();
+        let is_current =
+            *self.store.applied.borrow() >= view.membership_index.unwrap_or(EntryIndex(0));
+        // A leader's heartbeats measure the round trip.
+        let is_wanted = if is_leader { has_reports } else { is_current };
+        if !is_wanted {
             return;
         }
+        let every = if is_leader { LEADER_PING_EVERY } else { PING_EVERY };
         for member in view
             .members
             .iter()
@@ -242,9 +281,16 @@ impl Monitor {
                 let mut peer = Peer::new(self.caller.clone(), member.node, member.at.raft.clone());
                 let leader = view.leader.filter(|leader| *leader == member.node);
                 let (store, term) = (self.store.clone(), view.term);
+                let caller = self.caller.clone();
+                let node = member.node;
                 spawn(async move {
                     let began = Instant::now();
-                    let result = peer.ping().await.map_err(|failed| failed.to_string());
+                    let result = if has_reports {
+                        caller.fetch_report(node, &mut peer).await
+                    } else {
+                        peer.ping().await
+                    };
+                    let result = result.map_err(|failed| failed.to_string());
                     drop(peer);
                     let is_urgent = result.is_err() && leader.is_some();
                     if let Err(failed) = &result {
@@ -253,7 +299,7 @@ impl Monitor {
                     if let Some(leader) = leader {
                         store.probes.record(Port::Raft, (leader, term), began.elapsed(), result);
                     }
-                    sleep(if is_urgent { PING_EVERY / 4 } else { PING_EVERY }).await;
+                    sleep(if is_urgent { PING_EVERY / 4 } else { every }).await;
                 })
             });
         }

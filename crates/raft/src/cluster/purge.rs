@@ -1,7 +1,7 @@
 //! Raft log retention: raises the purge point, below which reclaim may remove or rewrite files.
 //!
 //! - U1: no entry above this node's checkpoint or applied state is purged.
-//! - U2: the leader computes the *floor*, the last entry that no member needs (`policy.rs`), and sends it to its followers.
+//! - U2: the leader computes the *floor*, the last entry that no member needs ([`Hold`]), and sends it to its followers.
 //!   They purge no further, so the next leader can still serve a lagging member. The exception is a follower whose own disk
 //!   has reached the hold limit, unless the hold is short and small (`grace.rs`).
 //! - U3: below the floor each node keeps a tail, bounded in entries, in bytes, in age and by its own free space.
@@ -22,6 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use queen_members::{Hold, HoldConditions, Release, Replica};
 use tokio::time::Instant;
 
 use super::files::Files;
@@ -34,7 +35,7 @@ use super::types::{Raft, Types, raft_index};
 use absences::Absences;
 use grace::{Grace, Position};
 pub use policy::LogRetention;
-use policy::{Conditions, Follower, Tail};
+use policy::Tail;
 
 const EVERY: Duration = Duration::from_millis(500);
 /// The tail keeps files from reclaim, so on a quiet cluster it ends after one to two of these periods.
@@ -56,7 +57,8 @@ pub(crate) struct Purge {
     /// When the current period of `TAIL_AGE` began, and the floors at the start of the previous and the current one.
     aging: (Instant, u64, u64),
     /// The other members by term and id, while this node leads.
-    followers: BTreeMap<(u64, u64), Follower>,
+    followers: BTreeMap<(u64, u64), Hold>,
+    started: Instant,
 }
 
 impl Purge {
@@ -81,6 +83,7 @@ impl Purge {
             grace: Grace::default(),
             aging: (Instant::now(), 0, 0),
             followers: BTreeMap::new(),
+            started: Instant::now(),
         }
     }
 
@@ -108,6 +111,7 @@ impl Purge {
         let Ok((space, byte_floor)) = blocking(measure).await else { return Ok(()) };
         let used_percent = space.map_or(0, queen_io::Space::used_percent);
 
+        let now = Instant::now();
         let view = View::of(self.node, &self.raft, &self.store);
         if view.members.is_empty() {
             // openraft has not published the membership yet, or this node waits to be added.
@@ -119,19 +123,20 @@ impl Purge {
 
         let is_brief =
             self.is_brief_hold(&view, space.map_or(0, |space| space.used + space.available));
-        let conditions = Conditions {
-            now: Instant::now(),
-            own: self.own(),
-            purged: self.store.state.lock().purged.map_or(0, |purged| purged.index + 1),
-            hold: self.hold,
-            live_within: self.live_within,
-            is_over_hold_limit: used_percent >= limits.hold_percent && !is_brief,
-            is_full: used_percent >= limits.full_percent,
-        };
+        let mut conditions = HoldConditions::default();
+        conditions.now = now - self.started;
+        conditions.own = self.own();
+        conditions.purged = self.store.purged_count();
+        conditions.hold = self.hold;
+        conditions.live_within = self.live_within;
+        conditions.is_over_hold_limit = used_percent >= limits.hold_percent && !is_brief;
+        conditions.is_full = used_percent >= limits.full_percent;
+        conditions.is_reserve_threatened = self.store.qlog.account().is_reserve_threatened();
+        self.store.transfers.observe(&view, now, conditions.own);
         let floor = self.update_floor(&view, &conditions);
         let is_short = used_percent >= limits.keep_percent.min(limits.hold_percent);
-        if conditions.now - self.aging.0 >= TAIL_AGE {
-            self.aging = (conditions.now, self.aging.2, floor);
+        if now - self.aging.0 >= TAIL_AGE {
+            self.aging = (now, self.aging.2, floor);
         }
         let tail = Tail {
             entries: if is_short { 0 } else { self.keep },
@@ -191,7 +196,7 @@ impl Purge {
     }
 
     /// Returns the last entry that this node keeps for no member. A leader also publishes it.
-    fn update_floor(&mut self, view: &View, conditions: &Conditions) -> u64 {
+    fn update_floor(&mut self, view: &View, conditions: &HoldConditions) -> u64 {
         let mut previous = std::mem::take(&mut self.followers);
         if !view.is_leader {
             self.floor.store(0, Ordering::Release);
@@ -201,19 +206,28 @@ impl Purge {
         let mut floor = conditions.own;
         for member in view.members.iter().filter(|member| member.node != view.node) {
             let key = (view.term, member.node);
-            let mut follower = previous.remove(&key).unwrap_or(Follower::new(conditions.now));
-            let was_held = follower.release.is_none();
+            let mut hold = previous.remove(&key).unwrap_or(Hold::new(conditions.now));
+            let was_held = hold.is_held();
             let matched = member.matched.map(|index| index.0);
-            follower.update(matched, self.absences.silence(member.node), conditions);
-            match follower.release {
+            let snapshot = self.store.transfers.outgoing(view, member.node);
+            let silence = self.absences.silence(member.node);
+            match hold.update(Replica::new(matched, silence, snapshot.as_ref()), conditions) {
                 None => floor = floor.min(matched.unwrap_or(0)),
-                Some(reason) if was_held => tracing::warn!(
-                    "the raft log is no longer held for node {}, which may need a snapshot: {reason}",
-                    member.node
-                ),
-                Some(_) => {}
+                // The failed attempt has logged its reason.
+                Some(Release::NoTransfer) => {}
+                Some(reason) => {
+                    if snapshot.is_some() {
+                        self.store.transfers.release(member.node, reason);
+                    }
+                    if was_held {
+                        tracing::warn!(
+                            "the raft log is no longer held for node {}, which may need a snapshot: {reason}",
+                            member.node
+                        );
+                    }
+                }
             }
-            self.followers.insert(key, follower);
+            self.followers.insert(key, hold);
         }
         self.floor.store(floor, Ordering::Release);
         floor

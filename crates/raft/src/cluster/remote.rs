@@ -82,6 +82,16 @@ impl Remote {
         &self.holds
     }
 
+    /// Measures whether the disk is below the limit at which no log is kept for standbys.
+    ///
+    /// # Errors
+    /// The member is stopping.
+    pub async fn has_room_for_holds(&self) -> io::Result<bool> {
+        let qlog = self.caller.store.qlog.clone();
+        let space = runtime::blocking(move || qlog.space()).await?;
+        Ok(space.is_none_or(|space| self.holds.apply_at(space.used_percent())))
+    }
+
     /// The newest cluster version that all other members support; 0 while one of them has not said.
     pub fn others_read(&self) -> u32 {
         self.caller.store.others_read(self.node)

@@ -305,6 +305,7 @@ impl Server {
                 let vote = reaches.then(|| Vote::new(0, self.node));
                 Ok(frame(kind::ANSWER, |out| vote.put(out)))
             }
+            kind::REPORT => Ok(frame(kind::ANSWER, |out| self.store.report().put(out))),
             kind::DIGEST => {
                 let found = self.store.digests.of(EntryIndex(told(u64_of(&mut body))?));
                 Ok(frame(kind::ANSWER, |out| found.put(out)))

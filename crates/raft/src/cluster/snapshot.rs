@@ -27,6 +27,7 @@ pub(crate) mod seed;
 pub(crate) mod send;
 mod session;
 pub(crate) mod swap;
+pub(crate) mod transfers;
 
 use std::fmt::Display;
 use std::time::Duration;

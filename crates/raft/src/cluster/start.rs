@@ -446,7 +446,7 @@ impl Running<'_> {
     fn watch_leader(&self) {
         let (node, raft, caller, store) =
             (self.options.node, self.raft.clone(), self.caller.clone(), self.store.clone());
-        spawn(Monitor::new(node, raft.clone(), caller.clone(), store.clone()).run());
+        spawn(Monitor::new(node, raft.clone(), caller.clone(), self.binder.turn.clone()).run());
         spawn(Failover { node, raft, caller, store }.run());
     }
 
@@ -524,7 +524,7 @@ impl Running<'_> {
                 store: self.store,
             };
             if self.options.join {
-                tracing::info!("{JOINS}");
+                wait_to_join(&founder.store);
             } else {
                 spawn(founder.run(stopped));
             }
@@ -533,8 +533,10 @@ impl Running<'_> {
     }
 }
 
-/// What a node says that founds nothing.
-const JOINS: &str = "this fresh node joins an existing cluster: waiting to be added";
+fn wait_to_join(store: &Shared) {
+    store.is_joining.store(true, Ordering::Relaxed);
+    tracing::info!("this fresh node joins an existing cluster: waiting to be added");
+}
 
 /// An empty node that is to found a cluster with those that are listed, or to learn that there is one.
 struct Founder {
@@ -559,7 +561,7 @@ impl Founder {
     async fn found(&self) {
         if !self.all_are_empty().await {
             if self.store.end() == 0 {
-                tracing::info!("{JOINS}");
+                wait_to_join(&self.store);
             }
             return;
         }

@@ -38,9 +38,11 @@ use super::network::{FrameEncoder, NetworkStats};
 use super::purge::LogRetention;
 use super::reach::{CutOff, Probes};
 use super::reads::ReadIndex;
+use super::reports::Reports;
 use super::routes::{Owners, Routes};
 use super::runtime::blocking;
 use super::runtime::{Latest, Stop};
+use super::snapshot::transfers::Transfers;
 use super::types::{
     Command, LogEntry, LogId, Payload, StoredMembership, Types, Vote, entry_index, log_id,
     raft_index,
@@ -75,6 +77,9 @@ pub(crate) struct Shared {
     /// leader until that disk has stored the next vote.
     pub(crate) resigned: watch::Sender<Option<u64>>,
     pub(crate) probes: Probes,
+    pub(crate) reports: Reports,
+    /// Whether this node started empty, and will not found a cluster.
+    pub(crate) is_joining: AtomicBool,
     pub(crate) cut_off: Latest<Option<CutOff>>,
     /// The highest entry that the core has applied.
     pub(crate) applied: Latest<EntryIndex>,
@@ -96,6 +101,7 @@ pub(crate) struct Shared {
     pub(crate) is_staged: AtomicBool,
     /// Whether a snapshot is being received.
     pub(crate) is_receiving: AtomicBool,
+    pub(crate) transfers: Transfers,
     /// The last memberships that were applied, oldest first.
     pub(crate) memberships: Mutex<Vec<StoredMembership>>,
     /// What the leader lets its followers purge: the library's index; `None` before it said so.
@@ -166,6 +172,11 @@ impl Shared {
     /// Entries below this are in the log, as the library counts, or were.
     pub(crate) fn end(&self) -> u64 {
         self.last.lock().map_or(0, |last| last.index + 1)
+    }
+
+    /// The number of purged entries.
+    pub(crate) fn purged_count(&self) -> u64 {
+        self.state.lock().purged.map_or(0, |purged| purged.index + 1)
     }
 
     pub(crate) fn has_committed_in(&self, term: u64) -> bool {
@@ -284,6 +295,8 @@ impl Store {
             disk_watch: DiskWatch::default(),
             resigned: watch::Sender::new(None),
             probes: Probes::default(),
+            reports: Reports::new(owners.cluster_version()),
+            is_joining: AtomicBool::new(false),
             cut_off: Latest::new(None),
             applied: Latest::new(owners.applied()),
             committed_term: AtomicU64::new(0),
@@ -293,6 +306,7 @@ impl Store {
             stopped: Stop::new(),
             is_staged: AtomicBool::new(false),
             is_receiving: AtomicBool::new(false),
+            transfers: Transfers::default(),
             memberships: Mutex::new(vec![files.membership()?]),
             leader_floor: Mutex::new(None),
             retention: Mutex::new(LogRetention::UNLIMITED),

@@ -115,8 +115,8 @@ impl Giver {
             let next = match given.answer(what, view.term) {
                 Answer::Wait => continue,
                 Answer::Give => match what {
-                    Unsent::Entry(index) => view.successor(index, self.timing),
-                    Unsent::Copy => view.successor(EntryIndex(0), self.timing),
+                    Unsent::Entry(index) => view.successor(index, self.timing, &self.store),
+                    Unsent::Copy => view.successor(EntryIndex(0), self.timing, &self.store),
                 },
                 Answer::Keep => None,
             };
@@ -144,7 +144,10 @@ impl Cluster {
         if last.is_some_and(|at| at.elapsed() < PASSED_REST) {
             return false;
         }
-        let Some(next) = view.successor(EntryIndex(0), self.caller.timing) else { return false };
+        let Some(next) = view.successor(EntryIndex(0), self.caller.timing, &self.caller.store)
+        else {
+            return false;
+        };
         *last = Some(Instant::now());
         tracing::warn!(
             "data requested by a client is unreadable on this node: transferring leadership to node {next}, which \

@@ -296,7 +296,11 @@ impl Writer {
             })
             .collect();
         let touched = self.qlog.append(&writes)?;
+        let sync_began = tokio::time::Instant::now();
         self.qlog.sync(&touched)?;
+        if let Some(host) = self.shared.reports.host.get() {
+            host.synced(sync_began.elapsed());
+        }
         self.shared.disk_watch.synced(last);
         self.shared.flushed.send_replace(last);
         Ok(())

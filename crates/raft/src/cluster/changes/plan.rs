@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use openraft::ChangeMembers;
+use queen_members::{PromotionRules, Replica, SnapshotProgress};
 
 use super::super::member::{MemberView, View};
 use super::super::types::Member;
@@ -18,12 +19,25 @@ pub(crate) struct Rules {
     pub(crate) live_within: Duration,
 }
 
+/// Which members the log alone cannot bring up to date.
+#[derive(Default)]
+pub(super) struct Gaps {
+    /// The last purged entry.
+    pub(super) purged: u64,
+    pub(super) snapshots: BTreeMap<u64, SnapshotProgress>,
+}
+
 /// What the library is asked for; voters that are none any more are no members either.
 pub(super) type Todo = ChangeMembers<u64, Member>;
 
 /// Checks a change against the membership; `None` when there is nothing to do.
-pub(super) fn plan(view: &View, change: &Change, rules: Rules) -> Result<Option<Todo>, NotChanged> {
-    let checked = Checked::new(view, rules);
+pub(super) fn plan(
+    view: &View,
+    gaps: &Gaps,
+    change: &Change,
+    rules: Rules,
+) -> Result<Option<Todo>, NotChanged> {
+    let checked = Checked::new(view, gaps, rules);
     if !view.is_committed {
         return not("in_flight", "the previous membership change is not committed yet: retry");
     }
@@ -54,6 +68,7 @@ pub(super) fn plan(view: &View, change: &Change, rules: Rules) -> Result<Option<
 /// A membership that is looked at.
 struct Checked<'a> {
     view: &'a View,
+    gaps: &'a Gaps,
     rules: Rules,
     /// Who votes, or will when a change is done.
     voters: BTreeSet<u64>,
@@ -61,10 +76,10 @@ struct Checked<'a> {
 }
 
 impl<'a> Checked<'a> {
-    fn new(view: &'a View, rules: Rules) -> Self {
+    fn new(view: &'a View, gaps: &'a Gaps, rules: Rules) -> Self {
         let voters = view.voters.last().into_iter().flatten().copied().collect();
         let members = view.members.iter().map(|member| (member.node, member)).collect();
-        Self { view, rules, voters, members }
+        Self { view, gaps, rules, voters, members }
     }
 
     fn half_done(&self) -> Result<Option<Todo>, NotChanged> {
@@ -148,32 +163,26 @@ impl<'a> Checked<'a> {
     }
 
     fn is_live(&self, member: &MemberView) -> bool {
+        // A voter that needs a snapshot responds, but cannot commit the change.
+        let snapshot = self.gaps.snapshots.get(&member.node).filter(|_| member.is_voter);
         member.answered.is_some_and(|age| age <= self.rules.live_within)
+            && !snapshot.is_some_and(SnapshotProgress::is_needed)
     }
 
     fn check_caught_up(&self, member: &MemberView, force: bool) -> Result<(), NotChanged> {
         let id = member.node;
-        let behind = |why: String| not("learner_behind", format!("node {id} {why}: retry later"));
-        if force {
-            return Ok(());
+        let mut rules = PromotionRules::default();
+        rules.last = self.view.last.0;
+        rules.purged = self.gaps.purged;
+        rules.lag_max = self.rules.promote_lag_max;
+        rules.live_within = self.rules.live_within;
+        let matched = member.matched.map(|index| index.0);
+        let silence = member.answered.unwrap_or(Duration::MAX);
+        let learner = Replica::new(matched, silence, self.gaps.snapshots.get(&id));
+        match rules.obstacle(learner, &member.at.raft) {
+            Some(why) if !force => not("learner_behind", format!("node {id} {why}: retry later")),
+            _ => Ok(()),
         }
-        let Some(matched) = member.matched else {
-            let at = &member.at.raft;
-            return behind(format!(
-                "has not replicated any entries yet (if this persists, check its log and the leader's, and that it listens at {at})"
-            ));
-        };
-        let lag = self.view.last.0.saturating_sub(matched.0);
-        if lag > self.rules.promote_lag_max {
-            return behind(format!(
-                "is {lag} entries behind, and at most {} are allowed",
-                self.rules.promote_lag_max
-            ));
-        }
-        if !self.is_live(member) {
-            return behind(format!("has not responded within {:?}", self.rules.live_within));
-        }
-        Ok(())
     }
 
     /// Who was never met is sent nothing, and the change that makes it vote could not end.
@@ -261,7 +270,7 @@ mod tests {
     /// A code, or what the library would be asked for.
     #[expect(clippy::needless_pass_by_value, reason = "the rows of the table read better")]
     fn check(view: &View, change: &Change, expected: Result<Option<Todo>, &str>) {
-        let found = plan(view, change, RULES);
+        let found = plan(view, &Gaps::default(), change, RULES);
         let code = found.as_ref().map_err(|refused| refused.code);
         assert_eq!(code, expected.as_ref().map_err(|code| *code), "{change:?}: {found:?}");
     }
@@ -293,6 +302,27 @@ mod tests {
         check_one(None, None, false, Err("learner_behind"));
         check_one(None, None, true, Ok(()));
         check_one(Some(0), Some(0), true, Ok(()));
+    }
+
+    #[test]
+    fn a_learner_that_needs_a_snapshot_votes_only_if_forced() {
+        let view = three(&[(4, Some(0), Some(4990))]);
+        let waiting = Gaps { purged: 0, snapshots: [(4, SnapshotProgress::default())].into() };
+        for gaps in [waiting, Gaps { purged: 4991, ..Gaps::default() }] {
+            for change in [promote(&[4], false), voters(&[1, 2, 4], false)] {
+                let refused = plan(&view, &gaps, &change, RULES).unwrap_err();
+                assert!(refused.code == "learner_behind" && refused.text.contains("snapshot"));
+            }
+            plan(&view, &gaps, &promote(&[4], true), RULES).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_voter_that_needs_a_snapshot_counts_as_dead() {
+        let gaps = Gaps { purged: 0, snapshots: [(3, SnapshotProgress::default())].into() };
+        let remove = |id| plan(&three(&[]), &gaps, &Change::Remove { id }, RULES);
+        assert_eq!(remove(2).unwrap_err().code, "no_quorum");
+        remove(3).unwrap();
     }
 
     #[test]
@@ -400,7 +430,7 @@ mod tests {
         for change in &every[1..] {
             check(&joint, change, Err("in_flight"));
         }
-        let refused = plan(&joint, &every[1], RULES).unwrap_err();
+        let refused = plan(&joint, &Gaps::default(), &every[1], RULES).unwrap_err();
         assert!(refused.text.contains("membership/voters {\"voters\":[1,2,4]}"), "{refused}");
         let finished = ChangeMembers::ReplaceAllVoters([1, 2, 4].into());
         check(&joint, &voters(&[1, 2, 4], false), Ok(Some(finished)));

@@ -1,6 +1,9 @@
 //! Transfers leadership to a voter that an operator names.
 
+use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::sync::RwLock;
 
 use super::super::member::{Cluster, MemberView, View};
 use super::{CHECK_EVERY, NotChanged, Rules, not};
@@ -8,20 +11,14 @@ use super::{CHECK_EVERY, NotChanged, Rules, not};
 /// How long a transfer waits for the entries in flight.
 const REST_MAX: Duration = Duration::from_secs(1);
 
-impl Cluster {
-    /// Runs `start_transfer` once no entry is in flight, or after [`REST_MAX`]. An entry in flight would commit under the next
-    /// leader with nobody to send its responses, and its leases would have to expire.
-    pub(in crate::cluster) fn at_rest<F: Future>(
-        &self,
-        start_transfer: F,
-    ) -> impl Future<Output = F::Output> + use<F> {
-        let turn = self.turn.clone();
-        async move {
-            let _rest = tokio::time::timeout(REST_MAX, turn.write()).await;
-            start_transfer.await
-        }
-    }
+/// Runs `start_transfer` once no entry is in flight, or after [`REST_MAX`]. An entry in flight would commit under the next
+/// leader with nobody to send its responses, and its leases would have to expire.
+pub(crate) async fn at_rest<F: Future>(turn: Arc<RwLock<()>>, start_transfer: F) -> F::Output {
+    let _rest = tokio::time::timeout(REST_MAX, turn.write()).await;
+    start_transfer.await
+}
 
+impl Cluster {
     /// Makes `to` the leader, and waits until this node sees it lead. Call it on the leader.
     ///
     /// # Errors
@@ -49,7 +46,7 @@ impl Cluster {
             );
         }
         tracing::info!(to, "leadership transfer requested");
-        self.at_rest(self.give_lead(to)).await;
+        at_rest(self.turn.clone(), self.give_lead(to)).await;
         let elected = async {
             loop {
                 let now = self.view();

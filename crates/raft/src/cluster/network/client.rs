@@ -140,6 +140,7 @@ impl Peer {
             return Err(StreamingError::Unreachable(Unreachable::new(&none)));
         };
         let target = self.target;
+        let running = self.caller.store.transfers.begin_sending(target, vote.leader_id.term);
         let connected = self.caller.dial(target, &self.address).await.and_then(|connection| {
             let may = self.caller.identity.may_append(target, connection.remote.disk);
             if may {
@@ -150,27 +151,28 @@ impl Peer {
         });
         let failed = match connected {
             // Large frames go one way: this connection is of its own, and ends with it.
-            Ok((disk, mut link)) => match snapshots.send(&mut link, self.target, vote, least).await
-            {
-                Ok(Sent { vote, covers }) => {
-                    if let Some(covers) = covers {
-                        // openraft never sends these entries again, so a member that loses them must be refused (I4).
-                        self.caller.identity.acknowledged(
-                            disk,
-                            vote.leader_id.term,
-                            covers.index + 1,
-                        );
+            Ok((disk, mut link)) => {
+                match snapshots.send(&mut link, target, vote, least, running).await {
+                    Ok(Sent { vote, covers }) => {
+                        if let Some(covers) = covers {
+                            // openraft never sends these entries again, so a member that loses them must be refused (I4).
+                            self.caller.identity.acknowledged(
+                                disk,
+                                vote.leader_id.term,
+                                covers.index + 1,
+                            );
+                        }
+                        self.caller.sent.fetch_add(1, Ordering::AcqRel);
+                        return Ok(SnapshotResponse::new(vote));
                     }
-                    self.caller.sent.fetch_add(1, Ordering::AcqRel);
-                    return Ok(SnapshotResponse::new(vote));
+                    Err(failed) => {
+                        tracing::warn!("{failed}");
+                        // The next try costs a copy of the store: not at once.
+                        tokio::time::sleep(SNAPSHOT_PAUSE).await;
+                        Unreachable::new(&failed)
+                    }
                 }
-                Err(failed) => {
-                    tracing::warn!("{failed}");
-                    // The next try costs a copy of the store: not at once.
-                    tokio::time::sleep(SNAPSHOT_PAUSE).await;
-                    Unreachable::new(&failed)
-                }
-            },
+            }
             Err(failed) => Unreachable::new(&failed),
         };
         Err(StreamingError::Unreachable(failed))

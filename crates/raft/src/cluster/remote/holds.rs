@@ -3,7 +3,8 @@
 //! Positions only rise, so an outdated file keeps too much and never too little. A new hold is durable before it is confirmed.
 //!
 //! A standby that is silent for too long, or cannot continue from this log, is *lost*. Nothing is kept for it, but it stays listed until
-//! it recovers, a new seed replaces it, or an operator removes it.
+//! it recovers, a new seed replaces it, or an operator removes it. Silence counts only while this
+//! node runs, because no standby can report to a node that is down.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,6 +19,8 @@ use crate::cluster::runtime::blocking;
 
 const FILE: &str = "link_holds.json";
 const SAVE_EVERY: Duration = Duration::from_secs(5);
+/// How often the silence of a standby is saved. A restart forgets at most this much of it.
+const SAVE_SILENCE_EVERY: Duration = Duration::from_mins(1);
 /// Standbys per source, and the bytes of a name.
 const HOLDS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 128;
@@ -34,6 +37,12 @@ pub struct Hold {
     /// The last entry that it has committed. That entry is kept too, to verify the position.
     pub after: u64,
     seen_ms: i64,
+    /// This node's downtime since `seen_ms`, including changes of its clock between two runs.
+    #[serde(default)]
+    down_ms: i64,
+    /// When the file was written. Only the file has it, and that of an earlier release does not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    saved_ms: Option<i64>,
     /// When it first reported.
     #[serde(default)]
     since_ms: i64,
@@ -55,6 +64,13 @@ impl Hold {
     pub fn missing(&self, purged: u64) -> Option<u64> {
         let missing = purged.saturating_sub(self.after);
         (self.is_broken || self.is_released && missing > 0).then_some(missing)
+    }
+
+    /// Counts the time since the file was written as downtime.
+    fn resume(&mut self, now_ms: i64) {
+        let stopped_ms = self.saved_ms.take().or(self.is_held().then_some(self.seen_ms));
+        let down_ms = now_ms.saturating_sub(stopped_ms.unwrap_or(now_ms));
+        self.down_ms = self.down_ms.saturating_add(down_ms);
     }
 
     /// Whether this is the new seed of the standby `other`. One without `QUEEN_LINK_NAME` is named after its ID.
@@ -91,9 +107,13 @@ impl Holds {
             tracing::warn!("the log is not held for a standby until it reports again: {error}");
             None
         });
+        let mut holds: BTreeMap<u32, Hold> = holds.unwrap_or_default();
+        for hold in holds.values_mut() {
+            hold.resume(now_ms);
+        }
         Self {
             files,
-            table: Mutex::new(Table { holds: holds.unwrap_or_default(), ..Table::default() }),
+            table: Mutex::new(Table { holds, ..Table::default() }),
             saved: Instant::now().into(),
             started: (Instant::now(), now_ms),
             is_disk_short: AtomicBool::new(false),
@@ -109,6 +129,12 @@ impl Holds {
         Duration::from_millis(
             u64::try_from(self.now_ms().saturating_sub(hold.seen_ms)).unwrap_or(0),
         )
+    }
+
+    /// The part of a standby's silence during which this node was running.
+    fn missed(&self, hold: &Hold) -> Duration {
+        let ms = self.now_ms().saturating_sub(hold.seen_ms).saturating_sub(hold.down_ms);
+        Duration::from_millis(u64::try_from(ms).unwrap_or(0))
     }
 
     /// A hold ends after `silence_max` without a report. None applies from `disk_percent` on, unless that is 100.
@@ -158,6 +184,8 @@ impl Holds {
                 name: name.to_owned(),
                 after: after.max(sound.map_or(0, |hold| hold.after)),
                 seen_ms: self.now_ms(),
+                down_ms: 0,
+                saved_ms: None,
                 since_ms: before.as_ref().map_or_else(|| self.now_ms(), |hold| hold.since_ms),
                 is_broken,
                 is_released: !self.are_honoured(),
@@ -179,7 +207,8 @@ impl Holds {
     }
 
     fn is_lost(&self, table: &Table, hold: &Hold) -> bool {
-        hold.is_broken || table.limits.is_some_and(|(silence_max, _)| self.idle(hold) > silence_max)
+        hold.is_broken
+            || table.limits.is_some_and(|(silence_max, _)| self.missed(hold) > silence_max)
     }
 
     /// The ID of every standby, also of a lost one.
@@ -237,12 +266,17 @@ impl Holds {
         !self.is_disk_short.load(Ordering::Relaxed)
     }
 
+    /// Whether holds are in effect at this disk usage.
+    pub(super) fn apply_at(&self, used_percent: u32) -> bool {
+        self.table.lock().limits.is_none_or(|(_, percent)| percent >= 100 || used_percent < percent)
+    }
+
     /// Releases holds, and returns the last entry that may be purged.
     pub(crate) async fn floor(&self, used_percent: u32) -> u64 {
         let (floor, interval) = {
             let table = &mut *self.table.lock();
             let (silence_max, percent) = table.limits.unwrap_or((Duration::MAX, 100));
-            let is_wanted = |hold: &Hold| !hold.is_broken && self.idle(hold) <= silence_max;
+            let is_wanted = |hold: &Hold| !hold.is_broken && self.missed(hold) <= silence_max;
             let is_full = percent < 100 && used_percent >= percent;
             let is_short = is_full && table.holds.values().any(is_wanted);
             if !self.is_disk_short.swap(is_short, Ordering::Relaxed) && is_short {
@@ -275,13 +309,18 @@ impl Holds {
 
     async fn save(&self, interval: Duration) -> Result<(), String> {
         let mut saved = self.saved.lock().await;
-        let holds = {
+        let mut holds = {
             let mut table = self.table.lock();
+            table.is_dirty |= saved.elapsed() >= SAVE_SILENCE_EVERY
+                && table.holds.values().any(|hold| !self.is_lost(&table, hold));
             if saved.elapsed() < interval || !std::mem::take(&mut table.is_dirty) {
                 return Ok(());
             }
             table.holds.clone()
         };
+        for hold in holds.values_mut() {
+            hold.saved_ms = Some(self.now_ms());
+        }
         *saved = Instant::now();
         let files = self.files.clone();
         let write = move || files.replace(FILE, &holds).map_err(std::io::Error::other);
@@ -308,9 +347,14 @@ mod tests {
         first.report(1, "dr", 10).await.unwrap();
         first.report(1, "dr", 5).await.unwrap();
         assert_eq!(first.floor(0).await, 9);
-        let holds = load(50_000);
+        tokio::time::advance(Duration::from_secs(110)).await;
+        assert_eq!(first.floor(0).await, 9);
+        tokio::time::advance(Duration::from_mins(1)).await;
+        assert_eq!(first.floor(0).await, 9);
+        // Two hours of downtime do not count, but the 170 s before them do.
+        let holds = load(7_370_000);
         assert_eq!(holds.floor(99).await, 9);
-        holds.set_limits(Duration::from_mins(1), 80);
+        holds.set_limits(Duration::from_mins(3), 80);
         assert_eq!((holds.floor(80).await, holds.are_honoured()), (u64::MAX, false));
         assert_eq!((holds.floor(79).await, holds.are_honoured()), (9, true));
         tokio::time::advance(Duration::from_secs(11)).await;

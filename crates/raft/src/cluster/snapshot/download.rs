@@ -122,6 +122,7 @@ impl Download {
             match decoded {
                 Decoded::Response(frame) => session.send(frame).await?,
                 Decoded::Piece(piece) => {
+                    session.attempt.update(|it| it.received_bytes += piece.len() as u64);
                     if session.during(unpacker.send(Ok(piece))).await?.is_err() {
                         // The unpacker failed, and its result has the reason.
                         return Ok(is_delta);

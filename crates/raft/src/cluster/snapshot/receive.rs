@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use queen_io::Disk;
+use queen_space::Purpose;
 use tokio::sync::{Mutex, oneshot};
+use tokio::time::Instant;
 
 use super::download::Download;
 use super::session::Session;
@@ -23,6 +25,10 @@ use crate::cluster::writer::{Order, Orders};
 
 /// The time before each attempt to remove what a transfer has left.
 const LEFTOVER_EVERY: Duration = Duration::from_secs(1);
+/// How long the size of a snapshot that did not fit is trusted: at least this time, and this many
+/// times as long as the leader took to prepare it. Learning the size costs a copy of its store.
+const SIZE_AGE_MIN: Duration = Duration::from_secs(30);
+const SIZE_AGE_TIMES: u32 = 10;
 
 /// Takes snapshots, one at a time.
 pub(crate) struct Intake {
@@ -41,6 +47,8 @@ pub(crate) struct Intake {
 pub(crate) struct Turn {
     /// A snapshot failed verification, so this process accepts only full copies.
     needs_full: bool,
+    /// The size of the last snapshot that did not fit, and until when it is trusted.
+    too_large: Option<(u64, Instant)>,
 }
 
 /// What came of a snapshot.
@@ -121,7 +129,9 @@ impl Intake {
         }
         let _receiving = Receiving::begin(&self.store);
         let mut session = Session::new(link, request.is_extended);
-        let result = self.receive(&mut session, request, !turn.needs_full).await;
+        let running = self.store.transfers.begin_receiving();
+        session.attempt = running.0.clone();
+        let result = self.receive(&mut session, request, &mut turn).await;
         turn.needs_full |= matches!(result, Err(TransferError::Invalid(_)));
         // The caller's response must not start inside a keepalive.
         if let Err(error) = session.flush().await {
@@ -134,10 +144,14 @@ impl Intake {
         &self,
         session: &mut Session<'_>,
         request: Request,
-        accepts_delta: bool,
+        turn: &mut Turn,
     ) -> Result<Taken, TransferError> {
+        let asked = Instant::now();
+        if let Some((bytes, _)) = turn.too_large.filter(|(_, until)| asked < *until) {
+            self.check_room(session, bytes).await?;
+        }
         let accept = if request.is_extended {
-            frame(ACCEPT, |out| out.push(u8::from(accepts_delta)))
+            frame(ACCEPT, |out| out.push(u8::from(!turn.needs_full)))
         } else {
             frame(kind::ANSWER, |out| None::<Vote>.put(out))
         };
@@ -147,6 +161,11 @@ impl Intake {
             return Err(TransferError::invalid("the snapshot header has a different vote"));
         }
         let (index, bytes) = (entry_index(head.covers.index), head.bytes);
+        let until = Instant::now() + SIZE_AGE_MIN.max(asked.elapsed() * SIZE_AGE_TIMES);
+        let room = self.check_room(session, bytes).await;
+        turn.too_large = room.is_err().then_some((bytes, until));
+        room?;
+        session.attempt.start(bytes);
         tracing::info!(index = index.0, bytes, "snapshot: receiving");
         let space = Some((self.store.qlog.account(), bytes));
         let download = Download { disk: self.disk.clone(), data: self.dir.clone(), index, space };
@@ -155,6 +174,18 @@ impl Intake {
         tracing::info!(index = index.0, bytes, transferred, "snapshot: received");
         let stage = self.stage(Pending::of(&head, download.name()));
         session.complete(stage).await.map_err(TransferError::Local)
+    }
+
+    /// Refuses a snapshot that does not fit, and records the missing space for the report.
+    async fn check_room(&self, session: &mut Session<'_>, bytes: u64) -> Result<(), TransferError> {
+        let account = self.store.qlog.account();
+        let check = blocking(move || account.check(Purpose::Required, bytes));
+        let Err(no_room) = session.complete(check).await? else { return Ok(()) };
+        session.attempt.update(|progress| {
+            progress.total_bytes = bytes;
+            progress.missing_bytes = no_room.wanted.saturating_sub(no_room.left);
+        });
+        Err(TransferError::local(no_room))
     }
 
     async fn stage(&self, pending: Pending) -> Result<Taken, String> {

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use super::Head;
 use super::download::Download;
 use super::pieces::consume;
-use super::swap::{Pending, STAGED};
+use super::swap::{Pending, STAGED, remove_unstaged};
 use crate::cluster::files::{DIR, Files, FilesError, STATE, read_json};
 use crate::cluster::types::{Member, Membership, StoredMembership, Vote, log_id, raft_index};
 
@@ -79,7 +79,15 @@ impl Seed {
         let (download, seed) =
             (Download { disk, data: dir.to_owned(), index, space: None }, self.clone());
         let staged = consume(pieces, move |archive| {
-            download.unpack(archive)?;
+            // Each attempt has its own directory, so failed ones would add up.
+            let clear = || remove_unstaged(&*download.disk, &download.data);
+            clear()?;
+            if let Err(error) = download.unpack(archive) {
+                if let Err(error) = clear() {
+                    tracing::warn!("cannot remove an incomplete seed, will retry: {error}");
+                }
+                return Err(error);
+            }
             let files = Files::open(download.disk.clone(), &download.data)?;
             files.replace(FILE, &seed)?;
             Ok(files.write_pending(&Pending::of(&head, download.name()))?)

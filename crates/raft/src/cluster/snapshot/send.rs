@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use bytes::BufMut;
 use parking_lot::Mutex;
+use queen_members::SnapshotPhase;
 use tokio::time::Instant;
 
 use super::session::Session;
+use super::transfers::Running;
 use super::{ACCEPT, Head, Request, Snapshot, SnapshotSource, TransferError, delta};
 use crate::cluster::link::Link;
 use crate::cluster::network::{frame, kind};
@@ -60,6 +62,7 @@ impl Sending {
         target: u64,
         vote: Vote,
         least: Option<LogId>,
+        running: Running,
     ) -> Result<Sent, SendError> {
         let request = Request {
             vote,
@@ -67,7 +70,17 @@ impl Sending {
                 .has(queen_model::Feature::DeltaSnapshots),
         };
         let mut session = Session::new(link, request.is_extended);
-        let result = self.transfer(&mut session, target, request, least).await;
+        session.attempt = running.0.clone();
+        let result = tokio::select! {
+            biased;
+            reason = running.0.released.until(|reason| *reason) => Err(TransferError::local(reason)),
+            result = self.transfer(&mut session, target, request, least) => result,
+        };
+        running.0.update(|progress| match &result {
+            Ok(Sent { covers: Some(_), .. }) => progress.phase = SnapshotPhase::Loading,
+            Ok(_) => {}
+            Err(error) => progress.error = Some(error.to_string()),
+        });
         match &result {
             Ok(_) => _ = self.needs_full.lock().remove(&target),
             Err(TransferError::Invalid(_)) => _ = self.needs_full.lock().insert(target),
@@ -109,12 +122,17 @@ impl Sending {
         let Some(covers) = covers.filter(|covers| Some(*covers) >= least) else {
             return Err(TransferError::local("it covers less than the last checkpoint"));
         };
+        // openraft continues after `least`, whatever the snapshot covers.
+        if least.is_some_and(|least| least.index + 1 < self.store.purged_count()) {
+            return Err(TransferError::local("the log was purged while it was prepared"));
+        }
         let Some(membership) = self.store.membership_at(covers) else {
             return Err(TransferError::local("the membership of its entry is no longer known"));
         };
         let (started, bytes) = (Instant::now(), snapshot.bytes);
         let head = Head { vote: request.vote, covers, membership, bytes };
         tracing::info!(node = target, index = snapshot.index.0, bytes, delta, "snapshot: sending");
+        session.attempt.start(bytes);
         session.send(frame(kind::SNAPSHOT_HEAD, |out| head.put(out))).await?;
         upload(session, target, snapshot, delta).await?;
         let vote = Vote::decode(session.receive_kind(kind::ANSWER).await?)?;
@@ -146,6 +164,8 @@ pub(super) async fn upload(
             return Err(TransferError::Local(format!("{sent} of {bytes} bytes could be read")));
         }
     }
+    // A delta leaves out the side files.
+    session.attempt.update(|progress| progress.received_bytes = progress.total_bytes);
     session.stop_keepalives();
     session.send(frame(kind::SNAPSHOT_END, |_| ())).await
 }
@@ -161,6 +181,7 @@ pub(super) struct Report {
 impl Report {
     pub(super) fn advance(&mut self, len: usize, session: &Session<'_>) {
         self.sent += len as u64;
+        session.attempt.update(|progress| progress.received_bytes = self.sent);
         if self.logged.elapsed() >= REPORT_EVERY {
             self.logged = Instant::now();
             let (sent, bytes, transferred) = (self.sent, self.bytes, session.transferred);

@@ -6,6 +6,7 @@
 use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::codec::Decoder;
 
+use super::transfers::Attempt;
 use super::{KEEPALIVE, TransferError};
 use crate::cluster::link::Link;
 use crate::cluster::network::{FrameDecoder, frame, kind};
@@ -45,6 +47,8 @@ pub(super) struct Session<'a> {
     deadline: Pin<Box<Sleep>>,
     /// Bytes sent and received.
     pub(super) transferred: u64,
+    /// Where the progress is recorded.
+    pub(super) attempt: Arc<Attempt>,
 }
 
 impl<'a> Session<'a> {
@@ -62,6 +66,7 @@ impl<'a> Session<'a> {
             silence_max,
             deadline: Box::pin(sleep(silence_max)),
             transferred: 0,
+            attempt: Arc::default(),
         }
     }
 
@@ -178,6 +183,7 @@ impl<'a> Session<'a> {
             self.needs_flush = true;
             self.transferred += count as u64;
             if !self.output_is_keepalive {
+                self.attempt.update(|_| ());
                 self.progress();
             }
         }

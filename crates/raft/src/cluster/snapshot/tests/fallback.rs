@@ -61,7 +61,8 @@ impl Pair {
         let (near, far) = tokio::io::duplex(64 << 10);
         let send = async {
             let mut link: Box<dyn Link> = Box::new(near);
-            self.sending.send(&mut link, 2, Vote::new_committed(1, 1), None).await
+            let running = transfers::Running(Arc::default());
+            self.sending.send(&mut link, 2, Vote::new_committed(1, 1), None, running).await
         };
         let take = async {
             let mut link: Box<dyn Link> = Box::new(far);

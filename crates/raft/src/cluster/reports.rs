@@ -1,0 +1,243 @@
+//! Makes this member's report, and collects those of the others into one view.
+//!
+//! From cluster version 11 the monitor's ping asks for a report. Followers ping too, so a new
+//! leader usually starts with a view. Nothing here touches the disk.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use queen_members::{DiskSpace, LogGrowth, Member, Members, Report};
+use queen_model::{Effect, Entry, Feature, Features};
+use tokio::time::Instant;
+
+use super::member::{Cluster, LIVE_ELECTIONS, MemberView, View};
+use super::monitor::PING_EVERY;
+use super::network::{CallFailed, Caller, Peer, kind};
+use super::store::Shared;
+use super::wire::{Wire, WireError};
+
+/// The node that a member runs in. No method may block.
+pub trait Host: Send + Sync {
+    /// The last measurement of the volume.
+    fn space(&self) -> Option<DiskSpace>;
+
+    /// The system clock, in microseconds since the Unix epoch.
+    fn wall_us(&self) -> i64;
+
+    /// An estimate of the space that the node lacks to send a snapshot.
+    fn copy_missing_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Receives the duration of each sync of the log.
+    fn synced(&self, took: Duration);
+}
+
+impl Wire for Report {
+    fn put(&self, out: &mut Vec<u8>) {
+        if let Err(error) = serde_json::to_writer(out, self) {
+            unreachable!("a report has only plain fields: {error}");
+        }
+    }
+
+    fn read(from: &mut Bytes) -> Result<Self, WireError> {
+        serde_json::from_slice(&std::mem::take(from))
+            .map_err(|error| WireError::Membership(format!("invalid member report: {error}")))
+    }
+}
+
+pub(crate) struct Reports {
+    pub(crate) host: OnceLock<Arc<dyn Host>>,
+    /// Whether the cluster version has reports.
+    has_version: AtomicBool,
+    /// Whether every member could use that version. A new cluster needs reports to plan its first
+    /// entry, which sets the version.
+    is_supported: AtomicBool,
+    /// The bytes that this leader may accept until the next refresh, and those that it has.
+    allowed: AtomicU64,
+    accepted: AtomicU64,
+    collected: Mutex<Collected>,
+}
+
+#[derive(Default)]
+struct Collected {
+    /// The membership at the last refresh.
+    view: Option<View>,
+    live_within: Duration,
+    peers: BTreeMap<u64, Exchange>,
+    growth: LogGrowth,
+    /// The bytes written to the log at the last refresh.
+    written: u64,
+}
+
+/// The state of the requests to one member.
+#[derive(Default)]
+struct Exchange {
+    /// When the request in flight began.
+    asked: Option<Instant>,
+    has_failed: bool,
+    /// The last report, and when it arrived.
+    report: Option<(Report, Instant)>,
+    round_trip: Duration,
+}
+
+impl Reports {
+    pub(crate) fn new(cluster_version: u32) -> Self {
+        Self {
+            host: OnceLock::new(),
+            has_version: has_reports(cluster_version).into(),
+            is_supported: false.into(),
+            allowed: u64::MAX.into(),
+            accepted: 0.into(),
+            collected: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.has_version.load(Ordering::Relaxed) || self.is_supported.load(Ordering::Relaxed)
+    }
+
+    /// Enables the reports if this committed entry raises the cluster version far enough.
+    pub(crate) fn observe(&self, entry: &Entry) {
+        let raises =
+            |it: &Effect| matches!(it, Effect::CatalogueSet { version } if has_reports(*version));
+        if !self.has_version.load(Ordering::Relaxed) && entry.effects.iter().any(raises) {
+            self.has_version.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+fn has_reports(cluster_version: u32) -> bool {
+    Features::of(cluster_version).has(Feature::MemberReports)
+}
+
+impl Collected {
+    fn member(&self, known: &MemberView) -> Member {
+        let mut member = Member::default();
+        member.node = known.node;
+        member.matched = known.matched.map_or(0, |index| index.0);
+        member.is_live = true;
+        if let Some(peer) = self.peers.get(&known.node) {
+            let is_overdue = peer.asked.is_some_and(|at| at.elapsed() > self.live_within);
+            member.is_live = !peer.has_failed && !is_overdue;
+            if let Some((report, arrived)) = peer.report.as_ref().filter(|_| member.is_live)
+                && arrived.elapsed() <= 2 * self.live_within + PING_EVERY
+            {
+                member.report = Some(report.clone());
+                member.age = arrived.elapsed();
+                member.round_trip = peer.round_trip;
+            }
+        }
+        member.unmeasured_bytes = member.space().map_or(Some(0), |it| self.growth.after(it.index));
+        member
+    }
+}
+
+impl Shared {
+    /// This member's report; `None` until its node has started.
+    pub(crate) fn report(&self) -> Option<Report> {
+        let host = self.reports.host.get()?;
+        let mut report = Report::default();
+        report.space = host.space();
+        report.snapshot = self.transfers.incoming();
+        report.copy_missing_bytes = host.copy_missing_bytes();
+        report.wall_us = host.wall_us();
+        report.sync_us = u64::try_from(self.disk_watch.sync_time().as_micros()).unwrap_or(u64::MAX);
+        Some(report)
+    }
+
+    /// The members and their latest reports.
+    pub(crate) fn members(&self) -> Members {
+        let report = self.report();
+        let mut members = Members::default();
+        members.has_reports = self.reports.is_enabled();
+        let collected = self.reports.collected.lock();
+        let Some(view) = &collected.view else { return members };
+        members.own = view.node;
+        members.voters.clone_from(&view.voters);
+        members.members = view.members.iter().map(|known| collected.member(known)).collect();
+        for member in &mut members.members {
+            member.set_snapshot(self.transfers.outgoing(view, member.node));
+        }
+        if let Some(own) = members.members.iter_mut().find(|member| member.node == view.node) {
+            own.report = report;
+        }
+        members
+    }
+}
+
+impl Caller {
+    /// Asks `node` for its report, and records the round-trip time.
+    pub(crate) async fn fetch_report(&self, node: u64, peer: &mut Peer) -> Result<(), CallFailed> {
+        let collected = &self.store.reports.collected;
+        collected.lock().peers.entry(node).or_default().asked.get_or_insert_with(Instant::now);
+        let mut exchange = Exchange::default();
+        let result = async {
+            peer.connect().await?;
+            let sent = Instant::now();
+            let report: Option<Report> =
+                peer.call(kind::REPORT, |_| (), self.timing.idle_max()).await?;
+            exchange.report = report.map(|report| (report, Instant::now()));
+            exchange.round_trip = sent.elapsed();
+            self.store.network.record_round_trip(node, exchange.round_trip);
+            Ok(())
+        };
+        let result = result.await;
+        exchange.has_failed = exchange.report.is_none();
+        collected.lock().peers.insert(node, exchange);
+        result
+    }
+
+    /// Brings the view up to date, and renews the bytes that a leader may accept.
+    pub(crate) fn refresh_members(&self, view: &View) -> Members {
+        let Shared { reports, qlog, flushed, .. } = &*self.store;
+        let supported = self.store.others_read(view.node).min(self.store.catalogue);
+        reports.is_supported.store(has_reports(supported), Ordering::Relaxed);
+        let written = qlog.counters().appended_bytes;
+        let index = flushed.borrow().0;
+        let grown = {
+            let mut collected = reports.collected.lock();
+            collected.peers.retain(|node, _| view.members.iter().any(|it| it.node == *node));
+            collected.view = Some(view.clone());
+            collected.live_within = LIVE_ELECTIONS * self.timing.election;
+            collected.growth.record(index, written);
+            written - std::mem::replace(&mut collected.written, written)
+        };
+        let members = self.store.members();
+        let unwritten = reports.accepted.swap(0, Ordering::Relaxed).saturating_sub(grown);
+        // The leaders of all Raft groups write to the same volumes.
+        let share = members.push_room() / u64::from(self.group.count().max(1));
+        reports.allowed.store(share.saturating_sub(unwritten), Ordering::Relaxed);
+        members
+    }
+}
+
+impl Cluster {
+    /// Connects this member to its node. Until then it makes no report. Only the first call counts.
+    pub fn set_host(&self, host: Arc<dyn Host>) {
+        self.caller.store.reports.host.get_or_init(|| host);
+    }
+
+    /// The members and their latest reports.
+    pub fn members(&self) -> Members {
+        self.caller.store.members()
+    }
+
+    /// Takes room on a majority of the voters for a request that adds `bytes`, and returns whether
+    /// there was any. Call it on the leader.
+    pub fn admit(&self, bytes: u64) -> bool {
+        let Reports { allowed, accepted, .. } = &self.caller.store.reports;
+        let allowed = allowed.load(Ordering::Relaxed);
+        let take = |sum: u64| sum.checked_add(bytes).filter(|sum| *sum < allowed);
+        accepted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+    }
+
+    /// Whether the live voters with room are no majority.
+    pub fn is_majority_full(&self) -> bool {
+        self.caller.store.reports.allowed.load(Ordering::Relaxed) == 0
+    }
+}
