@@ -1,5 +1,6 @@
 //! Opens the data directory and makes the node of it.
 
+mod directory;
 mod end;
 mod failure;
 mod groups;
@@ -25,7 +26,7 @@ use queen_config::Environment;
 use queen_config::{NodeSettings, Replicator};
 use queen_groups::Placement;
 use queen_http::Gate;
-use queen_io::{RealDisk, SystemClock};
+use queen_io::{PinnedDir, RealDisk, SystemClock};
 use queen_planner::limits::Limits;
 use queen_raft::{ClusterOptions, Member, SecurityOptions};
 use queen_record::layout::Shards;
@@ -42,6 +43,7 @@ pub(crate) struct OpenNode {
     exits_on_storage_failure: bool,
     /// Held until the process ends, so that no second one uses the directory.
     _lock: File,
+    _directory_watch: std::sync::mpsc::Sender<()>,
     _memory_guard: std::sync::mpsc::Sender<()>,
     _token_reload: std::sync::mpsc::Sender<()>,
 }
@@ -55,12 +57,16 @@ pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
     let (settings, placement) = (boot.settings, boot.settings.placement()?);
     crate::standby::check(settings)?;
     let (root, lock) = queen_offline::directory::acquire(Path::new(&settings.dir))?;
+    let pinned = queen_offline::directory::pin(Path::new(&settings.dir), &root, &lock)?;
+    // After a failure, threads may write until the process ends.
+    let pinned = &*Box::leak(Box::new(pinned));
     let (tokens, token_reload) = tokens::start(settings)?;
     let mut security = SecurityOptions::default();
     security.tokens = Some(tokens);
     security.tls.clone_from(&boot.peer_tls);
     security.is_listen_default = settings.raft_listen.is_empty();
-    let nodes = groups::open(boot, &root, &placement, &security)?;
+    let nodes = groups::open(boot, &root, pinned, &placement, &security)?;
+    let directory_watch = directory::watch(pinned, &nodes)?;
     let idle: Hook = if let [node] = &*nodes {
         node.idle_hook()
     } else {
@@ -77,6 +83,7 @@ pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
         placement,
         exits_on_storage_failure: settings.exit_on_storage_failure,
         _lock: lock,
+        _directory_watch: directory_watch,
         _memory_guard: guard,
         _token_reload: token_reload,
     })
@@ -86,10 +93,12 @@ pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
 fn open_group(
     boot: &Boot<'_>,
     dir: &Path,
+    pinned: &PinnedDir,
     (placement, group): (&Placement, usize),
     security: &SecurityOptions,
     first: Option<&Node>,
 ) -> anyhow::Result<Node> {
+    directory::include(pinned, dir)?;
     let (settings, count) = (boot.settings, placement.count());
     let (mut options, mut storage) = (options(settings, dir.to_owned())?, storage(settings));
     if group == 0
@@ -109,6 +118,7 @@ fn open_group(
         let disk: Arc<dyn queen_io::Disk> = Arc::new(RealDisk);
         queen_raft::load_staged(&disk, dir, settings.node_number()?)?;
     }
+    directory::include_parts(pinned, dir)?;
     let advise = || advise(Path::new(&settings.dir));
     let lmdb = LmdbOptions::for_disk(dir)?;
     let parts = NodeParts {
@@ -133,6 +143,8 @@ fn open_group(
             advise();
         }
     })?;
+    // A first start has only now created them.
+    directory::include_parts(pinned, dir)?;
     node.api().set_default_preset(settings.default_preset.0);
     node.api().set_default_retry_delay(u32::try_from(settings.retry_delay_ms).unwrap_or(u32::MAX));
     node.api().set_lag_cursors_max(settings.lag_cursors_max);
@@ -156,9 +168,10 @@ pub(crate) fn checkpoint(dir: &Path, environment: &Environment) -> anyhow::Resul
         peer_tls: None,
         address: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
     };
-    let (dir, _lock) = queen_offline::directory::acquire(dir)?;
+    let (dir, lock) = queen_offline::directory::acquire(dir)?;
+    let pinned = queen_offline::directory::pin(&dir, &dir, &lock)?;
     let group = (&Placement::default(), queen_groups::layout::number(&dir)?);
-    let node = open_group(&boot, &dir, group, &SecurityOptions::default(), None)?;
+    let node = open_group(&boot, &dir, &pinned, group, &SecurityOptions::default(), None)?;
     node.stop().map_err(|reason| anyhow::anyhow!(reason))
 }
 

@@ -12,6 +12,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use queen_io::pinned_path;
+
 use crate::GROUPS_MAX;
 
 /// The file in the root that records the number of groups.
@@ -105,7 +107,8 @@ pub fn record(root: &Path, count: usize) -> Result<(), LayoutError> {
 
 fn write(root: &Path, path: &Path, text: &str) -> io::Result<()> {
     let dir = path.parent().unwrap_or(root);
-    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(pinned_path(dir)?)?;
+    let path = pinned_path(path)?;
     let temporary = path.with_extension("tmp");
     let mut options = OpenOptions::new();
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
@@ -113,7 +116,7 @@ fn write(root: &Path, path: &Path, text: &str) -> io::Result<()> {
     file.sync_all()?;
     std::fs::rename(&temporary, path)?;
     let mut below_root = dir.ancestors().take_while(|dir| dir.starts_with(root));
-    below_root.try_for_each(|dir| File::open(dir)?.sync_all())
+    below_root.try_for_each(|dir| File::open(pinned_path(dir)?)?.sync_all())
 }
 
 fn read_number(path: &Path) -> Result<Option<usize>, LayoutError> {

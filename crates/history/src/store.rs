@@ -6,6 +6,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
+use queen_io::pinned_path;
 use redb::{Database, Error, ReadOnlyTable, ReadableDatabase, TableDefinition};
 
 use crate::verified_file::VerifiedFile;
@@ -55,7 +56,8 @@ impl Store {
 
     fn with<T>(&self, work: impl FnOnce(&Database) -> Result<T, Error>) -> io::Result<T> {
         let mut slot = self.database.lock();
-        if slot.take_if(|_| matches!(self.path.try_exists(), Ok(false))).is_some() {
+        let path = pinned_path(&self.path)?;
+        if slot.take_if(|_| matches!(path.try_exists(), Ok(false))).is_some() {
             tracing::warn!("{} was deleted and starts empty", self.path.display());
         }
         let database = slot.take().map_or_else(|| self.load(), Ok).map_err(io::Error::other)?;
@@ -102,8 +104,9 @@ impl Store {
         file.set_len(0)?;
         let database = open_database(file)?;
         commit(&database, fill)?;
-        fs::rename(&temporary, &self.path)?;
-        File::open(self.path.with_file_name("."))?.sync_all()?;
+        let path = pinned_path(&self.path)?;
+        fs::rename(pinned_path(&temporary)?, &path)?;
+        File::open(path.with_file_name("."))?.sync_all()?;
         Ok(database)
     }
 }
@@ -136,6 +139,7 @@ fn open_database(file: File) -> Result<Database, Error> {
 }
 
 fn open_file(path: &Path) -> io::Result<File> {
+    let path = pinned_path(path)?;
     // As everywhere in the data directory, nothing is written through a link.
     if path.symlink_metadata().is_ok_and(|entry| !entry.is_file()) {
         return Err(io::Error::new(

@@ -4,10 +4,11 @@ mod file_system;
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::ErrorKind;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use queen_io::{PinnedDir, pinned_path};
 
 use crate::examine::lock::{open_plain, resolved};
 
@@ -23,6 +24,19 @@ pub fn acquire(path: &Path) -> anyhow::Result<(PathBuf, File)> {
     file_system::warn(&dir);
     let lock = lock(&dir)?;
     Ok((dir, lock))
+}
+
+/// Pins the directory and checks the lock that [`acquire`] has returned for `path`.
+///
+/// # Errors
+/// The path leads to another directory by now.
+pub fn pin(path: &Path, dir: &Path, lock: &File) -> anyhow::Result<PinnedDir> {
+    let failed = || format!("QUEEN_RAFT_DIR={} has changed during the start", path.display());
+    let pinned = PinnedDir::new(dir, path).with_context(failed)?;
+    let found = pinned_path(&dir.join("queen.lock"))?.metadata().with_context(failed)?;
+    let locked = lock.metadata().with_context(failed)?;
+    anyhow::ensure!((found.dev(), found.ino()) == (locked.dev(), locked.ino()), failed());
+    Ok(pinned)
 }
 
 fn make_dir(dir: &Path) -> anyhow::Result<()> {

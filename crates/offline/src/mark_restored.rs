@@ -42,6 +42,7 @@ pub fn run_with(args: &Args, environment: &Environment) -> ExitCode {
 }
 
 fn mark_stopped(dir: &Path, environment: &Environment) -> Result<ExitCode, Failure> {
+    let _pinned = lock::pin(dir)?;
     let _lock = lock::take(dir)?;
     if !dir.join("qlog").is_dir() {
         return Err(Failure::said(format!("{} contains no node data", dir.display())));
@@ -119,5 +120,5 @@ pub(crate) fn mark(root: &Path) -> Result<(), Failure> {
 pub(crate) fn unmark(root: &Path) -> Result<(), Failure> {
     let dirs = (0..).map(|group| layout::group_dir(root, group)).take_while(|dir| dir.is_dir());
     let mut marks = dirs.map(|dir| dir.join(queen_broker::restored::NAME)).filter(|it| it.exists());
-    marks.try_for_each(|mark| std::fs::remove_file(&mark).map_err(said(&mark, "cannot be removed")))
+    marks.try_for_each(|mark| RealDisk.remove_file(&mark).map_err(said(&mark, "cannot be removed")))
 }

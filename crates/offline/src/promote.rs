@@ -66,6 +66,7 @@ fn promote(
     checkpoint: Checkpoint,
 ) -> Result<ExitCode, Failure> {
     let dir = &*lock::resolved(&args.dir);
+    let _pinned = lock::pin(dir)?;
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     // A restored backup has a store and was never locked.
     if lock::take(dir)?.is_none() && !doctor::target(dir, environment)?.store_dir().is_dir() {

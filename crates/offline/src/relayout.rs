@@ -74,6 +74,7 @@ fn make(args: &Args, environment: &Environment) -> Result<ExitCode, Failure> {
     let settings = NodeSettings::read(environment);
     let settings = settings.map_err(|error| Failure::said(queen_cli::fatal::text(&error)))?;
     let from = doctor::target(&lock::resolved(&args.from), environment)?;
+    let _pinned_old = lock::pin(&from.dir)?;
     let _old = lock::take(&from.dir)?;
     if !from.qlog_dir().is_dir() && !from.store_dir().is_dir() {
         let dir = args.from.display();
@@ -85,6 +86,7 @@ fn make(args: &Args, environment: &Environment) -> Result<ExitCode, Failure> {
     let partial = beside(&to, "partial")?;
     let to = partial.with_file_name(to.file_name().unwrap_or_default());
     check_apart(&args.from, &to)?;
+    let _pinned_new = lock::pin_parent(&to)?;
     let _new = if to.is_dir() { lock::take(&to)? } else { None };
     let job = Job {
         from,
@@ -174,7 +176,7 @@ fn check_apart(from: &Path, to: &Path) -> Result<(), Failure> {
 /// What was refused leaves no empty directory behind.
 fn remove_if_empty(partial: &Path) -> Result<(), Failure> {
     use io::ErrorKind::{DirectoryNotEmpty, NotFound};
-    match std::fs::remove_dir(partial) {
+    match RealDisk.remove_dir(partial) {
         Err(error) if matches!(error.kind(), NotFound | DirectoryNotEmpty) => Ok(()),
         removed => removed.map_err(said(partial, "cannot be removed")),
     }

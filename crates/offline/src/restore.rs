@@ -18,7 +18,7 @@ use queen_cli::watch::{copying, watched};
 use queen_cli::{counted, ended};
 use queen_config::Environment;
 use queen_doctor::Verdict;
-use queen_io::RealDisk;
+use queen_io::{Disk, RealDisk};
 
 use crate::examine::doctor;
 use crate::groups;
@@ -58,7 +58,7 @@ fn restore(args: &Args, environment: &Environment) -> Result<ExitCode, Failure> 
     crate::mark_restored::unmark(&growing)?;
     let manifest = unpack(&args.from, &growing).inspect_err(|_| {
         // What was unpacked is gone on with; of what was no backup nothing is left. This fails where there is something.
-        drop(std::fs::remove_dir(&growing));
+        drop(RealDisk.remove_dir(&growing));
     })?;
     let reports = groups::examine(&growing, &growing, environment)?;
     let mut output = Output::new();

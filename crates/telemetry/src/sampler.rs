@@ -5,12 +5,13 @@ pub mod queues;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use queen_api::Api;
 use queen_history::{Count, DiskUsage, Gauge, History, Row};
 use queen_host::usage::{processor_us, resident_bytes, virtual_bytes};
-use queen_io::{Disk, RealDisk};
+use queen_clock::LeaderClock;
+use queen_io::{SystemClock, Disk, RealDisk};
 use queen_traffic::HttpStats;
 use tokio::sync::oneshot;
 use tracing::warn;
@@ -48,6 +49,8 @@ impl Sampler {
         let (mut before, mut since) = (self.counters().map(|(_, value)| value), Instant::now());
         let (mut looks, mut late, mut latest) = (0_u64, 0_u64, 0_u64);
         let (mut all_looks, mut all_late) = (0_u32, Duration::ZERO);
+        // A row from the future would expire the whole history.
+        let clock = LeaderClock::new(Arc::new(SystemClock::new()));
         loop {
             let asked = Instant::now();
             let is_last = tokio::time::timeout(LOOK, &mut stop).await.is_ok();
@@ -63,7 +66,7 @@ impl Sampler {
             }
             let late_each = late.checked_div(looks).unwrap_or(0);
             let gauges = [(Gauge::LoopLagUs, late_each), (Gauge::LoopLagMostUs, latest)];
-            let minute = minute();
+            let minute = minute(&clock);
             self.keep(minute, self.row(&mut before, since.elapsed(), &gauges)).await;
             if let Some(queues) = &mut queues {
                 queues.keep(minute).await;
@@ -141,9 +144,9 @@ impl Sampler {
 }
 
 /// Minutes since 1970.
-fn minute() -> u32 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u32::try_from(since.as_secs() / 60).unwrap_or(u32::MAX)
+fn minute(clock: &LeaderClock) -> u32 {
+    clock.follow_wall();
+    u32::try_from(clock.own().0 / 60_000_000).unwrap_or(u32::MAX)
 }
 
 /// The value of a series, summed over the Raft groups; 0 when it is not there.

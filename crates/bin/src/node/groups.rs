@@ -8,6 +8,7 @@ use queen_api::Api;
 use queen_broker::{Node, NodeOptions, StorageOptions};
 use queen_config::NodeSettings;
 use queen_groups::{Placement, layout, raft_address};
+use queen_io::PinnedDir;
 use queen_raft::{Member, SecurityOptions};
 
 use crate::start::Boot;
@@ -16,6 +17,7 @@ use crate::start::Boot;
 pub(super) fn open(
     boot: &Boot<'_>,
     root: &Path,
+    pinned: &PinnedDir,
     placement: &Placement,
     security: &SecurityOptions,
 ) -> anyhow::Result<Vec<Node>> {
@@ -36,6 +38,7 @@ pub(super) fn open(
         let opened = super::open_group(
             boot,
             &layout::group_dir(root, group),
+            pinned,
             (placement, group),
             security,
             first,

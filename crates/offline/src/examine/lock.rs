@@ -5,7 +5,10 @@ use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use queen_cli::backup::said;
 use queen_cli::failure::Failure;
+use queen_groups::{GROUPS_MAX, layout};
+use queen_io::{PinnedDir, pinned_path};
 use rustix::fs::OFlags;
 
 /// The directory itself, where its name is that of a symbolic link to it: what is synced and locked are directories.
@@ -18,11 +21,36 @@ pub(crate) fn resolved(dir: &Path) -> PathBuf {
 /// Opens a file that is one: a symbolic link would lead out of the directory, and nobody may ever be at the other end of a fifo.
 pub(crate) fn open_plain(path: &Path, options: &mut OpenOptions) -> std::io::Result<File> {
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
-    let file = options.custom_flags(flags.bits().cast_signed()).open(path)?;
+    let file = options.custom_flags(flags.bits().cast_signed()).open(pinned_path(path)?)?;
     if file.metadata()?.is_file() {
         return Ok(file);
     }
     Err(std::io::Error::new(ErrorKind::InvalidInput, "is not a regular file"))
+}
+
+/// Keeps a command that writes in one data directory, wherever its path leads later. It precedes
+/// the lock, which is then taken in the same directory.
+pub(crate) fn pin(dir: &Path) -> Result<PinnedDir, Failure> {
+    require_dir(dir)?;
+    let pinned = PinnedDir::new(dir, dir).map_err(said(dir, "cannot be opened"))?;
+    for group in (1..GROUPS_MAX).map(|group| layout::group_dir(dir, group)) {
+        pinned.include(&group).map_err(said(&group, "cannot be opened"))?;
+    }
+    Ok(pinned)
+}
+
+/// The same for a directory that is built beside `dir` and then renamed. The working directory
+/// needs no pin.
+pub(crate) fn pin_parent(dir: &Path) -> Result<Option<PinnedDir>, Failure> {
+    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
+    parent.map(|it| PinnedDir::new(it, it).map_err(said(it, "cannot be opened"))).transpose()
+}
+
+fn require_dir(dir: &Path) -> Result<(), Failure> {
+    if dir.is_dir() {
+        return Ok(());
+    }
+    Err(Failure::said(format!("{} is not a directory", dir.display())))
 }
 
 /// Takes the lock; `None` where there is no lock file, because no node has ever been there.
@@ -30,9 +58,7 @@ pub(crate) fn open_plain(path: &Path, options: &mut OpenOptions) -> std::io::Res
 /// # Errors
 /// When a node is at work, or the directory is none.
 pub(crate) fn take(dir: &Path) -> Result<Option<File>, Failure> {
-    if !dir.is_dir() {
-        return Err(Failure::said(format!("{} is not a directory", dir.display())));
-    }
+    require_dir(dir)?;
     let path = dir.join("queen.lock");
     // NFS grants an exclusive lock only on a descriptor that may write. A shared lock also keeps a node out.
     let mut opened = open_plain(&path, OpenOptions::new().read(true).write(true));

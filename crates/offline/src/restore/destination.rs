@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use queen_cli::backup::{beside, put_in_place, said, take_dir};
 use queen_cli::failure::Failure;
 use queen_groups::layout;
-use queen_io::{Disk, RealDisk};
+use queen_io::{Disk, PinnedDir, RealDisk, pinned_path};
 use rustix::fs::{Access, access};
 
 use crate::directory::USUAL;
@@ -35,6 +35,7 @@ pub(super) struct Destination {
     pub(super) staging: PathBuf,
     /// Keep other restores and nodes out, if `staging` is inside `dir`.
     locks: Option<(File, Option<File>)>,
+    _pinned: Option<PinnedDir>,
 }
 
 impl Destination {
@@ -44,8 +45,11 @@ impl Destination {
         let sibling = beside(&dir, "restoring");
         let is_parent_writable = access(dir.join(".."), Access::WRITE_OK).is_ok();
         if !dir.exists() || (sibling.is_ok() && is_parent_writable && list(&dir)?.is_empty()) {
-            return Ok(Self { dir, staging: sibling?, locks: None });
+            let staging = sibling?;
+            return Ok(Self { _pinned: lock::pin_parent(&dir)?, dir, staging, locks: None });
         }
+        // Without the directories of its groups, which are moved.
+        let pinned = PinnedDir::new(&dir, &dir).map_err(said(&dir, "cannot be listed"))?;
         let (staging, moving) = (dir.join(UNPACKING), dir.join(MOVING));
         let is_data =
             |name: &OsString| USUAL.iter().chain(&[UNPACKING, MOVING]).all(|own| name != own);
@@ -66,7 +70,7 @@ impl Destination {
             )?;
             put_in_place(&moving, &staging)?;
         }
-        Ok(Self { dir, staging, locks })
+        Ok(Self { dir, staging, locks, _pinned: Some(pinned) })
     }
 
     /// Makes the verified contents of `staging` the data directory, durably.
@@ -83,7 +87,8 @@ impl Destination {
 }
 
 fn list(dir: &Path) -> Result<Vec<OsString>, Failure> {
-    std::fs::read_dir(dir)
+    pinned_path(dir)
+        .and_then(std::fs::read_dir)
         .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect())
         .map_err(said(dir, "cannot be listed"))
 }
