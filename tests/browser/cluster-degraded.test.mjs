@@ -26,3 +26,10 @@ test("the system page warns and marks the node", async () => {
   await dash.page.getByRole("row", { name: /^3 / }).getByText("unreachable", { exact: true }).waitFor();
   assert.deepEqual(dash.trouble, []);
 });
+
+test("the system page shows the disks and clocks of the live nodes", async () => {
+  await dash.go("system");
+  for (const name of [/^1 /, /^2 /]) {
+    await dash.page.getByRole("row", { name }).filter({ hasText: /\d+%.* free.*under 1 s/s }).waitFor();
+  }
+});

@@ -6,4 +6,5 @@ pub(crate) mod full;
 pub(crate) mod full_cluster;
 mod hung;
 mod kills;
+mod uneven;
 pub(crate) mod volume;

@@ -141,7 +141,7 @@ impl Served {
     }
 
     /// Pops and acknowledges; the id, and the first status that is not 200.
-    fn consume(&self) -> Result<String, u16> {
+    pub(super) fn consume(&self) -> Result<String, u16> {
         let (status, popped) = self.pop();
         let Some((id, ack)) = popped else { return Err(status) };
         match self.ask("POST", "/api/v1/ack", &ack) {

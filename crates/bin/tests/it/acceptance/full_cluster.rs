@@ -52,7 +52,7 @@ impl Members {
         members
     }
 
-    fn start(&mut self, node: usize) {
+    pub(super) fn start(&mut self, node: usize) {
         let cluster = member_options(node, &self.ports);
         // The marks leave room for a checkpoint on so small a volume.
         let space =
@@ -65,7 +65,7 @@ impl Members {
         self.nodes.insert(node, Served::with_options(&self.volumes[node], &options));
     }
 
-    fn stop(&mut self, node: usize) {
+    pub(super) fn stop(&mut self, node: usize) {
         self.nodes.remove(&node).unwrap().stop().unwrap();
     }
 
@@ -78,7 +78,7 @@ impl Members {
     }
 
     /// Pushes through a node until it responds with this status.
-    fn push_until(&self, node: usize, status: u16) {
+    pub(super) fn push_until(&self, node: usize, status: u16) {
         let (text, mut number) = ("x".repeat(256 << 10), 0);
         wait_or(&format!("node {node} never responds with {status}"), || {
             number += 1;
@@ -86,7 +86,7 @@ impl Members {
         });
     }
 
-    fn delete_queue(&self) {
+    pub(super) fn delete_queue(&self) {
         let path = "/api/v1/resources/queues/q";
         let (status, response) = self.nodes[&self.leader()].ask("DELETE", path, "");
         assert_eq!(status, 200, "{response}");

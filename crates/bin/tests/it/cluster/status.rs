@@ -132,3 +132,33 @@ fn gathered_history_has_disk_usage_and_names_missing_nodes() {
         );
     }
 }
+
+#[test]
+fn followers_report_their_sync_time() {
+    let trio = Trio::with_message(&[]);
+    let [leader, follower, _] = trio.leader_first();
+    wait_positive(&trio, follower, "queen_raft_log_fsync_duration_seconds_sum");
+    wait_or("the leader has no report of its follower", || {
+        let members = trio.json(leader, "GET", "/api/v1/raft/members", "");
+        let report = &members["members"][follower]["report"];
+        report["syncUs"].as_u64() > Some(0) && report["clockOffsetMs"].is_i64()
+    });
+}
+
+#[test]
+fn a_node_that_waits_to_join_does_not_wait_for_a_leader() {
+    let mut trio = Trio::new(&[("QUEEN_RAFT_JOIN", "true")]);
+    trio.restart(0);
+    wait_or("the node does not start", || trio.health(0).1["raft"]["role"] == "learner");
+    let leader_wait = std::time::Duration::from_secs(8);
+    for (method, path, body) in [
+        ("POST", "/api/v1/push", r#"{"items":[{"queue":"q","payload":1}]}"#),
+        ("GET", "/api/v1/pop/queue/q", ""),
+        ("GET", "/api/v1/resources/queues", ""),
+    ] {
+        let sent = std::time::Instant::now();
+        let (status, response) = trio.call(0, method, path, body);
+        assert!(status == 503 && response.contains("waiting to be added"), "{status} {response}");
+        assert!(sent.elapsed() < leader_wait, "{path} waited for a leader");
+    }
+}
