@@ -19,6 +19,8 @@ const LINKED_SECONDS: &str = "15";
 /// The same for a whole node without a cluster.
 const ALONE_SEEDS: u64 = 4;
 const ALONE_SECONDS: &str = "10";
+/// One for each situation of the volumes. They also reach each kind of clock step.
+const UNEVEN_SEEDS: u64 = 5;
 /// Seeds of a single node, and the power cuts of each.
 const SINGLE_SEEDS: u64 = 20;
 const SINGLE_CUTS: &str = "5";
@@ -39,10 +41,11 @@ pub(crate) fn run(program: &str, args: &[String]) -> anyhow::Result<()> {
 
 /// Runs the single nodes and the clusters of the gate: each counts as one.
 pub(crate) fn simulations(seed: u64) -> anyhow::Result<Tally> {
-    let runs: [(u64, &[&str]); 4] = [
+    let runs: [(u64, &[&str]); 5] = [
         (SINGLE_SEEDS, &["--single", SINGLE_CUTS]),
         (ALONE_SEEDS, &["--alone", "--seconds", ALONE_SECONDS]),
         (GATE_SEEDS, &["--gate", "yes", "--seconds", GATE_SECONDS]),
+        (UNEVEN_SEEDS, &["--gate", "yes", "--uneven"]),
         (LINKED_SEEDS, &["--gate", "yes", "--linked", "yes", "--seconds", LINKED_SECONDS]),
     ];
     let factor = if seed == 1 { 1 } else { OTHER_SEED_FACTOR };

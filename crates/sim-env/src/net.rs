@@ -98,6 +98,8 @@ struct Inner {
     cuts: BTreeSet<(u64, u64)>,
     /// From whom to whom everything takes this much longer.
     slow: BTreeMap<(u64, u64), Duration>,
+    /// The nodes that receive at a lower bandwidth, in bytes per ms.
+    throttles: BTreeMap<u64, u64>,
     /// From whom to whom connects are refused.
     rejects: BTreeSet<(u64, u64)>,
     /// From whom to whom connections carry nothing, in either direction. Those that the other node opened still work.
@@ -122,6 +124,7 @@ impl Net {
             listeners: BTreeMap::new(),
             cuts: BTreeSet::new(),
             slow: BTreeMap::new(),
+            throttles: BTreeMap::new(),
             rejects: BTreeSet::new(),
             firewalls: BTreeSet::new(),
             wires: BTreeMap::new(),
@@ -170,6 +173,13 @@ impl Net {
     /// Makes everything from one node to the other take longer.
     pub fn slow(&self, from: u64, to: u64, by: Duration) {
         self.0.lock().slow.insert((from, to), by);
+    }
+
+    /// Limits the bandwidth from each other node to this one, or lifts the limit.
+    pub fn throttle(&self, to: u64, bytes_per_ms: Option<u64>) {
+        let inner = &mut *self.0.lock();
+        let usual = inner.delays.bytes_per_ms;
+        inner.throttles.insert(to, bytes_per_ms.map_or(usual, |limit| limit.min(usual).max(1)));
     }
 
     /// Takes all cuts and slowness away, or those of one direction; what was held back comes a little later.
@@ -225,7 +235,8 @@ impl Inner {
     /// it lets a single packet pass a bulk transfer of another connection.
     fn transmit(&mut self, way: (u64, u64), bytes: u64) -> Instant {
         let now = Instant::now();
-        let takes = Duration::from_micros(bytes * 1000 / self.delays.bytes_per_ms);
+        let bytes_per_ms = self.throttles.get(&way.1).unwrap_or(&self.delays.bytes_per_ms);
+        let takes = Duration::from_micros(bytes * 1000 / bytes_per_ms);
         let (free_at, sent) = self.wires.entry(way).or_insert((now, 0));
         *free_at = now.max(*free_at) + takes;
         *sent += bytes;

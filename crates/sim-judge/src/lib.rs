@@ -299,6 +299,7 @@ impl Judge {
         }
     }
 
+    /// How often something has happened.
     pub fn counted(&self, what: &str) -> u64 {
         self.inner.lock().counts.get(what).copied().unwrap_or_default()
     }

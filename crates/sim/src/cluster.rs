@@ -19,7 +19,6 @@ mod alone;
 mod client;
 #[cfg(test)]
 mod doctor;
-mod judge;
 mod linked;
 mod liveness;
 mod nemesis;
@@ -29,6 +28,7 @@ mod scenarios;
 mod sizes;
 #[cfg(test)]
 mod steps;
+mod uneven;
 #[cfg(test)]
 mod upgrade;
 mod world;
@@ -42,6 +42,7 @@ use queen_record::hash::queue_id;
 use queen_record::ids::{Offset, Tenant};
 use queen_sim_env::net::{Delays, Net};
 use queen_sim_env::trace::Trace;
+use queen_sim_judge::{Content, Judge, Message};
 use tokio::time::{Instant, sleep};
 
 use crate::history::NAMESPACE;
@@ -50,11 +51,11 @@ use crate::rng::Rng;
 pub(crate) use alone::record;
 pub use alone::run_alone;
 use client::{Client, Work};
-use judge::{Content, Judge, Message};
 pub use linked::{linked_happenings, run_linked};
 use nemesis::{Nemesis, admit};
 use node::{LiveNode, Sizes, Watchers};
 use sizes::sizes;
+pub use uneven::{run_uneven, uneven_happenings};
 use world::World;
 
 /// Where messages come in, and where the pipeline puts what it makes of them.
@@ -292,7 +293,9 @@ async fn finish(world: &World, clients: Vec<tokio::task::JoinHandle<()>>, rng: &
         judge.violated(format!("J11 nobody leads {SERVES_WITHIN:?} after everything was healed"));
         return;
     }
-    client::check_operations(judge);
+    if !world.sizes.is_uneven {
+        client::check_operations(judge);
+    }
     for node in world.nodes().into_iter().filter(|_| !world.sizes.is_alone) {
         if !admit(world, node, Instant::now() + SERVES_WITHIN).await {
             judge.violated(format!("J11 node {node} cannot be made a voter"));

@@ -14,8 +14,18 @@ use crate::node;
 use crate::shell::{self, capture, tail};
 
 /// The crates that are not part of the program, or whose tests run on the simulator.
-pub(super) const EXTENDED: [&str; 9] =
-    ["bench", "conformance", "manual", "relayout", "rollout", "sim", "sim-env", "tidy", "xtask"];
+pub(super) const EXTENDED: [&str; 10] = [
+    "bench",
+    "conformance",
+    "manual",
+    "relayout",
+    "rollout",
+    "sim",
+    "sim-env",
+    "sim-judge",
+    "tidy",
+    "xtask",
+];
 const LIMIT: Duration = Duration::from_hours(2);
 
 /// A Cargo target that has tests.

@@ -10,7 +10,8 @@ use std::time::Instant;
 use clap::builder::BoolishValueParser;
 use clap::{ArgAction, Parser};
 use queen_sim::cluster::{
-    Faults, Plan, Report, happenings, linked_happenings, run, run_alone, run_linked,
+    Faults, Plan, Report, happenings, linked_happenings, run, run_alone, run_linked, run_uneven,
+    uneven_happenings,
 };
 
 /// A run is thousands of small allocations.
@@ -23,6 +24,7 @@ const THREADS: usize = 2;
 /// Run deterministic cluster simulations with all fault classes, one per seed
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask simulate")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
 struct Options {
     /// Number of seeds
     #[arg(long, value_name = "N", default_value_t = 40)]
@@ -50,6 +52,10 @@ struct Options {
     /// Run a whole node without a cluster, on LMDB; every fourth seed fills its volume
     #[arg(long = "alone", conflicts_with_all = ["nodes", "is_gate", "is_linked"])]
     is_alone: bool,
+    /// Fill three volumes of different sizes, slow down snapshots, and step one clock by up to a year
+    #[arg(long = "uneven")]
+    #[arg(conflicts_with_all = ["seconds", "nodes", "is_linked", "is_alone", "single"])]
+    is_uneven: bool,
     /// Run a single node with its log thread and LMDB store instead, through this many power cuts
     #[arg(long, value_name = "CUTS")]
     #[arg(conflicts_with_all = ["seconds", "nodes", "trace", "is_gate", "is_linked", "is_alone", "only", "dropped"])]
@@ -99,6 +105,7 @@ fn simulate(options: &Options) -> Result<bool, String> {
                     let run = match options {
                         Options { is_alone: true, .. } => run_alone,
                         Options { is_linked: true, .. } => run_linked,
+                        Options { is_uneven: true, .. } => run_uneven,
                         _ => run,
                     };
                     let report = run(&plan(options, options.seed + at));
@@ -114,7 +121,7 @@ fn simulate(options: &Options) -> Result<bool, String> {
         std::fs::write(path, trace).map_err(|error| format!("{path}: {error}"))?;
     }
     sum.print(started.elapsed().as_secs_f64());
-    let mut missing = if options.is_gate { sum.missing(options.is_linked) } else { Vec::new() };
+    let mut missing = if options.is_gate { sum.missing(options) } else { Vec::new() };
     if let Some(word) = &options.only
         && !sum.counts.keys().any(|what| what.starts_with("fault ") && what.contains(word))
     {
@@ -163,16 +170,17 @@ impl Sum {
         }
         let Options { seconds, nodes, .. } = options;
         if !report.violations.is_empty() {
-            let (seed, mut others) = (report.seed, String::new());
-            others.extend((!options.is_alone).then(|| format!(" --nodes {nodes}")));
+            let seed = report.seed;
+            let mut others = match options {
+                Options { is_uneven: true, .. } => " --uneven".to_owned(),
+                Options { is_alone: true, .. } => format!(" --seconds {seconds} --alone"),
+                _ => format!(" --seconds {seconds} --nodes {nodes}"),
+            };
             let words = |name, of: &str| format!(" {name} '{of}'");
             others.extend(options.is_linked.then(|| words("--linked", "yes")));
-            others.extend(options.is_alone.then_some(" --alone"));
             others.extend(options.only.iter().map(|word| words("--only", word)));
             others.extend(options.dropped.iter().map(|site| words("--drop-sync", site)));
-            println!(
-                "seed {seed}: cargo xtask simulate --seed {seed} --seeds 1 --seconds {seconds}{others}"
-            );
+            println!("seed {seed}: cargo xtask simulate --seed {seed} --seeds 1{others}");
             for violation in &report.violations {
                 println!("  {violation}");
             }
@@ -186,15 +194,17 @@ impl Sum {
     }
 
     /// What must have happened, so that the runs show something, and did not; half of all operations must be answered.
-    fn missing(&self, is_linked: bool) -> Vec<String> {
+    fn missing(&self, options: &Options) -> Vec<String> {
         let count = |what: &str| self.counts.get(what).copied().unwrap_or_default();
-        let mut missing: Vec<String> = if is_linked {
+        let mut missing: Vec<String> = if options.is_uneven {
+            uneven_happenings().filter(|what| count(what) == 0).map(str::to_owned).collect()
+        } else if options.is_linked {
             linked_happenings().filter(|what| count(what) == 0).map(str::to_owned).collect()
         } else {
             happenings().filter(|what| count(what) == 0).map(str::to_owned).collect()
         };
         // Clients of linked clusters also call the standby, and wait during switchovers.
-        if !is_linked && count("answered") * 2 < count("operations") {
+        if !options.is_linked && count("answered") * 2 < count("operations") {
             missing.push("half of the operations answered".to_owned());
         }
         missing

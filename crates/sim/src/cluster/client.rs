@@ -6,6 +6,7 @@ mod compaction;
 mod control;
 mod filters;
 mod idempotency;
+pub(super) mod lifetimes;
 mod limits;
 mod locks;
 mod open_transactions;
@@ -13,6 +14,7 @@ mod operator;
 pub(super) mod retries;
 pub(super) mod schedules;
 mod stream;
+pub(super) mod volumes;
 
 use std::time::Duration;
 
@@ -21,9 +23,9 @@ use queen_broker::api::{
     PopRequest, PushAnswer, PushStatus, Pushes, TransactionAnswer,
 };
 use queen_record::ids::{PartitionId, Tenant, Uuid};
+use queen_sim_judge::{Delivery, Judge, output_of};
 use tokio::time::sleep;
 
-use super::judge::{Delivery, Judge, output_of};
 use super::world::World;
 use crate::calls::{message, pop, timer};
 use crate::client::keys;

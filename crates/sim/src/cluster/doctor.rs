@@ -10,9 +10,9 @@ use queen_io::sim::Explorer;
 use queen_raft::{STAGED, load_staged};
 use queen_sim_env::net::{Delays, Net};
 use queen_sim_env::trace::Trace;
+use queen_sim_judge::Judge;
 use tokio::time::sleep;
 
-use super::judge::Judge;
 use super::liveness::{settled_leader, write};
 use super::node::{Sizes, Watchers};
 use super::world::{End, World};

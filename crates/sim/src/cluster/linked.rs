@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_broker::standby::{DemotionToken, FollowerState, LinkError, LinkStatus, Standby};
+use queen_sim_judge::{Judge, SECOND_CLUSTER};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::judge::Judge;
 use super::nemesis::{Nemesis, admit};
 use super::node::LiveNode;
 use super::world::{End, World};
@@ -28,8 +28,6 @@ use crate::rng::Rng;
 use history::History;
 pub(crate) use link::Linking;
 
-/// The node IDs of the second cluster are above this.
-pub(crate) const SECOND_CLUSTER: u64 = 100;
 /// The timeout of one request to demote or promote.
 const REQUEST_MAX: Duration = Duration::from_secs(3);
 /// The longest pause before a quick failback. Some nodes may not have applied the switchover yet.

@@ -314,9 +314,11 @@ impl Nemesis {
         let node = self.leader_or_any();
         let Some(disk) = self.world.disk(node) else { return };
         let most = 16 << 10 << self.rng.below(10);
-        self.world.resize_disk(node, disk.used_bytes() + self.rng.below(most));
+        self.world.excuse(node);
+        self.world.set_capacity(node, disk.used_bytes() + self.rng.below(most));
         self.a_while().await;
-        self.world.resize_disk(node, self.world.sizes.volume_bytes);
+        self.world.excuse(node);
+        self.world.set_capacity(node, self.world.sizes.volume_bytes);
     }
 
     /// Hangs a disk, usually the leader's. The next fault may come while it still hangs.

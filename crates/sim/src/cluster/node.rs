@@ -27,13 +27,13 @@ use queen_sim_env::lmdb::SimLmdb;
 use queen_sim_env::net::{Life, Net, address_of};
 use queen_sim_env::power::{Power, PoweredDisk};
 use queen_sim_env::trace::Trace;
+use queen_sim_judge::Judge;
 use queen_state::State;
 use queen_store::{Checkpoint, DiskStore};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::alone::{Recorder, Recording};
-use super::judge::Judge;
 use super::linked::Linking;
 use super::sizes::DEAD_LETTERS_MAX;
 pub(crate) use super::sizes::Sizes;
@@ -277,7 +277,7 @@ pub(crate) async fn start(
     let qlog = core.machine().reader().qlog().clone();
     let applied = state.read().applied();
     watchers.trace.note(format_args!("node {node} opens at entry {applied}"));
-    if let Some((cluster, _)) = &member {
+    if let Some((cluster, _)) = member.as_ref().filter(|_| !birth.sizes.is_uneven) {
         cluster.set_log_retention(log_retention(&birth));
     }
     if let Some(history) = &birth.link.history {

@@ -8,9 +8,9 @@ use queen_broker::api::{KvAction, KvOp};
 use queen_raft::{Change, CutOff};
 use queen_sim_env::net::{Delays, Net};
 use queen_sim_env::trace::Trace;
+use queen_sim_judge::Judge;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::judge::Judge;
 use super::liveness::{BadDisk, BadLink, commits_without, serves, settled_leader, survives, write};
 use super::nemesis::{admit, change};
 use super::node::{LiveNode, Sizes, Watchers, member_of};

@@ -20,10 +20,13 @@ pub(crate) const DEAD_LETTERS_MAX: u64 = 24;
 
 /// What the nodes of a run have in common.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are separate settings")]
 pub(crate) struct Sizes {
     /// Whether the run has one node without a cluster, whose store is LMDB.
     pub is_alone: bool,
-    /// The capacity of each disk.
+    /// Whether the run is one of `uneven.rs`, whose members keep the shipped limits of their logs.
+    pub is_uneven: bool,
+    /// The usual capacity of a disk. A node with less may stop by itself.
     pub volume_bytes: u64,
     /// The messages that the operator stores to fill it.
     pub filling_bytes: u64,
@@ -56,6 +59,7 @@ pub(crate) fn sizes(rng: &mut Rng) -> Sizes {
     let election = 300 + rng.below(700);
     Sizes {
         is_alone: false,
+        is_uneven: false,
         volume_bytes: 256 << 20,
         filling_bytes: 0,
         segment_bytes: 4096 << rng.below(3),

@@ -5,9 +5,9 @@ use std::time::Duration;
 use queen_model::KINDS_VERSION;
 use queen_sim_env::net::{Delays, Net};
 use queen_sim_env::trace::Trace;
+use queen_sim_judge::Judge;
 use tokio::time::{Instant, sleep};
 
-use super::judge::Judge;
 use super::liveness::write;
 use super::node::Watchers;
 use super::world::{End, World};

@@ -234,6 +234,14 @@ impl World {
         }
     }
 
+    /// The same for a clock that the others outvote, so clients make no allowance for it.
+    pub(crate) fn misset_clock(&self, node: u64, ahead_us: i64) {
+        self.watchers.trace.note(format_args!("the clock of node {node} is {ahead_us} us ahead"));
+        if let Some(seat) = self.inner.lock().seats.get(&node) {
+            seat.clock.set_ahead_us(ahead_us);
+        }
+    }
+
     /// The wall clock of a node of either cluster.
     pub(crate) fn wall_us(&self, node: u64) -> Option<i64> {
         self.clusters().find_map(|it| Some(it.inner.lock().seats.get(&node)?.clock.wall_us()))
@@ -315,12 +323,25 @@ impl World {
     }
 
     /// Sets the capacity of a node's disk. Below the usual one, the node may stop by itself.
-    pub(crate) fn resize_disk(&self, node: u64, capacity: u64) {
+    pub(crate) fn set_capacity(&self, node: u64, capacity: u64) {
         if let Some(seat) = self.inner.lock().seats.get_mut(&node) {
             seat.disk.set_capacity(capacity);
             seat.capacity = capacity;
-            seat.is_excused = true;
         }
+    }
+
+    /// How full the disk of each node is.
+    pub(crate) fn used_percents(&self) -> Vec<u64> {
+        let inner = self.inner.lock();
+        inner.seats.values().map(|seat| seat.disk.used_bytes() * 100 / seat.capacity).collect()
+    }
+
+    /// Ends all nodes, and frees their disks.
+    pub(crate) fn discard(&self) {
+        for node in self.nodes() {
+            self.end(node, &End::Kill);
+        }
+        self.inner.lock().seats.clear();
     }
 
     /// The calls of all nodes that have failed for lack of space.

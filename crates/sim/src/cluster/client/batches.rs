@@ -2,9 +2,9 @@
 
 use queen_broker::api::{KvOp, KvOutcome, KvRead, KvResult};
 use queen_record::ids::Tenant;
+use queen_sim_judge::Seen;
 use queen_state::State;
 
-use super::super::judge::Seen;
 use super::{Client, text};
 use crate::client::keys;
 use crate::history::NAMESPACE;

@@ -25,6 +25,7 @@ use queen_broker::api::{
 };
 use queen_model::{Feature, OptionChanges, Partitions};
 use queen_record::ids::{Tenant, Uuid};
+use queen_sim_judge::Judge;
 use queen_state::State;
 use queen_transfer::{Item, Kind};
 use tokio::time::{Instant, sleep};
@@ -32,7 +33,6 @@ use tokio::time::{Instant, sleep};
 use super::control::DRAIN_WITHIN;
 use super::{CALL_MAX, Client, ack_items, held_of, leased_pop, text};
 use crate::calls::{message, timer};
-use crate::cluster::judge::Judge;
 use crate::cluster::sizes::DEAD_LETTERS_MAX;
 
 /// The start of the names of its queues.
@@ -196,7 +196,12 @@ impl Client {
     }
 
     /// The transactionIds of a partition's messages from an offset on.
-    async fn ids_in(&self, queue: &str, partition: &str, offset: u64) -> Option<Vec<String>> {
+    pub(super) async fn ids_in(
+        &self,
+        queue: &str,
+        partition: &str,
+        offset: u64,
+    ) -> Option<Vec<String>> {
         let fetched = self.fetch(queue, partition, offset).await?;
         Some(fetched.messages.iter().map(|message| text(&message.transaction_id)).collect())
     }

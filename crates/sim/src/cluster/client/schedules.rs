@@ -176,7 +176,10 @@ impl Client {
         Some(due)
     }
 
-    async fn change_timers(&self, changes: Vec<TimerChange>) -> Option<Vec<TimerResult>> {
+    pub(super) async fn change_timers(
+        &self,
+        changes: Vec<TimerChange>,
+    ) -> Option<Vec<TimerResult>> {
         let node = self.leader().await?;
         let changed =
             node.api.change_timers(Tenant::DEFAULT, changes, new_request(&node), CALL_MAX);

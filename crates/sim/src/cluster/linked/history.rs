@@ -13,10 +13,10 @@ use queen_broker::machine::Observer;
 use queen_model::{Effect, Entry, LinkEffect};
 use queen_qlog::Damage;
 use queen_record::ids::Micros;
+use queen_sim_judge::Judge;
 use queen_state::{Keyspace, State};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::cluster::judge::Judge;
 use crate::history::Digest;
 
 /// Rows are compared after one entry in this many.

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use queen_broker::standby::LinkStatus;
 use queen_sim_env::trace::Trace;
+use queen_sim_judge::Judge;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::{Linking, Pair, STEP_MAX};
-use crate::cluster::judge::Judge;
 use crate::cluster::world::{End, World};
 use crate::cluster::{begin_clients, live, within};
 use crate::rng::Rng;
