@@ -10,6 +10,7 @@ mod bench;
 mod chaos;
 mod ci;
 mod clients;
+mod clocks;
 mod coverage;
 mod cross;
 mod dashboard;
@@ -88,6 +89,7 @@ enum Command {
     Chaos(chaos::ChaosOptions),
     Flush(flush::Args),
     Volumes(volumes::Args),
+    Clocks(clocks::Args),
     Upgrade(chaos::upgrade::Args),
     Fixtures(fixtures::Args),
     Clients(clients::ClientsOptions),
@@ -158,6 +160,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Chaos(args) => chaos::chaos(&args),
         Command::Flush(args) => flush::flush(args),
         Command::Volumes(args) => volumes::volumes(args),
+        Command::Clocks(args) => clocks::clocks(args),
         Command::Upgrade(args) => chaos::upgrade::upgrade(args),
         Command::Fixtures(args) => fixtures::fixtures(args),
         Command::Clients(args) => clients::clients(&args),

@@ -74,7 +74,9 @@ impl ClockCheck {
         self.is_in_doubt()
             && match self.evidence {
                 _ if is_leading => true,
-                Evidence::Missing => !is_over(self.asking_since_us, AGREEMENT_WAIT_US, monotonic_us),
+                Evidence::Missing => {
+                    !is_over(self.asking_since_us, AGREEMENT_WAIT_US, monotonic_us)
+                }
                 Evidence::Majority(_) => true,
                 Evidence::Unsupported | Evidence::SoleVoter => false,
             }

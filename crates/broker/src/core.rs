@@ -380,7 +380,8 @@ impl Core {
         let reading = match self.clock_check.as_mut().zip(lifecycle.cluster.get()) {
             Some((check, cluster)) => {
                 let reading = check.read(clock, cluster, self.machine.is_leading());
-                let holds_reads = check.holds_reads(self.machine.is_leading(), reading.monotonic_us);
+                let holds_reads =
+                    check.holds_reads(self.machine.is_leading(), reading.monotonic_us);
                 lifecycle.reads_await_time.store(holds_reads, Ordering::Release);
                 reading
             }

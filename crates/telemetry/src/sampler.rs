@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use queen_api::Api;
+use queen_clock::LeaderClock;
 use queen_history::{Count, DiskUsage, Gauge, History, Row};
 use queen_host::usage::{processor_us, resident_bytes, virtual_bytes};
-use queen_clock::LeaderClock;
-use queen_io::{SystemClock, Disk, RealDisk};
+use queen_io::{Disk, RealDisk, SystemClock};
 use queen_traffic::HttpStats;
 use tokio::sync::oneshot;
 use tracing::warn;

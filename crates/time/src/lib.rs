@@ -13,7 +13,9 @@ use jiff::civil::date;
 use queen_record::ids::Micros;
 
 pub use parse::parse;
-pub use schedule::{OCCURRENCE_SUFFIX_BYTES, Schedule, ScheduleError, occurrence_id, occurrence_time};
+pub use schedule::{
+    OCCURRENCE_SUFFIX_BYTES, Schedule, ScheduleError, occurrence_id, occurrence_time,
+};
 
 const SECOND_US: i64 = 1_000_000;
 /// 0000-01-01T00:00:00Z; an earlier time has no four-digit year and is shown as this one.

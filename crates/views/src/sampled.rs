@@ -273,7 +273,10 @@ async fn walk_queue(views: &Weak<Views>, id: Uuid, target: &Target) -> Option<()
         let figures = gathering.finish(&node, &target, &mut lookups);
         // What it met is noted where it was met; the last good figures stay.
         if let (Ok(figures), Some(large)) = (figures, node.sampled.inner.lock().queues.get_mut(&id))
-            && large.figures.as_ref().is_none_or(|known| known.taken <= figures.taken || known.taken > node.clock.now())
+            && large
+                .figures
+                .as_ref()
+                .is_none_or(|known| known.taken <= figures.taken || known.taken > node.clock.now())
         {
             large.figures = Some(Arc::new(figures));
         }

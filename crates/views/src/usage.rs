@@ -60,8 +60,9 @@ fn share(bytes: u64, part: u64, whole: u64) -> u64 {
 /// The usage of every queue. The caller adds the volume and the store.
 pub fn usage(views: &Views, node: &NodeUsage) -> Result<Usage, CallError> {
     let qlog = views.reader.qlog();
-    let uptime_s =
-        u64::try_from((views.clock.monotonic_us() - views.started_us) / 1_000_000).unwrap_or(0).max(1);
+    let uptime_s = u64::try_from((views.clock.monotonic_us() - views.started_us) / 1_000_000)
+        .unwrap_or(0)
+        .max(1);
     let totals_of = |queue: &Queue| {
         let window_s = u64::try_from(queue.options.dedup_window_seconds).unwrap_or(0).max(1);
         Totals {

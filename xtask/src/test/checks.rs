@@ -11,7 +11,7 @@ use crate::dashboard::{self, Browser};
 use crate::device::{self, FileSystem};
 use crate::python::Python;
 use crate::{
-    api, bench, ci, cross, decode, demo, docs, examples, fixtures, flush, fuzz, generated,
+    api, bench, ci, clocks, cross, decode, demo, docs, examples, fixtures, flush, fuzz, generated,
     healthcheck, kafka, libraries, monitoring, node, operator, outbox, panics, procedures, readme,
     restart, schema, scripts, shell, sim, standby, suite, tidy, tutorial, volumes,
 };
@@ -122,6 +122,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     let (one, three) = if is_slow { (120, 180) } else { (30, 60) };
     let options = |run: &Run, seconds| ChaosOptions { seconds, seed: run.seed, ..ChaosOptions::default() };
     row!(Faults, "cache flushes", Deadlines(60), [BROKER, ROOT], |run| flush::run(&run.binary));
+    row!(Faults, "wrong clocks", Deadlines(30), [BROKER], |run| clocks::run(&run.binary));
     row!(Faults, "chaos", Deadlines(80), [BROKER, ROOT], move |run| chaos::run(&run.binary, &options(run, one)));
     row!(Faults, "chaos, three nodes", Deadlines(90), [BROKER, ROOT], move |run| {
         chaos::run(&run.binary, &ChaosOptions { nodes: 3, file_system: FileSystem::Xfs, ..options(run, three) })
@@ -194,6 +195,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Slow, "other platforms", Alone, [], |_| cross::check_platforms());
     row!(Slow, "monitoring", Alone, [BROKER], |run| monitoring::run(&run.binary));
     row!(Slow, "operator", Alone, [BROKER], |run| operator::run(&run.binary, 1));
+    row!(Slow, "small volumes, cluster", Alone, [BROKER, ROOT], |run| volumes::run_clusters(&run.binary));
     row!(Slow, "outbox", Alone, [BROKER], |run| outbox::run(&run.binary));
     row!(Slow, "generated clients", Alone, [BROKER, JAVA], |run| generated::run(&run.binary));
     row!(Slow, "generated calls", Alone, [BROKER], |run| schema::run(&run.binary, 60));

@@ -49,7 +49,9 @@ fn known(views: &Arc<Views>, target: &Target, limits: &DeliveryLimits) -> Option
         counts.get_mut(&target.number()).filter(|(it, _)| it.separator == limits.separator)?;
     let rest_us = FRESH_US.max(REST_FACTOR * (count.ended.0 - count.started.0));
     // A count from the future was made before the clock was corrected.
-    if (views.clock.now().0 - count.ended.0).abs() >= rest_us && !std::mem::replace(is_replaced, true) {
+    if (views.clock.now().0 - count.ended.0).abs() >= rest_us
+        && !std::mem::replace(is_replaced, true)
+    {
         let (views, target, limits) = (views.clone(), target.clone(), limits.clone());
         tokio::task::spawn_blocking(move || {
             let _turn = views.keys.walking.lock();
