@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
@@ -25,6 +25,9 @@ const VIEW_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than the timeout that a change passes to the node.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long members get to reach a commit index, and how often they are checked.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 const BODY_MAX: usize = 1 << 20;
 
 const RAFT: &str = "/api/v1/system/raft";
@@ -38,7 +41,10 @@ pub(crate) struct View {
     pub(crate) term: u64,
     pub(crate) joint: Option<Vec<Vec<Node>>>,
     pub(crate) change_in_flight: bool,
-    pub(crate) promote_max_lag: u64,
+    promote_max_lag: u64,
+    /// After [`Nodes::views`], the commit index at the start of that call.
+    #[serde(default)]
+    committed_index: u64,
     pub(crate) members: Vec<MemberView>,
 }
 
@@ -50,6 +56,30 @@ pub(crate) struct MemberView {
     pub(crate) live: bool,
     pub(crate) matched: Option<u64>,
     pub(crate) lag: Option<u64>,
+    #[serde(default)]
+    pub(crate) report: Report,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Report {
+    /// The space that the member lacks to send a snapshot.
+    pub(crate) copy_missing_bytes: u64,
+}
+
+impl View {
+    /// A small lag is not enough, because a few entries can be gigabytes.
+    pub(crate) fn is_current(&self, member: &MemberView) -> bool {
+        self.is_near(member) && member.matched >= Some(self.committed_index)
+    }
+
+    fn is_near(&self, member: &MemberView) -> bool {
+        member.live && member.lag.is_some_and(|lag| lag <= self.promote_max_lag)
+    }
+
+    fn has_member_catching_up(&self) -> bool {
+        self.members.iter().any(|member| self.is_near(member) && !self.is_current(member))
+    }
 }
 
 /// The running pods of a cluster. It has no `Debug`, which would print the token.
@@ -92,7 +122,25 @@ impl Nodes {
     }
 
     /// The leaders' views of all groups, through the first of `order` that has them, and that node.
+    ///
+    /// Under load some member always lacks the newest entries, so the members get a moment to
+    /// reach the commit indexes of the first response.
     pub(crate) async fn views(&self, order: &[Node]) -> anyhow::Result<(Node, Vec<View>)> {
+        let (mut contact, mut views) = self.read_views(order).await?;
+        let indexes: Vec<u64> = views.iter().map(|view| view.committed_index).collect();
+        let started = Instant::now();
+        while views.iter().any(View::has_member_catching_up) && started.elapsed() < CATCH_UP_TIMEOUT
+        {
+            tokio::time::sleep(CATCH_UP_INTERVAL).await;
+            (contact, views) = self.read_views(order).await?;
+            for (view, index) in views.iter_mut().zip(&indexes) {
+                view.committed_index = *index;
+            }
+        }
+        Ok((contact, views))
+    }
+
+    async fn read_views(&self, order: &[Node]) -> anyhow::Result<(Node, Vec<View>)> {
         let mut first_error = None;
         for &node in order {
             let path = format!("{RAFT}/membership");
@@ -201,6 +249,8 @@ fn views_of(body: &Value) -> anyhow::Result<Vec<View>> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
     use axum::Router;
     use axum::http::HeaderMap;
     use axum::routing::{get, put};
@@ -225,6 +275,32 @@ mod tests {
         assert_eq!(with(membership("leader")), Ok(2));
         assert_eq!(with(membership("follower")), Err("group 1 has no leader".into()));
         assert_eq!(with(json!({"code": "retry"})), Err("group 1 reports no membership".into()));
+    }
+
+    /// Whether a member is current that stays `lag` entries behind in the second of two groups.
+    /// That group commits five entries between two requests.
+    async fn is_current(lag: u64) -> bool {
+        let committed = Arc::new(AtomicU64::new(1000));
+        let respond = async move || {
+            let committed = committed.fetch_add(5, Ordering::Relaxed);
+            let mut second = membership("leader");
+            second["membership"]["committedIndex"] = committed.into();
+            second["membership"]["members"][0]["matched"] = (committed - lag).into();
+            second["membership"]["members"][0]["lag"] = lag.into();
+            json!({"groups": [{"body": membership("leader")}, {"body": second}]}).to_string()
+        };
+        let routes = Router::new().route("/api/v1/system/raft/membership", get(respond));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addresses = [(1, listener.local_addr().unwrap())].into();
+        tokio::spawn(axum::serve(listener, routes).into_future());
+        let (_, views) = Nodes { addresses, ..Nodes::default() }.views(&[1]).await.unwrap();
+        views.iter().all(|view| view.is_current(&view.members[0]))
+    }
+
+    #[tokio::test]
+    async fn a_member_is_current_once_it_has_the_first_commit_index_of_every_group() {
+        assert!(is_current(3).await);
+        assert!(!is_current(600).await);
     }
 
     /// Probes a node that refuses the write in this way, and serves the read to the bearer of `secret`.

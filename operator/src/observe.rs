@@ -343,7 +343,7 @@ fn group_of(group: usize, view: &View, progress: &mut Progress, now: u64) -> rol
         let (matched, lag) = (member.matched.unwrap_or(0), member.lag.unwrap_or(u64::MAX));
         let seen = rollout::Member {
             is_voter: member.voter,
-            is_current: member.live && lag <= view.promote_max_lag,
+            is_current: view.is_current(member),
             is_stalled: progress.observe(group, member.node_id, matched, lag, now),
         };
         (member.node_id, seen)

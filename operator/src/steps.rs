@@ -1,6 +1,6 @@
 //! Changes a cluster: applies its objects and takes a step. Every change to an existing object has a UID precondition.
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use hyper::Method;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
@@ -122,7 +122,30 @@ impl Actor<'_> {
         self.snapshot.nodes.change(contact, method, path, Some(body)).await
     }
 
+    /// Fails if a group's leader, or their `successor`, has no room to send a snapshot.
+    fn check_snapshot_room(&self, successor: Option<Node>) -> anyhow::Result<()> {
+        for view in &self.snapshot.views {
+            let sender = successor.or(view.leader);
+            let Some(sender) = view.members.iter().find(|it| Some(it.node_id) == sender) else {
+                continue;
+            };
+            let mib = sender.report.copy_missing_bytes.div_ceil(1 << 20);
+            ensure!(
+                mib == 0,
+                "{} lacks about {mib} MiB to send a snapshot: remove the annotation queenmq.com/replace-pod, and raise spec.storage.size first",
+                self.snapshot.observed.spec.pod_name(sender.node_id)
+            );
+        }
+        Ok(())
+    }
+
     async fn remove(&self, node: Node, successor: Option<Node>) -> anyhow::Result<()> {
+        let observed = &self.snapshot.observed;
+        // A replacement can be canceled only while the node votes in every group.
+        let is_intact = observed.groups.iter().all(|group| group.voters().any(|it| it == node));
+        if observed.memory.replacement.is_some() && is_intact {
+            self.check_snapshot_room(successor)?;
+        }
         if let Some(successor) = successor {
             self.change(Method::POST, "transfer-leader", json!({"id": successor})).await?;
         }

@@ -130,7 +130,8 @@ pub struct Group {
 pub struct Member {
     /// Whether it votes.
     pub is_voter: bool,
-    /// Whether it responds to the leader and is within the lag allowed for a promotion.
+    /// Whether it responds to the leader, is within the lag allowed for a promotion, and has the
+    /// entries that were committed when the observation began.
     pub is_current: bool,
     /// Whether it is behind and has stopped advancing; see [`Progress`](crate::Progress).
     pub is_stalled: bool,
