@@ -112,6 +112,10 @@ impl View {
         let state =
             if is_cut_off || self.has_leader() { "not serving" } else { "without a leader" };
         for member in &mut self.members {
+            if member.live && member.report.snapshot.is_some() {
+                // Its own reason is only that it is behind.
+                continue;
+            }
             if let Some(reason) = &member.refusal {
                 member.problem = Some(format!("{state}: {reason}"));
             } else if is_cut_off && member.is_serving {

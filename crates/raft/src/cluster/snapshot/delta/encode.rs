@@ -44,10 +44,14 @@ pub(in crate::cluster::snapshot) async fn send(
     while let Some(batch) = session.during(batches.recv()).await? {
         let (shared, len) = (negotiate(session, &batch).await?, batch.bytes.len());
         let frames = session.during(blocking(move || patches(&batch, &shared))).await???;
+        // A batch can take minutes on a slow link, so each frame counts for its share.
+        let share = len / frames.len().max(1);
+        let rest = len - share * frames.len();
         for frame in frames {
             session.send(frame).await?;
+            report.advance(share, session);
         }
-        report.advance(len, session);
+        report.advance(rest, session);
     }
     session.during(splitter).await?.map_err(TransferError::local)?
 }
