@@ -200,10 +200,14 @@ impl Client {
 
     /// Checks S1 and S2, and returns the pushed occurrences with the next one. `None` if the node's disk cannot be read.
     fn check_occurrences(&self, node: &LiveNode, key: &str) -> Option<BTreeSet<Micros>> {
+        // A schedule follows the clocks, which a step back leaves behind the stored time.
+        let behind_us = i64::try_from(self.world.clocks_apart().as_micros()).ok()?;
+        let after = |us: i64| Micros((us / PERIOD_US + 1) * PERIOD_US);
         let state = node.state.read();
         let (mut found, mut expected, mut is_late) = (BTreeSet::new(), None, false);
-        let mut check = |due: Option<Micros>, expected: Option<Micros>| {
-            let is_next = due.is_some_and(|due| found.insert(due)) && expected.or(due) == due;
+        let mut check = |due: Option<Micros>, expected: Option<(Micros, Micros)>| {
+            let is_expected = |due| expected.is_none_or(|(from, to)| (from..=to).contains(&due));
+            let is_next = due.is_some_and(|due| found.insert(due) && is_expected(due));
             self.require(is_next, "S1 an occurrence is skipped or repeated", key);
         };
         let queue = state.queue(Tenant::DEFAULT, QUEUE);
@@ -221,15 +225,16 @@ impl Client {
                     let due = occurrence(&message.transaction_id);
                     check(due, expected);
                     self.require(due <= Some(record.created), "S2 an occurrence is early", key);
-                    let next = (record.created.0 / PERIOD_US + 1) * PERIOD_US;
-                    is_late |= due.is_some_and(|due| next > due.0 + PERIOD_US);
-                    expected = Some(Micros(next));
+                    let next = after(record.created.0);
+                    is_late |= due.is_some_and(|due| next > after(due.0));
+                    let clock_us = (record.created.0 - behind_us).max(due.unwrap_or_default().0);
+                    expected = Some((after(clock_us), next));
                 }
             }
         }
-        let next = state.timer(Tenant::DEFAULT, QUEUE, key).map(|timer| timer.due);
-        if next.or(expected).is_some() {
-            check(next, expected);
+        let timer = state.timer(Tenant::DEFAULT, QUEUE, key);
+        if timer.is_some() || expected.is_some() {
+            check(timer.and_then(|timer| occurrence(timer.transaction_id)), expected);
         }
         if is_late {
             self.judge().count("missed occurrences fired once");
