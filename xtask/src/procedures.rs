@@ -214,7 +214,7 @@ impl Page {
 }
 
 /// The shell blocks between a heading and the next one, without their indentation.
-fn blocks<'a>(page: &'a str, heading: &str) -> Vec<&'a str> {
+pub(crate) fn blocks<'a>(page: &'a str, heading: &str) -> Vec<&'a str> {
     let below = page.split_once(&format!("\n## {heading}\n")).map_or("", |(_, below)| below);
     let section = below.split("\n## ").next().unwrap_or_default();
     section

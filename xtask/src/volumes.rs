@@ -3,6 +3,9 @@
 //! Each case mounts a volume of its own and runs a node on it with the default settings. The cases
 //! mostly wait for checkpoints, so several run at once.
 
+mod cluster;
+mod late;
+mod ledger;
 mod mixed;
 mod rig;
 mod tight;
@@ -39,6 +42,9 @@ pub(crate) struct Args {
     /// Run only the cases whose name contains WORD
     #[arg(long, value_name = "WORD", default_value = "", hide_default_value = true)]
     only: String,
+    /// Run the cases with three nodes instead: snapshots, and the move to larger volumes
+    #[arg(long)]
+    cluster: bool,
     /// Test this broker binary instead of building one
     #[arg(long, value_name = "PATH", value_parser = shell::existing_path)]
     binary: Option<PathBuf>,
@@ -46,11 +52,15 @@ pub(crate) struct Args {
 
 /// The command.
 pub(crate) fn volumes(args: Args) -> Result<()> {
-    let Args { seed, seeds, only, binary } = args;
+    let Args { seed, seeds, only, cluster, binary } = args;
     let binary = binary.map_or_else(|| node::tested("queen"), Ok)?;
-    let old = baseline::binary_in(FILLING_RELEASE.parse()?, "dev", None)?;
-    let seeds = (0..seeds).map(|count| seed.wrapping_add(count));
-    let Tally { passed, failed } = run_cases((&binary, &old), seeds, &only)?;
+    let Tally { passed, failed } = if cluster {
+        run_all(cluster_cases(&binary), &only)?
+    } else {
+        let old = baseline::binary_in(FILLING_RELEASE.parse()?, "dev", None)?;
+        let seeds = (0..seeds).map(|count| seed.wrapping_add(count));
+        run_cases((&binary, &old), seeds, &only)?
+    };
     println!("{passed} passed, {failed} failed");
     ensure!(failed == 0 && passed > 0, "the volume test failed, or has no such case");
     Ok(())
@@ -61,12 +71,21 @@ pub(crate) fn run(binary: &Path, old: &Path, seed: u64) -> Result<Tally> {
     run_cases((binary, old), std::iter::once(seed), "")
 }
 
+/// Runs the cases with three nodes.
+pub(crate) fn run_clusters(binary: &Path) -> Result<Tally> {
+    run_all(cluster_cases(binary), "")
+}
+
+fn cluster_cases(binary: &Path) -> Vec<(String, Case<'_>)> {
+    let case = |run: cluster::Case| -> Case<'_> { Box::new(move |base| run(base, binary)) };
+    cluster::CASES.into_iter().map(|(name, run)| (name.to_owned(), case(run))).collect()
+}
+
 fn run_cases(
     (binary, old): (&Path, &Path),
     seeds: impl Iterator<Item = u64>,
     only: &str,
 ) -> Result<Tally> {
-    device::check_available()?;
     let mut cases: Vec<(String, Case<'_>)> = Vec::new();
     for seed in seeds {
         for percent in LEVELS {
@@ -80,6 +99,12 @@ fn run_cases(
         let left = move |base: &Path| tight::take_over(base, (old, binary), content);
         cases.push((format!("{name}, left by {FILLING_RELEASE}"), Box::new(left)));
     }
+    cases.push(("late volume".to_owned(), Box::new(|base| late::run(base, binary))));
+    run_all(cases, only)
+}
+
+fn run_all(cases: Vec<(String, Case<'_>)>, only: &str) -> Result<Tally> {
+    device::check_available()?;
     let cases = Mutex::new(cases.into_iter().filter(|(name, _)| name.contains(only)));
     let next = || cases.lock().unwrap_or_else(std::sync::PoisonError::into_inner).next();
     let work = || {

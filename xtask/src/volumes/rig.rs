@@ -53,11 +53,28 @@ impl Volume {
         Ok(Self { dir })
     }
 
+    /// Mounts a directory over another one.
+    pub(super) fn bind(source: &Path, dir: &Path) -> Result<Self> {
+        must(Command::new("mount").arg("--bind").arg(source).arg(dir), LIMIT)?;
+        Ok(Self { dir: dir.to_owned() })
+    }
+
     /// A node with its data on this volume, and its log outside.
     pub(super) fn node(&self, base: &Path, binary: &Path) -> Result<NodeOptions> {
         // The test kit turns the default disk limit off.
         let below = NodeOptions::below(base, binary)?.set("QUEEN_RAFT_DISK_HIGH_PCT", "85");
-        Ok(NodeOptions { directory: self.dir.join("data"), ..below })
+        Ok(NodeOptions { directory: self.data(), ..below })
+    }
+
+    /// The data directory of its node.
+    pub(super) fn data(&self) -> PathBuf {
+        self.dir.join("data")
+    }
+
+    /// Changes the size of a tmpfs volume.
+    pub(super) fn resize(&self, bytes: u64) -> Result<()> {
+        let options = ["-o", &format!("remount,size={bytes}")];
+        must(Command::new("mount").args(options).arg(&self.dir), LIMIT).map(drop)
     }
 
     /// The bytes in use, and the size.

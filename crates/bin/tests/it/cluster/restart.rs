@@ -44,6 +44,17 @@ fn wait_returns_once_every_member_has_been_healthy_for_a_while() {
     assert_eq!(done.out, "all 3 members are healthy: the next node may be stopped\n", "{done:?}");
     assert!(cluster_wait(&trio, 0, "--timeout 6s").failed().contains("--healthy-for"));
 
+    // The lag is small, but a member lacks committed entries of the second group.
+    let wait_while_behind = || {
+        let done =
+            super::cli::cluster_seeing(&trio, 0, "wait --healthy-for 0s --timeout 1s", |body| {
+                body["groups"][1]["body"]["membership"]["members"][2]["matched"] = 1.into();
+            });
+        assert_eq!(done.code, Some(1), "{done:?}");
+        done.said
+    };
+    wait(|| wait_while_behind().contains("node 3 is at entry 1 of"), wait_while_behind);
+
     trio.terminate(2);
     for (through, reason) in [(0, "timed out after 2s"), (2, &*trio.http(2))] {
         let failed = cluster_wait(&trio, through, "--healthy-for 0s --timeout 2s");

@@ -53,3 +53,17 @@ fn a_seeded_standby_follows_and_takes_members() {
     standby.push(count + 6..count + 7);
     standby.wait_messages(count + 7);
 }
+
+#[test]
+fn a_source_that_cannot_hold_its_log_sends_no_seed_until_it_can() {
+    let mut source = Site::new(0, 1, &[("QUEEN_LINK_HOLD_DISK_PCT", "1")]);
+    source.start_healthy();
+    source.push(0..3);
+    let mut standby = Site::new(1, 1, &[("QUEEN_LINK_SEED", "1")]);
+    standby.read_from(&source);
+    standby.cluster.launch(0).unwrap();
+    standby.wait_for_line(0, "cannot keep its log for a seed");
+    source.crash_and_restart(0, &[("QUEEN_LINK_HOLD_DISK_PCT", "100")]);
+    wait_healthy(&standby.http(0));
+    standby.wait_messages(3);
+}
