@@ -113,6 +113,9 @@ struct Count {
 
 /// Runs it; counts one for the violations and one for the crashes.
 pub(crate) fn run(binary: &Path, options: &ChaosOptions) -> anyhow::Result<Tally> {
+    if options.has_power_cuts {
+        shell::need_devices()?;
+    }
     if options.nodes > 1 {
         return three::run(binary, options);
     }

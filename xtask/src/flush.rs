@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use crate::device::{self, Device, FileSystem};
+use crate::device::{Device, FileSystem};
 use crate::node;
 use crate::rng::Rng;
 use crate::shell::{self, Scratch};
@@ -97,7 +97,7 @@ pub(crate) fn flush(args: Args) -> Result<()> {
     let Args { fs: kind, only, seed, binary: given } = args;
     let mut cases = CASES.map(|(name, _)| name).to_vec();
     cases.retain(|name| only.is_empty() || only.iter().any(|it| it == name));
-    device::check_available()?;
+    shell::need_devices()?;
     let binary = given.map_or_else(|| node::tested("queen"), Ok)?;
     let kinds = kind.map_or(FileSystem::ALL.to_vec(), |kind| vec![kind]);
     let Tally { passed, failed } = run_cases(&binary, &kinds, &cases, seed)?;
@@ -108,7 +108,7 @@ pub(crate) fn flush(args: Args) -> Result<()> {
 
 /// Runs every case on every file system.
 pub(crate) fn run(binary: &Path) -> Result<Tally> {
-    device::check_available()?;
+    shell::need_devices()?;
     run_cases(binary, &FileSystem::ALL, &CASES.map(|(name, _)| name), Rng::fresh_seed())
 }
 

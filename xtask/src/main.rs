@@ -16,7 +16,6 @@ mod cross;
 mod dashboard;
 mod decode;
 mod demo;
-mod device;
 mod dist;
 mod docs;
 mod examples;
@@ -54,6 +53,7 @@ mod volumes;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use queen_device as device;
 use queen_testkit::{cluster, http, rng};
 
 /// Build, test and release automation for Queen
@@ -123,7 +123,9 @@ enum Command {
     Release(dist::ReleaseArgs),
     #[cfg(target_os = "linux")]
     #[command(name = device::SERVER_COMMAND, hide = true)]
-    ServeDevice(device::server::Args),
+    ServeDevice {
+        base: std::path::PathBuf,
+    },
 }
 
 // The arguments of another program, which also answers `--help`.
@@ -184,7 +186,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Dist(args) => dist::dist(args),
         Command::Release(args) => dist::release(args),
         #[cfg(target_os = "linux")]
-        Command::ServeDevice(args) => device::server::serve(&args),
+        Command::ServeDevice { base } => device::server::serve(&base),
     }
 }
 

@@ -100,8 +100,11 @@ pub(crate) fn need(programs: &[(&str, &str)]) -> Result<()> {
     let _installing = lock("apt")?;
     let limit = Duration::from_mins(15);
     let is_there = |program: &str| {
-        // OpenSSL 3.0 has no `--version`.
-        let argument = if program == "openssl" { "version" } else { "--version" };
+        let argument = match program {
+            "openssl" => "version",
+            "mkfs.xfs" | "mkfs.ext4" => "-V",
+            _ => "--version",
+        };
         let found = capture(Command::new(program).arg(argument), Duration::from_mins(1));
         found.is_ok_and(|done| done.status.success())
     };
@@ -122,6 +125,12 @@ pub(crate) fn need(programs: &[(&str, &str)]) -> Result<()> {
     install.args(["install", "-y", "-qq", "--no-install-recommends"]).args(&missing);
     must(&mut install, limit).with_context(|| format!("these are needed: {missing:?}"))?;
     Ok(())
+}
+
+/// Checks that this user can mount test devices, and installs the programs that format them.
+pub(crate) fn need_devices() -> Result<()> {
+    queen_device::check_available()?;
+    need(&[("mkfs.xfs", "xfsprogs"), ("mkfs.ext4", "e2fsprogs")])
 }
 
 /// Installs conda-forge packages into `target/<name>` unless their programs are there, and returns the programs' directory.

@@ -19,7 +19,7 @@ use anyhow::{Result, ensure};
 use crate::rng::Rng;
 use crate::shell::{self, Scratch};
 use crate::test::Tally;
-use crate::{baseline, device, node};
+use crate::{baseline, node};
 
 /// How full the volumes of one seed are, in percent.
 const LEVELS: [u64; 6] = [50, 70, 78, 83, 90, 95];
@@ -104,7 +104,7 @@ fn run_cases(
 }
 
 fn run_all(cases: Vec<(String, Case<'_>)>, only: &str) -> Result<Tally> {
-    device::check_available()?;
+    shell::need_devices()?;
     let cases = Mutex::new(cases.into_iter().filter(|(name, _)| name.contains(only)));
     let next = || cases.lock().unwrap_or_else(std::sync::PoisonError::into_inner).next();
     let work = || {

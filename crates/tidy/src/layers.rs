@@ -69,6 +69,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("sim-judge", &["sim-env"]),
     ("sim", &["doctor", "sim-judge"]),
     ("testkit", &[]),
+    ("device", &["testkit"]),
     ("manual", &["testkit"]),
     ("tidy", &["testkit"]),
     ("conformance", &["testkit"]),
@@ -128,7 +129,7 @@ fn package_edges(package: &Value, findings: &mut Vec<Finding>) -> anyhow::Result
     let name = text(package, "name").context("a package without a name")?;
     let here = directory(&name);
     let (manifest, allowed) = if here == "xtask" {
-        ("xtask/Cargo.toml".into(), Some(["conformance", "manual", "tidy"].as_slice()))
+        ("xtask/Cargo.toml".into(), Some(["conformance", "device", "manual", "tidy"].as_slice()))
     } else {
         let layer = LAYERS.iter().find(|(layer, _)| *layer == here);
         (format!("crates/{here}/Cargo.toml"), layer.map(|(_, allowed)| *allowed))

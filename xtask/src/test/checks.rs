@@ -8,7 +8,7 @@ use crate::baseline::{self, RELEASES};
 use crate::chaos::{self, ChaosOptions};
 use crate::clients::{self, ClientsOptions};
 use crate::dashboard::{self, Browser};
-use crate::device::{self, FileSystem};
+use crate::device::FileSystem;
 use crate::python::Python;
 use crate::{
     api, bench, ci, clocks, cross, decode, demo, docs, examples, fixtures, flush, fuzz, generated,
@@ -88,7 +88,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(SetUp, BROWSER, Deadlines(50), [PYTHON], |_| Browser::set_up(false).map(drop));
     row!(SetUp, JAVA, Deadlines(20), [], |_| shell::need(&[("javac", "default-jdk-headless"), ("mvn", "maven")]));
     row!(SetUp, TOOLS, Deadlines(20), [], |_| shell::need(&[("curl", "curl"), ("openssl", "openssl")]));
-    row!(SetUp, ROOT, Deadlines(20), [], |_| device::check_available());
+    row!(SetUp, ROOT, Deadlines(20), [], |_| shell::need_devices());
     row!(SetUp, BROKER, Build, [], Run::build_broker);
     row!(SetUp, PROGRAMS, Build, [], |_| node::build_tools());
     row!(SetUp, LIBRARIES, Deadlines(100), [PROGRAMS], |_| libraries::installed().map(drop));

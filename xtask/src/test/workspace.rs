@@ -14,9 +14,10 @@ use crate::node;
 use crate::shell::{self, capture, tail};
 
 /// The crates that are not part of the program, or whose tests run on the simulator.
-pub(super) const EXTENDED: [&str; 10] = [
+pub(super) const EXTENDED: [&str; 11] = [
     "bench",
     "conformance",
+    "device",
     "manual",
     "relayout",
     "rollout",

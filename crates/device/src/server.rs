@@ -5,7 +5,7 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::stdin;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
@@ -19,22 +19,15 @@ use fuser::{
 
 use super::cache::CachedImage;
 use super::{DEVICE_DIR, DEVICE_FILE, IMAGE, IMAGE_BYTES, LIMIT, MOUNT_DIR};
-use crate::rng::Rng;
-use crate::shell::must;
+use queen_testkit::process::must;
+use queen_testkit::rng::Rng;
 
 const FILE: INodeNo = INodeNo(2);
 /// Attributes never change.
 const TTL: Duration = Duration::from_hours(24);
 
-/// Serve a simulated disk; started by the other commands
-#[derive(clap::Args)]
-pub(crate) struct Args {
-    /// The directory of the image and the mount points
-    base: PathBuf,
-}
-
-/// The command.
-pub(crate) fn serve(Args { base }: &Args) -> anyhow::Result<()> {
+/// Serves the image in the directory `base` until the input ends.
+pub fn serve(base: &Path) -> anyhow::Result<()> {
     let image = File::options().read(true).write(true).open(base.join(IMAGE))?;
     let server = Server(Arc::new(Mutex::new(CachedImage::new(image))));
     let session = fuser::spawn_mount(server.clone(), base.join(DEVICE_DIR), &Config::default())

@@ -6,11 +6,13 @@
 //!
 //! The loop driver turns each cache flush into an fsync of its backing file, so the [`server`] sees exactly the writes and
 //! flushes that a disk would. It is a process of its own, because one that waits for its own FUSE server cannot be killed.
+#![forbid(unsafe_code)]
+#![expect(clippy::missing_errors_doc, reason = "every error fails the test")]
 
 #[cfg(target_os = "linux")]
 mod cache;
 #[cfg(target_os = "linux")]
-pub(crate) mod server;
+pub mod server;
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -22,10 +24,10 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 
-use crate::shell::{self, Running, capture, must};
+use queen_testkit::process::{Running, capture, must};
 
-/// The xtask command that runs the server.
-pub(crate) const SERVER_COMMAND: &str = "serve-device";
+/// The subcommand with which the calling program must run the server.
+pub const SERVER_COMMAND: &str = "serve-device";
 const LIMIT: Duration = Duration::from_mins(2);
 /// The image is sparse. Half an hour of chaos writes about 1 GB, and a snapshot as much again.
 const IMAGE_BYTES: u64 = 4 << 30;
@@ -38,16 +40,22 @@ const MOUNT_DIR: &str = "disk";
 
 /// What the device is formatted with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FileSystem {
+#[non_exhaustive]
+pub enum FileSystem {
+    /// XFS.
     Xfs,
+    /// ext4 with its journal.
     Ext4,
+    /// ext4 without a journal, which is repaired after a power cut.
     Ext4NoJournal,
 }
 
 impl FileSystem {
-    pub(crate) const ALL: [Self; 3] = [Self::Xfs, Self::Ext4, Self::Ext4NoJournal];
+    /// Every kind.
+    pub const ALL: [Self; 3] = [Self::Xfs, Self::Ext4, Self::Ext4NoJournal];
 
-    pub(crate) fn name(self) -> &'static str {
+    /// Its name on the command line.
+    pub fn name(self) -> &'static str {
         match self {
             Self::Xfs => "xfs",
             Self::Ext4 => "ext4",
@@ -56,15 +64,11 @@ impl FileSystem {
     }
 
     fn format(self, image: &Path) -> anyhow::Result<()> {
-        let (program, package, options): (_, _, &[&str]) = match self {
-            Self::Xfs => ("mkfs.xfs", "xfsprogs", &["-f"]),
-            Self::Ext4 => ("mkfs.ext4", "e2fsprogs", &["-F"]),
-            Self::Ext4NoJournal => ("mkfs.ext4", "e2fsprogs", &["-F", "-O", "^has_journal"]),
+        let (program, options): (_, &[&str]) = match self {
+            Self::Xfs => ("mkfs.xfs", &["-f"]),
+            Self::Ext4 => ("mkfs.ext4", &["-F"]),
+            Self::Ext4NoJournal => ("mkfs.ext4", &["-F", "-O", "^has_journal"]),
         };
-        // Neither program has the `--version` that `need` asks for.
-        if capture(Command::new(program).arg("-V"), LIMIT).is_err() {
-            shell::need(&[(program, package)])?;
-        }
         must(Command::new(program).arg("-q").args(options).arg(image), LIMIT).map(drop)
     }
 
@@ -91,7 +95,7 @@ impl FromStr for FileSystem {
 }
 
 /// Fails with the reason if this machine or user cannot make such a device.
-pub(crate) fn check_available() -> anyhow::Result<()> {
+pub fn check_available() -> anyhow::Result<()> {
     ensure!(rustix::process::geteuid().is_root(), "a simulated disk needs root");
     for path in ["/dev/fuse", "/dev/loop-control"] {
         File::open(path).with_context(|| format!("a simulated disk needs {path}"))?;
@@ -103,7 +107,7 @@ pub(crate) fn check_available() -> anyhow::Result<()> {
 }
 
 /// A mounted file system whose power can be cut.
-pub(crate) struct Device {
+pub struct Device {
     base: PathBuf,
     kind: FileSystem,
     /// The server and its replies, while it runs.
@@ -112,7 +116,7 @@ pub(crate) struct Device {
 
 impl Device {
     /// Formats an image in the directory `base`, and mounts it.
-    pub(crate) fn new(base: &Path, kind: FileSystem) -> anyhow::Result<Self> {
+    pub fn new(base: &Path, kind: FileSystem) -> anyhow::Result<Self> {
         check_available()?;
         for name in [DEVICE_DIR, MOUNT_DIR] {
             fs::create_dir_all(base.join(name))?;
@@ -125,18 +129,18 @@ impl Device {
     }
 
     /// The root of the file system.
-    pub(crate) fn root(&self) -> PathBuf {
+    pub fn root(&self) -> PathBuf {
         self.base.join(MOUNT_DIR)
     }
 
     /// Cuts the power at once, and returns the number of blocks that were lost. Each unflushed block survives with a chance
     /// of `kept_percent`. Every request fails from now on, so no later sync can succeed.
-    pub(crate) fn cut_power(&mut self, kept_percent: u64, seed: u64) -> anyhow::Result<u64> {
+    pub fn cut_power(&mut self, kept_percent: u64, seed: u64) -> anyhow::Result<u64> {
         self.ask(&format!("cut {kept_percent} {seed}"))
     }
 
     /// Mounts what a power cut left, as a boot would. Every process that used the file system must have ended.
-    pub(crate) fn restore_power(&mut self) -> anyhow::Result<()> {
+    pub fn restore_power(&mut self) -> anyhow::Result<()> {
         self.unmount()?;
         if self.kind == FileSystem::Ext4NoJournal {
             let done =
@@ -148,12 +152,12 @@ impl Device {
     }
 
     /// The number of blocks in the device's cache that contain `text`.
-    pub(crate) fn unflushed(&mut self, text: &str) -> anyhow::Result<u64> {
+    pub fn unflushed(&mut self, text: &str) -> anyhow::Result<u64> {
         self.ask(&format!("find {text}"))
     }
 
     /// From now on, every write that contains `text` fails. Returns the number of writes that have failed so far.
-    pub(crate) fn fail_writes_of(&mut self, text: &str) -> anyhow::Result<u64> {
+    pub fn fail_writes_of(&mut self, text: &str) -> anyhow::Result<u64> {
         self.ask(&format!("fail {text}"))
     }
 

@@ -10,7 +10,7 @@ use std::os::unix::fs::FileExt;
 
 use memchr::memmem;
 
-use crate::rng::Rng;
+use queen_testkit::rng::Rng;
 
 /// The unit that is kept or lost as a whole.
 const BLOCK_BYTES: usize = 4096;
@@ -99,7 +99,7 @@ fn read_exact(image: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::Scratch;
+    use queen_testkit::scratch::Scratch;
 
     #[test]
     fn a_power_cut_loses_only_unflushed_writes() {
