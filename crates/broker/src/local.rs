@@ -9,7 +9,7 @@ use metrics::Counter;
 use queen_api::panic::fatal_future;
 use queen_api::{CallError, Place};
 use queen_cycle::Command;
-use queen_raft::{Cluster, NotRun};
+use queen_raft::NotRun;
 use queen_record::ids::Uuid;
 use queen_service::{Growth, NoResponse};
 use tokio::sync::oneshot;
@@ -67,13 +67,11 @@ impl LocalNode {
         }
     }
 
-    /// Whether this node is over its disk limit, or leads a cluster in which no majority has room.
+    /// Whether this node is over its disk limit, or no majority of the voters has room. It does not
+    /// depend on the role, because a node plans in the same round in which it becomes the leader.
     pub(crate) fn is_full(&self) -> bool {
-        self.disk_gate.is_closed() || self.led_cluster().is_some_and(Cluster::is_majority_full)
-    }
-
-    fn led_cluster(&self) -> Option<&Cluster> {
-        self.lifecycle.cluster.get().filter(|_| self.lifecycle.is_leading()).map(Arc::as_ref)
+        self.disk_gate.is_closed()
+            || self.lifecycle.cluster.get().is_some_and(|cluster| cluster.is_majority_full())
     }
 
     async fn passes_on(&self) -> bool {
@@ -127,9 +125,9 @@ impl queen_service::Node for LocalNode {
             Growth::Data(bytes) => self.memory.check_growth().map(|()| bytes)?,
             Growth::Locks(bytes) => bytes,
         };
-        if !self.is_full()
-            && self.disk_gate.account.admit(bytes as u64)
-            && self.led_cluster().is_none_or(|cluster| cluster.admit(bytes as u64))
+        let led = self.lifecycle.cluster.get().filter(|_| self.lifecycle.is_leading());
+        if self.disk_gate.account.admit(bytes as u64)
+            && led.is_none_or(|cluster| cluster.admit(bytes as u64))
         {
             return Ok(());
         }

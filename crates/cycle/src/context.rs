@@ -93,6 +93,7 @@ impl Context {
         Self {
             budgets: self.budgets,
             calendar: self.calendar,
+            is_full: self.is_full,
             plans: Plans::new(state, self.plans.confirms_leadership()),
             lookups: self.lookups.after_role_change(),
             requests: std::mem::take(&mut self.requests),

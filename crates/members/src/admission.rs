@@ -19,6 +19,12 @@ impl Members {
         self.voters.iter().map(|set| self.push_room_in(set)).min().unwrap_or(u64::MAX)
     }
 
+    /// The same without the voters whose reports are due, for writes that can wait for them.
+    pub fn reported_room(mut self) -> u64 {
+        self.members.retain(|member| member.report.is_some());
+        self.push_room()
+    }
+
     fn push_room_in(&self, set: &[u64]) -> u64 {
         let room = |it: &Member| if it.node == self.own { u64::MAX } else { it.room() };
         // A member that is far behind may fill up as it catches up, so it counts only if the
@@ -94,6 +100,7 @@ mod tests {
         let mut view = Members::with_room(&[90, 0, 50]);
         view.members[2].report = None;
         assert_eq!(view.push_room(), u64::MAX);
+        assert_eq!(view.clone().reported_room(), 0);
         view.members[2].is_live = false;
         assert_eq!(view.push_room(), 0);
         view.members[1].is_live = false;

@@ -60,6 +60,9 @@ pub(crate) struct Reports {
     /// The bytes that this leader may accept until the next refresh, and those that it has.
     allowed: AtomicU64,
     accepted: AtomicU64,
+    /// The total of bytes written to the log at which that room is used up. This also limits what
+    /// no request has announced, such as the messages of timers.
+    written_max: AtomicU64,
     collected: Mutex<Collected>,
 }
 
@@ -72,6 +75,8 @@ struct Collected {
     growth: LogGrowth,
     /// The bytes written to the log at the last refresh.
     written: u64,
+    /// The bytes that were accepted by then, and had yet to be written.
+    unwritten: u64,
 }
 
 /// The state of the requests to one member.
@@ -93,6 +98,7 @@ impl Reports {
             is_supported: false.into(),
             allowed: u64::MAX.into(),
             accepted: 0.into(),
+            written_max: u64::MAX.into(),
             collected: Mutex::default(),
         }
     }
@@ -189,6 +195,8 @@ impl Caller {
         let result = result.await;
         exchange.has_failed = exchange.report.is_none();
         collected.lock().peers.insert(node, exchange);
+        // A leader that has just started plans as soon as the first reports are in.
+        self.set_limits();
         result
     }
 
@@ -207,12 +215,22 @@ impl Caller {
             collected.growth.record(index, written);
             written - std::mem::replace(&mut collected.written, written)
         };
-        let members = self.store.members();
         let unwritten = reports.accepted.swap(0, Ordering::Relaxed).saturating_sub(grown);
+        reports.collected.lock().unwritten = unwritten;
+        self.set_limits();
+        self.store.members()
+    }
+
+    fn set_limits(&self) {
+        let reports = &self.store.reports;
+        let members = self.store.members();
+        let Collected { written, unwritten, .. } = *reports.collected.lock();
         // The leaders of all Raft groups write to the same volumes.
-        let share = members.push_room() / u64::from(self.group.count().max(1));
-        reports.allowed.store(share.saturating_sub(unwritten), Ordering::Relaxed);
-        members
+        let groups = u64::from(self.group.count().max(1));
+        let allowed = (members.push_room() / groups).saturating_sub(unwritten);
+        reports.allowed.store(allowed, Ordering::Relaxed);
+        let written_max = written.saturating_add(members.reported_room() / groups);
+        reports.written_max.store(written_max, Ordering::Relaxed);
     }
 }
 
@@ -238,6 +256,7 @@ impl Cluster {
 
     /// Whether the live voters with room are no majority.
     pub fn is_majority_full(&self) -> bool {
-        self.caller.store.reports.allowed.load(Ordering::Relaxed) == 0
+        let Shared { reports, qlog, .. } = &*self.caller.store;
+        qlog.counters().appended_bytes >= reports.written_max.load(Ordering::Relaxed)
     }
 }

@@ -32,3 +32,25 @@ fn a_full_leader_refuses_what_a_node_with_room_has_prepared() {
     assert_eq!(trio.leader(), leader);
     trio.stop();
 }
+
+#[test]
+fn a_new_leader_fires_no_timer_while_no_majority_has_room() {
+    let mut trio = Trio::start(&[]);
+    let timer =
+        r#"[{"op":"schedule","queue":"t","timerKey":"k","payload":"MQ==","cron":"* * * * * *"}]"#;
+    trio.json(0, "POST", "/api/v1/timers", timer);
+    for node in [1, 2] {
+        trio.crash_and_restart(node, &FULL);
+        trio.wait_for_health(node, 200);
+    }
+    trio.cluster.transfer_leader(1).unwrap();
+    trio::eventually(|| push(&trio, 1).0 == 507);
+    let timer = |trio: &Trio| trio.json(0, "GET", "/api/v1/timers/t/k", "")["deliverAt"].take();
+    let due = timer(&trio);
+    assert!(due.is_string());
+    // The timer is overdue, and the next leader has its reports, once a long poll has ended.
+    assert_eq!(trio.call(0, "GET", "/api/v1/pop/queue/none?wait=true&timeout=3000", "").0, 204);
+    trio.cluster.transfer_leader(0).unwrap();
+    assert_eq!(push(&trio, 0).0, 507);
+    assert_eq!(timer(&trio), due);
+}
