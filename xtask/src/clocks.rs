@@ -75,6 +75,13 @@ fn stepped_leader(base: &Path, binary: &Path) -> Result<()> {
     for offset_s in [YEAR_S, -YEAR_S, 0] {
         step(&leader, offset_s)?;
         check_deadlines(&leader, 0)?;
+        until("the status to name the wrong clock", || {
+            let members = call(&leader, "/api/v1/raft/members", &Value::Null)?;
+            let shown = members.pointer(&format!("/members/{at}/report/clockOffsetMs"));
+            Ok(shown
+                .and_then(Value::as_i64)
+                .is_some_and(|ms| (ms / 1000 - offset_s).abs() < TOLERANCE_S))
+        })?;
     }
     // The other two are a majority.
     for other in [1, 2] {

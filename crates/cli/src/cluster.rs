@@ -165,6 +165,12 @@ fn status(node: &Node, json: bool) -> Result<(), Failure> {
             "the node at --url cannot reach the leader, so this is only its own view: use another node for the leader's",
         );
     }
+    for member in view.members.iter().filter(|member| member.report.has_wrong_clock()) {
+        note(&format!(
+            "the clock of node {} differs from the cluster's time: check NTP",
+            member.id
+        ));
+    }
     if let Some(shortage) = view.disk_shortage() {
         note(&shortage);
     }

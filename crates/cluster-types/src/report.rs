@@ -16,7 +16,7 @@ pub struct MemberReport {
     pub free_bytes: Option<u64>,
     /// Whether the member refuses pushes for lack of space.
     pub is_full: bool,
-    /// The member's system clock minus this node's.
+    /// The member's system clock minus the majority's time.
     pub clock_offset_ms: Option<i64>,
     /// How long the member has recently taken to write and sync its log.
     pub sync_us: Option<u64>,

@@ -29,7 +29,7 @@ function disk(report) {
   ];
 }
 
-/** @param {number | undefined} ms A member's clock minus the leader's. */
+/** @param {number | undefined} ms A member's clock minus the majority's time. */
 function offset(ms) {
   if (ms === undefined) return UNKNOWN;
   return Math.abs(ms) < 1000 ? "under 1 s" : badge(`${span(Math.abs(ms) / 1000)} ${ms > 0 ? "ahead" : "behind"}`, "fair");

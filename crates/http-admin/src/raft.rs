@@ -8,6 +8,7 @@ use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
 use queen_http_core::wire::{self, ErrorResponse, Null};
+use queen_record::ids::Tenant;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
@@ -253,13 +254,9 @@ pub(crate) struct ClusterIdentity<'a> {
 /// This node's own fields, without the braces; `null` is what this version does not measure.
 fn block<'a, A: Api>(call: &Call<'_, A>, members: &'a Members) -> MemberStatus<'a> {
     let own = members.members.iter().find(|member| member.node == members.node);
-    let mut reports = call.node().map(Api::member_reports).unwrap_or_default();
-    if !members.leads {
-        // Here the offsets are from the leader's clock.
-        for report in &mut reports {
-            report.clock_offset_ms = None;
-        }
-    }
+    // Like the usage and the metrics, the reports are for operators.
+    let node = call.node().ok().filter(|_| call.tenant == Tenant::DEFAULT);
+    let reports = node.map(Api::member_reports).unwrap_or_default();
     MemberStatus {
         node_id: members.node,
         hostname: Null,

@@ -21,7 +21,7 @@ pub(crate) struct ReportRow {
     disk_full: bool,
     /// The space that the member lacks to send a snapshot.
     copy_missing_bytes: u64,
-    /// The member's system clock minus that of the node whose view this is.
+    /// The member's system clock minus the majority's time.
     #[serde(skip_serializing_if = "Option::is_none")]
     clock_offset_ms: Option<i64>,
     /// The moving average of the time to write and sync the log, in microseconds.

@@ -62,10 +62,10 @@ pub(crate) fn stats(shared: &Shared) -> Option<ClusterStats> {
 pub(crate) fn reports(shared: &Shared) -> Vec<MemberReport> {
     let Some(cluster) = shared.node.lifecycle.cluster.get() else { return Vec::new() };
     let view = cluster.members();
-    let own_wall_us = view.get(view.own).and_then(queen_members::Member::wall_us);
+    let clock = &shared.data.clock;
+    let trusted_us = clock.calendar(clock.monotonic_us()).trusted.0;
     let shown = |member: &queen_members::Member| {
         let report = member.report.as_ref();
-        let clocks = member.wall_us().zip(own_wall_us);
         let snapshot = member.snapshot.as_ref().map(|snapshot| {
             queen_api::build!(SnapshotReport {
                 phase: snapshot.phase.name(),
@@ -82,7 +82,7 @@ pub(crate) fn reports(shared: &Shared) -> Vec<MemberReport> {
                 used_percent: member.space().map(|space| space.used_percent),
                 free_bytes: member.space().map(|space| space.free_bytes),
                 is_full: member.is_full(),
-                clock_offset_ms: clocks.map(|(its, own)| its.saturating_sub(own) / 1000),
+                clock_offset_ms: member.wall_us().map(|it| it.saturating_sub(trusted_us) / 1000),
                 sync_us: report.map(|report| report.sync_us).filter(|time| *time > 0),
                 copy_missing_bytes: report.map_or(0, |report| report.copy_missing_bytes),
                 snapshot: snapshot,

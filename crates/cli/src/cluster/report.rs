@@ -47,6 +47,11 @@ impl MemberReport {
         Some(format!("{sign}{}.{} s", tenths / 10, tenths % 10))
     }
 
+    /// Whether the clock is off by as much as the alert `QueenClockDisagrees` requires.
+    pub(super) fn has_wrong_clock(&self) -> bool {
+        self.clock_offset_ms.is_some_and(|offset_ms| offset_ms.unsigned_abs() >= 5000)
+    }
+
     pub(super) fn sync(&self) -> Option<String> {
         let tenths = self.sync_us?.div_ceil(100);
         Some(format!("{}.{} ms", tenths / 10, tenths % 10))

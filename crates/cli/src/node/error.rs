@@ -137,7 +137,9 @@ pub(super) fn of_status(base: &str, status: u16, body: &[u8], with_token: bool) 
         }
         _ if is_passing(status) => format!("{base} is temporarily unavailable ({status}: {error})"),
         (507, _) => {
-            format!("{base} has no disk space left ({error}): free disk space on that node")
+            format!(
+                "{base} or its cluster has no disk space left ({error}): free disk space on the full nodes"
+            )
         }
         (500, _) => format!(
             "{base} failed ({error}): check its log, and see docs/recovery.md if data is damaged"

@@ -534,7 +534,7 @@ impl Api for Fake {
         [async] delete_dead_letters(DeadLetterRequest, Duration) -> Called<u64> = Ok(0);
         [async] claim_quiet(QuietClaim, Duration) -> Called<Option<QuietClaimed>> = Ok(None);
         [] memory_pressure() -> MemoryPressure = MemoryPressure::None;
-        [] member_reports() -> Vec<MemberReport> = Vec::new();
+        [] member_reports() -> Vec<queen_api::MemberReport> = Vec::new();
         [] cluster_stats() -> Option<ClusterStats> = None;
         [] link_status() -> LinkStatus = LinkStatus::default();
         [async] promote_cluster(Option<DemotionToken>, Duration) -> Result<(), LinkError> =

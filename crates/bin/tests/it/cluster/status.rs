@@ -162,3 +162,12 @@ fn a_node_that_waits_to_join_does_not_wait_for_a_leader() {
         assert!(sent.elapsed() < leader_wait, "{path} waited for a leader");
     }
 }
+
+#[test]
+fn a_tenant_sees_no_reports() {
+    let trio = Trio::start(&[("QUEEN_TENANCY_HEADER", "true"), ("QUEEN_KV_TRUSTED_PROXY", "true")]);
+    let members = |headers| call_at(&trio.http(0), headers, ("GET", "/api/v1/raft/members", ""));
+    wait_or("an operator sees no report", || members("").1.contains("diskFull"));
+    let (status, response) = members("x-queen-tenant: 7f1c0f6e-2d1b-4c7e-9a53-0b6f3e5d8c21\r\n");
+    assert!(status == 200 && !response.contains("diskFull"), "{status} {response}");
+}
