@@ -122,6 +122,7 @@ enum Command {
     Dist(dist::Args),
     Release(dist::ReleaseArgs),
     #[cfg(target_os = "linux")]
+    /// Serve a simulated disk; started by the other commands
     #[command(name = device::SERVER_COMMAND, hide = true)]
     ServeDevice {
         base: std::path::PathBuf,

@@ -4,7 +4,7 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::stdin;
+use std::io::{Write, stdin, stdout};
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -35,7 +35,7 @@ pub fn serve(base: &Path) -> anyhow::Result<()> {
     // Dropping it would unmount without `--lazy`, and fail while the loop device closes.
     std::mem::forget(session);
     let served = stdin().lines().try_for_each(|request| {
-        println!("{}", server.answer(&request?)?);
+        writeln!(stdout(), "{}", server.answer(&request?)?)?;
         anyhow::Ok(())
     });
     let disk = base.join(MOUNT_DIR);
