@@ -1,4 +1,4 @@
-//! The process that serves a [`CachedImage`] as the only file of a FUSE mount.
+//! The process that serves the cached image as the only file of a FUSE mount.
 //!
 //! It answers each line of its input with a number, and unmounts when the input ends.
 
