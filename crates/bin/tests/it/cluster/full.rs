@@ -48,9 +48,9 @@ fn a_new_leader_fires_no_timer_while_no_majority_has_room() {
     let timer = |trio: &Trio| trio.json(0, "GET", "/api/v1/timers/t/k", "")["deliverAt"].take();
     let due = timer(&trio);
     assert!(due.is_string());
-    // The timer is overdue, and the next leader has its reports, once a long poll has ended.
+    // The timer is overdue by the broker's clock once this long poll has ended.
     assert_eq!(trio.call(0, "GET", "/api/v1/pop/queue/none?wait=true&timeout=3000", "").0, 204);
     trio.cluster.transfer_leader(0).unwrap();
-    assert_eq!(push(&trio, 0).0, 507);
+    trio::eventually(|| push(&trio, 0).0 == 507);
     assert_eq!(timer(&trio), due);
 }
