@@ -79,6 +79,21 @@ tests:
               summary: No verified backup has ever been recorded
               description: Schedule queen backup --keep. See docs/recovery.md.
 
+  - name: backups of another history
+    interval: 1m
+    input_series:
+      - { series: 'queen_backup_foreign{instance="a", cluster="emptied"}', values: "0 2 0" }
+      - { series: 'queen_backup_foreign{instance="b", cluster="emptied"}', values: "0 2 0" }
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: QueenForeignBackups
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: emptied }
+            exp_annotations:
+              summary: "Backups of another history were found: 2"
+              description: The broker may have started on an empty volume. Do not delete these backups before you have checked. See docs/recovery.md.
+      - { eval_time: 2m, alertname: QueenForeignBackups, exp_alerts: [] }
+
   - name: backlog figures that are old or missing, and suspended expiry
     interval: 1m
     input_series:

@@ -194,6 +194,13 @@ groups:
           summary: "No verified backup has ever been recorded"
           description: "Schedule queen backup --keep. See docs/recovery.md."
 
+      - alert: QueenForeignBackups
+        expr: max by (cluster, namespace) (queen_backup_foreign) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Backups of another history were found: {{ $value }}"
+          description: "The broker may have started on an empty volume. Do not delete these backups before you have checked. See docs/recovery.md."
+
       - alert: QueenRefusesWrites
         expr: rate(queen_raft_admit_total{outcome="refused"}[5m]) > 0
         for: 5m

@@ -7,7 +7,7 @@ import pytest
 from clients import JWT, consumer, take, token, unique
 from confluent_kafka import TIMESTAMP_LOG_APPEND_TIME, TopicPartition
 from control import restart
-from nodes import Cluster, until
+from nodes import Cluster, Node, until
 from wire import GZIP, Client, Record, batch, errors, one, partitions
 
 INVALID_CONFIG, INVALID_REQUEST = 40, 42
@@ -27,6 +27,16 @@ def configs_of(client, topic):
     [described] = client.call("DescribeConfigs", resources=[{"name": topic}])["resources"]
     assert described["error"] == 0
     return {it["name"]: it["value"] for it in described["configs"] if it["source"] == 1}
+
+
+def test_a_topic_never_has_the_default_retention(tmp_path):
+    with Node(tmp_path, QUEEN_DEFAULT_CONSUMED_RETENTION_S="60") as node, Client(node.start().port) as client:
+        assert options_of(node, "adopted")["consumedRetentionSeconds"] == 60
+        client.create("created", 1)
+        client.call("Metadata", 1, topics=[{"name": "automatic"}])
+        assert client.produce("adopted", batch(b"v")) == (0, 0)
+        for topic in ("created", "automatic", "adopted"):
+            assert options_of(node, topic)["consumedRetentionSeconds"] == 0, topic
 
 
 def options_of(node, topic, **changes):

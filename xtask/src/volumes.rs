@@ -8,6 +8,7 @@ mod late;
 mod ledger;
 mod mixed;
 mod rig;
+mod shared;
 mod tight;
 
 use std::path::{Path, PathBuf};
@@ -92,6 +93,8 @@ fn run_cases(
             let case = move |base: &Path| mixed::run(base, binary, percent, seed);
             cases.push((format!("mixed, {percent}% full, seed {seed}"), Box::new(case)));
         }
+        let case = move |base: &Path| shared::run(base, binary, seed);
+        cases.push((format!("shared log, seed {seed}"), Box::new(case)));
     }
     for (name, content) in tight::CONTENTS {
         let fresh = move |base: &Path| tight::erase(base, binary, content);

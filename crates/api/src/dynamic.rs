@@ -116,6 +116,8 @@ forward! {
         fn may_read(limit: Duration) -> bool;
         fn admit_for(tenant: Tenant, bytes: usize) -> Result<Admission, CallError>;
         fn record_backup(deadline: Duration) -> Result<(), CallError>;
+        fn assign_history_id(deadline: Duration) -> Result<Uuid, CallError>;
+        fn record_foreign_backups(found: ForeignBackups, deadline: Duration) -> Result<(), CallError>;
         fn backup() -> Result<Backup, CallError>;
         fn produce<'a>(tenant: Tenant, batch: Pushes<'a>, request: RequestId, deadline: Duration)
             -> Result<Vec<PushAnswer>, CallError>;
@@ -209,6 +211,7 @@ forward! {
         fn numbered_bounds_since(tenant: Tenant, queue: &str, numbers: &[i32], time: Micros)
             -> Vec<Option<Bounds>>;
         fn history() -> History;
+        fn foreign_backups() -> u64;
         fn last_backup() -> Option<Micros>;
         fn queue_counters() -> Vec<QueueCounters>;
         fn is_standby_cluster() -> bool;

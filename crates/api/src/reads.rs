@@ -64,6 +64,11 @@ pub trait Reads: Send + Sync + 'static {
         None
     }
 
+    /// The recorded backups of other histories, in all directories, from memory only.
+    fn foreign_backups(&self) -> u64 {
+        0
+    }
+
     /// The counters of the queues of all tenants that have any, from memory only.
     fn queue_counters(&self) -> Vec<super::QueueCounters> {
         Vec::new()

@@ -65,6 +65,23 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         async { Err(fallback::unsupported("recording a backup")) }
     }
 
+    /// The history ID, which is assigned if there is none.
+    fn assign_history_id(
+        &self,
+        _limit: Duration,
+    ) -> impl Future<Output = Result<Uuid, CallError>> + Send {
+        async { Err(fallback::unsupported("a history ID")) }
+    }
+
+    /// Records how many backups of other histories a directory holds.
+    fn record_foreign_backups(
+        &self,
+        _found: ForeignBackups,
+        _limit: Duration,
+    ) -> impl Future<Output = Result<(), CallError>> + Send {
+        async { Err(fallback::unsupported("recording foreign backups")) }
+    }
+
     /// Stores messages; one answer per item in input order.
     fn produce(
         &self,

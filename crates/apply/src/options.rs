@@ -52,6 +52,10 @@ pub(crate) fn fetch(get: Get<'_>, queue: &str) -> Result<Option<StoredOptions>, 
 /// The preset, and what differs from it.
 pub(crate) fn to_file(stored: &StoredOptions) -> Map<String, Value> {
     let mut options = options_to_json(stored);
+    // A queue that keeps everything says so, or another broker would give it its default retention.
+    if options_from_json(&options).is_ok_and(|changes| !changes.names_retention()) {
+        options.insert("retentionEnabled".to_owned(), false.into());
+    }
     if stored.retry.is_delay_explicit {
         options.insert(RETRY_DELAY.to_owned(), stored.base.retry_delay.into());
     }

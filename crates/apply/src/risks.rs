@@ -22,6 +22,16 @@ impl Options<'_> {
         Some(self.number(name)).filter(|limit| *limit > 0).unwrap_or(u64::MAX)
     }
 
+    /// The age at which the option `name` deletes messages, if it is in effect.
+    fn age_max(self, name: &str) -> u64 {
+        let is_on = name == "maxWaitTimeSeconds" || self.is_on("retentionEnabled");
+        match name {
+            _ if is_on && self.number(name) > 0 => self.number(name),
+            "completedRetentionSeconds" => self.limit("consumedRetentionSeconds"),
+            _ => u64::MAX,
+        }
+    }
+
     fn hold_seconds(self) -> u64 {
         let has_hold = self.0.get("retentionSinkHold").is_some_and(|name| name != "");
         if has_hold { self.number("retentionSinkHoldMaxSeconds") } else { 0 }
@@ -43,17 +53,14 @@ pub fn new_deletions(current: &Map<String, Value>, changes: &Map<String, Value>)
     let mut merged = current.clone();
     merged.extend(changes.clone());
     let rules = [
-        ("retentionSeconds", "messages", true),
-        ("completedRetentionSeconds", "consumed messages", true),
-        ("maxWaitTimeSeconds", "messages", false),
+        ("retentionSeconds", "messages"),
+        ("completedRetentionSeconds", "consumed messages"),
+        ("maxWaitTimeSeconds", "messages"),
     ];
-    let deletion = |(name, subject, needs_switch): (&str, &str, bool)| {
-        let age_max = |options: Options<'_>| {
-            let is_on = !needs_switch || options.is_on("retentionEnabled");
-            if is_on { options.limit(name) } else { u64::MAX }
-        };
-        let age = age_max(Options(&merged));
-        (age < age_max(Options(current))).then(|| format!("{subject} older than {}", span(age)))
+    let deletion = |(name, subject): (&str, &str)| {
+        let age = Options(&merged).age_max(name);
+        (age < Options(current).age_max(name))
+            .then(|| format!("{subject} older than {}", span(age)))
     };
     rules.into_iter().filter_map(deletion).collect()
 }
@@ -103,6 +110,10 @@ mod tests {
             ["messages older than 1m"]
         );
         assert_eq!(check(hour, json!({"retentionSeconds": 7200})), [""; 0]);
+        let default = json!({"consumedRetentionSeconds": 60});
+        assert_eq!(check(json!({}), default.clone()), ["consumed messages older than 1m"]);
+        let longer = json!({"retentionEnabled": true, "completedRetentionSeconds": 61});
+        assert_eq!(check(default, longer), [""; 0]);
         let disabled = json!({"retentionEnabled": false, "retentionSeconds": 3600});
         assert_eq!(check(disabled, json!({"retentionEnabled": true})), ["messages older than 1h"]);
     }

@@ -276,8 +276,7 @@ impl Core {
     }
 
     fn turn(&mut self, inputs: &mut Vec<Command>) -> Result<Turn, RoundError> {
-        let retry_delay_ms = self.shared.defaults.retry_delay_ms.load(Ordering::Acquire);
-        self.machine.set_queue_defaults((retry_delay_ms, *self.shared.defaults.preset.lock()));
+        self.machine.set_queue_defaults(*self.shared.defaults.lock());
         let now = self.read_clock().now;
         #[expect(clippy::cast_precision_loss, reason = "a histogram sample")]
         self.shared.metrics.drain_commands.record(inputs.len() as f64);

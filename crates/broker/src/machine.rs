@@ -188,12 +188,10 @@ impl Machine {
         self.cycle.take_filter_reads()
     }
 
-    pub(crate) fn set_queue_defaults(
-        &mut self,
-        (retry_delay_ms, preset): (u32, queen_model::Preset),
-    ) {
-        self.cycle.set_default_retry_delay(retry_delay_ms);
-        self.cycle.set_default_preset(preset);
+    pub(crate) fn set_queue_defaults(&mut self, defaults: crate::shared::QueueDefaults) {
+        self.cycle.set_default_retry_delay(defaults.retry_delay_ms);
+        self.cycle.set_default_preset(defaults.preset);
+        self.cycle.set_default_retention(defaults.retention_s);
     }
 
     /// Timers that are due wait while the disk is full, as pushes do.

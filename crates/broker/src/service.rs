@@ -94,6 +94,18 @@ impl Api for Broker {
         fatal_future(pin!(backup::take(&self.shared.backups))).await
     }
 
+    async fn assign_history_id(&self, deadline: Duration) -> Result<Uuid, CallError> {
+        self.shared.service.assign_history_id(deadline).await
+    }
+
+    async fn record_foreign_backups(
+        &self,
+        found: queen_api::ForeignBackups,
+        deadline: Duration,
+    ) -> Result<(), CallError> {
+        self.shared.service.record_foreign_backups(found, deadline).await
+    }
+
     async fn record_backup(&self, deadline: Duration) -> Result<(), CallError> {
         self.shared.service.record_backup(deadline).await
     }

@@ -1,6 +1,6 @@
 //! The parts of a node that its core and its request path share.
 
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -33,7 +33,7 @@ pub(crate) struct Shared {
     pub(crate) metrics: Arc<BrokerMetrics>,
     pub(crate) progress: Arc<Progress>,
     pub(crate) health: HealthSigns,
-    pub(crate) defaults: QueueDefaults,
+    pub(crate) defaults: Mutex<QueueDefaults>,
     pub(crate) usage: UsageFigures,
     /// Damage that a read met: the node serves the rest, and says so in its health.
     pub(crate) damage: Arc<DamageReporter>,
@@ -74,10 +74,11 @@ pub(crate) struct HealthSigns {
 }
 
 /// The options of queues that have none of their own.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct QueueDefaults {
-    pub(crate) retry_delay_ms: AtomicU32,
-    pub(crate) preset: Mutex<Preset>,
+    pub(crate) retry_delay_ms: u32,
+    pub(crate) preset: Preset,
+    pub(crate) retention_s: i32,
 }
 
 /// For the usage report: what deduplication keeps on disk and in memory, and for how long at least.

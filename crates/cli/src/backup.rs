@@ -44,14 +44,15 @@ Exit codes:
   0  The backup is complete.
   1  The backup failed.
   3  The backup is complete, but contains log damage that is not listed in QUEEN_DAMAGE_ACCEPTED.
-     With --keep, any damage counts: no backup is deleted, and no success is recorded.")]
+     With --keep, any damage counts: no backup is deleted, and no success is recorded.
+  4  With --keep: the backup is complete, but there are backups of another history, and the node cannot raise the alert.")]
 pub struct Args {
     /// Destination: a file if the name ends in .tar, `-` for standard output, otherwise a directory. It must not exist,
     /// unless it is an empty directory.
     #[arg(long, value_name = "FILE.tar|DIR|-")]
     to: PathBuf,
     /// Add a backup to the directory --to, and check it with `queen doctor`. If it is sound, delete all but the newest N, and
-    /// record the success in the node's metrics.
+    /// record the success in the node's metrics. Backups of another history are never deleted.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     keep: Option<u16>,
     #[command(flatten)]
@@ -155,9 +156,13 @@ fn take(source: Source<'_>) -> Result<impl Read + Send + use<>, Failure> {
 
 /// Takes the growing file for this process.
 fn take_file(partial: &Path) -> Result<File, Failure> {
+    take_open(create(partial)?, partial)
+}
+
+fn create(path: &Path) -> Result<File, Failure> {
     let mut options = OpenOptions::new();
-    let file = options.write(true).create(true).truncate(false).mode(0o600).open(partial);
-    take_open(file.map_err(said(partial, "cannot be created"))?, partial)
+    let file = options.write(true).create(true).truncate(false).mode(0o600).open(path);
+    file.map_err(said(path, "cannot be created"))
 }
 
 /// Takes a growing directory for this process, until what is returned goes.
@@ -170,15 +175,19 @@ pub fn take_dir(growing: &Path) -> Result<File, Failure> {
 }
 
 fn take_open(file: File, path: &Path) -> Result<File, Failure> {
-    let taken = || {
+    try_take(file, path)?.ok_or_else(|| {
         let path = path.display();
         Failure::said(format!(
             "another command is writing {path}: wait for it to finish, or choose another path"
         ))
-    };
+    })
+}
+
+/// `None` if another process has it.
+fn try_take(file: File, path: &Path) -> Result<Option<File>, Failure> {
     match file.try_lock() {
         Ok(()) => {}
-        Err(std::fs::TryLockError::WouldBlock) => return Err(taken()),
+        Err(std::fs::TryLockError::WouldBlock) => return Ok(None),
         Err(std::fs::TryLockError::Error(error)) => {
             return Err(said(path, "cannot be locked")(error));
         }
@@ -186,7 +195,7 @@ fn take_open(file: File, path: &Path) -> Result<File, Failure> {
     // Whoever had it may have given it its name meanwhile.
     let own = file.metadata().map_err(said(path, "cannot be accessed"))?;
     let is_named = std::fs::metadata(path).is_ok_and(|found| found.ino() == own.ino());
-    if is_named { Ok(file) } else { Err(taken()) }
+    Ok(is_named.then_some(file))
 }
 
 fn into_file(node: Source<'_>, file: &mut File, partial: &Path) -> Result<Manifest, Failure> {

@@ -18,6 +18,7 @@ const LINES_PER_SECOND: u32 = 10;
 struct Defaults {
     delay_ms: u32,
     preset: Preset,
+    retention_s: i32,
 }
 
 #[derive(Default)]
@@ -51,6 +52,11 @@ impl Cycle {
     pub fn set_default_preset(&mut self, preset: Preset) {
         self.retries.defaults.preset = preset;
     }
+
+    /// Sets `consumedRetentionSeconds` for new queues. It has no effect below cluster version 11.
+    pub fn set_default_retention(&mut self, seconds: i32) {
+        self.retries.defaults.retention_s = seconds;
+    }
 }
 
 impl Retries {
@@ -64,7 +70,9 @@ impl Retries {
 
     /// Passes the node's settings and the cluster version on to this plan.
     pub(super) fn apply_defaults(&mut self, cx: &mut Context, state: &State) {
-        let Defaults { delay_ms, preset } = self.defaults;
+        let Defaults { delay_ms, preset, retention_s } = self.defaults;
+        let has_retention = cx.features.has(Feature::ConsumedRetention);
+        cx.overlay.set_default_retention(if has_retention { retention_s } else { 0 });
         cx.engine.set_retry_context(delay_ms, cx.plans.cluster_version(state));
         cx.overlay.set_default_preset(if cx.features.has(Feature::Presets) {
             preset

@@ -5,7 +5,7 @@ mod merged;
 use std::time::Duration;
 
 use hyper::header::{CONTENT_DISPOSITION, HeaderValue};
-use queen_api::{Api, Backup, CallError};
+use queen_api::{Api, Backup, CallError, ForeignBackups};
 use queen_http_core::answer::AnswerBody;
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
@@ -17,12 +17,14 @@ use utoipa::ToSchema;
 
 /// How long a member waits to apply what was committed before the request.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
+/// Of `name` and `replaces` together.
+const NAMES_BYTES_MAX: usize = 256;
 
 routes! {
     take().await {
         access: Admin, scope: Operator, effect: Configures, retry: Never, locality: ThisNode, load: Light,
     }
-    verified().await {
+    history().await, verified().await {
         access: Admin, scope: Operator, effect: Configures, retry: Safe, locality: Leader, load: Light,
     }
 }
@@ -65,18 +67,58 @@ async fn take<A: Api>(call: &Call<'_, A>) -> Handled {
     Ok(answer)
 }
 
+/// Get or assign the history ID.
+///
+/// Restores and standbys keep the ID, and a node that starts empty gets another one. The first
+/// request assigns it. `queen backup --keep` sends one before each backup.
+#[utoipa::path(
+    post, path = "/api/v1/backup/history", tag = "administration", operation_id = "AssignHistoryId",
+    responses(
+        (status = 200, body = BackupHistory, description = "The history ID"),
+        (status = 400, body = ErrorResponse, description = "Not every node is upgraded"),
+    ),
+)]
+async fn history<A: Api>(call: &Call<'_, A>) -> Handled {
+    let id = call.node()?.assign_history_id(call.deadline()).await?;
+    wire::ok(&BackupHistory { history_id: id.to_string() })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct BackupHistory {
+    history_id: String,
+}
+
 /// Record a verified backup.
 ///
 /// Sets `queen_backup_last_success_timestamp_seconds` to the current time on every node. `queen backup --keep` does this after it
 /// has checked a backup.
 #[utoipa::path(
     post, path = "/api/v1/backup/verified", tag = "administration", operation_id = "RecordBackup",
+    params(
+        ("unrelated" = Option<i64>, Query, description = "The backups of other histories in its directory. The node's metrics count them for eight days"),
+        ("name" = Option<String>, Query, description = "The name of the backup. Required with `unrelated`"),
+        ("replaces" = Option<String>, Query, description = "The names of earlier backups, separated by commas, whose `unrelated` no longer counts"),
+    ),
     responses(
         (status = 200, body = BackupRecorded, description = "The time is recorded"),
         (status = 400, body = ErrorResponse, description = "Not every node is upgraded"),
     ),
 )]
 async fn verified<A: Api>(call: &Call<'_, A>) -> Handled {
+    if let Some(count) = call.query.integer("unrelated")? {
+        let name = call.query.filled("name")?.unwrap_or_default().into_owned();
+        let replaces = call.query.filled("replaces")?.unwrap_or_default();
+        let has_names = !name.is_empty() && name.len() + replaces.len() <= NAMES_BYTES_MAX;
+        let Some(count) = u32::try_from(count).ok().filter(|_| has_names) else {
+            return Err(ApiError::bad_request(format!(
+                "unrelated must be a count, and needs a name; name and replaces may have {NAMES_BYTES_MAX} bytes together"
+            )));
+        };
+        let replaces = replaces.split(',').filter(|it| !it.is_empty()).map(str::to_owned).collect();
+        let found = queen_api::build!(ForeignBackups { count, name, replaces });
+        call.node()?.record_foreign_backups(found, call.deadline()).await?;
+    }
     call.node()?.record_backup(call.deadline()).await?;
     wire::ok(&BackupRecorded { success: true })
 }

@@ -151,6 +151,11 @@ async fn prometheus<A: Api>(call: &Call<'_, A>) -> Handled {
             "When a backup was last recorded as verified, or 0",
             last.map_or(0, |time| time.0 / 1_000_000),
         );
+        series.single(
+            "queen_backup_foreign",
+            "Backups of another history that `queen backup --keep` found and did not delete",
+            groups.iter().map(|api| api.foreign_backups()).sum::<u64>(),
+        );
     }
     text.push_str(&series.into_text());
     Ok(error::answer(StatusCode::OK, "text/plain; version=0.0.4", Bytes::from(text)))

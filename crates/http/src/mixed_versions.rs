@@ -26,6 +26,11 @@ const SUBSCRIPTION: &str = "consumer-groups/{group}/subscription";
 
 /// Refuses a request that needs a later cluster version.
 pub(crate) async fn check(api: &impl Api, path: &str, body: &Bytes) -> Result<(), ApiError> {
+    if path == "/api/v1/configure"
+        && Fields::of(body).is_some_and(|it| it.sets_consumed_retention())
+    {
+        require_feature(api, Feature::ConsumedRetention, "consumedRetentionSeconds").await?;
+    }
     let is_upgraded = || api.health().features().has(Feature::RequestFields);
     let Some(feature) = (!is_upgraded()).then(|| new_feature(path, body)).flatten() else {
         return Ok(());
@@ -80,6 +85,7 @@ struct Fields {
     compaction_lag_seconds: Option<u64>,
     tombstone_retention_seconds: Option<u64>,
     retention_bytes: Option<u64>,
+    consumed_retention_seconds: Option<u64>,
     options: Option<Box<Fields>>,
     #[serde(rename = "where")]
     filter: Option<IgnoredAny>,
@@ -119,6 +125,11 @@ impl Fields {
         let body = without_bom(body.clone()).ok()?;
         let json = BinaryTransaction::head_of(&body).unwrap_or(&body);
         offload(json.len(), || serde_json::from_slice(json).ok())
+    }
+
+    fn sets_consumed_retention(&self) -> bool {
+        self.consumed_retention_seconds.is_some_and(|seconds| seconds > 0)
+            || self.options.as_deref().is_some_and(Self::sets_consumed_retention)
     }
 
     /// A default value means the same to every release.

@@ -212,11 +212,19 @@ impl<A: Api> Call<'_, A> {
             )?,
             None => rows::delete(segments_key(name)),
         };
+        let timeout = self.server.options.write_timeout;
+        // A Kafka consumer may read without a group, so a topic never has the node's default
+        // retention. This precedes the row, so that it is repeated after a failure.
+        if !topic.has_row && topic.cleanup.consumed_retention_seconds > 0 {
+            let keep = OptionChanges::default().consumed_retention_seconds(0);
+            self.api
+                .configure_queue(QueueChange::new(self.tenant, name.to_owned(), keep), timeout)
+                .await?;
+        }
         self.rows()
             .write(vec![rows::put(topic_key(name), &row, Expiry::Never, None)?, segments])
             .await?;
         if let Some(patch) = patch {
-            let timeout = self.server.options.write_timeout;
             self.api
                 .configure_queue(QueueChange::new(self.tenant, name.to_owned(), patch), timeout)
                 .await?;

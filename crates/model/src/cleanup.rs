@@ -15,7 +15,7 @@ pub(crate) const COMPACTION: u16 = 0x8130;
 /// The encoded size of a run of removed offsets.
 const RUN_LEN: usize = 12;
 
-/// The options that remove messages by key or by size.
+/// The options that remove messages by key, by size or once they are consumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CleanupOptions {
@@ -27,6 +27,8 @@ pub struct CleanupOptions {
     pub compaction_lag_seconds: u32,
     /// `retentionBytes`; 0 is unlimited.
     pub retention_bytes: i64,
+    /// `consumedRetentionSeconds`; 0 is off. Needs [`crate::Feature::ConsumedRetention`].
+    pub consumed_retention_seconds: i32,
 }
 
 impl CleanupOptions {
@@ -36,6 +38,7 @@ impl CleanupOptions {
         tombstone_retention_seconds: 86_400,
         compaction_lag_seconds: 0,
         retention_bytes: 0,
+        consumed_retention_seconds: 0,
     };
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -51,6 +54,7 @@ impl CleanupOptions {
             tombstone_retention_seconds: body.u32("tombstoneRetentionSeconds")?,
             compaction_lag_seconds: body.u32("compactionLagSeconds")?,
             retention_bytes: body.i64("retentionBytes")?,
+            ..Self::DEFAULT
         })
     }
 }

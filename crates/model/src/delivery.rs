@@ -8,6 +8,7 @@
 //! | 0x8004 | as 0x8001, then onRetriesExhausted u8, preset u8; needs cluster version 8 |
 //! | 0x8005 | as 0x8004, then compaction bool, tombstone retention u32, compaction lag u32, retention bytes i64 |
 //! | 0x8006 | as 0x8002, then delayed offset u64, delays u32; needs cluster version 10 |
+//! | 0x8007 | as 0x8005, then consumed retention i32; needs cluster version 11 |
 
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 
@@ -25,6 +26,7 @@ const ADDRESS: u16 = 0x8003;
 const QUEUE_RETRY_8: u16 = 0x8004;
 const QUEUE_CLEANUP: u16 = 0x8005;
 pub(crate) const CURSOR_DELAYS: u16 = 0x8006;
+pub(crate) const QUEUE_CONSUMED: u16 = 0x8007;
 
 /// A change to when, or to which group, messages are delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,6 +74,9 @@ impl DeliveryEffect {
 
     pub(crate) fn kind(&self) -> u16 {
         match self {
+            Self::QueueRetry { options, .. } if options.cleanup.consumed_retention_seconds != 0 => {
+                QUEUE_CONSUMED
+            }
             Self::QueueRetry { options, .. } if options.cleanup != CleanupOptions::DEFAULT => {
                 QUEUE_CLEANUP
             }
@@ -97,8 +102,11 @@ impl DeliveryEffect {
                 if self.kind() != QUEUE_RETRY {
                     out.extend(options.choices());
                 }
-                if self.kind() == QUEUE_CLEANUP {
+                if matches!(self.kind(), QUEUE_CLEANUP | QUEUE_CONSUMED) {
                     options.cleanup.encode(out);
+                }
+                if self.kind() == QUEUE_CONSUMED {
+                    out.put_i32(options.cleanup.consumed_retention_seconds);
                 }
             }
             Self::CursorRetry { id, group, state } => {
@@ -125,7 +133,7 @@ impl DeliveryEffect {
     pub(crate) fn decode(kind: u16, body: &mut Take<'_>) -> Result<Self, DecodeError> {
         let offset = |body: &mut Take<'_>| body.u64("offset").map(Offset);
         Ok(match kind {
-            QUEUE_RETRY | QUEUE_RETRY_8 | QUEUE_CLEANUP => Self::QueueRetry {
+            QUEUE_RETRY | QUEUE_RETRY_8 | QUEUE_CLEANUP | QUEUE_CONSUMED => Self::QueueRetry {
                 tenant: body.tenant()?,
                 queue: body.text("queue")?.to_owned(),
                 options: decode_options(kind, body)?,
@@ -165,8 +173,11 @@ fn decode_options(kind: u16, body: &mut Take<'_>) -> Result<RetryOptions, Decode
         return Ok(options);
     }
     let choices = [body.u8("onRetriesExhausted")?, body.u8("preset")?];
-    if kind == QUEUE_CLEANUP {
+    if matches!(kind, QUEUE_CLEANUP | QUEUE_CONSUMED) {
         options.cleanup = CleanupOptions::decode(body)?;
+    }
+    if kind == QUEUE_CONSUMED {
+        options.cleanup.consumed_retention_seconds = body.i32("consumedRetentionSeconds")?;
     }
     let found = u16::from_le_bytes(choices).into();
     options.with_choices(choices).ok_or(DecodeError::Unknown { what: "option value", found })

@@ -98,6 +98,10 @@ pub enum Feature {
 
     /// The reports of members about their disks, clocks and snapshots.
     MemberReports,
+    /// The queue option `consumedRetentionSeconds`.
+    ConsumedRetention,
+    /// The rows with the history ID, and with the counts of foreign backups.
+    HistoryId,
 }
 
 impl Feature {
@@ -147,7 +151,7 @@ impl Feature {
             | Self::LinkedClusters
             | Self::KeyScopes
             | Self::BackupTime => 10,
-            Self::MemberReports => 11,
+            Self::MemberReports | Self::ConsumedRetention | Self::HistoryId => 11,
         }
     }
 }

@@ -6,6 +6,7 @@
 //! ```
 
 pub(crate) mod doctor;
+mod history;
 mod lines;
 pub(crate) mod lock;
 mod log;
@@ -51,6 +52,9 @@ pub struct StoreArgs {
 enum StoreCommand {
     /// Print the rows of the last checkpoint.
     Dump(store::Args),
+    /// Print the names of the backups that belong to the history of another.
+    #[command(hide = true)]
+    SameHistory(history::Args),
 }
 
 /// Does it.
@@ -59,5 +63,8 @@ pub fn run(command: &Command, environment: &Environment) -> ExitCode {
         Command::Doctor(args) => doctor::run(args, environment),
         Command::Log(LogArgs { command: LogCommand::Dump(args) }) => log::run(args),
         Command::Store(StoreArgs { command: StoreCommand::Dump(args) }) => store::run(args),
+        Command::Store(StoreArgs { command: StoreCommand::SameHistory(args) }) => {
+            history::run(args)
+        }
     })
 }

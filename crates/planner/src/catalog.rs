@@ -50,15 +50,20 @@ impl Catalog<'_> {
     ) -> Result<(Uuid, QueueOptions), Refusal> {
         check_names(name, "")?;
         let stored = self.stored_options(tenant, name);
+        let is_new = self.overlay.queue(self.state, tenant, name).is_none();
         let takes_default = match changes.get("preset") {
-            Patch::Absent => replace || self.overlay.queue(self.state, tenant, name).is_none(),
+            Patch::Absent => replace || is_new,
             patch => patch == Patch::Reset,
         };
         let with_default =
             takes_default.then(|| changes.clone().preset(self.overlay.default_preset()));
         let changes = with_default.as_ref().unwrap_or(changes);
-        let StoredOptions { base, retry: options, .. } =
+        let StoredOptions { base, retry: mut options, .. } =
             changes.apply(&stored, replace, cluster_version)?;
+        if is_new && !changes.names_retention() {
+            options.cleanup.consumed_retention_seconds =
+                self.overlay.default_retention_s(self.state, tenant, name);
+        }
         let id = self.upsert(draft, (tenant, name), &stored.base, &base);
         if options != stored.retry {
             set_retry_options(self.overlay, self.plan, draft, (tenant, name, id), options);
@@ -178,7 +183,21 @@ impl Catalog<'_> {
         (tenant, queue): (Tenant, &str),
     ) -> QueueView {
         let view = self.overlay.queue(self.state, tenant, queue);
-        view.unwrap_or_else(|| create_queue(self.overlay, self.plan, draft, (tenant, queue)))
+        view.unwrap_or_else(|| {
+            let retention_s = self.overlay.default_retention_s(self.state, tenant, queue);
+            create_queue(self.overlay, self.plan, draft, (tenant, queue), retention_s)
+        })
+    }
+
+    /// Like [`Catalog::queue_or_new`], without the node's default retention.
+    pub fn queue_to_import(
+        &mut self,
+        draft: &mut Draft<'_>,
+        tenant: Tenant,
+        queue: &str,
+    ) -> QueueView {
+        let view = self.overlay.queue(self.state, tenant, queue);
+        view.unwrap_or_else(|| create_queue(self.overlay, self.plan, draft, (tenant, queue), 0))
     }
 
     fn subscribe(

@@ -13,6 +13,7 @@ use queen_model::{GroupUpsert, Preset, QueueOptions, RetryOptions, SubscriptionM
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, TxHash, Uuid};
 use queen_state::{GroupFilter, State};
 
+use crate::kafka;
 use crate::names::{Name, Names};
 
 /// A map without iteration order.
@@ -101,6 +102,7 @@ pub struct Original {
 pub struct Overlay {
     /// The preset of queues that are created from now on.
     default_preset: Preset,
+    default_retention_s: i32,
     /// `None` marks a queue deleted in flight.
     queues: Table<(Tenant, Arc<str>), Tagged<PlannedQueue>>,
     retry: Table<QueueKey, Tagged<RetryOptions>>,
@@ -212,6 +214,18 @@ impl Overlay {
 
     pub(crate) fn default_preset(&self) -> Preset {
         self.default_preset
+    }
+
+    /// Sets `consumedRetentionSeconds` for queues that are created from now on. Any value but 0
+    /// needs cluster version 11.
+    pub fn set_default_retention(&mut self, seconds: i32) {
+        self.default_retention_s = seconds;
+    }
+
+    /// That option for a new queue of this name. A Kafka topic has its row before its queue.
+    pub(crate) fn default_retention_s(&self, state: &State, tenant: Tenant, name: &str) -> i32 {
+        let is_topic = || state.kv(tenant, kafka::NAMESPACE, &kafka::topic_key(name)).is_some();
+        if self.default_retention_s <= 0 || is_topic() { 0 } else { self.default_retention_s }
     }
 
     /// The preset of the queue of this name, or the one that it would be created with.

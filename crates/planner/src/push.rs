@@ -421,7 +421,9 @@ impl PushContext<'_> {
         partition: Option<PartitionId>,
     ) -> (QueueView, PartitionId) {
         let queue = queue.unwrap_or_else(|| {
-            create_queue(self.overlay, self.plan, draft, (part.tenant, &part.queue))
+            let retention_s =
+                self.overlay.default_retention_s(self.state, part.tenant, &part.queue);
+            create_queue(self.overlay, self.plan, draft, (part.tenant, &part.queue), retention_s)
         });
         #[expect(clippy::disallowed_methods, reason = "it is checked with its first message")]
         let id = partition.unwrap_or_else(|| {
@@ -595,9 +597,12 @@ pub(crate) fn create_queue(
     plan: u64,
     draft: &mut Draft<'_>,
     (tenant, name): (Tenant, &str),
+    consumed_retention_s: i32,
 ) -> QueueView {
     let implicit = StoredOptions::new(QueueOptions::implicit(name), RetryOptions::default());
-    let StoredOptions { base: options, retry, .. } = implicit.with_preset(overlay.default_preset());
+    let StoredOptions { base: options, mut retry, .. } =
+        implicit.with_preset(overlay.default_preset());
+    retry.cleanup.consumed_retention_seconds = consumed_retention_s;
     let (id, created) = (draft.mint(), draft.now());
     let view = QueueView::new(queue_id(tenant, name), id, created, &options, true);
     overlay.put_queue(plan, tenant, name, Some((view, options.clone())));

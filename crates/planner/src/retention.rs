@@ -10,7 +10,9 @@
 //!     acknowledged and filed.
 //! T5. One effect of retention per partition is in flight; a partition goes only when nothing that touches it is.
 
-use queen_model::{Effect, Feature, QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT, Watermark};
+use queen_model::{
+    CleanupOptions, Effect, Feature, QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT, Watermark,
+};
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Partition, Queue, State};
 
@@ -64,6 +66,18 @@ impl Cutoffs {
         }
     }
 
+    /// Like [`Cutoffs::of`], with `consumedRetentionSeconds` where no completed retention applies.
+    pub fn with_cleanup(
+        options: &QueueOptions,
+        cleanup: CleanupOptions,
+        now: Micros,
+        terms: &RetentionTerms,
+    ) -> Self {
+        let own = Self::of(options, now, terms);
+        let default = || held_since(options, cleanup.consumed_retention_seconds, now);
+        Self { completed: own.completed.or_else(default), ..own }
+    }
+
     /// The same without expiry by age, while that is suspended for the queue.
     #[must_use]
     pub fn unless_suspended(self, state: &State, queue: &Queue) -> Self {
@@ -81,9 +95,14 @@ fn before(seconds: i32, now: Micros) -> Option<Micros> {
     (seconds > 0).then(|| now.plus_seconds(-i64::from(seconds)))
 }
 
-/// Since when messages are kept that are to be kept for so long, if retention is on. A sink may hold them for longer.
+/// Since when messages are kept that are to be kept for so long, if retention is on.
 fn kept_since(options: &QueueOptions, seconds: i32, now: Micros) -> Option<Micros> {
-    let since = before(seconds, now).filter(|_| options.retention_enabled)?;
+    held_since(options, seconds, now).filter(|_| options.retention_enabled)
+}
+
+/// So many seconds ago, or earlier if a sink holds messages for longer.
+fn held_since(options: &QueueOptions, seconds: i32, now: Micros) -> Option<Micros> {
+    let since = before(seconds, now)?;
     if options.retention_sink_hold.is_empty() {
         return Some(since);
     }
@@ -247,8 +266,9 @@ impl<'a> RetentionContext<'a> {
     fn expire(&mut self, draft: &mut Draft<'_>, expiry: &Expiry) -> Result<Judged, Dropped> {
         let id = expiry.partition;
         let (queue, row, options) = self.live(id)?;
-        let cutoffs =
-            Cutoffs::of(&options, draft.now(), self.terms).unless_suspended(self.state, queue);
+        let cleanup = self.overlay.retry_options(self.state, queue.tenant, &queue.name).cleanup;
+        let cutoffs = Cutoffs::with_cleanup(&options, cleanup, draft.now(), self.terms)
+            .unless_suspended(self.state, queue);
         let start = row.log_start();
         let chosen = self.choose(queue, row, expiry, &cutoffs)?;
         let log_start = chosen.map_or(start, |boundary| boundary.at);

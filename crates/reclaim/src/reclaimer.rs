@@ -313,7 +313,10 @@ impl Reclaimer {
         match watch.verdict(self.options.dead_pct_min, self.is_short, now) {
             Verdict::Unlink => work.pass.planned += self.unlink(name),
             verdict => {
-                watch.is_rewrite_due = verdict == Verdict::Rewrite;
+                let is_eager =
+                    self.is_shared && self.is_short && self.options.dead_pct_min.is_none();
+                watch.is_rewrite_due =
+                    verdict == Verdict::Rewrite || is_eager && watch.has_stranded_space();
                 self.watches.insert(name, watch);
             }
         }

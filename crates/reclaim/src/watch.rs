@@ -1,7 +1,7 @@
 //! When a sealed file is surveyed again, and when it is rewritten. No I/O.
 //!
-//! By default a rewrite copies at most as much as it frees. The exceptions are the gaps of compaction, and the deadline by which
-//! an expired payload must leave the disk.
+//! By default a rewrite copies at most as much as it frees. The exceptions are the gaps of compaction, the deadline by which
+//! an expired payload must leave the disk, and a shared log on a volume that is filling up.
 
 use queen_record::ids::Micros;
 
@@ -91,9 +91,17 @@ impl Watch {
         self.due = self.due.min(time);
     }
 
+    /// Whether a fifth of the file can be freed. In a shared log, the queues with a longer
+    /// retention can keep more than half of every file alive.
+    pub(crate) fn has_stranded_space(&self) -> bool {
+        let survey = &self.survey;
+        survey.tally.dead_bytes > 0
+            && survey.copy_bytes() <= 4 * (survey.tally.dead_bytes + survey.entry_bytes())
+    }
+
     /// A rewrite that waits for more to expire is judged again.
     pub(crate) fn end_waiting(&mut self, now: Micros) {
-        if awaited(self.survey.payloads_expire, now).is_some() {
+        if awaited(self.survey.payloads_expire, now).is_some() || self.has_stranded_space() {
             self.survey_by(now);
         }
     }

@@ -121,6 +121,12 @@ impl<N: Node> Service<N> {
         }
         let has_options = options.is_some() || is_same;
         if let Some(options) = options {
+            // Naming the option keeps the node's default from deleting old imported messages.
+            let options = if options.names_retention() {
+                options
+            } else {
+                options.consumed_retention_seconds(0)
+            };
             let mut change = QueueChange::new(step.tenant, step.queue.clone(), options);
             change.replace = true;
             self.configure_queue(change, deadline).await?;

@@ -26,3 +26,8 @@ fn space_comes_back_from_a_log_for_each_queue() {
 fn space_comes_back_from_shared_logs() {
     days(40, Some(2));
 }
+
+#[test]
+fn space_comes_back_from_one_shared_log() {
+    days(40, Some(1));
+}

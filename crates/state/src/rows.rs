@@ -269,7 +269,8 @@ pub(crate) fn queue_row(queue: &Queue) -> Vec<u8> {
     row.push(u8::from(queue.deleted));
     encode_options(&queue.options, &mut row);
     // Each part is written if it or a later one has anything to say.
-    let has_prefixes = queue.pauses.has_prefixes();
+    let consumed_s = queue.retry.cleanup.consumed_retention_seconds;
+    let has_prefixes = consumed_s != 0 || queue.pauses.has_prefixes();
     let has_cleanup = has_prefixes || queue.retry.cleanup != queen_model::CleanupOptions::DEFAULT;
     let has_pauses = has_cleanup || !queue.pauses.is_empty();
     crate::retry::put_options(queue.retry, has_pauses, &mut row);
@@ -281,6 +282,9 @@ pub(crate) fn queue_row(queue: &Queue) -> Vec<u8> {
     }
     if has_prefixes {
         queue.pauses.put(true, &mut row);
+    }
+    if consumed_s != 0 {
+        row.put_number(consumed_s.cast_unsigned().into());
     }
     row
 }
@@ -300,6 +304,9 @@ pub(crate) fn queue_from_row(number: NonZeroU32, row: &[u8]) -> Result<Queue, Ro
     queue.pauses.take(false, &mut take)?;
     queue.retry.cleanup = crate::compaction::take_options(&mut take)?;
     queue.pauses.take(true, &mut take)?;
+    if !take.is_empty() {
+        queue.retry.cleanup.consumed_retention_seconds = take.narrow("consumedRetentionSeconds")?;
+    }
     take.end()?;
     Ok(queue)
 }

@@ -85,6 +85,9 @@ impl Header {
         options: &StoredOptions,
     ) -> Self {
         let (partition, prefix) = partitions.fields();
+        // A node's default retention does not apply to imports, and earlier releases refuse it.
+        let mut options = options.clone();
+        options.retry.cleanup.consumed_retention_seconds = 0;
         Self {
             kind: Kind::Export,
             version: VERSION,
@@ -94,7 +97,7 @@ impl Header {
             partition_prefix: prefix.map(str::to_owned),
             all: partition.or(prefix).is_none().then_some(true),
             exported_at: crate::time(now),
-            options: options_to_json(options),
+            options: options_to_json(&options),
             groups: Vec::new(),
         }
     }
@@ -202,7 +205,7 @@ mod tests {
         let values = |options: &StoredOptions| {
             QUEUE_OPTIONS.iter().map(|it| it.value(options)).collect::<Vec<_>>()
         };
-        for options in all {
+        for mut options in all {
             let line = serde_json::to_string(&Header::new(
                 (Uuid([1; 16]), Micros(1)),
                 ("q", &Partitions::All),
@@ -215,6 +218,7 @@ mod tests {
                 .unwrap()
                 .apply(&StoredOptions::default(), true, KINDS_VERSION)
                 .unwrap();
+            options.retry.cleanup.consumed_retention_seconds = 0;
             assert_eq!(values(&read), values(&options), "{line}");
         }
     }

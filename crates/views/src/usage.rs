@@ -245,13 +245,17 @@ fn add_partition(backlogs: Backlogs<'_>, holders: &mut BTreeMap<HeldBy, u64>) {
         options.max_wait_time_seconds,
     ];
     let age_limit = ages.into_iter().filter(|seconds| *seconds > 0).min();
-    let when_consumed =
-        options.retention_enabled && options.completed_retention_seconds > 0 && slowest.is_some();
+    let completed_s = if options.retention_enabled && options.completed_retention_seconds > 0 {
+        options.completed_retention_seconds
+    } else {
+        queue.retry.cleanup.consumed_retention_seconds
+    };
+    let when_consumed = completed_s > 0 && slowest.is_some();
     let holder = match slowest {
         _ if options.retention_enabled && !options.retention_sink_hold.is_empty() => {
             HeldBy::SinkHold
         }
-        _ if when_consumed => HeldBy::CompletedRetention(options.completed_retention_seconds),
+        _ if when_consumed => HeldBy::CompletedRetention(completed_s),
         _ if queue.retry.cleanup.retention_bytes > 0 => {
             HeldBy::SizeLimit(queue.retry.cleanup.retention_bytes)
         }

@@ -44,7 +44,7 @@ impl Shape {
             mib: rng.within(32, 48),
             queues: rng.within(1, 8),
             payload_bytes: 10 << (2 * rng.within(0, 4)),
-            shards: if rng.chance(25) { 2 } else { 0 },
+            shards: rng.below(3),
             groups: if rng.chance(25) { 2 } else { 1 },
         }
     }

@@ -300,3 +300,34 @@ fn a_name_that_cannot_be_given_is_refused_before_any_work() {
     }
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2);
 }
+
+#[test]
+fn a_copy_of_a_paused_node_has_every_confirmed_write() {
+    let node = Program::fresh(&[("QUEEN_RAFT_SEGMENT_BYTES", "65536")]);
+    let home = tempfile::tempdir().unwrap();
+    let copy = home.path().join("copy");
+    let (confirm, confirmed) = std::sync::mpsc::channel();
+    let count = std::thread::scope(|scope| {
+        let node = &node;
+        scope.spawn(move || {
+            for number in 1.. {
+                push(node.address(), "q", 0, &format!("t{number}"), &noise(number, 6000));
+                if confirm.send(number).is_err() {
+                    break;
+                }
+            }
+        });
+        let before = confirmed.iter().nth(40).unwrap();
+        node.pause();
+        let count = confirmed.try_iter().last().unwrap_or(before);
+        let copied =
+            std::process::Command::new("cp").arg("-R").arg(node.data_dir()).arg(&copy).status();
+        drop(confirmed);
+        node.signal(rustix::process::Signal::CONT);
+        assert!(copied.unwrap().success());
+        count
+    });
+    succeeds(&["mark-restored", to(&copy)]);
+    let queue = Program::start(&copy, &[]).unwrap().get("/api/v1/resources/queues/q");
+    assert!(queue["totals"]["total"].as_u64() >= Some(count.into()), "{count}: {queue}");
+}

@@ -143,6 +143,21 @@ fn backup_restore_relayout_and_promotion_cover_all_groups() {
     let node = start_filled(&home.path().join("first"));
     let url = node.url();
     assert!(succeeds(&["backup", "--url", &url, "--to", &archive]).contains("3 Raft groups"));
+    // The history ID is assigned after that backup was taken.
+    let scheduled = tempfile::tempdir().unwrap();
+    let rotate = |url: &str| {
+        succeeds(&[
+            "backup",
+            "--url",
+            url,
+            "--keep",
+            "1",
+            "--to",
+            scheduled.path().to_str().unwrap(),
+        ]);
+        assert_eq!(scheduled.path().read_dir().unwrap().count(), 1);
+    };
+    rotate(&url);
     drop(node);
     succeeds(&["restore", "--from", &archive, "--to", &restored]);
     for _repeated in 0..2 {
@@ -161,6 +176,7 @@ fn backup_restore_relayout_and_promotion_cover_all_groups() {
     for tenant in TENANTS {
         assert_holds_its_message(node.address(), tenant, "a");
     }
+    rotate(&node.url());
     let membership = get(node.address(), "/api/v1/system/raft/membership");
     assert_eq!(
         membership["groups"][2]["body"]["membership"]["members"][0]["raft"],

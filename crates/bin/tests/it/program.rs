@@ -133,6 +133,18 @@ impl Program {
         send_signal(&self.node, signal);
     }
 
+    /// Sends SIGSTOP, and waits until every thread has stopped.
+    pub(crate) fn pause(&self) {
+        self.signal(Signal::STOP);
+        let runs = |task: std::fs::DirEntry| {
+            std::fs::read_to_string(task.path().join("stat"))
+                .is_ok_and(|stat| !stat.contains(") T "))
+        };
+        let tasks =
+            || std::fs::read_dir(format!("/proc/{}/task", self.node.id())).into_iter().flatten();
+        crate::cluster::trio::eventually(|| !tasks().flatten().any(runs));
+    }
+
     pub(crate) fn wait_for_line(&mut self, text: &str) {
         wait_for_line(&mut self.node, text);
     }

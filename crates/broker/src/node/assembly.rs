@@ -199,7 +199,7 @@ impl Assembly {
                 refused: OnceLock::new(),
                 skipped: queen_raft::skipped(&*disk, &options.dir)?,
             },
-            defaults: QueueDefaults::default(),
+            defaults: QueueDefaults::default().into(),
             usage: UsageFigures {
                 hash_window_min_s: options.cycle.hash_window_min_s,
                 ..UsageFigures::default()

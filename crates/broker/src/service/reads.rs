@@ -108,6 +108,10 @@ impl Reads for Broker {
         self.shared.tallies.counters(&self.shared.data.state.read())
     }
 
+    fn foreign_backups(&self) -> u64 {
+        self.shared.service.foreign_backups()
+    }
+
     fn last_backup(&self) -> Option<Micros> {
         self.shared.service.last_backup()
     }

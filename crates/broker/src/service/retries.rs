@@ -1,7 +1,6 @@
 //! The node's defaults for queues, and reads of retry policies and stuck partitions.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
 use queen_api::{StuckPartition, StuckPartitions};
 use queen_model::{Preset, RetryPolicy};
@@ -12,16 +11,22 @@ use super::Broker;
 impl Broker {
     /// Sets the retry delay of queues that have none of their own. It applies while this node is the leader.
     pub fn set_default_retry_delay(&self, delay_ms: u32) {
-        self.shared.defaults.retry_delay_ms.store(delay_ms, Ordering::Release);
+        self.shared.defaults.lock().retry_delay_ms = delay_ms;
     }
 
     /// Sets the preset of queues that are created while this node is the leader.
     pub fn set_default_preset(&self, preset: Preset) {
-        *self.shared.defaults.preset.lock() = preset;
+        self.shared.defaults.lock().preset = preset;
+    }
+
+    /// Sets `consumedRetentionSeconds` for queues that are created while this node is the leader,
+    /// and name no retention option.
+    pub fn set_default_retention(&self, seconds: u64) {
+        self.shared.defaults.lock().retention_s = i32::try_from(seconds).unwrap_or(i32::MAX);
     }
 
     pub(super) fn policy_of(&self, tenant: Tenant, queue: &str) -> Option<RetryPolicy> {
-        let default = self.shared.defaults.retry_delay_ms.load(Ordering::Acquire);
+        let default = self.shared.defaults.lock().retry_delay_ms;
         let state = self.shared.data.state.read();
         state
             .queue(tenant, queue)

@@ -46,7 +46,11 @@ pub(super) fn create(
 ) -> Result<QueueView, Refusal> {
     let (queue, plan) = ((step.tenant, step.queue.as_str()), cx.plans.current());
     check_names(queue.1, "")?;
-    let view = Catalog { state, overlay: &mut cx.overlay, plan }.queue_or_new(draft, queue);
+    let view = Catalog { state, overlay: &mut cx.overlay, plan }.queue_to_import(
+        draft,
+        step.tenant,
+        &step.queue,
+    );
     for (group, conflation, filter) in &step.groups {
         if applied(cx, state, step, group).is_some_and(|(_, it)| it.cursor_count > 0)
             || is_subscribed(cx, state, step, group)

@@ -31,21 +31,20 @@ impl Advice {
             let oldest = i64::try_from(usage.oldest_seconds).unwrap_or(i64::MAX);
             duration(if self.is_full { seconds.min(oldest / 2) } else { seconds })
         };
+        let completed = |seconds| {
+            // The option enables retention, and that must not start to delete unconsumed messages.
+            let off = usage.has_dormant_limit.then_some("0");
+            command(
+                "queue configure",
+                &[("completed-retention", Some(&age(seconds))), ("retention", off)],
+                queue,
+            )
+        };
         Some(match holder {
-            HeldBy::NoRetention => {
-                // The option enables retention, and that must not start to delete unconsumed messages.
-                let off = usage.has_dormant_limit.then_some("0");
-                command(
-                    "queue configure",
-                    &[("completed-retention", Some(&age(DAY_S))), ("retention", off)],
-                    queue,
-                )
-            }
+            HeldBy::NoRetention => completed(DAY_S),
             HeldBy::NoGroup => configure("retention", &age(7 * DAY_S)),
             HeldBy::Retention(seconds) => configure("retention", &age(i64::from(*seconds) / 2)),
-            HeldBy::CompletedRetention(seconds) => {
-                configure("completed-retention", &age(i64::from(*seconds) / 2))
-            }
+            HeldBy::CompletedRetention(seconds) => completed(i64::from(*seconds) / 2),
             HeldBy::SizeLimit(bytes) => {
                 configure("retention-bytes", &(bytes / 2).max(1).to_string())
             }

@@ -81,6 +81,7 @@ fn documented(method: &str, path: &str) -> Level {
             if is(&[
                 "/api/v1/stats/refresh",
                 "/api/v1/backup",
+                "/api/v1/backup/history",
                 "/api/v1/backup/verified",
                 "/api/v1/expiry/resume",
             ]) =>

@@ -162,6 +162,8 @@ impl Api for Fake {
 
     unscripted! {
         [async] retry_in(queen_api::Selection, String, Duration) -> Called<Option<queen_api::Retried>> = Ok(None);
+        [async] assign_history_id(Duration) -> Called<Uuid> = Ok(Uuid([1; 16]));
+        [async] record_foreign_backups(queen_api::ForeignBackups, Duration) -> Called<()> = Ok(());
         [async] record_backup(Duration) -> Called<()> = Ok(());
         [async] usage() -> Called<queen_api::usage::Usage> = Ok(queen_api::usage::Usage::default());
         [] suspended_expiry() -> Vec<(Tenant, String)> = Vec::new();

@@ -84,6 +84,7 @@ impl Reads for Fake {
         [async] keys_in(Selection) -> Called<Limited<Vec<String>>> = Ok(Limited { value: Vec::new(), truncated: false });
         [async] consumed_in(Selection, String, Option<Micros>) -> Called<Option<u64>> = Ok(None);
         [async] outcomes(Tenant, Vec<OutcomeQuery>) -> Called<Vec<Option<Uncompleted>>> = Ok(Vec::new());
+        [] foreign_backups() -> u64 = 0;
         [] last_backup() -> Option<Micros> = None;
         [] queue_counters() -> Vec<QueueCounters> = Vec::new();
         [] stored(Tenant) -> Stored = Stored { keys: 3, key_bytes: 40, timers: 2, timer_bytes: 50 };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::table::RETENTION;
 use super::{OptionRange, OptionValue, Preset, QUEUE_OPTIONS, QueueOption, StoredOptions};
 use crate::{Feature, Features, RETRY_DELAY_DEFAULT_MS, Refusal};
 
@@ -39,6 +40,12 @@ impl OptionChanges {
         }
     }
 
+    /// Whether an option that decides how long messages are kept is set or reset.
+    pub fn names_retention(&self) -> bool {
+        let is_named = |option: &QueueOption| self.values.contains_key(option.name);
+        QUEUE_OPTIONS.iter().filter(|option| option.section == Some(RETENTION)).any(is_named)
+    }
+
     /// Sets the change to one option.
     ///
     /// # Errors
@@ -73,8 +80,15 @@ impl OptionChanges {
         replace: bool,
         cluster_version: u32,
     ) -> Result<StoredOptions, Refusal> {
-        let mut options =
-            self.merge(if replace { StoredOptions::default() } else { stored.clone() });
+        let mut start = if replace { StoredOptions::default() } else { stored.clone() };
+        // The node's default lasts until the queue has a retention of its own. Otherwise it would
+        // delete what a client that does not know this option has asked to keep.
+        start.retry.cleanup.consumed_retention_seconds = if self.names_retention() {
+            0
+        } else {
+            stored.retry.cleanup.consumed_retention_seconds
+        };
+        let mut options = self.merge(start);
         // Old clients send `retryDelay: 1000`, and must keep working during an upgrade.
         options.retry.is_delay_explicit &= Features::of(cluster_version).has(Feature::Retries);
         for option in QUEUE_OPTIONS {

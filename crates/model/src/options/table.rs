@@ -10,10 +10,10 @@ use super::{
     LEASE_TIME_DEFAULT, OnRetriesExhausted, OptionChanges, OptionKind, Preset, QueueOption,
     SINK_HOLD_MAX_SECONDS_DEFAULT, StoredOptions,
 };
-use crate::{CleanupOptions, DELIVERY_VERSION, EXTENSION_VERSION, RETRY_DELAY_DEFAULT_MS};
+use crate::{CleanupOptions, DELIVERY_VERSION, EXTENSION_VERSION, Feature, RETRY_DELAY_DEFAULT_MS};
 
 const DELIVERY: &str = "Delivery";
-const RETENTION: &str = "Retention";
+pub(super) const RETENTION: &str = "Retention";
 const LABELS: &str = "Labels and storage";
 
 /// Labels stay in memory, and are part of every change of their queue.
@@ -204,6 +204,14 @@ queue_options! {
     retention_sink_hold_max_seconds: Integer = SINK_HOLD_MAX_SECONDS_DEFAULT => base.retention_sink_hold_max_seconds {
         name: "retentionSinkHoldMaxSeconds", title: "Retention hold period", section: Some(RETENTION),
         unit: Some(Seconds), range: Between(60, 31_536_000),
+    }
+    /// Like `completedRetentionSeconds`, which overrides it, but independent of `retentionEnabled`.
+    /// A new queue that names no retention option gets the node's default. A request that names
+    /// only other retention options sets it to 0, which disables it.
+    consumed_retention_seconds: Integer = 0 => retry.cleanup.consumed_retention_seconds {
+        name: "consumedRetentionSeconds", title: "Default retention of completed messages",
+        section: Some(RETENTION), unit: Some(Seconds), range: Between(0, i32::MAX as i64),
+        cluster_version: Feature::ConsumedRetention.version(),
     }
     /// A label by which a pop can select queues. A queue that is created by its first use takes the first dot-separated part
     /// of its name.

@@ -146,7 +146,8 @@ impl Scanner {
                 cutoffs
                     .insert((
                         row.queue,
-                        Cutoffs::of(&queue.options, now, terms).unless_suspended(state, queue),
+                        Cutoffs::with_cleanup(&queue.options, queue.retry.cleanup, now, terms)
+                            .unless_suspended(state, queue),
                     ))
                     .1
             }

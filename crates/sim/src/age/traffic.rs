@@ -77,6 +77,10 @@ impl QueueSpec {
             .dedup_window_seconds(self.dedup_window_s);
         match self.life {
             Life::Age(seconds) => base.retention_seconds(seconds),
+            // As the node's default leaves a queue.
+            Life::Done(seconds) if self.names == Names::Unique => {
+                base.retention_enabled(false).consumed_retention_seconds(seconds)
+            }
             Life::Done(seconds) => base.completed_retention_seconds(seconds),
             Life::Kept | Life::Reborn(_) => base,
         }

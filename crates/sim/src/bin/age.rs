@@ -16,12 +16,17 @@ struct Options {
     /// Seed of the workload
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// Run only the layouts whose name contains WORD
+    #[arg(long, value_name = "WORD", default_value = "", hide_default_value = true)]
+    only: String,
 }
 
 fn age(options: &Options) -> Result<bool, String> {
     println!("seed               {}", options.seed);
     let mut is_good = true;
-    for (name, shards) in [("a log per queue", None), ("two shared logs", Some(2))] {
+    let layouts =
+        [("a log per queue", None), ("one shared log", Some(1)), ("two shared logs", Some(2))];
+    for (name, shards) in layouts.into_iter().filter(|(name, _)| name.contains(&options.only)) {
         let dir = scratch().map_err(|error| error.to_string())?;
         let dir_path = dir.path().to_owned();
         let one = AgeOptions { dir: dir_path, days: options.days, seed: options.seed, shards };

@@ -130,3 +130,44 @@ fn a_new_preset_changes_what_the_difference_shows() {
         .collect();
     assert_eq!(run(&rig.url(), &["apply", "-"], &utf16).printed(), "nothing differs\n");
 }
+
+#[test]
+fn the_default_retention_is_for_new_queues_that_name_none() {
+    let week = [("QUEEN_DEFAULT_CONSUMED_RETENTION_S", "7d")];
+    let rig = Fresh::new(&[]);
+    rig.push("old", "p", &["1"]);
+    let rig = Fresh { node: rig.node.restarted(&week) };
+    let file =
+        "[queues.applied]\noptions.leaseTime = 9\n[queues.named]\noptions.retentionSeconds = 9";
+    rig.apply(&[], file).warned("");
+    rig.node.call("GET", "/api/v1/pop/queue/popped", "");
+    for queue in ["pushed", "replaced", "removed", "longer", "imported"] {
+        rig.push(queue, "p", &["1"]);
+    }
+    for body in [
+        json!({"queue": "old", "mode": "replace"}),
+        json!({"queue": "replaced", "mode": "replace", "leaseTime": 9}),
+        json!({"queue": "pushed", "preset": "recommended"}),
+        json!({"queue": "removed", "consumedRetentionSeconds": null}),
+        json!({"queue": "longer", "retentionEnabled": true, "retentionSeconds": 9_000_000}),
+    ] {
+        rig.node.post("/api/v1/configure", &body);
+    }
+    let export = rig.cli("export imported --all").out;
+    rig.node.ask("DELETE", "/api/v1/resources/queues/imported", "");
+    run(&rig.url(), &["import", "-", "-y"], export.as_bytes()).warned("");
+
+    let (state, copy) = (rig.state(), Fresh::new(&week));
+    for file in [file, &state] {
+        assert_eq!(rig.apply(&["--check"], file).printed(), "nothing differs\n");
+    }
+    copy.apply(&[], &state).warned("");
+    for rig in [rig, copy] {
+        let seconds = |queue| {
+            let mut detail = rig.node.get(&format!("/api/v1/resources/queues/{queue}"));
+            detail["options"]["consumedRetentionSeconds"].take()
+        };
+        assert_eq!(["applied", "popped", "pushed", "replaced"].map(seconds), [604_800; 4]);
+        assert_eq!(["old", "named", "removed", "longer", "imported"].map(seconds), [0; 5]);
+    }
+}

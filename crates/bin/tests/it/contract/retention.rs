@@ -85,6 +85,23 @@ fn completed_retention_removes_what_every_group_has_acknowledged() {
 }
 
 #[test]
+fn the_default_retention_removes_only_what_every_group_has_consumed() {
+    let mut rig = rig(&[("QUEEN_DEFAULT_CONSUMED_RETENTION_S", "1")]);
+    let queues = ["q", "unread", "dormant"];
+    for queue in queues {
+        rig.push(queue, "p", 0..1);
+    }
+    rig.configure("dormant", &json!({"retentionSeconds": 1}));
+    let first = rig.pop("q", "consumerGroup=a&subscriptionMode=all");
+    let second = rig.pop("q", "consumerGroup=b&subscriptionMode=all");
+    assert!(all_succeed(&rig.ack(Some("a"), &first, "completed")));
+    let_one_pass(&mut rig);
+    assert_eq!(queues.map(|queue| start(&mut rig, queue)), [0; 3]);
+    assert!(all_succeed(&rig.ack(Some("b"), &second, "completed")));
+    wait_start(&mut rig, "q", 1);
+}
+
+#[test]
 fn max_wait_time_needs_no_retention_and_a_late_consumer_goes_on_behind() {
     let mut rig = rig(&[]);
     let options = json!({"maxWaitTimeSeconds": 2, "dedupWindowSeconds": 0, "leaseTime": 60});

@@ -1,4 +1,4 @@
-//! What a cluster refuses or leaves out while a member supports only cluster version 9.
+//! What a cluster refuses or leaves out while a member supports only cluster version 9 or 10.
 
 use std::time::Duration;
 
@@ -33,7 +33,10 @@ fn start_third(trio: &Trio, volume: &Volume, version: u32) -> Served {
 
 #[test]
 fn named_tenants_kept_limits_and_the_mark_of_a_wait_for_room_need_version_10() {
-    let mut trio = Trio::new(&[&AUTH[..], &[("JWT_TENANT_CLAIM", "org")]].concat());
+    let mut trio = Trio::new(
+        &[&AUTH[..], &[("JWT_TENANT_CLAIM", "org"), ("QUEEN_DEFAULT_CONSUMED_RETENTION_S", "60")]]
+            .concat(),
+    );
     trio.restart(0);
     trio.restart(1);
     let volume = Volume::new(256 * MIB);
@@ -88,6 +91,13 @@ fn named_tenants_kept_limits_and_the_mark_of_a_wait_for_room_need_version_10() {
     operator.ok(purge);
     admin.ok(pause);
     root.ok(verified);
+    let created = admin.ok(r#"POST /api/v1/configure {"queue":"new"}"#);
+    assert_eq!(created["options"]["consumedRetentionSeconds"], 0);
+    let retain = r#"POST /api/v1/configure {"queue":"q","consumedRetentionSeconds":1}"#;
+    for request in [retain, "POST /api/v1/backup/history"] {
+        let (status, body) = root.send(request);
+        assert!(status >= 400 && body.contains("cluster version 11"), "{request}: {status} {body}");
+    }
     narrow.ok(erase);
     eventually(|| admin.ok("GET /api/v1/resources/queues/q")["totals"]["total"] == 0);
     assert_eq!(admin.ok("GET /api/v1/limits/q")["keys"]["acme"]["maxBacklog"], 5);

@@ -67,3 +67,27 @@ fn a_source_that_cannot_hold_its_log_sends_no_seed_until_it_can() {
     wait_healthy(&standby.http(0));
     standby.wait_messages(3);
 }
+
+#[test]
+fn a_standby_has_the_history_of_its_source() {
+    let dir = tempfile::tempdir().unwrap();
+    let back_up = format!("backup --keep 1 --to {}", dir.path().display());
+    let count = || dir.path().read_dir().unwrap().count();
+    let mut source = Site::new(0, 1, &[]);
+    source.start_healthy();
+    let id = source.ok("POST", "/api/v1/backup/history", "");
+    source.queen(&back_up).warned("");
+    source.push(0..1);
+    let mut standby = Site::new(1, 1, &[("QUEEN_LINK_STANDBY", "true")]);
+    standby.read_from(&source);
+    standby.start_healthy();
+    standby.wait_messages(1);
+    standby.queen(&back_up).warned("a standby does not record");
+    assert_eq!(count(), 1);
+
+    // It cannot raise the alert for a backup whose history is unknown.
+    std::fs::create_dir(dir.path().join("queen-20200101T000000.000Z")).unwrap();
+    assert_eq!((standby.queen(&back_up).code, count()), (Some(4), 3));
+    standby.ok("POST", PROMOTE, "");
+    assert_eq!(standby.ok("POST", "/api/v1/backup/history", ""), id);
+}

@@ -131,6 +131,7 @@ impl Node {
         let opened = recover::open_as(&shared, dir, &qlog, &mut store, how).unwrap();
         let filter = recover::warm_filter(&opened.qlog, Micros(0)).unwrap();
         let mut cycle = Cycle::new(&opened.state, filter, limits());
+        cycle.set_default_retention(2);
         if is_restored {
             cycle.skip_key_versions();
             cycle.suspend_overdue_expiry(Micros(now), 0);

@@ -23,6 +23,7 @@ pub(super) const OPTIONS: &[(&str, &[&str])] = &[
     ("retentionEnabled", &["true", "true", "false"]),
     ("retentionSeconds", &["0", "2", "4"]),
     ("completedRetentionSeconds", &["0", "1"]),
+    ("consumedRetentionSeconds", &["0", "1"]),
     ("maxWaitTimeSeconds", &["0", "1", "3"]),
     ("retentionBytes", &["0", "300"]),
     ("compaction", &["true", "false"]),
@@ -284,7 +285,7 @@ impl Script {
                 .collect(),
             rng,
         };
-        let (version, has_key) = (dice.pick(&[8, 9, 10, 10, 10]), dice.chance(4));
+        let (version, has_key) = (dice.pick(&[8, 9, 10, 11, 11]), dice.chance(4));
         let mut steps = vec![dice.configure_all()];
         let has_two_tenants = dice.chance(3);
         if has_two_tenants {

@@ -259,6 +259,9 @@ impl World {
     fn configure(&mut self, options: &[(&str, &str)]) -> Result<(), String> {
         let mut changes = OptionChanges::default().namespace("ns".into()).retry_jitter(0);
         for (name, text) in options {
+            if *name == "consumedRetentionSeconds" && self.model.version < 11 {
+                continue;
+            }
             let value = match (text.parse::<i64>(), text.parse::<bool>()) {
                 (Ok(number), _) => OptionValue::Number(number),
                 (_, Ok(value)) => OptionValue::Boolean(value),
