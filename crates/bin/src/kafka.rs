@@ -121,6 +121,8 @@ fn options(settings: &NodeSettings, environment: &Environment) -> anyhow::Result
     options.group_members_max = size(settings.kafka_group_members_max);
     options.dedup_window_s = settings.kafka_dedup_window_s.try_into()?;
     options.request_bytes_max = size(settings.kafka_request_bytes_max);
+    options.request_memory = queen_host::memory::for_requests(settings)
+        .filter(|_| !environment.is_filled("QUEEN_KAFKA_MAX_REQUEST_BYTES"));
     options.inflight_bytes = size(
         settings.kafka_inflight_bytes.min(memory.map_or(u64::MAX, |bytes| bytes / MEMORY_DIVISOR)),
     );

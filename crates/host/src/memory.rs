@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use metrics::Recorder;
 use queen_api::MemoryPressure;
-use queen_config::{Environment, NodeSettings};
+use queen_api::request_memory::RequestMemory;
+use queen_config::{Environment, NodeSettings, Replicator};
 
 #[expect(deprecated, reason = "the paths of an earlier release")]
 pub use crate::compat::{fitted_settings, limit_bytes, start_guard};
@@ -31,12 +32,26 @@ pub fn read_settings(environment: &Environment) -> anyhow::Result<NodeSettings> 
     Ok(settings)
 }
 
+/// The memory that one request may take, if the node has a limit.
+pub fn for_requests(settings: &NodeSettings) -> Option<RequestMemory> {
+    let mut memory = RequestMemory::new(settings.memory_limit()?);
+    memory.is_member = settings.replicator != Replicator::Local;
+    // Encrypted payloads do not compress, and a body's queues are not known before it is parsed.
+    memory.compresses = settings.zstd_level > 0 && settings.encryption_key.text().is_none();
+    // The first also counts untouched capacity, and the second freed memory.
+    memory.in_use_bytes = || queen_memory::in_use_bytes().min(anonymous_bytes());
+    Some(memory)
+}
+
 fn fit(settings: &mut NodeSettings, environment: &Environment, cgroup_bytes: Option<u64>) {
     let Some(limit) = settings.memory_limit().into_iter().chain(cgroup_bytes).min() else { return };
     settings.memory_limit_bytes = limit;
     let mib = limit >> 20;
     let hard_pct = 100 - (100 * HEADROOM_MIB).div_ceil(mib.max(1)).min(25);
+    let body_max = for_requests(settings).map_or(u64::MAX, |it| it.body_bytes_max() as u64);
     for (name, value, max) in [
+        ("QUEEN_MAX_BODY_BYTES", &mut settings.max_body_bytes, body_max),
+        ("QUEEN_KAFKA_MAX_REQUEST_BYTES", &mut settings.kafka_request_bytes_max, body_max),
         ("QUEEN_MEMGUARD_HARD_PCT", &mut settings.memory_hard_pct, hard_pct),
         ("QUEEN_MEMGUARD_SOFT_PCT", &mut settings.memory_soft_pct, hard_pct - 10),
         ("QUEEN_RAFT_ADMIT_MAX_MB", &mut settings.admit_max_mb, mib / 32),

@@ -19,6 +19,8 @@ use http_body_util::BodyExt;
 use hyper::HeaderMap;
 use hyper::body::Body;
 use hyper::header::{HeaderValue, TRANSFER_ENCODING};
+use queen_api::offload::offload;
+use queen_api::request_memory::{RequestMemory, WriteSize};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::error::ApiError;
@@ -52,6 +54,8 @@ pub struct BodyBudget {
     /// The most that one reservation counts.
     units_max: usize,
     wait: Duration,
+    /// The memory for carrying out one write.
+    pub memory: Option<RequestMemory>,
 }
 
 /// A part of the budget; given back when dropped.
@@ -74,7 +78,7 @@ impl BodyBudget {
     fn of(bytes: usize, wait: Duration) -> Self {
         let units = bytes.div_ceil(UNIT_BYTES).min(Semaphore::MAX_PERMITS);
         let (units, unread_units) = (Semaphore::new(units), Semaphore::new(units));
-        Self { units, unread_units, units_max: usize::MAX, wait }
+        Self { units, unread_units, units_max: usize::MAX, wait, memory: None }
     }
 
     /// Shrinks the budget to `bytes`. One reservation counts at most half of it, so that a body of any size can still be
@@ -83,6 +87,35 @@ impl BodyBudget {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         let units = (bytes / UNIT_BYTES).min(self.units.available_permits());
         Self { units_max: units / 2, ..Self::of(units * UNIT_BYTES, self.wait) }
+    }
+
+    /// Whether a body of this size matters for the memory limit. Its buffer then gets its final
+    /// capacity at once: untouched pages are free, but the copies of a growing one stay resident.
+    pub fn is_large(&self, bytes: usize) -> bool {
+        self.memory.is_some_and(|memory| memory.is_large(bytes))
+    }
+
+    /// Refuses a write that the process would not survive. `is_copied`: its parser does not borrow.
+    ///
+    /// # Errors
+    /// 413 if it can never fit, and 503 if it does not fit now.
+    pub fn check_body(&self, body: &[u8], is_copied: bool) -> Result<(), ApiError> {
+        let Some(memory) = self.memory.filter(|it| it.is_large(body.len())) else { return Ok(()) };
+        let mut size = offload(body.len(), || WriteSize::sample(body));
+        size.other_bytes = if is_copied { body.len() } else { 0 };
+        self.check_size(size)?;
+        if memory.fits_now(size) {
+            return Ok(());
+        }
+        let text = "too little memory is free for a request of this size: split it, or retry later";
+        Err(ApiError::unavailable("memory_pressure", text.to_owned()))
+    }
+
+    /// Refuses a write that can never fit, with 413.
+    pub fn check_size(&self, size: WriteSize) -> Result<(), ApiError> {
+        self.memory.map_or(Ok(()), |memory| memory.check(size)).map_err(|reason| {
+            ApiError::too_large(format!("{reason} (QUEEN_MAX_BODY_BYTES replaces this limit)"))
+        })
     }
 
     fn units_for(&self, bytes: usize) -> usize {
@@ -277,6 +310,10 @@ impl<'a> Collected<'a> {
             }
             self.make_room(len, budget).await?;
             self.push(data);
+            if !self.rest.is_empty() && budget.is_large(len) {
+                let most = if self.declared > 0 { self.declared } else { bytes_max };
+                self.rest.reserve(most.saturating_sub(len));
+            }
             // hyper would report the end only after another poll of the connection.
             if body.is_end_stream() {
                 break;

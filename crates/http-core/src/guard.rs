@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hyper::http::request::Parts;
 use metrics::{Counter, Gauge, NoopRecorder, Recorder};
+use queen_api::request_memory::RequestMemory;
 use queen_api::{CallError, MemoryPressure};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
@@ -22,6 +23,8 @@ const HEAVY_READ_WAIT: Duration = Duration::from_secs(2);
 pub struct LoadLimits {
     /// The memory limit of the process. Buffers for requests and responses are sized to fit it.
     pub memory_bytes: Option<u64>,
+    /// Refuses a write that needs more memory than this.
+    pub request_memory: Option<RequestMemory>,
     /// Heavy reads that run at once; 0 for no limit.
     pub heavy_reads_max: u32,
     /// Pops that wait at once; 0 for no limit.

@@ -173,6 +173,7 @@ impl<A: Api> App<A> {
             self.bodies = self.bodies.at_most(bytes / 8);
             self.answers = AnswerBudget::at_most(bytes / 8);
         }
+        self.bodies.memory = limits.request_memory;
         Self { guard: Guard::new(limits, recorder), ..self }
     }
 
@@ -298,6 +299,9 @@ impl<A: Api> App<A> {
             received = Box::pin(gzip::inflate(received, limit.bytes_max, &self.bodies)).await?;
         }
         let body::Received { bytes: body, room: _room } = received;
+        if rules.is_change() {
+            self.bodies.check_body(&body, route.path.starts_with("/api/v1/imports"))?;
+        }
         if let Some(audit) = &caller.audit {
             audit.set_body(&body);
         }

@@ -48,6 +48,8 @@ pub struct Options {
     pub connections_max: usize,
     /// The size of one request.
     pub request_bytes_max: usize,
+    /// Refuses a produce request that needs more memory than this.
+    pub request_memory: Option<queen_api::request_memory::RequestMemory>,
     /// The memory for requests, for their decoded records, and for fetch responses, each.
     pub inflight_bytes: usize,
     /// The size of one fetch response.

@@ -8,6 +8,7 @@ use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use queen_access::Need;
 use queen_api::offload::offload;
+use queen_api::request_memory::{RequestMemory, WriteSize};
 use queen_api::{Api, BatchAction};
 use queen_kafka_coordinator::{Order, Sequences};
 use queen_kafka_wire::batch::{Batch, BatchError, Limits, Sequence};
@@ -150,7 +151,10 @@ async fn decode_some<A: Api>(call: &Call<'_, A>, pending: &[Pending]) -> (Vec<Ve
 
 /// `None` if the request needs more than `bytes`, and may have more.
 fn decode<A: Api>(call: &Call<'_, A>, pending: &Pending, bytes: usize) -> Option<Vec<Part>> {
-    let (mut limits, request) = (Limits::new(bytes), &pending.request);
+    let memory = call.server.options.request_memory;
+    // The decompressed records and their envelopes must both fit beside the request.
+    let room = memory.map_or(usize::MAX, |it| it.body_bytes_max().saturating_sub(pending.size / 2));
+    let (mut limits, request) = (Limits::new(bytes.min(room)), &pending.request);
     let part = |(topic, index, batch)| {
         let parsed = || {
             if !(-1..=1).contains(&request.acks) {
@@ -174,7 +178,7 @@ fn decode<A: Api>(call: &Call<'_, A>, pending: &Pending, bytes: usize) -> Option
             Err(failure) => return Some(Part { stream: None, records: Err(failure) }),
         };
         let records = match batch.decode(&mut limits) {
-            Err(BatchError::TooLarge) if bytes < DECODED_BYTES_MAX => return None,
+            Err(BatchError::TooLarge) if bytes < DECODED_BYTES_MAX.min(room) => return None,
             Err(error) => Err(failure(error)),
             Ok(envelopes) => {
                 let headers = crate::headers::copies(call, topic, &envelopes);
@@ -185,7 +189,30 @@ fn decode<A: Api>(call: &Call<'_, A>, pending: &Pending, bytes: usize) -> Option
             batch.sequence.map(|it| ((queue_id(call.tenant, topic), index, it.producer), it));
         Some(Part { stream, records })
     };
-    pending.partitions().map(part).collect()
+    let mut parts: Vec<Part> = pending.partitions().map(part).collect::<Option<_>>()?;
+    if let Some(Err(reason)) = memory.map(|memory| check_memory(&memory, pending, &parts)) {
+        for part in parts.iter_mut().filter(|part| part.records.is_ok()) {
+            part.records = Err(Failure::new(Code::MessageTooLarge, &reason));
+        }
+    }
+    Some(parts)
+}
+
+/// Checks that the process would survive storing a request.
+fn check_memory(memory: &RequestMemory, pending: &Pending, parts: &[Part]) -> Result<(), String> {
+    let mut size = WriteSize::default();
+    for records in parts.iter().flat_map(|part| &part.records) {
+        size.plain_bytes += records.size();
+        size.binary_messages += records.count as usize;
+    }
+    if !memory.is_large(size.plain_bytes) {
+        return Ok(());
+    }
+    size.other_bytes = pending.size;
+    size.partitions = parts.len();
+    let batches = pending.partitions().map(|(.., batch)| WriteSize::sample(batch).packed_bytes);
+    size.packed_bytes = batches.sum();
+    memory.check(size)
 }
 
 fn failure(error: BatchError) -> Failure {

@@ -50,6 +50,9 @@ pub async fn inflate<'a>(
             let more = len.clamp(FREE_BYTES / 2, OUTPUT_STEP_BYTES);
             let size = (len + more).min(bytes_max.saturating_add(1));
             budget.grow(&mut room, (compressed.len() + size).saturating_sub(FREE_BYTES))?;
+            if budget.is_large(size) {
+                inflated.reserve_exact(bytes_max.saturating_add(1) - len);
+            }
             inflated.resize(size, 0);
         }
         is_new_step = match decoder.read(inflated.get_mut(len..).unwrap_or_default()) {

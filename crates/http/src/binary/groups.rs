@@ -7,6 +7,7 @@
 
 use bytes::Bytes;
 use queen_api::FramedGroup;
+use queen_api::request_memory::WriteSize;
 use queen_http_core::body::{BodyBudget, Room};
 use queen_http_core::error::ApiError;
 use queen_record::compress::{content_size, decompress_exact};
@@ -21,8 +22,8 @@ pub(crate) struct GroupReader<'b> {
     /// Decompressed bytes that the whole body may still become.
     bytes_left: usize,
     messages_left: usize,
-    /// Bytes that were decompressed, and their room.
-    unpacked: usize,
+    /// What has been decompressed and counted so far.
+    size: WriteSize,
     room: Room<'b>,
     budget: &'b BodyBudget,
     header_limits: HeaderLimits,
@@ -35,7 +36,7 @@ impl<'b> GroupReader<'b> {
         Self {
             bytes_left: body_bytes_max,
             messages_left,
-            unpacked: 0,
+            size: WriteSize::default(),
             room: None,
             budget,
             header_limits: HeaderLimits::default(),
@@ -47,11 +48,21 @@ impl<'b> GroupReader<'b> {
         Self { header_limits, ..self }
     }
 
-    /// Counts messages against the limit.
+    /// Counts the messages of one partition against the limit.
     pub(crate) fn count(&mut self, messages: u32) -> Result<(), ApiError> {
         let left = self.messages_left.checked_sub(messages as usize);
         self.messages_left = left.ok_or_else(|| bad("too many messages: split the request"))?;
-        Ok(())
+        self.size.binary_messages += messages as usize;
+        self.size.partitions += 1;
+        self.budget.check_size(self.size)
+    }
+
+    /// Counts content that came without compression.
+    pub(crate) fn count_plain(&mut self, content: &[u8]) {
+        if self.budget.is_large(content.len()) {
+            self.size.plain_bytes += content.len();
+            self.size.packed_bytes += WriteSize::sample(content).packed_bytes;
+        }
     }
 
     /// Decompresses one zstd frame of exactly `len` bytes.
@@ -60,8 +71,10 @@ impl<'b> GroupReader<'b> {
         self.bytes_left = left.ok_or_else(|| {
             bad("the decompressed size exceeds the body limit: split the request")
         })?;
-        self.unpacked += len;
-        self.budget.grow(&mut self.room, self.unpacked)?;
+        self.size.plain_bytes += len;
+        self.size.packed_bytes += packed.len();
+        self.budget.check_size(self.size)?;
+        self.budget.grow(&mut self.room, self.size.plain_bytes)?;
         decompress_exact(packed, len).map(Bytes::from).map_err(|error| bad(&error.to_string()))
     }
 

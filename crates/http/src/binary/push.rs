@@ -75,6 +75,9 @@ impl BinaryPush {
         if self.flags & FRAMED != 0 {
             return limits.groups(&self.content, &mut reader).map(Binary::Framed);
         }
+        if self.flags & PACKED == 0 {
+            limits.count_plain(&self.content);
+        }
         let count = take_u32(&mut reader, "the group count")?;
         let mut items = Vec::new();
         for _ in 0..count {
