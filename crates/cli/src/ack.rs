@@ -11,7 +11,7 @@ use crate::confirm::Confirmation;
 use crate::failure::Failure;
 use crate::input::{Batches, Format};
 use crate::names::{self, DEFAULT_GROUP};
-use crate::node::{Call, CallError, Connection, Node, Reply};
+use crate::node::{Call, CallError, Connection, Cut, Node, Parts, Reply};
 use crate::output::print_line;
 use crate::{counted, note, time};
 
@@ -136,6 +136,14 @@ pub(crate) fn body(group: Option<&str>, acks: &[Ack<'_>]) -> serde_json::Value {
 
 pub(crate) fn request(group: Option<&str>, acks: &[Ack<'_>]) -> Result<Call, Failure> {
     Call::post(&["api", "v1", "ack", "batch"], &body(group, acks)).map(Call::repeatable)
+}
+
+/// A failed ack ends the lease of its partition, so the acks of one partition stay together.
+pub(crate) fn parts<'a>(acks: &'a [Ack<'a>]) -> Parts<'a, Ack<'a>> {
+    Parts {
+        cut: |a, b| if a.partition_id == b.partition_id { Cut::AsLastResort } else { Cut::Freely },
+        ..Parts::of(acks)
+    }
 }
 
 impl Args {
@@ -280,7 +288,10 @@ fn ack_input(args: &Args, node: &Node, totals: &mut Totals) -> Result<(), Failur
                 .map(|row| args.ack(&row.transaction_id, &row.partition_id, Some(&row.lease_id)))
                 .collect();
             let group = run.first().map(|row| &*row.consumer_group);
-            totals.add(node.call(&request(group, &acks)?))?;
+            let mut parts = Parts { is_patient: false, ..parts(&acks) };
+            while let Some((_, reply)) = parts.send(node, |acks| request(group, acks))? {
+                totals.add(reply)?;
+            }
         }
     }
     Ok(())

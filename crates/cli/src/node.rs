@@ -5,6 +5,7 @@ mod body;
 mod call;
 mod error;
 mod health;
+mod split;
 mod tls;
 mod transport;
 
@@ -23,6 +24,7 @@ use super::failure::Failure;
 pub(super) use call::{Call, Reply};
 pub(super) use error::CallError;
 use health::{Health, Rank};
+pub(super) use split::{Cut, Parts};
 use tls::TlsFiles;
 use transport::{Http, NodeTransport};
 
@@ -49,6 +51,29 @@ impl Connection {
     pub(super) fn tenant(&self) -> Option<&str> {
         self.tenant.as_deref()
     }
+
+    /// The flags that another command in this environment needs to reach the same nodes and
+    /// tenant. The token is not among them.
+    pub(super) fn flags(&self) -> Vec<(&'static str, String)> {
+        let mut flags = Vec::from_iter(self.tenant.clone().map(|tenant| ("--tenant", tenant)));
+        for (flag, variable, value) in [
+            ("--url", "QUEEN_URL", Some(&self.url)),
+            ("--ca-file", "QUEEN_CA_FILE", self.tls.ca.as_ref()),
+            ("--cert-file", "QUEEN_CERT_FILE", self.tls.certificate.as_ref()),
+            ("--key-file", "QUEEN_KEY_FILE", self.tls.key.as_ref()),
+        ] {
+            let implied = std::env::var(variable).unwrap_or_else(|_| address::DEFAULT.to_owned());
+            flags.extend(value.filter(|it| **it != implied).map(|it| (flag, it.clone())));
+        }
+        flags
+    }
+}
+
+/// A value without the white space and the quotes that an environment file can leave around it.
+fn bare(text: &str) -> &str {
+    let text = text.trim();
+    let inner = ['"', '\''].into_iter().find_map(|it| text.strip_prefix(it)?.strip_suffix(it));
+    inner.map_or(text, str::trim)
 }
 
 /// A name has the UUID that it has in a token's claim.
@@ -75,7 +100,7 @@ impl FromStr for Token {
     type Err = std::convert::Infallible;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Ok(Self(text.to_owned()))
+        Ok(Self(bare(text).to_owned()))
     }
 }
 
@@ -83,6 +108,7 @@ impl FromStr for Token {
 pub(super) struct Node {
     http: Arc<Http>,
     client: Client,
+    refused: split::Refused,
     runtime: Arc<Runtime>,
 }
 
@@ -104,7 +130,8 @@ impl Node {
 
     /// Like [`Node::new`], for quotas, exports and imports, whose tenant every release obeys.
     pub(super) fn of_any_release(connection: &Connection) -> Result<Self, Failure> {
-        let urls = if connection.url.is_empty() { address::DEFAULT } else { &connection.url };
+        let urls =
+            Some(bare(&connection.url)).filter(|it| !it.is_empty()).unwrap_or(address::DEFAULT);
         Self::other(connection, ("--url, QUEEN_URL", urls), None)
     }
 
@@ -136,7 +163,8 @@ impl Node {
 
     fn over(http: Arc<Http>, runtime: Arc<Runtime>) -> Result<Self, Failure> {
         let transport = NodeTransport { http: Arc::clone(&http), watches: http.is_list() };
-        Ok(Self { client: client(transport, ClientOptions::default())?, http, runtime })
+        let client = client(transport, ClientOptions::default())?;
+        Ok(Self { client, refused: split::Refused::default(), http, runtime })
     }
 
     /// A client of the same nodes, which begins with the one that responded last.
@@ -155,6 +183,22 @@ impl Node {
 
     pub(super) fn urls(&self) -> impl Iterator<Item = &str> {
         self.http.urls()
+    }
+
+    pub(super) fn is_https(&self) -> bool {
+        address::is_https(self.url())
+    }
+
+    /// One of [`Node::urls`] without the tenant, for an operator's routes.
+    pub(super) fn only(&self, url: &str) -> Result<Self, Failure> {
+        let http = self.http.with_urls(vec![url.to_owned()]).with_tenant(None);
+        Self::over(http.into(), Arc::clone(&self.runtime))
+    }
+
+    /// The node at [`Node::url`] without the token and the tenant.
+    pub(super) fn anonymous(&self) -> Result<Self, Failure> {
+        let http = self.http.with_urls(vec![self.url().to_owned()]).with_tenant(None);
+        Self::over(http.without_token().into(), Arc::clone(&self.runtime))
     }
 
     /// The same nodes without [`Node::url`], or `None` if there is no other.
@@ -176,7 +220,7 @@ impl Node {
 
     /// The URL of the node at `host:port`, with this node's scheme.
     pub(super) fn url_of(&self, address: &str) -> String {
-        let scheme = if address::is_https(self.url()) { "https" } else { "http" };
+        let scheme = if self.is_https() { "https" } else { "http" };
         format!("{scheme}://{address}")
     }
 

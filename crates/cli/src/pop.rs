@@ -196,11 +196,19 @@ fn settle(args: &Args, node: &Node, messages: &[Popped<'_>]) -> Result<(), Failu
         delay_ms: None,
         delay_key: false,
     });
-    let call = ack::request(args.group.as_deref(), &acks.collect::<Vec<_>>())?;
+    let acks: Vec<_> = acks.collect();
     let again = "the messages were printed but not acknowledged, so they will be redelivered";
-    let reply = retry::patiently(|| node.call(&call));
-    let reply = reply.map_err(|error| Failure::said(format!("{}: {again}", error.text)))?;
-    let settled: Vec<Outcome> = reply.read()?;
+    let mut parts = ack::parts(&acks);
+    let mut settled = Vec::new();
+    while let Some((_, reply)) =
+        parts.send(node, |acks| ack::request(args.group.as_deref(), acks))?
+    {
+        let reply = reply.map_err(|error| match settled.len() {
+            0 => Failure::said(format!("{}: {again}", error.text)),
+            count => Failure::said(format!("{}: after the first {count}, {again}", error.text)),
+        })?;
+        settled.extend(reply.read::<Vec<Outcome>>()?);
+    }
     let mut failed = settled.into_iter().filter(|settled| !settled.success);
     match failed.next() {
         None => Ok(()),

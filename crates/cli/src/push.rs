@@ -21,9 +21,9 @@ use uuid::Uuid;
 use crate::failure::Failure;
 use crate::headers::HeaderArgs;
 use crate::input::{Batches, CsvArgs, Format, InputError, Row};
-use crate::node::{Call, Connection, Node};
+use crate::node::{Call, CallError, Connection, Node, Parts, Reply};
 use crate::output::print_line;
-use crate::{counted, names, note, payload, queue, retry};
+use crate::{counted, names, note, payload, queue};
 use interrupt::Ledger;
 use spellings::Spellings;
 use tally::{Answer, Tally};
@@ -234,10 +234,20 @@ impl<'a> Push<'a> {
     }
 
     fn send(&self, items: &[Item<'_>]) -> Result<(), Failure> {
-        let call = Call::post(&["api", "v1", "push"], &Body { items })?.repeatable();
-        let call = call.header("queen-item-errors", "true".to_owned());
-        self.ledger.begin(items.first().and_then(|item| item.line));
-        let reply = retry::patiently(|| self.node.call(&call)).map_err(|error| {
+        let request = |items: &[Item<'_>]| {
+            self.ledger.begin(items.first().and_then(|item| item.line));
+            let call = Call::post(&["api", "v1", "push"], &Body { items })?.repeatable();
+            Ok(call.header("queen-item-errors", "true".to_owned()))
+        };
+        let mut parts = Parts::of(items);
+        while let Some((items, reply)) = parts.send(self.node, request)? {
+            self.record(items, reply)?;
+        }
+        Ok(())
+    }
+
+    fn record(&self, items: &[Item<'_>], reply: Result<Reply, CallError>) -> Result<(), Failure> {
+        let reply = reply.map_err(|error| {
             Failure::said(match items.first().and_then(|item| item.line) {
                 Some(line) => {
                     format!("{}; the lines from {line} on may not be in the queue", error.text)

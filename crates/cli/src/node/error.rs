@@ -18,6 +18,8 @@ const NO_ROUTE: &str = "no_such_route";
 /// The code with which a standby or demoted cluster refuses a write.
 const STANDBY: &str = "standby";
 
+pub(super) const TIMED_OUT: &str = "request timed out";
+
 const UNREACHABLE_ADVICE: &str = ": start the node, or set another address with --url or QUEEN_URL";
 
 /// A call without success.
@@ -32,6 +34,8 @@ pub(crate) struct CallError {
     pub(crate) code: Option<String>,
     /// Whether the same call may succeed a little later.
     pub(crate) is_passing: bool,
+    /// Whether the connection ended after the request had begun, and before a response.
+    pub(crate) is_cut_off: bool,
     /// When, if the node said so.
     pub(crate) retry_after: Option<Duration>,
 }
@@ -80,7 +84,7 @@ pub(super) fn reason(error: &(dyn std::error::Error + 'static)) -> String {
         match cause.downcast_ref().map(io::Error::kind) {
             Some(io::ErrorKind::ConnectionRefused) => Some("connection refused"),
             Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => Some(CLOSED),
-            Some(io::ErrorKind::TimedOut) => Some("request timed out"),
+            Some(io::ErrorKind::TimedOut) => Some(TIMED_OUT),
             _ => None,
         }
     });
@@ -136,6 +140,9 @@ pub(super) fn of_status(base: &str, status: u16, body: &[u8], with_token: bool) 
             format!("{base} rejected the request ({error})")
         }
         _ if is_passing(status) => format!("{base} is temporarily unavailable ({status}: {error})"),
+        (413, _) if is_foreign && error.contains('<') => format!(
+            "a proxy at {base} rejected the request as too large (413): raise its limit, such as nginx's client_max_body_size"
+        ),
         (507, _) => {
             format!(
                 "{base} or its cluster has no disk space left ({error}): free disk space on the full nodes"
@@ -163,7 +170,9 @@ fn with_cause(mut error: Error, cause: String) -> Error {
 impl CallError {
     /// The lack of a response can pass if a node has responded before: it is restarting, or its certificates are being rotated.
     pub(super) fn new(error: Error, has_responded: bool) -> Self {
-        let Error { kind, message, status, code, retry_after, cause, .. } = error;
+        let Error {
+            kind, message, status, code, retry_after, cause, may_have_taken_effect, ..
+        } = error;
         let is_passing = kind != ErrorKind::Full
             && status.map_or(has_responded && kind != ErrorKind::Invalid, is_passing);
         let reason = cause.map_or_else(|| message.clone(), String::from);
@@ -171,6 +180,7 @@ impl CallError {
         let repeats = message.matches(UNREACHABLE_ADVICE).count().saturating_sub(1);
         Self {
             text: message.replacen(UNREACHABLE_ADVICE, "", repeats),
+            is_cut_off: status.is_none() && may_have_taken_effect && reason != TIMED_OUT,
             reason,
             status,
             code,

@@ -23,7 +23,7 @@ pub(super) struct TlsFiles {
         env = "QUEEN_CA_FILE",
         value_name = "FILE"
     )]
-    ca: Option<String>,
+    pub(super) ca: Option<String>,
     /// PEM client certificate, if the node requires one.
     #[arg(
         long = "cert-file",
@@ -32,7 +32,7 @@ pub(super) struct TlsFiles {
         env = "QUEEN_CERT_FILE",
         value_name = "FILE"
     )]
-    certificate: Option<String>,
+    pub(super) certificate: Option<String>,
     /// PEM private key of --cert-file.
     #[arg(
         long = "key-file",
@@ -41,7 +41,7 @@ pub(super) struct TlsFiles {
         env = "QUEEN_KEY_FILE",
         value_name = "FILE"
     )]
-    key: Option<String>,
+    pub(super) key: Option<String>,
 }
 
 impl TlsFiles {
@@ -89,7 +89,7 @@ fn trusting(
 }
 
 fn file(flag: &'static str, path: Option<&str>) -> Option<PemFile> {
-    path.filter(|path| !path.is_empty()).map(|path| PemFile::new(flag, path))
+    path.map(super::bare).filter(|path| !path.is_empty()).map(|path| PemFile::new(flag, path))
 }
 
 fn invalid(error: &TlsError) -> Failure {

@@ -174,7 +174,7 @@ impl Http {
     ) -> Result<T, Error> {
         let known = self.urls.iter().enumerate().find(|(_, (known, _))| known == url);
         let result = tokio::time::timeout(limit, part).await;
-        match result.unwrap_or_else(|_| Err(Lost::after_sending("request timed out"))) {
+        match result.unwrap_or_else(|_| Err(Lost::after_sending(error::TIMED_OUT))) {
             Ok(response) => {
                 if let Some((index, (_, has_responded))) = known {
                     has_responded.store(true, SeqCst);

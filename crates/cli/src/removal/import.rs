@@ -1,6 +1,7 @@
 //! `queen import`. Its position is the number of items that are stored and a checksum of their lines, so that it resumes only
 //! the same file.
 
+mod batch;
 mod file;
 
 use std::collections::BTreeSet;
@@ -12,6 +13,7 @@ use queen_record::hash::Checksum;
 use queen_transfer::{ConsumedRuns, Kind};
 use serde::Deserialize;
 
+use self::batch::{Line, Sender};
 use self::file::ExportFile;
 use crate::confirm::Confirmation;
 use crate::failure::Failure;
@@ -67,6 +69,7 @@ struct Report {
 
 impl Report {
     fn add(&mut self, other: Self) {
+        self.position = other.position;
         self.created_groups.extend(other.created_groups);
         self.skipped_groups.extend(other.skipped_groups);
         self.known_dead_letters += other.known_dead_letters;
@@ -121,18 +124,15 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
         String::new()
     };
     args.confirmation.ask(&format!("this imports {what} into queue {}{options}", header.queue))?;
-    let send = |call: Call| {
-        let call = call.repeatable();
-        retry::patiently(|| node.call(&call))?.read::<Report>()
-    };
+    let resume = Call::post(&["api", "v1", "imports"], &header)?.repeatable();
     // The node may not have restarted the import yet, so `--again` is still needed.
     let starting =
         OnSignal::say("interrupted before the first line: run the same command again".into())?;
-    let mut report = send(
-        Call::post(&["api", "v1", "imports"], &header)?
-            .query_some("again", args.again.then_some(true))
-            .query_some("replaceOptions", args.replace_options.then_some(true)),
-    )?;
+    let begin = resume
+        .clone()
+        .query_some("again", args.again.then_some(true))
+        .query_some("replaceOptions", args.replace_options.then_some(true));
+    let mut report: Report = retry::patiently(|| node.call(&begin))?.read()?;
     let advice = resume_advice(args.again, end.is_none());
     drop(starting);
     let on_signal = OnSignal::say(format!("interrupted: {advice}{}", report.remarks()))?;
@@ -147,12 +147,14 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
             counted(stored.load(Ordering::Relaxed), "line")
         )
     };
-    let copied = watched(progress, || {
-        copy(&mut file, std::mem::take(&mut report.position), &stored, |(from, to), batch| {
-            report.add(send(call.clone().query("from", from).query("to", to).body(batch))?);
-            Ok(())
-        })
-    });
+    let mut sender = Sender {
+        node: &node,
+        resume,
+        lines: call.repeatable(),
+        stored: &stored,
+        report: &mut report,
+    };
+    let copied = watched(progress, || copy(&mut file, &mut sender));
     drop(on_signal);
     let remarks = report.remarks();
     let (before, counts) =
@@ -178,13 +180,14 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
     ))
 }
 
+fn position_at(count: u64, sum: &Checksum) -> String {
+    format!("{count}:{:016x}", sum.value())
+}
+
 /// Returns the items that were stored before, and the messages and dead letters that it has stored.
-fn copy(
-    file: &mut ExportFile,
-    mut position: String,
-    stored: &AtomicU64,
-    mut send: impl FnMut((&str, &str), Vec<u8>) -> Result<(), Failure>,
-) -> Result<(u64, (u64, u64)), Failure> {
+fn copy(file: &mut ExportFile, sender: &mut Sender<'_>) -> Result<(u64, (u64, u64)), Failure> {
+    let position = sender.report.position.clone();
+    let stored = sender.stored;
     let other = || {
         Failure::said(
             "this export was imported before with other lines: use the same file, or purge what was imported and start over with --again",
@@ -198,11 +201,12 @@ fn copy(
     let (mut sum, mut count, mut counts, mut batch) = (Checksum::new(), 0, (0, 0), Vec::new());
     let mut runs = ConsumedRuns::default();
     let (mut warned, mut names) = (BTreeSet::new(), 0);
+    let mut bytes = 0;
+    let mut last_message = None;
     loop {
         let item = file.item()?;
         let kind = item.as_ref().map(|item| item.kind);
-        let here = |sum: &Checksum| format!("{count}:{:016x}", sum.value());
-        if count == before && before > 0 && here(&sum) != position
+        if count == before && before > 0 && position_at(count, &sum) != position
             || count < before && kind.is_none()
         {
             return Err(other());
@@ -213,13 +217,11 @@ fn copy(
         // A dead letter stays with its message.
         let times = if kind == Some(Kind::DeadLetter) { 8_u8 } else { 1 };
         let is_full = count - stored.load(Ordering::Relaxed) >= u64::from(times) * BATCH_LINES
-            || batch.len() >= usize::from(times) * BATCH_BYTES
+            || bytes >= usize::from(times) * BATCH_BYTES
             || names >= usize::from(times) * BATCH_NAMES;
         if !batch.is_empty() && (is_full || kind.is_none()) {
-            let to = here(&sum);
-            send((&position, &to), std::mem::take(&mut batch))?;
-            stored.store(count, Ordering::Relaxed);
-            (position, names) = (to, 0);
+            sender.send(&std::mem::take(&mut batch))?;
+            (bytes, names) = (0, 0);
         }
         let Some(mut item) = item else { break };
         sum.update(file.text().as_bytes());
@@ -229,12 +231,19 @@ fn copy(
         if count <= before {
             continue;
         }
-        if behind.is_empty() {
-            batch.extend_from_slice(file.text().as_bytes());
+        let mut text = if behind.is_empty() {
+            file.text().as_bytes().to_vec()
         } else {
-            serde_json::to_writer(&mut batch, &item).map_err(|error| file.invalid(&error))?;
+            serde_json::to_vec(&item).map_err(|error| file.invalid(&error))?
+        };
+        text.push(b'\n');
+        bytes += text.len();
+        let message = Some((item.partition.clone(), item.transaction_id.clone()));
+        let follows_its_message = item.kind == Kind::DeadLetter && message == last_message;
+        if item.kind == Kind::Message {
+            last_message = message;
         }
-        batch.push(b'\n');
+        batch.push(Line { text, follows_its_message, position: position_at(count, &sum) });
         names += item.readers().count();
         *if item.kind == Kind::Message { &mut counts.0 } else { &mut counts.1 } += 1;
         for group in behind.into_iter().filter(|group| warned.insert(group.clone())) {

@@ -15,6 +15,7 @@ use super::wire::{Fetched, FetchedEntry, OUT_OF_RANGE, Partition, Record};
 use super::{Args, From};
 use crate::failure::Failure;
 use crate::node::Node;
+use crate::node::Parts;
 use crate::output::{Message, Output};
 use crate::{escape, note, retry};
 
@@ -196,15 +197,21 @@ impl<'a> Follow<'a> {
     }
 
     /// Reads and prints; how many messages its places moved over.
-    fn fetch(&mut self, names: &[String], wait: Duration) -> Result<u64, Failure> {
+    fn fetch(&mut self, names: &[String], mut wait: Duration) -> Result<u64, Failure> {
         let next = |name: &str| self.places.get(name).map_or(0, |place| place.next);
         let places: Vec<(&str, u64)> = names.iter().map(|name| (&**name, next(name))).collect();
-        let reply = self.reader.fetch(&places, wait)?;
+        let mut parts = Parts::of(&places);
         let mut moves = 0;
-        for entry in reply.read::<Fetched<'_>>()?.entries {
-            moves += self.print(&entry)?;
+        while !self.is_done()
+            && let Some((_, reply)) =
+                parts.send(self.reader.node, |some| self.reader.fetch(some, wait))?
+        {
+            for entry in reply?.read::<Fetched<'_>>()?.entries {
+                moves += self.print(&entry)?;
+            }
+            self.output.flush()?;
+            wait = Duration::ZERO;
         }
-        self.output.flush()?;
         Ok(moves)
     }
 

@@ -2,15 +2,12 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
 use super::From;
 use super::wire::{
     CORRUPT, Changed, ChangedEntry, FetchEntry, Offsets, Partition, Request, TimeEntry, UNKNOWN,
 };
 use crate::failure::Failure;
-use crate::node::{Call, CallError, Node, Reply};
+use crate::node::{Call, Node, Parts};
 use crate::{names, retry};
 
 /// Partitions whose place in time one call asks for.
@@ -34,8 +31,9 @@ impl Reader<'_> {
         loop {
             let after_text = after.as_deref();
             let entry = ChangedEntry { queue: self.queue, since, after: after_text };
-            let changed: Changed =
-                self.ask(&["api", "v1", "partitions", "changed"], vec![entry])??;
+            let route = ["api", "v1", "partitions", "changed"];
+            let call = Call::post(&route, &Request::of(vec![entry]))?.repeatable();
+            let changed: Changed = retry::patiently(|| self.node.call(&call))?.read()?;
             // That of the first page: what is written during the pass is seen by the next one.
             if !changed.safe_time_degraded {
                 next_since.get_or_insert(changed.safe_time);
@@ -61,33 +59,37 @@ impl Reader<'_> {
             From::Start | From::End => "1970-01-01",
         };
         let mut begins = Vec::with_capacity(names.len());
-        for some in names.chunks(TIMES_MAX) {
+        let request = |names: &[&str]| {
             let queue = self.queue;
-            let entries = some.iter().map(|partition| TimeEntry { queue, partition, timestamp });
-            let found =
-                self.ask::<_, Offsets>(&["api", "v1", "fetch", "offsets"], entries.collect())?;
-            let found = found.map_err(|error| match (from, error.status) {
-                (From::Time(time), Some(400)) => {
-                    Failure::said(format!("--from {time}: {}", error.text))
+            let entries = names.iter().map(|partition| TimeEntry { queue, partition, timestamp });
+            Call::post(&["api", "v1", "fetch", "offsets"], &Request::of(entries.collect()))
+                .map(Call::repeatable)
+        };
+        for mut parts in names.chunks(TIMES_MAX).map(Parts::of) {
+            while let Some((_, reply)) = parts.send(self.node, request)? {
+                let reply = reply.map_err(|error| match (from, error.status) {
+                    (From::Time(time), Some(400)) => {
+                        Failure::said(format!("--from {time}: {}", error.text))
+                    }
+                    _ => error.into(),
+                })?;
+                for found in reply.read::<Offsets>()?.entries {
+                    if let Some(error) = found.error {
+                        return Err(self.refused(&error));
+                    }
+                    begins.push(match from {
+                        From::Start => found.log_start_offset,
+                        From::End => found.high_watermark,
+                        From::Time(_) => found.offset.unwrap_or(found.high_watermark),
+                    });
                 }
-                _ => error.into(),
-            })?;
-            for found in found.entries {
-                if let Some(error) = found.error {
-                    return Err(self.refused(&error));
-                }
-                begins.push(match from {
-                    From::Start => found.log_start_offset,
-                    From::End => found.high_watermark,
-                    From::Time(_) => found.offset.unwrap_or(found.high_watermark),
-                });
             }
         }
         Ok(begins)
     }
 
-    /// Messages of these partitions from these offsets on; waits for the first.
-    pub(super) fn fetch(&self, places: &[(&str, u64)], wait: Duration) -> Result<Reply, Failure> {
+    /// The call for the messages of these partitions from these offsets on. It waits for the first.
+    pub(super) fn fetch(&self, places: &[(&str, u64)], wait: Duration) -> Result<Call, Failure> {
         let queue = self.queue;
         let entries = places.iter();
         let entries =
@@ -97,8 +99,7 @@ impl Reader<'_> {
             max_wait_ms: Some(u64::try_from(wait.as_millis()).unwrap_or(0)),
             ..Request::of(entries.collect())
         };
-        let call = Call::post(&["api", "v1", "fetch"], &request)?.repeatable().waiting(wait);
-        Ok(retry::patiently(|| self.node.call(&call))?)
+        Ok(Call::post(&["api", "v1", "fetch"], &request)?.repeatable().waiting(wait))
     }
 
     /// What an entry's error means.
@@ -113,19 +114,6 @@ impl Reader<'_> {
                 let queue = self.queue;
                 Failure::said(format!("the node cannot read queue {queue} by offset: {error}"))
             }
-        }
-    }
-
-    /// A call; the inner error is the node's.
-    fn ask<E: Serialize, T: DeserializeOwned>(
-        &self,
-        route: &[&str],
-        entries: Vec<E>,
-    ) -> Result<Result<T, CallError>, Failure> {
-        let call = Call::post(route, &Request::of(entries))?.repeatable();
-        match retry::patiently(|| self.node.call(&call)) {
-            Ok(reply) => reply.read().map(Ok),
-            Err(error) => Ok(Err(error)),
         }
     }
 }
