@@ -17,6 +17,7 @@ mod ack;
 mod activity;
 mod apply;
 pub mod backup;
+mod check;
 mod cluster;
 mod confirm;
 mod delivery;
@@ -58,6 +59,7 @@ mod work;
 use std::io::Write;
 use std::process::ExitCode;
 
+pub use check::Check;
 use clap::Subcommand;
 pub use delivery::DeliveryCommand;
 pub use limits::LimitsCommand;

@@ -525,6 +525,9 @@ pub fn is_address(text: &str) -> bool {
 pub struct Secret(String, pub(crate) Option<crate::secret_file::SecretFile>);
 
 impl Secret {
+    /// How an empty one is shown.
+    pub(crate) const UNSET: &str = "<unset>";
+
     /// The text, for the one who needs it; `None` when it is unset or empty.
     pub fn text(&self) -> Option<&str> {
         (!self.0.is_empty()).then_some(&*self.0)
@@ -558,7 +561,7 @@ impl Parse for Secret {
 impl fmt::Display for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.chars().count() {
-            0 => f.write_str("<unset>"),
+            0 => f.write_str(Self::UNSET),
             count => write!(f, "<set:{count} chars>"),
         }
     }

@@ -14,9 +14,10 @@ mod history;
 mod keys;
 mod metrics;
 mod overview;
+mod settings;
 mod status;
 mod usage;
 
 queen_http_core::routes_of! {
-    pub mod activity, analytics, analytics::backlog, analytics::findings, analytics::queues, analytics::workload, depth, group_reads, health, history, keys, metrics, overview, status, usage,
+    pub mod activity, analytics, analytics::backlog, analytics::findings, analytics::queues, analytics::workload, depth, group_reads, health, history, keys, metrics, overview, settings, status, usage,
 }

@@ -1,5 +1,6 @@
 //! Counts of what this process served since it started.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -13,6 +14,8 @@ use crate::backlog_history::BacklogHistory;
 pub struct HttpStats {
     /// When this was made.
     started: Instant,
+    /// The settings that the node was started with, as far as operators may read them.
+    pub settings: BTreeMap<String, String>,
     /// Push requests received.
     pub push_requests: AtomicU64,
     /// Items of pushes that the broker answered.
@@ -53,6 +56,7 @@ impl HttpStats {
     pub fn new() -> Self {
         Self {
             started: Instant::now(),
+            settings: BTreeMap::new(),
             push_requests: AtomicU64::new(0),
             push_messages: AtomicU64::new(0),
             pop_requests: AtomicU64::new(0),

@@ -2,6 +2,7 @@
 
 mod admin;
 mod apply;
+mod check;
 mod delivery;
 mod filters;
 mod headers;
@@ -9,6 +10,7 @@ mod import;
 mod keys;
 mod limits;
 mod pop;
+mod proxy;
 mod push;
 mod reads;
 mod relay;

@@ -1,0 +1,35 @@
+//! Commands that a user can paste into a shell.
+
+use crate::Observed;
+
+impl Observed {
+    /// A command about the whole broker that was checked.
+    pub(crate) fn command(&self, words: &str) -> String {
+        with_flags(words, self.flags.iter().filter(|(flag, _)| *flag != "--tenant"))
+    }
+
+    /// The command that changes options of a queue that was checked.
+    pub(crate) fn configure(&self, queue: &str, options: &str) -> String {
+        let command = with_flags(&format!("queue configure {options}"), self.flags.iter());
+        let end = if queue.starts_with('-') { " --" } else { "" };
+        format!("{command}{end} {}", quoted(queue))
+    }
+}
+
+fn with_flags<'a>(words: &str, flags: impl Iterator<Item = &'a (&'static str, String)>) -> String {
+    flags.fold(format!("queen {words}"), |all, (flag, value)| {
+        format!("{all} {flag}={}", quoted(value))
+    })
+}
+
+fn quoted(text: &str) -> String {
+    if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.,:/@".contains(&byte)) {
+        return text.to_owned();
+    }
+    if text.chars().all(|it| "'\"\\".contains(it) || it.escape_debug().len() == 1) {
+        return format!("'{}'", text.replace('\'', r"'\''"));
+    }
+    // A terminal would act on some of its characters, or not show them.
+    let bytes: Vec<_> = text.bytes().map(|byte| format!(r"\{byte:03o}")).collect();
+    format!("$'{}'", bytes.concat())
+}
