@@ -9,6 +9,7 @@ package queen
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"log/slog"
 	"net/http"
@@ -65,6 +66,10 @@ type Client struct {
 
 // New returns a client of the nodes at urls. It connects with its first call.
 func New(urls []string, options Options) (*Client, error) {
+	return newClient(urls, options, nil)
+}
+
+func newClient(urls []string, options Options, trust *tls.Config) (*Client, error) {
 	if min(options.Timeout, options.Deadline) < 0 || min(options.BatchSize, options.BufferSize, options.BufferBytes) < 0 {
 		return nil, invalid("an option is negative")
 	}
@@ -74,7 +79,7 @@ func New(urls []string, options Options) (*Client, error) {
 	options.BufferSize = cmp.Or(options.BufferSize, 10_000)
 	options.BufferBytes = cmp.Or(options.BufferBytes, 16<<20)
 	options.Logger = cmp.Or(options.Logger, slog.Default())
-	transport, err := newTransport(urls, options)
+	transport, err := newTransport(urls, options, trust)
 	if err != nil {
 		return nil, err
 	}

@@ -28,7 +28,7 @@ func Example() {
 
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	client, err := queen.New([]string{url}, queen.Options{})
+	client, err := queen.FromEnv(queen.Options{})
 	check(err)
 	defer client.Close(context.Background())
 

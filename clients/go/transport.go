@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -76,15 +77,19 @@ type reply struct {
 	isRepeated bool
 }
 
-func newTransport(urls []string, options Options) (*transport, error) {
+func isNodeURL(text string) bool {
+	parsed, err := url.Parse(text)
+	return err == nil && parsed.Host != "" && parsed.User == nil && !strings.ContainsAny(text, "?#") &&
+		(parsed.Scheme == "http" || parsed.Scheme == "https")
+}
+
+func newTransport(urls []string, options Options, trust *tls.Config) (*transport, error) {
 	if len(urls) == 0 {
 		return nil, invalid("at least one URL is required")
 	}
 	t := &transport{Options: options, openAt: make([]time.Time, len(urls)), consumer: consumerName()}
 	for _, text := range urls {
-		parsed, err := url.Parse(text)
-		if err != nil || parsed.Host == "" || parsed.User != nil || strings.ContainsAny(text, "?#") ||
-			(parsed.Scheme != "http" && parsed.Scheme != "https") {
+		if !isNodeURL(text) {
 			return nil, invalid("each URL must be like http://localhost:6632, without credentials or a query")
 		}
 		t.urls = append(t.urls, strings.TrimRight(text, "/"))
@@ -93,6 +98,7 @@ func newTransport(urls []string, options Options) (*transport, error) {
 		t.Transport = &http.Transport{
 			Proxy:               http.ProxyFromEnvironment,
 			DialContext:         (&net.Dialer{Timeout: options.Timeout}).DialContext,
+			TLSClientConfig:     trust,
 			TLSHandshakeTimeout: options.Timeout,
 			MaxIdleConnsPerHost: 256,
 			// A firewall or a load balancer can drop an idle connection without telling either side.

@@ -1,6 +1,5 @@
 """Pushes a job and waits for its result. See docs/clients.md."""
 
-import os
 from threading import Thread
 
 from queen_client import Client, Job
@@ -10,7 +9,7 @@ def add(job: Job) -> int:
     return sum(job.data)
 
 
-with Client(os.environ.get("QUEEN_URL", "http://localhost:6632")) as client:
+with Client.from_env() as client:
     client.configure("example-sums", {"preset": "recommended"})
     worker = client.worker("example-sums", "adders", add, result_ttl=3600)
     Thread(target=worker.run).start()  # Usually a separate process.

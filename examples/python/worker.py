@@ -1,7 +1,5 @@
 """Pushes three orders and consumes them with a worker. See docs/workers.md."""
 
-import os
-
 from queen_client import Client, Job
 
 
@@ -11,7 +9,7 @@ def bill(job: Job) -> None:
         worker.stop()  # A service omits this, and keeps running.
 
 
-with Client(os.environ.get("QUEEN_URL", "http://localhost:6632")) as client:
+with Client.from_env() as client:
     client.configure("example-orders", {"preset": "recommended"})
     for number in (1, 2, 3):
         client.push("example-orders", {"id": number}, partition="customer-42")

@@ -1,5 +1,3 @@
-import os
-
 from queen_client import Client, Job, Retry
 
 
@@ -9,7 +7,7 @@ def bill(job: Job) -> None:
     print(f"{job.partition}: billed order {job.data['id']} in attempt {job.attempt}")
     worker.stop()  # Without this, the worker runs until Ctrl-C.
 
-with Client(os.environ.get("QUEEN_URL", "http://localhost:6632")) as client:
+with Client.from_env() as client:
     # Messages of one partition, or without a partition, run one at a time. Pass spread=True if they need no order.
     client.push("orders", {"id": 1}, partition="customer-42")
     (worker := client.worker("orders", "billing", bill, concurrency=8)).run()

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 import pytest
 from conftest import consume
 
-from queen_client import Unavailable
+from queen_client import AsyncClient, Client, Invalid, Unavailable
 from queen_client.testing import running_broker
 
 pytestmark = pytest.mark.anyio
@@ -149,3 +149,30 @@ async def test_a_silent_first_address_does_not_hide_the_second(connect, url, que
         found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", address) for address in addresses]
         monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: list(found))
         assert (await connect(f"http://localhost:{urlsplit(url).port}", deadline=15).push(queue, 1)).offset == 0
+
+
+async def test_from_env_reaches_a_secure_node(identity, tls, monkeypatch):
+    jwt = {"JWT_ENABLED": "true", "JWT_SECRET": "a secret that only this test uses"}
+    command = [os.environ["QUEEN_BIN"], "token", "create", "--subject", "app", "--role", "read-write"]
+    token = (await asyncio.to_thread(subprocess.check_output, command, env=jwt, text=True)).strip()
+    with running_broker(QUEEN_TLS_CERT_FILE=identity[0], QUEEN_TLS_KEY_FILE=identity[1], **jwt) as address:
+        url = address.replace("127.0.0.1", "localhost")
+        monkeypatch.setenv("QUEEN_URL", f'"{url}, {url}/"\r')
+        monkeypatch.setenv("QUEEN_TOKEN", f"'{token}'\r")
+        monkeypatch.setenv("QUEEN_CA_FILE", f"{identity[0]}\r")
+        async with AsyncClient.from_env(batch_size=1) as client:
+            assert [(await client.push("q", n)).offset for n in range(2)] == [0, 1]
+
+        def push(*arguments, **options):
+            with Client.from_env(*arguments, **options) as client:
+                return client.push("q", 0).offset
+
+        assert await asyncio.to_thread(push) == 2
+        for name, value in [("QUEEN_CA_FILE", identity[1]), ("QUEEN_TOKEN", "a\nb")]:
+            monkeypatch.setenv(name, value)
+            with pytest.raises(Invalid, match=name):
+                Client.from_env()
+        assert await asyncio.to_thread(push, token, tls=tls) == 3
+        monkeypatch.setenv("QUEEN_URL", "localhost:6632")
+        with pytest.raises(Invalid, match="QUEEN_URL"):
+            Client.from_env(token)

@@ -1,6 +1,6 @@
 import { Client } from "queen-client";
 
-const client = new Client(process.env.QUEEN_URL ?? "http://localhost:6632");
+const client = Client.fromEnv();
 await client.configure("orders", { preset: "recommended", retentionEnabled: true, completedRetentionSeconds: 86400 }); // Backoff, and a day of history.
 // Messages of one partition run in order, and all messages without a partition run one at a time.
 // For jobs that need no order, use { spread: true } instead of a partition.

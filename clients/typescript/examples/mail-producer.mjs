@@ -1,6 +1,6 @@
 import { Client } from "queen-client";
 
-const client = new Client(process.env.QUEEN_URL ?? "http://localhost:6632");
+const client = Client.fromEnv();
 await client.configure("mail", {
   preset: "recommended", retryLimit: 2, retryDelay: 200, retryBackoff: 2, // attempts: 3, with exponential backoff
   retentionEnabled: true, completedRetentionSeconds: 3600, // removeOnComplete: { age: 3600 }

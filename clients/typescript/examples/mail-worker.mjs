@@ -1,6 +1,6 @@
 import { Client, DeadLetter } from "queen-client";
 
-const client = new Client(process.env.QUEEN_URL ?? "http://localhost:6632");
+const client = Client.fromEnv();
 
 /** @param {import("queen-client").Job<{ to: string }>} job */
 async function send(job) {

@@ -1,6 +1,7 @@
 // The entry point of the library.
 
 import { DeadLetters } from "./dead-letters.js";
+import { fromEnvironment } from "./environment.js";
 import { InvalidError, NotFoundError } from "./errors.js";
 import type { BatchHandler, Handler } from "./handler.js";
 import { integer, json, type PushOptions, type Query, text, withQuery } from "./input.js";
@@ -60,6 +61,14 @@ export class Client {
     this.locks = new Locks(this.#transport);
     this.timers = new Timers(this.#transport);
     this.deadLetters = new DeadLetters(this.#transport);
+  }
+
+  /**
+   * A client for `QUEEN_URL`, `QUEEN_TOKEN` and `QUEEN_CA_FILE`. The option `token` replaces the
+   * second, and `tls.ca` or `fetch` the third.
+   */
+  static fromEnv(options: ClientOptions = {}): Client {
+    return new Client(...fromEnvironment(options));
   }
 
   /** Resolves when the message is durable. A partition stores messages in the order of the calls, awaited or not. */

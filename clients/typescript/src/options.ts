@@ -161,6 +161,7 @@ interface QueueValues {
   retentionEnabled: boolean;
   retentionSeconds: number;
   completedRetentionSeconds: number;
+  consumedRetentionSeconds?: number;
   maxWaitTimeSeconds: number;
   retentionBytes: number;
   compaction: boolean;

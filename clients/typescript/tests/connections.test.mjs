@@ -120,5 +120,28 @@ describe("the tls option", limits, () => {
     });
   }
 
+  it("gets its authority from the environment, with the URLs and the token", async (t) => {
+    const jwt = { JWT_ENABLED: "true", JWT_SECRET: randomUUID() };
+    const [ca, cert, key] = ["ca.crt", "leaf.crt", "leaf.key"].map((name) => join(directory, name));
+    const node = await startBroker({ settings: { ...jwt, QUEEN_TLS_CERT_FILE: cert, QUEEN_TLS_KEY_FILE: key, QUEEN_TLS_CLIENT_CA_FILE: ca } });
+    t.after(() => node.stop());
+    const create = ["token", "create", "--subject", "app", "--role", "read-write"];
+    const token = execFileSync(process.env.QUEEN_BIN ?? "queen", create, { env: { ...jwt, PATH: process.env.PATH }, encoding: "utf8" }).trim();
+    const fromEnv = (changes, options) => {
+      const saved = process.env;
+      process.env = { QUEEN_URL: `"${node.url}, ${node.url}/"\r`, QUEEN_TOKEN: `'${token}'\r`, QUEEN_CA_FILE: `${ca}\r`, ...changes };
+      try {
+        return Client.fromEnv({ tls: { cert: tls.cert, key: tls.key }, ...options });
+      } finally {
+        process.env = saved;
+      }
+    };
+    assert.equal((await fromEnv().push("q", 1)).offset, 0);
+    await assert.rejects(fromEnv({}, { token: () => "wrong" }).push("q", 1), { status: 401 });
+    for (const [name, value] of Object.entries({ QUEEN_URL: "host:1", QUEEN_TOKEN: "a\nb", QUEEN_CA_FILE: key })) {
+      assert.throws(() => fromEnv({ [name]: value }), { name: "InvalidError", message: new RegExp(name) });
+    }
+  });
+
   it("cannot be combined with fetch", () => assert.throws(() => new Client(url, { tls, fetch }), InvalidError));
 });

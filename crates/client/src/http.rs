@@ -15,7 +15,7 @@ use crate::error::{Error, describe};
 use crate::transport::{Attempt, BoxFuture, Request, Transport, parse_retry_after};
 use crate::{background, lock};
 
-const DEFAULT_URL: &str = "http://127.0.0.1:6632";
+pub(crate) const DEFAULT_URL: &str = "http://127.0.0.1:6632";
 const NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 const WARNINGS_MAX: usize = 256;
 /// How much of a proxy's page an error shows.
@@ -27,23 +27,21 @@ impl Client {
         Self::with_options(urls, ClientOptions::default())
     }
 
-    /// A client for the comma-separated URLs in `QUEEN_URL`, with the token in `QUEEN_TOKEN`. Both are optional.
-    pub fn from_env() -> Result<Self, Error> {
-        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let mut options = ClientOptions::default();
-        if let Some(token) = variable("QUEEN_TOKEN") {
-            options = options.token(move || std::future::ready(Ok::<_, Error>(token.clone())));
-        }
-        let urls = variable("QUEEN_URL").unwrap_or_else(|| DEFAULT_URL.to_owned());
-        Self::with_options(urls.split(',').map(str::trim), options)
-    }
-
     /// For https it trusts the system's root certificates, or those in `SSL_CERT_FILE`.
     pub fn with_options(
         urls: impl IntoIterator<Item = impl Into<String>>,
         options: ClientOptions,
     ) -> Result<Self, Error> {
-        let urls: Vec<String> = urls.into_iter().map(Into::into).collect();
+        let urls = urls.into_iter().map(Into::into).collect();
+        Self::trusting(urls, options, || Ok(RootCertStore::empty()))
+    }
+
+    /// `further_roots` is called only if a URL is https.
+    pub(crate) fn trusting(
+        urls: Vec<String>,
+        options: ClientOptions,
+        further_roots: fn() -> Result<RootCertStore, Error>,
+    ) -> Result<Self, Error> {
         let mut needs_roots = false;
         for url in &urls {
             let url = reqwest::Url::parse(url).map_err(|error| {
@@ -53,6 +51,7 @@ impl Client {
         }
         let mut roots = RootCertStore::empty();
         if needs_roots {
+            roots = further_roots()?;
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             if roots.is_empty() {
                 return Err(Error::invalid("no root certificates found: set SSL_CERT_FILE"));

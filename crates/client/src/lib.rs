@@ -17,6 +17,8 @@ mod client;
 mod clock;
 mod connection;
 mod dead_letters;
+#[cfg(feature = "reqwest")]
+mod environment;
 mod error;
 #[cfg(feature = "reqwest")]
 mod http;

@@ -59,6 +59,7 @@ pub(crate) fn tests(binary: &Path) -> Result<Tally> {
     let node = Node::start(&options)?;
     let mut test = go(&["test", "-race", "-count=1", "-v", "."])?;
     test.env("CGO_ENABLED", "1").env("CC", "cc").env("QUEEN_URL", options.url());
+    test.env("QUEEN_BIN", path::absolute(binary)?);
     let output = must(&mut test, LIMIT)?;
     node.stop()?;
     check_quotations()?;

@@ -1,12 +1,11 @@
 """The workers of docs/from-celery.md. Run them with `python -m queen_client tasks:workers --processes 2`."""
 
-import os
 import uuid
 from decimal import Decimal
 
 from queen_client import Client, DeadLetter, Job, Pushed
 
-client = Client(os.environ.get("QUEEN_URL", "http://localhost:6632"))
+client = Client.from_env()
 
 
 def invoice(job: Job) -> Decimal:

@@ -1,6 +1,6 @@
 """Moves the rows of the table `outbox` to Queen, each exactly once. docs/outbox.md explains the design.
 
-It reads DATABASE_URL, QUEEN_URL (one or more URLs, separated by commas) and QUEEN_TOKEN.
+It reads DATABASE_URL, QUEEN_URL (one or more URLs, separated by commas), QUEEN_TOKEN and QUEEN_CA_FILE.
 """
 
 import logging
@@ -129,7 +129,7 @@ def relay(database: psycopg.Connection[Any], queen: Client) -> None:
 
 def main() -> None:
     url = os.environ["DATABASE_URL"]
-    with Client(os.environ.get("QUEEN_URL", "http://localhost:6632"), os.environ.get("QUEEN_TOKEN")) as queen:
+    with Client.from_env() as queen:
         while True:
             try:
                 with psycopg.connect(url, autocommit=True, application_name="outbox relay") as database:

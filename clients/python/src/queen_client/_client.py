@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Self, Unpack
 
-from . import _state
+from . import _environment, _state
 from ._async_worker import AsyncWorker
 from ._calls import CLOSE_IN_HANDLER, Calls
 from ._encoding import DEFAULT_PARTITION
@@ -33,6 +33,11 @@ class AsyncClient(Calls):
         self.locks = _state.AsyncLocks(self._cores)
         self.timers = _state.AsyncTimers(self._cores)
         self.dead_letters = _state.AsyncDeadLetters(self._cores)
+
+    @classmethod
+    def from_env(cls, token: Token | None = None, **options: Unpack[ClientOptions]) -> Self:
+        """A client for `QUEEN_URL`, `QUEEN_TOKEN` and `QUEEN_CA_FILE`. `token` and `tls` replace the last two."""
+        return cls(_environment.urls(), token or _environment.token(), **_environment.with_tls(options))
 
     async def push(
         self,

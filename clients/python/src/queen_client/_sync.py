@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from concurrent.futures import Future
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack
 
+from . import _environment
 from ._calls import CLOSE_IN_HANDLER, Calls
 from ._encoding import DEFAULT_PARTITION
 from ._errors import Invalid
@@ -124,6 +125,11 @@ class Client(_Blocking[Calls]):
         self.locks = Locks(cores, AsyncLocks(cores.entered))
         self.timers = Timers(cores, AsyncTimers(cores.entered))
         self.dead_letters = DeadLetters(cores, AsyncDeadLetters(cores.entered))
+
+    @classmethod
+    def from_env(cls, token: str | Callable[[], str] | None = None, **options: Unpack[ClientOptions]) -> Self:
+        """A client for `QUEEN_URL`, `QUEEN_TOKEN` and `QUEEN_CA_FILE`. `token` and `tls` replace the last two."""
+        return cls(_environment.urls(), token or _environment.token(), **_environment.with_tls(options))
 
     push_later = _blocking(Calls.push_later)
     result = _blocking(Calls.result)

@@ -2,6 +2,7 @@
 
 mod cli;
 mod cluster;
+mod environment;
 mod port;
 
 use std::io::{self, Read, Write};
