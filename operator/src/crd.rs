@@ -383,3 +383,19 @@ pub(crate) fn example() -> QueenCluster {
     cluster.spec.env.clear();
     cluster
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_resource_has_every_field_of_the_production_example() {
+        let text = include_str!("../../deploy/operator/production.yaml");
+        let given: Value = serde_saphyr::from_str(text).unwrap();
+        let cluster: QueenCluster = serde_saphyr::from_str(text).unwrap();
+        let kept = serde_json::to_value(&cluster.spec).unwrap();
+        assert!(given["spec"].as_object().unwrap().keys().all(|name| kept.get(name).is_some()));
+        assert_eq!(kept["env"], given["spec"]["env"]);
+        assert_eq!(kept["tls"]["secretName"], "queen-tls");
+    }
+}

@@ -8,11 +8,12 @@ use super::Finding;
 use super::files::SourceFile;
 
 /// The end of a file's name, and the text before a version in such a file. The first is the workspace's own.
-const PLACES: [(&str, &str); 7] = [
+const PLACES: [(&str, &str); 8] = [
     ("Cargo.toml", "[workspace.package]\nversion = \""),
     ("", "name = \"queen-operator\"\nversion = \""),
     ("operator/Cargo.lock", "name = \"queen-rollout\"\nversion = \""),
     ("deploy/operator/example.yaml", "  version: "),
+    ("deploy/operator/production.yaml", "  version: "),
     ("", "queen:"),
     ("", "queen-operator:"),
     ("", "\"engine\": \"raft\", \"version\": \""),

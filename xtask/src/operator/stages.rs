@@ -94,6 +94,7 @@ pub(super) fn create_secret(rig: &Rig<'_>) -> anyhow::Result<()> {
 fn create(rig: &mut Rig<'_>) -> anyhow::Result<()> {
     let plane = rig.plane;
     plane.kubectl("apply --dry-run=server -f deploy/operator/example.yaml")?;
+    plane.kubectl("apply --dry-run=server -f deploy/operator/production.yaml")?;
     plane.kubectl("-n queen create service clusterip queen --tcp=80")?;
     let class =
         json!({"metadata": {"name": "test"}, "provisioner": "test", "allowVolumeExpansion": false});
