@@ -21,7 +21,7 @@ fn noise() -> String {
     let states = std::iter::successors(Some(1_u64), |state| {
         Some(state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1))
     });
-    STANDARD.encode(states.take(750_000).map(|it| it.to_be_bytes()[0]).collect::<Vec<_>>())
+    STANDARD.encode(states.take(750_000).map(|it| it.to_le_bytes()[7]).collect::<Vec<_>>())
 }
 
 fn items(payload: &str, count: usize) -> String {
