@@ -95,10 +95,12 @@ pub(crate) fn prepare(
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     // No node of a cluster that is to be seeded may form an empty one.
     cluster.join |= seed.is_some();
-    if seed == Some(cluster.node)
-        && Seed::is_possible(&*disk, &node.dir)?
-        && are_peers_empty(settings, cluster.node)?
-    {
+    let may_seed = seed == Some(cluster.node) && Seed::is_possible(&*disk, &node.dir)?;
+    if may_seed {
+        // The rest of the start waits for the peers and the source.
+        crate::service::report_ready(settings, boot.environment);
+    }
+    if may_seed && are_peers_empty(settings, cluster.node)? {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let member: Member = cluster.peers.get(&cluster.node).cloned().unwrap_or_default();
         let (dialer, place) = (Dialer::tcp(boot.peer_tls.clone()), (disk.clone(), &*node.dir));

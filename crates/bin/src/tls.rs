@@ -14,6 +14,8 @@ use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 use tracing::warn;
 
+use crate::service::Reloads;
+
 /// The timeout of each request for another node's health, and the largest response.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 const HEALTH_BYTES_MAX: u64 = 1 << 20;
@@ -26,10 +28,14 @@ pub(crate) fn start(
     settings: &NodeSettings,
     recorder: &dyn Recorder,
     runtime: &Runtime,
+    reloads: &Reloads,
 ) -> anyhow::Result<HttpTls> {
     let mut tls = HttpTls::default();
     tls.allow_plaintext = settings.tls_allow_plaintext;
     let keep_current = |configuration: Arc<dyn Reload>| {
+        let on_request = Arc::clone(&configuration);
+        // A reload logs and counts its problems.
+        reloads.add(move || drop(on_request.reload()));
         runtime.spawn(reload_every(configuration, Duration::from_millis(settings.tls_reload_ms)));
     };
     if let Some((pair, clients)) = queen_config::tls::for_http(settings)? {
@@ -51,6 +57,15 @@ pub(crate) fn start(
         warn!("QUEEN_RAFT_TLS_CA_FILE has no effect without QUEEN_RAFT_REPLICATOR=openraft");
     }
     Ok(tls)
+}
+
+/// Reads the TLS files as a start does.
+///
+/// # Errors
+/// As for [`start`].
+pub(crate) fn verify(settings: &NodeSettings) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+    start(settings, &NoopRecorder, &runtime, &Reloads::default()).map(drop)
 }
 
 /// Fetches the body of `/health` from the node at `address`, whichever TLS mode that node has; `None` if nothing responds.

@@ -166,6 +166,7 @@ fn work(args: &Args, node: &Node, handler: impl Handler) -> Result<(), Failure> 
     let signals = queen_work::handle_signals(control.clone(), note)
         .map_err(|error| Failure::said(format!("cannot handle signals: {error}")))?;
     let result = check(args, node).and_then(|()| {
+        queen_work::report_ready(note);
         let result = runtime.block_on(worker.run());
         // Standard output belongs to the commands.
         note(&summary(&control));

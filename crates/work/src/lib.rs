@@ -32,6 +32,13 @@ const TICK: Duration = Duration::from_millis(10);
 /// Writes one line on standard error.
 pub type Note = fn(&str);
 
+/// Tells systemd, if it runs the worker, that the start has succeeded.
+pub fn report_ready(note: Note) {
+    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+        note(&format!("cannot report readiness to NOTIFY_SOCKET: {error}"));
+    }
+}
+
 /// What both handlers need from the command line.
 #[derive(Debug)]
 pub struct Settings {

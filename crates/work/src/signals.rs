@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use queen_client::Control;
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::{Handle, Signals};
 use signal_hook::low_level::exit;
 
@@ -24,10 +24,14 @@ const NOTE_TIME: Duration = Duration::from_millis(500);
 /// The handlers or their thread cannot be set up.
 pub fn handle(control: Control, note: Note) -> io::Result<Handle> {
     let mut signals = Signals::new([SIGINT, SIGTERM])?;
+    // A service has nothing to reload, and continues. Any other worker ends with its session.
+    if std::env::var_os("NOTIFY_SOCKET").is_some() {
+        signals.add_signal(SIGHUP)?;
+    }
     let handle = signals.handle();
     thread::Builder::new().spawn(move || {
         let handle = signals.handle();
-        for (earlier, _) in signals.forever().enumerate() {
+        for (earlier, _) in signals.forever().filter(|signal| *signal != SIGHUP).enumerate() {
             match earlier {
                 0 => {
                     control.stop();

@@ -1,5 +1,7 @@
-//! Reads the Raft token files again at an interval, so that the token can be rotated without a restart.
+//! Reads the Raft token files again at an interval and on SIGHUP, so that the token can be rotated
+//! without a restart.
 
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
@@ -7,6 +9,8 @@ use anyhow::Context;
 use queen_config::{NodeSettings, Replicator, Secret};
 use queen_raft::Tokens;
 use tracing::{info, warn};
+
+use crate::service::Reloads;
 
 /// A change counts once it is read twice, this long apart. An operator cannot replace two files at the same instant.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -18,19 +22,31 @@ type Pair = (String, String);
 ///
 /// # Errors
 /// The thread cannot be started.
-pub(super) fn start(settings: &NodeSettings) -> anyhow::Result<(Tokens, Sender<()>)> {
+pub(super) fn start(
+    settings: &NodeSettings,
+    reloads: &Reloads,
+) -> anyhow::Result<(Tokens, Arc<Sender<()>>)> {
     let (token, accept) = (settings.raft_token.clone(), settings.raft_token_accept.clone());
     let text = |secret: &Secret| secret.text().unwrap_or_default().to_owned();
     let active = (text(&token), text(&accept));
-    let (tokens, (keep, stopped)) = (Tokens::new(&active.0, &active.1), channel());
+    let tokens = Tokens::new(&active.0, &active.1);
+    let (keep, requests) = channel();
+    let keep = Arc::new(keep);
     if settings.replicator != Replicator::Local && (token.is_reloadable() || accept.is_reloadable())
     {
         let reloader = Reloader { token, accept, tokens: tokens.clone(), active };
         let interval = Duration::from_millis(settings.tls_reload_ms);
         std::thread::Builder::new()
             .name("queen-tokens".to_owned())
-            .spawn(move || reloader.run(interval, &stopped))
+            .spawn(move || reloader.run(interval, &requests))
             .context("cannot start the thread that reloads the Raft token")?;
+        let sender = Arc::downgrade(&keep);
+        reloads.add(move || {
+            if let Some(sender) = sender.upgrade() {
+                // The thread lives as long as the sender.
+                sender.send(()).unwrap_or_default();
+            }
+        });
     }
     Ok((tokens, keep))
 }
@@ -43,8 +59,8 @@ struct Reloader {
 }
 
 impl Reloader {
-    fn run(mut self, interval: Duration, stopped: &Receiver<()>) {
-        let waited = |time| stopped.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
+    fn run(mut self, interval: Duration, requests: &Receiver<()>) {
+        let waited = |time| requests.recv_timeout(time) != Err(RecvTimeoutError::Disconnected);
         let mut handled = Ok(self.active.clone());
         while waited(interval) {
             let read = self.read();
