@@ -16,6 +16,7 @@ mod cross;
 mod dashboard;
 mod decode;
 mod demo;
+mod deploy;
 mod dist;
 mod docs;
 mod examples;
@@ -96,6 +97,7 @@ enum Command {
     Libraries(libraries::Args),
     Restart(restart::Args),
     Operator(operator::Args),
+    Deploy(deploy::Args),
     Schema(schema::Args),
     /// Simulate a power failure at the disk calls of a workload, and check recovery
     Crash(Forwarded),
@@ -170,6 +172,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Libraries(args) => libraries::libraries(args),
         Command::Restart(args) => restart::restart(args),
         Command::Operator(args) => operator::operator(args),
+        Command::Deploy(args) => deploy::deploy(args),
         Command::Schema(args) => schema::schema(&args),
         Command::Crash(args) => sim::run("crash", &args.arguments),
         Command::Age(args) => sim::run("age", &args.arguments),

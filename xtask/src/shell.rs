@@ -102,7 +102,8 @@ pub(crate) fn need(programs: &[(&str, &str)]) -> Result<()> {
     let is_there = |program: &str| {
         let argument = match program {
             "openssl" => "version",
-            "mkfs.xfs" | "mkfs.ext4" => "-V",
+            "mkfs.xfs" | "mkfs.ext4" | "ip" => "-V",
+            "nginx" | "haproxy" => "-v",
             _ => "--version",
         };
         let found = capture(Command::new(program).arg(argument), Duration::from_mins(1));

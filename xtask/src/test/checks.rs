@@ -196,6 +196,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Slow, "monitoring", Alone, [BROKER], |run| monitoring::run(&run.binary));
     row!(Slow, "operator", Alone, [BROKER], |run| operator::run(&run.binary, 1));
     row!(Slow, "small volumes, cluster", Alone, [BROKER, ROOT], |run| volumes::run_clusters(&run.binary));
+    row!(Slow, "deployment", Alone, [BROKER, ROOT], |run| crate::deploy::run(&run.binary, "", None));
     row!(Slow, "outbox", Alone, [BROKER], |run| outbox::run(&run.binary));
     row!(Slow, "generated clients", Alone, [BROKER, JAVA], |run| generated::run(&run.binary));
     row!(Slow, "generated calls", Alone, [BROKER], |run| schema::run(&run.binary, 60));

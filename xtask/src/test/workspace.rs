@@ -14,9 +14,10 @@ use crate::node;
 use crate::shell::{self, capture, tail};
 
 /// The crates that are not part of the program, or whose tests run on the simulator.
-pub(super) const EXTENDED: [&str; 11] = [
+pub(super) const EXTENDED: [&str; 12] = [
     "bench",
     "conformance",
+    "deployment",
     "device",
     "manual",
     "relayout",
