@@ -26,6 +26,7 @@ const LIMIT: Duration = Duration::from_mins(2);
 pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {
     shell::need(&PROGRAMS)?;
     let mut tally = rules::run()?;
+    rules::of_init(binary)?;
     let scratch = Scratch::new("prometheus")?;
     let options = NodeOptions::below(scratch.path(), binary)?;
     let node = Node::start(&options)?;

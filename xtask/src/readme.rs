@@ -29,9 +29,11 @@ pub(crate) fn run_page(binary: &Path, page: &Path, can_work: bool) -> anyhow::Re
     let lines = script(&text).context("README.md has no shell block with curl lines")?;
     let scratch = Scratch::new("readme")?;
     let options = NodeOptions::below(scratch.path(), binary)?;
-    let node = Node::start(&options)?;
+    let mut node = Node::launch_command(&options, options.command().arg("dev"))?;
+    node.wait_serving()?;
     let mut lines = lines.replace(ADDRESS, &options.address.to_string());
-    for command in text.lines().filter_map(|line| line.strip_prefix("queen ")) {
+    let commands = text.lines().filter_map(|line| line.strip_prefix("queen "));
+    for command in commands.filter(|command| !command.starts_with("dev ")) {
         let command =
             if can_work || !command.starts_with("work ") { command } else { "pop invoices" };
         lines.extend(["\"$0\" ", command, "\n"]);
@@ -65,12 +67,8 @@ mod tests {
     #[test]
     fn every_broker_that_the_readme_starts_listens_only_on_loopback() {
         let text = fs::read_to_string(shell::root().join("README.md")).unwrap();
-        let starts: Vec<&str> = text.lines().filter(|line| line.contains("--data-dir")).collect();
-        assert!(!starts.is_empty());
-        assert!(
-            starts.iter().all(|line| line.starts_with("QUEEN_BIND_ADDR=127.0.0.1 ")),
-            "{starts:?}"
-        );
+        let start = text.lines().find(|line| line.contains("cargo run")).unwrap();
+        assert!(start.ends_with(" -- dev") && !text.contains("--data-dir"), "{start}");
     }
 
     #[test]

@@ -43,6 +43,7 @@ mod reads;
 mod removal;
 mod rendered;
 mod request_id;
+pub mod request_memory;
 mod retries;
 mod search;
 mod shared_request;
@@ -61,7 +62,7 @@ pub use activity::{
     ConsumerActivity, GroupActivity, LagReason, LastPoll, PartitionLag, PartitionLagQuery,
 };
 pub use admission::Admission;
-pub use backup::Backup;
+pub use backup::{Backup, ForeignBackups};
 #[expect(deprecated, reason = "released paths")]
 pub use compat::{
     AckItem, CheckedFlush, Claim, DeadLetter, DeadLetterPage, Fetched, Message, MessageDetail,

@@ -30,8 +30,18 @@ pub(crate) fn settings(settings: &NodeSettings, environment: &Environment) {
     }
 }
 
-pub(crate) fn dashboard(settings: &NodeSettings, address: SocketAddr, is_https: bool) {
-    if is_interactive(settings) {
+pub(crate) fn dashboard(
+    settings: &NodeSettings,
+    environment: &Environment,
+    address: SocketAddr,
+    is_https: bool,
+) {
+    if environment.is_development() {
+        let greeting = crate::dev::greeting(settings, &url(address, is_https));
+        if let Err(error) = crate::cli::print(&greeting) {
+            warn!(target: TARGET, %error, "cannot write to standard output");
+        }
+    } else if is_interactive(settings) {
         info!(target: TARGET, "the dashboard is at {}", url(address, is_https));
     }
 }

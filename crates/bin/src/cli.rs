@@ -37,10 +37,11 @@ const SETTINGS: &str = "Broker settings";
 fn unused_flags(command: Option<&Command>, flags: &Flags) -> Option<&'static str> {
     let names_node = flags.port.is_some() || flags.data_dir.is_some();
     match command? {
-        Command::Config { markdown: false, markdown_dir: None } => None,
+        Command::Dev | Command::Config { markdown: false, markdown_dir: None, .. } => None,
         Command::Export(args) if args.backup().is_some() => {
             names_node.then_some("this command reads a backup, not --data-dir or --port")
         }
+        Command::Init(_) => flags.config.is_some().then_some("this command does not use --config"),
         Command::Token(_) => names_node.then_some("this command does not use --data-dir or --port"),
         Command::Restore(_)
         | Command::Relayout(_)
@@ -66,8 +67,15 @@ fn command_settings(flags: &Flags) -> anyhow::Result<Environment> {
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "there is one value of it")]
 enum Command {
+    /// Run a node for trying and developing: for this machine only, with its data in ./queen-data.
+    Dev,
+    /// Write the settings, certificates, tokens and services of a production node or cluster.
+    Init(queen_setup::Init),
     /// Print every setting with its effective value, source, default, unit and description.
     Config {
+        /// Also read the certificates and keys, and fail if a node could not use them.
+        #[arg(long, conflicts_with_all = ["markdown", "markdown_dir"])]
+        verify: bool,
         /// Print the documentation of all settings instead, without effective values.
         #[arg(long)]
         markdown: bool,
@@ -106,6 +114,8 @@ enum Command {
     Removal(client::RemovalCommand),
     /// Write the messages and dead letters of some partitions as JSON Lines, from a node or from a backup.
     Export(client::Export),
+    /// Run the production checklist against a node or a cluster.
+    Check(client::Check),
     /// Create tokens, for installations without an identity provider.
     #[command(subcommand)]
     Token(token::Command),
@@ -136,6 +146,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Some(Command::Client(command)) => return Ok(client::run(&command)),
         Some(Command::Delivery(command)) => return Ok(command.run()),
         Some(Command::Limits(command)) => return Ok(command.run()),
+        Some(Command::Check(command)) => return Ok(command.run()),
         Some(Command::Usage(command)) => return Ok(command.run()),
         Some(Command::Removal(command)) => return Ok(command.run()),
         Some(Command::Export(args)) => {
@@ -160,21 +171,12 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         }
         Some(Command::Token(command)) => {
             let settings = command_settings(&flags).and_then(|given| NodeSettings::parse(&given));
-            match settings.and_then(|settings| token::create(&command, &settings)) {
-                Ok(token) => print(&format!("{token}\n"))?,
-                Err(error) => {
-                    client::note(&format!("{error:#}"));
-                    return Ok(ExitCode::FAILURE);
-                }
-            }
+            let token = settings.and_then(|settings| token::create(&command, &settings));
+            return print_result(token.map(|token| token + "\n"));
         }
-        None => {
-            let environment = Environment::of_process(&flags)?;
-            let settings = queen_host::memory::read_settings(&environment)?;
-            logging::init(&settings)?;
-            queen_telemetry::panics::abort_on_panic();
-            return start::run(&settings, &environment, node::open);
-        }
+        Some(Command::Init(args)) => return print_result(args.run(&flags)),
+        Some(Command::Dev) => return serve(&Environment::for_development(&flags)?),
+        None => return serve(&Environment::of_process(&flags)?),
         Some(Command::Completions { shell }) => {
             let mut text = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "queen", &mut text);
@@ -193,17 +195,44 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Some(Command::Api { markdown: false, .. }) => print(&queen_http::api_document())?,
         Some(Command::Config { markdown_dir: Some(dir), .. }) => write_pages(&dir, show::pages())?,
         Some(Command::Config { markdown: true, .. }) => print(&show::markdown())?,
-        Some(Command::Config { markdown: false, .. }) => {
+        Some(Command::Config { markdown: false, verify, .. }) => {
             let environment = command_settings(&flags)?;
             let settings = queen_host::memory::read_settings(&environment)?;
             crate::auth::access(&settings)?;
+            if verify {
+                crate::tls::verify(&settings)?;
+                crate::standby::check(&settings)?;
+            }
             for warning in crate::warnings::ineffective(&settings, &environment) {
                 client::note(&warning);
             }
             print(&show::effective(&settings, &environment))?;
+            if flags.config.is_none() {
+                crate::service::note_other_settings();
+            }
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn serve(environment: &Environment) -> anyhow::Result<ExitCode> {
+    let settings = queen_host::memory::read_settings(environment)?;
+    if environment.is_development() {
+        crate::dev::check(&settings)?;
+    }
+    logging::init(&settings)?;
+    queen_telemetry::panics::abort_on_panic();
+    start::run(&settings, environment, node::open)
+}
+
+fn print_result(result: anyhow::Result<String>) -> anyhow::Result<ExitCode> {
+    match result {
+        Ok(text) => print(&text).map(|()| ExitCode::SUCCESS),
+        Err(error) => {
+            client::note(&format!("{error:#}"));
+            Ok(ExitCode::FAILURE)
+        }
+    }
 }
 
 fn write_pages(
@@ -219,7 +248,7 @@ fn write_pages(
     Ok(())
 }
 
-fn print(text: &str) -> anyhow::Result<()> {
+pub(crate) fn print(text: &str) -> anyhow::Result<()> {
     match std::io::stdout().write_all(text.as_bytes()) {
         // The reader has seen enough.
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),

@@ -4,10 +4,10 @@
 pub(crate) const OVERVIEW: &str = r#"Queen is a message broker for ordered work.
 
 Usage: queen [--data-dir DIR] [--port PORT] [--config FILE]    run a broker
-       queen COMMAND [OPTIONS]
-       queen --version
+       queen COMMAND [OPTIONS] | --version
 
 Commands:
+  Get started          dev, init, check
   Send and receive     push, pop, ack, work
   Set up queues        queue, group, limits, apply, quota
   Inspect              queues, groups, keys, lag, tail, search, usage, demand
@@ -20,18 +20,19 @@ Commands:
   Documentation        help, api, man, completions
 
 Start a broker for this machine only, and try it from another terminal:
-  QUEEN_BIND_ADDR=127.0.0.1 queen --data-dir ./queen-data
+  queen dev
   queen push orders '{"orderId":1}'
   queen pop orders
 
 `queen help COMMAND` has a command's options and examples.
-`queen config` lists the broker's settings. Authentication is off by default.
+`queen init` sets up production, with the TLS and tokens that are otherwise off.
 "#;
 
 /// Follows the options and commands in the manual page.
-pub(crate) const MANUAL: &str = r#"Start a broker:
+pub(crate) const MANUAL: &str = r#"Start a broker for this machine, or write the files of a production cluster:
 
-  QUEEN_BIND_ADDR=127.0.0.1 queen --data-dir ./queen-data
+  queen dev
+  queen init --hosts a,b,c --out prod
 
 Push a message, list the queues, and pop the message:
 

@@ -5,11 +5,13 @@
 mod announce;
 mod auth;
 mod cli;
+mod dev;
 mod help;
 mod kafka;
 mod listen;
 mod node;
 mod runtime;
+mod service;
 mod standby;
 mod start;
 mod tls;

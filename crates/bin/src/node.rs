@@ -45,7 +45,7 @@ pub(crate) struct OpenNode {
     _lock: File,
     _directory_watch: std::sync::mpsc::Sender<()>,
     _memory_guard: std::sync::mpsc::Sender<()>,
-    _token_reload: std::sync::mpsc::Sender<()>,
+    _token_reload: Arc<std::sync::mpsc::Sender<()>>,
 }
 
 /// Opens the node of the settings' data directory; blocks until it has loaded.
@@ -60,7 +60,7 @@ pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
     let pinned = queen_offline::directory::pin(Path::new(&settings.dir), &root, &lock)?;
     // After a failure, threads may write until the process ends.
     let pinned = &*Box::leak(Box::new(pinned));
-    let (tokens, token_reload) = tokens::start(settings)?;
+    let (tokens, token_reload) = tokens::start(settings, &boot.reloads)?;
     let mut security = SecurityOptions::default();
     security.tokens = Some(tokens);
     security.tls.clone_from(&boot.peer_tls);
@@ -146,6 +146,7 @@ fn open_group(
     // A first start has only now created them.
     directory::include_parts(pinned, dir)?;
     node.api().set_default_preset(settings.default_preset.0);
+    node.api().set_default_retention(settings.default_consumed_retention_s);
     node.api().set_default_retry_delay(u32::try_from(settings.retry_delay_ms).unwrap_or(u32::MAX));
     node.api().set_lag_cursors_max(settings.lag_cursors_max);
     node.set_fetch_topic_wake(settings.fetch_wake_ms);
@@ -165,6 +166,7 @@ pub(crate) fn checkpoint(dir: &Path, environment: &Environment) -> anyhow::Resul
         environment,
         recorder: Arc::new(PrometheusBuilder::new().build_recorder()),
         hooks: Hooks::default(),
+        reloads: crate::service::Reloads::default(),
         peer_tls: None,
         address: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
     };

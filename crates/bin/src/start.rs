@@ -44,6 +44,7 @@ use crate::announce;
 use crate::auth::Auth;
 use crate::kafka::{self, Kafka};
 use crate::runtime::{self, Hooks};
+use crate::service::{self, Reloads};
 
 /// How long a request body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_mins(1);
@@ -91,6 +92,7 @@ pub(crate) struct Boot<'a> {
     pub(crate) recorder: Arc<dyn Recorder + Send + Sync>,
     /// To be set by a node that wants to know when no request is at hand.
     pub(crate) hooks: Hooks,
+    pub(crate) reloads: Reloads,
     /// Mutual TLS with other nodes, unless it is off.
     pub(crate) peer_tls: Option<Arc<PeerTls>>,
     /// Where this node listens.
@@ -113,13 +115,14 @@ pub(crate) fn run<B: Broker>(
     let signals = runtime
         .block_on(async { Signals::listen() })
         .context("cannot install the signal handlers")?;
+    let reloads = Reloads::on_hangup(&runtime).context("cannot install the SIGHUP handler")?;
     let settings = &crate::listen::with_default_host(settings, environment);
     announce::settings(settings, environment);
     // Before the directory is opened: a wrong key costs no recovery.
     let auth = Auth::open(settings)?;
     let is_open = Arc::new(AtomicBool::new(false));
     let stopped = signals.watch(&runtime, Arc::clone(&is_open));
-    let node = Node { settings, environment, auth, hooks, runtime, is_open };
+    let node = Node { settings, environment, auth, hooks, reloads, runtime, is_open };
     node.run(open, stopped)
 }
 
@@ -129,6 +132,7 @@ struct Node<'a> {
     environment: &'a Environment,
     auth: Auth,
     hooks: Hooks,
+    reloads: Reloads,
     runtime: Runtime,
     /// Set once a signal has to wait for an orderly stop.
     is_open: Arc<AtomicBool>,
@@ -141,9 +145,12 @@ impl Node<'_> {
         open: impl FnOnce(&Boot<'_>) -> anyhow::Result<B>,
         stopped: impl Future<Output = ()>,
     ) -> anyhow::Result<ExitCode> {
-        let stats = Arc::new(HttpStats::new());
+        let mut stats = HttpStats::new();
+        stats.settings = self.settings.reported();
+        let stats = Arc::new(stats);
         let metrics = Arc::new(NodeMetrics::new(Arc::clone(&stats), &self.settings.server_id.0));
-        let tls = crate::tls::start(self.settings, &*metrics.recorder(), &self.runtime)?;
+        let tls =
+            crate::tls::start(self.settings, &*metrics.recorder(), &self.runtime, &self.reloads)?;
         let (peer_tls, is_https) = (tls.peers.clone(), tls.clients.is_some());
         let access = crate::auth::access(self.settings)?;
         let listener = self.runtime.block_on(bind(self.settings))?;
@@ -178,7 +185,7 @@ impl Node<'_> {
             .with_kafka(self.settings.kafka_embedded)
             .with_header_limits(header_limits(self.settings))
             .with_filters(filter_options(self.settings))
-            .with_limits(load_limits(self.settings), &*metrics.recorder());
+            .with_limits(load_limits(self.settings, self.environment), &*metrics.recorder());
         let app = Arc::new(app);
         let (stop, mut stopping) = watch::channel(false);
         let until = Box::pin(async move {
@@ -194,6 +201,7 @@ impl Node<'_> {
             environment: self.environment,
             recorder: metrics.recorder(),
             hooks: self.hooks.clone(),
+            reloads: self.reloads.clone(),
             peer_tls,
             address,
         };
@@ -229,6 +237,7 @@ impl Node<'_> {
         }
         let maintenance = self.runtime.spawn(queen_front::maintain_groups(app));
         self.is_open.store(true, Ordering::SeqCst);
+        service::report_ready(self.settings, self.environment);
         let took_ms = millis(started.elapsed());
         match self.settings.replicator {
             Replicator::Local => info!(%address, took_ms, "serving"),
@@ -236,7 +245,7 @@ impl Node<'_> {
                 info!(%address, took_ms, "node opened: /health reports when it is serving");
             }
         }
-        announce::dashboard(self.settings, address, is_https);
+        announce::dashboard(self.settings, self.environment, address, is_https);
 
         let must_end = broker.must_end();
         let ended = self.runtime.block_on(async {
@@ -367,9 +376,11 @@ fn filter_options(settings: &NodeSettings) -> queen_http::FilterOptions {
     options
 }
 
-fn load_limits(settings: &NodeSettings) -> LoadLimits {
+fn load_limits(settings: &NodeSettings, environment: &Environment) -> LoadLimits {
     let mut limits = LoadLimits::default();
     limits.memory_bytes = settings.memory_limit();
+    limits.request_memory = queen_host::memory::for_requests(settings)
+        .filter(|_| !environment.is_filled("QUEEN_MAX_BODY_BYTES"));
     limits.heavy_reads_max = u32::try_from(settings.heavy_reads_max).unwrap_or(u32::MAX);
     limits.parked_pops_max = u32::try_from(settings.parked_pops_max).unwrap_or(u32::MAX);
     limits
@@ -541,7 +552,15 @@ mod tests {
         let runtime = runtime::build(1, &hooks).unwrap();
         let auth = Auth::open(settings).unwrap();
         let environment = Box::leak(Box::new(Environment::new([]).unwrap()));
-        Node { settings, environment, auth, hooks, runtime, is_open: Arc::default() }
+        Node {
+            settings,
+            environment,
+            auth,
+            hooks,
+            reloads: Reloads::default(),
+            runtime,
+            is_open: Arc::default(),
+        }
     }
 
     fn get(address: SocketAddr, path: &str) -> String {

@@ -122,7 +122,10 @@ fn text_of(value: &Value) -> Option<String> {
 }
 
 /// Reads UTF-8, or UTF-16 with a byte-order mark as Windows PowerShell writes it.
-fn read(path: &Path) -> anyhow::Result<String> {
+///
+/// # Errors
+/// The file cannot be read, is larger than 1 MiB, or is not text.
+pub fn read(path: &Path) -> anyhow::Result<String> {
     let mut bytes = Vec::new();
     let len = File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     ensure!(len as u64 <= FILE_BYTES_MAX, "the file is larger than 1 MiB");

@@ -13,6 +13,7 @@ mod groups;
 pub mod kafka;
 mod names;
 mod normalize;
+mod reported;
 mod secret_file;
 pub mod show;
 mod source;
@@ -24,6 +25,7 @@ mod values;
 pub use choices::{ClientAuth, KafkaSasl, RaftTls};
 #[expect(deprecated, reason = "the paths of an earlier release")]
 pub use compat::Settings;
+pub use file::read as read_text;
 pub use source::{Environment, Flags};
 pub use values::{
     Algorithm, ByteBudget, Filter, Host, List, LogFiles, NodeId, Override, OwnNumber, Peer, Peers,

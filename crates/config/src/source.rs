@@ -16,6 +16,16 @@ use crate::{Setting, TABLE, file, normalize, units};
 
 pub(crate) const DEFAULT: &str = "default";
 
+/// The defaults that `queen dev` changes.
+const DEVELOPMENT: &[(&str, &str)] = &[
+    ("QUEEN_BIND_ADDR", "127.0.0.1"),
+    ("QUEEN_ALLOWED_HOSTS", "localhost"),
+    ("QUEEN_DEFAULT_PRESET", "recommended"),
+    ("QUEEN_TIMERS_MAX_HORIZON_S", "3653d"),
+    ("QUEEN_RAFT_DIR", "./queen-data"),
+    ("LOG_LEVEL", "warn"),
+];
+
 /// The settings that the command line can give.
 #[derive(Clone, Debug, Default)]
 pub struct Flags {
@@ -38,6 +48,7 @@ pub struct Environment {
     warnings: Vec<String>,
     /// The file that a setting's value came from.
     files: BTreeMap<&'static str, SecretFile>,
+    is_development: bool,
 }
 
 impl Environment {
@@ -46,6 +57,26 @@ impl Environment {
     /// # Errors
     /// A file cannot be read or has an unknown key, or a setting is not UTF-8.
     pub fn of_process(flags: &Flags) -> anyhow::Result<Self> {
+        Self::load(Self::process_variables()?, flags)
+    }
+
+    /// Reads all sources of this process over the defaults of `queen dev`.
+    ///
+    /// # Errors
+    /// As [`Environment::of_process`].
+    pub fn for_development(flags: &Flags) -> anyhow::Result<Self> {
+        let values = DEVELOPMENT.iter().map(|&(name, value)| (name.into(), value.into()));
+        let mut defaults = Self { is_development: true, ..Self::defaults() };
+        defaults.merge(&values.collect(), Some("queen dev"))?;
+        defaults.overlay(Self::process_variables()?, flags)
+    }
+
+    /// Whether these are the settings of `queen dev`.
+    pub fn is_development(&self) -> bool {
+        self.is_development
+    }
+
+    fn process_variables() -> anyhow::Result<BTreeMap<String, String>> {
         let mut variables = BTreeMap::new();
         for (name, value) in std::env::vars_os() {
             let name = name.to_string_lossy().into_owned();
@@ -54,7 +85,7 @@ impl Environment {
             }
             variables.insert(name, value.to_string_lossy().into_owned());
         }
-        Self::load(variables, flags)
+        Ok(variables)
     }
 
     /// Reads the given environment variables, without flags.
@@ -65,15 +96,23 @@ impl Environment {
         Self::load(variables.into_iter().collect(), &Flags::default())
     }
 
-    pub(crate) fn load(
+    pub(crate) fn load(variables: BTreeMap<String, String>, flags: &Flags) -> anyhow::Result<Self> {
+        Self::defaults().overlay(variables, flags)
+    }
+
+    fn defaults() -> Self {
+        let values = TABLE.iter().map(|row| (row.name().to_owned(), row.default.into())).collect();
+        let figment = Figment::from(Source { name: DEFAULT.to_owned(), values });
+        Self { figment, ..Self::default() }
+    }
+
+    fn overlay(
+        self,
         mut variables: BTreeMap<String, String>,
         flags: &Flags,
     ) -> anyhow::Result<Self> {
         let unknown = variables.keys().filter(|name| is_misspelt(name)).cloned().collect();
-        let defaults =
-            TABLE.iter().map(|row| (row.name().to_owned(), row.default.into())).collect();
-        let figment = Figment::from(Source { name: DEFAULT.to_owned(), values: defaults });
-        let mut merged = Self { figment, unknown, ..Self::default() };
+        let mut merged = Self { unknown, ..self };
         // Containers always set it, so it must not override a name in the file.
         merged.merge(&variables.remove_entry("HOSTNAME").into_iter().collect(), None)?;
         if let Some(path) = &flags.config {

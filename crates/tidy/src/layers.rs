@@ -62,14 +62,17 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("client", &[]),
     ("work", &["client", "tls"]),
     ("apply", &["filter", "transfer"]),
-    ("cli", &["apply", "archive", "kafka-wire", "work"]),
+    ("check", &[]),
+    ("cli", &["apply", "archive", "check", "kafka-wire", "work"]),
     ("offline", &["cli", "config", "relayout"]),
-    ("bin", &["front", "offline", "telemetry"]),
+    ("setup", &["config"]),
+    ("bin", &["front", "offline", "setup", "telemetry"]),
     ("sim-env", &["raft", "store"]),
     ("sim-judge", &["sim-env"]),
     ("sim", &["doctor", "sim-judge"]),
     ("testkit", &[]),
     ("device", &["testkit"]),
+    ("deployment", &["testkit"]),
     ("manual", &["testkit"]),
     ("tidy", &["testkit"]),
     ("conformance", &["testkit"]),
@@ -129,7 +132,10 @@ fn package_edges(package: &Value, findings: &mut Vec<Finding>) -> anyhow::Result
     let name = text(package, "name").context("a package without a name")?;
     let here = directory(&name);
     let (manifest, allowed) = if here == "xtask" {
-        ("xtask/Cargo.toml".into(), Some(["conformance", "device", "manual", "tidy"].as_slice()))
+        (
+            "xtask/Cargo.toml".into(),
+            Some(["conformance", "deployment", "device", "manual", "tidy"].as_slice()),
+        )
     } else {
         let layer = LAYERS.iter().find(|(layer, _)| *layer == here);
         (format!("crates/{here}/Cargo.toml"), layer.map(|(_, allowed)| *allowed))

@@ -1,9 +1,11 @@
 //! Runs the tests of the alert rules twice: with the labels of a static target, and with those of a `PodMonitor`.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::ensure;
+use serde_json::json;
 
 use super::LIMIT;
 use crate::shell::{self, Scratch, capture};
@@ -33,6 +35,32 @@ pub(super) fn run() -> anyhow::Result<Tally> {
         tally.add(Tally::one(done.status.success()));
     }
     Ok(tally)
+}
+
+/// Checks the Prometheus files of `queen init`, and the days on which their expiry alerts start.
+pub(super) fn of_init(binary: &Path) -> anyhow::Result<()> {
+    let scratch = Scratch::new("expiry")?;
+    let init = ["init", "--hosts", "a,b,c", "--compose", "--image", "queen", "--out"];
+    shell::must(Command::new(binary).args(init).arg(scratch.path()), LIMIT)?;
+    let dir = scratch.path().join("prometheus");
+    let today = std::time::UNIX_EPOCH.elapsed()?.as_secs() / 86_400;
+    let cases = [(333, 0), (337, 1), (360, 2)].map(|(day, firing)| {
+        json!({
+            "expr": "count(ALERTS) or vector(0)",
+            "eval_time": format!("{}d", today + day),
+            "exp_samples": [{"value": firing}],
+        })
+    });
+    let tests = json!({
+        "rule_files": ["expiry.rules.yml"],
+        "evaluation_interval": "1d",
+        "tests": [{"interval": "1d", "promql_expr_test": cases}],
+    });
+    fs::write(dir.join(TESTS), tests.to_string())?;
+    for arguments in [["check", "config", "prometheus.yml"], ["test", "rules", TESTS]] {
+        shell::must(Command::new("promtool").args(arguments).current_dir(&dir), LIMIT)?;
+    }
+    Ok(())
 }
 
 /// Adds the labels to an input series or an expected alert. An alert without `instance` must keep only the namespace.

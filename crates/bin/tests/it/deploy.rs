@@ -104,6 +104,31 @@ fn every_deployment_gives_new_queues_the_recommended_preset() {
 }
 
 #[test]
+fn the_operators_production_example_has_the_choices_of_init() {
+    let example = file("operator/production.yaml");
+    let pairs = values(&example, "- { name: ").into_iter().map(|rest| {
+        let (name, value) = rest.split_once(", value: ").unwrap();
+        (name.to_owned(), value.trim_matches(['"', ' ', '}']).to_owned())
+    });
+    let mut settings: Vec<_> = pairs.collect();
+    let template = file("../crates/setup/templates/queen.toml");
+    // The operator provides the rest: files, addresses, the memory limit and restarts.
+    let choices =
+        template.lines().filter_map(|line| line.split_once(" = ")).filter(|(key, value)| {
+            !(key.ends_with("_file")
+                || value.contains('{')
+                || ["server_id", "exit_on_storage_failure"].contains(key))
+        });
+    let choices: Vec<_> =
+        choices.map(|(key, value)| (key.to_owned(), value.trim_matches('"'))).collect();
+    let key = |name: &str| name.trim_start_matches("QUEEN_").to_lowercase();
+    let given: Vec<_> = settings.iter().map(|(name, value)| (key(name), &**value)).collect();
+    assert_eq!(given, choices);
+    settings.push(("JWT_SECRET".to_owned(), "ab".repeat(32)));
+    is_taken(&settings);
+}
+
+#[test]
 fn the_worker_unit_signals_only_the_worker_and_has_a_valid_command() {
     let unit = file("queen-worker@.service");
     assert_eq!(

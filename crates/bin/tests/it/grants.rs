@@ -8,7 +8,6 @@ mod outside;
 mod parameters;
 mod removal;
 mod routes;
-mod setup;
 mod tenants;
 mod tokens;
 mod versions;
@@ -301,6 +300,7 @@ fn the_tenant_comes_from_the_token() {
     for caller in [&acme, &default] {
         caller.refused("POST /api/v1/backup");
         caller.refused("GET /api/v1/system/kv-timers");
+        caller.refused("GET /api/v1/system/settings");
     }
     of(json!(["acme"])).refused(&push(&[("q", "p")]));
     let without = Caller::new(node.address(), &json!({"role": "read-write"}));
