@@ -29,7 +29,6 @@ mod json;
 mod kafka;
 mod libraries;
 mod monitoring;
-mod network;
 mod node;
 mod npm;
 mod operator;
@@ -55,7 +54,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use queen_device as device;
-use queen_testkit::{cluster, http, rng};
+use queen_testkit::{cluster, http, network, rng};
 
 /// Build, test and release automation for Queen
 #[derive(Parser)]

@@ -10,6 +10,7 @@ pub mod cluster;
 pub mod files;
 pub mod history;
 pub mod http;
+pub mod network;
 pub mod node;
 pub mod ports;
 pub mod process;

@@ -22,10 +22,10 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::ensure;
-use queen_testkit::wait::until;
 
 use crate::cluster::Cluster;
-use crate::shell::{Running, must};
+use crate::process::{Running, must};
+use crate::wait::until;
 
 /// How long a call of `ip` may take.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
@@ -33,7 +33,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(20);
 const DEAF_FROM_BYTES: u32 = 64;
 
 /// A network namespace without a name.
-pub(crate) struct Namespace {
+pub struct Namespace {
     holder: u32,
     /// Ends when its input does, which is when we do.
     _process: Running,
@@ -54,7 +54,7 @@ impl Namespace {
     }
 
     /// Does something on a thread inside; what the thread starts is inside too.
-    pub(crate) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> anyhow::Result<T> {
+    pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> anyhow::Result<T> {
         let entered = || -> anyhow::Result<T> {
             let file = File::open(place(self.holder))?;
             ensure!(cfg!(target_os = "linux"), "network namespaces need Linux");
@@ -84,7 +84,7 @@ fn place(holder: u32) -> String {
 }
 
 /// The networks of a cluster.
-pub(crate) struct Network {
+pub struct Network {
     hub: Namespace,
     members: Vec<Namespace>,
 }
@@ -94,7 +94,7 @@ impl Network {
     ///
     /// # Errors
     /// Without the right to, or without `ip` and `unshare`.
-    pub(crate) fn new(count: usize) -> anyhow::Result<Self> {
+    pub fn new(count: usize) -> anyhow::Result<Self> {
         let hub = Namespace::new()?;
         hub.ip("link set lo up")?;
         let mut forward = Command::new("sh");
@@ -117,12 +117,12 @@ impl Network {
     }
 
     /// Where the load runs.
-    pub(crate) fn hub(&self) -> &Namespace {
+    pub fn hub(&self) -> &Namespace {
         &self.hub
     }
 
     /// A cluster with each member in its own namespace.
-    pub(crate) fn cluster(&self, base: &Path, binary: &Path) -> anyhow::Result<Cluster> {
+    pub fn cluster(&self, base: &Path, binary: &Path) -> anyhow::Result<Cluster> {
         let ips: Vec<_> = (0..self.members.len()).map(address).collect();
         let mut cluster = Cluster::on(base, binary, &ips)?;
         for (options, namespace) in cluster.members().iter_mut().zip(&self.members) {
@@ -133,27 +133,27 @@ impl Network {
     }
 
     /// Drops what one member sends to another.
-    pub(crate) fn cut(&self, from: usize, to: usize) -> anyhow::Result<()> {
+    pub fn cut(&self, from: usize, to: usize) -> anyhow::Result<()> {
         self.rule("add", from, to)
     }
 
     /// Ends [`Network::cut`].
-    pub(crate) fn join(&self, from: usize, to: usize) -> anyhow::Result<()> {
+    pub fn join(&self, from: usize, to: usize) -> anyhow::Result<()> {
         self.rule("del", from, to)
     }
 
     /// Whether members can be made deaf here: `iptables` is there and works.
-    pub(crate) fn can_deafen(&self) -> bool {
+    pub fn can_deafen(&self) -> bool {
         self.call_deaf("--append", 0, 0).and_then(|()| self.call_deaf("--delete", 0, 0)).is_ok()
     }
 
     /// Lets nothing of what other members say reach a member.
-    pub(crate) fn deafen(&self, to: usize) -> anyhow::Result<()> {
+    pub fn deafen(&self, to: usize) -> anyhow::Result<()> {
         self.call_deaf_for_others("--append", to)
     }
 
     /// Ends [`Network::deafen`].
-    pub(crate) fn undeafen(&self, to: usize) -> anyhow::Result<()> {
+    pub fn undeafen(&self, to: usize) -> anyhow::Result<()> {
         self.call_deaf_for_others("--delete", to)
     }
 
