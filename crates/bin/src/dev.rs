@@ -37,7 +37,11 @@ pub(crate) fn greeting(settings: &NodeSettings, dashboard: &str) -> String {
     let url = dashboard.trim_end_matches('/');
     // With another broker's URL in the environment, the commands below would write to that one.
     let used = std::env::var_os("QUEEN_URL").unwrap_or_else(|| DEFAULT_URL.into());
-    let export = if used == url { String::new() } else { format!("  export QUEEN_URL={url}\n") };
+    let export = if used == url && url == DEFAULT_URL {
+        String::new()
+    } else {
+        format!("  export QUEEN_URL={url}\n")
+    };
     let dir = settings.dir.escape_debug();
     format!(
         "\

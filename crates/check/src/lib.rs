@@ -67,8 +67,8 @@ impl Observed {
                      queue that the token cannot see: {reason}"
                 );
                 report.add(Severity::Unchecked, "members", problem).fix(
-                    "use an admin's token without grants or a tenant, and a node of version 0.5.0 \
-                     or later",
+                    "use an admin's token without grants, with * as its tenant if the broker has \
+                     tenants, and a node of version 0.5.0 or later",
                 );
             }
         }

@@ -277,6 +277,18 @@ fn cluster(observed: &Observed, members: &Members, report: &mut Report) {
         let problem = format!("{voters} voters survive no more failures than {}", voters - 1);
         report.add(Warning, "voters", problem).fix("add a member (docs/cluster-membership.md)");
     }
+    let is_member = |it: &Member| it.setting("QUEEN_RAFT_REPLICATOR") == "openraft";
+    if voters == 1 && members.reporting().any(is_member) {
+        report
+            .add(Warning, "voters", "the cluster has one voter, so it survives no failure")
+            .fix("add two members (docs/cluster-membership.md)");
+    }
+    if let Some(nodes) = members.that(|it| is_member(it) && !it.voter) {
+        report
+            .add(Warning, "learners", format!("a learner does not count for a majority: {nodes}"))
+            .fix("repeat its `queen cluster add`, which promotes it once it has caught up")
+            .run(observed.command("cluster status"));
+    }
     if let Some(values) = members.differences(|member| Some(&member.version)) {
         report
             .add(Warning, "versions", format!("the versions differ: {values}"))

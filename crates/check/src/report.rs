@@ -2,6 +2,9 @@
 
 use serde::Serialize;
 
+/// The commands of one finding in the text. More would hide the worse findings above them.
+const COMMANDS_SHOWN: usize = 20;
+
 /// Worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -63,6 +66,16 @@ impl Report {
         self.findings.sort_by_key(|finding| finding.severity);
     }
 
+    /// Turns the findings of these checks into notes.
+    pub fn ignore(&mut self, checks: &[String]) {
+        for finding in &mut self.findings {
+            if checks.iter().any(|check| check == finding.check) {
+                finding.severity = Severity::Note;
+            }
+        }
+        self.sort();
+    }
+
     /// 3 if something is wrong, or else 4 if a check could not be made, or else 0.
     pub fn exit_code(&self) -> u8 {
         match self.findings.iter().map(|finding| finding.severity).min() {
@@ -83,7 +96,10 @@ impl Report {
                 Severity::Note => "note",
             };
             lines.extend([format!("{label}: {problem}"), format!("  {fix}")]);
-            lines.extend(commands.iter().map(|command| format!("    {command}")));
+            lines.extend(commands.iter().take(COMMANDS_SHOWN).map(|it| format!("    {it}")));
+            if commands.len() > COMMANDS_SHOWN {
+                lines.push(format!("  --json has all {} commands", commands.len()));
+            }
             lines.push(String::new());
         }
         let count = |severity| self.findings.iter().filter(|it| it.severity == severity).count();

@@ -86,3 +86,14 @@ fn what_could_not_be_read_never_passes() {
     seen.serves_without_token = true;
     assert!(summary(&seen).starts_with("3 critical:authentication"));
 }
+
+#[test]
+fn one_voter_with_learners_does_not_pass() {
+    let members = [1, 2, 3].map(|id| {
+        let mut member = member(id);
+        member["voter"] = json!(id == 1);
+        member["settings"]["QUEEN_RAFT_REPLICATOR"] = json!("openraft");
+        member
+    });
+    assert_eq!(summary(&observed(&members)), "3 warning:voters warning:learners");
+}

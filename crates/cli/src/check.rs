@@ -23,6 +23,9 @@ pub struct Check {
     /// Print JSON.
     #[arg(long)]
     json: bool,
+    /// Report these checks only as notes. --json has their names, such as queue-retention.
+    #[arg(long, value_name = "CHECK,...", value_delimiter = ',')]
+    ignore: Vec<String>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -31,7 +34,8 @@ impl Check {
     /// Runs the command.
     pub fn run(&self) -> ExitCode {
         ended(observe(&self.connection).and_then(|observed| {
-            let report = observed.check();
+            let mut report = observed.check();
+            report.ignore(&self.ignore);
             let mut output = Output::new();
             let printed = if self.json {
                 output.json_of(&report)

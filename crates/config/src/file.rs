@@ -25,7 +25,10 @@ pub(crate) fn secret(path: &Path, may_be_empty: bool) -> anyhow::Result<String> 
 }
 
 /// The settings of a TOML file, by the names of their environment variables.
-pub(crate) fn settings(path: &Path) -> anyhow::Result<BTreeMap<String, String>> {
+///
+/// # Errors
+/// The file cannot be read, is not TOML, or has an unknown key.
+pub fn settings(path: &Path) -> anyhow::Result<BTreeMap<String, String>> {
     let text = read(path)?.replace("\r\n", "\n").replace('\r', "\n");
     let table: Dict = Toml::from_str(&text).map_err(|error| {
         // The library's own message quotes the line, which may hold a secret.

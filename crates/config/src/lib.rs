@@ -25,7 +25,7 @@ mod values;
 pub use choices::{ClientAuth, KafkaSasl, RaftTls};
 #[expect(deprecated, reason = "the paths of an earlier release")]
 pub use compat::Settings;
-pub use file::read as read_text;
+pub use file::{read as read_text, settings as read_settings_file};
 pub use source::{Environment, Flags};
 pub use values::{
     Algorithm, ByteBudget, Filter, Host, List, LogFiles, NodeId, Override, OwnNumber, Peer, Peers,

@@ -9,10 +9,13 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
+use serde_json::json;
 
 use crate::directory::Directory;
+use crate::edits::Edits;
 use crate::name::HostName;
 
+pub(crate) const ALGORITHM: SigningAlgorithm = SigningAlgorithm::Hs256;
 pub(crate) const DAY_S: u64 = 86_400;
 pub(crate) const CA_KEY: &str = "authority/ca.key";
 pub(crate) const CA_CERTIFICATE: &str = "ca.crt";
@@ -25,11 +28,17 @@ pub(crate) struct Authority {
     key: KeyPair,
     pub(crate) jwt_secret: String,
     pub(crate) now_s: u64,
+    pub(crate) edits: Edits,
 }
 
 impl Authority {
     pub(crate) fn create(directory: &mut Directory, now_s: u64) -> Result<Self> {
-        let authority = Self { key: KeyPair::generate()?, jwt_secret: secret(), now_s };
+        let authority = Self {
+            key: KeyPair::generate()?,
+            jwt_secret: secret(),
+            now_s,
+            edits: Edits::default(),
+        };
         directory.put(CA_KEY, authority.key.serialize_pem());
         directory.put(JWT_SECRET, format!("{}\n", authority.jwt_secret));
         Ok(authority)
@@ -45,7 +54,12 @@ impl Authority {
             trusted.iter().any(|der| der.windows(public.len()).any(|bytes| bytes == public)),
             "{CA_KEY} is not the key of {CA_CERTIFICATE}"
         );
-        Ok(Self { key, jwt_secret: directory.read_secret(JWT_SECRET)?, now_s })
+        Ok(Self {
+            key,
+            jwt_secret: directory.read_secret(JWT_SECRET)?,
+            now_s,
+            edits: Edits::default(),
+        })
     }
 
     /// The CA's certificate. Its name and key never change, so a later one verifies the same nodes.
@@ -75,8 +89,10 @@ impl Authority {
 
     /// A token has no `iat`, which a host whose clock is behind this machine's would refuse.
     pub(crate) fn token(&self, subject: &str, role: &str, expires_s: u64) -> Result<String> {
-        let claims = serde_json::json!({"sub": subject, "roles": [role], "exp": expires_s});
-        Ok(queen_auth::sign(SigningAlgorithm::Hs256, self.jwt_secret.as_bytes(), None, &claims)?)
+        let mut claims = self.edits.claims(role);
+        let own = [("sub", json!(subject)), ("roles", json!([role])), ("exp", json!(expires_s))];
+        claims.extend(own.map(|(name, value)| (name.to_owned(), value)));
+        Ok(queen_auth::sign(ALGORITHM, self.jwt_secret.as_bytes(), None, &claims.into())?)
     }
 
     fn issuer(&self) -> CertificateParams {

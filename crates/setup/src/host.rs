@@ -82,6 +82,7 @@ mod tests {
         let plan = format!(
             "supervisor = '{supervisor}'\ndata_dir = '/srv/data'\nbackup_dir = '/mnt/copies'\n\
              port = 7000\nraft_port = 7400\nis_cluster = false\nlast_id = 0\nwritten_urls = ''\n\
+             written_ca_file = ''\n\
              ca_expires_s = 0\nexpires_s = 0\nhosts = []"
         );
         files(&toml::from_str(&plan).unwrap(), "fd00::1").into_iter().collect()

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 
 use crate::authority::{self, Authority, CA_CERTIFICATE, DAY_S, JWT_SECRET};
 use crate::directory::Directory;
+use crate::edits::Edits;
 use crate::name::HostName;
 use crate::plan::{Host, Plan};
 use crate::report::{date, quoted};
@@ -35,7 +36,7 @@ const BACKUP: Caller =
 pub(crate) struct Installation {
     pub(crate) directory: Directory,
     pub(crate) plan: Plan,
-    authority: Authority,
+    pub(crate) authority: Authority,
 }
 
 impl Installation {
@@ -68,13 +69,14 @@ impl Installation {
     pub(crate) fn open(root: &Path, now_s: u64) -> Result<Self> {
         let directory = Directory::open(root)?;
         let text = directory.read(PLAN).context("--out must be a directory from `queen init`")?;
-        let plan: Plan =
+        let mut plan: Plan =
             toml::from_str(&text).map_err(|error| anyhow!("{PLAN}: {}", error.message()))?;
         ensure!(
             plan.expires_s <= now_s + YEAR_S + DAY_S,
             "this machine's clock is earlier than the last run that {PLAN} records"
         );
-        let authority = Authority::open(&directory, now_s)?;
+        let mut authority = Authority::open(&directory, now_s)?;
+        let mut common = None;
         for Host { name, .. } in &plan.hosts {
             let folder = directory.path(&name.folder());
             ensure!(
@@ -88,7 +90,16 @@ impl Installation {
                 directory.read_secret(&secret)? == authority.jwt_secret,
                 "{secret} differs from {JWT_SECRET}, so that host would refuse new tokens"
             );
+            let settings = folder.join("queen.toml");
+            let edits = Edits::read(&settings).with_context(|| settings.display().to_string())?;
+            ensure!(
+                *common.get_or_insert_with(|| edits.clone()) == edits,
+                "{} has another port, issuer, audience or tenant claim than the first host",
+                settings.display()
+            );
         }
+        authority.edits = common.with_context(|| format!("{PLAN} lists no host"))?;
+        plan.port = authority.edits.port;
         Ok(Self { directory, plan, authority })
     }
 
@@ -109,7 +120,9 @@ impl Installation {
             self.directory.put(&format!("{}/ca.crt", host.name.folder()), &ca);
             self.put_credentials(host)?;
         }
-        let token = self.authority.token("prometheus", "read-only", self.plan.expires_s)?;
+        // With tenants, only an operator may read the metrics.
+        let role = if self.authority.edits.has_tenants() { "admin" } else { "read-only" };
+        let token = self.authority.token("prometheus", role, self.plan.expires_s)?;
         self.directory.put("prometheus/token", token + "\n");
         let rules = include_str!("../templates/expiry.rules.yml")
             .replace("{expires_s}", &self.plan.expires_s.to_string())
@@ -166,12 +179,13 @@ impl Installation {
         let targets = format!("- targets: {}\n", serde_json::to_string(&targets)?);
         self.directory.put("prometheus/targets.yml", targets);
         self.plan.written_urls = urls;
+        self.plan.written_ca_file = ca;
         let plan = toml::to_string(&self.plan)?;
         self.directory.put(PLAN, format!("# Later runs of `queen init` read this file.\n{plan}"));
         self.directory.commit()
     }
 
-    /// In an existing file, replaces only the token, and the URLs unless they were edited.
+    /// In an existing file, replaces only the token, and the other values unless they were edited.
     fn put_environment(&mut self, name: &str, caller: &Caller, urls: &str, ca: &str) -> Result<()> {
         let before = if self.directory.path(name).try_exists()? {
             self.directory.read(name)?
@@ -179,9 +193,18 @@ impl Installation {
             format!("# {}\nQUEEN_URL={urls}\nQUEEN_CA_FILE={ca}\n", caller.comment)
         };
         let kept = before.lines().filter(|line| !line.starts_with("QUEEN_TOKEN="));
+        let Plan { written_urls, written_ca_file, .. } = &self.plan;
+        // A backup has the URL of one host.
+        let is_ours = |old: &str| {
+            old == written_urls
+                || !urls.contains(',') && written_urls.split(',').any(|it| it == old)
+        };
         let mut lines: Vec<_> = kept
-            .map(|line| match line.strip_prefix("QUEEN_URL=") {
-                Some(old) if old == self.plan.written_urls => format!("QUEEN_URL={urls}"),
+            .map(|line| match line.split_once('=') {
+                Some(("QUEEN_URL", old)) if is_ours(old) => format!("QUEEN_URL={urls}"),
+                Some(("QUEEN_CA_FILE", old)) if old == written_ca_file => {
+                    format!("QUEEN_CA_FILE={ca}")
+                }
                 _ => line.to_owned(),
             })
             .collect();

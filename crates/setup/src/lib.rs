@@ -5,6 +5,7 @@
 
 mod authority;
 mod directory;
+mod edits;
 mod host;
 mod installation;
 mod name;

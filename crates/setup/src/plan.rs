@@ -35,6 +35,8 @@ pub(crate) struct Plan {
     last_id: u32,
     /// The `QUEEN_URL` that was last written. A file with another value was edited, and keeps it.
     pub(crate) written_urls: String,
+    /// The same for `QUEEN_CA_FILE`, which changes when the directory is moved.
+    pub(crate) written_ca_file: String,
     /// When the CA's certificate expires, as Unix time.
     pub(crate) ca_expires_s: u64,
     /// When the current tokens and node certificates expire, as Unix time.
@@ -62,6 +64,7 @@ impl Plan {
             is_cluster: false,
             last_id: 0,
             written_urls: String::new(),
+            written_ca_file: String::new(),
             ca_expires_s: 0,
             expires_s: 0,
             hosts: Vec::new(),

@@ -48,10 +48,15 @@ pub(crate) fn renewed(installation: &Installation, before: &Plan) -> String {
     } else {
         "\n   The CA's certificate was extended, so every client also needs the new ca.crt."
     };
+    let tenants = if installation.authority.edits.has_tenants() {
+        "With tenants, app.env is for the default tenant, and Prometheus has an admin's token.\n"
+    } else {
+        ""
+    };
     format!(
         "\
 Issued certificates and tokens until {expires}. The previous ones expire on {previous}.
-
+{tenants}
 1. Install the folders again. The nodes keep running.
 {install}\
 2. Give your applications the token in {root}/app.env.{ca}

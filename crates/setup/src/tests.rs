@@ -122,6 +122,10 @@ fn a_refused_run_leaves_an_installation_as_it_is() {
     let other_run = directory::Directory::open(out.path()).unwrap();
     refused("--renew", 0, "in use");
     drop(other_run);
+    edit(&out, "hosts/c/queen.toml", "port = 6632", "port = 7000");
+    refused("--renew", 0, "another port");
+    fs::write(out.path().join("hosts/c/queen.toml"), "jwt_role_admin = 'root'").unwrap();
+    refused("--renew", 0, "keep the defaults");
     fs::write(out.path().join("hosts/c/jwt.secret"), "other").unwrap();
     refused("--renew", 0, "would refuse new tokens");
     fs::remove_dir_all(out.path().join("hosts/b")).unwrap();

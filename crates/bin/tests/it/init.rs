@@ -150,3 +150,26 @@ fn a_single_node_passes_the_check_and_grows_into_a_cluster() {
     let popped = site.operate(&format!("queen pop orders --url https://{}:6632", site.host(2)));
     assert!(popped.trim_end().ends_with('2'), "{popped}");
 }
+
+#[test]
+fn a_renewal_follows_edited_settings_and_a_moved_directory() {
+    let site = Site::new(1);
+    let file = site.dir.path().join(format!("prod/hosts/{}/queen.toml", site.host(1)));
+    let edits = "port = 7000\njwt_tenant_claim = 'org'\njwt_audience = 'mq'\njwt_issuer = 'us'";
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace("port = 6632", edits)).unwrap();
+    let moved =
+        "mv prod moved && queen init --out moved --renew && grep moved/ca.crt moved/app.env";
+    site.must(&format!("{moved} && mv moved prod && queen init --out prod --renew"));
+    let _node = site.start(1);
+    site.passes_the_check_once_it_has_a_backup();
+    site.operate(
+        "curl -fsS --cacert prod/ca.crt --oauth2-bearer $(cat prod/prometheus/token) \
+         $QUEEN_URL/metrics/prometheus",
+    );
+
+    site.operate("queen queue create ledger --set consumedRetentionSeconds=0");
+    site.operate("! queen check && queen check --ignore queue-retention");
+    let both =
+        "queen queue create q --completed-retention 2s --set consumedRetentionSeconds=9 2>&1";
+    assert!(site.operate(both).contains("consumedRetentionSeconds has no effect"));
+}
