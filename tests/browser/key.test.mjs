@@ -113,12 +113,20 @@ test("the limits editor keeps caps, also one that is set while it is open, and a
   await press("Save", dialog());
   await dialog().waitFor({ state: "detached" });
   assert.deepEqual(await api("GET", "api/v1/limits/orders"), LIMITS);
-  await press("Edit", table("Limits"));
-  await dialog().waitFor();
-  await api("PUT", "api/v1/limits/orders", { ...LIMITS, maxBacklog: 8000 });
-  await press("Save", dialog());
-  await dialog().getByText("The limits were changed after you opened the editor.").waitFor();
-  await dismiss();
+  /** Saves limits in the editor, after someone else has set a cap. */
+  const edit = async (limits, maxBacklog) => {
+    await press("Edit", table("Limits"));
+    await dialog().getByLabel("Limits as JSON").fill(JSON.stringify(limits));
+    await api("PATCH", "api/v1/limits/orders", { maxBacklog });
+    await press("Save", dialog());
+    await dialog().waitFor({ state: "detached" });
+    assert.deepEqual(await api("GET", "api/v1/limits/orders"), { ...limits, maxBacklog });
+  };
+  await edit({ ...LIMITS, maxInFlight: 77 }, 7000);
+  // A leader of an earlier release refuses the patch.
+  await page.route("**/limits/orders", (route) => (route.request().method() === "PATCH" ? route.fulfill({ status: 405, json: {} }) : route.fallback()));
+  await edit({ ...LIMITS, maxBacklog: 7000 }, 8000);
+  await page.unroute("**/limits/orders");
 });
 
 test("the push form shows a full backlog and an exceeded quota as refusals", async () => {

@@ -53,6 +53,16 @@ pub struct LimitsChanged {
     pub is_group_unknown: bool,
 }
 
+/// The result of a patch.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct LimitsPatched {
+    /// What it found. A patch that only removes creates no queue.
+    pub found: LimitsChanged,
+    /// The limits after it.
+    pub limits: DeliveryLimits,
+}
+
 /// The partitions that the workers of a group could hold at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]

@@ -132,6 +132,8 @@ forward! {
             -> Result<Option<PauseChanged>, CallError>;
         fn set_limits(scope: LimitScope, limits: Option<DeliveryLimits>, deadline: Duration)
             -> Result<LimitsChanged, CallError>;
+        fn patch_limits(scope: LimitScope, patch: queen_model::LimitsPatch, deadline: Duration)
+            -> Result<crate::LimitsPatched, CallError>;
         fn set_filter(change: FilterChange, deadline: Duration) -> Result<bool, CallError>;
         fn unread(tenant: Tenant, queue: String) -> Result<Option<u64>, CallError>;
         fn unread_by_queue(tenant: Tenant) -> Result<BTreeMap<String, u64>, CallError>;

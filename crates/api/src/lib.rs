@@ -79,7 +79,9 @@ pub use control::{
     StopQuery, Unblock, Unblocked,
 };
 pub use dead_letters::{BulkReplay, BulkReplayed, DeadLetterQuery, ListedLetter, ListedLetters};
-pub use delivery_limits::{Demand, GroupDemand, LimitScope, LimitsChanged, StoredLimits};
+pub use delivery_limits::{
+    Demand, GroupDemand, LimitScope, LimitsChanged, LimitsPatched, StoredLimits,
+};
 pub use depth::{Backlog, BusyPartition, BusyPartitions, QueueDepth};
 pub use dynamic::DynApi;
 pub use error::{CallError, CallErrorKind};

@@ -186,6 +186,16 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         async { Err(fallback::unsupported("delivery limits")) }
     }
 
+    /// Changes single fields of the delivery limits of a scope, atomically.
+    fn patch_limits(
+        &self,
+        _scope: LimitScope,
+        _patch: queen_model::LimitsPatch,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<crate::LimitsPatched, CallError>> + Send {
+        async { Err(fallback::unsupported("patches of delivery limits")) }
+    }
+
     /// The limits that apply to a scope, from memory only; `None` if the queue does not exist.
     fn limits(&self, _scope: &LimitScope) -> Option<queen_model::DeliveryLimits> {
         None

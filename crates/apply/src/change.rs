@@ -60,6 +60,8 @@ pub struct Change {
     pub risks: Vec<String>,
     /// The request.
     pub request: Request,
+    /// A request to send instead, which keeps concurrent changes. Earlier releases refuse it with 405.
+    pub patch: Option<Request>,
 }
 
 impl Change {
@@ -76,7 +78,7 @@ impl Change {
             Some(_) if differences.is_empty() => return None,
             Some(_) => subject.to_owned(),
         };
-        Some(Self { subject, differences, risks: Vec::new(), request })
+        Some(Self { subject, differences, risks: Vec::new(), request, patch: None })
     }
 }
 

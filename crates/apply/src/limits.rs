@@ -1,4 +1,4 @@
-//! The limits of a queue or a group. The file has them in the form of the API, which replaces them whole.
+//! The limits of a queue or a group. The file has them in the form of the API.
 
 use std::collections::BTreeMap;
 
@@ -123,10 +123,11 @@ impl Limits {
         }
         let (before, after) = (own.map(|own| json!(Self::of(own))), json!(Self::of(&after)));
         let request = Request::new("PUT", &["limits", queue], Some(after.clone()));
-        Ok(Change::between(
-            &subject,
-            (before.as_ref(), &after),
-            request.with("consumerGroup", group),
-        ))
+        let request = request.with("consumerGroup", group);
+        let patch = Request::new("PATCH", &["limits", queue], Some(json!(self)))
+            .with("consumerGroup", group)
+            .with("inherit", (group.is_some() && start.is_none()).then_some("false"));
+        let change = Change::between(&subject, (before.as_ref(), &after), request);
+        Ok(change.map(|change| Change { patch: Some(patch), ..change }))
     }
 }

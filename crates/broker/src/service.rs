@@ -319,6 +319,16 @@ impl Api for Broker {
         service.call(deadline, |reply| Command::SetLimits(scope, limits.map(Box::new), reply)).await
     }
 
+    async fn patch_limits(
+        &self,
+        scope: queen_api::LimitScope,
+        patch: queen_model::LimitsPatch,
+        deadline: Duration,
+    ) -> Result<queen_api::LimitsPatched, CallError> {
+        let service = &self.shared.service;
+        service.call(deadline, |reply| Command::PatchLimits(scope, patch.into(), reply)).await
+    }
+
     async fn set_filter(
         &self,
         change: queen_api::FilterChange,

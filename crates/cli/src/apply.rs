@@ -8,7 +8,7 @@ use queen_apply::{Change, Document, Request};
 use crate::backup::{open, said};
 use crate::confirm::Confirmation;
 use crate::failure::Failure;
-use crate::node::{Call, Connection, Node};
+use crate::node::{Call, CallError, Connection, Node};
 use crate::output::{Output, print_line};
 use crate::{counted, escape, input, note, retry};
 
@@ -68,13 +68,13 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     }
     if !args.confirmation.yes && changes.iter().any(|change| !change.risks.is_empty()) {
         args.confirmation.ask("the changes that are marked with ! can lose or repeat messages")?;
-        // Limits are replaced whole, so a plan that has waited could undo someone else's change.
+        // The answer applies only to the changes that were shown.
         if document.plan(&get).map_err(Failure::said)? != changes {
             return Err(Failure::said("the state has changed meanwhile: run the command again"));
         }
     }
     for (done, change) in changes.iter().enumerate() {
-        retry::patiently(|| node.call(&Call::of(&change.request))).map_err(|error| {
+        send(&node, change).map_err(|error| {
             Failure::said(format!(
                 "{}: {}; applied {done} of {count}, and another run continues with the rest",
                 change.subject, error.text
@@ -82,6 +82,16 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
         })?;
     }
     print_line(&format!("applied {count}"))
+}
+
+fn send(node: &Node, change: &Change) -> Result<(), CallError> {
+    let send = |request| retry::patiently(|| node.call(&Call::of(request))).map(drop);
+    match change.patch.as_ref().map(send) {
+        Some(Err(error)) if error.status == Some(405) => note(crate::limits::NOT_ATOMIC),
+        Some(result) => return result,
+        None => {}
+    }
+    send(&change.request)
 }
 
 fn read(path: &Path) -> Result<Document, Failure> {

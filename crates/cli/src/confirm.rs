@@ -13,15 +13,27 @@ pub(crate) struct Confirmation {
     pub(crate) yes: bool,
 }
 
+/// With any stream redirected, a script may be capturing the question and would wait forever.
+fn is_interactive() -> bool {
+    io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal()
+}
+
 impl Confirmation {
+    /// Asks on a terminal, and otherwise warns. It is for commands that scripts run without `--yes`.
+    pub(crate) fn ask_or_warn(&self, effect: &str) -> Result<(), Failure> {
+        if is_interactive() && !self.yes {
+            return self.ask(effect);
+        }
+        crate::note(&format!("warning: {effect}"));
+        Ok(())
+    }
+
     /// Shows `effect` and asks whether to continue, unless `--yes` was given. Without a terminal it refuses.
     pub(crate) fn ask(&self, effect: &str) -> Result<(), Failure> {
         if self.yes {
             return Ok(());
         }
-        // With any stream redirected, a script may be capturing the question and would wait forever.
-        if !(io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal())
-        {
+        if !is_interactive() {
             return Err(Failure::said(format!("{effect}: confirm with --yes")));
         }
         let mut answer = String::new();

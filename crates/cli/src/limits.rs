@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
+use crate::confirm::Confirmation;
 use crate::failure::Failure;
 use crate::node::{Call, CallError, Connection, Node};
 use crate::output::{Output, print_line};
@@ -76,6 +77,21 @@ pub struct Selection {
     /// Only this key.
     #[arg(long, value_name = "NAME")]
     key: Option<String>,
+    /// Do not ask before a deletion. Only a terminal is asked.
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// A value of `--unset`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Field {
+    Rate,
+    Burst,
+    MaxInFlight,
+    MaxBacklog,
+    Separator,
+    Weight,
+    Priority,
 }
 
 /// The arguments of `queen limits set`.
@@ -85,12 +101,19 @@ pub struct Selection {
   queen limits set calls --per-key --separator / --rate 5 --max-in-flight 2
   queen limits set calls --key acme --rate 50 --weight 3 --priority 1
   queen limits set calls --per-key --max-backlog 10000
+  queen limits set calls --key acme --unset rate
 
 A group that gets limits of its own starts with a copy of the queue's.")]
 #[command(group(clap::ArgGroup::new("value").required(true).multiple(true)))]
 pub struct Set {
     #[command(flatten)]
-    selection: Selection,
+    scope: Scope,
+    /// Only this key.
+    #[arg(long, value_name = "NAME")]
+    key: Option<String>,
+    /// Remove these fields. A rate is removed with its burst.
+    #[arg(long, value_name = "FIELD,...", group = "value", value_delimiter = ',')]
+    unset: Vec<Field>,
     /// Set the limits of each key, instead of those of all keys together.
     #[arg(long, conflicts_with = "key")]
     per_key: bool,
@@ -164,11 +187,41 @@ impl Scope {
         self.call(|path| Ok(Call::get(path)))
     }
 
-    /// Replaces the limits, and prints them.
-    fn write(&self, node: &Node, limits: &Map<String, Value>) -> Result<(), Failure> {
-        let reply = node.call(&self.call(|path| Call::put(path, limits))?);
+    /// Sends a merge patch, and prints the resulting limits.
+    fn patch(&self, node: &Node, patch: &Map<String, Value>) -> Result<(), Failure> {
+        let mut reply = node.call(&self.call(|path| Call::patch(path, patch))?);
+        if reply.as_ref().is_err_and(|error| error.status == Some(405)) {
+            note(NOT_ATOMIC);
+            let mut limits = match node.call(&self.read()?) {
+                Err(error) if error.is_missing() => Map::new(),
+                reply => reply?.read()?,
+            };
+            merge(&mut limits, patch)?;
+            reply = node.call(&self.call(|path| Call::put(path, &limits))?);
+        }
         print_json(reply.map_err(CallError::into_write_failure)?.read()?)
     }
+}
+
+pub(crate) const NOT_ATOMIC: &str = "warning: the node or a proxy does not accept PATCH, so the \
+    limits are replaced whole: a concurrent change can be lost";
+
+/// Applies a merge patch, and drops the objects that it empties.
+fn merge(target: &mut Map<String, Value>, patch: &Map<String, Value>) -> Result<(), Failure> {
+    for (name, value) in patch {
+        let is_removed = if let Value::Object(inner) = value {
+            let section = section(target, name)?;
+            merge(section, inner)?;
+            section.is_empty()
+        } else {
+            target.insert(name.clone(), value.clone());
+            value.is_null()
+        };
+        if is_removed {
+            target.remove(name);
+        }
+    }
+    Ok(())
 }
 
 fn print_json(document: &RawValue) -> Result<(), Failure> {
@@ -187,52 +240,69 @@ fn section<'a>(
 }
 
 fn set(args: &Set) -> Result<(), Failure> {
-    let Selection { scope, key } = &args.selection;
-    let node = Node::new(&scope.connection)?;
-    let mut limits = match node.call(&scope.read()?) {
-        Err(error) if error.is_missing() => Map::new(),
-        reply => reply?.read()?,
-    };
-    if let Some(separator) = &args.separator {
-        section(&mut limits, "perKey")?.insert("separator".to_owned(), json!(separator));
+    let mut patch = Map::new();
+    for (field, name, value) in [
+        (Field::Rate, "ratePerSecond", json!(args.rate)),
+        (Field::Burst, "burst", json!(args.burst)),
+        (Field::MaxInFlight, "maxInFlight", json!(args.max_in_flight)),
+        (Field::MaxBacklog, "maxBacklog", json!(args.max_backlog)),
+        (Field::Separator, "separator", json!(args.separator)),
+        (Field::Weight, "weight", json!(args.weight)),
+        (Field::Priority, "priority", json!(args.priority)),
+    ] {
+        let is_unset = args.unset.contains(&field);
+        if is_unset && !value.is_null() {
+            return Err(Failure::said(format!("{name} cannot be both set and unset")));
+        }
+        let loses_rate = field == Field::Burst && args.unset.contains(&Field::Rate);
+        if value.is_null() && !is_unset && !loses_rate {
+            continue;
+        }
+        let target = match &args.key {
+            None if matches!(field, Field::Weight | Field::Priority) => {
+                return Err(Failure::said(format!("--unset {name} needs --key")));
+            }
+            _ if args.per_key || field == Field::Separator => section(&mut patch, "perKey")?,
+            Some(key) => section(section(&mut patch, "keys")?, key)?,
+            None => &mut patch,
+        };
+        target.insert(name.to_owned(), value);
     }
-    let target = match key {
-        Some(key) => section(section(&mut limits, "keys")?, key)?,
-        None if args.per_key => section(&mut limits, "perKey")?,
-        None => &mut limits,
-    };
-    let fields = [
-        ("ratePerSecond", json!(args.rate)),
-        ("burst", json!(args.burst)),
-        ("maxInFlight", json!(args.max_in_flight)),
-        ("maxBacklog", json!(args.max_backlog)),
-        ("weight", json!(args.weight)),
-        ("priority", json!(args.priority)),
-    ];
-    let given = fields.into_iter().filter(|(_, value)| !value.is_null());
-    target.extend(given.map(|(name, value)| (name.to_owned(), value)));
-    scope.write(&node, &limits)
+    args.scope.patch(&Node::new(&args.scope.connection)?, &patch)
 }
 
 fn get(scope: &Scope) -> Result<(), Failure> {
     print_json(Node::new(&scope.connection)?.call(&scope.read()?)?.read()?)
 }
 
-fn delete(Selection { scope, key }: &Selection) -> Result<(), Failure> {
+fn delete(Selection { scope, key, yes }: &Selection) -> Result<(), Failure> {
     #[derive(Deserialize)]
     struct Deleted {
         deleted: bool,
     }
     let node = Node::new(&scope.connection)?;
+    let name = ScopeArgs::default().describe(&scope.queue, scope.group.as_deref());
+    let confirmation = Confirmation { yes: *yes };
     if let Some(key) = key {
-        let mut limits = node.call(&scope.read()?)?.read()?;
-        let removed = section(&mut limits, "keys")?.remove(key);
-        removed.ok_or_else(|| Failure::said(format!("key {key} has no limits of its own")))?;
-        return scope.write(&node, &limits);
+        let removed = section(&mut node.call(&scope.read()?)?.read()?, "keys")?.remove(key);
+        let removed =
+            removed.ok_or_else(|| Failure::said(format!("key {key} has no limits of its own")))?;
+        confirmation.ask_or_warn(&format!("this removes the limits of key {key}: {removed}"))?;
+        return scope.patch(&node, &Map::from_iter([("keys".to_owned(), json!({key: null}))]));
+    }
+    let listed = stored(&node, Some(&scope.queue))?;
+    let own = listed.limits.into_iter().find(|row| row.consumer_group == scope.group);
+    let removed = match own {
+        None if listed.truncated => Some(node.call(&scope.read()?)?.read()?),
+        own => own.map(|row| row.limits),
+    };
+    if let Some(removed) = removed {
+        confirmation.ask_or_warn(&format!(
+            "this removes all limits of {name}: {removed}. `queen limits set --unset` removes single ones"
+        ))?;
     }
     let reply = node.call(&scope.call(|path| Ok(Call::delete(path)))?);
     let is_deleted = reply.map_err(CallError::into_write_failure)?.read::<Deleted>()?.deleted;
-    let name = ScopeArgs::default().describe(&scope.queue, scope.group.as_deref());
     print_line(&if is_deleted {
         format!("removed the limits of {name}")
     } else {
@@ -240,22 +310,27 @@ fn delete(Selection { scope, key }: &Selection) -> Result<(), Failure> {
     })
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Row {
+    queue: String,
+    consumer_group: Option<String>,
+    limits: Value,
+}
+
+#[derive(Deserialize)]
+struct Rows {
+    limits: Vec<Row>,
+    truncated: bool,
+}
+
+fn stored(node: &Node, queue: Option<&String>) -> Result<Rows, Failure> {
+    node.call(&Call::get(&["api", "v1", "limits"]).query_some("queue", queue))?.read()
+}
+
 fn list(args: &Listing) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Row {
-        queue: String,
-        consumer_group: Option<String>,
-        limits: Value,
-    }
-    #[derive(Deserialize)]
-    struct Rows {
-        limits: Vec<Row>,
-        truncated: bool,
-    }
     let node = Node::new(&args.connection)?;
-    let call = Call::get(&["api", "v1", "limits"]).query_some("queue", args.queue.as_ref());
-    let listed: Rows = node.call(&call)?.read()?;
+    let listed = stored(&node, args.queue.as_ref())?;
     let mut lines = Vec::new();
     for row in &listed.limits {
         lines.push((row, "(all)", &row.limits));

@@ -130,6 +130,8 @@ pub enum Command {
     /// A queue's options with its retry options.
     #[deprecated(note = "use `ConfigureQueue`")]
     Configure(Box<super::ConfigureCommand>, queen_model::RetryPatch),
+    /// Changes single fields of the delivery limits of a scope.
+    PatchLimits(LimitScope, Box<queen_model::LimitsPatch>, Reply<queen_api::LimitsPatched>),
 }
 
 /// The pattern of every deprecated variant, so that matches stay exhaustive.
@@ -163,6 +165,7 @@ impl Command {
             | Self::ConfigureQueue(..)
             | Self::Pause(..)
             | Self::SetFilter(..)
+            | Self::PatchLimits(..)
             | Self::SetLimits(..) => "configure",
             Self::Flags(_) => "flags",
             Self::DeleteQueue(_)

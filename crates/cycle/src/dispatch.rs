@@ -52,6 +52,9 @@ impl Cycle {
                 control::release_lease(cx, state, &request, reply);
             }
             Command::Pause(request, reply) => control::pause(cx, state, draft, request, reply),
+            Command::PatchLimits(scope, patch, reply) => {
+                throttle::patch_limits(cx, state, draft, &scope, &patch, reply);
+            }
             Command::SetLimits(scope, limits, reply) => {
                 throttle::set_limits(cx, state, draft, (scope, limits), reply);
             }

@@ -1,7 +1,7 @@
 //! Delivery limits in the cycle: stores them and the delays of keys.
 
-use queen_api::{CallError, CursorName, LimitScope, LimitsChanged};
-use queen_model::{DeliveryLimits, Feature, INTERNAL_TENANT, Refusal};
+use queen_api::{CallError, CursorName, LimitScope, LimitsChanged, LimitsPatched};
+use queen_model::{DeliveryLimits, Feature, INTERNAL_TENANT, LimitsPatch, Refusal};
 use queen_planner::catalog::Catalog;
 use queen_planner::consume::{KeyDelay, Throttle};
 use queen_planner::draft::Draft;
@@ -26,6 +26,58 @@ pub(super) fn set_limits(
 ) {
     let result = plan_limits(cx, state, draft, &scope, limits.as_deref()).map_err(CallError::from);
     cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(result)))));
+}
+
+pub(super) fn patch_limits(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    scope: &LimitScope,
+    patch: &LimitsPatch,
+    reply: Reply<LimitsPatched>,
+) {
+    let queue = cx.overlay.queue(state, scope.tenant, &scope.queue).map(|view| view.id);
+    let planned = |group| planned_limits(cx, state, draft, limits_row(queue?, group));
+    let own = planned(scope.group.as_deref().unwrap_or_default());
+    let had_own = own.is_some();
+    let inherited = || planned("").filter(|_| patch.inherits)?.without_caps();
+    let before = own.or_else(inherited).unwrap_or_default();
+    let mut patched = LimitsPatched::default();
+    patched.limits = patch.apply(before.clone());
+    // A removal leaves no row that changes nothing. A group's empty row does: it hides the queue's.
+    let is_redundant = match scope.group {
+        None => patched.limits == DeliveryLimits::default(),
+        Some(_) => !had_own && patched.limits == before,
+    };
+    let stored = Some(&patched.limits).filter(|_| !(is_redundant && patch.only_removes()));
+    let result = plan_limits(cx, state, draft, scope, stored).map_err(CallError::from);
+    let result = result.map(|found| {
+        patched.found = found;
+        patched
+    });
+    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(result)))));
+}
+
+/// The limits in a row, including changes in flight.
+fn planned_limits(
+    cx: &Context,
+    state: &State,
+    draft: &Draft<'_>,
+    key: String,
+) -> Option<DeliveryLimits> {
+    let Some(KvResult::Got(row)) = read_rows(cx, state, draft, KvAction::Get { key }) else {
+        unreachable!("a read of a key returns its row")
+    };
+    // The row's checksum was verified, and ignoring the row would lift the limits.
+    match DeliveryLimits::from_bytes(&row?.value.unwrap_or_default()) {
+        Ok((_, limits)) => Some(limits),
+        Err(error) => panic!("stored limits are invalid: {error}"),
+    }
+}
+
+fn read_rows(cx: &Context, state: &State, draft: &Draft<'_>, action: KvAction) -> Option<KvResult> {
+    let ops = [KvOp { namespace: LIMITS_NAMESPACE.to_owned(), action, is_required: false }];
+    kv::judge(state, &cx.kv, draft, INTERNAL_TENANT, &ops).ok()?.into_results().pop()
 }
 
 fn plan_limits(
@@ -88,9 +140,8 @@ fn plan_limits(
 fn limit_rows(cx: &Context, state: &State, draft: &Draft<'_>, queue: Uuid) -> Vec<String> {
     let (prefix, limit) = (queue.to_string(), SCOPES_MAX);
     let action = KvAction::GetPrefix { prefix, after: None, limit, keys_only: true };
-    let ops = [KvOp { namespace: LIMITS_NAMESPACE.to_owned(), action, is_required: false }];
-    match kv::judge(state, &cx.kv, draft, INTERNAL_TENANT, &ops).map(|it| it.into_results().pop()) {
-        Ok(Some(KvResult::Page { rows, .. })) => rows.into_iter().map(|row| row.key).collect(),
+    match read_rows(cx, state, draft, action) {
+        Some(KvResult::Page { rows, .. }) => rows.into_iter().map(|row| row.key).collect(),
         _ => unreachable!("a read of a prefix returns a page"),
     }
 }

@@ -1,6 +1,6 @@
 // The limits of a queue, of its groups and of its keys, and their editors.
 
-import { Failure, call, get, query, segment } from "./api.js";
+import { Failure, call, get, query, read, segment } from "./api.js";
 import { h, show } from "./dom.js";
 import { count, group, pretty } from "./format.js";
 import { area, confirm, field, text } from "./forms.js";
@@ -70,6 +70,43 @@ const stored = (queue, consumerGroup) => {
   return get(path(queue, consumerGroup), { exact: true }).catch(missed);
 };
 
+/** @type {(value: unknown) => Map<string, unknown> | undefined} The fields of an object. An exact number is none. */
+const fieldsOf = (value) => (value && Object.getPrototypeOf(value) === Object.prototype ? new Map(Object.entries(value)) : undefined);
+
+/**
+ * The merge patch between two documents. It names single fields, so it keeps what others have added meanwhile.
+ * @type {(before: unknown, after: unknown) => unknown}
+ */
+function difference(before, after) {
+  const [old, wanted] = [fieldsOf(before), fieldsOf(after ?? {})];
+  if (!old?.size || !wanted) return after ?? null;
+  const names = [...new Set([...old.keys(), ...wanted.keys()])].filter((name) => JSON.stringify(old.get(name)) !== JSON.stringify(wanted.get(name)));
+  return Object.fromEntries(names.map((name) => [name, difference(old.get(name), wanted.get(name))]));
+}
+
+/** @type {(target: unknown, patch: unknown) => unknown} Applies a merge patch. An object that it empties is undefined. */
+function merged(target, patch) {
+  const [fields, changes] = [fieldsOf(target) ?? new Map(), fieldsOf(patch)];
+  if (!changes) return patch ?? undefined;
+  for (const [name, change] of changes) fields.set(name, merged(fields.get(name), change));
+  return [...fields.values()].some((value) => value !== undefined) ? Object.fromEntries(fields) : undefined;
+}
+
+/**
+ * Sends a merge patch. A node of an earlier release refuses that, and gets the whole document.
+ * @type {(queue: string, consumerGroup: string | null, patch: unknown) => Promise<void>}
+ */
+async function change(queue, consumerGroup, patch) {
+  const options = { body: patch, exact: false };
+  try {
+    await call("PATCH", path(queue, consumerGroup), options);
+  } catch (failure) {
+    if (/** @type {{ status?: number }} */ (failure).status !== 405) throw failure;
+    options.body = merged(await stored(queue, consumerGroup), patch) ?? {};
+    await call("PUT", path(queue, consumerGroup), options);
+  }
+}
+
 /**
  * Opens the editor for a row, or for new limits. Those start from the queue's, so that saving drops no cap unseen.
  * @param {string} queue
@@ -89,13 +126,13 @@ export async function editLimits(queue, row, changed) {
   const scope = row?.consumerGroup ? ` for ${group(row.consumerGroup)}` : "";
   const editor = area("limits", row || current !== "{}" ? current : "", { required: true });
   const fields = /** @type {never[]} */ ([
-    !row && field("Consumer group", text("group"), "Leave it empty to limit each group."),
+    !row && field("Consumer group", text("group"), "Leave it empty to limit each group. A named group gets exactly the limits below."),
     field("Limits as JSON", editor, owner ? undefined : `For example: ${EXAMPLE}`),
   ]);
   confirm({
     title: `Limits of ${queue}${scope}`,
     about: [
-      "They replace the current limits. A group with limits of its own ignores those of the queue.",
+      "Saving changes only the fields that you edit. A group with limits of its own ignores those of the queue.",
       "maxBacklog refuses pushes, so it applies to all groups. A group's own limits cannot have it.",
     ],
     action: "Save",
@@ -103,11 +140,11 @@ export async function editLimits(queue, row, changed) {
     fields,
     send: async (/** @type {{ group?: string, limits: string }} */ values) => {
       const consumerGroup = owner ?? (values.group || null);
-      if (consumerGroup === owner && pretty(await stored(queue, owner)) !== current) {
-        throw new Failure(0, "The limits were changed after you opened the editor. Nothing was saved. Open it again.");
-      }
+      const edited = read(values.limits, true);
+      // The node explains what is wrong with a text that is no JSON object.
       const options = { body: values.limits, exact: false };
-      await call("PUT", path(queue, consumerGroup), options);
+      if (consumerGroup !== owner || !fieldsOf(edited)) await call("PUT", path(queue, consumerGroup), options);
+      else await change(queue, owner, difference(read(current, true), edited));
       say(`Saved the limits of ${queue}.`);
       changed();
     },
@@ -132,14 +169,7 @@ export function capKey({ queue, name }, limits, changed) {
     kind: "main",
     fields: /** @type {never[]} */ ([field("maxBacklog", input, `0 refuses every push. Leave it empty for ${otherwise}.`)]),
     send: async (/** @type {{ cap: string }} */ { cap }) => {
-      // A PUT replaces the whole document, so it starts from the newest.
-      /** @type {Limits} */
-      const newest = await get(path(queue, null), { exact: true });
-      const own = { ...ownLimit(newest, name), maxBacklog: cap === "" ? undefined : Number(cap) };
-      const keys = { ...newest.keys, [name]: own };
-      if (Object.values(own).every((value) => value === undefined)) delete keys[name];
-      const options = { body: { ...newest, keys }, exact: false };
-      await call("PUT", path(queue, null), options);
+      await change(queue, null, { keys: { [name]: { maxBacklog: cap === "" ? null : Number(cap) } } });
       say(cap === "" ? `Removed the cap of ${name}.` : `Saved the cap of ${name}.`);
       changed();
     },
@@ -178,7 +208,7 @@ function remove(queue, { consumerGroup }, changed) {
     title: `Remove the limits of ${consumerGroup ? group(consumerGroup) : queue}?`,
     about: consumerGroup
       ? "The group gets the limits of the queue."
-      : "Groups without their own limits consume at full speed, and all backlog caps are removed.",
+      : "Groups without their own limits consume at full speed, and the separator, every key's limits and all backlog caps are removed.",
     action: "Remove",
     send: async () => {
       await call("DELETE", path(queue, consumerGroup));

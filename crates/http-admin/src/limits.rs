@@ -4,7 +4,7 @@ mod document;
 
 use std::borrow::Cow;
 
-use queen_api::{Api, LimitScope, LimitsChanged};
+use queen_api::{Api, LimitScope, LimitsChanged, LimitsPatched};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::options::SubscribeDefault;
@@ -18,7 +18,7 @@ use utoipa::ToSchema;
 use document::LimitsDocument;
 
 routes! {
-    put(queue, body).await, delete(queue).await {
+    put(queue, body).await, patch(queue, body).await, delete(queue).await {
         access: ReadWrite, scope: Granted, effect: Destroys, retry: Safe, locality: Leader, load: Light,
     }
     get(queue), list().await {
@@ -61,11 +61,59 @@ fn no_queue() -> ApiError {
 )]
 async fn put<A: Api>(call: &Call<'_, A>, queue: String, body: &[u8]) -> Handled {
     let (scope, limits) = (scope(call, queue)?, document::read(body)?);
-    let (api, shown) = (call.api()?, LimitsDocument::of(&limits));
-    let is_keyless = limits.separator.is_none() && limits.per_key.max_in_flight.is_some();
-    warn_of_own_limits(call, &scope, Some(&limits))?;
-    let LimitsChanged { is_queue_unknown, is_group_unknown, .. } =
-        api.set_limits(scope.clone(), Some(limits), call.deadline()).await?;
+    warn_of_own_limits(call, &scope, |_| Some(limits.clone()))?;
+    let found =
+        call.api()?.set_limits(scope.clone(), Some(limits.clone()), call.deadline()).await?;
+    warn_of_missing_effect(call, &scope, found, &limits, limits.keys.keys().next())?;
+    wire::ok(&LimitsDocument::of(&limits))
+}
+
+/// Change delivery limits.
+///
+/// Sets the fields that the body names, removes those that are `null`, and keeps all others, in one
+/// atomic step. `"keys": {"acme": null}` removes a key, and so does the removal of its last field.
+/// A queue that does not exist is created, unless the body only removes. A node of an earlier
+/// release responds 405.
+#[utoipa::path(
+    patch, path = "/api/v1/limits/{queue}", tag = "consumer groups", operation_id = "PatchLimits",
+    params(
+        ScopeParameters,
+        ("inherit" = Option<bool>, Query, description = "Whether a group without limits of its own starts with a copy of the queue's. Default: true"),
+    ),
+    request_body = LimitsDocument,
+    responses(
+        (status = 200, body = LimitsDocument, description = "The limits after the change"),
+        (status = 400, body = ErrorResponse, description = "A field is unknown, or the result is invalid. Nothing was changed"),
+        (status = 404, body = ErrorResponse, description = "The body only removes, and the queue does not exist"),
+    ),
+)]
+async fn patch<A: Api>(call: &Call<'_, A>, queue: String, body: &[u8]) -> Handled {
+    let (scope, mut patch) = (scope(call, queue)?, document::read_patch(body)?);
+    patch.inherits = match call.query.text("inherit")?.as_deref() {
+        None | Some("true") => true,
+        Some("false") => false,
+        Some(_) => return Err(ApiError::bad_request("inherit must be true or false")),
+    };
+    warn_of_own_limits(call, &scope, |own| Some(patch.apply(own.cloned().unwrap_or_default())))?;
+    let LimitsPatched { found, limits, .. } =
+        call.api()?.patch_limits(scope.clone(), patch.clone(), call.deadline()).await?;
+    if found.is_queue_unknown && patch.only_removes() {
+        return Err(no_queue());
+    }
+    let is_changed = |key: &&String| patch.separator.is_some() || patch.keys.contains_key(*key);
+    warn_of_missing_effect(call, &scope, found, &limits, limits.keys.keys().find(is_changed))?;
+    wire::ok(&LimitsDocument::of(&limits))
+}
+
+/// Warns where stored limits do less than they suggest. `key` is one that the request has changed.
+fn warn_of_missing_effect<A: Api>(
+    call: &Call<'_, A>,
+    scope: &LimitScope,
+    found: LimitsChanged,
+    limits: &DeliveryLimits,
+    key: Option<&String>,
+) -> Result<(), ApiError> {
+    let (api, LimitsChanged { is_queue_unknown, is_group_unknown, .. }) = (call.api()?, found);
     if is_queue_unknown {
         warn(format!("the queue {} did not exist, and was created", quoted(&scope.queue)));
     } else if let Some(group) = scope.group.as_deref().filter(|_| is_group_unknown) {
@@ -74,7 +122,14 @@ async fn put<A: Api>(call: &Call<'_, A>, queue: String, body: &[u8]) -> Handled 
             quoted(group)
         ));
     }
-    if is_keyless {
+    if let Some(key) = key.filter(|_| limits.separator.is_none()) {
+        warn(format!(
+            "there is no separator, so the key {} covers only the partition of exactly that name: \
+             for names such as KEY/main, set perKey.separator (--separator /)",
+            quoted(key)
+        ));
+    }
+    if limits.separator.is_none() && limits.per_key.max_in_flight.is_some() {
         warn(
             "perKey.maxInFlight has no effect without perKey.separator, because each key is one partition",
         );
@@ -82,23 +137,24 @@ async fn put<A: Api>(call: &Call<'_, A>, queue: String, body: &[u8]) -> Handled 
     if scope.group.as_deref().is_some_and(|group| api.kafka_group(call.tenant, group).is_some()) {
         warn("the group's Kafka consumers are not limited, because they take no leases");
     }
-    wire::ok(&shown)
+    Ok(())
 }
 
 /// Names the groups that a change of the queue's limits does not reach. Caps apply to all groups.
 fn warn_of_own_limits<A: Api>(
     call: &Call<'_, A>,
     scope: &LimitScope,
-    wanted: Option<&DeliveryLimits>,
+    change: impl FnOnce(Option<&DeliveryLimits>) -> Option<DeliveryLimits>,
 ) -> Result<(), ApiError> {
     if scope.group.is_some() {
         return Ok(());
     }
     let stored = call.api()?.stored_limits(call.tenant, Some(&scope.queue)).value;
     let (groups, own): (Vec<_>, Vec<_>) = stored.iter().partition(|it| it.scope.group.is_some());
+    let own = own.first().map(|it| &it.limits);
     let paced = |limits: Option<&DeliveryLimits>| limits?.clone().without_caps();
     if let Some(first) = groups.iter().filter_map(|it| it.scope.group.as_deref()).min()
-        && paced(own.first().map(|it| &it.limits)) != paced(wanted)
+        && paced(own) != paced(change(own).as_ref())
     {
         let others = if groups.len() > 1 { " and other groups" } else { "" };
         warn(format!(
@@ -137,7 +193,7 @@ fn get<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
 )]
 async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
     let scope = scope(call, queue)?;
-    warn_of_own_limits(call, &scope, None)?;
+    warn_of_own_limits(call, &scope, |_| None)?;
     let found = call.api()?.set_limits(scope, None, call.deadline()).await?;
     if found.is_queue_unknown {
         return Err(no_queue());

@@ -80,6 +80,7 @@ fn document() -> Value {
         let operation = item.and_then(|item| match route.method {
             "POST" => item.post.as_mut(),
             "PUT" => item.put.as_mut(),
+            "PATCH" => item.patch.as_mut(),
             "DELETE" => item.delete.as_mut(),
             _ => item.get.as_mut(),
         });

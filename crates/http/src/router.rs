@@ -92,7 +92,7 @@ fn other_method(
     if let Some(route) = routes().find(|route| accepts(route, method)) {
         return Ok((route, Some(last)));
     }
-    let mut allowed = vec!["GET", "POST", "PUT", "DELETE"];
+    let mut allowed = vec!["GET", "POST", "PUT", "PATCH", "DELETE"];
     allowed.retain(|method| routes().any(|route| route.method == *method));
     Err(ApiError::method_not_allowed(&allowed))
 }

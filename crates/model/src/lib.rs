@@ -23,6 +23,7 @@ mod features;
 mod filter;
 mod flag;
 mod letter;
+mod limits_patch;
 mod link;
 mod open_transaction;
 mod options;
@@ -64,6 +65,7 @@ pub use features::{Feature, Features};
 pub use filter::{Evaluated, FilterSet};
 pub use flag::{Flag, Flags};
 pub use letter::{MessageMetadata, PassReason, PassedRange, SharedCopy};
+pub use limits_patch::{LimitField, LimitsPatch};
 pub use link::{LINK_VERSION, Link, LinkEffect, LinkRole, LogPosition};
 pub use open_transaction::{
     OpenTransactionId, StagedPosition, TransactionEffect, positions_from_bytes, positions_to_bytes,

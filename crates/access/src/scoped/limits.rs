@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use queen_api::{Api, Demand, LimitScope, Limited, LimitsChanged, StoredLimits};
-use queen_model::DeliveryLimits;
+use queen_api::{Api, Demand, LimitScope, Limited, LimitsChanged, LimitsPatched, StoredLimits};
+use queen_model::{DeliveryLimits, LimitsPatch};
 use queen_record::ids::Tenant;
 
 use super::Scoped;
@@ -27,6 +27,17 @@ impl<A: Api> Scoped<'_, A> {
     ) -> Result<LimitsChanged, Error> {
         self.require(Manage, Resource::queue(&scope.queue).groups(scope.group.as_deref()))?;
         Ok(self.api.set_limits(scope, limits, deadline).await?)
+    }
+
+    /// Needs the same as [`Scoped::set_limits`].
+    pub async fn patch_limits(
+        self,
+        scope: LimitScope,
+        patch: LimitsPatch,
+        deadline: Duration,
+    ) -> Result<LimitsPatched, Error> {
+        self.require(Manage, Resource::queue(&scope.queue).groups(scope.group.as_deref()))?;
+        Ok(self.api.patch_limits(scope, patch, deadline).await?)
     }
 
     /// Needs `read` on the whole queue. For one group, `consume` is enough.

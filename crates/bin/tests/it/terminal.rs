@@ -1,7 +1,7 @@
 //! What a start prints on a terminal.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
@@ -13,12 +13,30 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 use crate::client::call_at;
 
-#[test]
-fn a_start_on_a_terminal_prints_the_changed_settings_and_a_link() {
+/// The user's end of a new terminal, and the program's.
+fn open() -> (File, File) {
     let screen = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&screen).and_then(|()| unlockpt(&screen)).unwrap();
     let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
     let terminal = rustix::fs::open(ptsname(&screen, Vec::new()).unwrap(), flags, Mode::empty());
+    (screen.into(), terminal.unwrap().into())
+}
+
+/// Runs a command on a terminal, with a line typed ahead. Returns what the terminal shows.
+pub(crate) fn answer(url: &str, arguments: &[&str], line: &str) -> String {
+    let (mut screen, terminal) = open();
+    writeln!(screen, "{line}").unwrap();
+    let mut command = crate::command(arguments, &[("QUEEN_URL", url)]);
+    command.stdin(terminal.try_clone().unwrap()).stdout(terminal.try_clone().unwrap());
+    let _running = Running::start(command.stderr(terminal)).unwrap();
+    drop(command);
+    // Reading fails once the program has ended.
+    BufReader::new(screen).lines().map_while(Result::ok).collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn a_start_on_a_terminal_prints_the_changed_settings_and_a_link() {
+    let (screen, terminal) = open();
     let home = Scratch::new("terminal").unwrap();
     let directory = home.path().join("data");
     let variables = [
@@ -28,10 +46,10 @@ fn a_start_on_a_terminal_prints_the_changed_settings_and_a_link() {
     ];
     let mut command =
         crate::command(&["--port", "0", "--data-dir", directory.to_str().unwrap()], &variables);
-    let _node = Running::start(command.envs(DISK_MARKS).stderr(terminal.unwrap())).unwrap();
+    let _node = Running::start(command.envs(DISK_MARKS).stderr(terminal)).unwrap();
 
     let (sender, lines) = channel();
-    let mut shown = BufReader::new(File::from(screen)).lines().map_while(Result::ok);
+    let mut shown = BufReader::new(screen).lines().map_while(Result::ok);
     std::thread::spawn(move || shown.try_for_each(|line| sender.send(line)));
     let mut text = String::new();
     let address = loop {

@@ -56,6 +56,10 @@ impl Call {
         Self::new("PUT", segments).repeatable().json(serde_json::to_vec(body))
     }
 
+    pub(crate) fn patch(segments: &[&str], body: &impl Serialize) -> Result<Self, Failure> {
+        Self::new("PATCH", segments).repeatable().json(serde_json::to_vec(body))
+    }
+
     /// A request of `queen apply`, all of which are safe to repeat.
     pub(crate) fn of(request: &queen_apply::Request) -> Self {
         let path: Vec<&str> = request.path.iter().map(String::as_str).collect();

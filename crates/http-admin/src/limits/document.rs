@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use queen_http_core::error::ApiError;
 use queen_http_core::read;
 use queen_http_core::warning::{quoted, with_suggestion};
-use queen_model::{DeliveryLimits, KeyLimits, Limit};
+use queen_model::{DeliveryLimits, KeyLimits, Limit, LimitField, LimitsPatch};
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -13,6 +13,8 @@ use utoipa::ToSchema;
 
 /// Far more than the largest limits that can be stored need.
 const BODY_BYTES_MAX: usize = 4 << 20;
+/// Enough to replace every stored key with another. It bounds the work of the core thread.
+const PATCHED_KEYS_MAX: usize = 20_000;
 const LIMIT_FIELDS: [&str; 4] = ["ratePerSecond", "burst", "maxInFlight", "maxBacklog"];
 
 /// A rate, a concurrency and a backlog. What is absent is not limited.
@@ -153,48 +155,83 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// Null is the same as absent.
+    /// `None` if the field is absent.
     fn field<T: Deserialize<'a>>(&self, name: &str, expected: &str) -> Result<Option<T>, String> {
-        let value = self.members.get(name).map_or(Ok(None), |raw| serde_json::from_str(raw.get()));
-        value.map_err(|_| format!("{}{name} must be {expected}", self.path))
+        let value = self.members.get(name).map(|raw| serde_json::from_str(raw.get()));
+        value.transpose().map_err(|_| format!("{}{name} must be {expected}", self.path))
     }
 
-    fn limit(&self) -> Result<Limit, String> {
+    fn limit_fields(&self) -> Result<Vec<LimitField>, String> {
         const COUNT: &str = "an integer from 1 to 4294967295";
-        let rate = self.field("ratePerSecond", "a number")?;
-        let mut limit =
-            Limit::new(rate, self.field("burst", COUNT)?, self.field("maxInFlight", COUNT)?);
-        limit.max_backlog = self.field("maxBacklog", "an integer from 0")?;
-        Ok(limit)
+        let fields = [
+            self.field("ratePerSecond", "a number")?.map(LimitField::Rate),
+            self.field("burst", COUNT)?.map(LimitField::Burst),
+            self.field("maxInFlight", COUNT)?.map(LimitField::MaxInFlight),
+            self.field("maxBacklog", "an integer from 0")?.map(LimitField::MaxBacklog),
+            self.field("weight", "an integer from 1 to 10000")?.map(LimitField::Weight),
+            self.field("priority", "a 32-bit integer")?.map(LimitField::Priority),
+        ];
+        Ok(fields.into_iter().flatten().collect())
     }
 }
 
+/// Reads whole limits, in which a null field is the same as an absent one.
 pub(super) fn read(body: &[u8]) -> Result<DeliveryLimits, ApiError> {
+    let patch = read_patch(body)?;
+    let mut limits = patch.apply(DeliveryLimits::default());
+    for (name, fields) in patch.keys {
+        // This is a patch that was sent with the wrong method, and would remove all other keys.
+        if fields.is_none() {
+            return Err(refused(&format!("keys[{}] must be an object", quoted(&name))));
+        }
+        limits.keys.entry(name).or_default();
+    }
+    limits.check().map_err(|problem| refused(&problem))?;
+    Ok(limits)
+}
+
+/// Reads a JSON merge patch (RFC 7396).
+pub(super) fn read_patch(body: &[u8]) -> Result<LimitsPatch, ApiError> {
     if body.len() > BODY_BYTES_MAX {
         return Err(ApiError::body_too_large(BODY_BYTES_MAX));
     }
     let Members(members) = read::body(body)?;
-    limits_of(Section { path: String::new(), members })
-        .map_err(|problem| ApiError::bad_request(format!("{problem}. Nothing was changed")))
+    patch_of(Section { path: String::new(), members }).map_err(|problem| refused(&problem))
 }
 
-fn limits_of(top: Section<'_>) -> Result<DeliveryLimits, String> {
-    let (top, mut limits) = (top.with_only(&["perKey", "keys"])?, DeliveryLimits::default());
-    limits.total = top.limit()?;
-    if let Some(raw) = top.field("perKey", "an object")? {
-        let per_key = Section::new("perKey", raw)?.with_only(&["separator"])?;
-        (limits.separator, limits.per_key) =
-            (per_key.field("separator", "a string")?, per_key.limit()?);
+fn refused(problem: &str) -> ApiError {
+    ApiError::bad_request(format!("{problem}. Nothing was changed"))
+}
+
+fn patch_of(top: Section<'_>) -> Result<LimitsPatch, String> {
+    let (top, mut patch) = (top.with_only(&["perKey", "keys"])?, LimitsPatch::default());
+    patch.total = top.limit_fields()?;
+    match top.field("perKey", "an object")? {
+        Some(Some(raw)) => {
+            let per_key = Section::new("perKey", raw)?.with_only(&["separator"])?;
+            patch.separator = per_key.field("separator", "a string")?;
+            patch.per_key = per_key.limit_fields()?;
+        }
+        Some(None) => {
+            patch.separator = Some(None);
+            patch.per_key = LimitField::all_of(&Limit::default());
+        }
+        None => {}
     }
-    if let Some(raw) = top.field("keys", "an object")? {
-        for (name, raw) in Section::new("keys", raw)?.members {
-            let key = Section::new(&format!("keys[{}]", quoted(&name)), raw)?
-                .with_only(&["weight", "priority"])?;
-            let weight = key.field("weight", "an integer from 1 to 10000")?;
-            let priority = key.field("priority", "a 32-bit integer")?;
-            limits.keys.insert(name, KeyLimits::new(key.limit()?, weight, priority));
+    let keys = top.field("keys", "an object")?;
+    patch.clears_keys = matches!(keys, Some(None));
+    if let Some(raw) = keys.flatten() {
+        let members = Section::new("keys", raw)?.members;
+        if members.len() > PATCHED_KEYS_MAX {
+            return Err(format!("keys can have at most {} entries", PATCHED_KEYS_MAX / 2));
+        }
+        for (name, raw) in members {
+            let fields = (raw.get() != "null").then(|| {
+                let key = Section::new(&format!("keys[{}]", quoted(&name)), raw)?;
+                key.with_only(&["weight", "priority"])?.limit_fields()
+            });
+            patch.keys.insert(name, fields.transpose()?);
         }
     }
-    limits.check()?;
-    Ok(limits)
+    Ok(patch)
 }

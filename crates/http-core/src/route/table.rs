@@ -13,10 +13,11 @@ use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 
 use super::{Route, Rules};
 
-const METHODS: [(HttpMethod, &str); 4] = [
+const METHODS: [(HttpMethod, &str); 5] = [
     (HttpMethod::Get, "GET"),
     (HttpMethod::Post, "POST"),
     (HttpMethod::Put, "PUT"),
+    (HttpMethod::Patch, "PATCH"),
     (HttpMethod::Delete, "DELETE"),
 ];
 
@@ -77,7 +78,10 @@ impl Table {
         let Ok([(path, method, method_name, operation)]) =
             <[_; 1]>::try_from(found.collect::<Vec<_>>())
         else {
-            panic!("{:?} must have one method: GET, POST, PUT or DELETE", paths.paths.keys());
+            panic!(
+                "{:?} must have one method: GET, POST, PUT, PATCH or DELETE",
+                paths.paths.keys()
+            );
         };
         let handler = self.routes.last().map_or(0, |route| route.handler + 1);
         let route = |id, path: &'static str, is_alias| {

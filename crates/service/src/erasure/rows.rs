@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use queen_api::{Expiry, KvAction, KvOp, KvOutcome, LimitScope, PauseChange, TimerAction, TimerOp};
 use queen_cycle::{Command, DeleteLettersCommand, KvCommand, Reply, TimerChanges};
-use queen_model::{DeliveryLimits, Erasure, INTERNAL_TENANT, Partitions};
+use queen_model::{DeliveryLimits, Erasure, INTERNAL_TENANT, LimitsPatch, Partitions};
 use queen_record::ids::{PartitionId, Tenant};
 use queen_state::{ERASURES_NAMESPACE, State};
 use tokio::task::yield_now;
@@ -137,7 +137,7 @@ async fn remove_names(
         let limits =
             state.all_limits(queue).filter(|_| !keeps_limits).filter_map(|(group, limits)| {
                 let group = (!group.is_empty()).then(|| group.to_owned());
-                Some((group, without_keys(limits, partitions, exists)?))
+                Some((group, key_removal(limits, partitions, exists)?))
             });
         (pauses.collect(), limits.collect())
     };
@@ -148,27 +148,28 @@ async fn remove_names(
             })
             .await?;
     }
-    for (group, limits) in limits {
+    for (group, patch) in limits {
         let scope = LimitScope::new(tenant, name.to_owned(), group);
-        service.ask(|reply| Command::SetLimits(scope, Some(Box::new(limits)), reply)).await?;
+        service.ask(|reply| Command::PatchLimits(scope, Box::new(patch), reply)).await?;
     }
     Some(())
 }
 
-/// The limits without the keys that the scope covers whole; `None` if they have none. With a
+/// A patch that removes the keys that the scope covers whole; `None` if there are none. With a
 /// separator, a key is a prefix, and the partition of its own name if that `exists`.
-fn without_keys(
-    mut limits: DeliveryLimits,
+fn key_removal(
+    limits: DeliveryLimits,
     partitions: &Partitions,
     exists: impl Fn(&str) -> bool,
-) -> Option<DeliveryLimits> {
-    let (before, separator) = (limits.keys.len(), limits.separator.as_deref());
-    limits.keys.retain(|key, _| match separator {
-        None => !partitions.covers(key),
-        Some(_) if matches!(partitions, Partitions::One(_)) => true,
-        Some(separator) => !partitions.covers(&format!("{key}{separator}")) || exists(key),
+) -> Option<LimitsPatch> {
+    let covered = limits.keys.into_keys().filter(|key| match &limits.separator {
+        None => partitions.covers(key),
+        Some(_) if matches!(partitions, Partitions::One(_)) => false,
+        Some(separator) => partitions.covers(&format!("{key}{separator}")) && !exists(key),
     });
-    (limits.keys.len() < before).then_some(limits)
+    let mut patch = LimitsPatch::default();
+    patch.keys = covered.map(|key| (key, None)).collect();
+    (!patch.keys.is_empty()).then_some(patch)
 }
 
 /// Whether a leader of an earlier release would remove limits with an erasure.

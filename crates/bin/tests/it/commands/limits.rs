@@ -2,7 +2,8 @@
 
 use serde_json::json;
 
-use super::Fresh;
+use super::proxy::{Refusal, proxy};
+use super::{Fresh, run};
 
 #[test]
 fn limits_are_changed_value_by_value() {
@@ -21,6 +22,90 @@ fn limits_are_changed_value_by_value() {
     assert_eq!(rig.cli("demand calls --group callers --from start").printed(), "2\n");
     rig.node.get("/api/v1/pop/queue/calls?partitions=9");
     assert!(rig.cli("lag calls").printed().contains("max_in_flight"));
-    assert!(!rig.cli("limits delete calls --key acme").printed().contains("acme"));
-    assert_eq!(rig.cli("limits delete calls").printed(), "removed the limits of queue calls\n");
+    assert!(!rig.cli("limits delete calls --key acme").warned("weight").contains("acme"));
+    let deleted = rig.cli("limits delete calls");
+    assert_eq!(deleted.warned(r#""separator":"/""#), "removed the limits of queue calls\n");
+}
+
+#[test]
+fn concurrent_changes_are_all_stored() {
+    let rig = Fresh::new(&[]);
+    rig.cli("limits set q --separator /").warned("was created");
+    let url = rig.url();
+    let set = |number: u32| {
+        let key = format!("c{number}");
+        let file = format!("queues.q.limits.keys.{key}.ratePerSecond = 5");
+        match number % 4 {
+            0 => run(&url, &["apply", "-"], file.as_bytes()),
+            _ => run(&url, &["limits", "set", "q", "--key", &key, "--rate", "5"], b""),
+        }
+        .printed();
+    };
+    std::thread::scope(|scope| {
+        for first in [0, 10, 20, 30] {
+            scope.spawn(move || (first..first + 10).for_each(set));
+        }
+    });
+    assert_eq!(rig.cli("limits get q").json()["keys"].as_object().unwrap().len(), 40);
+}
+
+#[test]
+fn a_field_is_unset_also_where_patch_is_refused() {
+    let rig = Fresh::new(&[]);
+    for (url, warning) in [(rig.url(), ""), (proxy(&rig, Refusal::Responds), "replaced whole")] {
+        let file = b"queues.q.limits.perKey.separator = '/'";
+        run(&url, &["apply", "-"], file).warned(warning);
+        for change in [
+            "--rate 1 --burst 2 --max-in-flight 3",
+            "--key acme --weight 2",
+            "--unset rate",
+            "--key acme --unset weight",
+        ] {
+            let line = format!("limits set q {change}");
+            run(&url, &line.split(' ').collect::<Vec<_>>(), b"").warned(warning);
+        }
+        let left = json!({"maxInFlight": 3, "perKey": {"separator": "/"}});
+        assert_eq!(rig.cli("limits get q").json(), left);
+        rig.cli("limits set q --unset separator,max-in-flight").printed();
+        assert_eq!(rig.node.get("/api/v1/limits")["limits"], json!([]));
+    }
+    assert!(rig.cli("limits set q --rate 1 --unset rate").failed().contains("both"));
+    assert!(rig.cli("limits set typo --unset rate").failed().contains("not found"));
+}
+
+#[test]
+fn a_group_starts_from_the_queue_s_limits_and_an_invalid_result_changes_nothing() {
+    let rig = Fresh::new(&[]);
+    rig.cli("limits set q --rate 5 --burst 9 --max-backlog 7").warned("was created");
+    let patch = |query, body| rig.node.call("PATCH", &format!("/api/v1/limits/q{query}"), body).0;
+    assert_eq!(patch("", r#"{"maxInFlight":1,"ratePerSecond":null}"#), 400);
+    assert_eq!(patch("", r#"{"maxInFlight":1,"rate":null}"#), 400);
+    assert_eq!(patch("?consumerGroup=a", r#"{"burst":null}"#), 200);
+    assert_eq!(patch("?consumerGroup=b&inherit=false", r#"{"maxInFlight":2}"#), 200);
+    assert_eq!(patch("?consumerGroup=c", r#"{"perKey":null,"keys":null}"#), 200);
+    let rows = rig.node.get("/api/v1/limits");
+    let stored: Vec<_> =
+        rows["limits"].as_array().unwrap().iter().map(|it| &it["limits"]).collect();
+    let queue = json!({"ratePerSecond": 5, "burst": 9, "maxBacklog": 7});
+    assert_eq!(json!(stored), json!([queue, {"ratePerSecond": 5}, {"maxInFlight": 2}]));
+}
+
+#[test]
+fn a_deletion_asks_on_a_terminal() {
+    let rig = Fresh::new(&[]);
+    rig.cli("limits set q --separator / --key acme --rate 1").warned("was created");
+    for (answer, is_kept) in [("n", true), ("y", false)] {
+        let shown = crate::terminal::answer(&rig.url(), &["limits", "delete", "q"], answer);
+        assert!(shown.contains("acme") && shown.contains("Continue?"), "{shown}");
+        assert_eq!(rig.cli("limits get q").printed().contains("acme"), is_kept);
+    }
+}
+
+#[test]
+fn a_key_without_a_separator_causes_a_warning() {
+    let rig = Fresh::new(&[]);
+    rig.push("q", "acme/main", &["1"]);
+    rig.cli("limits set q --key acme --rate 1").warned("--separator /");
+    rig.cli("limits set q --separator /").printed();
+    rig.cli("limits set q --unset separator").warned("acme");
 }

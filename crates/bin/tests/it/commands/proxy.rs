@@ -12,15 +12,15 @@ const COUNT: usize = 150;
 
 /// What the proxy does with a body above its limit.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Refusal {
+pub(super) enum Refusal {
     Responds,
     Closes,
     /// The node carries out the request, which a client cannot tell from `Closes`.
     ForwardsAndCloses,
 }
 
-/// Returns the proxy's URL.
-fn proxy(fresh: &Fresh, refusal: Refusal) -> String {
+/// Returns the proxy's URL. Like an earlier release, it refuses `PATCH`.
+pub(super) fn proxy(fresh: &Fresh, refusal: Refusal) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let node = fresh.node.address().to_owned();
@@ -39,6 +39,10 @@ fn exchange(mut client: &TcpStream, node: &str, refusal: Refusal) -> io::Result<
     let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
     let length = head.iter().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
     let mut body = reader.take(length.unwrap_or(0));
+    if head.first().is_some_and(|line| line.starts_with("PATCH ")) {
+        io::copy(&mut body, &mut io::sink())?;
+        return client.write_all(b"HTTP/1.1 405 Not Allowed\r\nconnection: close\r\n\r\n");
+    }
     let is_large = body.limit() > LIMIT_BYTES;
     if is_large && refusal == Refusal::Responds {
         io::copy(&mut body, &mut io::sink())?;

@@ -112,9 +112,19 @@ impl World {
         let mut limits = self.model.limits.set.clone();
         (limits.total.max_backlog, limits.per_key.max_backlog) = caps;
         let is_allowed = self.model.version >= 9 || !limits.has_caps();
-        let limits = (limits != DeliveryLimits::default()).then(|| Box::new(limits));
         let scope = LimitScope::new(self.tenant, QUEUE.into(), None);
-        let result = self.node.try_ask(|reply| Command::SetLimits(scope, limits, reply))?;
+        // Other caps are set by a patch, which must keep the limits that the model goes on checking.
+        let result = if caps == self.model.caps {
+            let limits = (limits != DeliveryLimits::default()).then(|| Box::new(limits));
+            self.node.try_ask(|reply| Command::SetLimits(scope, limits, reply))?.map(drop)
+        } else {
+            let mut patch = Box::<queen_model::LimitsPatch>::default();
+            patch.total.push(queen_model::LimitField::MaxBacklog(caps.0));
+            patch.per_key.push(queen_model::LimitField::MaxBacklog(caps.1));
+            let result = self.node.try_ask(|reply| Command::PatchLimits(scope, patch, reply))?;
+            check!(result.iter().all(|it| it.limits == limits), "the patch gave {result:?}");
+            result.map(drop)
+        };
         check!(result.is_ok() == is_allowed, "the limits ended as {result:?}");
         if is_allowed {
             self.model.caps = caps;
