@@ -4,7 +4,7 @@
 install_folders() { guide 'Install 2'; }
 node_pid() { on "$1" "pgrep -f 'queen --config /etc/queen/queen.tom[l]\$'"; }
 node_pids() { node_pid a; node_pid b; node_pid c; }
-settings_of() { on "$1" "cat /proc/$(node_pid "$1")/root/run/queen/settings"; }
+settings_of() { on "$1" "cd /proc/$(node_pid "$1")/root; cat run/queen/settings"; }
 as_application() ( set -a; . prod/app.env; "$@" )
 all_targets_are_up() { equal "$(curl -fsS 'localhost:9090/api/v1/query?query=sum(up)' | jq -r '.data.result[0].value[1]')" 3; }
 

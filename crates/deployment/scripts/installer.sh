@@ -68,10 +68,10 @@ step 'a new program, and the rollback of a unit'
 echo >>$folder/queen
 cp $folder/queen.service unit
 refuses_edit 'runs with the previous ones again' queen.service 's/^User=.*/User=nobody/'
-cmp unit hosts/a/root/etc/systemd/system/queen.service
-cmp bin/queen hosts/a/root/usr/local/bin/queen
+cmp unit hosts/a/fs/etc/systemd/system/queen.service
+cmp bin/queen hosts/a/fs/usr/local/bin/queen
 install $folder
-on a 'cmp /home/admin/a/queen /proc/$(systemctl show -P MainPID queen)/exe'
+on a 'cmp ~admin/a/queen /proc/$(systemctl show -P MainPID queen)/exe'
 
 step 'a volume that systemd does not know'
 on a ': >/etc/fstab'

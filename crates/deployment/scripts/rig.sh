@@ -60,7 +60,7 @@ on() {
 # Stand-ins that log in as an ordinary user who may use sudo.
 ssh() {
   local line="${*:2}"
-  on "$1" "cd /home/admin; exec setpriv --reuid admin --regid admin --init-groups sh -c '${line//\'/\'\\\'\'}'"
+  on "$1" "cd ~admin; exec setpriv --reuid admin --regid admin --init-groups sh -c '${line//\'/\'\\\'\'}'"
 }
 scp() {
   [[ $1 == -r && $3 == *: ]] && tar -C "$(dirname "$2")" -c "$(basename "$2")" | ssh "${3%:}" tar -x
@@ -71,7 +71,7 @@ boot() {
   mkdir "$cgroup"
   (
     echo $BASHPID >"$cgroup/cgroup.procs"
-    exec systemd-nspawn --quiet --boot --directory "$dir/root" --machine "$1" --register=no --keep-unit \
+    exec systemd-nspawn --quiet --boot --directory "$dir/fs" --machine "$1" --register=no --keep-unit \
       --link-journal=no --resolv-conf=off --console=passive --network-namespace-path="/run/netns/$1" \
       --rlimit="NOFILE=1024:$(ulimit -Hn)" --bind="$dir/disk:/disk" --bind="$home/storage:/storage" \
       --bind="$dir/containers:/var/lib/containers" 3>&- >>"$dir/console" 2>&1
@@ -92,13 +92,13 @@ reboot() {
 # Creates and boots an empty host.
 new_host() {
   local dir=$home/hosts/$1
-  mkdir -p "$dir"/{upper,work,root,disk,containers}
-  mount -t overlay overlay -o "lowerdir=$IMAGES/root,upperdir=$dir/upper,workdir=$dir/work" "$dir/root"
-  cp /etc/hosts /etc/resolv.conf "$dir/root/etc/"
-  echo "$1" >"$dir/root/etc/hostname"
-  echo 'admin ALL=(ALL) NOPASSWD: ALL' >"$dir/root/etc/sudoers.d/admin"
+  mkdir -p "$dir"/{upper,work,fs,disk,containers}
+  mount -t overlay overlay -o "lowerdir=$IMAGES/root,upperdir=$dir/upper,workdir=$dir/work" "$dir/fs"
+  cp /etc/hosts /etc/resolv.conf "$dir/fs/etc/"
+  echo "$1" >"$dir/fs/etc/hostname"
+  echo 'admin ALL=(ALL) NOPASSWD: ALL' >"$dir/fs/etc/sudoers.d/admin"
   # Debian enables podman's units, which other systems do not.
-  rm -f "$dir"/root/etc/systemd/system/*.wants/{podman,apt}*
+  rm -f "$dir"/fs/etc/systemd/system/*.wants/{podman,apt}*
   ip netns add "$1"
   ip link add "to-$1" master lan up type veth peer name eth0 netns "$1"
   ip -n "$1" address add "$(awk -v host="$1" '$2 == host { print $1 }' /etc/hosts)/24" dev eth0

@@ -13,7 +13,7 @@ has_tried_to_start() { serves || has_restarted 1 || prints queen-mounted on a sy
 reset() {
   on a 'rm -rf /disk-is-* /etc/queen/queen.toml /etc/systemd/system/queen*.d; systemctl daemon-reload
     systemctl stop "queen*"; systemctl reset-failed; systemctl start srv-data.mount
-    rm -rf /var/lib/queen /disk/*; cp /root/deploy/queen.env /etc/queen/; systemctl start queen'
+    rm -rf /var/lib/queen /disk/*; cp /opt/deploy/queen.env /etc/queen/; systemctl start queen'
   eventually serves
 }
 
@@ -119,7 +119,7 @@ a_backup_while_the_node_is_down() {
 
 a_worker() {
   local pid
-  on a 'useradd --system queen-worker; install -D -m 0600 /root/deploy/worker.env /etc/queen/workers/billing.env'
+  on a 'useradd --system queen-worker; install -D -m 0600 /opt/deploy/worker.env /etc/queen/workers/billing.env'
   refused failed on a systemctl start queen-worker@billing
   on a 'echo COMMAND=echo charged >>/etc/queen/workers/billing.env; systemctl restart queen-worker@billing'
   pid=$(property MainPID queen-worker@billing)
@@ -131,9 +131,9 @@ a_worker() {
 
 new_host a
 add_volume a /srv/data
-cp bin/queen hosts/a/root/usr/local/bin/
-cp -r "$UNITS" hosts/a/root/root/deploy
-on a 'cd /root; cp deploy/queen-*.service /etc/systemd/system/; sh -e' <guide/'The unit without init 1'
+cp bin/queen hosts/a/fs/usr/local/bin/
+cp -r "$UNITS" hosts/a/fs/opt/deploy
+on a 'cd /opt; cp deploy/queen-*.service /etc/systemd/system/; sh -e' <guide/'The unit without init 1'
 
 failures=0
 for case in a_late_volume a_volume_that_fails_to_mount_behind_a_link a_late_volume_that_queen_toml_names \
