@@ -37,6 +37,11 @@ pub(super) struct OpenTransactions {
 }
 
 impl OpenTransactions {
+    /// Whether an entry in flight appends uncommitted messages to a partition.
+    pub(super) fn appends_to(&self, partition: PartitionId) -> bool {
+        self.appended.keys().any(|(_, id)| *id == partition)
+    }
+
     pub(super) fn new(state: &State) -> Self {
         Self { due: state.transaction_deadlines().next().map(|(at, _)| at), ..Self::default() }
     }

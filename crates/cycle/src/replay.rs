@@ -6,6 +6,9 @@
 //! - R3: a compacted queue takes no copy for all groups, because it would supersede the values written since its original.
 //! - R4: the group that failed a message gets its copy, even if the group's filter no longer matches it.
 //! - R5: for a conflating group, a copy never replaces a message that is newer than its original.
+//!   If it is not known whether the failing group has such a message, its dead letter stays.
+
+mod successor;
 
 use std::collections::BTreeMap;
 
@@ -15,7 +18,7 @@ use queen_planner::draft::{Draft, Route};
 use queen_planner::overlay::Original;
 use queen_planner::push::{PushFacts, PushPart, PushVerdict};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, Uuid};
-use queen_state::{DeliveryStatus, Group, LetterEntry, Queue, State};
+use queen_state::{DeliveryStatus, Group, LetterEntry, Queue, State, Successor};
 
 use super::{Context, Table, TransactionOutcome, filters};
 
@@ -62,16 +65,41 @@ impl MarkedCopies {
     }
 }
 
-/// The message of a dead letter, if `part` is for its partition.
-fn original_in(
-    state: &State,
-    (queue, entry): (&Queue, &LetterEntry),
-    part: &PushPart,
-) -> Option<(PartitionId, Offset)> {
-    let id = entry.header().partition;
-    let is_same =
-        *part.queue == *queue.name && state.partition_named(queue, &part.partition) == Some(id);
-    Some((id, Offset(u64::try_from(entry.header().offset).ok().filter(|_| is_same)?)))
+/// The message of a dead letter, for a replay into its own partition.
+#[derive(Clone, Copy)]
+struct Source {
+    /// The key of its shared copy.
+    key: (PartitionId, Offset),
+    /// `None` if the dead letter was imported without it.
+    offset: Option<Offset>,
+}
+
+impl Source {
+    fn of(
+        cx: &Context,
+        state: &State,
+        queue: &Queue,
+        entry: &LetterEntry,
+        part: &PushPart,
+    ) -> Option<Self> {
+        let id = entry.header().partition;
+        if *part.queue != *queue.name || state.partition_named(queue, &part.partition) != Some(id) {
+            return None;
+        }
+        let offset = u64::try_from(entry.header().offset).ok().map(Offset);
+        let stand_in =
+            entry.stand_in_offset().filter(|_| cx.features.has(Feature::CopiesWithoutOffset));
+        Some(Self { key: (id, offset.or(stand_in)?), offset })
+    }
+
+    fn is_superseded(self, cx: &Context, state: &State) -> bool {
+        self.offset.is_some_and(|offset| successor::is_superseded(cx, state, self.key.0, offset))
+    }
+
+    fn successor(self, cx: &Context, state: &State, group: &Group) -> Successor {
+        let of_offset = |offset| successor::of_group(cx, state, group, self.key.0, offset);
+        self.offset.map_or(Successor::None, of_offset)
+    }
 }
 
 impl CopyPlan {
@@ -114,19 +142,24 @@ pub(super) fn judge_letters(
     }
     let replaces_newer = |(letter, (part, _)): (&ReplayedLetter, &Place)| {
         let (queue, entry) = live_letter(cx, state, (tenant, &letter.queue), letter.id)?;
-        let original = original_in(state, (queue, entry), &parts.get(*part as usize)?.0)?;
+        let source = Source::of(cx, state, queue, entry, &parts.get(*part as usize)?.0)?;
         let is_shared = letter.only_for.is_none()
-            && matches!(earlier_copy(cx, state, (queue, entry.group()), original), Earlier::None);
-        (is_shared
-            && queue.groups().any(Group::conflates)
-            && has_successor(cx, state, original, None))
-        .then_some(())
+            && matches!(earlier_copy(cx, state, (queue, entry.group()), source.key), Earlier::None);
+        (is_shared && queue.groups().any(Group::conflates) && source.is_superseded(cx, state))
+            .then_some(())
     };
     let what = "a replay for all groups of an older message, in a queue with a conflating group,";
     if let Err(refusal) = cx.features.require(Feature::SupersededCopies, what)
         && letters.iter().zip(places).find_map(replaces_newer).is_some()
     {
         return refuse(format!("{refusal}, or replay it with failedGroupOnly=true"));
+    }
+    for (letter, (part, _)) in letters.iter().zip(places) {
+        if let Some((part, _)) = parts.get(*part as usize)
+            && let Some(reason) = reason_to_stay(cx, state, tenant, letter, part)
+        {
+            return refuse(format!("the group conflates, and {reason}"));
+        }
     }
     let is_compacted =
         |queue: &&String| cx.overlay.retry_options(state, tenant, queue).cleanup.compaction;
@@ -140,21 +173,37 @@ pub(super) fn judge_letters(
     Ok(())
 }
 
-/// Whether a message was pushed after this one: any, or one that `group` receives.
-fn has_successor(
+/// Why a conflating group can neither be given the copy of its dead letter, nor do without it (R5).
+fn reason_to_stay(
     cx: &Context,
     state: &State,
-    (id, original): (PartitionId, Offset),
-    group: Option<&str>,
-) -> bool {
-    let Some(row) = state.partition(id) else { return false };
-    let in_flight = cx.overlay.tip(state, id).map_or(0, |tip| tip.last_offset - row.last_offset);
-    let marked = cx.marked_copies.0.range((id, row.next_offset())..=(id, Offset(u64::MAX))).count();
-    usize::try_from(in_flight).is_ok_and(|count| count > marked)
-        || group.map_or_else(
-            || state.is_superseded((id, row), original),
-            |group| state.group_log(group, (id, row)).has_successor(original),
-        )
+    tenant: Tenant,
+    letter: &ReplayedLetter,
+    part: &PushPart,
+) -> Option<&'static str> {
+    let (queue, entry) = live_letter(cx, state, (tenant, &letter.queue), letter.id)?;
+    let group = queue.group(entry.group()).filter(|group| group.conflates())?;
+    let source = Source::of(cx, state, queue, entry, part)?;
+    let earlier = earlier_copy(cx, state, (queue, entry.group()), source.key);
+    match (source.successor(cx, state, group), earlier) {
+        (_, Earlier::Suffices(_)) => None,
+        (Successor::Undecided, _) => Some(
+            "a newer message is not committed or not filtered yet: replay the dead letter later",
+        ),
+        (Successor::Forgotten, _) => Some(
+            "it may have received a newer message that is no longer stored: delete the dead letter \
+             if it is outdated, or else push its payload again",
+        ),
+        // Only a filter's match lets a group receive a copy that other conflating groups skip.
+        (Successor::None, Earlier::None)
+            if letter.only_for.is_none() && group.filter().is_none() =>
+        {
+            source.is_superseded(cx, state).then_some(
+                "it would skip a copy for all groups: replay it with failedGroupOnly=true",
+            )
+        }
+        _ => None,
+    }
 }
 
 /// A dead letter, unless an entry in flight removes it.
@@ -184,13 +233,14 @@ pub(super) fn plan_copies(
             continue;
         };
         let Some((part, _)) = parts.get_mut(part_at as usize) else { continue };
-        let (original, count) = (original_in(state, (queue, entry), part), part.items.len());
+        let (source, count) = (Source::of(cx, state, queue, entry, part), part.items.len());
         let Some(item) = part.items.get_mut(item_at as usize) else { continue };
         // An equal transactionId does not make it a duplicate.
         item.leader = None;
         let group = queue.group(entry.group());
-        let is_outdated = group.is_some_and(Group::conflates)
-            && original.is_some_and(|it| has_successor(cx, state, it, Some(entry.group())));
+        let is_outdated = source
+            .zip(group)
+            .is_some_and(|(it, group)| it.successor(cx, state, group) == Successor::Exists);
         if is_outdated {
             plan.outdated.insert(letter.id, ());
         } else if let Some(group) =
@@ -198,7 +248,7 @@ pub(super) fn plan_copies(
         {
             plan.matches.push((group.number.0.get(), place));
         }
-        let Some(original) = original else { continue };
+        let Some(source @ Source { key: original, .. }) = source else { continue };
         let earlier = match earlier_copy(cx, state, (queue, entry.group()), original) {
             earlier @ Earlier::None if letter.only_for.is_none() => earlier,
             // The original stands in for a copy that nobody would receive.
@@ -226,7 +276,7 @@ pub(super) fn plan_copies(
                 if first == item_at {
                     plan.shared.push((original, place));
                     let is_marked = cx.features.has(Feature::SupersededCopies)
-                        && has_successor(cx, state, original, None);
+                        && source.is_superseded(cx, state);
                     plan.superseded.extend(is_marked.then_some(place));
                 } else {
                     item.leader = Some(first);
@@ -246,8 +296,10 @@ fn earlier_copy(
     use DeliveryStatus::{Completed, DeadLetter, Pending, Processing, Replayed};
     if let Some(copy) = cx.overlay.shared_copy((id, original)) {
         // A filter that has changed can skip it before this plan is applied.
-        let filter = queue.group(group).and_then(|group| group.filter());
-        let may_skip = filter.is_some_and(|filter| filter.has_changed());
+        let may_skip = queue.group(group).is_some_and(|group| {
+            group.filter().is_some_and(|filter| filter.has_changed())
+                || group.conflates() && cx.marked_copies.0.contains_key(&(id, copy.offset))
+        });
         return if may_skip { Earlier::Missed } else { Earlier::Suffices(copy) };
     }
     let Some((copy, row)) = state.shared_copy(id, original).zip(state.partition(id)) else {

@@ -102,6 +102,8 @@ pub enum Feature {
     ConsumedRetention,
     /// The rows with the history ID, and with the counts of foreign backups.
     HistoryId,
+    /// The rows of copies that dead letters without an offset share.
+    CopiesWithoutOffset,
 }
 
 impl Feature {
@@ -151,7 +153,10 @@ impl Feature {
             | Self::LinkedClusters
             | Self::KeyScopes
             | Self::BackupTime => 10,
-            Self::MemberReports | Self::ConsumedRetention | Self::HistoryId => 11,
+            Self::MemberReports
+            | Self::ConsumedRetention
+            | Self::HistoryId
+            | Self::CopiesWithoutOffset => 11,
         }
     }
 }

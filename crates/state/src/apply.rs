@@ -402,9 +402,7 @@ impl State {
         if let Some(queue) = self.queue_mut(number) {
             queue.remove_dead(&(failed, id));
         }
-        if let Ok(offset) = u64::try_from(offset) {
-            self.prune_copies(partition, Offset(offset)..Offset(offset + 1));
-        }
+        self.prune_copies_of_letter(partition, offset);
         Ok(())
     }
 

@@ -2,11 +2,15 @@
 //!
 //! Each has a row in the `cursors` table under `partition u64 | 0 u32 | original offset u64 | 1`. The row is kept while the
 //! original has a dead letter, or can still get one from a group that has not reached it.
+//!
+//! A dead letter that was imported without its message has no offset. From cluster version 11, a
+//! hash of its IDs stands in for one, and the row is kept while the partition has such dead letters.
 
 use std::ops::Range;
 
 use queen_model::SharedCopy;
-use queen_record::ids::{Offset, PartitionId};
+use queen_record::hash::tx_hash;
+use queen_record::ids::{Offset, PartitionId, Uuid};
 
 use crate::addressed;
 use crate::cut::RowKey;
@@ -17,6 +21,18 @@ use crate::tables::State;
 const ROWS_MAX: usize = 100_000;
 
 const KEY_SUFFIX: u8 = 1;
+
+/// The numbers that stand in for offsets. No partition reaches them.
+const STAND_INS: Range<Offset> = Offset(1 << 62)..Offset(1 << 63);
+
+impl crate::LetterEntry {
+    /// For a dead letter without an offset: what names its message in [`State::shared_copy`].
+    pub fn stand_in_offset(&self) -> Option<Offset> {
+        let message = self.header().message_id.filter(|_| self.header().offset < 0)?;
+        let hash = tx_hash(&format!("{message}{}", Uuid(self.transaction().0)));
+        Some(Offset(STAND_INS.start.0 + (u64::from_le_bytes(*hash.0.first_chunk()?) >> 2)))
+    }
+}
 
 pub(crate) fn key(id: PartitionId, original: Offset) -> Vec<u8> {
     addressed::key_with(id, original, KEY_SUFFIX)
@@ -86,9 +102,21 @@ impl State {
         }
     }
 
+    /// The same after the removal of a dead letter at this position, which is -1 without an offset.
+    pub(crate) fn prune_copies_of_letter(&mut self, id: PartitionId, position: i64) {
+        match u64::try_from(position) {
+            Ok(offset) => self.prune_copies(id, Offset(offset)..Offset(offset + 1)),
+            Err(_) if self.needs_copy(id, STAND_INS.start) => {}
+            Err(_) => self.prune_copies(id, STAND_INS),
+        }
+    }
+
     fn needs_copy(&self, id: PartitionId, original: Offset) -> bool {
         let Some(row) = self.partitions.get(id) else { return false };
         let Some(queue) = self.queue_by_number(row.queue) else { return false };
+        if STAND_INS.contains(&original) {
+            return queue.dead_letters_at(id, i64::MIN..=-1).next().is_some();
+        }
         let position = original.0.cast_signed();
         let is_behind =
             |group| self.done_by(queue, group, (id, row)).is_some_and(|done| done < position);

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use queen_model::PassedRange;
-use queen_record::ids::{Offset, PartitionId};
+use queen_record::ids::{Micros, Offset, PartitionId};
 
 use crate::matches::Selection;
 use crate::partition::Partition;
@@ -25,6 +25,20 @@ pub enum Skip {
     Filtered,
     /// The group conflates, and it is the replay of a message that a newer one had replaced.
     Superseded,
+}
+
+/// Whether a conflating group has got, or will get, a newer message than a given one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Successor {
+    /// There is none.
+    None,
+    /// There is one.
+    Exists,
+    /// It depends on an open transaction, or on messages that the filter has yet to evaluate.
+    Undecided,
+    /// Newer messages were removed, and nothing shows whether the group had received one.
+    Forgotten,
 }
 
 /// The messages of one partition that one group receives.
@@ -194,21 +208,58 @@ impl<'s> GroupLog<'s> {
 
     /// Whether the group receives a message that was pushed after this one, or may have before retention. Replays do not count.
     pub fn has_successor(&self, original: Offset) -> bool {
+        after(original) < self.start || self.successors(original).next().is_some()
+    }
+
+    /// The retained messages after this one that the group is known to receive, without replays.
+    fn successors(&self, original: Offset) -> impl Iterator<Item = Offset> {
         let (state, id) = (self.state, self.id);
         let own_copy = state.shared_copy(id, original).map(|copy| copy.offset);
-        let is_copy = |offset: &Offset| {
+        let is_copy = move |offset: &Offset| {
             own_copy == Some(*offset)
                 || state.addressed.contains_key(&(id, *offset))
                 || state.superseded.contains(&(id, *offset))
         };
         let next = |offset: &Offset| Some(self.first_known(after(*offset)));
         let later = std::iter::successors(next(&original), next);
-        after(original) < self.start
-            || later.take_while(|offset| *offset < self.row.next_offset()).any(|it| !is_copy(&it))
+        later.take_while(|offset| *offset < self.row.next_offset()).filter(move |it| !is_copy(it))
     }
 }
 
 impl State {
+    /// Unlike [`GroupLog::has_successor`], this infers nothing from offsets alone.
+    pub fn successor(
+        &self,
+        group: &crate::Group,
+        id: PartitionId,
+        row: &Partition,
+        original: Offset,
+    ) -> Successor {
+        let (log, cursor) = (self.group_log(&group.name, (id, row)), self.cursor(id, group.number));
+        let removed = after(original)..log.start;
+        let settled = cursor.and_then(crate::Cursor::released).map(|lease| lease.high);
+        let next = log.successors(original).next();
+        if next.is_some_and(|next| next < self.stable_end(id, row))
+            || settled.is_some_and(|offset| removed.contains(&offset))
+        {
+            return Successor::Exists;
+        }
+        let is_unevaluated = log.selection.zip(cursor).is_some_and(|(selection, cursor)| {
+            let first = cursor.wanted().max(log.start).max(after(original));
+            !selection.unevaluated(first..row.next_offset()).is_empty()
+        });
+        let has_not_moved = cursor.is_some_and(|cursor| {
+            cursor.wanted() == after(original) && cursor.live_lease(Micros(i64::MIN)).is_none()
+        });
+        if next.is_some() || is_unevaluated {
+            Successor::Undecided
+        } else if removed.is_empty() || has_not_moved {
+            Successor::None
+        } else {
+            Successor::Forgotten
+        }
+    }
+
     /// Whether conflating groups must skip a copy of this message, because they have got a newer message or will get one.
     pub fn is_superseded(&self, (id, row): (PartitionId, &Partition), original: Offset) -> bool {
         let group_of = |name: &str| self.queue_by_number(row.queue)?.group(name);

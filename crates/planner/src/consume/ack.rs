@@ -413,8 +413,16 @@ pub(super) fn judge(
     let is_withdrawn = conflated && is_withdrawn(view, part);
     let call = &*without_cancelled_verdicts(view, (call, &places), is_withdrawn);
     // The holder may be about to start on a cancelled message, so an ack of the one before must not end the lease.
+    // That cannot be so for one before a message that the call fails.
+    let failed = places.iter().zip(&call.items).filter_map(|(place, item)| match place {
+        Place::InRange(offset) if item.verdict >= Verdict::Failed => Some((*offset, item.verdict)),
+        _ => None,
+    });
+    let reached = failed.clone().map(|(offset, _)| offset).max().unwrap_or(Offset(0));
+    let last_dead = failed.filter(|it| it.1 == Verdict::Dead).map(|(offset, _)| offset).max();
     let skip_end = |position: i64| {
-        let rest = Offset((position + 1).cast_unsigned())..Offset((end + 1).cast_unsigned());
+        let rest =
+            Offset((position + 1).cast_unsigned()).max(reached)..Offset((end + 1).cast_unsigned());
         let cancelled = live.and_then(|_| view.first_cancelled(rest));
         cancelled.map_or(end, |offset| signed(offset) - 1)
     };
@@ -426,8 +434,14 @@ pub(super) fn judge(
         retry_limit: if rules.holds { u32::MAX } else { part.retry_limit(view, queue) },
         files_exhausted: queue.files_dead_letters,
     };
-    let verdicts: SmallVec<[_; 4]> =
-        places.iter().copied().zip(call.items.iter().map(|item| item.verdict)).collect();
+    let verdict = |(place, item): (&Place, &MessageAck)| match (*place, item.verdict) {
+        // The rejection of a cancelled message must not keep a later one from its dead letter.
+        (Place::InRange(at), Verdict::Retry) if Some(at) < last_dead && view.is_cancelled(at) => {
+            (Place::Below(at), Verdict::Completed)
+        }
+        other => other,
+    };
+    let verdicts: SmallVec<[_; 4]> = places.iter().zip(&call.items).map(verdict).collect();
     let may_give_up = call.items.iter().any(|item| item.verdict >= Verdict::Failed);
     let around = Surroundings {
         counts: part.failure_counts(),

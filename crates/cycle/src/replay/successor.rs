@@ -1,0 +1,45 @@
+//! Whether a newer message has replaced the original of a dead letter, for conflating groups (R5).
+
+use queen_record::ids::{Offset, PartitionId};
+use queen_state::{Group, State, Successor};
+
+use super::Context;
+
+/// Whether entries in flight append anything but marked copies to a partition.
+fn has_pushes_in_flight(cx: &Context, state: &State, id: PartitionId) -> bool {
+    let Some(row) = state.partition(id) else { return false };
+    let in_flight = cx.overlay.tip(state, id).map_or(0, |tip| tip.last_offset - row.last_offset);
+    let marked = cx.marked_copies.0.range((id, row.next_offset())..=(id, Offset(u64::MAX))).count();
+    usize::try_from(in_flight).is_ok_and(|count| count > marked)
+}
+
+/// Whether any group may have a newer message. Conflating groups then skip a copy for all groups.
+pub(super) fn is_superseded(
+    cx: &Context,
+    state: &State,
+    id: PartitionId,
+    original: Offset,
+) -> bool {
+    has_pushes_in_flight(cx, state, id)
+        || state.partition(id).is_some_and(|row| state.is_superseded((id, row), original))
+}
+
+/// The answer for the group that failed the message, whose dead letter depends on it.
+pub(super) fn of_group(
+    cx: &Context,
+    state: &State,
+    group: &Group,
+    id: PartitionId,
+    original: Offset,
+) -> Successor {
+    let Some(row) = state.partition(id).filter(|_| group.conflates()) else {
+        return Successor::None;
+    };
+    match state.successor(group, id, row, original) {
+        applied if applied == Successor::Exists || !has_pushes_in_flight(cx, state, id) => applied,
+        _ if group.filter().is_some() || cx.open_transactions.appends_to(id) => {
+            Successor::Undecided
+        }
+        _ => Successor::Exists,
+    }
+}
