@@ -19,6 +19,7 @@ mod reads;
 mod removal;
 mod state;
 mod streams;
+mod topics;
 mod traces;
 
 use std::sync::Arc;

@@ -96,6 +96,7 @@ forward! {
         fn held_partitions(query: &StopQuery) -> Vec<HeldGroup>;
         fn pauses(query: &StopQuery) -> Vec<Pause>;
         fn limits(scope: &LimitScope) -> Option<DeliveryLimits>;
+        fn tenants_with_quota() -> Vec<Tenant>;
         fn stored_limits(tenant: Tenant, queue: Option<&str>) -> Limited<Vec<StoredLimits>>;
         fn group_filter(tenant: Tenant, queue: &str, group: &str) -> Option<Arc<Filter>>;
         fn consumed_end(tenant: Tenant, queue: &str, partition: &str) -> u64;
@@ -133,7 +134,9 @@ forward! {
         fn set_limits(scope: LimitScope, limits: Option<DeliveryLimits>, deadline: Duration)
             -> Result<LimitsChanged, CallError>;
         fn patch_limits(scope: LimitScope, patch: queen_model::LimitsPatch, deadline: Duration)
-            -> Result<crate::LimitsPatched, CallError>;
+            -> Result<LimitsPatched, CallError>;
+        fn declare_group(declaration: GroupDeclaration, deadline: Duration)
+            -> Result<Option<bool>, CallError>;
         fn set_filter(change: FilterChange, deadline: Duration) -> Result<bool, CallError>;
         fn unread(tenant: Tenant, queue: String) -> Result<Option<u64>, CallError>;
         fn unread_by_queue(tenant: Tenant) -> Result<BTreeMap<String, u64>, CallError>;
@@ -215,6 +218,7 @@ forward! {
         fn history() -> History;
         fn foreign_backups() -> u64;
         fn last_backup() -> Option<Micros>;
+        fn count_fetched(tenant: Tenant, queue: &str, records: u64);
         fn queue_counters() -> Vec<QueueCounters>;
         fn is_standby_cluster() -> bool;
         fn queue_options(tenant: Tenant, queue: &str) -> Option<QueueOptions>;

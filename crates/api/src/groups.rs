@@ -3,7 +3,34 @@
 use std::sync::Arc;
 
 use queen_model::SubscriptionMode;
-use queen_record::ids::{Micros, Uuid};
+use queen_record::ids::{Micros, Tenant, Uuid};
+
+use crate::{Subscribe, WantedFilter};
+
+/// Creates a group on an existing queue, unless the group exists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupDeclaration {
+    /// The tenant.
+    pub tenant: Tenant,
+    /// Queue name.
+    pub queue: String,
+    /// Group name.
+    pub group: String,
+    /// Its start position.
+    pub start: Subscribe,
+    /// Whether it receives only the newest message of a partition.
+    pub conflation: bool,
+    /// Its filter. An existing group with another one, or with none, is a refusal.
+    pub filter: Option<WantedFilter>,
+}
+
+impl GroupDeclaration {
+    /// A group without conflation or a filter.
+    pub fn new(tenant: Tenant, queue: String, group: String, start: Subscribe) -> Self {
+        Self { tenant, queue, group, start, conflation: false, filter: None }
+    }
+}
 
 /// A stored subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -94,8 +94,8 @@ pub use filter::{LetterOrigin, PartitionFilter};
 pub use flags::Switches;
 pub use group_filters::{FilterChange, FilterConflict, WantedFilter};
 pub use groups::{
-    GroupDeleted, GroupOnQueue, GroupPartition, GroupSummary, LaggingCursor, Position,
-    SubscriptionView,
+    GroupDeclaration, GroupDeleted, GroupOnQueue, GroupPartition, GroupSummary, LaggingCursor,
+    Position, SubscriptionView,
 };
 pub use health::{Health, MemoryPressure, Place};
 pub use keys::{KeyOrder, KeyPage, KeyQuery, KeyRow, QueueCounters};

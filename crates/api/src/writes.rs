@@ -1,6 +1,5 @@
 //! The calls that change something.
 
-use std::future::Future;
 use std::time::Duration;
 
 use queen_model::RetryPolicy;
@@ -12,7 +11,6 @@ use crate::compat::fallback;
 use crate::*;
 
 /// The broker, as a front end sees it: what changes something, beside the reads.
-///
 /// A method's default exists only so that an implementation of an earlier release still compiles. The implementations in this
 /// workspace override every default, which `clippy::missing_trait_methods` enforces.
 #[expect(deprecated, reason = "the defaults serve implementations of earlier releases")]
@@ -192,7 +190,7 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         _scope: LimitScope,
         _patch: queen_model::LimitsPatch,
         _deadline: Duration,
-    ) -> impl Future<Output = Result<crate::LimitsPatched, CallError>> + Send {
+    ) -> impl Future<Output = Result<LimitsPatched, CallError>> + Send {
         async { Err(fallback::unsupported("patches of delivery limits")) }
     }
 
@@ -204,6 +202,20 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     /// The limits that have been set for a tenant or for one queue, from memory only.
     fn stored_limits(&self, _tenant: Tenant, _queue: Option<&str>) -> Limited<Vec<StoredLimits>> {
         Limited::whole(Vec::new())
+    }
+
+    /// Returns whether it created the group, or `None` if the queue does not exist.
+    fn declare_group(
+        &self,
+        _declaration: GroupDeclaration,
+        _deadline: Duration,
+    ) -> impl Future<Output = Result<Option<bool>, CallError>> + Send {
+        async { Err(fallback::unsupported("declarations of groups")) }
+    }
+
+    /// The tenants that have a quota, from memory only.
+    fn tenants_with_quota(&self) -> Vec<Tenant> {
+        Vec::new()
     }
 
     /// Changes the filter of a group; returns whether that created the group.

@@ -58,6 +58,10 @@ pub struct Change {
     pub differences: Vec<String>,
     /// How it can lose or repeat messages.
     pub risks: Vec<String>,
+    /// Other effects that may be unintended. They do not stop a script.
+    pub cautions: Vec<String>,
+    /// Whether to send the request again after all others, which fails if a client has undone it.
+    pub is_sent_again: bool,
     /// The request.
     pub request: Request,
     /// A request to send instead, which keeps concurrent changes. Earlier releases refuse it with 405.
@@ -78,7 +82,15 @@ impl Change {
             Some(_) if differences.is_empty() => return None,
             Some(_) => subject.to_owned(),
         };
-        Some(Self { subject, differences, risks: Vec::new(), request, patch: None })
+        Some(Self {
+            subject,
+            differences,
+            risks: Vec::new(),
+            cautions: Vec::new(),
+            is_sent_again: false,
+            request,
+            patch: None,
+        })
     }
 }
 

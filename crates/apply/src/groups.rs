@@ -1,76 +1,223 @@
-//! The filters of consumer groups.
+//! The existence and the filters of consumer groups.
 
 use std::collections::BTreeMap;
 
 use queen_filter::{Filter, Limits};
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use serde_json::{Map, Value, json};
 
-use crate::{Change, Get, Request};
+use crate::{Change, Get, Request, limits};
+
+const QUEUE_MODE: &str = "__QUEUE_MODE__";
+
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Group {
+    /// `all`, `new` or a time. Like `conflation`, it applies only when the group is created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) start: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) conflation: Option<bool>,
+    #[serde(rename = "where", skip_serializing_if = "Option::is_none")]
+    pub(crate) filter: Option<String>,
+    /// Whether its first limits start as a copy of the queue's. Default: true.
+    #[serde(rename = "inheritLimits", skip_serializing_if = "Option::is_none")]
+    pub(crate) inherits: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) limits: Option<limits::Limits>,
+}
+
+/// A group as the broker lists it.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Stored {
+    name: String,
+    queue_name: String,
+    #[serde(rename = "where")]
+    filter: Option<Box<RawValue>>,
+    kind: Option<String>,
+    subscription_mode: Option<String>,
+    subscription_timestamp: Option<String>,
+    subscription_created_at: Option<String>,
+    #[serde(default)]
+    conflation: bool,
+}
 
 /// Every group, by queue and name.
 #[derive(Default)]
-pub(crate) struct Filters(BTreeMap<String, BTreeMap<String, Option<Filter>>>);
+pub(crate) struct Listing(BTreeMap<String, BTreeMap<String, Stored>>);
 
-impl Filters {
+impl Listing {
     pub(crate) fn fetch(get: Get<'_>) -> Result<Self, String> {
-        #[derive(Deserialize)]
-        #[serde(rename_all = "camelCase")]
-        struct Row {
-            name: String,
-            queue_name: String,
-            #[serde(rename = "where")]
-            filter: Option<Box<RawValue>>,
-        }
         let mut all = Self::default();
-        for Row { name, queue_name, filter } in
-            Request::get(&["consumer-groups"]).read::<Vec<_>>(get)?
-        {
-            let filter = filter.map(|json| Filter::parse(json.get(), Limits::NONE)).transpose();
-            let filter =
-                filter.map_err(|error| format!("group {name} of queue {queue_name}: {error}"))?;
-            all.0.entry(queue_name).or_default().insert(name, filter);
+        for row in Request::get(&["consumer-groups"]).read::<Vec<Stored>>(get)? {
+            all.0.entry(row.queue_name.clone()).or_default().insert(row.name.clone(), row);
         }
         Ok(all)
     }
 
-    /// The filtered groups of a queue.
-    pub(crate) fn of_queue(&self, queue: &str) -> impl Iterator<Item = (&str, String)> {
-        let groups = self.0.get(queue).into_iter().flatten();
-        groups.filter_map(|(name, filter)| Some((&**name, source(filter.as_ref()?))))
+    pub(crate) fn get(&self, queue: &str, group: &str) -> Option<&Stored> {
+        self.0.get(queue)?.get(group)
     }
 
+    /// The groups of a queue that a file can create.
+    pub(crate) fn to_file(&self, queue: &str) -> Result<BTreeMap<String, Group>, String> {
+        let mut groups = BTreeMap::new();
+        for (name, stored) in self.0.get(queue).into_iter().flatten() {
+            let filter = stored.filter()?;
+            let conflation = stored.conflation.then_some(true);
+            // A Kafka consumer chooses its start itself.
+            let is_kafka = stored.kind.as_deref() == Some("kafka") && !stored.conflation;
+            if filter.is_none() && (is_kafka || stored.start().is_none()) {
+                continue;
+            }
+            let is_implied = |start| start == "new" && filter.is_some() && !stored.conflation;
+            let start = stored.start().filter(|start| !is_implied(*start)).map(str::to_owned);
+            groups.insert(name.clone(), Group { start, conflation, filter, ..Group::default() });
+        }
+        Ok(groups)
+    }
+
+    /// The changes of a queue's groups.
     pub(crate) fn plan(
         &self,
         queue: &str,
-        group: &str,
-        wanted: &str,
-    ) -> Result<Option<Change>, String> {
-        let subject = format!("group {group} of queue {queue}");
-        if group == "__QUEUE_MODE__" {
-            return Err(format!("{subject}: consumers without a group cannot have a filter"));
+        groups: &BTreeMap<String, Group>,
+    ) -> Result<Vec<Change>, String> {
+        let mut groups = Vec::from_iter(groups);
+        // Retention may remove the messages before a new group's start, so early starts go first.
+        groups.sort_by_key(|(_, group)| {
+            let start = group.start.as_deref().unwrap_or("new");
+            (start == "new", queen_time::parse(start))
+        });
+        let mut changes = Vec::new();
+        for (name, group) in groups {
+            changes.extend(group.plan(queue, name, self.get(queue, name))?);
         }
-        let filter =
-            Filter::parse(wanted, Limits::NONE).map_err(|error| format!("{subject}: {error}"))?;
-        let before = match self.0.get(queue).and_then(|groups| groups.get(group)) {
+        Ok(changes)
+    }
+}
+
+impl Stored {
+    /// `None` for a group that only pops partitions by name.
+    fn start(&self) -> Option<&str> {
+        if self.name == QUEUE_MODE {
+            Some("all")
+        } else if self.subscription_timestamp == self.subscription_created_at {
+            self.subscription_mode.as_deref()
+        } else {
+            self.subscription_timestamp.as_deref().or(self.subscription_mode.as_deref())
+        }
+    }
+
+    fn filter(&self) -> Result<Option<String>, String> {
+        let filter = self.filter.as_ref().map(|json| normalized(json.get())).transpose();
+        filter.map_err(|error| format!("{}: {error}", subject(&self.queue_name, &self.name)))
+    }
+}
+
+impl Group {
+    /// Whether the file creates it if it is missing.
+    pub(crate) fn is_declared(&self) -> bool {
+        self.start.is_some() || self.filter.is_some()
+    }
+
+    fn check(&self, name: &str) -> Result<(), &'static str> {
+        match self.start.as_deref() {
+            _ if name == QUEUE_MODE && self.filter.is_some() => {
+                Err("consumers without a group cannot have a filter")
+            }
+            None if self.conflation.is_some() => Err("conflation needs a start"),
+            Some(start)
+                if name == QUEUE_MODE && (start != "all" || self.conflation == Some(true)) =>
+            {
+                Err("consumers without a group always start at all, and have no conflation")
+            }
+            None | Some("all" | "new") => Ok(()),
+            Some(time) => queen_time::parse(time)
+                .map(drop)
+                .ok_or(r#"start must be "all", "new" or a time such as "2026-01-31T10:00:00Z""#),
+        }
+    }
+
+    fn plan(
+        &self,
+        queue: &str,
+        name: &str,
+        stored: Option<&Stored>,
+    ) -> Result<Option<Change>, String> {
+        let subject = subject(queue, name);
+        self.check(name).map_err(|error| format!("{subject}: {error}"))?;
+        let filter = self.filter.as_deref().map(normalized).transpose();
+        let filter = filter.map_err(|error| format!("{subject}: {error}"))?;
+        if stored.is_none() && self.start.is_some() {
+            let fields = [
+                ("start", json!(self.start)),
+                ("conflation", json!(self.conflation)),
+                ("where", json!(self.filter)),
+            ];
+            let given = fields.into_iter().filter(|(_, value)| !value.is_null());
+            let body: Value =
+                given.map(|(name, value)| (name.to_owned(), value)).collect::<Map<_, _>>().into();
+            let request = Request::new(
+                "PUT",
+                &["consumer-groups", name, "queues", queue],
+                Some(body.clone()),
+            );
+            return Ok(Change::between(&subject, (None, &body), request));
+        }
+        let Some(filter) = filter else { return Ok(None) };
+        let before = match stored.map(Stored::filter).transpose()? {
             Some(None) => {
                 return Err(format!(
                     "{subject} has no filter, and its consumers expect every message: give the filter to a new group"
                 ));
             }
-            Some(Some(before)) => Some(json!({"where": source(before)})),
+            Some(Some(before)) => Some(json!({"where": before})),
             None => None,
         };
-        let body = json!({"queue": queue, "where": wanted});
-        let request = Request::new("POST", &["consumer-groups", group, "subscription"], Some(body));
-        let after = json!({"where": source(&filter)});
+        let body = json!({"queue": queue, "where": self.filter});
+        let request = Request::new("POST", &["consumer-groups", name, "subscription"], Some(body));
         let risk = before
             .is_some()
             .then(|| "the group skips later messages that only the old filter matches".to_owned());
-        let change = Change::between(&subject, (before.as_ref(), &after), request);
+        let change =
+            Change::between(&subject, (before.as_ref(), &json!({"where": filter})), request);
         Ok(change.map(|change| Change { risks: risk.into_iter().collect(), ..change }))
     }
+
+    /// Describes how the group will differ from what the file suggests.
+    pub(crate) fn warning(
+        &self,
+        queue: &str,
+        name: &str,
+        stored: Option<&Stored>,
+    ) -> Option<String> {
+        let problem = match stored {
+            None if !self.is_declared() => {
+                "does not exist until its first pop, so it can miss messages, and retention does \
+                 not wait for it: to create it now, add start = \"all\" or start = \"new\""
+            }
+            Some(stored) if self.start.is_some() && stored.start().is_none() => {
+                "exists only in the partitions that it has used, and stays so: it can miss messages \
+                 of the others"
+            }
+            Some(stored) if self.conflation.is_some_and(|it| it != stored.conflation) => {
+                "exists with another value of conflation, and keeps it"
+            }
+            _ => return None,
+        };
+        Some(format!("{} {problem}", subject(queue, name)))
+    }
+}
+
+fn subject(queue: &str, group: &str) -> String {
+    format!("group {group} of queue {queue}")
+}
+
+fn normalized(filter: &str) -> Result<String, String> {
+    Filter::parse(filter, Limits::NONE).map(|it| source(&it)).map_err(|error| error.to_string())
 }
 
 /// The text form, or JSON for a filter that text cannot express.

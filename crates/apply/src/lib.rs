@@ -1,7 +1,7 @@
 //! The file of `queen apply`, and the requests that bring a broker to the state in it.
 //!
 //! This crate does no I/O. It reads the broker's state through a function, and returns requests for the caller to send.
-//! `options`, `limits`, `groups` and `timers` each compare one part of a queue. A whole file is checked before the first request
+//! `options`, `topics`, `limits`, `groups` and `timers` each compare one part of a queue. A whole file is checked before the first request
 //! is returned.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "an error is a message for the user")]
@@ -12,6 +12,7 @@ mod limits;
 mod options;
 mod risks;
 mod timers;
+mod topics;
 
 use std::collections::BTreeMap;
 
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 pub use change::{Change, Get, Request};
+use groups::Group;
 pub use risks::{new_deletions, other_risks};
 
 /// The contents of a file.
@@ -27,6 +29,9 @@ pub use risks::{new_deletions, other_risks};
 pub struct Document {
     /// Required, so that a template that produced nothing is an error.
     queues: BTreeMap<String, Queue>,
+    /// What [`Document::fetch`] has found, and a file cannot have.
+    #[serde(skip)]
+    omissions: Vec<String>,
 }
 
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -34,23 +39,13 @@ pub struct Document {
 struct Queue {
     options: Map<String, Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    kafka: Option<topics::Topic>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     limits: Option<limits::Limits>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     groups: BTreeMap<String, Group>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     timers: BTreeMap<String, timers::Timer>,
-}
-
-#[derive(Debug, Default, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-struct Group {
-    #[serde(rename = "where", skip_serializing_if = "Option::is_none")]
-    filter: Option<String>,
-    /// Whether its first limits start as a copy of the queue's. Default: true.
-    #[serde(rename = "inheritLimits", skip_serializing_if = "Option::is_none")]
-    inherits: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    limits: Option<limits::Limits>,
 }
 
 impl Document {
@@ -81,14 +76,19 @@ impl Document {
 
     /// The state of every queue that the caller may list.
     pub fn fetch(get: Get<'_>) -> Result<Self, String> {
-        let (filters, mut queues) = (groups::Filters::fetch(get)?, BTreeMap::new());
+        let groups = groups::Listing::fetch(get)?;
+        let mut queues = BTreeMap::new();
+        let mut omissions = Vec::new();
         for name in options::queue_names(get)? {
             // It may have been deleted since it was listed.
             let Some(stored) = options::fetch(get, &name)? else { continue };
-            let mut queue = Queue { options: options::to_file(&stored), ..Queue::default() };
-            for (group, filter) in filters.of_queue(&name) {
-                queue.groups.entry(group.to_owned()).or_default().filter = Some(filter);
-            }
+            let mut queue = Queue {
+                options: options::to_file(&stored.options),
+                kafka: stored.topic.as_ref().and_then(topics::Stored::to_file),
+                groups: groups.to_file(&name)?,
+                ..Queue::default()
+            };
+            omissions.extend(stored.topic.and_then(|topic| topic.omission(&name)));
             let stored = limits::fetch(get, &name)?;
             let inherited = limits::Limits::inherited(None, &stored);
             for (group, stored) in stored {
@@ -104,7 +104,48 @@ impl Document {
             queue.timers = timers::fetch_recurring(get, &name)?;
             queues.insert(name, queue);
         }
-        Ok(Self { queues })
+        Ok(Self { queues, omissions })
+    }
+
+    /// Removes every `start`, for a broker that cannot declare groups.
+    pub fn omit_starts(&mut self) {
+        for (name, queue) in &mut self.queues {
+            if queue.groups.values().any(|group| group.start.is_some()) {
+                self.omissions.push(format!(
+                    "the file omits the start of the groups of queue {name}, because the node's \
+                     release cannot declare groups"
+                ));
+            }
+            queue.groups.retain(|_, group| {
+                (group.start, group.conflation) = (None, None);
+                group.filter.is_some() || group.limits.is_some()
+            });
+        }
+    }
+
+    /// Describes the parts of the fetched state that the file lacks.
+    pub fn omissions(&self) -> &[String] {
+        &self.omissions
+    }
+
+    /// Describes how the broker will still differ from what the file suggests. A read that fails
+    /// is a warning too, because applying the file does not depend on it.
+    pub fn warnings(&self, get: Get<'_>) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let has_groups = self.queues.values().any(|queue| !queue.groups.is_empty());
+        let listing = has_groups.then(|| groups::Listing::fetch(get));
+        if let Some(Err(error)) = &listing {
+            warnings.push(format!("cannot check whether the file's groups exist: {error}"));
+        }
+        for (name, queue) in &self.queues {
+            if let Some(Ok(listing)) = &listing {
+                for (group, wanted) in &queue.groups {
+                    warnings.extend(wanted.warning(name, group, listing.get(name, group)));
+                }
+            }
+            warnings.extend(timers::warnings(get, name, &queue.timers));
+        }
+        warnings
     }
 
     /// Names the timers that leave their payload as it is.
@@ -118,18 +159,25 @@ impl Document {
     /// The changes that the broker needs, in the order in which to send them.
     pub fn plan(&self, get: Get<'_>) -> Result<Vec<Change>, String> {
         let mut groups = self.queues.values().flat_map(|queue| queue.groups.values());
-        let has_filters = groups.any(|group| group.filter.is_some());
-        let filters = has_filters.then(|| groups::Filters::fetch(get)).transpose()?;
-        let (filters, mut changes) = (filters.unwrap_or_default(), Vec::new());
+        let listing = groups.any(Group::is_declared).then(|| groups::Listing::fetch(get));
+        let listing = listing.transpose()?.unwrap_or_default();
+        let mut changes = Vec::new();
         for (name, queue) in &self.queues {
-            let stored = options::fetch(get, name)?;
-            changes.extend(options::plan(name, &queue.options, stored.as_ref())?);
-            changes.extend(queue.plan_limits(get, name)?);
-            for (group, Group { filter, .. }) in &queue.groups {
-                if let Some(filter) = filter {
-                    changes.extend(filters.plan(name, group, filter)?);
-                }
+            let mut stored = options::fetch(get, name)?;
+            // It is first, so that Kafka clients never see a new queue with the default number.
+            if let Some(topic) = &queue.kafka {
+                changes.extend(topic.plan(name, stored.as_mut())?);
             }
+            let options =
+                options::plan(name, &queue.options, stored.as_ref().map(|it| &it.options))?;
+            let groups = listing.plan(name, &queue.groups)?;
+            // A group needs its queue, but must exist before a stricter retention applies.
+            if options.as_ref().is_some_and(|change| !change.risks.is_empty()) {
+                changes.extend(groups.into_iter().chain(options));
+            } else {
+                changes.extend(options.into_iter().chain(groups));
+            }
+            changes.extend(queue.plan_limits(get, name)?);
             for (key, timer) in &queue.timers {
                 changes.extend(timer.plan(get, name, key)?);
             }
@@ -193,6 +241,10 @@ mod tests {
             ("groups.g.limits.maxBacklog = 5", "only the queue's limits"),
             ("groups.g.where = 'data.a >'", "group g of queue q"),
             ("groups.__QUEUE_MODE__.where = 'data.a > 1'", "cannot have a filter"),
+            ("groups.g.start = 'al'", "start must be"),
+            ("groups.g.conflation = true", "needs a start"),
+            ("groups.__QUEUE_MODE__.start = 'new'", "always start at all"),
+            ("kafka.partitions = 0", "from 1 to 10000"),
             ("groups.''.where = 'data.a > 1'", "is empty"),
             ("timers.t = { cron = '61 * * * *', payload = '1' }", "timer t of queue q"),
             ("timers.t = { cron = '@daily', payload = 'text' }", "payload is not JSON"),

@@ -121,6 +121,14 @@ impl Limits {
         if group.is_some() && after.has_caps() {
             return Err(format!("{subject}: only the queue's limits can have a maxBacklog"));
         }
+        let has_keys =
+            |it: &&DeliveryLimits| it.separator.is_some() || it.per_key != Limit::default();
+        let regroups = own.filter(has_keys).is_some_and(|it| it.separator != after.separator);
+        let cautions = Vec::from_iter(regroups.then(|| {
+            "another separator puts the partitions into other keys, so the limits and caps of the \
+             present keys stop applying to them"
+                .to_owned()
+        }));
         let (before, after) = (own.map(|own| json!(Self::of(own))), json!(Self::of(&after)));
         let request = Request::new("PUT", &["limits", queue], Some(after.clone()));
         let request = request.with("consumerGroup", group);
@@ -128,6 +136,6 @@ impl Limits {
             .with("consumerGroup", group)
             .with("inherit", (group.is_some() && start.is_none()).then_some("false"));
         let change = Change::between(&subject, (before.as_ref(), &after), request);
-        Ok(change.map(|change| Change { patch: Some(patch), ..change }))
+        Ok(change.map(|change| Change { patch: Some(patch), cautions, ..change }))
     }
 }

@@ -7,6 +7,7 @@ use queen_transfer::{option_to_json, options_from_json, options_to_json};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use crate::topics;
 use crate::{Change, Get, Request, new_deletions, other_risks};
 
 const RETRY_DELAY: &str = "retryDelay";
@@ -25,8 +26,14 @@ pub(crate) fn queue_names(get: Get<'_>) -> Result<Vec<String>, String> {
     Ok(rows.queues.into_iter().map(|row| row.name).collect())
 }
 
+/// A queue as the broker shows it.
+pub(crate) struct Stored {
+    pub(crate) options: StoredOptions,
+    pub(crate) topic: Option<topics::Stored>,
+}
+
 /// `None` if the queue does not exist.
-pub(crate) fn fetch(get: Get<'_>, queue: &str) -> Result<Option<StoredOptions>, String> {
+pub(crate) fn fetch(get: Get<'_>, queue: &str) -> Result<Option<Stored>, String> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Detail {
@@ -35,9 +42,14 @@ pub(crate) fn fetch(get: Get<'_>, queue: &str) -> Result<Option<StoredOptions>, 
         options: Map<String, Value>,
         #[serde(default)]
         retry_policy: Map<String, Value>,
+        #[serde(default)]
+        kafka_topic: bool,
+        #[serde(default)]
+        kafka: topics::Stored,
     }
     let request = Request::get(&["resources", "queues", queue]).with("limit", Some("1"));
-    let Some(Detail { namespace, task, mut options, retry_policy }) = request.read_if_found(get)?
+    let Some(Detail { namespace, task, mut options, retry_policy, kafka_topic, kafka }) =
+        request.read_if_found(get)?
     else {
         return Ok(None);
     };
@@ -46,7 +58,16 @@ pub(crate) fn fetch(get: Get<'_>, queue: &str) -> Result<Option<StoredOptions>, 
     let has_delay = retry_policy.get("source").is_some_and(|source| source == "queue");
     options
         .retain(|name, _| QueueOption::named(name).is_some() && (has_delay || name != RETRY_DELAY));
-    merged(&StoredOptions::default(), &options).map(Some)
+    // The broker stores a number below an option's floor, and acts on the floor. A file refuses it.
+    for (name, value) in &mut options {
+        if let Some(OptionRange::Floor(min)) = QueueOption::named(name).map(|it| it.range)
+            && value.as_i64().is_some_and(|number| number < min)
+        {
+            *value = min.into();
+        }
+    }
+    let options = merged(&StoredOptions::default(), &options)?;
+    Ok(Some(Stored { options, topic: kafka_topic.then_some(kafka) }))
 }
 
 /// The preset, and what differs from it.

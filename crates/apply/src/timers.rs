@@ -11,6 +11,9 @@ use serde_json::{Value, json};
 
 use crate::{Change, Get, Request};
 
+/// A queue can have millions of timers that fire once, and they are listed with the others.
+const SEARCHED_PAGES_MAX: usize = 100;
+
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Timer {
@@ -67,25 +70,57 @@ pub(crate) fn fetch_recurring(
     get: Get<'_>,
     queue: &str,
 ) -> Result<BTreeMap<String, Timer>, String> {
+    let mut keys = Vec::new();
+    list_recurring(get, queue, usize::MAX, &mut keys)?;
+    let mut timers = BTreeMap::new();
+    for key in keys {
+        let stored = Stored::fetch(get, queue, &key)?.filter(|it| it.cron.is_some());
+        timers.extend(stored.map(|stored| (key, stored.to_file())));
+    }
+    Ok(timers)
+}
+
+/// Names the recurring timers of a queue that the file lacks.
+pub(crate) fn warnings(get: Get<'_>, queue: &str, named: &BTreeMap<String, Timer>) -> Vec<String> {
+    let mut keys = Vec::new();
+    let failure = list_recurring(get, queue, SEARCHED_PAGES_MAX, &mut keys).err().map(|error| {
+        format!("queue {queue} may have recurring timers that are not in the file: {error}")
+    });
+    keys.retain(|key| !named.contains_key(key));
+    let others = (!keys.is_empty()).then(|| {
+        format!(
+            "queue {queue} has recurring timers that are not in the file, and they keep firing: {}. \
+             If one was renamed, end the old one with `queen timer cancel`",
+            keys.join(", ")
+        )
+    });
+    others.into_iter().chain(failure).collect()
+}
+
+/// Adds to `keys`, which keeps those that were found before an error.
+fn list_recurring(
+    get: Get<'_>,
+    queue: &str,
+    pages_max: usize,
+    keys: &mut Vec<String>,
+) -> Result<(), String> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Page {
         rows: Vec<Stored>,
         next_after: Option<String>,
     }
-    let (mut timers, mut after) = (BTreeMap::new(), None);
-    loop {
+    let mut after = None;
+    for _ in 0..pages_max {
         let request = Request::get(&["timers", queue]).with("limit", Some("1000"));
         let Page { rows, next_after } = request.with("after", after.as_deref()).read(get)?;
-        for row in rows.into_iter().filter(|row| row.cron.is_some()) {
-            let stored = Stored::fetch(get, queue, &row.timer_key)?.filter(|it| it.cron.is_some());
-            timers.extend(stored.map(|stored| (row.timer_key, stored.to_file())));
-        }
+        keys.extend(rows.into_iter().filter(|row| row.cron.is_some()).map(|row| row.timer_key));
         if next_after.is_none() {
-            return Ok(timers);
+            return Ok(());
         }
         after = next_after;
     }
+    Err("it has too many timers to search them all".to_owned())
 }
 
 impl Timer {

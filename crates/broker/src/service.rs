@@ -329,6 +329,19 @@ impl Api for Broker {
         service.call(deadline, |reply| Command::PatchLimits(scope, patch.into(), reply)).await
     }
 
+    async fn declare_group(
+        &self,
+        declaration: queen_api::GroupDeclaration,
+        deadline: Duration,
+    ) -> Result<Option<bool>, CallError> {
+        let service = &self.shared.service;
+        service.call(deadline, |reply| Command::DeclareGroup(declaration.into(), reply)).await
+    }
+
+    fn tenants_with_quota(&self) -> Vec<Tenant> {
+        self.shared.data.state.read().tenants_with_quota().collect()
+    }
+
     async fn set_filter(
         &self,
         change: queen_api::FilterChange,

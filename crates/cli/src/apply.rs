@@ -6,13 +6,15 @@ use std::path::{Path, PathBuf};
 use queen_apply::{Change, Document, Request};
 
 use crate::backup::{open, said};
-use crate::confirm::Confirmation;
+use crate::confirm::{Confirmation, is_interactive};
 use crate::failure::Failure;
 use crate::node::{Call, CallError, Connection, Node};
 use crate::output::{Output, print_line};
 use crate::{counted, escape, input, note, retry};
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
+/// A node that supports this cluster version can declare groups.
+const DECLARATIONS_VERSION: u64 = 11;
 
 /// The arguments of `queen apply`.
 #[derive(Debug, clap::Args)]
@@ -26,6 +28,7 @@ The file is TOML:
   [queues.orders]
   options = { preset = "recommended", leaseTime = 30 }
   limits.perKey = { separator = "/", maxInFlight = 4 }
+  groups.billing.start = "all"
   groups.audit.where = "data.amount > 100"
   timers.nightly = { cron = "0 3 * * *", payload = '{"job":"settle"}' }
 
@@ -55,9 +58,15 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
         reply => reply.map(|reply| Some(reply.into_body())).map_err(|error| error.text),
     };
     let Some(document) = document else {
-        return print(&Document::fetch(&get).map_err(Failure::said)?);
+        let mut document = Document::fetch(&get).map_err(Failure::said)?;
+        // The printed file must apply to the release that it came from.
+        if lacks_declarations(&node) {
+            document.omit_starts();
+        }
+        return print(&document);
     };
     let changes = document.plan(&get).map_err(Failure::said)?;
+    warn(&document.warnings(&get));
     if changes.is_empty() {
         return print_line("nothing differs");
     }
@@ -66,22 +75,57 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     if args.check {
         return Err(Failure::said(format!("the file needs {count}")));
     }
-    if !args.confirmation.yes && changes.iter().any(|change| !change.risks.is_empty()) {
-        args.confirmation.ask("the changes that are marked with ! can lose or repeat messages")?;
-        // The answer applies only to the changes that were shown.
-        if document.plan(&get).map_err(Failure::said)? != changes {
-            return Err(Failure::said("the state has changed meanwhile: run the command again"));
-        }
+    // The answer applies only to the changes that were shown.
+    if confirm(&args.confirmation, &changes)?
+        && document.plan(&get).map_err(Failure::said)? != changes
+    {
+        return Err(Failure::said("the state has changed meanwhile: run the command again"));
     }
     for (done, change) in changes.iter().enumerate() {
         send(&node, change).map_err(|error| {
+            let is_old = error.status == Some(405) || error.status == Some(404) && !error.is_missing();
+            let advice = if is_old { " (upgrade all nodes first)" } else { "" };
             Failure::said(format!(
-                "{}: {}; applied {done} of {count}, and another run continues with the rest",
+                "{}: {}{advice}; applied {done} of {count}, and another run continues with the rest",
                 change.subject, error.text
             ))
         })?;
     }
+    for change in changes.iter().filter(|change| change.is_sent_again) {
+        send(&node, change)
+            .map_err(|error| Failure::said(format!("{}: {}", change.subject, error.text)))?;
+    }
     print_line(&format!("applied {count}"))
+}
+
+/// Returns whether it has waited for an answer.
+fn confirm(confirmation: &Confirmation, changes: &[Change]) -> Result<bool, Failure> {
+    let is_risky = changes.iter().any(|change| !change.risks.is_empty());
+    if is_risky {
+        confirmation.ask("the changes that are marked with ! can lose or repeat messages")?;
+    }
+    let cautions: Vec<_> = changes
+        .iter()
+        .flat_map(|change| change.cautions.iter().map(|it| format!("{}: {it}", change.subject)))
+        .collect();
+    if !cautions.is_empty() {
+        confirmation.ask_or_warn(&cautions.join("; "))?;
+    }
+    Ok((is_risky || !cautions.is_empty()) && !confirmation.yes && is_interactive())
+}
+
+fn warn(warnings: &[String]) {
+    for warning in warnings {
+        note(&format!("warning: {warning}"));
+    }
+}
+
+/// False if the node does not tell its version, for example behind a proxy.
+fn lacks_declarations(node: &Node) -> bool {
+    let reply = node.call(&Call::get(&["health"])).ok();
+    let health = reply.and_then(|reply| reply.read::<serde_json::Value>().ok());
+    let version = health.and_then(|health| health.pointer("/raft/kinds")?.as_u64());
+    version.is_some_and(|version| version < DECLARATIONS_VERSION)
 }
 
 fn send(node: &Node, change: &Change) -> Result<(), CallError> {
@@ -113,7 +157,7 @@ fn show(changes: &[Change]) -> Result<(), Failure> {
     let shown = changes.iter().try_for_each(|change| {
         output.line(&escape::text(&change.subject))?;
         let differences = change.differences.iter().map(|line| format!("    {line}"));
-        let risks = change.risks.iter().map(|risk| format!("  ! {risk}"));
+        let risks = change.risks.iter().chain(&change.cautions).map(|risk| format!("  ! {risk}"));
         differences.chain(risks).try_for_each(|line| output.line(&escape::text(&line)))
     });
     shown.and_then(|()| output.flush()).map_err(|failure| match failure {
@@ -128,6 +172,7 @@ fn print(document: &Document) -> Result<(), Failure> {
         output.line(&if is_terminal { escape::text(line) } else { line.into() })?;
     }
     output.flush()?;
+    warn(document.omissions());
     for timer in document.timers_without_payload() {
         note(&format!("warning: the payload of {timer} is not JSON, so the file omits it"));
     }

@@ -14,7 +14,7 @@ pub(crate) struct Confirmation {
 }
 
 /// With any stream redirected, a script may be capturing the question and would wait forever.
-fn is_interactive() -> bool {
+pub(crate) fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal()
 }
 

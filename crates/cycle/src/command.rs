@@ -9,6 +9,7 @@ use queen_api::{
 };
 use queen_lookup::{Answer, Found};
 use queen_planner::cleanup::{Compacted, CompactionStep, Trim};
+use queen_planner::consume::LimitScan;
 use queen_planner::push::PushPart;
 use queen_planner::retention::Proposal;
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
@@ -54,6 +55,8 @@ pub enum Command {
     SetLimits(LimitScope, Option<Box<queen_model::DeliveryLimits>>, Reply<LimitsChanged>),
     /// Asks which limit keeps each of these partitions waiting.
     ExplainLimits(Vec<CursorName>, Reply<Vec<Option<Throttle>>>),
+    /// Takes one step of a search for the limits that are reached.
+    ScanLimits(LimitScan, Reply<LimitScan>),
     /// Changes the filter of a group. The reply says whether that created the group.
     SetFilter(Box<queen_api::FilterChange>, Reply<bool>),
     /// Asks whether messages await evaluation for a filtered group: tenant, queue and group.
@@ -132,6 +135,8 @@ pub enum Command {
     Configure(Box<super::ConfigureCommand>, queen_model::RetryPatch),
     /// Changes single fields of the delivery limits of a scope.
     PatchLimits(LimitScope, Box<queen_model::LimitsPatch>, Reply<queen_api::LimitsPatched>),
+    /// Creates a group unless it exists. The reply is `None` if the queue does not exist.
+    DeclareGroup(Box<queen_api::GroupDeclaration>, Reply<Option<bool>>),
 }
 
 /// The pattern of every deprecated variant, so that matches stay exhaustive.
@@ -164,6 +169,7 @@ impl Command {
             | Self::Declare(_)
             | Self::ConfigureQueue(..)
             | Self::Pause(..)
+            | Self::DeclareGroup(..)
             | Self::SetFilter(..)
             | Self::PatchLimits(..)
             | Self::SetLimits(..) => "configure",
@@ -178,6 +184,7 @@ impl Command {
             Self::Abandon(_)
             | Self::GiveBack(_)
             | Self::ExplainLimits(..)
+            | Self::ScanLimits(..)
             | Self::IsScanning(..)
             | Self::Retention(_)
             | Self::Compact(..)

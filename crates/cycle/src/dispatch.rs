@@ -14,6 +14,7 @@ use super::{
 };
 
 impl Cycle {
+    #[expect(clippy::too_many_lines, reason = "one arm for each command")]
     pub(super) fn take_command(
         &mut self,
         state: &State,
@@ -58,6 +59,9 @@ impl Cycle {
             Command::SetLimits(scope, limits, reply) => {
                 throttle::set_limits(cx, state, draft, (scope, limits), reply);
             }
+            Command::DeclareGroup(declaration, reply) => {
+                super::groups::declare(cx, state, draft, &declaration, reply);
+            }
             Command::SetFilter(change, reply) => {
                 filters::set_filter(cx, state, draft, &change, reply);
             }
@@ -66,6 +70,10 @@ impl Cycle {
             }
             Command::FilterAnswer(FilterAnswer::Scanned(scan)) => {
                 filters::scanned(cx, state, draft, scan);
+            }
+            Command::ScanLimits(mut scan, reply) => {
+                cx.engine.scan_limits(state, &mut scan);
+                drop(reply.send(Ok(scan)));
             }
             Command::ExplainLimits(names, reply) => {
                 throttle::explain_limits(cx, state, &names, reply);

@@ -116,17 +116,11 @@ fn create_filtered(
         return Err(Refusal::BadRequest("where requires a consumerGroup".to_owned()));
     }
     cx.features.require(Feature::Filters, "where")?;
-    let Some(view) = cx.overlay.queue(state, tenant, name) else {
+    if cx.overlay.queue(state, tenant, name).is_none() {
         let text = "the queue does not exist: create it before a filtered group";
         return Err(FilterConflict::NoQueue.refusal(text));
-    };
-    let is_deleted = view.in_flight || cx.overlay.is_group_deleted(tenant, name, group);
-    let applied = state.queue(tenant, name).and_then(|row| row.group(group));
-    let number = cx.engine.group(tenant, name, group);
-    if applied.is_some_and(|applied| applied.is_consumer() && !is_deleted)
-        || cx.overlay.subscription(state, tenant, name, group).is_some()
-        || cx.engine.has_parts(number)
-    {
+    }
+    if super::groups::exists(cx, state, tenant, name, group) {
         let text = "the group exists without a filter: use another name for the filtered group";
         return Err(FilterConflict::Mismatch.refusal(text));
     }

@@ -26,6 +26,7 @@ mod encryption;
 mod ephemeral;
 mod filters;
 mod flags;
+mod groups;
 mod hashes;
 mod idempotency;
 mod import;

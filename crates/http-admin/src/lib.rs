@@ -13,6 +13,7 @@ mod backup;
 pub mod configure;
 mod control;
 mod dead_letters;
+mod declarations;
 mod expiry;
 mod groups;
 mod limits;
@@ -29,5 +30,5 @@ mod switches;
 mod transfer;
 
 queen_http_core::routes_of! {
-    pub mod backup, configure, control, dead_letters, dead_letters::bulk, expiry, groups, limits, link, members, queues, quota, raft, removal, retries, switches, transfer,
+    pub mod backup, configure, control, dead_letters, dead_letters::bulk, declarations, expiry, groups, limits, link, members, queues, quota, raft, removal, retries, switches, transfer,
 }

@@ -184,7 +184,9 @@ async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
         let is_excluded = excluded.get(at) == Some(&true);
         PartitionRow { unread: if is_excluded { row.counts.total } else { 0 }, ..partition(row) }
     });
+    let topic = call.api()?.kafka_topic(call.tenant, &queue.name);
     let response = QueueResponse {
+        kafka: topic.map(|(partitions, configs)| KafkaTopic { partitions, configs }),
         kafka_topic: call.api()?.is_kafka_topic(call.tenant, &queue.name),
         id: Id(queue.id),
         name: &queue.name,
@@ -208,6 +210,8 @@ pub(crate) struct QueueResponse<'a> {
     /// Present if Kafka clients use the queue as a topic.
     #[serde(skip_serializing_if = "Not::not")]
     kafka_topic: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kafka: Option<KafkaTopic>,
     id: Id,
     name: &'a str,
     namespace: &'a str,
@@ -221,6 +225,14 @@ pub(crate) struct QueueResponse<'a> {
     retained_bytes: i64,
     #[serde(skip_serializing_if = "Not::not")]
     partitions_truncated: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct KafkaTopic {
+    /// The number of partitions that Kafka clients see.
+    partitions: i32,
+    /// The names of the topic configs that Kafka clients have set.
+    configs: Vec<String>,
 }
 
 #[derive(Serialize, ToSchema)]

@@ -5,7 +5,8 @@ use std::num::NonZeroU32;
 
 use parking_lot::Mutex;
 use queen_access::Need;
-use queen_api::kafka::{segments_key, topic_key};
+pub(crate) use queen_api::kafka::is_topic_name as is_name;
+use queen_api::kafka::{DECLARED_PARTITIONS_MAX, check_new_topic_name, segments_key, topic_key};
 use queen_api::{Api, Expiry, QueueChange};
 use queen_kafka_wire::request::TopicId;
 use queen_model::{CleanupOptions, Feature, Features, OptionChanges, QueueOptions};
@@ -18,13 +19,7 @@ use crate::error::{Code, Failure};
 use crate::lead::Lead;
 use crate::rows;
 
-const NAME_BYTES_MAX: usize = 249;
-/// The partitions that a client may ask for.
-const DECLARED_PARTITIONS_MAX: i32 = 10_000;
 pub(crate) const DEFAULT_POLICY: &str = "delete";
-/// Kafka's own topics. Tools that find one of them expect Kafka's records in it.
-const RESERVED: [&str; 4] =
-    ["__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata"];
 const NAMES_CACHED_MAX: usize = 65_536;
 
 /// The names of the topics that were last asked for by ID. A name may since have gone to another topic.
@@ -61,6 +56,9 @@ pub(crate) struct Topic {
     pub(crate) cluster_version: u32,
     /// False for a queue that no Kafka client has written to or committed in.
     pub(crate) has_row: bool,
+    /// The version of the row that was read, or 0. An HTTP request can change the row without
+    /// [`Lead::topics`]. `None` for a new topic, which replaces the row of a deleted queue.
+    pub(crate) row_version: Option<u64>,
 }
 
 impl Topic {
@@ -79,6 +77,7 @@ impl Topic {
             has_segments: false,
             cluster_version: 0,
             has_row: false,
+            row_version: None,
         }
     }
 
@@ -92,24 +91,8 @@ impl Topic {
     }
 }
 
-/// Queues with other names are hidden.
-pub(crate) fn is_name(name: &str) -> bool {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    (1..=NAME_BYTES_MAX).contains(&name.len())
-        && name.bytes().all(is_allowed)
-        && name != "."
-        && name != ".."
-}
-
 pub(crate) fn check_new_name(name: &str) -> Result<(), Failure> {
-    let rule = if RESERVED.contains(&name) {
-        "this name is reserved for one of Kafka's internal topics"
-    } else if is_name(name) {
-        return Ok(());
-    } else {
-        "a topic name has 1 to 249 letters, digits, '.', '_' or '-'"
-    };
-    Err(Failure::new(Code::InvalidTopicException, rule))
+    check_new_topic_name(name).map_err(|rule| Failure::new(Code::InvalidTopicException, rule))
 }
 
 pub(crate) fn check_partitions(count: i32) -> Result<i32, Failure> {
@@ -127,7 +110,7 @@ impl<A: Api> Call<'_, A> {
     pub(crate) fn topic(&self, name: &str) -> Result<Topic, Failure> {
         let queue = is_name(name).then(|| self.api.queue_definition(self.tenant, name)).flatten();
         let queue = queue.ok_or(Code::UnknownTopicOrPartition)?;
-        let row = self.rows().get::<Row>(&topic_key(name))?.map(|(row, _)| row);
+        let (row, version) = self.rows().get::<Row>(&topic_key(name))?.unzip();
         let (has_row, has_segments) =
             (row.is_some(), row.as_ref().is_some_and(|row| row.has_segments));
         let (partitions, policy, configs) = match row {
@@ -150,6 +133,7 @@ impl<A: Api> Call<'_, A> {
             has_segments,
             cluster_version: queue.cluster_version,
             has_row,
+            row_version: Some(version.unwrap_or(0)),
         })
     }
 
@@ -222,7 +206,10 @@ impl<A: Api> Call<'_, A> {
                 .await?;
         }
         self.rows()
-            .write(vec![rows::put(topic_key(name), &row, Expiry::Never, None)?, segments])
+            .write(vec![
+                rows::put(topic_key(name), &row, Expiry::Never, topic.row_version)?,
+                segments,
+            ])
             .await?;
         if let Some(patch) = patch {
             self.api

@@ -14,6 +14,36 @@ pub fn topic_key(topic: &str) -> String {
     format!("qk:topiccfg:{topic}")
 }
 
+/// The partitions that a client may ask for.
+pub const DECLARED_PARTITIONS_MAX: i32 = 10_000;
+const NAME_BYTES_MAX: usize = 249;
+/// Kafka's own topics. Tools that find one of them expect Kafka's records in it.
+const RESERVED: [&str; 4] =
+    ["__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata"];
+
+/// Queues with other names are hidden from Kafka clients.
+pub fn is_topic_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(is_allowed)
+        && name != "."
+        && name != ".."
+}
+
+/// Checks the name of a new topic.
+///
+/// # Errors
+/// The rule that it breaks.
+pub fn check_new_topic_name(name: &str) -> Result<(), &'static str> {
+    if RESERVED.contains(&name) {
+        Err("this name is reserved for one of Kafka's internal topics")
+    } else if is_topic_name(name) {
+        Ok(())
+    } else {
+        Err("a topic name has 1 to 249 letters, digits, '.', '_' or '-'")
+    }
+}
+
 /// No topic has more partitions.
 const PARTITIONS_MAX: u32 = 100_000;
 

@@ -1,17 +1,30 @@
-//! The filters of consumer groups.
+//! The declarations and filters of consumer groups.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_api::{Api, ConsumeRequest, Filter, FilterChange, PopTarget};
+use queen_api::{Api, ConsumeRequest, Filter, FilterChange, GroupDeclaration, PopTarget};
 use queen_record::ids::Tenant;
 
 use super::Scoped;
-use crate::Action::{Consume, Read};
+use crate::Action::{Consume, Manage, Read};
 use crate::grants::Resource;
 use crate::{Error, Forbidden};
 
 impl<A: Api> Scoped<'_, A> {
+    /// Needs `consume` or `manage` for the group on the whole queue.
+    pub async fn declare_group(
+        self,
+        declaration: GroupDeclaration,
+        deadline: Duration,
+    ) -> Result<Option<bool>, Error> {
+        let group = || Resource::queue(&declaration.queue).group(&declaration.group);
+        if !self.allows(Manage, group()) {
+            self.require(Consume, group())?;
+        }
+        Ok(self.api.declare_group(declaration, deadline).await?)
+    }
+
     /// Needs `consume` for the group on the whole queue.
     pub async fn set_filter(self, change: FilterChange, deadline: Duration) -> Result<bool, Error> {
         self.require(Consume, Resource::queue(&change.queue).group(&change.group))?;

@@ -518,8 +518,11 @@ impl Api for Fake {
         [] pauses(&queen_api::StopQuery) -> Vec<queen_api::Pause> = Vec::new();
         [async] pause(queen_api::PauseChange, Duration) -> Called<Option<queen_api::PauseChanged>> = Ok(None);
         [async] set_limits(queen_api::LimitScope, Option<queen_model::DeliveryLimits>, Duration) -> Called<queen_api::LimitsChanged> =
-        [async] patch_limits(queen_api::LimitScope, queen_model::LimitsPatch, Duration) -> Called<queen_api::LimitsPatched> =
             Ok(queen_api::LimitsChanged::default());
+        [async] patch_limits(queen_api::LimitScope, queen_model::LimitsPatch, Duration) -> Called<queen_api::LimitsPatched> =
+            Ok(queen_api::LimitsPatched::default());
+        [async] declare_group(queen_api::GroupDeclaration, Duration) -> Called<Option<bool>> = Ok(None);
+        [] tenants_with_quota() -> Vec<Tenant> = Vec::new();
         [async] set_filter(queen_api::FilterChange, Duration) -> Called<bool> = Ok(false);
         [] group_filter(Tenant, &str, &str) -> Option<std::sync::Arc<queen_api::Filter>> = None;
         [async] unread(Tenant, String) -> Called<Option<u64>> = Ok(None);

@@ -6,6 +6,7 @@
 mod acks;
 mod cases;
 mod compare;
+mod declarations;
 mod jobs;
 mod limits;
 mod model;
@@ -14,6 +15,7 @@ mod operators;
 mod pops;
 mod pushes;
 mod quotas;
+mod reasons;
 mod removal;
 mod script;
 mod shared;

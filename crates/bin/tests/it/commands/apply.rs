@@ -1,8 +1,12 @@
 //! `queen apply`.
 
+mod random;
+
 use serde_json::json;
 
 use super::{Done, Fresh, run};
+use crate::cluster::trio::eventually;
+use crate::terminal::answer;
 
 const FILE: &str = r#"
 [queues.orders]
@@ -11,8 +15,8 @@ limits.perKey = { separator = "/", ratePerSecond = 5, maxBacklog = 100 }
 limits.keys.acme = { ratePerSecond = 0.5, weight = 3 }
 groups.audit.where = "data.amount>100"
 groups.odd.where = '[["data.a b", "=", 1]]'
-groups.billing.limits = { maxInFlight = 2 }
-groups.free = { inheritLimits = false, limits = {} }
+groups.billing = { start = "all", limits = { maxInFlight = 2 } }
+groups.free = { start = "new", inheritLimits = false, limits = {} }
 
 [queues.orders.timers."night/ly"]
 cron = "0  3 * * mon"
@@ -28,13 +32,27 @@ impl Fresh {
         run(&self.url(), &[&["apply", "-"], flags].concat(), file.as_bytes())
     }
 
+    /// Applies a file on a terminal, which must ask.
+    fn apply_and_answer(&self, file: &str, line: &str) {
+        let path = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&path, file).unwrap();
+        let shown = answer(&self.url(), &["apply", path.path().to_str().unwrap()], line);
+        assert!(shown.contains("Continue?"), "{shown}");
+    }
+
+    /// Pops without naming a start position, and counts the messages.
+    fn received(&self, queue: &str, group: &str) -> usize {
+        let path = format!("/api/v1/pop/queue/{queue}?consumerGroup={group}&batch=9&autoAck=true");
+        self.node.ask("GET", &path, "").matches("transactionId").count()
+    }
+
     fn state(&self) -> String {
         self.cli("apply --print").printed().to_owned()
     }
 
     fn with_file() -> Self {
         let rig = Self::new(&[]);
-        assert!(rig.apply(&[], FILE).warned("").ends_with("applied 8 changes\n"));
+        assert!(rig.apply(&[], FILE).warned("").ends_with("applied 10 changes\n"));
         rig
     }
 }
@@ -51,7 +69,7 @@ fn a_second_run_changes_nothing_and_the_printed_state_reproduces_it() {
     assert_eq!(copy.apply(&[], &empty).printed(), "nothing differs\n");
     let checked = copy.apply(&["--check"], &state);
     assert!(
-        checked.failed().contains("needs 9 changes") && checked.out.contains("new queue orders")
+        checked.failed().contains("needs 11 changes") && checked.out.contains("new queue orders")
     );
     assert_eq!(copy.state(), empty);
     copy.apply(&[], &state).warned("");
@@ -88,7 +106,10 @@ fn a_change_that_can_lose_or_repeat_messages_needs_a_confirmation() {
         "groups.audit.where = 'data.amount > 200'",
         "timers.once = { cron = '@daily', payload = '1' }",
     ] {
-        let (file, before) = (format!("[queues.new]\n[queues.orders]\n{line}"), rig.state());
+        let (file, before) = (
+            format!("[queues.new]\n[queues.orders]\ntimers.'night/ly' = {{}}\n{line}"),
+            rig.state(),
+        );
         let refused = rig.apply(&[], &file);
         assert!(
             refused.failed().contains("confirm with --yes") && refused.out.contains("  ! "),
@@ -169,5 +190,79 @@ fn the_default_retention_is_for_new_queues_that_name_none() {
         };
         assert_eq!(["applied", "popped", "pushed", "replaced"].map(seconds), [604_800; 4]);
         assert_eq!(["old", "named", "removed", "longer", "imported"].map(seconds), [0; 5]);
+    }
+}
+
+#[test]
+fn a_group_is_created_only_with_a_start_and_never_changed() {
+    let rig = Fresh::new(&[]);
+    for file in ["[queues.q.groups.billing]", "queues.q.groups.billing.limits.maxInFlight = 2"] {
+        rig.apply(&[], file).warned("can miss messages");
+        assert_eq!(rig.apply(&["--check"], file).warned(r#"start = "all""#), "nothing differs\n");
+    }
+    rig.push("q", "p", &["0"]);
+    rig.node.ask("GET", "/api/v1/pop/queue/q/partition/p?consumerGroup=named", "");
+    rig.apply(&[], "[queues.q.groups]\nbilling.start = 'new'\nfull.start = 'all'").printed();
+    rig.push("q", "p", &["1", "2", "3"]);
+
+    let before = rig.state();
+    let declare = |group, queue, body| {
+        rig.node.call("PUT", &format!("/api/v1/consumer-groups/{group}/queues/{queue}"), body)
+    };
+    for (group, warning) in [("billing", "keeps it"), ("named", "only in the partitions")] {
+        let file = format!("queues.q.groups.{group} = {{ start = 'all', conflation = true }}");
+        assert_eq!(rig.apply(&[], &file).warned(warning), "nothing differs\n");
+        assert_eq!(declare(group, "q", r#"{"start":"all"}"#).1, r#"{"created":false}"#);
+    }
+    assert_eq!(declare("g", "typo", r#"{"start":"all"}"#).0, 404);
+    for body in ["{}", r#"{"start":"al"}"#, r#"{"start":"all","where":"data = 1"}"#] {
+        assert_eq!(declare("billing", "q", body).0, 400, "{body}");
+    }
+    assert_eq!(rig.state(), before);
+    assert_eq!(["billing", "full"].map(|group| rig.received("q", group)), [3, 4]);
+}
+
+#[test]
+fn a_declared_group_holds_back_the_retention_of_consumed_messages() {
+    let rig =
+        Fresh::new(&[("QUEEN_DEFAULT_CONSUMED_RETENTION_S", "1"), ("RETENTION_INTERVAL", "20")]);
+    let file = "[queues]\nall.groups.late.start = 'all'\nnew.groups.late.start = 'new'";
+    rig.apply(&[], file).printed();
+    for queue in ["all", "new", "control"] {
+        rig.apply(&[], &format!("queues.{queue}.groups.early.start = 'all'")).printed();
+        rig.push(queue, "p", &["1", "2", "3"]);
+        assert_eq!(rig.received(queue, "early"), 3);
+    }
+    let is_empty =
+        |queue| rig.node.get(&format!("/api/v1/resources/queues/{queue}"))["retainedBytes"] == 0;
+    eventually(|| is_empty("control"));
+    for queue in ["all", "new"] {
+        assert_eq!(rig.received(queue, "late"), 3);
+        eventually(|| is_empty(queue));
+    }
+}
+
+#[test]
+fn a_renamed_timer_is_named_and_kept() {
+    let rig = Fresh::new(&[]);
+    let file = |key| format!("queues.q.timers.{key} = {{ cron = '@daily', payload = '1' }}");
+    rig.apply(&[], &file("nightly")).printed();
+    rig.cli("timer set q once 1 --in 1h").printed();
+    rig.apply(&[], &file("daily")).warned("firing: nightly.");
+    let checked = rig.apply(&["--check"], &file("daily"));
+    assert_eq!(checked.warned("firing: nightly."), "nothing differs\n");
+    rig.apply(&[], "[queues.q]").warned("firing: daily, nightly.");
+    rig.apply(&[], "[queues.other]").printed();
+}
+
+#[test]
+fn another_separator_asks_a_terminal_and_warns_a_script() {
+    let rig = Fresh::new(&[]);
+    let file = |it| format!("queues.q.limits.perKey = {{ separator = '{it}', maxBacklog = 5 }}");
+    rig.apply(&[], &file("/")).printed();
+    rig.apply(&[], &file(":")).warned("stop applying");
+    for (line, stored) in [("n", ":"), ("y", "-")] {
+        rig.apply_and_answer(&file("-"), line);
+        assert_eq!(rig.cli("limits get q").json()["perKey"]["separator"], stored);
     }
 }

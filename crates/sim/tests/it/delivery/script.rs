@@ -185,6 +185,7 @@ pub(super) enum Step {
     Resume(u64),
     Limits(Option<(Limit, Limit, bool)>),
     ChangeFilter(usize),
+    Declare(usize, Start),
     /// `place` is an offset; without it, the end.
     Seek {
         target: Target,
@@ -303,6 +304,12 @@ impl Script {
                 steps.push(Step::Tenant(tenant));
             }
             steps.push(dice.step());
+        }
+        if dice.chance(5) {
+            let at = 1 + index(dice.rng.below(8));
+            let at = at.max(if has_two_tenants { 3 } else { 1 });
+            steps.splice(at..at, dice.letters_beside_removals());
+            steps.truncate(count);
         }
         Self { version, has_key, steps }
     }
@@ -475,6 +482,41 @@ impl Dice {
         steps
     }
 
+    /// Dead letters around a cancelled message, and their replay behind one that is purged or
+    /// uncommitted. Single steps would rarely make that.
+    fn letters_beside_removals(&mut self) -> Vec<Step> {
+        let special =
+            (0..GROUPS.len()).filter(|it| GROUPS[*it].conflates || GROUPS[*it].is_filtered);
+        let (group, partition) = (self.pick(&special.collect::<Vec<_>>()), self.partition());
+        let target = Target { group, partition, is_busy: false };
+        let push =
+            |count, bits, is_uncommitted| Step::Push { partition, count, bits, is_uncommitted };
+        let pop = Step::Pop(Pop {
+            group,
+            source: Source::Queue,
+            start: Start::All,
+            batch: 10,
+            commits: false,
+            waits: false,
+            ..self.pop()
+        });
+        let dead = (0..3).map(|pick| Item { pick, ..Item::plain(AckStatus::DeadLetter) });
+        let mut steps = vec![push(4, self.rng.below(1 << 32), false), Step::Advance(20)];
+        let mut both = [Step::Cancel(target, 1 + self.rng.below(2)), pop.clone()];
+        both.rotate_left(index(self.rng.below(2)));
+        steps.extend(both);
+        steps.push(Step::Ack(target, Route::Ack, dead.collect()));
+        let is_uncommitted = self.chance(3);
+        steps.push(push(1, self.rng.below(1 << 32), is_uncommitted));
+        if self.chance(2) {
+            steps.extend([pop.clone(), self.ack()]);
+        }
+        steps.extend((!is_uncommitted).then_some(Step::Purge(partition, 0)));
+        steps.push(Step::Replay { pick: 0, is_group_only: self.chance(2) });
+        steps.extend([Step::EndTransaction { commits: self.chance(2) }, pop]);
+        steps
+    }
+
     fn scope(&mut self) -> usize {
         index(self.rng.below(SCOPES.len() as u64))
     }
@@ -496,6 +538,10 @@ impl Dice {
                 bits: self.rng.below(1 << 32),
                 is_uncommitted: self.weights[5] > 0 && self.chance(4),
             },
+            1 if number == 0 => {
+                let pop = self.pop();
+                Step::Declare(pop.group, pop.start)
+            }
             1 => Step::Pop(self.pop()),
             2 => self.ack(),
             3 => Step::Advance(self.pick(&[3, 5, 10, 10, 20, 50])),

@@ -92,8 +92,12 @@ impl World {
         self.carry_out(step)?;
         self.for_each_tenant(|world| {
             world.check_polls()?;
-            world.check_bound(false)?;
-            world.compare()
+            world.check_bound(false)
+        })?;
+        self.for_each_tenant(|world| {
+            let lags = world.explained_lag()?;
+            world.compare(&lags)?;
+            world.check_reasons(&lags)
         })
     }
 
@@ -163,6 +167,7 @@ impl World {
                 choose(&all, pick).map_or(Ok(()), |scope| self.pause(scope, false))
             }
             Step::Limits(limits) => self.set_limits(limits),
+            Step::Declare(group, start) => self.declare(group, start),
             Step::ChangeFilter(group) => self.change_filter(group),
             Step::Seek { target, is_whole_queue, place } => {
                 self.seek(self.choose(target), is_whole_queue, place)
