@@ -1,6 +1,6 @@
 //! The mapping from tenants to groups: a pin if there is one, otherwise a hash.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -98,7 +98,7 @@ impl Placement {
         &self,
         holders: impl IntoIterator<Item = (Tenant, usize)>,
     ) -> Result<(), InvalidPlacement> {
-        let pins: Vec<String> = holders
+        let pins: BTreeSet<String> = holders
             .into_iter()
             .filter(|(tenant, group)| *tenant != RECORD_TENANT && self.group_of(*tenant) != *group)
             .map(|(tenant, group)| format!("{tenant}={group}"))
@@ -107,10 +107,11 @@ impl Placement {
             return Ok(());
         }
         Err(InvalidPlacement(format!(
-            "QUEEN_RAFT_GROUPS and QUEEN_TENANT_GROUPS would hide existing data, because a tenant with data cannot \
+            "QUEEN_RAFT_GROUPS and QUEEN_TENANT_GROUPS would hide existing data, because a tenant with data \
+             (or, in a cluster, a quota) cannot \
              move to another group. On every node, put these pins in QUEEN_TENANT_GROUPS, in place of any other \
              pins for the same tenants: {}",
-            pins.join(",")
+            Vec::from_iter(pins).join(",")
         )))
     }
 }

@@ -42,6 +42,11 @@ impl GroupState {
 pub struct Record(pub Vec<Placement>);
 
 impl Record {
+    /// The namespace of its key in the internal tenant.
+    pub const NAMESPACE: &str = "groups";
+    /// Its key. The value is a JSON array with the text of each placement.
+    pub const KEY: &str = "placement";
+
     /// Whether every placement gives the tenant to this group.
     pub fn owns(&self, tenant: Tenant, group: usize) -> bool {
         self.0.iter().all(|placement| placement.group_of(tenant) == group)

@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use queen_api::Api;
 use queen_broker::{Node, NodeOptions, StorageOptions};
 use queen_config::NodeSettings;
-use queen_groups::{Placement, layout, raft_address};
+use queen_groups::{Placement, Record, layout, raft_address};
 use queen_io::PinnedDir;
 use queen_raft::{Member, SecurityOptions};
 
@@ -51,9 +51,21 @@ pub(super) fn open(
         nodes.push(open(group, nodes.first())?);
     }
     if count > 1 {
-        placement.check_holders(nodes.iter().enumerate().flat_map(|(group, node)| {
-            node.api().tenants().into_iter().map(move |tenant| (tenant, group))
-        }))?;
+        let mut holders = Vec::new();
+        for (group, node) in nodes.iter().enumerate() {
+            let mut tenants = node.api().tenants();
+            // A single node moves a quota with its tenant. In a cluster, only a quota that is in
+            // effect counts: earlier releases left others behind.
+            if node.api().health().is_clustered {
+                let before = recorded_placement(node).with_context(|| {
+                    format!("Raft group {group} has an invalid placement record")
+                })?;
+                let limited = node.api().tenants_with_quota().into_iter();
+                tenants.extend(limited.filter(|tenant| before.group_of(*tenant) == group));
+            }
+            holders.extend(tenants.into_iter().map(|tenant| (tenant, group)));
+        }
+        placement.check_holders(holders)?;
     }
     if count > existing {
         check_growth(boot.settings, nodes.first())?;
@@ -64,6 +76,15 @@ pub(super) fn open(
         }
     }
     Ok(nodes)
+}
+
+/// The last placement that took effect in a group of a cluster.
+fn recorded_placement(node: &Node) -> anyhow::Result<Placement> {
+    let Some(value) = node.api().internal_value(Record::NAMESPACE, Record::KEY) else {
+        return Ok(Placement::default());
+    };
+    let texts: Vec<String> = serde_json::from_slice(&value)?;
+    Ok(texts.first().context("it is empty")?.parse()?)
 }
 
 /// New groups form like a new cluster, so the settings must describe the cluster as it is now.

@@ -187,3 +187,19 @@ fn backup_restore_relayout_and_promotion_cover_all_groups() {
     std::fs::write(home.path().join("copy/groups/g2/store/data.mdb"), "damaged").unwrap();
     assert_eq!(queen(&["doctor", &copy], &[]).status.code(), Some(1));
 }
+
+#[test]
+fn a_quota_follows_the_pin_of_an_empty_tenant() {
+    let pinned = |node: Program, group: usize| {
+        let pin = format!("{DEFAULT}={group}");
+        node.restarted(&[("QUEEN_RAFT_GROUPS", "2"), ("QUEEN_TENANT_GROUPS", &pin)])
+    };
+    let mut node = Program::fresh(&[]);
+    node.ask("PUT", "/api/v1/quota", r#"{"maxBytes":7}"#);
+    for group in [1, 0] {
+        node = pinned(node, group);
+        assert_eq!(node.get("/api/v1/quota")["maxBytes"], 7);
+    }
+    node.ask("DELETE", "/api/v1/quota", "");
+    assert_eq!(pinned(node, 1).get("/api/v1/quota")["maxBytes"], Value::Null);
+}

@@ -15,6 +15,13 @@ impl Broker {
             |tenant| keeps_traces(&state, tenant) || keeps_idempotency_keys(&state, tenant);
         state.tenants().into_iter().filter(|tenant| !is_internal(*tenant)).collect()
     }
+
+    /// The value of a key of the internal tenant, for the check of the placement at startup.
+    #[doc(hidden)]
+    pub fn internal_value(&self, namespace: &str, key: &str) -> Option<Vec<u8>> {
+        let state = self.shared.data.state.read();
+        state.kv(queen_api::INTERNAL_TENANT, namespace, key).map(|row| row.value().to_vec())
+    }
 }
 
 /// Whether a tenant only stores the traces of another. Its ID is a hash of that tenant's, so only its contents show that.

@@ -8,6 +8,7 @@
 //!
 //! The first record for a group count is written by group 0 and copied by the others.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use queen_api::{
@@ -15,13 +16,12 @@ use queen_api::{
 };
 use queen_groups::{Placement, RECORD_TENANT, Record};
 use queen_http_core::attempt;
+use queen_model::Quota;
 use queen_record::ids::Tenant;
 use tokio::time::Instant;
 
 use crate::app::App;
 
-const NAMESPACE: &str = "groups";
-const KEY: &str = "placement";
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between attempts while requests wait for the record, and otherwise.
@@ -56,6 +56,12 @@ impl<A: Api> App<A> {
         };
         // A single node has checked its data at startup, and has nobody to disagree with.
         if !api.health().is_clustered {
+            if let Err(error) = self.move_quotas(placement, group, tenants).await {
+                tracing::warn!(
+                    group,
+                    "cannot move a quota to its tenant's group: set it again: {error}"
+                );
+            }
             state.record.send_replace(Some(Record(vec![placement.clone()])));
             return;
         }
@@ -94,6 +100,29 @@ impl<A: Api> App<A> {
         }
     }
 
+    /// On a single node, takes over the quotas that other groups hold for this group's tenants.
+    async fn move_quotas(
+        &self,
+        placement: &Placement,
+        group: usize,
+        tenants: fn(&A) -> Vec<Tenant>,
+    ) -> Result<(), CallError> {
+        let own = self.gate.group(group)?;
+        let in_use: BTreeSet<_> =
+            tenants(own).into_iter().chain(own.tenants_with_quota()).collect();
+        for (_, other) in self.gate.all()?.iter().enumerate().filter(|(at, _)| *at != group) {
+            let holders = other.tenants_with_quota().into_iter();
+            for tenant in holders.filter(|tenant| placement.group_of(*tenant) == group) {
+                // A quota that an earlier release left behind must not begin to refuse pushes.
+                if !in_use.contains(&tenant) {
+                    own.set_quota(tenant, other.quota(tenant).quota, WRITE_TIMEOUT).await?;
+                }
+                other.set_quota(tenant, Quota::default(), WRITE_TIMEOUT).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// The latest committed record of a group, and the version of its key.
     async fn read_record(
         &self,
@@ -106,8 +135,8 @@ impl<A: Api> App<A> {
         }
         let query = KvQuery {
             tenant: RECORD_TENANT,
-            namespace: NAMESPACE.to_owned(),
-            prefix: KEY.to_owned(),
+            namespace: Record::NAMESPACE.to_owned(),
+            prefix: Record::KEY.to_owned(),
             after: None,
             limit: 1,
             keys_only: false,
@@ -128,10 +157,14 @@ impl<A: Api> App<A> {
         tenants: fn(&A) -> Vec<Tenant>,
     ) -> Result<Record, String> {
         let count = placement.count();
+        let before = record.as_ref().and_then(|record| record.0.first().cloned());
         let check_data = |placement: &Placement| {
             let apis = self.gate.all().map_err(|error| error.to_string())?;
             let holders = apis.iter().enumerate().flat_map(|(group, api)| {
-                tenants(api).into_iter().map(move |tenant| (tenant, group))
+                // Only a quota that is in effect counts: earlier releases left others behind.
+                let mut limited = api.tenants_with_quota();
+                limited.retain(|it| before.as_ref().is_some_and(|old| old.group_of(*it) == group));
+                tenants(api).into_iter().chain(limited).map(move |tenant| (tenant, group))
             });
             placement.check_holders(holders).map_err(|error| error.to_string())
         };
@@ -169,12 +202,12 @@ impl<A: Api> App<A> {
 /// Replaces the record if its key still has `version`. The caller reads the result back.
 async fn write(api: &impl Api, record: &Record, version: u64) -> Result<(), String> {
     let action = KvAction::Put {
-        key: KEY.to_owned(),
+        key: Record::KEY.to_owned(),
         value: encode(record).into(),
         expires: Expiry::Never,
         expect: Some(version),
     };
-    let op = KvOp { namespace: NAMESPACE.to_owned(), action, is_required: false };
+    let op = KvOp { namespace: Record::NAMESPACE.to_owned(), action, is_required: false };
     let request = RequestId { id: attempt::new_id(), asked_before: None };
     let written = api.kv(RECORD_TENANT, vec![op], request, WRITE_TIMEOUT).await;
     written.map(drop).map_err(|error: CallError| {

@@ -111,7 +111,13 @@ fn a_new_pin_takes_effect_when_all_nodes_have_it() {
     assert_eq!((status, &body["code"]), (503, &json!("retry")), "{body}");
     push_until_taken(&trio.http(1), busy);
     assert_holds_its_message(&trio.http(1), busy, "a");
+    // A quota holds a tenant in its group like data.
+    trio.ask_until_taken(1, "PUT", "/api/v1/quota", r#"{"maxBytes":7}"#);
+    assert!(trio.ask_until_taken(1, "GET", "/api/v1/quota", "").contains(":7"));
     trio.terminate(1);
+    let limited = format!("{pins},{}=0", super::DEFAULT);
+    let log = trio.refused_start(1, &[("QUEEN_TENANT_GROUPS", &limited)]);
+    assert!(log.contains(&format!("same tenants: {}=1", super::DEFAULT)), "{log}");
     let log = trio.refused_start(1, &[("QUEEN_TENANT_GROUPS", &too_many)]);
     assert!(log.contains(&format!("same tenants: {busy}=2")), "{log}");
     trio.restart_with(1, &[("QUEEN_TENANT_GROUPS", &pins)]);
