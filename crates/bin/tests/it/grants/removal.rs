@@ -93,3 +93,20 @@ fn an_export_hides_the_filters_that_listings_hide_and_no_import_creates_their_gr
     admin.ok(&format!("POST /api/v1/imports/{id}/lines?queue=copy&to=1 {}", lines[1]));
     assert!(!admin.send("GET /api/v1/consumer-groups/vip").1.contains("copy"));
 }
+
+#[test]
+fn an_audit_line_has_the_scope_whatever_precedes_it() {
+    let node = Program::fresh(&[]);
+    let padding = r"\u0061".repeat(200);
+    let body = format!(r#"{{"idempotencyKey":"{padding}","\u0071ueue":"\u0071","partition":"p"}}"#);
+    let routes = ["purge", "erasures", "cancel", "export", "configure"];
+    for (route, mark) in routes.iter().zip(["", "\u{feff}"].iter().cycle()) {
+        node.call("POST", &format!("/api/v1/{route}"), &format!("{mark}{body}"));
+    }
+    let log = node.stop();
+    assert_eq!(
+        log.matches(r#"scope="queue=\"q\" partition=\"p\"""#).count(),
+        routes.len(),
+        "{log}"
+    );
+}
