@@ -136,7 +136,8 @@ groups:
           description: "The node's log gives the file and byte offset. Corrupt data is never served. Replace the node or restore a backup. See docs/recovery.md."
 
       - alert: QueenConsumerStopped
-        # A pause, a limit or a delay excuses the wait. The second series exists only while the group has a live consumer.
+        # A pause, a limit or a delay excuses only what it keeps back, and never a leased message.
+        # The second series exists only while the group has a live consumer.
         expr: |
           max by (cluster, namespace, tenant, queue, group) (queen_group_oldest_wait_seconds) > 900
           unless max by (cluster, namespace, tenant, queue, group) (queen_group_unexplained_wait_seconds) <= 900

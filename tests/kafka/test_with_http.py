@@ -140,3 +140,20 @@ def test_a_read_write_token_deletes_only_what_every_group_has_consumed(tmp_path)
         assert [delete_records(client, topic, offset) for offset in (5, 4)] == [refused, (0, 4)]
         with logged_in(node, "--grant=manage queue=app-*") as other:
             assert [delete_records(other, name, -1) for name in (foreign, topic)] == [refused, (0, 6)]
+
+
+def metric(node, series):
+    lines = node.http("GET", "/metrics/prometheus")[1].splitlines()
+    return next((float(line.split()[-1]) for line in lines if line.startswith(series)), None)
+
+
+def test_fetched_and_committed_records_are_counted_once(node):
+    with Client(node.port) as client:
+        topic = client.create("counted", 1)
+        client.produce(topic, batch(*[b"1"] * 30))
+        # Too few bytes are there, so the node reads them before and after its wait.
+        assert len(client.values(topic, min_bytes=100_000, wait=20)) == 30
+        for offset in (10, 30, 30, 99):
+            commit(client, topic, offset, group="g")
+    names = ("delivered", "completed")
+    assert [metric(node, f'queen_queue_{name}_messages_total{{queue="{topic}"') for name in names] == [30, 30]

@@ -12,7 +12,8 @@ use crate::{PartitionFilter, PartitionLag};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KeyOrder {
-    /// What needs a person first, and what a limit holds last. Otherwise as [`KeyOrder::Wait`].
+    /// What needs a person first, and what a limit or a pause holds last. Otherwise as
+    /// [`KeyOrder::Wait`].
     #[default]
     Attention,
     /// The largest backlog first.
@@ -67,7 +68,7 @@ pub struct KeyRow {
     pub in_flight: u64,
     /// The age of its oldest pending message, at least.
     pub wait_seconds: u64,
-    /// Whether it is held, failing, delayed by a consumer, or refusing pushes.
+    /// Whether it is held, failing, delayed by a consumer, refusing pushes, or filling its queue.
     pub needs_attention: bool,
     /// Whether one pause covers all of it, for the group of `lag`.
     pub is_paused: bool,
@@ -81,6 +82,8 @@ pub struct KeyRow {
     pub failure: Option<Failure>,
     /// When a cap or quota last refused a push to it, if the leader remembers that.
     pub refused_at: Option<Micros>,
+    /// The key that fills the queue's cap, if it is this one or this one had a push refused.
+    pub queue_filled_by: Option<String>,
 }
 
 /// A page of keys.

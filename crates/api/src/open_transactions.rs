@@ -66,12 +66,21 @@ pub struct Readable {
     pub run_end: u64,
     /// Whether a purge has covered every offset below the log start. Those then count as a gap.
     pub is_start_purged: bool,
+    /// Whether the partition is paused for every group.
+    pub is_paused: bool,
 }
 
 impl Readable {
     /// A reader that can read from `next` to `stable_end`.
     pub fn new(bounds: Bounds, stable_end: u64, next: u64) -> Self {
-        Self { bounds, stable_end, next, run_end: stable_end, is_start_purged: false }
+        Self {
+            bounds,
+            stable_end,
+            next,
+            run_end: stable_end,
+            is_start_purged: false,
+            is_paused: false,
+        }
     }
 }
 

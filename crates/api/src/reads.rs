@@ -74,6 +74,9 @@ pub trait Reads: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Adds the records that a Kafka consumer has fetched to a queue's deliveries.
+    fn count_fetched(&self, _tenant: Tenant, _queue: &str, _records: u64) {}
+
     /// All queues, newest first; counts only with `counts`.
     fn queues(
         &self,

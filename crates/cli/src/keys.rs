@@ -20,7 +20,8 @@ use crate::{names, note, time};
   queen keys orders --search acme --json
 
 A queue has keys once its limits have a separator: `queen limits set orders --separator /`.
-A ! marks the keys that need a person, which are listed first. WAIT is the age of the oldest unacknowledged message.
+A ! marks the keys that need a person, which are listed first. Keys that wait for a pause or a limit follow the other backlogs.
+WAIT is the age of the oldest unacknowledged message.
 `queen lag QUEUE --key KEY` explains each partition of a key.")]
 pub struct Args {
     /// Only this queue.

@@ -21,7 +21,7 @@ use crate::{names, note, time};
   queen lag orders --partition customer-42 --json
 
 LAG is the number of unacknowledged messages, and AGE is the age of the oldest one. Held and failing partitions
-are listed first, and those that wait for a limit last. Among equals, the oldest is first.")]
+are listed first, and those that wait for a pause, a limit or a delay last. Among equals, the oldest is first.")]
 pub struct Args {
     /// Only this queue.
     #[arg(value_parser = NonEmptyStringValueParser::new())]

@@ -143,8 +143,8 @@ impl Context {
                 Effect::Append(append) => self.engine.appended(state, append.id),
                 Effect::Watermark(marks) => self.engine.messages_removed(state, marks.id),
                 Effect::Delivery(DeliveryEffect::Extension(effect)) => match effect {
-                    ExtensionEffect::Pause { tenant, queue, since: None, .. } => {
-                        self.engine.resumed(*tenant, queue);
+                    ExtensionEffect::Pause { tenant, queue, scope, since: None } => {
+                        self.engine.pause_ended(*tenant, queue, scope);
                     }
                     ExtensionEffect::Compaction(step) => self.engine.appended(state, step.id),
                     ExtensionEffect::Cancelled { id, .. } => {

@@ -29,6 +29,8 @@ struct QueueRefusals {
     /// Messages, by the code of the refusal.
     counts: BTreeMap<&'static str, u64>,
     last: Micros,
+    /// When the cap of the whole queue last refused a push.
+    full_at: Option<Micros>,
 }
 
 impl Refusals {
@@ -42,6 +44,9 @@ impl Refusals {
         let refusals = self.queues.entry((part.tenant, queue.clone())).or_default();
         *refusals.counts.entry(kind.code()).or_default() += messages;
         refusals.last = now;
+        if matches!(kind, RefusalKind::BacklogFull { is_whole_queue: true, .. }) {
+            refusals.full_at = Some(now);
+        }
         forget_oldest(&mut self.queues, |refusals| refusals.last);
         if kind.is_cap() {
             self.full.insert((part.tenant, queue, part.partition.as_str().into()), now);
@@ -70,6 +75,12 @@ impl Refusals {
         &self,
     ) -> impl Iterator<Item = (&(Tenant, Arc<str>), &BTreeMap<&'static str, u64>)> {
         self.queues.iter().map(|(queue, refusals)| (queue, &refusals.counts))
+    }
+
+    /// The queues of a tenant whose own cap has refused a push, each with the latest time.
+    pub(crate) fn full_queues(&self, tenant: Tenant) -> Vec<(Arc<str>, Micros)> {
+        let own = self.queues.iter().filter(|((of, _), _)| *of == tenant);
+        own.filter_map(|((_, queue), it)| Some((queue.clone(), it.full_at?))).collect()
     }
 
     /// The queue, the partition and the time of a tenant's latest refusals for lack of room.

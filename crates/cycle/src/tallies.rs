@@ -116,6 +116,16 @@ impl Tallies {
         self.2.lock().full_of(tenant)
     }
 
+    /// The queues of a tenant whose own cap has refused a push, each with the latest time.
+    pub fn full_queues(&self, tenant: Tenant) -> Vec<(Arc<str>, Micros)> {
+        self.2.lock().full_queues(tenant)
+    }
+
+    /// Counts messages that a consumer has received without a pop.
+    pub fn delivered(&self, queue: QueueNumber, messages: u64) {
+        self.0.lock().entry(queue).or_default().flow.delivered += messages;
+    }
+
     /// The counters of the queues that have any.
     pub fn counters(&self, state: &State) -> Vec<QueueCounters> {
         let mut queues: BTreeMap<(Tenant, Arc<str>), QueueCounters> = BTreeMap::new();

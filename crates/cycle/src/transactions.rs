@@ -456,12 +456,12 @@ fn judge_transaction(
     };
     let found = (&mut lookups, &mut duplicates);
     let pushes = pushes::judge(cx, (state, draft), (ticket, pending), moves, found);
-    if let Err(outcome) = pushes
-        .and_then(|()| judge_positions(cx, state, pending).map_err(TransactionOutcome::RolledBack))
-        && !are_acks_open
+    if let Err(rejection) = pushes.and_then(|()| {
+        judge_positions(cx, state, pending).map_err(|it| TransactionOutcome::RolledBack(it).into())
+    }) && !are_acks_open
     {
-        pushes::count_refusal(cx, draft, pending, &outcome);
-        return Judged::Ends(outcome);
+        pushes::count_refusal(cx, state, draft, pending, &rejection);
+        return Judged::Ends(rejection.outcome);
     }
     if !lookups.is_empty() {
         return Judged::NeedLog(lookups);
@@ -633,6 +633,7 @@ fn set_position(
                 cx.push_context(state).make_partition(draft, tenant, (&queue, &view), &partition)
             });
             let place = (Place::Next(offset), note);
+            cx.engine.count_commit(state, (id, engine_group), offset);
             cx.engine.move_cursor(state, (id, engine_group), view.route, place, now);
         }
         (None, Some(id)) => {

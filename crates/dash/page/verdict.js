@@ -115,14 +115,16 @@ function ofKey(row) {
   const { queue, key, backlog, heldPartitions, maxBacklog, lastError, lastRefusedAt, reason } = row;
   const isFull = maxBacklog !== null && backlog >= maxBacklog;
   const isFailing = ["backoff", "redelivered", "waiting_for_room"].includes(reason ?? "");
+  const fillsQueue = row.queueFilledBy === key;
   const states = [
+    fillsQueue && "fills the queue's cap",
     heldPartitions > 0 && `has ${of(heldPartitions, "held partition")}`,
     reason === "key_delayed" && "is delayed by a consumer",
     (isFull || (lastRefusedAt && !isFailing)) && (lastRefusedAt ? "had pushes refused" : "is at its cap"),
   ];
   const cause = lastError?.error ? brief(lastError.error) : (row.explanation ?? "");
   return {
-    weight: heldPartitions > 0 ? 710 : 650,
+    weight: heldPartitions > 0 || fillsQueue ? 710 : 650,
     text: `Key ${key} of ${queue} ${states.filter(Boolean).join(" and ") || "is failing"}`,
     about: `${of(backlog, "message")} waiting${isFull ? `, and the cap is ${count(maxBacklog)}` : ""}. ${cause}`,
     page: to("key", queue, key),

@@ -101,7 +101,7 @@ pub(crate) struct ActivityRow<'a> {
         ("limit" = Option<i64>, Query, description = "Maximum number of rows, 1 to 10,000. Default: 100"),
     ),
     responses(
-        (status = 200, body = PartitionLagResponse<'static>, description = "Held partitions first, then failing ones, and those under a limit last. Otherwise the oldest backlog first. A truncated list starts with one row for each group and queue"),
+        (status = 200, body = PartitionLagResponse<'static>, description = "Held partitions first, then failing ones, and those that a pause, a limit or a delay keeps back last. Otherwise the oldest backlog first. A truncated list starts with one row for each group and queue"),
         (status = 400, body = ErrorResponse, description = "Invalid parameter"),
     ),
 )]
@@ -180,12 +180,7 @@ fn row<'a>(
             None,
             "Held until it is unblocked: the message has run out of retries.".to_owned(),
         ),
-        LagReason::Paused
-            if members.is_none()
-                || status.pause.as_ref().is_some_and(|(scope, _)| scope.group.is_none()) =>
-        {
-            (Reason::Paused, None, pause(status))
-        }
+        LagReason::Paused => (Reason::Paused, None, pause(status)),
         LagReason::Backoff(at) => {
             let why = match status.failure {
                 Some(_) => "",
@@ -210,7 +205,7 @@ fn row<'a>(
             Some(at),
             format!("Delayed by the queue's options until {}.", time(at)),
         ),
-        LagReason::Limited(throttle) if members.is_none() => limited(throttle),
+        LagReason::Limited(throttle) => limited(throttle),
         _ if is_hidden => {
             let text = "Kafka clients cannot see this partition, because its name is not one of the topic's partition numbers.";
             (Reason::NoConsumer, None, text.to_owned())
@@ -219,7 +214,7 @@ fn row<'a>(
             let text = "The Kafka group has live members, but has not committed these messages.";
             (Reason::Ready, None, text.to_owned())
         }
-        LagReason::NoConsumer | LagReason::Paused | LagReason::Limited(_) if members.is_some() => {
+        LagReason::NoConsumer if members.is_some() => {
             (Reason::NoConsumer, None, "The Kafka group has no live members.".to_owned())
         }
         LagReason::NoConsumer => {

@@ -124,7 +124,8 @@ pub(crate) struct QueueKey<'a> {
     backlog: u64,
     in_flight: u64,
     oldest_wait_seconds: u64,
-    /// Whether the key is held, failing, delayed by a consumer, at its cap, or had a push refused in the last minute.
+    /// Whether the key is held, failing, delayed by a consumer, at its cap, filling its queue,
+    /// or had a push refused in the last minute.
     needs_attention: bool,
     /// Whether one pause covers the whole key, for `consumerGroup`.
     paused: bool,
@@ -152,6 +153,10 @@ pub(crate) struct QueueKey<'a> {
     /// When a cap or quota last refused a push. The leader remembers the last 1,000 partitions.
     #[schema(required)]
     last_refused_at: Option<TimeMicros>,
+    /// While the cap of the whole queue refuses pushes: the key that fills it, in its own row and
+    /// in the rows of refused keys. Null for a token that sees only a part of the queue.
+    #[schema(required)]
+    queue_filled_by: Option<&'a str>,
 }
 
 impl<'a> QueueKey<'a> {
@@ -173,6 +178,14 @@ impl<'a> QueueKey<'a> {
         ];
         let notes = notes.into_iter().filter_map(|(applies, note)| applies.then_some(note));
         let explanation = explanation.map(|text| notes.fold(text, |text, note| text + note));
+        let cause = row.queue_filled_by.as_ref().map(|key| {
+            if *key == row.key {
+                "Its backlog fills the queue's cap, so pushes of other keys are refused.".to_owned()
+            } else {
+                format!("The backlog of key {} fills the queue's cap.", quoted(key))
+            }
+        });
+        let explanation = explanation.into_iter().chain(cause).reduce(|a, b| format!("{a} {b}"));
         Self {
             queue: &row.queue,
             key: &row.key,
@@ -194,6 +207,7 @@ impl<'a> QueueKey<'a> {
             max_in_flight: row.limits.limit.max_in_flight,
             max_backlog: row.limits.limit.max_backlog,
             last_refused_at: row.refused_at.map(TimeMicros),
+            queue_filled_by: row.queue_filled_by.as_deref(),
         }
     }
 }

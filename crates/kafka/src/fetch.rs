@@ -1,6 +1,5 @@
 //! `Fetch`: waits without holding memory, then reads the partitions that have records.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::select_all;
@@ -10,7 +9,7 @@ use queen_access::Need;
 use queen_api::offload::offload;
 use queen_api::{
     Api, FETCH_ENTRIES_MAX, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError,
-    FetchRequest, FetchedMessages, Readable, StopQuery,
+    FetchRequest, FetchedMessages, Readable,
 };
 use queen_kafka_wire::batch::{HEADER_BYTES, Writer};
 use queen_kafka_wire::envelope::Record;
@@ -42,23 +41,29 @@ struct Part<'a> {
     bytes_max: usize,
     readable: Readable,
     status: Result<(), Code>,
-    /// A paused partition has no records for anybody.
-    is_paused: bool,
     leader_epoch: i32,
     has_append_time: bool,
     batch: Vec<u8>,
+    /// The records in `batch`.
+    records: u64,
 }
 
 impl Part<'_> {
     fn has_records(&self) -> bool {
-        self.status.is_ok() && !self.is_paused && self.readable.next < self.readable.stable_end
+        self.status.is_ok()
+            && !self.readable.is_paused
+            && self.readable.next < self.readable.stable_end
     }
 
     /// A partition can end in aborted, compacted or purged records. A consumer must still reach
     /// its end, as Kafka's markers let it.
     fn pass_last_gap(&mut self) {
         let next = signed(self.readable.next);
-        if self.status.is_ok() && !self.is_paused && !self.has_records() && next > self.offset {
+        if self.status.is_ok()
+            && !self.readable.is_paused
+            && !self.has_records()
+            && next > self.offset
+        {
             self.batch = Writer::marker(next - 1, now_ms(), self.leader_epoch);
         }
     }
@@ -121,6 +126,14 @@ pub(crate) async fn handle<A: Api>(
         }
         share = read(call, request, &mut parts, turn).await;
     }
+    // Only now, because what was read before a wait is discarded.
+    for parts in parts.chunk_by(|a, b| a.topic == b.topic) {
+        let records: u64 = parts.iter().map(|part| part.records).sum();
+        if let Some(part) = parts.first().filter(|_| records > 0) {
+            call.server.metrics.fetched.increment(records);
+            call.api.count_fetched(call.tenant, part.topic, records);
+        }
+    }
     (response(&topics, parts), share.unwrap_or_default())
 }
 
@@ -148,7 +161,6 @@ async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a FetchTopics) -> Vec
         let readers: Vec<_> =
             asked.partitions.iter().map(|it| (it.index, it.offset.unsigned_abs())).collect();
         let readable = call.api.numbered_readable(call.tenant, &asked.name, &readers);
-        let paused = paused(call, &asked.name);
         parts.extend(asked.partitions.iter().zip(readable).map(|(partition, readable)| {
             let (index, offset, bounds) = (partition.index, partition.offset, readable.bounds);
             // An unknown ID has no name that a grant could cover.
@@ -170,7 +182,6 @@ async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a FetchTopics) -> Vec
             let outside = if is_ahead { Code::OffsetNotAvailable } else { Code::OffsetOutOfRange };
             let status = known.and(is_within.then_some(()).ok_or(outside));
             let bytes_max = size(partition.max_bytes);
-            let is_paused = paused.covers(index);
             Part {
                 topic: &asked.name,
                 index,
@@ -178,46 +189,14 @@ async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a FetchTopics) -> Vec
                 bytes_max,
                 readable,
                 status,
-                is_paused,
                 leader_epoch,
                 has_append_time,
                 batch: Vec::new(),
+                records: 0,
             }
         }));
     }
     parts
-}
-
-/// The partitions of a topic that are paused for every group. A fetch names no group.
-#[derive(Default)]
-struct Paused {
-    names: BTreeSet<String>,
-    /// The empty one stands for all.
-    prefixes: BTreeSet<String>,
-}
-
-impl Paused {
-    fn covers(&self, index: i32) -> bool {
-        if self.names.is_empty() && self.prefixes.is_empty() {
-            return false;
-        }
-        let name = index.to_string();
-        self.names.contains(&name)
-            || (0..=name.len()).any(|end| self.prefixes.contains(name.split_at(end).0))
-    }
-}
-
-fn paused<A: Api>(call: &Call<'_, A>, topic: &str) -> Paused {
-    let mut query = StopQuery::default();
-    (query.tenant, query.queue, query.limit) =
-        (Some(call.tenant), Some(topic.to_owned()), usize::MAX);
-    let pauses = call.api.pauses(&query).into_iter().filter(|pause| pause.scope.group.is_none());
-    let mut paused = Paused::default();
-    for scope in pauses.map(|pause| pause.scope) {
-        paused.prefixes.extend(scope.prefix.or(scope.partition.is_none().then(String::new)));
-        paused.names.extend(scope.partition);
-    }
-    paused
 }
 
 /// Waits until about `min_bytes` have arrived. The broker returns what it read meanwhile, which is discarded.
@@ -228,7 +207,7 @@ async fn wait<A: Api>(
     held: &mut [Share; 2],
 ) -> Result<(), Failure> {
     let wait = until.saturating_duration_since(Instant::now());
-    let parts: Vec<_> = parts.iter().filter(|part| !part.is_paused).collect();
+    let parts: Vec<_> = parts.iter().filter(|part| !part.readable.is_paused).collect();
     if parts.is_empty() {
         sleep(wait).await;
         return Ok(());
@@ -311,14 +290,14 @@ async fn read<A: Api>(
     };
     let bytes: usize =
         results.iter().flat_map(|result| &result.messages).map(|message| message.data.len()).sum();
-    let (mut used, mut records) = (0, 0);
+    let mut used = 0;
     offload(bytes, || {
         for (part, fetched) in ready.into_iter().zip(results) {
-            records += encode(part, &fetched, limit.saturating_sub(used), used == 0);
+            part.records = encode(part, &fetched, limit.saturating_sub(used), used == 0);
             used += part.batch.len();
         }
     });
-    let share = match share {
+    match share {
         _ if used <= FREE_BYTES => None,
         Some(share) if used <= 3 * limit => Some(share),
         too_small => {
@@ -327,6 +306,7 @@ async fn read<A: Api>(
             if share.is_none() {
                 for part in &mut *parts {
                     part.batch = Vec::new();
+                    part.records = 0;
                 }
                 drop(reading);
                 sleep(MEMORY_PAUSE).await;
@@ -334,9 +314,7 @@ async fn read<A: Api>(
             }
             share
         }
-    };
-    call.server.metrics.fetched.increment(records);
-    share
+    }
 }
 
 /// Returns the number of records. The first one of a response is sent whatever the limits are.

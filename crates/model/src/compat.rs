@@ -151,6 +151,6 @@ impl Refusal {
     /// How many messages would have fitted a full backlog.
     #[deprecated(note = "use `kind`")]
     pub fn room(&self) -> Option<u64> {
-        if let RefusalKind::BacklogFull { room } = self.kind() { room } else { None }
+        if let RefusalKind::BacklogFull { room, .. } = self.kind() { room } else { None }
     }
 }

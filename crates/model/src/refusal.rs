@@ -41,6 +41,8 @@ pub enum RefusalKind {
     BacklogFull {
         /// How many messages would have fitted, if the refusal says so.
         room: Option<u64>,
+        /// Whether it is the cap of the whole queue, and not that of a key.
+        is_whole_queue: bool,
     },
     /// The tenant has reached its quota.
     QuotaExceeded,
@@ -77,6 +79,7 @@ impl RefusalKind {
         match text.split_once(": ").map(|(code, _)| code) {
             Some("backlog_full") => Self::BacklogFull {
                 room: text.rsplit_once(ROOM).and_then(|(_, room)| room.parse().ok()),
+                is_whole_queue: text.starts_with("backlog_full: the queue "),
             },
             Some("quota_exceeded") => Self::QuotaExceeded,
             Some("queue_not_found") => Self::QueueNotFound,

@@ -164,6 +164,11 @@ impl Caps {
         backlogs::done_by((state, queue), group, partition, starts)
     }
 
+    /// The key of a partition, if its queue has caps.
+    pub fn key_of<'a>(&self, queue: &Queue, partition: &'a str) -> Option<&'a str> {
+        Some(self.backlogs.limits_of(queue)?.key_of(partition))
+    }
+
     /// Whether nothing is capped.
     #[inline]
     pub fn is_empty(&self) -> bool {

@@ -91,6 +91,13 @@ fn group_acks<'d>(
 }
 
 impl Engine {
+    /// A resume of a queue is applied: wakes the pops that wait for it.
+    #[deprecated(note = "use `pause_ended`")]
+    pub fn resumed(&mut self, tenant: Tenant, queue: &str) {
+        self.pause_ended(tenant, queue, &queen_model::PauseScope::default());
+        self.release_held(tenant, queue);
+    }
+
     /// Reserves partitions of a queue for a pop.
     #[deprecated(note = "use `claim_any`")]
     pub fn claim(

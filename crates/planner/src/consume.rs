@@ -81,7 +81,7 @@ pub use position::{Place, add_passed};
 pub use queen_state::QUEUE_MODE;
 pub use quiet::QuietStatus;
 use throttle::Throttles;
-pub use throttle::{KeyDelay, NextPop, Throttle};
+pub use throttle::{KeyDelay, LimitScan, NextPop, ReachedLimits, Throttle};
 use view::{LogChanges, View};
 use waits::Waits;
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use queen_model::PauseScope;
+use queen_model::{Partitions, PauseScope};
 use queen_record::ids::Micros;
 
 use crate::rows::{PutRow, RowError, TakeRow};
@@ -73,6 +73,23 @@ impl Pauses {
     /// Every pause, by group and partition, wider scopes first.
     pub fn all(&self) -> impl Iterator<Item = (PauseScope, Micros)> {
         self.rows().map(Row::to_pause)
+    }
+
+    /// Those that share a group and a partition with a scope, in the order of [`Pauses::all`].
+    /// It does not visit the pauses of other partitions.
+    pub fn overlapping<'a>(
+        &'a self,
+        scope: &'a PauseScope,
+    ) -> impl Iterator<Item = (PauseScope, Micros)> + 'a {
+        let is_selected = move |group: &str| {
+            group == NONE || scope.group.as_deref().is_none_or(|name| name == group)
+        };
+        let partitions = scope.partitions();
+        let all = (partitions == Partitions::All).then(|| self.rows());
+        let all = all.into_iter().flatten().filter(move |row| is_selected(row.group));
+        let groups = self.groups.iter().filter(move |(group, _)| is_selected(group));
+        let some = groups.flat_map(move |(group, pauses)| pauses.overlapping(group, &partitions));
+        all.chain(some).map(Row::to_pause)
     }
 
     pub(crate) fn set(&mut self, scope: &PauseScope, since: Option<Micros>) {
@@ -156,6 +173,36 @@ impl Pauses {
 }
 
 impl GroupPauses {
+    /// The pauses that overlap the name or the prefix of a scope. Empty if it has neither.
+    fn overlapping<'a>(&'a self, group: &'a str, scope: &Partitions) -> Vec<Row<'a>> {
+        let (name, prefix) = scope.fields();
+        let mut named = Vec::from_iter(name.and_then(|it| self.by_partition.get_key_value(it)));
+        let mut prefixed = Vec::new();
+        if let Some(prefix) = prefix {
+            for (index, found) in
+                [(&self.by_partition, &mut named), (&self.by_prefix, &mut prefixed)]
+            {
+                let from = index.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+                found.extend(from.take_while(|(it, _)| it.starts_with(prefix)));
+            }
+        }
+        let mut found = BTreeMap::new();
+        for text in name.into_iter().chain(prefix) {
+            let starts = (1..=text.len()).filter_map(|end| text.get(..end));
+            prefixed.extend(starts.filter_map(|start| self.by_prefix.get_key_value(start)));
+            let whole = self.by_partition.get(NONE).and_then(|it| it.get(NONE));
+            found.extend(whole.map(|since| ((NONE, NONE), *since)));
+        }
+        for (partition, times) in named {
+            found.extend(times.iter().map(|(it, since)| ((&**partition, &**it), *since)));
+        }
+        for (prefix, times) in prefixed {
+            found.extend(times.iter().map(|(it, since)| ((&**it, &**prefix), *since)));
+        }
+        let row = |((partition, prefix), since)| Row { group, partition, prefix, since };
+        found.into_iter().map(row).collect()
+    }
+
     /// The pause with the shortest prefix of a name. It does not look at every prefix.
     fn by_prefix_of<'a>(&'a self, group: &'a str, name: &str) -> Option<Row<'a>> {
         let (mut rest, mut found) = (name, None);
@@ -201,8 +248,6 @@ fn set_in(index: &mut Index, outer: &str, inner: &str, since: Option<Micros>) {
 
 #[cfg(test)]
 mod tests {
-    use queen_model::Partitions;
-
     use super::*;
 
     #[test]
@@ -223,6 +268,15 @@ mod tests {
             for name in ["a", "a/", "a/12", "a/2", "a0", "aé1", "aê", "b", "b/1", "b2", "c"] {
                 let is_covered = paused().any(|(_, scope)| scope.covers(name));
                 assert_eq!(pauses.covers("g", Some(name)), is_covered, "{name} {pauses:?}");
+            }
+            let mut wider = pauses.clone();
+            for group in ["g", "h"] {
+                wider.set(&PauseScope::new(Some(group.into()), None), Some(Micros(3)));
+            }
+            for scope in scopes.iter().chain([&Partitions::All]) {
+                let scope = PauseScope::of(Some("g".into()), scope);
+                let expected = wider.all().filter(|(it, _)| it.overlaps(&scope));
+                assert!(wider.overlapping(&scope).eq(expected), "{scope:?} {wider:?}");
             }
             assert_eq!((pauses.len(), pauses.covers("g", None)), (paused().count(), false));
             let (mut row, mut read) = (Vec::new(), Pauses::default());

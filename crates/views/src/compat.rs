@@ -1,13 +1,16 @@
 //! Items of earlier releases that have been superseded. They still work, and nothing else in the workspace uses them.
 #![expect(deprecated, reason = "this module implements the deprecated items")]
 
+use std::sync::Arc;
+
 use queen_api::{
-    CallError, DeadLetterPage, DeadLetterQuery, Fetched, Limited, MessageDetail, MessagePage,
-    MessageQuery, PartitionRef, SearchPage, SearchQuery,
+    CallError, CursorName, DeadLetterPage, DeadLetterQuery, Fetched, GroupDemand, KeyPage,
+    KeyQuery, Limited, MessageDetail, MessagePage, MessageQuery, PartitionRef, SearchPage,
+    SearchQuery,
 };
 use queen_api::{TimerPage, TimerQuery, TimerRow};
 use queen_model::OptionsPatch;
-use queen_record::ids::Tenant;
+use queen_record::ids::{Micros, Tenant};
 
 use crate::Views;
 
@@ -87,4 +90,34 @@ impl crate::Fetch {
     pub fn into_answer(self) -> Vec<Fetched> {
         queen_api::compat::each(self.into_messages())
     }
+}
+
+/// A page of keys. `refused` has the queue, the partition and the time of recent refusals.
+#[deprecated(note = "use `list_keys`")]
+pub fn keys(
+    views: &Arc<Views>,
+    query: &KeyQuery,
+    refused: &[(Arc<str>, String, Micros)],
+) -> Result<KeyPage, CallError> {
+    let refused = crate::RefusedPushes { partitions: refused.to_vec(), queues: Vec::new() };
+    crate::list_keys(views, query, &refused)
+}
+
+/// A wait that `unexplained_seconds` does not include. There is none any more.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+#[deprecated(note = "use `GroupDemand::unexplained_seconds`")]
+pub struct LimitedWait {
+    /// Always 0.
+    pub seconds: u64,
+    /// Always empty.
+    pub samples: Vec<CursorName>,
+}
+
+/// The demand of every group.
+#[deprecated(note = "use `demands`, after `Views::set_reached_limits`")]
+pub fn demands_with_waits(
+    views: &Arc<Views>,
+) -> Result<Vec<(GroupDemand, LimitedWait)>, CallError> {
+    Ok(crate::demands(views)?.into_iter().map(|it| (it, LimitedWait::default())).collect())
 }

@@ -31,6 +31,7 @@ pub struct Views {
     pub(crate) storage: Box<dyn Storage>,
     pub(crate) sampled: Sampled,
     pub(crate) keys: crate::keys::KeyCache,
+    pub(crate) reached: crate::reached::ReachedByGroup,
     pub(crate) recent: Recent,
     pub(crate) polls: Polls,
     /// On the monotonic clock.
@@ -57,6 +58,7 @@ impl Views {
             storage,
             sampled: Sampled::default(),
             keys: crate::keys::KeyCache::default(),
+            reached: crate::reached::ReachedByGroup::default(),
             recent: Recent::new(pages),
         }
     }

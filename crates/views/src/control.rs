@@ -93,7 +93,6 @@ pub fn pauses(state: &State, query: &StopQuery) -> Vec<Pause> {
     let mut wanted = PauseScope::new(query.group.clone(), query.partition.clone());
     wanted.prefix.clone_from(&query.prefix);
     let wanted = &wanted;
-    // Every Kafka fetch asks for one queue.
     let queues: Vec<&Queue> = match query.tenant.zip(query.queue.as_deref()) {
         Some((tenant, name)) => state.queue(tenant, name).into_iter().collect(),
         None => state
@@ -102,7 +101,7 @@ pub fn pauses(state: &State, query: &StopQuery) -> Vec<Pause> {
             .collect(),
     };
     let pauses = queues.into_iter().flat_map(|queue| {
-        let all = queue.pauses.all().filter(|(scope, _)| scope.overlaps(wanted));
+        let all = queue.pauses.overlapping(wanted);
         all.map(|(scope, since)| Pause::new(queue.tenant, queue.name.clone(), scope, since))
     });
     pauses.take(query.limit).collect()

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use queen_api::{CallError, CursorName, Demand, GroupDemand, LimitScope, Limited, StoredLimits};
+use queen_api::{CallError, Demand, GroupDemand, LimitScope, Limited, StoredLimits};
 use queen_model::{DeliveryLimits, Limit};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant};
@@ -244,23 +244,6 @@ pub fn demand(
 
 /// The demand of every group of all tenants, for the metrics. That of a very large queue is from its last background scan.
 pub fn demands(views: &Arc<Views>) -> Result<Vec<GroupDemand>, CallError> {
-    Ok(demands_with_waits(views)?.into_iter().map(|(demand, _)| demand).collect())
-}
-
-/// A group's oldest wait among the partitions that have a limit or a delayed key.
-#[derive(Debug, Default)]
-#[non_exhaustive]
-pub struct LimitedWait {
-    /// It is unexplained too, unless a limit keeps one of `samples` back.
-    pub seconds: u64,
-    /// The partitions that have waited longest.
-    pub samples: Vec<CursorName>,
-}
-
-/// Like [`demands`], with the waits that `unexplained_seconds` does not include.
-pub fn demands_with_waits(
-    views: &Arc<Views>,
-) -> Result<Vec<(GroupDemand, LimitedWait)>, CallError> {
     let mut rows = Vec::new();
     for queue in sampled::of_queues(views, super::lag_report::reported_queues)? {
         let now = views.clock.now();
@@ -277,16 +260,9 @@ pub fn demands_with_waits(
             let mut demand =
                 GroupDemand::new(row.tenant, row.name.clone(), group.name.clone(), counts);
             demand.is_polling = views.polls.last(row, &group.name, None).is_polling;
-            let mut limited = LimitedWait::default();
-            if let Some(waits) = figures.filter(|it| it.lag > 0).map(|it| &it.waits) {
-                demand.unexplained_seconds = Some(overdue(waits.free));
-                limited.seconds = overdue(waits.limited);
-                let samples = waits.samples.iter().filter_map(|id| state.partition(*id));
-                limited.samples.extend(samples.map(|it| {
-                    CursorName::new(row.tenant, &row.name, state.partition_name(it), &group.name)
-                }));
-            }
-            rows.push((demand, limited));
+            demand.unexplained_seconds =
+                figures.filter(|it| it.lag > 0).map(|it| overdue(it.unexcused));
+            rows.push(demand);
         }
     }
     Ok(rows)

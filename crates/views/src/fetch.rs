@@ -317,8 +317,8 @@ pub fn numbered_readable(
     for readers in readers.chunks(ENTRIES_PER_HOLD) {
         let state = views.state.read();
         let queue = state.queue(tenant, queue);
-        let readable = |&(number, offset): &(i32, u64)| {
-            let id = state.partition_named(queue?, &number.to_string())?;
+        let readable = |name: &str, offset: u64| {
+            let id = state.partition_named(queue?, name)?;
             let row = state.partition(id)?;
             let is_start_purged = state.is_start_purged(id);
             let from = if is_start_purged { offset.max(row.log_start().0) } else { offset };
@@ -331,7 +331,12 @@ pub fn numbered_readable(
             }
             Some(found)
         };
-        all.extend(readers.iter().map(|reader| readable(reader).unwrap_or_default()));
+        all.extend(readers.iter().map(|(number, offset)| {
+            let name = number.to_string();
+            let mut found = readable(&name, *offset).unwrap_or_default();
+            found.is_paused = queue.is_some_and(|queue| queue.pauses.covers("", Some(&name)));
+            found
+        }));
     }
     all
 }

@@ -11,8 +11,8 @@ use queen_state::{GroupNumber, Partition, Queue};
 use super::backlog::{self, Backlogs};
 use super::demand::DemandSum;
 use super::oldest::Oldest;
+use super::reasons::{Head, Reasons};
 use super::sampled::Extent;
-use super::urgency::{WaitSum, Waits};
 use super::walk::{At, Target, Walked};
 use crate::Views;
 
@@ -80,7 +80,8 @@ pub(crate) struct GroupFigures {
     pub(crate) demand: Demand,
     /// The oldest message that it has not consumed.
     pub(crate) oldest: Option<Micros>,
-    pub(crate) waits: Waits,
+    /// The oldest that no pause, limit or delay keeps back.
+    pub(crate) unexcused: Option<Micros>,
 }
 
 #[derive(Default)]
@@ -91,7 +92,8 @@ struct GroupSum {
     consumed: u64,
     /// From its first partition with a backlog on.
     demand: Option<DemandSum>,
-    waits: Option<Box<WaitSum>>,
+    /// The same as `oldest` until a partition is excused.
+    unexcused: Option<Oldest>,
     oldest: Oldest,
 }
 
@@ -99,6 +101,7 @@ struct GroupSum {
 #[derive(Default)]
 pub(crate) struct Gathering {
     now: Micros,
+    reasons: Reasons,
     visited: u64,
     subscriptions: Option<u64>,
     counts: Counts,
@@ -119,7 +122,7 @@ pub(super) fn subscriptions_hash(queue: &Queue) -> u64 {
 
 impl Gathering {
     pub(crate) fn new(now: Micros) -> Self {
-        Self { now, ..Self::default() }
+        Self { now, reasons: Reasons::new(now), ..Self::default() }
     }
 
     /// Partitions added so far.
@@ -128,7 +131,7 @@ impl Gathering {
     }
 
     /// Adds one partition.
-    pub(crate) fn visit(&mut self, backlogs: Backlogs<'_>) {
+    pub(crate) fn visit(&mut self, views: &Views, backlogs: Backlogs<'_>) {
         let At { state, queue, id, row } = backlogs.at;
         let (counts, first) = backlogs.counts(self.now);
         self.subscriptions.get_or_insert_with(|| subscriptions_hash(queue));
@@ -155,11 +158,10 @@ impl Gathering {
             sum.consumed += cursor.map_or(0, |cursor| cursor.consumed);
             sum.lag += left.pending;
             if left.pending > 0 {
-                if sum.with_lag == 0 {
-                    sum.waits = WaitSum::new(backlogs.at, &group.name, self.now);
-                }
-                if let Some(waits) = &mut sum.waits {
-                    waits.visit(backlogs.at, &group.name, left);
+                if self.reasons.of(views, backlogs.at, Head::new(group, left.first)).is_excused() {
+                    sum.unexcused.get_or_insert_with(|| sum.oldest.clone());
+                } else if let Some(unexcused) = &mut sum.unexcused {
+                    unexcused.add(id, left.first, row);
                 }
                 sum.with_lag += 1;
                 sum.oldest.add(id, left.first, row);
@@ -204,14 +206,14 @@ impl Gathering {
         let oldest = self.oldest.find(views, route, lookups)?;
         let mut groups = Vec::with_capacity(self.groups.len());
         for (number, sum) in self.groups {
-            let GroupSum { partitions, with_lag, lag, consumed, demand, waits, oldest } = sum;
+            let GroupSum { partitions, with_lag, lag, consumed, demand, unexcused, oldest } = sum;
             let oldest = oldest.find(views, route, lookups)?;
             let mut demand = demand.unwrap_or_default();
             demand.confirm(views, route, DEMAND_LOOKUPS_MAX.min(*lookups))?;
             let demand = demand.finish();
-            let waits = match waits {
-                Some(waits) => waits.finish(views, route, DEMAND_LOOKUPS_MAX.min(*lookups))?,
-                None => Waits { free: oldest, ..Waits::default() },
+            let unexcused = match unexcused {
+                Some(rest) => rest.find(views, route, &mut DEMAND_LOOKUPS_MAX.min(*lookups))?,
+                None => oldest,
             };
             groups.push(GroupFigures {
                 number,
@@ -221,7 +223,7 @@ impl Gathering {
                 consumed,
                 demand,
                 oldest,
-                waits,
+                unexcused,
             });
         }
         Ok(QueueFigures {
@@ -242,7 +244,7 @@ pub(crate) fn exact(
     lookups: &mut usize,
 ) -> Result<QueueFigures, CallError> {
     let mut gathering = Gathering::new(views.clock.now());
-    backlog::all(views, target, |backlogs| gathering.visit(backlogs))?;
+    backlog::all(views, target, |backlogs| gathering.visit(views, backlogs))?;
     gathering.finish(views, target, lookups)
 }
 
@@ -268,7 +270,7 @@ pub(crate) fn estimate(
         };
         let ids: Vec<PartitionId> = (first..last).filter_map(at_turn).collect();
         drop(state);
-        backlog::some(views, target, &ids, |backlogs| gathering.visit(backlogs))?;
+        backlog::some(views, target, &ids, |backlogs| gathering.visit(views, backlogs))?;
         first = last;
     }
     gathering.scale(partitions);
@@ -283,7 +285,7 @@ pub(crate) fn visit_some(
     gathering: &mut Gathering,
 ) -> Result<Option<PartitionId>, CallError> {
     let mut visit = |backlogs: Backlogs<'_>| {
-        gathering.visit(backlogs);
+        gathering.visit(views, backlogs);
         ControlFlow::Continue(())
     };
     Ok(match backlog::hold(views, target, from, usize::MAX, &mut visit)? {

@@ -15,13 +15,23 @@ use queen_record::ids::Micros;
 use queen_state::{QUEUE_MODE, Queue, State};
 
 use crate::oldest::seconds_since;
+use crate::reasons::{Reasons, Urgency};
 use crate::sampled::Extent;
-use crate::urgency::Urgency;
 use crate::walk::{self, Target};
 use crate::{Views, partition_lag};
 
 /// A key needs attention for this long after a push to it was refused.
 const REFUSING_S: u64 = 60;
+
+/// When the leader last refused the pushes of a tenant for lack of room.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RefusedPushes {
+    /// By queue and partition.
+    pub partitions: Vec<(Arc<str>, String, Micros)>,
+    /// By queue, where the cause was the cap of the whole queue.
+    pub queues: Vec<(Arc<str>, Micros)>,
+}
 
 /// A queue that has keys.
 struct KeyedQueue {
@@ -31,6 +41,8 @@ struct KeyedQueue {
     /// The keys that have limits or refused pushes, each with its last refusal. They are listed even
     /// without a partition.
     named: BTreeMap<String, Option<Micros>>,
+    /// The key that is most to blame, while the queue's own cap refuses pushes.
+    filled_by: Option<String>,
 }
 
 /// One key that matches the query.
@@ -42,11 +54,11 @@ struct Entry<'a> {
     urgency: Option<Urgency>,
 }
 
-/// A page of keys. `refused` has the queue, the partition and the time of recent refusals.
-pub fn keys(
+/// A page of keys.
+pub fn list_keys(
     views: &Arc<Views>,
     query: &KeyQuery,
-    refused: &[(Arc<str>, String, Micros)],
+    refused: &RefusedPushes,
 ) -> Result<KeyPage, CallError> {
     let mut queues = Vec::new();
     for target in walk::selected(views, query.tenant, query.queue.as_deref()).unwrap_or_default() {
@@ -74,9 +86,10 @@ pub fn keys(
         entries.truncate(end);
     }
     entries.sort_unstable_by_key(|entry| entry.rank(query.order));
+    let mut reasons = Reasons::new(now);
     let mut group_limits = BTreeMap::new();
     for entry in entries.iter().skip(query.offset) {
-        page.rows.push(entry.row(views, query, &mut group_limits)?);
+        page.rows.push(entry.row(views, query, &mut reasons, &mut group_limits)?);
     }
     Ok(page)
 }
@@ -87,7 +100,7 @@ impl KeyedQueue {
         views: &Arc<Views>,
         target: Target,
         query: &KeyQuery,
-        refused: &[(Arc<str>, String, Micros)],
+        refused: &RefusedPushes,
     ) -> Result<Option<Self>, CallError> {
         let found = {
             let state = views.state.read();
@@ -98,11 +111,28 @@ impl KeyedQueue {
         let Some(separator) = limits.separator.as_deref() else { return Ok(None) };
         let is_whole =
             query.partitions == Partitions::All && query.group.is_none() && query.filter.is_none();
-        let count = if is_large && is_whole {
-            cache::recent(views, &target, &limits)?
-        } else {
-            Arc::new(count::count(views, &target, &limits, query)?)
+        let count_of =
+            |query: &KeyQuery| count::count(views, &target, &limits, query).map(Arc::new);
+        let count_all = || {
+            if is_large {
+                cache::recent(views, &target, &limits)
+            } else {
+                count_of(&KeyQuery::default())
+            }
         };
+        let count = if is_whole { count_all()? } else { count_of(query)? };
+        let mut filled_by = None;
+        // A cap of 0 closes a queue on purpose. A narrow token must not learn of other keys.
+        if let (Some(cap @ 1..), None) = (limits.total.max_backlog, &query.filter) {
+            let all = if is_whole { count.clone() } else { count_all()? };
+            let now = views.clock.now();
+            let has_refused =
+                refused.queues.iter().any(|(name, at)| *name == target.name && is_recent(*at, now));
+            // A batch can be refused below the cap. Below half of it, its own size is the cause.
+            if all.backlog() >= if has_refused { cap.div_ceil(2) } else { cap } {
+                filled_by = all.largest_key().map(str::to_owned);
+            }
+        }
         let group = query.group.as_deref().unwrap_or(QUEUE_MODE);
         let shows = |partition: &str| {
             query.partitions.covers(partition)
@@ -113,28 +143,37 @@ impl KeyedQueue {
         };
         let limited = limits.keys.keys().filter(|key| shows(&format!("{key}{separator}")));
         let mut named: BTreeMap<_, _> = limited.map(|key| (key.clone(), None)).collect();
-        for (_, name, time) in refused.iter().filter(|it| it.0 == target.name && shows(&it.1)) {
+        for (_, name, time) in
+            refused.partitions.iter().filter(|it| it.0 == target.name && shows(&it.1))
+        {
             let last = named.entry(limits.key_of(name).to_owned()).or_default();
             *last = Some(*time).max(*last);
         }
-        Ok(Some(Self { target, limits, count, named }))
+        Ok(Some(Self { target, limits, count, named, filled_by }))
     }
 
     fn refused_at(&self, key: &str) -> Option<Micros> {
         *self.named.get(key)?
     }
+
+    fn is_refusing(&self, key: &str, now: Micros) -> bool {
+        self.refused_at(key).is_some_and(|at| is_recent(at, now))
+    }
+}
+
+fn is_recent(refusal: Micros, now: Micros) -> bool {
+    seconds_since(refusal, now) < REFUSING_S
 }
 
 impl<'a> Entry<'a> {
     fn new(queue: &'a KeyedQueue, (key, sum): (&'a str, &'a KeySum), now: Micros) -> Self {
-        let is_refusing =
-            queue.refused_at(key).is_some_and(|at| seconds_since(at, now) < REFUSING_S);
         // A cap of 0 closes a key on purpose.
         let is_full = |cap: u64| (1..=sum.backlog).contains(&cap);
-        let lacks_room =
-            is_refusing || queue.limits.of_key(key).limit.max_backlog.is_some_and(is_full);
+        let lacks_room = queue.is_refusing(key, now)
+            || queue.limits.of_key(key).limit.max_backlog.is_some_and(is_full);
         let urgencies = [
-            sum.worst.map(|worst| worst.urgency).or((sum.backlog > 0).then_some(Urgency::Waiting)),
+            sum.urgency(),
+            (queue.filled_by.as_deref() == Some(key)).then_some(Urgency::FillsQueue),
             lacks_room.then_some(Urgency::Failing),
         ];
         Self { queue, key, sum, urgency: urgencies.into_iter().flatten().min() }
@@ -158,6 +197,7 @@ impl<'a> Entry<'a> {
         &self,
         views: &Views,
         query: &KeyQuery,
+        reasons: &mut Reasons,
         group_limits: &mut BTreeMap<(Arc<str>, String), Option<DeliveryLimits>>,
     ) -> Result<KeyRow, CallError> {
         let Self { queue: keyed @ KeyedQueue { target, limits, .. }, key, sum, urgency } = *self;
@@ -176,6 +216,10 @@ impl<'a> Entry<'a> {
             limits: limits.of_key(key),
             failure: sum.failure.as_deref().cloned(),
             refused_at: keyed.refused_at(key),
+            queue_filled_by: keyed
+                .filled_by
+                .clone()
+                .filter(|it| it == key || keyed.is_refusing(key, now)),
         });
         let cursor = {
             let state = views.state.read();
@@ -200,7 +244,7 @@ impl<'a> Entry<'a> {
             cursor
         };
         if let Some(cursor) = cursor {
-            row.lag = partition_lag::explain(views, query.tenant, cursor)?;
+            row.lag = partition_lag::explain(views, reasons, query.tenant, cursor)?;
         }
         Ok(row)
     }

@@ -13,7 +13,7 @@ use queen_state::GroupNumber;
 
 use super::backlog::{self, Backlogs};
 use super::oldest::{ask, seconds_since};
-use super::urgency::{Ranking, Urgency};
+use super::reasons::{Head, Reasons, Urgency};
 use super::walk::{self, At, Target};
 use crate::Views;
 
@@ -61,8 +61,8 @@ type Candidates = BTreeMap<GroupNumber, BinaryHeap<Candidate>>;
 
 struct Search<'a> {
     views: &'a Views,
-    /// Of the current queue's groups. Without them, all rows are equally urgent.
-    rankings: Option<BTreeMap<GroupNumber, Ranking>>,
+    /// Without them, all rows are equally urgent.
+    reasons: Option<Reasons>,
     group: Option<&'a str>,
     now: Micros,
     before: Micros,
@@ -91,15 +91,8 @@ pub(crate) fn select(
 ) -> Result<Limited<Vec<LaggingCursor>>, CallError> {
     let (now, limit, group) = (views.clock.now(), query.limit, query.group.as_deref());
     let before = now.plus_seconds(query.lag_seconds_min.saturating_neg());
-    let mut search = Search {
-        views,
-        rankings: None,
-        group,
-        now,
-        before,
-        lookups: LOOKUPS_MAX,
-        truncated: false,
-    };
+    let mut search =
+        Search { views, reasons: None, group, now, before, lookups: LOOKUPS_MAX, truncated: false };
     let targets = walk::selected(views, query.tenant, query.queue.as_deref()).unwrap_or_default();
     let mut found = BinaryHeap::new();
     for (queue, target) in targets.iter().enumerate() {
@@ -107,7 +100,7 @@ pub(crate) fn select(
         let Some(share) = CANDIDATES_MAX.checked_div(groups) else { continue };
         let per_pair = share.clamp(PER_PAIR_MIN, LOOKUPS_MAX);
         let mut candidates = Candidates::new();
-        search.rankings = scope.map(|_| BTreeMap::new());
+        search.reasons = scope.map(|_| Reasons::new(now));
         let visit = |backlogs: Backlogs<'_>| search.visit(backlogs, per_pair, &mut candidates);
         let selected = (query.partition.as_deref(), scope.unwrap_or(&Partitions::All));
         backlog::selected(views, target, selected, visit)?;
@@ -159,9 +152,8 @@ impl Search<'_> {
                 _ => Evidence::Backlog(Reverse(left.pending)),
             };
             let look_up = known.is_none().then_some(left.first);
-            let urgency = self.rankings.as_mut().map_or(Urgency::Waiting, |rankings| {
-                let new = || Ranking::new(self.views, backlogs.at, group, self.now);
-                rankings.entry(group.number).or_insert_with(new).of(backlogs.at, group, left).0
+            let urgency = self.reasons.as_mut().map_or(Urgency::Waiting, |reasons| {
+                reasons.of(self.views, backlogs.at, Head::new(group, left.first)).urgency()
             });
             let candidate = Candidate { urgency, evidence, id, lag: left.pending, look_up };
             self.keep_least(candidates.entry(group.number).or_default(), candidate, per_pair);

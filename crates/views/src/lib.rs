@@ -38,6 +38,8 @@ mod partition_lag;
 mod polls;
 mod previews;
 mod queues;
+mod reached;
+mod reasons;
 mod recent;
 mod sampled;
 mod search;
@@ -50,27 +52,28 @@ mod streams;
 mod timers;
 pub mod trace_queue;
 mod traces;
-mod urgency;
 mod usage;
 mod walk;
 
 pub use browse::{list_messages, list_messages_in};
 pub use changed::changed;
 #[expect(deprecated, reason = "exported at their old paths")]
-pub use compat::{dead_letters, message, messages, search, timer, timers};
+pub use compat::{
+    LimitedWait, dead_letters, demands_with_waits, keys, message, messages, search, timer, timers,
+};
 pub use context::{Storage, Views};
 pub use control::{cursor_status, held_partitions, is_suspect, pauses};
 pub use dead_letters::{
     list_dead_letters, list_dead_letters_in, listed_letters, listed_letters_in, oldest_letters,
     oldest_letters_in,
 };
-pub use demand::{LimitedWait, demand, demands, demands_with_waits, limits, stored_limits};
+pub use demand::{demand, demands, limits, stored_limits};
 pub use depth::{busy, depth};
 pub use export::{ExportSource, export, export_page};
 pub use fetch::{Fetch, numbered_bounds, numbered_readable, offsets};
 pub use filters::{excluded_partitions, group_filter, unread, unread_by_queue};
 pub use groups::{group, groups, positions, positions_in};
-pub use keys::keys;
+pub use keys::{RefusedPushes, list_keys};
 pub use kv::{kv_namespaces, kv_page};
 pub use lag_report::{lag_report, recent_lag_report};
 pub use lagging::lagging;

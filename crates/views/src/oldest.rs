@@ -20,7 +20,7 @@ const ASKED_EACH: usize = 8;
 type Wanted = (PartitionId, Offset);
 
 /// What is known so far.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Oldest {
     at_most: Option<Micros>,
     stale: BinaryHeap<(Micros, Wanted)>,

@@ -3,9 +3,9 @@
 use queen_api::{CallError, LagReason, LaggingCursor, Limited, PartitionLag, PartitionLagQuery};
 use queen_model::Partitions;
 use queen_record::ids::Tenant;
-use queen_state::{Next, Terms};
 
 use crate::focus::Focus;
+use crate::reasons::{Head, Reasons};
 use crate::walk::{At, Target};
 use crate::{Views, backlog, lagging};
 
@@ -24,9 +24,10 @@ pub fn partition_lag_in(
     scope: &Partitions,
 ) -> Result<Limited<Vec<PartitionLag>>, CallError> {
     let Limited { value: rows, truncated } = lagging::select(views, query, Some(scope))?;
+    let mut reasons = Reasons::new(views.clock.now());
     let value = rows
         .into_iter()
-        .filter_map(|row| explain(views, query.tenant, row).transpose())
+        .filter_map(|row| explain(views, &mut reasons, query.tenant, row).transpose())
         .collect::<Result<_, _>>()?;
     Ok(Limited { value, truncated })
 }
@@ -34,6 +35,7 @@ pub fn partition_lag_in(
 /// `None` if the partition or the group was deleted since it was selected.
 pub(crate) fn explain(
     views: &Views,
+    reasons: &mut Reasons,
     tenant: Tenant,
     row: LaggingCursor,
 ) -> Result<Option<PartitionLag>, CallError> {
@@ -42,26 +44,18 @@ pub(crate) fn explain(
         (target.focused(Focus::One(row.group.clone())), views.clock.now(), None);
     backlog::selected(views, &target, (Some(&row.partition), &Partitions::All), |backlogs| {
         let At { state, queue, id, row: partition } = backlogs.at;
-        let Some(group) = queue.group(&row.group) else { return };
-        let Some(done) = backlogs.done(group) else { return };
-        let (log, cursor) =
-            (state.group_log(&group.name, (id, partition)), state.cursor(id, group.number));
-        let (progress, mut terms) = (log.progress(cursor, done), Terms::of(now, &queue.options));
-        terms.appended = Some((log.first(progress.wanted), row.oldest..=row.oldest));
+        let Some(group) = queue.group(&row.group) else {
+            return;
+        };
+        let Some(left) = backlogs.of_group(group, now) else {
+            return;
+        };
+        let cursor = state.cursor(id, group.number);
         let last_poll = views.polls.last(queue, &row.group, Some(&row.partition));
-        let failure = progress.failure(partition.log_start());
-        let reason = match log.next(&progress, &terms).next {
-            Next::Leased(until) => LagReason::Leased(until),
-            Next::Held => LagReason::Held,
-            Next::Paused => LagReason::Paused,
-            Next::OpenTransaction(deadline) => LagReason::OpenTransaction(deadline),
-            Next::Backoff(until) if failure.is_some_and(|it| it.waits_for_room) => {
-                LagReason::WaitingForRoom(until)
-            }
-            Next::Backoff(until) => LagReason::Backoff(until),
-            Next::Delayed(until) => LagReason::Delayed(until),
-            _ if last_poll.is_polling => LagReason::Ready,
-            _ => LagReason::NoConsumer,
+        let head = Head { appended: Some(row.oldest), ..Head::new(group, left.first) };
+        let reason = match reasons.of(views, backlogs.at, head).reason {
+            LagReason::Ready if !last_poll.is_polling => LagReason::NoConsumer,
+            reason => reason,
         };
         found = Some((
             reason,

@@ -92,7 +92,7 @@ pub fn queue(
             is_whole = false;
             return ControlFlow::Break(());
         }
-        gathering.visit(backlogs);
+        gathering.visit(views, backlogs);
         ControlFlow::Continue(())
     })?;
     let Some(mut row) = target.queue(&views.state.read()).map(summary) else { return Ok(None) };

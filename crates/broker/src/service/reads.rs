@@ -73,20 +73,17 @@ impl Reads for Broker {
         &self,
         LagRequest { query, scope, .. }: LagRequest,
     ) -> Result<Limited<Vec<PartitionLag>>, CallError> {
-        let (service, tenant) = (&self.shared.service, query.tenant);
-        let mut lag =
-            service.read(move |data| views::partition_lag_in(&data.views, &query, &scope)).await?;
-        self.explain_limits(tenant, lag.value.iter_mut().collect()).await?;
-        Ok(lag)
+        self.shared.renew_reached_limits(Some(query.tenant), query.queue.clone()).await?;
+        let service = &self.shared.service;
+        service.read(move |data| views::partition_lag_in(&data.views, &query, &scope)).await
     }
 
     async fn keys(&self, query: KeyQuery) -> Result<KeyPage, CallError> {
-        let (service, tenant) = (&self.shared.service, query.tenant);
-        let refused = self.shared.tallies.full_partitions(tenant);
-        let mut page = service.read(move |data| views::keys(&data.views, &query, &refused)).await?;
-        let lags = page.rows.iter_mut().filter_map(|row| row.lag.as_mut());
-        self.explain_limits(tenant, lags.collect()).await?;
-        Ok(page)
+        self.shared.renew_reached_limits(Some(query.tenant), query.queue.clone()).await?;
+        let mut refused = views::RefusedPushes::default();
+        refused.partitions = self.shared.tallies.full_partitions(query.tenant);
+        refused.queues = self.shared.tallies.full_queues(query.tenant);
+        self.shared.service.read(move |data| views::list_keys(&data.views, &query, &refused)).await
     }
 
     async fn keys_in(&self, selection: Selection) -> Result<Limited<Vec<String>>, CallError> {
@@ -106,6 +103,13 @@ impl Reads for Broker {
     fn queue_counters(&self) -> Vec<QueueCounters> {
         let _fatal = queen_api::panic::fatal();
         self.shared.tallies.counters(&self.shared.data.state.read())
+    }
+
+    fn count_fetched(&self, tenant: Tenant, queue: &str, records: u64) {
+        let _fatal = queen_api::panic::fatal();
+        if let Some(queue) = self.shared.data.state.read().queue(tenant, queue) {
+            self.shared.tallies.delivered(queue.number, records);
+        }
     }
 
     fn foreign_backups(&self) -> u64 {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::{Rollback, RollbackReason};
 use queen_lookup::{Known, Lookup};
-use queen_model::Refusal;
+use queen_model::{Refusal, RefusalKind};
 use queen_planner::caps::Earlier;
 use queen_planner::consume::EngineGroup;
 use queen_planner::draft::Draft;
@@ -20,6 +20,29 @@ use super::{Duplicates, PendingTransaction};
 use crate::transaction_outcome::{TransactionOutcome, of_refusal};
 use crate::{Context, streams, timers};
 
+/// Why a transaction is rolled back.
+pub(super) struct Rejection {
+    pub(super) outcome: TransactionOutcome,
+    /// The first part that a cap or quota has no room for.
+    full_part: Option<usize>,
+}
+
+impl From<TransactionOutcome> for Rejection {
+    fn from(outcome: TransactionOutcome) -> Self {
+        Self { outcome, full_part: None }
+    }
+}
+
+impl Rejection {
+    /// The cause, if it is a cap or quota.
+    fn cap(&self) -> Option<RefusalKind> {
+        let TransactionOutcome::RolledBack(rollback) = &self.outcome else {
+            return None;
+        };
+        Some(rollback.kind()).filter(|kind| kind.is_cap())
+    }
+}
+
 /// `moves` returns where its acks move cursors. They are measured only if a cap would refuse it.
 pub(super) fn judge(
     cx: &mut Context,
@@ -27,11 +50,10 @@ pub(super) fn judge(
     (ticket, pending): (u64, &PendingTransaction),
     moves: impl FnOnce() -> BTreeMap<(PartitionId, EngineGroup), Offset>,
     (lookups, duplicates): (&mut Vec<Lookup>, &mut Duplicates),
-) -> Result<(), TransactionOutcome> {
+) -> Result<(), Rejection> {
     let own = (ticket, pending);
     let first = judge_after(cx, (state, draft), own, Earlier::default(), (lookups, duplicates));
-    if !matches!(&first, Err(TransactionOutcome::RolledBack(rollback)) if rollback.kind().is_cap())
-    {
+    if first.as_ref().err().and_then(Rejection::cap).is_none() {
         return first;
     }
     let (freed, passed) = cx.engine.relief((state, cx.overlay.caps()), &moves());
@@ -44,18 +66,27 @@ pub(super) fn judge(
     judge_after(cx, (state, draft), own, earlier, (lookups, duplicates))
 }
 
-/// Counts the messages of a transaction that a cap or quota has rolled back.
+/// Counts the messages that a transaction had for the full key, queue or tenant.
 pub(super) fn count_refusal(
     cx: &Context,
+    state: &State,
     draft: &Draft<'_>,
     pending: &PendingTransaction,
-    outcome: &TransactionOutcome,
+    rejection: &Rejection,
 ) {
-    if let TransactionOutcome::RolledBack(rollback) = outcome
-        && let kind = rollback.kind()
-        && kind.is_cap()
-    {
-        pending.parts.iter().for_each(|(part, _)| cx.tallies.refused(part, kind, draft.now()));
+    let Some(kind) = rejection.cap() else { return };
+    let full = rejection.full_part.and_then(|at| pending.parts.get(at));
+    let shares_cap = |part: &PushPart| match (kind, full) {
+        (RefusalKind::BacklogFull { is_whole_queue, .. }, Some((full, _))) => {
+            let key_of =
+                |name| cx.overlay.caps().key_of(state.queue(full.tenant, &full.queue)?, name);
+            part.queue == full.queue
+                && (is_whole_queue || key_of(&part.partition) == key_of(&full.partition))
+        }
+        _ => true,
+    };
+    for (part, _) in pending.parts.iter().filter(|(part, _)| shares_cap(part)) {
+        cx.tallies.refused(part, kind, draft.now());
     }
 }
 
@@ -65,8 +96,9 @@ fn judge_after(
     (ticket, pending): (u64, &PendingTransaction),
     mut earlier: Earlier,
     (lookups, duplicates): (&mut Vec<Lookup>, &mut Duplicates),
-) -> Result<(), TransactionOutcome> {
-    let refused = |refusal: Refusal| TransactionOutcome::RolledBack(of_refusal(&refusal));
+) -> Result<(), Rejection> {
+    let refused =
+        |refusal: Refusal| Rejection::from(TransactionOutcome::RolledBack(of_refusal(&refusal)));
     let pushed: usize = pending.parts.iter().map(|(part, _)| part.bytes()).sum();
     let kept = streams::bytes_of(pending.cycle.as_ref());
     let bytes = pushed + kept + timers::bytes_of(&pending.timers);
@@ -100,14 +132,17 @@ fn judge_after(
                 continue;
             }
         };
-        capped = capped.and_then(|()| context.check_caps(part, &stored, &mut earlier));
+        capped = capped.and_then(|()| {
+            let fits = context.check_caps(part, &stored, &mut earlier);
+            fits.map_err(|refusal| Rejection { full_part: Some(at), ..refused(refusal) })
+        });
         if pending.adds_to().is_some() {
             duplicates.push(stored);
             continue;
         }
         let mut repeated = (0..).zip(&stored).filter(|(item, it)| it.is_some() && !is_link(*item));
         if let Some((_, Some(original))) = repeated.next() {
-            return Err(duplicate(part, *original));
+            return Err(duplicate(part, *original).into());
         }
         duplicates.extend((!pending.links.is_empty()).then_some(stored));
     }
@@ -115,7 +150,7 @@ fn judge_after(
     if !lookups.is_empty() {
         return Ok(());
     }
-    capped.and_then(|()| check_new_partitions(&mut context, pending, &mut earlier)).map_err(refused)
+    capped.and_then(|()| check_new_partitions(&mut context, pending, &mut earlier).map_err(refused))
 }
 
 /// A position creates its partition.

@@ -31,6 +31,7 @@ import { watch } from "../watch.js";
  * @property {number | null} maxInFlight
  * @property {number | null} maxBacklog
  * @property {string | null} lastRefusedAt
+ * @property {string | null} [queueFilledBy]
  *
  * @typedef {{ total: number, incomplete: boolean, statsAge: number }} Summary
  */

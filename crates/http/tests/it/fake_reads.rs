@@ -86,6 +86,7 @@ impl Reads for Fake {
         [async] outcomes(Tenant, Vec<OutcomeQuery>) -> Called<Vec<Option<Uncompleted>>> = Ok(Vec::new());
         [] foreign_backups() -> u64 = 0;
         [] last_backup() -> Option<Micros> = None;
+        [] count_fetched(Tenant, &str, u64) -> () = ();
         [] queue_counters() -> Vec<QueueCounters> = Vec::new();
         [] stored(Tenant) -> Stored = Stored { keys: 3, key_bytes: 40, timers: 2, timer_bytes: 50 };
         [] dead_letter_counts() -> Vec<(Tenant, String, u64)> =

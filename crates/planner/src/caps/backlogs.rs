@@ -197,6 +197,10 @@ impl Backlogs {
         cap.check(addition.messages, earlier, || "the queue".to_owned())
     }
 
+    pub(super) fn limits_of(&self, queue: &Queue) -> Option<&DeliveryLimits> {
+        self.queues.get(&queue.id).map(|capped| &capped.limits)
+    }
+
     pub(super) fn starts_in(&self, queue: &Queue, id: PartitionId) -> &[(Micros, Option<Offset>)] {
         self.queues.get(&queue.id).and_then(|it| it.starts.get(&id)).map_or(&[], |starts| starts)
     }

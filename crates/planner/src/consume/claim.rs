@@ -396,7 +396,12 @@ impl Engine {
         if readable.is_none() {
             self.groups.get_mut(key.1).forget_finding(key.0);
         }
-        wait.inspect(|until| self.waits.insert(key, *until));
+        if let Some(until) = wait {
+            self.waits.insert(key, until);
+            if next == Next::Paused {
+                self.waits.mark_paused(key, view.state.partition_name(view.row));
+            }
+        }
         readable
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Pauses are read from the applied state. The response to a pause is sent once it is applied, so it covers every later pop.
 
-use queen_model::Refusal;
+use queen_model::{Partitions, PauseScope, Refusal};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::State;
 
@@ -40,18 +40,28 @@ pub enum NotUnblocked {
 }
 
 impl Engine {
-    /// A resume of a queue is applied: wakes the pops that wait for it.
-    pub fn resumed(&mut self, tenant: Tenant, queue: &str) {
+    /// A resume is applied: offers the partitions of its scope again, and wakes their pops.
+    pub fn pause_ended(&mut self, tenant: Tenant, queue: &str, scope: &PauseScope) {
+        let partitions = scope.partitions();
         for group in self.groups.of_queue(tenant, queue).to_vec() {
-            // Its scheduler has the other ready partitions.
-            let others = self.is_limited(group).then_some(ANY);
-            let ready: Vec<_> =
-                self.groups.get(group).ready().take(WOKEN_MAX).chain(others).collect();
-            for partition in ready {
-                self.groups.wake((partition, group));
+            if scope.group.as_deref().is_some_and(|name| *name != *self.groups.get(group).name) {
+                continue;
+            }
+            // Only the pause of a whole group leaves partitions in its ready list.
+            if partitions == Partitions::All {
+                // Its scheduler has the other ready partitions.
+                let others = self.is_limited(group).then_some(ANY);
+                let ready: Vec<_> =
+                    self.groups.get(group).ready().take(WOKEN_MAX).chain(others).collect();
+                for partition in ready {
+                    self.groups.wake((partition, group));
+                }
+            }
+            for partition in self.waits.paused_in(group, &partitions) {
+                self.waits.remove((partition, group));
+                self.offer((partition, group));
             }
         }
-        self.release_held(tenant, queue);
     }
 
     /// The message that `action` applies to. With `expected`, a message that is leased counts as blocking too. Changes nothing.

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use queen_state::QueueNumber;
+use queen_record::ids::{Offset, PartitionId};
+use queen_state::{QueueNumber, State};
 
-use super::Engine;
 use super::view::View;
+use super::{Engine, EngineGroup, Start};
 
 /// Numbers of messages. Each group counts separately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -13,7 +14,7 @@ use super::view::View;
 pub struct Flow {
     /// Delivered, including redeliveries.
     pub delivered: u64,
-    /// Completed by an ack, or at their delivery.
+    /// Completed by an ack or a committed position, or at their delivery.
     pub completed: u64,
     /// Acknowledged with `failed` or `dlq`.
     pub failed: u64,
@@ -35,6 +36,20 @@ impl Engine {
     /// The counts since the last call.
     pub fn take_flows(&mut self) -> BTreeMap<QueueNumber, Flow> {
         std::mem::take(&mut self.flows)
+    }
+
+    /// Counts the messages that a consumer completes by committing the position `next`. Call it
+    /// right before [`Engine::move_cursor`].
+    pub fn count_commit(&mut self, state: &State, key: (PartitionId, EngineGroup), next: Offset) {
+        let Some(view) = self.view(state, key) else {
+            return;
+        };
+        let Some(part) = self.load_part(state, key, Start::All) else {
+            return;
+        };
+        let log = view.log(part);
+        let completed = log.count(log.first(part.wanted())..next.min(view.row.next_offset()));
+        self.flow_of(&view).completed += completed;
     }
 
     pub(super) fn flow_of(&mut self, view: &View<'_>) -> &mut Flow {

@@ -6,6 +6,7 @@
 
 mod gate;
 mod lines;
+mod reached;
 mod scheduler;
 mod sharded;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use queen_state::State;
 
 use super::groups::PerGroup;
 use super::{EngineGroup, PartKey, Table};
+pub use reached::{LimitScan, ReachedLimits};
 use scheduler::{KeyId, Lane, Scheduler};
 
 /// The limit that keeps a partition from being delivered.

@@ -3,16 +3,21 @@
 //! A wait only caches an outcome of the delivery rule. Whatever could change that outcome ends the wait, and the rule is asked again.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use queen_record::ids::Micros;
+use queen_model::Partitions;
+use queen_record::ids::{Micros, PartitionId};
 
 use super::groups::GroupSet;
-use super::{PartKey, Table};
+use super::{EngineGroup, PartKey, Table};
 
 #[derive(Default)]
 pub(super) struct Waits {
     ends: Table<PartKey, Micros>,
     due: BTreeSet<(Micros, PartKey)>,
+    /// Those that wait for a resume, by name, so that a resume visits only its own.
+    paused: BTreeSet<(EngineGroup, Arc<str>, PartitionId)>,
+    paused_names: Table<PartKey, Arc<str>>,
 }
 
 impl Waits {
@@ -36,8 +41,36 @@ impl Waits {
         self.due.insert((until, key));
     }
 
+    /// Records that the wait of a partition with this name is for a resume.
+    pub(super) fn mark_paused(&mut self, key: PartKey, name: &str) {
+        let name = self.paused_names.entry(key).or_insert_with(|| name.into());
+        self.paused.insert((key.1, name.clone(), key.0));
+    }
+
+    fn unmark_paused(&mut self, key: PartKey) {
+        if let Some(name) = self.paused_names.remove(&key) {
+            self.paused.remove(&(key.1, name, key.0));
+        }
+    }
+
+    /// The partitions of a scope that wait for a resume.
+    pub(super) fn paused_in(
+        &self,
+        group: EngineGroup,
+        scope: &Partitions,
+    ) -> BTreeSet<PartitionId> {
+        let (name, prefix) = scope.fields();
+        let starts = [name, prefix, (*scope == Partitions::All).then_some("")];
+        let rows = starts.into_iter().flatten().flat_map(|start| {
+            let from = self.paused.range((group, Arc::from(start), PartitionId(0))..);
+            from.take_while(|(of, name, _)| *of == group && scope.covers(name))
+        });
+        rows.map(|(.., id)| *id).collect()
+    }
+
     /// Returns whether there was one.
     pub(super) fn remove(&mut self, key: PartKey) -> bool {
+        self.unmark_paused(key);
         !self.is_empty()
             && self.ends.remove(&key).is_some_and(|until| self.due.remove(&(until, key)))
     }
@@ -48,6 +81,9 @@ impl Waits {
         for (key, until) in self.ends.extract_if(|key, _| groups.contains(&key.1)) {
             self.due.remove(&(until, key));
             ended.push(key);
+        }
+        for key in &ended {
+            self.unmark_paused(*key);
         }
         ended.sort_unstable();
         ended

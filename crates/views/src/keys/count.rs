@@ -1,7 +1,7 @@
 //! One walk over a queue's partitions that sums them up by key.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::ops::ControlFlow;
 
 use queen_api::{CallError, KeyQuery};
@@ -13,7 +13,7 @@ use crate::Views;
 use crate::backlog::{self, Backlogs};
 use crate::focus::Focus;
 use crate::oldest::ask;
-use crate::urgency::{Ranking, Urgency};
+use crate::reasons::{Head, Reasons, Urgency};
 use crate::walk::{Target, Walked};
 
 /// Keys of one queue that are counted, and further ones that need attention. Where partitions lack
@@ -46,6 +46,8 @@ pub(super) struct KeySum {
     /// Whether a group other than that of `worst` has a backlog.
     pub(super) has_other_groups: bool,
     pub(super) failure: Option<Box<Failure>>,
+    /// The urgency of the backlogs that no group reads.
+    unread: Option<Urgency>,
     /// The longest backlog whose first message has no known time.
     unknown: Option<(u64, PartitionId, Offset)>,
 }
@@ -62,7 +64,33 @@ pub(super) struct Worst {
     pub(super) lag: u64,
 }
 
+impl KeyCount {
+    /// The key with the largest backlog. If keys that are held or kept back on purpose have half
+    /// of all messages, it is the largest of those, because the others can drain.
+    pub(super) fn largest_key(&self) -> Option<&str> {
+        let is_stopped =
+            |sum: &KeySum| matches!(sum.urgency(), Some(Urgency::Held | Urgency::Excused));
+        let stopped: u64 =
+            self.keys.values().filter(|it| is_stopped(it)).map(|it| it.backlog).sum();
+        let prefers_stopped = 2 * stopped >= self.backlog();
+        let keys = self.keys.iter().filter(|(_, sum)| sum.backlog > 0);
+        let largest = keys.max_by_key(|&(key, sum)| {
+            (prefers_stopped && is_stopped(sum), sum.backlog, Reverse(key))
+        });
+        largest.map(|(key, _)| &**key)
+    }
+
+    pub(super) fn backlog(&self) -> u64 {
+        self.keys.values().map(|sum| sum.backlog).sum()
+    }
+}
+
 impl KeySum {
+    /// `None` without a backlog.
+    pub(super) fn urgency(&self) -> Option<Urgency> {
+        self.worst.map(|worst| worst.urgency).into_iter().chain(self.unread).min()
+    }
+
     fn add(&mut self, other: &Self) {
         self.partitions += other.partitions;
         self.held += other.held;
@@ -71,6 +99,7 @@ impl KeySum {
         self.oldest = self.oldest.into_iter().chain(other.oldest).min();
         self.has_other_groups |= other.has_other_groups;
         other.worst.inspect(|worst| self.note_backlog(*worst));
+        self.unread = self.unread.into_iter().chain(other.unread).min();
         self.unknown = self.unknown.max(other.unknown);
         self.note_failure(other.failure.as_deref());
     }
@@ -94,7 +123,7 @@ struct Walk<'a> {
     views: &'a Views,
     query: &'a KeyQuery,
     limits: &'a DeliveryLimits,
-    rankings: BTreeMap<GroupNumber, Ranking>,
+    reasons: Reasons,
     count: KeyCount,
 }
 
@@ -111,7 +140,7 @@ pub(super) fn count(
     let separator = limits.separator.clone();
     let count =
         KeyCount { keys: HashMap::new(), separator, is_incomplete: false, started, ended: started };
-    let mut walk = Walk { views, query, limits, rankings: BTreeMap::new(), count };
+    let mut walk = Walk { views, query, limits, reasons: Reasons::new(started), count };
     let mut walked = Walked::Paused(PartitionId(0));
     while let Walked::Paused(from) = walked {
         // The table must not grow while the core thread waits for the lock.
@@ -170,13 +199,14 @@ impl Walk<'_> {
                 continue;
             }
             is_shown = true;
-            let Some(left) = left.filter(|left| left.pending > 0) else { continue };
-            let new = || Ranking::new(self.views, at, group, now);
-            let ranking = self.rankings.entry(group.number).or_insert_with(new);
-            let (urgency, failure) = ranking.of(at, group, left);
+            let Some(left) = left.filter(|left| left.pending > 0) else {
+                continue;
+            };
+            let wait = self.reasons.of(self.views, at, Head::new(group, left.first));
+            let urgency = wait.urgency();
             let worst = Worst {
                 urgency,
-                has_no_failure: failure.is_none(),
+                has_no_failure: wait.failure.is_none(),
                 oldest: at.row.time_of(left.first).unwrap_or(at.row.last_created),
                 id: at.id,
                 group: group.number,
@@ -184,7 +214,7 @@ impl Walk<'_> {
             };
             sum.note_backlog(worst);
             sum.held |= u64::from(urgency == Urgency::Held);
-            sum.note_failure(failure);
+            sum.note_failure(wait.failure);
             (sum.backlog, sum.in_flight) =
                 (sum.backlog, sum.in_flight).max((left.pending, left.processing));
             first = first.min(left.first);
@@ -192,6 +222,8 @@ impl Walk<'_> {
         if !is_read && query.group.is_none() && shows(QUEUE_MODE) {
             let (counts, oldest) = backlogs.counts(now);
             (is_shown, sum.backlog, first) = (true, counts.pending, oldest);
+            let head = Head { group: None, offset: oldest, appended: None };
+            sum.unread = (sum.backlog > 0).then(|| self.reasons.of(self.views, at, head).urgency());
         }
         if sum.backlog > 0 {
             let known = at.row.time_of(first);

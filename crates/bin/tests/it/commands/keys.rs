@@ -238,3 +238,71 @@ fn a_row_says_that_it_is_at_its_cap_and_that_other_groups_wait() {
     }
     assert!(row().contains("at its cap") && row().contains("Other groups"), "{}", row());
 }
+
+#[test]
+fn a_limit_excuses_neither_a_leased_message_nor_another_key() {
+    let rig = Fresh::with_keys();
+    let wait = |name: &str, group: &str| {
+        rig.node.metric(&format!(r#"queen_group_{name}_wait_seconds{{queue="q",group="{group}"}}"#))
+    };
+    // The group `hung` leases all that its limit allows.
+    rig.cli("limits set q --group hung --max-in-flight 1").warned("no consumer group");
+    rig.node.get("/api/v1/pop/queue/q?consumerGroup=hung&subscriptionMode=all&leaseSeconds=600");
+    // The group `g` uses up the rate of the oldest key, and ignores the others.
+    rig.cli("limits set q --group g --per-key --rate 0.001").warned("no consumer group");
+    rig.node.get("/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=all&batch=1&autoAck=true");
+    eventually(|| {
+        rig.node.call("GET", "/api/v1/pop/queue/q/partition/acme?consumerGroup=g", "");
+        ["hung", "g"].iter().all(|group| wait("unexplained", group) >= Some(1.0))
+    });
+    assert_eq!(rig.key_names("keys q --group g"), ["acme2", "globex", "acme"]);
+}
+
+#[test]
+fn paused_keys_are_listed_after_a_key_that_is_not_served() {
+    let rig = Fresh::with_keys();
+    for key in ["acme", "acme2"] {
+        rig.cli(&format!("pause q --key {key}")).printed();
+    }
+    assert_eq!(rig.key_names("keys --limit 1"), ["globex"], "without any group");
+    rig.node.get("/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=all&batch=1&autoAck=true");
+    assert_eq!(rig.key_names("keys --limit 1"), ["globex"]);
+    assert!(rig.cli("lag --limit 1").out.contains("globex/1"));
+}
+
+#[test]
+fn a_rolled_back_transaction_counts_only_against_the_full_cap() {
+    let rig = Fresh::with_keys();
+    rig.cli("limits set q --key acme --max-backlog 5").printed();
+    let items = [("other", "acme/1"), ("q", "globex/1"), ("q", "acme/1"), ("q", "acme/2")]
+        .map(|(queue, partition)| json!({"queue": queue, "partition": partition, "payload": 1}));
+    let body = json!({"operations": [{"type": "push", "items": items}]}).to_string();
+    let refused = || {
+        rig.node.call("POST", "/api/v1/transaction", &body);
+        rig.counter("refused", r#",reason="backlog_full""#)
+    };
+    assert_eq!(refused(), Some(2.0));
+    assert_eq!(rig.cli("keys q --key globex --json").json()[0]["needsAttention"], false);
+    rig.cli("limits set q --max-backlog 8").printed();
+    rig.cli("limits set q --key acme --max-backlog 50").printed();
+    assert_eq!(refused(), Some(5.0));
+    let other = r#"queen_queue_refused_messages_total{queue="other",reason="backlog_full"}"#;
+    assert_eq!(rig.node.metric(other), None);
+}
+
+#[test]
+fn the_paused_key_that_fills_the_cap_of_its_queue_is_named() {
+    let rig = Fresh::with_keys();
+    rig.cli("pause q --key acme").printed();
+    rig.cli("limits set q --max-backlog 9").printed();
+    let item = json!({"queue": "q", "partition": "globex/1", "payload": 1});
+    let push = json!({"items": [item, item]}).to_string();
+    assert_eq!(rig.node.call("POST", "/api/v1/push", &push).0, 429);
+    let listed = rig.cli("keys --json").json();
+    let marks =
+        rows(&listed).map(|it| json!([it["key"], it["needsAttention"], it["queueFilledBy"]]));
+    let expected =
+        json!([["acme", true, "acme"], ["globex", true, "acme"], ["acme2", false, null]]);
+    assert_eq!(marks.collect::<Value>(), expected);
+    assert!(rig.cli("keys q --key globex").out.contains(r#"key "acme" fills the queue's cap"#));
+}

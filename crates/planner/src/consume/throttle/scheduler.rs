@@ -11,7 +11,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use queen_model::{DeliveryLimits, KeyLimits};
+use queen_model::{DeliveryLimits, KeyLimits, Limit};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, PartitionId, TxHash};
 
@@ -471,12 +471,29 @@ impl Scheduler {
     /// The limit that keeps a key waiting.
     pub(super) fn throttle_of(&self, id: KeyId, now: Micros) -> Option<Throttle> {
         let key = self.keys.get(&id).map(|key| (key.gate, self.terms(id).limit));
+        (self.delay_of(id, now).map(Throttle::KeyDelay)).or_else(|| self.reached(key, now))
+    }
+
+    /// The limit that the whole group has reached, or a key with this gate.
+    pub(super) fn reached(&self, key: Option<(Gate, Limit)>, now: Micros) -> Option<Throttle> {
         let gates = || key.into_iter().chain([(self.total, self.limits.total)]);
+        if gates().any(|(gate, limit)| gate.is_full(&limit)) {
+            return Some(Throttle::MaxInFlight);
+        }
         let wake = gates().map(|(gate, limit)| gate.wake_time(&limit)).max();
-        let is_full = gates().any(|(gate, limit)| gate.is_full(&limit));
-        (self.delay_of(id, now).map(Throttle::KeyDelay))
-            .or(is_full.then_some(Throttle::MaxInFlight))
-            .or(wake.filter(|at| *at > now).map(Throttle::Rate))
+        wake.filter(|at| *at > now).map(Throttle::Rate)
+    }
+
+    /// The keys of one shard, each with the limit that it has reached; `None` after the last shard.
+    pub(super) fn reached_in(
+        &self,
+        shard: usize,
+        now: Micros,
+    ) -> Option<impl Iterator<Item = (KeyId, Option<Throttle>)>> {
+        let keys = self.keys.shard(shard)?.iter();
+        Some(keys.map(move |(id, key)| {
+            (*id, self.reached(Some((key.gate, self.terms(*id).limit)), now))
+        }))
     }
 
     /// Whether forgetting this scheduler would lift a limit.

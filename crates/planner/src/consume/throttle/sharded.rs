@@ -80,6 +80,11 @@ impl<K: Eq + Hash, V> Sharded<K, V> {
         Some(value)
     }
 
+    /// One of the tables that together have all entries; `None` after the last.
+    pub(super) fn shard(&self, at: usize) -> Option<&Table<K, V>> {
+        self.shards.get(at).or((at == 0).then_some(&self.small))
+    }
+
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
         self.small.iter_mut().chain(self.shards.iter_mut().flatten())
     }

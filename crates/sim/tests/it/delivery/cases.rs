@@ -31,6 +31,8 @@ pub(super) enum Case {
     LongWait,
     CommitAfterLongWait,
     LagShowsWait,
+    /// A limit keeps one partition of a group back, while another is leased or can be popped.
+    LimitBesideUnexcused,
     PopAtQuota,
     AckTransactionAtQuota,
     DeadLetterAtQuota,
@@ -72,6 +74,7 @@ impl Cases {
             Case::LongWait,
             Case::CommitAfterLongWait,
             Case::LagShowsWait,
+            Case::LimitBesideUnexcused,
             Case::PopAtQuota,
             Case::AckTransactionAtQuota,
             Case::DeadLetterAtQuota,

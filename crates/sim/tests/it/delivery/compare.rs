@@ -1,6 +1,6 @@
 //! Compares the node's message statuses, dead letters, depth, lag and demand with the model's.
 
-use queen_broker::api::{CursorName, LagReason, PartitionLag, PartitionLagQuery};
+use queen_broker::api::{CursorName, LagReason, PartitionLag};
 use queen_record::ids::{Micros, Offset};
 use queen_state::{DeliveryStatus as Status, SkipReason};
 
@@ -14,12 +14,9 @@ fn is_near(found: Micros, expected: i64) -> bool {
 }
 
 impl World {
-    pub(super) fn compare(&self) -> Result<(), String> {
+    pub(super) fn compare(&self, lags: &[PartitionLag]) -> Result<(), String> {
         self.compare_letters()?;
         self.compare_usage()?;
-        let query =
-            PartitionLagQuery { tenant: self.tenant, limit: 100, ..PartitionLagQuery::default() };
-        let lags = queen_views::partition_lag(&self.node.views, &query).unwrap().value;
         for key in keys() {
             let is_its = |row: &&PartitionLag| {
                 *row.group == *GROUPS[key.0].name && row.partition == PARTITIONS[key.1]
@@ -141,7 +138,9 @@ impl World {
             (LagReason::Held, Next::Held)
             | (LagReason::Paused, Next::Paused)
             | (LagReason::OpenTransaction(_), Next::Uncommitted)
-            | (LagReason::Ready | LagReason::NoConsumer, Next::Ready(_)) => true,
+            | (LagReason::Ready | LagReason::NoConsumer, Next::Ready(_))
+            // `check_reasons` compares the limit.
+            | (LagReason::Limited(_), Next::Ready(_) | Next::Backoff(_) | Next::WaitingForRoom(_)) => true,
             _ => false,
         };
         check!(agrees, "{key:?} waits for {:?}, expected {next:?}", row.reason);

@@ -1,0 +1,79 @@
+//! What is reported as kept back cannot be popped, and what is leased or can be popped is never
+//! excused: not in its reason, not in the order of the list, and not in the wait that alerts.
+
+use queen_broker::api::{LagReason, PartitionLag, PartitionLagQuery, Throttle};
+use queen_broker::cycle::Command;
+
+use super::cases::Case;
+use super::check;
+use super::model::{GROUPS, Key, Next, PARTITIONS, SECOND};
+use super::world::{QUEUE, World};
+
+fn key_of(row: &PartitionLag) -> Key {
+    let group = GROUPS.iter().position(|group| *group.name == *row.group).unwrap();
+    (group, PARTITIONS.iter().position(|name| *name == row.partition).unwrap())
+}
+
+fn is_excused(row: &PartitionLag) -> bool {
+    matches!(row.reason, LagReason::Paused | LagReason::Limited(_) | LagReason::Delayed(_))
+}
+
+impl World {
+    pub(super) fn check_reasons(&mut self, rows: &[PartitionLag]) -> Result<(), String> {
+        let mut has_passed_pause = false;
+        for row in rows {
+            self.check_limit(row)?;
+            has_passed_pause |= row.reason == LagReason::Paused;
+            check!(!has_passed_pause || is_excused(row), "{row:?} is listed after a pause");
+        }
+        for demand in queen_views::demands(&self.node.views).unwrap() {
+            if demand.tenant != self.tenant || *demand.queue != *QUEUE {
+                continue;
+            }
+            let own = || rows.iter().filter(|row| row.group == demand.group);
+            let oldest = own().filter(|row| !is_excused(row)).map(|row| self.overdue_us(row)).max();
+            let is_limited = own().any(|row| matches!(row.reason, LagReason::Limited(_)));
+            self.cases.note_if(is_limited && oldest.is_some(), Case::LimitBesideUnexcused);
+            // The node's times are a few rounds after the step's.
+            let expected = [-500, 500].map(|it| (oldest.unwrap_or(0) + it).max(0) / SECOND);
+            let found = demand.unexplained_seconds.unwrap_or(0).cast_signed();
+            check!(expected.contains(&found), "{demand:?}, expected {expected:?} from {rows:?}");
+        }
+        Ok(())
+    }
+
+    /// Reads the lag as the broker does. Check the polls first: its round could hide a missed
+    /// wake-up.
+    pub(super) fn explained_lag(&mut self) -> Result<Vec<PartitionLag>, String> {
+        let mut scan = self.node.views.limit_scan(Some(self.tenant), None);
+        while !scan.groups.is_empty() {
+            scan = self.node.ask(|reply| Command::ScanLimits(scan, reply))?;
+        }
+        self.node.views.set_reached_limits(Some(self.tenant), None, scan.found);
+        let query =
+            PartitionLagQuery { tenant: self.tenant, limit: 100, ..PartitionLagQuery::default() };
+        Ok(queen_views::partition_lag(&self.node.views, &query).unwrap().value)
+    }
+
+    /// `compare_lag` checks the other reasons.
+    fn check_limit(&self, row: &PartitionLag) -> Result<(), String> {
+        let key = key_of(row);
+        let (certain, possible) = self.model.allowance(key);
+        let agrees = match row.reason {
+            LagReason::Limited(Throttle::KeyDelay(_)) => self.model.is_key_delayed(key),
+            LagReason::Limited(_) => certain == 0 && matches!(self.model.next(key), Next::Ready(_)),
+            LagReason::Ready | LagReason::NoConsumer => possible > 0,
+            _ => true,
+        };
+        check!(agrees, "{row:?} has an allowance of {certain} to {possible}");
+        Ok(())
+    }
+
+    /// For how long its next message has waited beyond the queue's delays.
+    fn overdue_us(&self, row: &PartitionLag) -> i64 {
+        let (model, key) = (&self.model, key_of(row));
+        let delay = model.options.base.delayed_processing.max(model.options.base.window_buffer);
+        let message = &model.partitions[key.1].messages[model.pending(key)[0]];
+        model.now - message.created - i64::from(delay) * SECOND
+    }
+}

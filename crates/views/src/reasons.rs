@@ -1,0 +1,159 @@
+//! Why the next message of a partition waits for a group.
+//!
+//! [`Reasons::of`] is the only place that decides it. The reason that is shown, the order of lists,
+//! the mark of a key and the wait that alerts all follow from its result.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use queen_api::{LagReason, Throttle, kafka};
+use queen_model::{DeliveryLimits, Failure};
+use queen_record::hash::tx_hash;
+use queen_record::ids::{Micros, Offset};
+use queen_state::{Group, GroupNumber, Next, QUEUE_MODE, QueueNumber, Terms};
+
+use crate::Views;
+use crate::reached::Reached;
+use crate::walk::At;
+
+/// How much a backlog needs a person, the most first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Urgency {
+    Held,
+    /// Its key fills the queue's cap, so that the pushes of other keys are refused.
+    FillsQueue,
+    /// Its message has failed, its leases expire, or a consumer has delayed its key.
+    Failing,
+    Waiting,
+    /// See [`Wait::is_excused`].
+    Excused,
+}
+
+/// The next message of a group in a partition.
+#[derive(Clone, Copy)]
+pub(crate) struct Head<'s> {
+    /// `None` if no group reads the partition yet.
+    pub(crate) group: Option<&'s Group>,
+    pub(crate) offset: Offset,
+    /// When it was appended, if the log has been asked.
+    pub(crate) appended: Option<Micros>,
+}
+
+impl<'s> Head<'s> {
+    pub(crate) fn new(group: &'s Group, offset: Offset) -> Self {
+        Self { group: Some(group), offset, appended: None }
+    }
+}
+
+/// Why a [`Head`] waits.
+#[derive(Clone, Copy)]
+pub(crate) struct Wait<'s> {
+    /// `Ready` if a pop would get it, whether or not anybody polls.
+    pub(crate) reason: LagReason,
+    pub(crate) failure: Option<&'s Failure>,
+    has_expired_leases: bool,
+}
+
+impl Wait<'_> {
+    /// Whether a pause, a limit or a delay keeps it back. A leased message is never excused.
+    pub(crate) fn is_excused(self) -> bool {
+        matches!(self.reason, LagReason::Paused | LagReason::Limited(_) | LagReason::Delayed(_))
+    }
+
+    pub(crate) fn urgency(self) -> Urgency {
+        match self.reason {
+            LagReason::Held => Urgency::Held,
+            // An operator has already dealt with its failures.
+            LagReason::Paused => Urgency::Excused,
+            LagReason::Limited(Throttle::KeyDelay(_)) => Urgency::Failing,
+            _ if self.failure.is_some() || self.has_expired_leases => Urgency::Failing,
+            _ if self.is_excused() => Urgency::Excused,
+            _ => Urgency::Waiting,
+        }
+    }
+}
+
+/// Explains waits at one time. It reads the limits of each group once.
+#[derive(Default)]
+pub(crate) struct Reasons {
+    now: Micros,
+    groups: BTreeMap<(QueueNumber, Option<GroupNumber>), Throttles>,
+}
+
+impl Reasons {
+    pub(crate) fn new(now: Micros) -> Self {
+        Self { now, groups: BTreeMap::new() }
+    }
+
+    /// Applies the delivery rule and then the limits, as a pop does.
+    pub(crate) fn of<'s>(&mut self, views: &Views, at: At<'s>, head: Head<'s>) -> Wait<'s> {
+        let At { state, queue, id, row } = at;
+        let group = head.group.map_or(QUEUE_MODE, |group| &group.name);
+        let number = head.group.map(|group| group.number);
+        let read = || Throttles::new(views, at, group, self.now);
+        let throttles = self.groups.entry((queue.number, number)).or_insert_with(read);
+        let log = state.group_log(group, (id, row));
+        let cursor = number.and_then(|number| state.cursor(id, number));
+        let progress = log.progress(cursor, head.offset.0.cast_signed() - 1);
+        let mut terms = Terms::of(self.now, &queue.options);
+        terms.appended = head.appended.map(|time| (head.offset, time..=time));
+        let failure = progress.failure(head.offset);
+        let reason = match log.next(&progress, &terms).next {
+            Next::Leased(until) => LagReason::Leased(until),
+            Next::Held => LagReason::Held,
+            Next::Paused if !throttles.is_kafka || queue.pauses.covers("", Some(at.name())) => {
+                LagReason::Paused
+            }
+            Next::OpenTransaction(deadline) => LagReason::OpenTransaction(deadline),
+            Next::Backoff(until) => match throttles.of(at) {
+                Some(delay @ Throttle::KeyDelay(end)) if end >= until => LagReason::Limited(delay),
+                _ if failure.is_some_and(|it| it.waits_for_room) => {
+                    LagReason::WaitingForRoom(until)
+                }
+                _ => LagReason::Backoff(until),
+            },
+            Next::Delayed(until) => LagReason::Delayed(until),
+            _ => throttles.of(at).map_or(LagReason::Ready, LagReason::Limited),
+        };
+        let has_expired_leases = progress.expired_leases(head.offset, self.now) > 0;
+        Wait { reason, failure, has_expired_leases }
+    }
+}
+
+/// The limits that one group has reached, and the keys that it has delayed.
+#[derive(Default)]
+struct Throttles {
+    /// A Kafka fetch names no group, so neither a limit nor the pause of a group keeps it back.
+    is_kafka: bool,
+    /// For the separator. `None` if all keys are treated alike.
+    limits: Option<DeliveryLimits>,
+    /// By the hash of the key.
+    delays: BTreeMap<[u8; 16], Micros>,
+    reached: Arc<Reached>,
+}
+
+impl Throttles {
+    fn new(views: &Views, At { state, queue, .. }: At<'_>, group: &str, now: Micros) -> Self {
+        let kafka_row = state.kv(queue.tenant, kafka::NAMESPACE, &kafka::group_key(group));
+        if kafka_row.is_some_and(|row| row.expires().is_none_or(|at| at > now))
+            && !views.polls.last(queue, group, None).is_polling
+        {
+            return Self { is_kafka: true, ..Self::default() };
+        }
+        let delays = state.key_delays(queue, group).filter(|(_, until)| *until > now);
+        let delays: BTreeMap<_, _> = delays.map(|(key, until)| (key.0, until)).collect();
+        let reached = views.reached.of(queue, group);
+        let has_keys = !(delays.is_empty() && reached.keys.is_empty());
+        let limits = has_keys.then(|| state.limits(queue, group).unwrap_or_default());
+        Self { is_kafka: false, limits, delays, reached }
+    }
+
+    fn of(&self, at: At<'_>) -> Option<Throttle> {
+        let Some(limits) = &self.limits else {
+            return self.reached.total;
+        };
+        let key = tx_hash(limits.key_of(at.name()));
+        let delay = self.delays.get(&key.0).copied().map(Throttle::KeyDelay);
+        delay.or_else(|| self.reached.keys.get(&key).copied()).or(self.reached.total)
+    }
+}
