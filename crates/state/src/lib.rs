@@ -68,7 +68,7 @@ pub use describe::{
 };
 pub use digest::{DIGEST_FORMAT, Digest};
 pub use filters::GroupFilter;
-pub use group_log::{GroupLog, Skip};
+pub use group_log::{GroupLog, Skip, Successor};
 pub use keyspace::Keyspace;
 pub use kv::{KvTotals, KvView};
 pub use letters::LetterEntry;

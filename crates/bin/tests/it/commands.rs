@@ -8,6 +8,7 @@ mod filters;
 mod headers;
 mod import;
 mod keys;
+mod letters_after_removal;
 mod limits;
 mod pop;
 mod proxy;

@@ -157,6 +157,8 @@ pub(super) struct Reader {
     /// Whether the group's start no longer applies here.
     pub(super) has_cursor: bool,
     pub(super) was_positioned: bool,
+    /// The newest message that a pop has returned.
+    pub(super) newest_delivered: Option<usize>,
     /// The cancelled messages that were not open for the group, and whether it had received them.
     pub(super) closed_at_cancel: BTreeMap<usize, bool>,
     pub(super) progress: Progress,

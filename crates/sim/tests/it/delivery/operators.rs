@@ -329,10 +329,15 @@ impl World {
         let only_for = is_group_only.then(|| (kind.name.to_owned(), (0, 0)));
         transaction.letters = vec![ReplayedLetter { queue: QUEUE.into(), id, only_for }];
         transaction.copies = prepared.places;
-        let is_superseded = model.is_superseded(key.1, offset, None);
-        let is_outdated = kind.conflates
-            && model.groups[key.0].start.is_some()
-            && model.is_superseded(key.1, offset, Some(key.0));
+        let is_superseded = model.is_superseded(key.1, offset, None, 0..usize::MAX);
+        let conflates = kind.conflates && model.groups[key.0].start.is_some();
+        let has_newer = |among| conflates && model.is_superseded(key.1, offset, Some(key.0), among);
+        let start = model.partitions[key.1].start;
+        let is_certain = has_newer(start..model.stable_end(key.1));
+        // The newer messages are removed or uncommitted, so the dead letter may stay.
+        let is_in_doubt = !is_certain
+            && (has_newer(0..usize::MAX) || conflates && !kind.is_filtered && is_superseded);
+        let got_newer = offset + 1 < start && model.reader(key).newest_delivered > Some(offset);
         let has_conflating =
             (0..GROUPS.len()).any(|it| GROUPS[it].conflates && model.groups[it].start.is_some());
         let may_refuse = model.version < 9 && is_superseded && has_conflating && !is_group_only;
@@ -345,7 +350,7 @@ impl World {
             return self.check_refused(&write);
         }
         if !matches!(outcome, TransactionOutcome::Committed { .. }) {
-            check!(may_refuse, "the replay of {letter:?} ended as {outcome:?}");
+            check!(may_refuse || is_in_doubt, "the replay of {letter:?} ended as {outcome:?}");
             return Ok(());
         }
         let (partition, end) =
@@ -353,7 +358,14 @@ impl World {
         let state = self.node.state();
         let is_stored = state.partition(partition).unwrap().next_offset().0 > end as u64;
         let only_for = state.addressed_from(partition, Offset(end as u64)).next().map(|_| key.0);
+        let log = state.group_log(kind.name, (partition, state.partition(partition).unwrap()));
+        let is_delivered = is_stored && log.skip(Offset(end as u64)).is_none();
         drop(state);
+        let is_outdated = is_certain || is_in_doubt && got_newer && !is_delivered;
+        check!(
+            !is_in_doubt || is_outdated || is_delivered || has_copy,
+            "{letter:?} is gone, and its group gets nothing"
+        );
         check!(is_stored || has_copy || is_outdated, "the replay of {letter:?} stored nothing");
         check!(
             !is_stored || only_for.is_some() == is_group_only || has_copy,
@@ -429,7 +441,13 @@ impl Model {
     }
 
     /// Whether a newer message than this one was pushed: any, or one that a group receives.
-    fn is_superseded(&self, partition: usize, offset: usize, group: Option<usize>) -> bool {
+    fn is_superseded(
+        &self,
+        partition: usize,
+        offset: usize,
+        group: Option<usize>,
+        among: std::ops::Range<usize>,
+    ) -> bool {
         let (messages, start) =
             (&self.partitions[partition].messages, self.partitions[partition].start);
         let is_newer = |later: usize| {
@@ -453,7 +471,7 @@ impl Model {
                 .only_for
                 .is_some_and(|it| !GROUPS[it].conflates || self.groups[it].start.is_none());
         group.is_none() && offset >= start && is_old_copy
-            || (offset + 1..messages.len()).any(is_newer)
+            || (offset + 1..messages.len()).filter(|later| among.contains(later)).any(is_newer)
     }
 
     fn remove_letter(&mut self, letter: Letter, status: Status) {

@@ -278,6 +278,7 @@ impl World {
         let reader = self.model.reader_mut(key);
         for offset in &messages {
             reader.slots[*offset].deliveries += 1;
+            reader.newest_delivered = reader.newest_delivered.max(Some(*offset));
         }
         (reader.has_cursor, reader.progress.lease) = (
             true,
