@@ -187,15 +187,20 @@ impl Scope {
         self.call(|path| Ok(Call::get(path)))
     }
 
+    /// The limits that apply. A missing queue has none.
+    fn current(&self, node: &Node) -> Result<Map<String, Value>, Failure> {
+        match node.call(&self.read()?) {
+            Err(error) if error.is_missing() => Ok(Map::new()),
+            reply => reply?.read(),
+        }
+    }
+
     /// Sends a merge patch, and prints the resulting limits.
     fn patch(&self, node: &Node, patch: &Map<String, Value>) -> Result<(), Failure> {
         let mut reply = node.call(&self.call(|path| Call::patch(path, patch))?);
         if reply.as_ref().is_err_and(|error| error.status == Some(405)) {
             note(NOT_ATOMIC);
-            let mut limits = match node.call(&self.read()?) {
-                Err(error) if error.is_missing() => Map::new(),
-                reply => reply?.read()?,
-            };
+            let mut limits = self.current(node)?;
             merge(&mut limits, patch)?;
             reply = node.call(&self.call(|path| Call::put(path, &limits))?);
         }
@@ -203,8 +208,8 @@ impl Scope {
     }
 }
 
-pub(crate) const NOT_ATOMIC: &str = "warning: the node or a proxy does not accept PATCH, so the \
-    limits are replaced whole: a concurrent change can be lost";
+pub(crate) const NOT_ATOMIC: &str = "warning: the node or its leader runs an earlier release, or a \
+    proxy refuses PATCH, so the limits are replaced whole: a concurrent change can be lost";
 
 /// Applies a merge patch, and drops the objects that it empties.
 fn merge(target: &mut Map<String, Value>, patch: &Map<String, Value>) -> Result<(), Failure> {
@@ -268,7 +273,16 @@ fn set(args: &Set) -> Result<(), Failure> {
         };
         target.insert(name.to_owned(), value);
     }
-    args.scope.patch(&Node::new(&args.scope.connection)?, &patch)
+    let node = Node::new(&args.scope.connection)?;
+    if let Some(new) = &args.separator
+        && let Some(old) = section(&mut args.scope.current(&node)?, "perKey")?.get("separator")
+        && old != new
+    {
+        note(&format!(
+            "warning: the separator was {old}: the limits and caps of keys now cover other partitions"
+        ));
+    }
+    args.scope.patch(&node, &patch)
 }
 
 fn get(scope: &Scope) -> Result<(), Failure> {

@@ -93,12 +93,18 @@ impl Source {
     }
 
     fn is_superseded(self, cx: &Context, state: &State) -> bool {
-        self.offset.is_some_and(|offset| successor::is_superseded(cx, state, self.key.0, offset))
+        match self.offset {
+            Some(offset) => successor::is_superseded(cx, state, self.key.0, offset),
+            None => successor::has_had_pushes(cx, state, self.key.0),
+        }
     }
 
     fn successor(self, cx: &Context, state: &State, group: &Group) -> Successor {
-        let of_offset = |offset| successor::of_group(cx, state, group, self.key.0, offset);
-        self.offset.map_or(Successor::None, of_offset)
+        match self.offset {
+            Some(offset) => successor::of_group(cx, state, group, self.key.0, offset),
+            None if group.conflates() && self.is_superseded(cx, state) => Successor::Forgotten,
+            None => Successor::None,
+        }
     }
 }
 
@@ -191,7 +197,7 @@ fn reason_to_stay(
             "a newer message is not committed or not filtered yet: replay the dead letter later",
         ),
         (Successor::Forgotten, _) => Some(
-            "it may have received a newer message that is no longer stored: delete the dead letter \
+            "nothing stored shows whether it has a newer message: delete the dead letter \
              if it is outdated, or else push its payload again",
         ),
         // Only a filter's match lets a group receive a copy that other conflating groups skip.

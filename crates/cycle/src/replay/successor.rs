@@ -13,6 +13,17 @@ fn has_pushes_in_flight(cx: &Context, state: &State, id: PartitionId) -> bool {
     usize::try_from(in_flight).is_ok_and(|count| count > marked)
 }
 
+/// Whether a partition may have had more than replays for single groups. Any such message can be
+/// newer than a dead letter without an offset.
+pub(super) fn has_had_pushes(cx: &Context, state: &State, id: PartitionId) -> bool {
+    let has_stored = state.partition(id).is_some_and(|row| {
+        // No group has an empty name.
+        let first = || state.group_log("", (id, row)).first(Offset(0));
+        row.log_start() > Offset(0) || first() < row.next_offset()
+    });
+    has_stored || has_pushes_in_flight(cx, state, id)
+}
+
 /// Whether any group may have a newer message. Conflating groups then skip a copy for all groups.
 pub(super) fn is_superseded(
     cx: &Context,

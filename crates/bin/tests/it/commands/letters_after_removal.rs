@@ -81,3 +81,21 @@ fn imported_dead_letters_of_one_message_share_a_copy() {
         }
     }
 }
+
+#[test]
+fn an_imported_dead_letter_does_not_replace_a_newer_message() {
+    let rig = Fresh::new(&[]);
+    rig.push_ids("p", &["old"]);
+    dead_letter(&rig, "g", &pop(&rig, "g", "conflation=true"));
+    dead_letter(&rig, "plain", &pop(&rig, "plain", ""));
+    rig.cli("purge q --partition p --yes").warned("");
+    let export = rig.cli("export q --all").out;
+    rig.cli("queue delete q --yes").warned("");
+    run(&rig.url(), &["import", "-", "--yes"], export.as_bytes()).warned("");
+    rig.push_ids("p", &["new"]);
+    let own = rig.cli("dlq redrive q --all --group g --failed-group-only --yes");
+    assert!(own.code == Some(1) && own.said.contains("conflates"), "{own:?}");
+    rig.cli("dlq redrive q --all --group plain --all-groups --yes").warned("");
+    assert_eq!(pop(&rig, "g", "conflation=true")[0]["data"], "new");
+    assert_eq!((letters(&rig), rig.drain("q", "plain")), (1, json!({"p": ["new", "old"]})));
+}

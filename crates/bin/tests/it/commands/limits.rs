@@ -107,5 +107,6 @@ fn a_key_without_a_separator_causes_a_warning() {
     rig.push("q", "acme/main", &["1"]);
     rig.cli("limits set q --key acme --rate 1").warned("--separator /");
     rig.cli("limits set q --separator /").printed();
+    rig.cli("limits set q --separator :").warned("cover other partitions");
     rig.cli("limits set q --unset separator").warned("acme");
 }
