@@ -61,7 +61,7 @@ before(async () => {
   await fail("orders", `${KEY}2`, "failed", "their error");
   await fail("orders", `${KEY}2/1`, "dlq", "their letter");
   await api("POST", "api/v1/pause", { queue: "orders", partition: `${KEY}2/1` });
-  dash = await open({ expected: (from, text) => /status of (400|404|429)/.test(text) && /\/(push|limits|resources)/.test(from) });
+  dash = await open({ expected: (from, text) => /status of (400|404|405|429)/.test(text) && /\/(push|limits|resources)/.test(from) });
   page = dash.page;
 });
 

@@ -135,7 +135,7 @@ mod tests {
         );
         assert_eq!(
             ask(true, HeldBy::CompletedRetention(604_800)),
-            configure("--completed-retention=25s")
+            configure("--completed-retention=25s --retention=0")
         );
         assert_eq!(ask(true, HeldBy::Deduplication(1000)), configure("--dedup-window=15m"));
         assert_eq!(ask(true, HeldBy::Deduplication(600)), None);

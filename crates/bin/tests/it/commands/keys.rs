@@ -91,7 +91,7 @@ fn a_pause_keeps_its_partitions_through_a_restart_and_another_separator() {
     let rig = Fresh::with_keys();
     rig.cli("pause q --key acme").printed();
     rig.cli("pause q --prefix globex/").printed();
-    rig.cli("limits set q --separator :").printed();
+    rig.cli("limits set q --separator :").warned("the separator was");
     let rig = Fresh { node: rig.node.restarted(&[]) };
     rig.push("q", "acme/later", &["1"]);
     let popped = || {

@@ -249,7 +249,7 @@ fn an_erasure_leaves_no_byte_and_spares_the_traces_of_others() {
         rig.node.post("/api/v1/traces", &trace);
         rig.set_timer(partition, partition, 3_600_000);
         rig.cli(&format!("pause q --partition {partition}")).printed();
-        rig.cli(&format!("limits set q --key {partition} --rate 5")).printed();
+        rig.cli(&format!("limits set q --key {partition} --rate 5")).warned("no separator");
     }
     rig.node = rig.node.restarted(&[]);
     assert!(files_with(MARKER, &rig.node.data_dir()).len() >= 3);
