@@ -197,8 +197,8 @@ fn reason_to_stay(
             "a newer message is not committed or not filtered yet: replay the dead letter later",
         ),
         (Successor::Forgotten, _) => Some(
-            "nothing stored shows whether it has a newer message: delete the dead letter \
-             if it is outdated, or else push its payload again",
+            "the broker cannot tell whether it has a newer message: delete the dead letter if it \
+             is outdated, or replay it to another queue",
         ),
         // Only a filter's match lets a group receive a copy that other conflating groups skip.
         (Successor::None, Earlier::None)
