@@ -215,8 +215,12 @@ impl LmdbStore {
             pages += own;
             kept += own - own.saturating_mul(deleted) / rows.max(1);
         }
-        // The delta packs its rows. In a table, a row of just over half a page takes a whole one.
         let (_, delta) = reader.size(TableName::Delta)?;
+        // Deletions can also concern rows that are only in the delta, and only a merge can tell.
+        if self.deferred.has_deletions() {
+            kept -= delta;
+        }
+        // The delta packs its rows. In a table, a row of just over half a page takes a whole one.
         let copy = pages + delta + pages / 8 + COPY_OVERHEAD_PAGES;
         let bytes = |pages: u64| pages * self.page_len as u64;
         Ok(Sizes { live: bytes(pages), after_merge: bytes(kept), copy: bytes(copy) })

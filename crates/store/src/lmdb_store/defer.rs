@@ -156,6 +156,10 @@ impl Deferred {
             .map_or(u64::MAX, |counts| counts.get(&keyspace).copied().unwrap_or(0))
     }
 
+    pub(super) fn has_deletions(&self) -> bool {
+        self.deletions.as_ref().is_none_or(|counts| counts.values().any(|count| *count > 0))
+    }
+
     pub(super) fn is_merging(&self) -> bool {
         self.merge.is_some()
     }

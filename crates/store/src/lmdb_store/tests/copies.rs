@@ -85,3 +85,21 @@ fn a_copy_fills_its_pages_and_stays_within_its_claim() {
     let pages = place.bytes().len() / store.page_len;
     assert!(pages <= 1000 / rows_per_page + 40, "{pages} pages");
 }
+
+#[test]
+fn deleted_rows_that_are_still_in_the_delta_count_towards_a_compaction() {
+    let place = Place::new();
+    let mut store = place.open();
+    let value = vec![7; 100_000];
+    put(&mut store, 0..20, Some(&value));
+    store.tuning.dense_bytes = 0;
+    store.tuning.slice_bytes = value.len();
+    put(&mut store, 20..30, Some(&value));
+    put(&mut store, 0..30, None);
+    // Neither the table nor the delta reaches this alone.
+    store.tuning.compact_bytes.1 = 2_700_000;
+    let account = account(1 << 30);
+    assert_eq!(store.compact_within(&account, false).unwrap(), 0);
+    while store.merge().unwrap().more {}
+    assert!(store.compact_within(&account, false).unwrap() > 2_700_000);
+}
