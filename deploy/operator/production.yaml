@@ -30,6 +30,7 @@ spec:
     # New queues remove a message of this age once every group has consumed it.
     # A group that is created later misses the removed messages.
     - { name: QUEEN_DEFAULT_CONSUMED_RETENTION_S, value: "7d" }
+    - { name: QUEEN_DEFAULT_TIMELINE, value: "true" }
     # Timers may be up to ten years away.
     - { name: QUEEN_TIMERS_MAX_HORIZON_S, value: "3653d" }
     # All queues share one log, so a round of writes takes one sync. Fixed at the first start.

@@ -26,6 +26,7 @@ mod forward;
 mod group_filters;
 mod groups;
 mod health;
+mod job_lookup;
 mod keys;
 mod kv;
 mod letters;
@@ -49,6 +50,7 @@ mod search;
 mod shared_request;
 mod stream_state;
 mod streams;
+mod timeline;
 mod timers;
 pub mod together;
 mod traces;
@@ -72,7 +74,7 @@ pub use compat::{
 pub use consume::{
     Ack, AckAnswer, AckDone, AckStatus, Acks, BATCH_DEFAULT, BATCH_MAX, Chosen, ClaimedMessages,
     ConsumeRequest, Consumed, Extended, FramedClaim, FramedRecord, LeaseExtension,
-    PARTITIONS_DEFAULT, PopRequest, PopTarget, StoredMessage, Subscribe,
+    PARTITIONS_DEFAULT, PopRequest, PopTarget, SecondRun, StoredMessage, Subscribe,
 };
 pub use control::{
     CursorName, CursorStatus, HeldGroup, LeaseRelease, Pause, PauseChange, PauseChanged, Retried,
@@ -98,6 +100,10 @@ pub use groups::{
     Position, SubscriptionView,
 };
 pub use health::{Health, MemoryPressure, Place};
+pub use job_lookup::{
+    DuplicateOf, JobCursor, JobDeadLetter, JobMatch, JobPage, JobQuery, JobTimer, JobWait,
+    ReadFilter,
+};
 pub use keys::{KeyOrder, KeyPage, KeyQuery, KeyRow, QueueCounters};
 pub use kv::{KvNamespace, KvPage, KvQuery, KvRow};
 pub use letters::{
@@ -106,7 +112,8 @@ pub use letters::{
 };
 pub use members::{ClusterStats, Member, Members, MembersChange, MembersError};
 pub use message_status::{
-    DeliveryStatus, GroupReport, MessageList, MessageReport, OutcomeQuery, SkipReason, Uncompleted,
+    Attempts, DeliveryStatus, GroupReport, MessageList, MessageReport, OutcomeQuery, SkipReason,
+    Uncompleted,
 };
 pub use messages::{
     ConsumeMode, DamagedMessages, DescribedMessage, MESSAGES_DEPTH_MAX, MessageEntries,
@@ -157,6 +164,7 @@ pub use stream_state::{
 pub use streams::{
     BatchSettle, CycleAnswer, CycleCommit, CycleDone, QueryCycle, QueryStateQuery, QueryStateRow,
 };
+pub use timeline::{JobEvent, JobEventKind};
 pub use timers::{TimerDetail, TimerListing, TimerPage, TimerQuery, TimerRow};
 pub use traces::{Trace, TraceName, TraceNames, TracePage, TraceQuery, TracesOf};
 pub use transaction::{

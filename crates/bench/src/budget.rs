@@ -74,7 +74,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
     let dumps = dir.join("dumps");
     fs::create_dir(&dumps)?;
     let binary = &wrapper(dir, &dumps.join("out"), &broker, FLAGS)?;
-    let settings = &[("QUEEN_HTTP_THREADS".to_owned(), "1".to_owned())];
+    let settings = &[("QUEEN_HTTP_THREADS", "1"), ("QUEEN_DEFAULT_TIMELINE", "true")]
+        .map(|(name, value)| (name.to_owned(), value.to_owned()));
     let node = Node::start(&Program::Broker { binary, settings }, dir).await?;
     let (pad, mut client) = (Pad::new(), node.connect().await?);
     let layers = LAYERS.map(|(name, _)| name).join(" | ");

@@ -3,6 +3,7 @@
 //! A job is a value with a `step`. The simulator calls the same steps (`stepped.rs`), so a job
 //! reads only Tokio's time and the node's clock, and draws no random numbers.
 
+mod events;
 mod logs;
 
 use std::io;
@@ -36,6 +37,7 @@ use crate::shared::Shared;
 use crate::space::{Ballast, SpaceWatch};
 use crate::storage::StorageOptions;
 use crate::{erasure, reclaim, retention, scrub, space};
+use events::EventWriter;
 use logs::LogUpkeep;
 
 /// The wait of a job that has nothing to do until it is woken.
@@ -141,7 +143,7 @@ impl JobParts<'_> {
         jobs
     }
 
-    /// The jobs that expire dead letters and messages, and carry out erasures.
+    /// The jobs that expire dead letters and messages, carry out erasures, and store events.
     pub(crate) fn expiry(&self) -> Vec<NamedJob> {
         let Self { shared, options, storage, recorder } = *self;
         let mut jobs: Vec<NamedJob> = Vec::new();
@@ -169,6 +171,7 @@ impl JobParts<'_> {
             erasures: shared.erasures.clone(),
         };
         jobs.push(("erasure", Box::new(Eraser::new(handles))));
+        jobs.push(("events", Box::new(EventWriter::new(shared, recorder))));
         jobs
     }
 }

@@ -192,6 +192,7 @@ impl Machine {
         self.cycle.set_default_retry_delay(defaults.retry_delay_ms);
         self.cycle.set_default_preset(defaults.preset);
         self.cycle.set_default_retention(defaults.retention_s);
+        self.cycle.set_default_timeline(defaults.timeline);
     }
 
     /// Timers that are due wait while the disk is full, as pushes do.

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use queen_api::CallError;
-use queen_cycle::Tallies;
+use queen_cycle::{EventBuffer, Tallies};
 use queen_model::{Entry, Flag, Preset};
 use queen_qlog::Damage;
 use queen_raft::{Refused, Skipped};
@@ -46,6 +46,7 @@ pub(crate) struct Shared {
     pub(crate) erasures: Arc<Erasures>,
     /// What the core did for each queue.
     pub(crate) tallies: Arc<Tallies>,
+    pub(crate) events: Arc<EventBuffer>,
 }
 
 /// How far the core and the checkpoints have come.
@@ -79,6 +80,7 @@ pub(crate) struct QueueDefaults {
     pub(crate) retry_delay_ms: u32,
     pub(crate) preset: Preset,
     pub(crate) retention_s: i32,
+    pub(crate) timeline: bool,
 }
 
 /// For the usage report: what deduplication keeps on disk and in memory, and for how long at least.

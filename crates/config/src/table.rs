@@ -123,6 +123,8 @@ settings! {
             "The `preset` of queues that are created from now on and name none. Use the same value on every node";
         Basic default_consumed_retention_s: u64 = ["QUEEN_DEFAULT_CONSUMED_RETENTION_S"], "0", (0, 2_147_483_647), "s",
             "New queues that name no retention option delete messages of this age once every group has consumed them; 0 keeps them. Not for imports or Kafka topics. Use the same value on every node";
+        Basic default_timeline: bool = ["QUEEN_DEFAULT_TIMELINE"], "false", ANY, "",
+            "The `timeline` option of queues that are created from now on and do not name it. Use the same value on every node";
         Advanced subscription_mode: String = ["DEFAULT_SUBSCRIPTION_MODE"], "new", ANY, "",
             "Default start position for a new consumer group: `new` or `latest` (also `new-only`, `new_only`, `newonly`, `now`), or `all` or `earliest`. Any other value means `all`, with a warning";
         Advanced dlq_max_rows: u64 = ["QUEEN_DLQ_MAX_ROWS_PER_QUEUE"], "0", ANY, "rows",

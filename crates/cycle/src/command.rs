@@ -137,6 +137,9 @@ pub enum Command {
     PatchLimits(LimitScope, Box<queen_model::LimitsPatch>, Reply<queen_api::LimitsPatched>),
     /// Creates a group unless it exists. The reply is `None` if the queue does not exist.
     DeclareGroup(Box<queen_api::GroupDeclaration>, Reply<Option<bool>>),
+    /// Stores events of jobs. If a partition that they are about is gone, it stores none, and the
+    /// reply is empty.
+    StoreEvents(Box<crate::EventPush>, Reply<Vec<super::PartAnswer>>),
 }
 
 /// The pattern of every deprecated variant, so that matches stay exhaustive.
@@ -188,6 +191,7 @@ impl Command {
             | Self::IsScanning(..)
             | Self::Retention(_)
             | Self::Compact(..)
+            | Self::StoreEvents(..)
             | Self::Answer(_)
             | Self::FilterAnswer(_)
             | Self::Found(_)

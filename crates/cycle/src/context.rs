@@ -24,7 +24,7 @@ use super::replay::MarkedCopies;
 use super::requests::Requests;
 use super::retries::LogRate;
 use super::timers::Timers;
-use super::{Budgets, CycleLimits, Tallies};
+use super::{Budgets, CycleLimits, EventBuffer, Tallies};
 
 /// Each field is a setting, or a type whose state only its own module can reach. None knows a pending request.
 pub(super) struct Context {
@@ -43,6 +43,7 @@ pub(super) struct Context {
     pub(super) lookups: Lookups,
     pub(super) requests: Requests,
     pub(super) tallies: Arc<Tallies>,
+    pub(super) events: Arc<EventBuffer>,
     pub(super) log_rate: LogRate,
 
     pub(super) overlay: Overlay,
@@ -71,6 +72,7 @@ impl Context {
             lookups: Lookups::default(),
             requests: Requests::default(),
             tallies: Arc::default(),
+            events: Arc::default(),
             log_rate: LogRate::default(),
             overlay: Overlay::default(),
             engine: Engine::new(state).with_limits(limits.planning),
@@ -98,6 +100,7 @@ impl Context {
             lookups: self.lookups.after_role_change(),
             requests: std::mem::take(&mut self.requests),
             tallies: self.tallies.clone(),
+            events: self.events.clone(),
             scans: self.scans.begin(state),
             ..Self::new(state, hashes, self.limits)
         }

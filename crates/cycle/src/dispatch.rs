@@ -36,6 +36,9 @@ impl Cycle {
             Command::Consume(token, request, reply) => {
                 self.pops.pop(cx, state, reader, draft, (token, request), reply);
             }
+            Command::StoreEvents(push, reply) => {
+                push.plan(cx, &mut self.pushes, state, draft, reply);
+            }
             Command::Abandon(token) => self.pops.abandon(cx, state, token),
             Command::GiveBack(lease) => self.pops.give_back(lease),
             Command::Acknowledge(acks, reply) => self.acks.ack(cx, state, draft, acks, reply),

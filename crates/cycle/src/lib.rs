@@ -24,6 +24,7 @@ mod dispatch;
 mod duplicates;
 mod encryption;
 mod ephemeral;
+mod events;
 mod filters;
 mod flags;
 mod groups;
@@ -85,6 +86,7 @@ use context::Context;
 pub use control::RetryCommand;
 pub use duplicates::note_leaders;
 pub use ephemeral::DeclareCommand;
+pub use events::{EventBuffer, EventPush};
 pub use filters::FilterStats;
 pub use flags::FlagsCommand;
 pub use hashes::hash_window_s;
@@ -287,6 +289,9 @@ impl Cycle {
         throttle::store_key_delays(&mut self.cx, state, &mut draft);
         filters::evaluate_appended(&mut self.cx, state, reader, &mut draft);
         self.cx.engine.flush(self.cx.plans.current(), &mut draft);
+        if self.cx.engine.has_events() {
+            events::buffer_when_applied(&mut self.cx, state, &draft);
+        }
         self.cx.tallies.add_flows(self.cx.engine.take_flows());
         let is_held = self.restore.holds_retention(self.cx.plans.applied());
         let retention = self.upkeep.judge_retention(&mut self.cx, state, &mut draft, is_held);

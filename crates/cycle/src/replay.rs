@@ -49,6 +49,8 @@ pub(super) struct CopyPlan {
     superseded: Vec<Place>,
     /// The letters whose own group skips the copy, or gets none (R5).
     outdated: Table<Uuid, ()>,
+    /// The copy of each letter that is replayed into its own partition.
+    own_copies: Table<Uuid, Place>,
 }
 
 /// The addressed and superseded copies in flight, each with its plan. They are no successors of other messages.
@@ -255,6 +257,7 @@ pub(super) fn plan_copies(
             plan.matches.push((group.number.0.get(), place));
         }
         let Some(source @ Source { key: original, .. }) = source else { continue };
+        plan.own_copies.insert(letter.id, place);
         let earlier = match earlier_copy(cx, state, (queue, entry.group()), original) {
             earlier @ Earlier::None if letter.only_for.is_none() => earlier,
             // The original stands in for a copy that nobody would receive.
@@ -359,14 +362,11 @@ pub(super) fn move_letters(
         }
     }
     for (group, (part, item)) in plan.matches {
-        let verdict = verdicts.get(part as usize).and_then(|part| part.get(item as usize));
-        if let Some(
-            PushVerdict::Queued { offset, .. } | PushVerdict::Duplicate(Original { offset, .. }),
-        ) = verdict
+        if let Some(offset) = offset_of(verdicts, (part, item))
             && let Some((part, _)) = parts.get(part as usize)
             && let Some((route, partition)) = place_of(cx, state, tenant, part)
         {
-            let copy = *offset..Offset(offset.0 + 1);
+            let copy = offset..Offset(offset.0 + 1);
             let result = Evaluated::new(partition, group, copy.clone(), vec![copy]);
             filters::add_evaluated(cx, draft, route, result);
         }
@@ -394,8 +394,22 @@ pub(super) fn move_letters(
         } else {
             PassReason::Replayed
         };
+        if let Some((source, letter)) = live_letter(cx, state, (tenant, &queue), id)
+            && source.retry.timeline
+        {
+            let place = plan.own_copies.get(&id).filter(|_| reason == PassReason::Replayed);
+            let copy = place.and_then(|place| offset_of(verdicts, *place));
+            cx.engine.note_replay(letter, copy, draft.now());
+        }
         remove_letter(cx, state, draft, (tenant, &queue), id, reason);
     }
+}
+
+/// The offset of a copy, whether it is new or not.
+fn offset_of(verdicts: &[Vec<PushVerdict>], (part, item): Place) -> Option<Offset> {
+    let (PushVerdict::Queued { offset, .. } | PushVerdict::Duplicate(Original { offset, .. })) =
+        verdicts.get(part as usize)?.get(item as usize)?;
+    Some(*offset)
 }
 
 /// The route of a part's queue, and its partition.

@@ -19,6 +19,7 @@ struct Defaults {
     delay_ms: u32,
     preset: Preset,
     retention_s: i32,
+    timeline: bool,
 }
 
 #[derive(Default)]
@@ -53,6 +54,11 @@ impl Cycle {
         self.retries.defaults.preset = preset;
     }
 
+    /// Sets `timeline` for new queues. It has no effect below cluster version 11.
+    pub fn set_default_timeline(&mut self, is_on: bool) {
+        self.retries.defaults.timeline = is_on;
+    }
+
     /// Sets `consumedRetentionSeconds` for new queues. It has no effect below cluster version 11.
     pub fn set_default_retention(&mut self, seconds: i32) {
         self.retries.defaults.retention_s = seconds;
@@ -70,7 +76,8 @@ impl Retries {
 
     /// Passes the node's settings and the cluster version on to this plan.
     pub(super) fn apply_defaults(&mut self, cx: &mut Context, state: &State) {
-        let Defaults { delay_ms, preset, retention_s } = self.defaults;
+        let Defaults { delay_ms, preset, retention_s, timeline } = self.defaults;
+        cx.overlay.set_default_timeline(timeline && cx.features.has(Feature::Timeline));
         let has_retention = cx.features.has(Feature::ConsumedRetention);
         cx.overlay.set_default_retention(if has_retention { retention_s } else { 0 });
         cx.engine.set_retry_context(delay_ms, cx.plans.cluster_version(state));

@@ -27,9 +27,9 @@ const SUBSCRIPTION: &str = "consumer-groups/{group}/subscription";
 /// Refuses a request that needs a later cluster version.
 pub(crate) async fn check(api: &impl Api, path: &str, body: &Bytes) -> Result<(), ApiError> {
     if path == "/api/v1/configure"
-        && Fields::of(body).is_some_and(|it| it.sets_consumed_retention())
+        && let Some((feature, name)) = Fields::of(body).and_then(|it| it.gated_option())
     {
-        require_feature(api, Feature::ConsumedRetention, "consumedRetentionSeconds").await?;
+        require_feature(api, feature, name).await?;
     }
     let is_upgraded = || api.health().features().has(Feature::RequestFields);
     let Some(feature) = (!is_upgraded()).then(|| new_feature(path, body)).flatten() else {
@@ -86,6 +86,8 @@ struct Fields {
     tombstone_retention_seconds: Option<u64>,
     retention_bytes: Option<u64>,
     consumed_retention_seconds: Option<u64>,
+    timeline: Option<bool>,
+    declared_groups_only: Option<bool>,
     options: Option<Box<Fields>>,
     #[serde(rename = "where")]
     filter: Option<IgnoredAny>,
@@ -127,9 +129,17 @@ impl Fields {
         offload(json.len(), || serde_json::from_slice(json).ok())
     }
 
-    fn sets_consumed_retention(&self) -> bool {
-        self.consumed_retention_seconds.is_some_and(|seconds| seconds > 0)
-            || self.options.as_deref().is_some_and(Self::sets_consumed_retention)
+    /// An option that is set, and that needs a later feature than [`Feature::RequestFields`].
+    fn gated_option(&self) -> Option<(Feature, &'static str)> {
+        if self.consumed_retention_seconds.is_some_and(|seconds| seconds > 0) {
+            Some((Feature::ConsumedRetention, "consumedRetentionSeconds"))
+        } else if self.timeline == Some(true) {
+            Some((Feature::Timeline, "timeline"))
+        } else if self.declared_groups_only == Some(true) {
+            Some((Feature::DeclaredGroups, "declaredGroupsOnly"))
+        } else {
+            self.options.as_deref()?.gated_option()
+        }
     }
 
     /// A default value means the same to every release.

@@ -9,6 +9,7 @@
 //! | 0x8005 | as 0x8004, then compaction bool, tombstone retention u32, compaction lag u32, retention bytes i64 |
 //! | 0x8006 | as 0x8002, then delayed offset u64, delays u32; needs cluster version 10 |
 //! | 0x8007 | as 0x8005, then consumed retention i32; needs cluster version 11 |
+//! | 0x8008 | as 0x8007, then timeline bool, declared groups only bool; needs cluster version 11 |
 
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 
@@ -26,7 +27,8 @@ const ADDRESS: u16 = 0x8003;
 const QUEUE_RETRY_8: u16 = 0x8004;
 const QUEUE_CLEANUP: u16 = 0x8005;
 pub(crate) const CURSOR_DELAYS: u16 = 0x8006;
-pub(crate) const QUEUE_CONSUMED: u16 = 0x8007;
+const QUEUE_CONSUMED: u16 = 0x8007;
+pub(crate) const QUEUE_SWITCHES: u16 = 0x8008;
 
 /// A change to when, or to which group, messages are delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,6 +76,11 @@ impl DeliveryEffect {
 
     pub(crate) fn kind(&self) -> u16 {
         match self {
+            Self::QueueRetry { options, .. }
+                if options.timeline || options.declared_groups_only =>
+            {
+                QUEUE_SWITCHES
+            }
             Self::QueueRetry { options, .. } if options.cleanup.consumed_retention_seconds != 0 => {
                 QUEUE_CONSUMED
             }
@@ -102,11 +109,15 @@ impl DeliveryEffect {
                 if self.kind() != QUEUE_RETRY {
                     out.extend(options.choices());
                 }
-                if matches!(self.kind(), QUEUE_CLEANUP | QUEUE_CONSUMED) {
+                if matches!(self.kind(), QUEUE_CLEANUP | QUEUE_CONSUMED | QUEUE_SWITCHES) {
                     options.cleanup.encode(out);
                 }
-                if self.kind() == QUEUE_CONSUMED {
+                if matches!(self.kind(), QUEUE_CONSUMED | QUEUE_SWITCHES) {
                     out.put_i32(options.cleanup.consumed_retention_seconds);
+                }
+                if self.kind() == QUEUE_SWITCHES {
+                    out.put_bool(options.timeline);
+                    out.put_bool(options.declared_groups_only);
                 }
             }
             Self::CursorRetry { id, group, state } => {
@@ -133,11 +144,13 @@ impl DeliveryEffect {
     pub(crate) fn decode(kind: u16, body: &mut Take<'_>) -> Result<Self, DecodeError> {
         let offset = |body: &mut Take<'_>| body.u64("offset").map(Offset);
         Ok(match kind {
-            QUEUE_RETRY | QUEUE_RETRY_8 | QUEUE_CLEANUP | QUEUE_CONSUMED => Self::QueueRetry {
-                tenant: body.tenant()?,
-                queue: body.text("queue")?.to_owned(),
-                options: decode_options(kind, body)?,
-            },
+            QUEUE_RETRY | QUEUE_RETRY_8 | QUEUE_CLEANUP | QUEUE_CONSUMED | QUEUE_SWITCHES => {
+                Self::QueueRetry {
+                    tenant: body.tenant()?,
+                    queue: body.text("queue")?.to_owned(),
+                    options: decode_options(kind, body)?,
+                }
+            }
             CURSOR_RETRY | CURSOR_DELAYS => Self::CursorRetry {
                 id: PartitionId(body.u64("partition id")?),
                 group: body.text("group")?.to_owned(),
@@ -173,11 +186,15 @@ fn decode_options(kind: u16, body: &mut Take<'_>) -> Result<RetryOptions, Decode
         return Ok(options);
     }
     let choices = [body.u8("onRetriesExhausted")?, body.u8("preset")?];
-    if matches!(kind, QUEUE_CLEANUP | QUEUE_CONSUMED) {
+    if matches!(kind, QUEUE_CLEANUP | QUEUE_CONSUMED | QUEUE_SWITCHES) {
         options.cleanup = CleanupOptions::decode(body)?;
     }
-    if kind == QUEUE_CONSUMED {
+    if matches!(kind, QUEUE_CONSUMED | QUEUE_SWITCHES) {
         options.cleanup.consumed_retention_seconds = body.i32("consumedRetentionSeconds")?;
+    }
+    if kind == QUEUE_SWITCHES {
+        options.timeline = body.bool("timeline")?;
+        options.declared_groups_only = body.bool("declaredGroupsOnly")?;
     }
     let found = u16::from_le_bytes(choices).into();
     options.with_choices(choices).ok_or(DecodeError::Unknown { what: "option value", found })

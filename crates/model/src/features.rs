@@ -104,6 +104,10 @@ pub enum Feature {
     HistoryId,
     /// The rows of copies that dead letters without an offset share.
     CopiesWithoutOffset,
+    /// The queue option `timeline`, and the events in the trace queue.
+    Timeline,
+    /// The queue option `declaredGroupsOnly`.
+    DeclaredGroups,
 }
 
 impl Feature {
@@ -156,7 +160,9 @@ impl Feature {
             Self::MemberReports
             | Self::ConsumedRetention
             | Self::HistoryId
-            | Self::CopiesWithoutOffset => 11,
+            | Self::CopiesWithoutOffset
+            | Self::Timeline
+            | Self::DeclaredGroups => 11,
         }
     }
 }

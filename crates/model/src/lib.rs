@@ -32,6 +32,7 @@ mod refusal;
 mod retry;
 mod runs;
 mod scope;
+mod timeline;
 mod timer;
 
 pub use ahead::Ahead;
@@ -79,6 +80,7 @@ pub use quota::Quota;
 pub use refusal::{NAMES_BYTES_MAX, Refusal, RefusalKind, TRANSACTION_ID_BYTES_MAX};
 pub use retry::{DelaySource, RETRY_DELAY_DEFAULT_MS, RetryOptions, RetryPolicy, RetryState};
 pub use scope::{Partitions, PauseScope};
+pub use timeline::JobEventKind;
 pub use timer::{TimerEffect, TimerOptions, TimerSchedule};
 
 /// The key namespace that holds the permits of locks and semaphores.

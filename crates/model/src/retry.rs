@@ -31,6 +31,10 @@ pub struct RetryOptions {
     pub preset: Preset,
     /// Compaction and size-based retention.
     pub cleanup: CleanupOptions,
+    /// `timeline`. Needs [`crate::Feature::Timeline`].
+    pub timeline: bool,
+    /// `declaredGroupsOnly`. Needs [`crate::Feature::DeclaredGroups`].
+    pub declared_groups_only: bool,
 }
 
 impl RetryOptions {
@@ -43,6 +47,8 @@ impl RetryOptions {
         on_retries_exhausted: OnRetriesExhausted::DeadLetter,
         preset: Preset::None,
         cleanup: CleanupOptions::DEFAULT,
+        timeline: false,
+        declared_groups_only: false,
     };
 
     /// The stored form of the options that need cluster version 8; zeros if none is set.

@@ -51,15 +51,18 @@ impl Catalog<'_> {
         check_names(name, "")?;
         let stored = self.stored_options(tenant, name);
         let is_new = self.overlay.queue(self.state, tenant, name).is_none();
-        let takes_default = match changes.get("preset") {
+        let takes_default = |option| match changes.get(option) {
             Patch::Absent => replace || is_new,
             patch => patch == Patch::Reset,
         };
         let with_default =
-            takes_default.then(|| changes.clone().preset(self.overlay.default_preset()));
+            takes_default("preset").then(|| changes.clone().preset(self.overlay.default_preset()));
         let changes = with_default.as_ref().unwrap_or(changes);
         let StoredOptions { base, retry: mut options, .. } =
             changes.apply(&stored, replace, cluster_version)?;
+        if takes_default("timeline") {
+            options.timeline = self.overlay.default_timeline();
+        }
         if is_new && !changes.names_retention() {
             options.cleanup.consumed_retention_seconds =
                 self.overlay.default_retention_s(self.state, tenant, name);

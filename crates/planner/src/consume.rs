@@ -20,6 +20,7 @@ mod clock;
 mod compaction;
 mod control;
 mod cursor;
+mod events;
 mod failures;
 mod flow;
 mod grant;
@@ -65,6 +66,7 @@ pub use bundle::{BundleStep, BundleVerdict, FILED_FROM_AT_ONCE, GroupAcks};
 pub use claim::{Claim, ClaimFrom, ClaimRequest, Start};
 pub use clock::LeaseSet;
 pub use control::{NotUnblocked, UnblockAction};
+pub use events::DeliveryEvent;
 pub use flow::Flow;
 pub use grant::{Delivered, Grant, LeaseTerms, Taken};
 pub use groups::EngineGroup;
@@ -100,6 +102,7 @@ pub struct Engine {
     waits: Waits,
     log: LogChanges,
     letters: Letters,
+    events: events::Events,
     polls: Polls,
     throttles: Throttles,
     flows: std::collections::BTreeMap<queen_state::QueueNumber, Flow>,

@@ -103,6 +103,7 @@ pub struct Overlay {
     /// The preset of queues that are created from now on.
     default_preset: Preset,
     default_retention_s: i32,
+    default_timeline: bool,
     /// `None` marks a queue deleted in flight.
     queues: Table<(Tenant, Arc<str>), Tagged<PlannedQueue>>,
     retry: Table<QueueKey, Tagged<RetryOptions>>,
@@ -214,6 +215,15 @@ impl Overlay {
 
     pub(crate) fn default_preset(&self) -> Preset {
         self.default_preset
+    }
+
+    /// Sets `timeline` for queues that are created from now on. It needs cluster version 11.
+    pub fn set_default_timeline(&mut self, is_on: bool) {
+        self.default_timeline = is_on;
+    }
+
+    pub(crate) fn default_timeline(&self) -> bool {
+        self.default_timeline
     }
 
     /// Sets `consumedRetentionSeconds` for queues that are created from now on. Any value but 0

@@ -603,6 +603,7 @@ pub(crate) fn create_queue(
     let StoredOptions { base: options, mut retry, .. } =
         implicit.with_preset(overlay.default_preset());
     retry.cleanup.consumed_retention_seconds = consumed_retention_s;
+    retry.timeline = overlay.default_timeline();
     let (id, created) = (draft.mint(), draft.now());
     let view = QueueView::new(queue_id(tenant, name), id, created, &options, true);
     overlay.put_queue(plan, tenant, name, Some((view, options.clone())));

@@ -10,7 +10,6 @@ use queen_api::Expiry;
 use queen_cycle::{Command, Reply};
 use queen_model::Erasure;
 use queen_state::{ERASED_NAMESPACE, ERASURES_NAMESPACE};
-use tokio::sync::oneshot;
 
 use crate::{Node, Service};
 
@@ -42,9 +41,7 @@ impl<N: Node> Service<N> {
 
     /// `None` if the command failed: a later pass or the next leader tries again.
     async fn ask<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Option<T> {
-        let (reply, response) = oneshot::channel();
-        self.node.submit_own(command(reply));
-        let result = response.await.ok()?;
+        let result = self.call_own(command).await;
         result.inspect_err(|error| tracing::debug!("an erasure will retry: {error}")).ok()
     }
 }

@@ -10,6 +10,7 @@ mod checks;
 mod data;
 mod delete_records;
 mod erasure;
+mod events;
 mod handed;
 mod keys;
 mod letters;
@@ -117,6 +118,13 @@ impl<N: Node> Service<N> {
     ) -> impl Future<Output = Result<T, CallError>> + Send {
         let (reply, response) = oneshot::channel();
         self.node.submit(command(reply), response, deadline)
+    }
+
+    /// The same for a command of the node itself, which has no deadline and needs no runtime.
+    async fn call_own<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Result<T, CallError> {
+        let (reply, response) = oneshot::channel();
+        self.node.submit_own(command(reply));
+        response.await.unwrap_or(Err(CallError::LeadLost))
     }
 
     /// Runs a read of the node's data off the serving threads.

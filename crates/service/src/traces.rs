@@ -39,7 +39,9 @@ impl<N: Node> Service<N> {
             return Err(Refusal::TooLarge { bytes, max }.into());
         }
         let _room = self.admissions.take_for(tenant, bytes).await?;
-        self.open_traces(tenant, deadline).await?;
+        if let Some(change) = self.trace_queue_change(tenant) {
+            self.configure_queue(change, deadline).await?;
+        }
         let keeper = keeper(tenant);
         let of_message = place(&TracesOf::Message(partition, transaction_id));
         // Tells the traces of a name apart by their messages.
@@ -93,8 +95,8 @@ impl<N: Node> Service<N> {
         }
     }
 
-    /// Makes the queue of a tenant's traces, or gives it the options that it has by now.
-    async fn open_traces(&self, tenant: Tenant, deadline: Duration) -> Result<(), CallError> {
+    /// The change that creates a tenant's trace queue or updates its options, if one is needed.
+    pub(crate) fn trace_queue_change(&self, tenant: Tenant) -> Option<QueueChange> {
         let keeper = keeper(tenant);
         let changes = changes(self.settings.traces_kept_s, self.data.reader.vault().has_key());
         let is_open = {
@@ -104,10 +106,6 @@ impl<N: Node> Service<N> {
                 changes.apply(&stored, false, state.catalogue()) == Ok(stored)
             })
         };
-        if !is_open {
-            self.configure_queue(QueueChange::new(keeper, QUEUE.to_owned(), changes), deadline)
-                .await?;
-        }
-        Ok(())
+        (!is_open).then(|| QueueChange::new(keeper, QUEUE.to_owned(), changes))
     }
 }

@@ -127,6 +127,9 @@ impl<N: Node> Service<N> {
             } else {
                 options.consumed_retention_seconds(0)
             };
+            // An export omits an option that is off.
+            let is_off = options.get("timeline") == Patch::Absent;
+            let options = if is_off { options.timeline(false) } else { options };
             let mut change = QueueChange::new(step.tenant, step.queue.clone(), options);
             change.replace = true;
             self.configure_queue(change, deadline).await?;

@@ -270,7 +270,10 @@ pub(crate) fn queue_row(queue: &Queue) -> Vec<u8> {
     encode_options(&queue.options, &mut row);
     // Each part is written if it or a later one has anything to say.
     let consumed_s = queue.retry.cleanup.consumed_retention_seconds;
-    let has_prefixes = consumed_s != 0 || queue.pauses.has_prefixes();
+    let switches = [queue.retry.timeline, queue.retry.declared_groups_only];
+    let has_switches = switches.contains(&true);
+    let has_consumed = has_switches || consumed_s != 0;
+    let has_prefixes = has_consumed || queue.pauses.has_prefixes();
     let has_cleanup = has_prefixes || queue.retry.cleanup != queen_model::CleanupOptions::DEFAULT;
     let has_pauses = has_cleanup || !queue.pauses.is_empty();
     crate::retry::put_options(queue.retry, has_pauses, &mut row);
@@ -283,8 +286,11 @@ pub(crate) fn queue_row(queue: &Queue) -> Vec<u8> {
     if has_prefixes {
         queue.pauses.put(true, &mut row);
     }
-    if consumed_s != 0 {
+    if has_consumed {
         row.put_number(consumed_s.cast_unsigned().into());
+    }
+    if has_switches {
+        row.extend(switches.map(u8::from));
     }
     row
 }
@@ -306,6 +312,10 @@ pub(crate) fn queue_from_row(number: NonZeroU32, row: &[u8]) -> Result<Queue, Ro
     queue.pauses.take(true, &mut take)?;
     if !take.is_empty() {
         queue.retry.cleanup.consumed_retention_seconds = take.narrow("consumedRetentionSeconds")?;
+    }
+    if !take.is_empty() {
+        queue.retry.timeline = take.byte()? != 0;
+        queue.retry.declared_groups_only = take.byte()? != 0;
     }
     take.end()?;
     Ok(queue)

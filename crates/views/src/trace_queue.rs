@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use queen_api::TracesOf;
 use queen_model::OptionChanges;
 use queen_record::hash::tx_hash;
-use queen_record::ids::{PartitionId, Tenant, Uuid};
+use queen_record::ids::{PartitionId, Tenant, TxHash, Uuid};
 use serde_json::value::RawValue;
 
 #[expect(deprecated, reason = "released paths")]
@@ -35,7 +35,17 @@ pub fn place(of: &TracesOf) -> (String, String) {
     (format!("{kind}{lane:02}"), id)
 }
 
-/// The queue and the partition that a stored trace is about.
+/// The partition with the events of jobs whose transactionId has this hash. No trace is in it.
+pub(crate) fn event_lane(TxHash([byte, ..]): TxHash) -> String {
+    format!("e{:02}", byte % LANES)
+}
+
+/// The transactionId under which the events of a job are stored.
+pub(crate) fn event_id(PartitionId(partition): PartitionId, job: TxHash) -> String {
+    format!("{partition}/{}", Uuid(job.0))
+}
+
+/// The queue and the partition that a stored trace or event is about.
 pub fn subject(trace: &[u8]) -> Option<(String, String)> {
     let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(trace).ok()?;
     let text = |name: &str| serde_json::from_str(fields.get(name)?.get()).ok();

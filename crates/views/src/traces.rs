@@ -21,14 +21,14 @@ const COUNTED_MAX: usize = 10_000;
 const HELD_ROWS: usize = 2000;
 
 /// Where the traces of something are, oldest first.
-struct Found {
-    log: LogId,
-    partition: PartitionId,
-    offsets: Vec<Offset>,
+pub(crate) struct Found {
+    pub(crate) log: LogId,
+    pub(crate) partition: PartitionId,
+    pub(crate) offsets: Vec<Offset>,
 }
 
 /// What is kept in a partition of the traces.
-fn kept(
+pub(crate) fn kept(
     views: &Views,
     keeper: Tenant,
     partition: &str,
@@ -42,11 +42,15 @@ fn kept(
     Some((log, id, row.log_start()..row.next_offset()))
 }
 
-fn find(views: &Views, tenant: Tenant, of: &TracesOf) -> Result<Option<Found>, CallError> {
+pub(crate) fn find(
+    views: &Views,
+    tenant: Tenant,
+    lane: &str,
+    id: &str,
+) -> Result<Option<Found>, CallError> {
     let _fatal = queen_api::panic::fatal();
-    let (name, id) = place(of);
-    let Some((log, partition, kept)) = kept(views, keeper(tenant), &name) else { return Ok(None) };
-    let offsets = views.reader.find(log, partition, tx_hash(&id), kept);
+    let Some((log, partition, kept)) = kept(views, keeper(tenant), lane) else { return Ok(None) };
+    let offsets = views.reader.find(log, partition, tx_hash(id), kept);
     let mut offsets = offsets.map_err(|error| views.damaged_read(error))?;
     // An erasure leaves gaps.
     offsets.retain(|offset| stored::is_retained(views, partition, offset.0));
@@ -101,7 +105,8 @@ pub fn traced(
 
 /// A page of traces. It is shorter than it may be when they are large.
 pub fn traces(views: &Views, query: &TraceQuery) -> Result<TracePage, CallError> {
-    let Some(found) = find(views, query.tenant, &query.of)? else {
+    let (lane, id) = place(&query.of);
+    let Some(found) = find(views, query.tenant, &lane, &id)? else {
         return Ok(TracePage::default());
     };
     let mut page = TracePage { rows: Vec::new(), total: found.offsets.len() };

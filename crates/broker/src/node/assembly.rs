@@ -211,6 +211,7 @@ impl Assembly {
             backups: Arc::new(backups),
             erasures: Arc::default(),
             tallies: Arc::default(),
+            events: Arc::default(),
         });
         if options.store_scrub.at_start {
             checkpoint::scrub_whole(&checkpoint::Handles::of(&shared), &mut **store.lock())?;
@@ -426,7 +427,9 @@ fn new_cycle(shared: &Shared, options: &NodeOptions) -> Result<Cycle, StartError
     // A member's clock may turn out to be ahead, so it must not end a window.
     let now = if options.cluster.is_some() { state.last_time() } else { clock.now() };
     let filter = recover::fill_filter(filter, (&state, reader.qlog()), window_s, now)?;
-    Ok(Cycle::new(&state, filter, options.cycle).with_tallies(shared.tallies.clone()))
+    Ok(Cycle::new(&state, filter, options.cycle)
+        .with_tallies(shared.tallies.clone())
+        .with_events(shared.events.clone()))
 }
 
 fn find_restore(

@@ -25,6 +25,11 @@ impl Broker {
         self.shared.defaults.lock().retention_s = i32::try_from(seconds).unwrap_or(i32::MAX);
     }
 
+    /// Sets `timeline` for queues that are created while this node is the leader.
+    pub fn set_default_timeline(&self, is_on: bool) {
+        self.shared.defaults.lock().timeline = is_on;
+    }
+
     pub(super) fn policy_of(&self, tenant: Tenant, queue: &str) -> Option<RetryPolicy> {
         let default = self.shared.defaults.lock().retry_delay_ms;
         let state = self.shared.data.state.read();

@@ -26,7 +26,8 @@ impl Broker {
 
 /// Whether a tenant only stores the traces of another. Its ID is a hash of that tenant's, so only its contents show that.
 fn keeps_traces(state: &State, tenant: Tenant) -> bool {
-    let is_lane = |name: &str| matches!(name.as_bytes(), [b'm' | b'n', b'0'..=b'9', b'0'..=b'9']);
+    let is_lane =
+        |name: &str| matches!(name.as_bytes(), [b'e' | b'm' | b'n', b'0'..=b'9', b'0'..=b'9']);
     let mut queues = state.queues(tenant);
     let (Some(queue), None) = (queues.next(), queues.next()) else { return false };
     let mut partitions = queue.partitions().filter_map(|id| state.partition(id));

@@ -153,6 +153,17 @@ queue_options! {
         name: "windowBuffer", title: "Batching window", section: Some(DELIVERY),
         unit: Some(Seconds), range: Floor(0),
     }
+    /// Record the failed attempts, expired leases, dead letters and replays of each job, and the
+    /// completion that follows them. If it is not set, the node's default applies.
+    timeline: Boolean = false => retry.timeline {
+        name: "timeline", title: "Record job timelines", section: Some(DELIVERY),
+        flag: Some("timeline"), cluster_version: Feature::Timeline.version(),
+    }
+    /// Refuse a new consumer group unless it has been declared.
+    declared_groups_only: Boolean = false => retry.declared_groups_only {
+        name: "declaredGroupsOnly", title: "Declared groups only", section: Some(DELIVERY),
+        flag: Some("declared-groups-only"), cluster_version: Feature::DeclaredGroups.version(),
+    }
     /// Enables the next two options.
     retention_enabled: Boolean = false => base.retention_enabled {
         name: "retentionEnabled", title: "Enable retention", section: Some(RETENTION),

@@ -278,6 +278,7 @@ impl Engine {
             let messages = view.log(part).count(part.lease_low..Offset(lease.batch_end.0 + 1));
             self.groups.get_mut(key.1).drained(messages, now.0 - lease.acquired.0);
         }
+        self.events.settled(view, part, settlement, now, retry_at);
         let mut completed = 0;
         let moved = advance((view, part), settlement, &mut completed);
         if let Some(until) = retry_at {

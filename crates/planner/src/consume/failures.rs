@@ -9,6 +9,7 @@ use std::sync::{Arc, LazyLock};
 use queen_model::{Failure, FailureCounts, Feature, Features, OnRetriesExhausted};
 use queen_record::ids::{Micros, Offset};
 
+use super::events::Rejections;
 use super::part::Part;
 use super::view::View;
 use super::{Engine, MessageAck, PartitionAcks};
@@ -54,6 +55,7 @@ pub(super) struct Settlement {
     pub(super) deferral: Option<bool>,
     /// Whether the call rejects a message that a purge or retention has removed.
     rejects_removed: bool,
+    pub(super) rejections: Rejections,
 }
 
 impl From<Decided> for Settlement {
@@ -66,6 +68,7 @@ impl From<Decided> for Settlement {
             failures: None,
             deferral: None,
             rejects_removed: false,
+            rejections: Rejections::default(),
         }
     }
 }
@@ -79,6 +82,7 @@ impl Settlement {
         now: Micros,
     ) -> Self {
         let mut settlement = Self::from(decided);
+        settlement.rejections = Rejections::of(view, &call.items, places);
         let (decided, decision) = (&settlement.decided, &settlement.decided.decision);
         // The strongest verdict on each message that is delivered again.
         let mut rejected: BTreeMap<Offset, &MessageAck> = BTreeMap::new();
@@ -266,6 +270,18 @@ impl Part {
         }
     }
 
+    /// The error of a message that has reached `maxDeliveries`, with its consumer's last error.
+    pub(super) fn exhaustion_error(&self, offset: Offset) -> String {
+        let reason = format!("{MAX_DELIVERIES}: not completed after {} deliveries", self.attempts);
+        let last = self.last_failure().filter(|last| last.offset == offset);
+        let mut own = last.map_or("", |last| &last.error);
+        // A message that was held has such an error already.
+        if own.starts_with(MAX_DELIVERIES) {
+            own = own.split_once(EARLIER).map_or("", |(_, own)| own);
+        }
+        if own.is_empty() { reason } else { format!("{reason}{EARLIER}{own}") }
+    }
+
     /// Replaces the last failure, and keeps the counts.
     pub(super) fn set_last_failure(&mut self, failure: Failure) {
         Arc::make_mut(self.failures.get_or_insert_default()).last = Some(failure);
@@ -288,27 +304,12 @@ impl Engine {
         }
     }
 
-    /// Holds a partition at a message that has reached `maxDeliveries`. The consumer's last error is appended to `reason`.
-    pub(super) fn hold_at(
-        &mut self,
-        view: &View<'_>,
-        offset: Offset,
-        (reason, now): (&str, Micros),
-    ) {
+    /// Holds a partition at a message that has reached `maxDeliveries`.
+    pub(super) fn hold_at(&mut self, view: &View<'_>, offset: Offset, error: &str, now: Micros) {
         let (key, rules) = (view.key, self.failure_rules(view));
         let Some(part) = self.parts.get_mut(key) else { return };
-        let earlier =
-            part.last_failure().filter(|last| last.offset == offset && !last.error.is_empty());
-        let error = match earlier
-            .map(|last| last.error.split_once(EARLIER).map_or(&*last.error, |(_, own)| own))
-        {
-            Some(own) if !own.starts_with(MAX_DELIVERIES) => {
-                format!("{reason}{EARLIER}{own}")
-            }
-            _ => reason.to_owned(),
-        };
         let mut failure =
-            Failure::new(offset, part.attempts, now, shorten(&error, rules.error_bytes_max).into());
+            Failure::new(offset, part.attempts, now, shorten(error, rules.error_bytes_max).into());
         failure.is_held = true;
         part.set_last_failure(failure);
         part.retry.final_delivery = None;
@@ -318,5 +319,5 @@ impl Engine {
 }
 
 /// The start of the error of a message whose final delivery ended without a `failed` ack.
-pub(super) const MAX_DELIVERIES: &str = "maxDeliveries reached";
+const MAX_DELIVERIES: &str = "maxDeliveries reached";
 const EARLIER: &str = "; last error: ";

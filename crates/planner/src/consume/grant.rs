@@ -141,6 +141,7 @@ impl Engine {
         let passed_over = if conflated { view.log(part).count(part.wanted()..last) } else { 0 };
         let attempt = match terms {
             LeaseTerms::Commit => {
+                self.events.committed(view, part, delivered.first..Offset(last.0 + 1), now);
                 if conflated {
                     part.step(view, Step::Pass(last, Reason::Conflated));
                 }

@@ -166,6 +166,7 @@ impl Engine {
             && part.note_incomplete_batch()
         {
             part.retry.expired_leases = part.retry.expired_leases.saturating_add(1);
+            self.events.lease_expired(key.0, &self.groups.get(key.1).name, part);
         }
         self.end_lease(key);
         self.queue_if_final(key);

@@ -9,12 +9,13 @@ use std::sync::Arc;
 use queen_record::ids::{Offset, PartitionId, TxHash, Uuid};
 use queen_state::State;
 
-use super::failures::MAX_DELIVERIES;
+use super::events::Rejections;
+use super::failures::Settlement;
 use super::view::View;
 use super::{
     AckFacts, DeadMessage, Engine, EngineGroup, MessageAck, PartKey, PartitionAcks, Start, queue_of,
 };
-use crate::ack::{AckDecision, Decided, Marker, Reason, Step, Verdict};
+use crate::ack::{AckDecision, Decided, Marker, Place, Reason, Step, Verdict};
 use crate::draft::Draft;
 
 /// A message that has reached `maxDeliveries` for a group.
@@ -86,9 +87,9 @@ impl Engine {
             self.unload_if_idle(key);
             return false;
         }
-        let error = format!("{MAX_DELIVERIES}: not completed after {} deliveries", part.attempts);
+        let error = part.exhaustion_error(offset);
         if self.failure_rules(&view).holds {
-            self.hold_at(&view, offset, (&error, now));
+            self.hold_at(&view, offset, &error, now);
         } else {
             let keeps = queue.options.files_dead_letters();
             self.give_up(&view, draft, (offset, keeps.then_some(message)), error);
@@ -130,11 +131,8 @@ impl Engine {
         let call = PartitionAcks::new(self.groups.get(view.key.1).tenant, view.key.0, None, items);
         let mut facts = AckFacts::default();
         facts.messages.extend(message.map(|message| (offset, message)));
-        self.carry_out(
-            view,
-            draft,
-            (&call, &facts),
-            &Decided { decision, steps: steps.into() }.into(),
-        );
+        let mut settlement = Settlement::from(Decided { decision, steps: steps.into() });
+        settlement.rejections = Rejections::of(view, &call.items, &[Place::InRange(offset)]);
+        self.carry_out(view, draft, (&call, &facts), &settlement);
     }
 }

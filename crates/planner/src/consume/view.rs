@@ -58,7 +58,7 @@ pub(super) struct View<'s> {
     pub(super) start: Offset,
     /// Set by a pop that conflates, whose subscription may not be applied yet.
     pub(super) is_conflating_pop: bool,
-    group: Arc<str>,
+    pub(super) group: Arc<str>,
     /// The messages that plans in flight cancel.
     cancelling: Vec<Offset>,
 }
@@ -100,6 +100,10 @@ impl<'s> View<'s> {
     /// `maxDeliveries`, if the queue has it.
     pub(super) fn max_deliveries(&self) -> Option<u32> {
         self.queue().map(|queue| queue.retry.max_deliveries).filter(|max| *max > 0)
+    }
+
+    pub(super) fn has_timeline(&self) -> bool {
+        self.queue().is_some_and(|queue| queue.retry.timeline)
     }
 
     pub(super) fn is_paused(&self) -> bool {

@@ -1,5 +1,5 @@
-//! The leader removes the traces of a scope. They share partitions with all others of their tenant, so they become gaps, as if by
-//! compaction.
+//! The leader removes the traces and job events of a scope. They share partitions with all others
+//! of their tenant, so they become gaps, as if by compaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,8 +7,10 @@ mod acks;
 mod cases;
 mod compare;
 mod declarations;
+mod events;
 mod jobs;
 mod limits;
+mod lookup;
 mod model;
 mod node;
 mod operators;
@@ -54,6 +56,8 @@ fn run(script: &Script) -> Result<Cases, (usize, String)> {
         let result = catch_unwind(std::panic::AssertUnwindSafe(|| world.step(step)));
         result.unwrap_or_else(|_| Err("panicked".to_owned())).map_err(|why| (at, why))?;
     }
+    let last = script.steps.len().saturating_sub(1);
+    world.for_each_tenant(|world| world.look_up_all()).map_err(|why| (last, why))?;
     Ok(world.cases)
 }
 

@@ -34,8 +34,15 @@ fn start_third(trio: &Trio, volume: &Volume, version: u32) -> Served {
 #[test]
 fn named_tenants_kept_limits_and_the_mark_of_a_wait_for_room_need_version_10() {
     let mut trio = Trio::new(
-        &[&AUTH[..], &[("JWT_TENANT_CLAIM", "org"), ("QUEEN_DEFAULT_CONSUMED_RETENTION_S", "60")]]
-            .concat(),
+        &[
+            &AUTH[..],
+            &[
+                ("JWT_TENANT_CLAIM", "org"),
+                ("QUEEN_DEFAULT_CONSUMED_RETENTION_S", "60"),
+                ("QUEEN_DEFAULT_TIMELINE", "true"),
+            ],
+        ]
+        .concat(),
     );
     trio.restart(0);
     trio.restart(1);
@@ -93,8 +100,11 @@ fn named_tenants_kept_limits_and_the_mark_of_a_wait_for_room_need_version_10() {
     root.ok(verified);
     let created = admin.ok(r#"POST /api/v1/configure {"queue":"new"}"#);
     assert_eq!(created["options"]["consumedRetentionSeconds"], 0);
+    assert_eq!(created["options"]["timeline"], false);
+    let record = r#"POST /api/v1/configure {"queue":"q","timeline":true}"#;
+    let declare = r#"POST /api/v1/configure {"queue":"q","options":{"declaredGroupsOnly":true}}"#;
     let retain = r#"POST /api/v1/configure {"queue":"q","consumedRetentionSeconds":1}"#;
-    for request in [retain, "POST /api/v1/backup/history"] {
+    for request in [retain, record, declare, "POST /api/v1/backup/history"] {
         let (status, body) = root.send(request);
         assert!(status >= 400 && body.contains("cluster version 11"), "{request}: {status} {body}");
     }

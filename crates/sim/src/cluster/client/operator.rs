@@ -6,7 +6,7 @@
 //! - M2: a bulk replay turns each dead letter into one copy.
 //! - M3: an import stores each exported message once and in order, however often it is interrupted.
 //! - M4 (`erasure.rs`): once an erasure is done, no member of either cluster has a byte of its
-//!   scope, also after a power cut, and other partitions are whole.
+//!   scope, also after a power cut, and other partitions are whole. No job event of it remains.
 //! - M5 (`erasure.rs`): the doctor finds no damage in a restored backup.
 //! - M6: once the faults end, each operation and each background job completes.
 
@@ -144,7 +144,8 @@ impl Client {
     async fn prepare_queue(&self) -> Option<()> {
         let attempt = || async {
             let changes = OptionChanges::default().encryption_enabled(self.world.sizes.has_key);
-            self.configure(QUEUE, changes).await.then_some(())?;
+            let has_timeline = self.on_leader(State::catalogue)? >= Feature::Timeline.version();
+            self.configure(QUEUE, changes.timeline(has_timeline)).await.then_some(())?;
             (self.on_leader(State::catalogue)? >= Feature::Removal.version()).then_some(())
         };
         self.insist("a configure", attempt).await
@@ -178,19 +179,23 @@ impl Client {
     }
 
     async fn fetch(&self, queue: &str, partition: &str, offset: u64) -> Option<FetchedMessages> {
+        self.fetch_as(TENANT, queue, partition, offset).await
+    }
+
+    async fn fetch_as(
+        &self,
+        tenant: Tenant,
+        queue: &str,
+        partition: &str,
+        offset: u64,
+    ) -> Option<FetchedMessages> {
         let bytes_max = 64 << 20;
         let fetch = |api: Arc<Broker>| async move {
             let (queue, partition) = (queue.to_owned(), partition.to_owned());
             let entries = vec![FetchEntry { queue, partition, offset, bytes_max }];
             let wait = Duration::ZERO;
-            api.fetch_messages(FetchRequest {
-                tenant: TENANT,
-                entries,
-                bytes_max,
-                wait,
-                bytes_min: 0,
-            })
-            .await
+            api.fetch_messages(FetchRequest { tenant, entries, bytes_max, wait, bytes_min: 0 })
+                .await
         };
         self.read("a fetch", fetch).await?.pop()
     }

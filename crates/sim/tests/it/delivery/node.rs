@@ -10,7 +10,7 @@ use queen_broker::api::{CallError, NewMessage, Pushes};
 use queen_broker::cipher::{EncryptionKey, Vault, VaultCounters};
 use queen_broker::cleanup::{Cleaner, Source, Task, key_of};
 use queen_broker::cycle::KvCommand;
-use queen_broker::cycle::{Command, Cycle, CycleLimits, Reply};
+use queen_broker::cycle::{Command, Cycle, CycleLimits, EventBuffer, Reply};
 use queen_broker::lookup::Reader;
 use queen_broker::machine::Machine;
 use queen_broker::prepare::{ClockIds, Prepared, prepare_pushes};
@@ -95,6 +95,7 @@ impl Storage for Letters {
 
 pub(super) struct Node {
     pub(super) views: Arc<Views>,
+    pub(super) events: Arc<EventBuffer>,
     disk: SimDisk,
     store: Arc<Mutex<DiskStore>>,
     machine: Machine,
@@ -130,7 +131,9 @@ impl Node {
         let how = (Kind::Local, version.min(KINDS_VERSION), &Skips::default());
         let opened = recover::open_as(&shared, dir, &qlog, &mut store, how).unwrap();
         let filter = recover::warm_filter(&opened.qlog, Micros(0)).unwrap();
-        let mut cycle = Cycle::new(&opened.state, filter, limits());
+        let events = Arc::<EventBuffer>::default();
+        let mut cycle = Cycle::new(&opened.state, filter, limits()).with_events(events.clone());
+        cycle.set_default_timeline(true);
         cycle.set_default_retention(2);
         if is_restored {
             cycle.skip_key_versions();
@@ -160,6 +163,7 @@ impl Node {
             rng: Rng::new(now.cast_unsigned()),
             inputs: Vec::new(),
             began: now,
+            events,
             disk,
             store,
             orders,

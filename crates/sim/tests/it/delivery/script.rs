@@ -29,6 +29,8 @@ pub(super) const OPTIONS: &[(&str, &[&str])] = &[
     ("compaction", &["true", "false"]),
     ("compactionLagSeconds", &["0", "1"]),
     ("tombstoneRetentionSeconds", &["1", "3600"]),
+    ("timeline", &["true", "false"]),
+    ("declaredGroupsOnly", &["false", "false", "true"]),
     ("retentionSinkHold", &["", "sink"]),
     ("encryptionEnabled", &["true", "false"]),
 ];

@@ -97,6 +97,7 @@ impl World {
         self.for_each_tenant(|world| {
             let lags = world.explained_lag()?;
             world.compare(&lags)?;
+            world.look_up_one()?;
             world.check_reasons(&lags)
         })
     }
@@ -147,7 +148,10 @@ impl World {
             Step::EndTransaction { commits } => self.end_transaction(commits),
             Step::Pop(pop) => self.pop(pop),
             Step::AbandonPoll => self.abandon(|_| true),
-            Step::Ack(target, route, ref items) => self.ack(self.choose(target), route, items),
+            Step::Ack(target, route, ref items) => {
+                let key = self.choose(target);
+                self.check_events(key, |world| world.ack(key, route, items))
+            }
             Step::Share(target, presents_lease, ref members) => {
                 self.share(self.choose(target), presents_lease, members)
             }
@@ -189,7 +193,10 @@ impl World {
             Step::Forward(target, pick, ref writes) => {
                 self.forward(self.choose(target), pick, writes)
             }
-            Step::Erase(partition) => self.erase(partition),
+            Step::Erase(partition) => {
+                let id = self.id_of(partition);
+                self.erase(partition).and_then(|()| self.check_late_events(id))
+            }
             Step::Import(target, bits) => self.import(self.choose(target), bits),
             Step::Transfer => self.transfer(),
             Step::Retention => self.retain(),
@@ -264,7 +271,9 @@ impl World {
     fn configure(&mut self, options: &[(&str, &str)]) -> Result<(), String> {
         let mut changes = OptionChanges::default().namespace("ns".into()).retry_jitter(0);
         for (name, text) in options {
-            if *name == "consumedRetentionSeconds" && self.model.version < 11 {
+            if ["consumedRetentionSeconds", "declaredGroupsOnly", "timeline"].contains(name)
+                && self.model.version < 11
+            {
                 continue;
             }
             let value = match (text.parse::<i64>(), text.parse::<bool>()) {

@@ -12,7 +12,7 @@ use queen_io::sim::Choice;
 use queen_raft::Change;
 use tokio::time::sleep;
 
-use super::{CALL_MAX, Client, Customer, QUEUE, TENANT};
+use super::{CALL_MAX, Client, Customer, QUEUE, TENANT, text};
 use crate::calls::message;
 use crate::cluster::nemesis::{NOBODY, change};
 use crate::cluster::{live, within};
@@ -79,6 +79,11 @@ impl Client {
         let witness = self.new_id().to_string();
         self.store(&[message(QUEUE, BYSTANDER, &witness, b"1")], Vec::new()).await?;
         let before = self.ids_in(QUEUE, BYSTANDER, 0).await?;
+        if self.has_events(customer).await? {
+            self.judge().count("erasures of job events");
+        }
+        // The event of this dead letter is still buffered when the erasure begins.
+        self.give_up_first(customer).await?;
         let mut request = PurgeRequest::new(customer.selection(), false);
         request.idempotency_key = Some("once".to_owned());
         let begin = |api: Arc<Broker>| {
@@ -113,10 +118,36 @@ impl Client {
                 }
             }
         }
+        self.require(!self.has_events(customer).await?, "M4 an event remains", &customer.name);
         let after = self.ids_in(QUEUE, BYSTANDER, 0).await?;
         self.require(after == before, "M4 an erasure has changed another partition", BYSTANDER);
         self.judge().count("erasures");
         Some(())
+    }
+
+    /// Events may be compressed or encrypted, so a search of the disks could miss them.
+    async fn has_events(&self, customer: &Customer) -> Option<bool> {
+        let lanes = |state: &queen_state::State| {
+            let mut lanes = Vec::new();
+            for queue in state.all_queues().filter(|queue| &*queue.name == "traces") {
+                for row in queue.partitions().filter_map(|id| state.partition(id)) {
+                    lanes.push((
+                        queue.tenant,
+                        state.partition_name(row).to_owned(),
+                        row.log_start(),
+                    ));
+                }
+            }
+            lanes
+        };
+        let lanes = self.insist("a leader", || async { self.on_leader(lanes) }).await?;
+        for (tenant, lane, start) in lanes.iter().filter(|(_, lane, _)| lane.starts_with('e')) {
+            let events = self.fetch_as(*tenant, "traces", lane, start.0).await?.messages;
+            if events.iter().any(|event| text(&event.data).contains(&customer.name)) {
+                return Some(true);
+            }
+        }
+        Some(false)
     }
 
     /// A fault may have left a member that does not exist, which an erasure would wait for.
