@@ -205,6 +205,20 @@ pub struct Consumed {
     pub is_scanning: bool,
     /// Whether its message may have crashed earlier consumers, and should be processed alone.
     pub is_suspect: bool,
+    /// The queues on which the pop has created a group that repeats the work of another.
+    pub second_runs: Vec<SecondRun>,
+}
+
+/// A new group starts on messages that other groups have completed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SecondRun {
+    /// Queue name.
+    pub queue: String,
+    /// One partition with such messages.
+    pub partition: String,
+    /// The groups that have completed them there, as far as the caller may see them.
+    pub completed_by: Vec<String>,
 }
 
 /// The sizes of a pop as the broker chose them.

@@ -2,6 +2,7 @@
 
 mod appended;
 mod claims;
+mod declared;
 mod filtered;
 mod rotation;
 mod waiters;
@@ -552,7 +553,7 @@ fn enter(
     filter: Option<&dyn PartitionFilter>,
 ) -> Result<SmallVec<[EngineGroup; 1]>, Refusal> {
     let tenant = request.tenant;
-    let queues: SmallVec<[String; 1]> = match &request.target {
+    let mut queues: SmallVec<[String; 1]> = match &request.target {
         PopTarget::Queue(queue) => [queue.clone()].into(),
         PopTarget::Partition { queue, partition } => {
             check_names(queue, partition)?;
@@ -567,6 +568,7 @@ fn enter(
             queues
         }
     };
+    declared::retain(cx, state, request, &mut queues)?;
     // A pinned pop does not register a named group, unless the policy must be kept.
     let is_pinned = matches!(request.target, PopTarget::Partition { .. });
     let registers = !is_pinned || request.conflation == Some(true) || request.group == QUEUE_MODE;

@@ -68,6 +68,11 @@ async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
             warn(format!("{given} {problem}"));
         }
     }
+    if named.iter().any(|name| ["preset", "maxDeliveries"].contains(name))
+        && policy.is_some_and(|it| advice::exceeds_deliveries(&done.options, it.options))
+    {
+        warn(format!("retryLimit {}", advice::BEYOND_DELIVERIES));
+    }
     if named.contains(&"compaction") && policy.is_some_and(|it| it.options.cleanup.compaction) {
         warn(
             "compaction keeps every message without a key: over HTTP, only a payload in the form of a Kafka envelope has one",

@@ -36,6 +36,8 @@ const STATUS_LIKE: [&str; 8] =
 const FAILURE_FLAGS: [&str; 5] = ["failed", "nack", "retry", "requeue", "dlq"];
 /// Characters of an unknown word that are kept: a batch's status is copied to each of its items.
 const WORD_CHARS_MAX: usize = 32;
+/// Partitions of one request whose queues are checked for a retry delay.
+const BACKOFF_CHECKS_MAX: usize = 16;
 const ADVICE: &str = "use completed, failed, retry or dlq";
 
 /// What the fields of one ack say about its result.
@@ -164,7 +166,7 @@ fn name(status: AckStatus) -> &'static str {
     }
 }
 
-/// Warns how each unknown status is read.
+/// Warns how each unknown status is read, and about failures that are retried without a delay.
 ///
 /// # Errors
 /// The text that refuses the whole request, if one of them is for a queue that does not accept it.
@@ -173,12 +175,36 @@ pub fn check<'a, A: Api>(
     tenant: Tenant,
     acks: impl Iterator<Item = &'a Ack>,
 ) -> Result<(), String> {
-    let word = |ack: &'a Ack| {
+    let (mut words, mut failed) = (Vec::new(), Vec::new());
+    for ack in acks {
         let number = ack.partition_id.map(PartitionRef::Number);
-        let partition = number.or(ack.partition_uuid.map(PartitionRef::Uuid));
-        Some((ack.unknown_status.as_deref()?, ack.status, partition?))
-    };
-    check_words(api, tenant, &acks.filter_map(word).collect::<Vec<_>>())
+        let Some(partition) = number.or(ack.partition_uuid.map(PartitionRef::Uuid)) else {
+            continue;
+        };
+        if let Some(word) = &ack.unknown_status {
+            words.push((&**word, ack.status, partition));
+        } else if ack.status == AckStatus::Failed && ack.delay_ms.is_none() {
+            failed.push(partition);
+        }
+    }
+    check_words(api, tenant, &words)?;
+    if !failed.is_empty() {
+        warn_without_backoff(api, tenant, failed);
+    }
+    Ok(())
+}
+
+fn warn_without_backoff<A: Api>(api: Scoped<'_, A>, tenant: Tenant, mut failed: Vec<PartitionRef>) {
+    failed.dedup();
+    failed.truncate(BACKOFF_CHECKS_MAX);
+    let partitions = api.partition_numbers(tenant, &failed).into_iter().flatten();
+    for queue in partitions.filter_map(|id| api.queue_without_backoff(tenant, id)) {
+        warn(format!(
+            "queue {} retries without a delay, so a short outage uses up all retries: set \
+             retryDelay, or the preset \"recommended\"",
+            quoted(&queue)
+        ));
+    }
 }
 
 /// Like [`check`], for unknown words with their readings and partitions.

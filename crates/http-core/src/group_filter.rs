@@ -52,7 +52,13 @@ pub fn refused(error: Error, otherwise: impl FnOnce(Error) -> ApiError) -> ApiEr
     let Error::Broker(CallError::Refused(refusal)) = &error else { return otherwise(error) };
     match FilterConflict::of(refusal) {
         Some((conflict, text)) => ApiError::coded(StatusCode::BAD_REQUEST, conflict.code(), text),
-        None if refusal.kind() == RefusalKind::ClusterVersion => error.into(),
+        None if matches!(
+            refusal.kind(),
+            RefusalKind::ClusterVersion | RefusalKind::GroupNotDeclared
+        ) =>
+        {
+            error.into()
+        }
         None => otherwise(error),
     }
 }

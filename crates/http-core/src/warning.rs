@@ -101,6 +101,11 @@ pub fn with_suggestion<'k>(name: &str, known: impl Iterator<Item = &'k str>) -> 
     }
 }
 
+/// The one of `others` that is spelt most like `name`.
+pub fn nearest<'o>(name: &str, others: &'o [String]) -> Option<&'o str> {
+    others.iter().map(String::as_str).min_by_key(|other| strsim::osa_distance(name, other))
+}
+
 /// Publishes warnings, and remembers which were logged recently.
 #[derive(Debug, Default)]
 pub struct Publisher(Mutex<Vec<(Instant, String)>>);

@@ -62,6 +62,8 @@ pub enum RefusalKind {
     RejectedAck,
     /// A transaction pushes a `transactionId` that is already stored.
     Duplicate,
+    /// The queue has `declaredGroupsOnly`, and the group of a pop does not exist.
+    GroupNotDeclared,
 }
 
 /// Ends the text of a refusal for the cluster version.
@@ -85,6 +87,7 @@ impl RefusalKind {
             Some("queue_not_found") => Self::QueueNotFound,
             Some("where_mismatch") => Self::FilterMismatch,
             Some("too_many_readers") => Self::TooManyFilteredGroups,
+            Some("group_not_declared") => Self::GroupNotDeclared,
             Some("source_gone") => Self::SourceGone,
             Some("source_mismatch") => Self::SourceMismatch,
             _ if text == KEY_REUSED => Self::IdempotencyKeyReused,
@@ -110,6 +113,7 @@ impl RefusalKind {
             Self::SourceMismatch => "source_mismatch",
             Self::RejectedAck => "rejected_ack",
             Self::Duplicate => "duplicate",
+            Self::GroupNotDeclared => "group_not_declared",
         }
     }
 
@@ -145,6 +149,14 @@ impl Refusal {
         ))
     }
 
+    /// A pop would create `group` on a queue with `declaredGroupsOnly`.
+    pub fn group_not_declared(queue: &str, group: &str) -> Self {
+        Self::BadRequest(format!(
+            "group_not_declared: queue {queue:?} has declaredGroupsOnly and no group {group:?}: \
+             check the consumer's group name, or declare the group with queen apply"
+        ))
+    }
+
     /// An earlier transaction has used the `idempotencyKey` with another body.
     pub fn idempotency_key_reused() -> Self {
         Self::BadRequest(KEY_REUSED.to_owned())
@@ -162,9 +174,9 @@ impl Refusal {
     /// The stable code string of the error body. The kinds that belong to certain routes are
     /// `bad_request` here, and those routes use [`RefusalKind::code`].
     pub fn code(&self) -> &'static str {
-        use RefusalKind::{BadRequest, ClusterVersion, NameTooLong, TooLarge};
+        use RefusalKind::{BadRequest, ClusterVersion, GroupNotDeclared, NameTooLong, TooLarge};
         match self.kind() {
-            kind @ (NameTooLong | TooLarge | ClusterVersion) => kind.code(),
+            kind @ (NameTooLong | TooLarge | ClusterVersion | GroupNotDeclared) => kind.code(),
             kind if kind.is_cap() => kind.code(),
             _ => BadRequest.code(),
         }

@@ -80,7 +80,12 @@ impl<A: Api> Scoped<'_, A> {
         if let Some(grants) = self.grants {
             request.filter = Some(grants.clone());
         }
-        Ok(self.api.consume(request).await?)
+        let mut consumed = self.api.consume(request).await?;
+        for run in &mut consumed.second_runs {
+            let partition = Resource::partition(&run.queue, &run.partition);
+            run.completed_by.retain(|group| self.sees_cursors(partition.group(group)));
+        }
+        Ok(consumed)
     }
 
     /// Whether a pop's group already consumes the queue that the pop names. Needs the same as the pop.

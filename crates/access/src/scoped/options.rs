@@ -2,7 +2,7 @@
 
 use queen_api::Api;
 use queen_api::encryption::EncryptionGap;
-use queen_model::Preset;
+use queen_model::{DelaySource, Preset};
 use queen_record::ids::{PartitionId, Tenant};
 
 use super::Scoped;
@@ -27,6 +27,16 @@ impl<A: Api> Scoped<'_, A> {
         let queue = names.map(|(queue, _)| queue).filter(|queue| self.uses(queue));
         let policy = queue.and_then(|queue| self.api.retry_policy(tenant, &queue));
         policy.is_some_and(|policy| policy.options.preset == Preset::Recommended)
+    }
+
+    /// The partition's queue, if it retries at once because nobody has chosen a delay. `None`
+    /// without a grant for some part of it.
+    pub fn queue_without_backoff(self, tenant: Tenant, partition: PartitionId) -> Option<String> {
+        let (queue, _) = self.api.partition_names(tenant, partition)?;
+        let is_immediate = self.uses(&queue)
+            && self.api.retry_policy(tenant, &queue)?.source == DelaySource::None
+            && self.api.queue_options(tenant, &queue)?.retry_limit > 0;
+        is_immediate.then_some(queue)
     }
 
     fn uses(self, queue: &str) -> bool {

@@ -26,6 +26,11 @@ impl Client {
         }
     }
 
+    /// `headers` are whole lines, which every request gets.
+    pub(crate) fn with_headers(self, headers: &str) -> Self {
+        Self { connection: self.connection.with_headers(headers), ..self }
+    }
+
     pub(crate) fn get(&mut self, path: &str) -> Value {
         self.ok("GET", path, "")
     }

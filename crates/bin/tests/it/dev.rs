@@ -24,6 +24,7 @@ fn it_serves_only_this_machine_and_says_what_to_do_next() {
     succeeds(&["push", "orders", "1", "--url", &url]);
     let queue = succeeds(&["queue", "info", "orders", "--json", "--url", &url]);
     assert!(queue.replace(' ', "").contains(r#""maxDeliveries":20"#), "{queue}");
+    succeeds(&["timer", "set", "orders", "renewal", "1", "--in", "365d", "--url", &url]);
     assert!(dir.path().join("queen-data/store").is_dir());
 
     assert!(TcpStream::connect(("127.0.0.2", port)).is_err());

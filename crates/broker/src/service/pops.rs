@@ -8,10 +8,11 @@ use compact_str::CompactString;
 use queen_api::offload::offload;
 use queen_api::{
     Api, CallError, ConsumeRequest, Consumed, PopRequest, PopTarget, QUEUE_MODE, QuietClaim,
-    QuietClaimed,
+    QuietClaimed, SecondRun,
 };
 use queen_cycle::Command;
 use queen_record::ids::{Tenant, Uuid};
+use queen_views::NewGroup;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -89,8 +90,27 @@ impl Broker {
         if is_new { Err(refusal) } else { Ok(()) }
     }
 
+    /// The result is only a warning, so a failed read does not fail the pop.
+    async fn second_runs(&self, new: Vec<NewGroup>, group: String) -> Vec<SecondRun> {
+        let read = self.shared.service.read(move |data| {
+            new.iter().filter_map(|it| it.second_run(&data.views, &group).transpose()).collect()
+        });
+        read.await.unwrap_or_else(|error| {
+            tracing::warn!("cannot tell whether a new group repeats completed messages: {error}");
+            Vec::new()
+        })
+    }
+
     pub(super) async fn pop_guarded(&self, request: ConsumeRequest) -> Result<Consumed, CallError> {
         self.check_new_group(&request.pop)?;
+        let mut second_runs = Vec::new();
+        if !request.follows_write
+            && let new = queen_views::new_groups(&self.shared.data.views, &request)
+            && !new.is_empty()
+        {
+            second_runs = Box::pin(self.second_runs(new, request.pop.group.clone())).await;
+        }
+        let tenant = request.pop.tenant;
         let token = self.tokens.fetch_add(1, Ordering::Relaxed);
         let _poll = self.shared.data.views.poll(&request.pop);
         let (frames, waits, commits) =
@@ -134,6 +154,13 @@ impl Broker {
             }
         }?;
         (consumed.is_filtered, consumed.is_suspect) = (filtered.is_some(), is_suspect);
+        for SecondRun { queue, completed_by, .. } in &second_runs {
+            tracing::warn!(
+                %tenant, ?queue, ?group, ?completed_by,
+                "a new group starts on messages that another group has completed"
+            );
+        }
+        consumed.second_runs = second_runs;
         if let Some(names) = filtered.filter(|_| consumed.claims.is_empty()) {
             let asked =
                 self.shared.service.call(SCAN_QUERY, |reply| Command::IsScanning(names, reply));

@@ -113,7 +113,9 @@ impl Pops {
         draft: &mut Draft<'_>,
         token: u64,
     ) -> Option<Attempt> {
-        if self.answer_if_outdated(cx, state, token) {
+        if self.answer_if_outdated(cx, state, token)
+            || self.refuse_if_undeclared(cx, state, draft, token)
+        {
             return Some(Attempt::Taken);
         }
         // Out of the table while it is worked on; nothing below looks for it there.

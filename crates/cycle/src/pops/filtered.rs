@@ -135,6 +135,7 @@ pub(super) fn enter_filtered(
             return Err(Refusal::BadRequest("where requires a pop from one queue".to_owned()));
         }
     };
+    super::declared::check(cx, state, request, queue)?;
     let may_create = grants.is_none_or(|it| it.may_consume(queue, None, &request.group));
     let terms = may_create.then(|| terms_of(request, draft.now()));
     filters::require_filter(

@@ -2,6 +2,15 @@
 
 use queen_model::{QueueOptions, RetryOptions, RetryPolicy};
 
+pub(super) const BEYOND_DELIVERIES: &str =
+    "is never reached, because maxDeliveries ends the retries first: set maxDeliveries above it";
+
+/// Whether `maxDeliveries` cuts short a `retryLimit` that somebody has chosen.
+pub(super) fn exceeds_deliveries(options: &QueueOptions, retry: RetryOptions) -> bool {
+    (1..=i64::from(options.retry_limit)).contains(&retry.max_deliveries.into())
+        && options.retry_limit != retry.preset.defaults().base.retry_limit
+}
+
 /// Each affected option with its problem. Defaults have none.
 pub(crate) fn problems(
     options: &QueueOptions,
@@ -34,6 +43,7 @@ pub(crate) fn problems(
         ("minPopWaitTime", options.min_pop_wait_time != 0, "has no effect: to collect larger batches, set windowBuffer"),
         ("leaseTime", options.lease_time < 1, "is below 1 and is treated as 1 second"),
         ("retryLimit", options.retry_limit < 0, "is negative and is treated as 0: a failed message is not retried"),
+        ("retryLimit", exceeds_deliveries(options, retry), BEYOND_DELIVERIES),
         ("retryDelay", options.retry_delay < 0, NEGATIVE),
         ("delayedProcessing", options.delayed_processing < 0, NEGATIVE),
         ("windowBuffer", options.window_buffer < 0, NEGATIVE),

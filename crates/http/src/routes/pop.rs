@@ -6,7 +6,8 @@ use std::time::Duration;
 use queen_api::offload::offload;
 use queen_api::{
     Api, BATCH_MAX, Chosen, ClaimedMessages, ConsumeRequest, Consumed, FramedClaim,
-    MESSAGE_JSON_MAX, PopRequest, PopTarget, QUEUE_MODE, Subscribe, WantedFilter, escaped_len,
+    MESSAGE_JSON_MAX, PopRequest, PopTarget, QUEUE_MODE, SecondRun, Subscribe, WantedFilter,
+    escaped_len,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
@@ -65,6 +66,8 @@ routes! {
 /// - A group's first pop stores its start position (`subscriptionMode`, `subscriptionFrom`) and its `conflation` setting. Later pops do
 ///   not change them. **By default, a new group receives only messages pushed after its first pop**, unless the queue has
 ///   `preset: "recommended"`.
+/// - A pop that starts a group on messages which another group has completed gets a
+///   [warning](workers.md#a-misspelt-group). With `declaredGroupsOnly`, a pop creates no group.
 /// - The header `x-queen-consumer` names the consumer, which operators then see as the holder of the lease.
 /// - A response has at most 8 MiB plus one message, including names and JSON escapes. The rest stays available for the next pop.
 /// - An out-of-range parameter is clamped, with a warning. A malformed number or boolean is rejected.
@@ -83,7 +86,7 @@ routes! {
     responses(
         (status = 200, content((Popped = "application/json"), ("application/x-queen-pop")), description = "The messages, all under one lease. The list can be empty if the group has a filter, or if the response reports its conflation policy"),
         (status = 204, description = "No messages are available"),
-        (status = 400, body = ErrorResponse, description = "Invalid parameter. With `where`: `bad_where`, `where_mismatch`, `queue_not_found` or `too_many_readers`"),
+        (status = 400, body = ErrorResponse, description = "Invalid parameter, or `group_not_declared`. With `where`: `bad_where`, `where_mismatch`, `queue_not_found` or `too_many_readers`"),
     ),
 )]
 async fn pop_queue<A: Api>(
@@ -157,6 +160,9 @@ pub(super) async fn deliver<A: Api>(
     let answer = answer.map_err(|error| group_filter::refused(error, ApiError::of_pop))?;
     let receipt = answer.lease.and_then(|lease| call.receipt(1, move |api| api.give_back(lease)));
     drop(waiting);
+    for run in &answer.second_runs {
+        warn_of_second_run(&group, run);
+    }
     queen_http_core::encryption::check_pop(call, &queue);
     if answer.records.is_empty() && answer.claims.is_empty() && !queue.is_empty() {
         queues.found_nothing(call.tenant, &queue);
@@ -187,6 +193,21 @@ pub(super) async fn deliver<A: Api>(
     let room = call.room_for_done(bytes).await;
     let response = error::ok_in(room, offload(bytes, || render(&queue, &group, &answer, policy)));
     Ok(receipt::attach(response, receipt))
+}
+
+fn warn_of_second_run(group: &str, run: &SecondRun) {
+    let shown = |name: &str| match name {
+        QUEUE_MODE => "queue mode (no group)".to_owned(),
+        _ => format!("group {}", warning::quoted(name)),
+    };
+    let other = warning::nearest(group, &run.completed_by);
+    warning::warn(format!(
+        "{} is new, and starts on messages that {} has completed in queue {}: if the name is a \
+         mistake, stop this consumer",
+        shown(group),
+        other.map_or_else(|| "another group".to_owned(), shown),
+        warning::quoted(&run.queue)
+    ));
 }
 
 /// Bytes of an answer at most.

@@ -128,7 +128,7 @@ fn messages_are_found_by_text_and_id() {
     let found = fresh.cli("search needle --since 10m --json").json();
     assert_eq!(found["offset"], 1);
     let by_id = fresh.cli(&format!("search --id {}", found["transactionId"].as_str().unwrap()));
-    assert!(by_id.printed().ends_with("\t\"needle\"\n"), "{by_id:?}");
+    assert!(by_id.warned("queen job").ends_with("\t\"needle\"\n"), "{by_id:?}");
     assert_eq!(fresh.cli("search needle --until 10m").warned("no matching messages"), "");
     fresh.push("many", "p", &["7"; 250]);
     assert_eq!(fresh.cli("search 7 --queue many --limit 999").printed().lines().count(), 250);
@@ -176,6 +176,8 @@ fn a_timer_takes_a_schedule_or_an_exact_time() {
     assert!(fresh.cli("timer list q").printed().contains("0 9 1 1 * (Asia/Tokyo)"));
     let timer = fresh.cli("timer get q k --json").json();
     assert!(timer["txn"].as_str().unwrap().ends_with("-01-01T00:00:00Z"), "{timer}");
+    let too_far = fresh.cli("timer set q k 1 --at 2199-01-01T00:00:00Z");
+    assert!(too_far.failed().contains("QUEEN_TIMERS_MAX_HORIZON_S"));
     assert!(fresh.cli("timer set q k 1 --cron @never").failed().contains("invalid cron"));
     for flags in ["", " --in 1h --cron @daily", " --in 1h --timezone UTC"] {
         assert_eq!(fresh.cli(&format!("timer set q k 1{flags}")).code, Some(2), "{flags}");

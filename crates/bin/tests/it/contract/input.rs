@@ -8,7 +8,7 @@ const SEEK: &str = "/api/v1/consumer-groups/g/queues/q/seek";
 const CONSUME: &str = "consumerGroup=g&subscriptionMode=earliest&autoAck=true";
 
 #[track_caller]
-fn assert_warns(rig: &Rig, expected: &str) {
+pub(super) fn assert_warns(rig: &Rig, expected: &str) {
     let warnings = &rig.client.warnings;
     assert!(matches!(&warnings[..], [only] if only.contains(expected)), "{expected}: {warnings:?}");
 }
@@ -133,4 +133,37 @@ fn a_failure_that_a_later_ack_has_overtaken_is_not_confirmed() {
         assert!(all_succeed(&rig.ack(None, &messages[1..], "dlq")));
     }
     assert!(!all_succeed(&rig.ack(None, &messages[..1], "failed")));
+}
+
+#[test]
+fn a_failed_ack_warns_until_somebody_chooses_a_retry_delay() {
+    let mut rig = Rig::new();
+    for (queue, options, status, warns) in [
+        ("plain", json!({}), "failed", true),
+        ("completed", json!({}), "completed", false),
+        ("preset", json!({"preset": "recommended"}), "failed", false),
+        ("chosen", json!({"retryDelay": 0}), "failed", false),
+        ("once", json!({"retryLimit": 0}), "failed", false),
+    ] {
+        rig.configure(queue, &options);
+        rig.push(queue, "p", 0..1);
+        let popped = rig.pop(queue, "");
+        assert!(all_succeed(&rig.ack(None, &popped, status)));
+        let warnings = rig.client.warnings.concat();
+        assert_eq!(warnings.contains(r#"the preset "recommended""#), warns, "{queue}: {warnings}");
+    }
+}
+
+#[test]
+fn a_retry_limit_beyond_max_deliveries_warns_in_any_order() {
+    const NEVER: &str = "retryLimit is never reached, because maxDeliveries";
+    let mut rig = Rig::new();
+    rig.configure("both", &json!({"preset": "recommended", "retryLimit": 30}));
+    assert_warns(&rig, NEVER);
+    rig.configure("both", &json!({"maxDeliveries": 30}));
+    assert_warns(&rig, NEVER);
+    assert_eq!(rig.configure("both", &json!({"maxDeliveries": 31}))["warnings"], json!([]));
+    assert_eq!(rig.configure("later", &json!({"retryLimit": 30}))["warnings"], json!([]));
+    rig.configure("later", &json!({"preset": "recommended"}));
+    assert_warns(&rig, NEVER);
 }

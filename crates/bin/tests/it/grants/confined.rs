@@ -113,3 +113,20 @@ fn only_a_token_for_the_whole_queue_can_store_a_filter() {
     assert_eq!(confined.ok(pop)["filtered"], true);
     confined.refused(change);
 }
+
+#[test]
+fn the_warning_of_a_second_run_names_only_a_group_that_the_token_may_see() {
+    let node = start(&[]);
+    let admin = Caller::admin(node.address());
+    admin.ok(&push(&[("q", "d1")]));
+    admin.ok("GET /api/v1/pop/queue/q?consumerGroup=billing&subscriptionMode=all&autoAck=true");
+    for (group, grants, other) in
+        [("a", "consume queue=q group=a", "another group"), ("b", "consume queue=q", "\"billing\"")]
+    {
+        let header = Caller::granted(node.address(), grants).header;
+        let mut client = crate::client::Client::new(node.address()).with_headers(&header);
+        client.get(&format!("/api/v1/pop/queue/q?consumerGroup={group}&subscriptionMode=all"));
+        let warning = client.warnings.concat();
+        assert!(warning.contains(&format!("{other} has completed")), "{warning}");
+    }
+}

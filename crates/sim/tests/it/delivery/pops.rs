@@ -51,13 +51,16 @@ impl World {
             Start::Ago(it) if pop.group > 0 => (Subscribe::At(Micros(self.ago(it))), self.ago(it)),
             _ => (Subscribe::All, i64::MIN),
         };
+        let is_refused = self.is_undeclared(pop.group);
         let group = &mut self.model.groups[pop.group];
         let creates_filter = kind.is_filtered && group.start.is_none();
         if creates_filter {
-            group.filters = vec![(now, 0)];
+            group.filters = Vec::from_iter((!is_refused).then_some((now, 0)));
             pop.source = Source::Queue;
         }
-        if !matches!(pop.source, Source::Partition(_)) || kind.conflates || pop.group == 0 {
+        if !is_refused
+            && (!matches!(pop.source, Source::Partition(_)) || kind.conflates || pop.group == 0)
+        {
             group.start.get_or_insert(start);
         }
         if pop.source == Source::Label {
@@ -89,6 +92,13 @@ impl World {
         let token = self.new_token();
         // Such a pop does not wait for a filter's scan.
         request.follows_write = !pop.waits && !kind.is_filtered && token.is_multiple_of(2);
+        if is_refused {
+            self.cases.note(Case::UndeclaredGroup);
+            let result = self.node.ask(|reply| Command::Consume(token, request, reply));
+            let is_told = result.as_ref().is_err_and(|text| text.contains("group_not_declared"));
+            check!(is_told, "{pop:?} of an undeclared group gave {result:?}");
+            return Ok(());
+        }
         let pending = self.node.start(|reply| Command::Consume(token, request, reply))?;
         // A group without a subscription has nothing else to remember its start by.
         if let (Source::Partition(at), None) = (pop.source, self.model.groups[pop.group].start) {
@@ -98,6 +108,10 @@ impl World {
         }
         self.polls.push(Poll { pop, token, start, began: now, pending });
         Ok(())
+    }
+
+    fn is_undeclared(&self, group: usize) -> bool {
+        self.model.options.retry.declared_groups_only && !self.model.is_consumer(group)
     }
 
     pub(super) fn abandon(&mut self, is_selected: impl Fn(&Poll) -> bool) -> Result<(), String> {
@@ -110,6 +124,11 @@ impl World {
     /// Checks the pops that have been answered, and that no other should have been.
     pub(super) fn check_polls(&mut self) -> Result<(), String> {
         self.model.tidy();
+        // These would be refused whenever the node next looks at them.
+        let undeclared: Vec<bool> = (0..GROUPS.len()).map(|it| self.is_undeclared(it)).collect();
+        if self.polls.iter().any(|poll| undeclared[poll.pop.group]) {
+            self.abandon(|poll| undeclared[poll.pop.group])?;
+        }
         let (mut answered, mut empty) = (Vec::new(), Vec::new());
         for mut poll in std::mem::take(&mut self.polls) {
             if self.model.groups[poll.pop.group].start.is_none() {
