@@ -195,6 +195,7 @@ func (c *consumer) endPop(response *popped, sentAt time.Time) {
 			byID[message.PartitionID] = lease.addLane(message.PartitionID, message.Partition)
 		}
 		message.Queue, message.Group = c.queue, c.group
+		message.partitionID = message.PartitionID
 		byID[message.PartitionID].jobs = append(byID[message.PartitionID].jobs, &message.Delivery)
 	}
 	if c.suspect != nil {

@@ -77,12 +77,17 @@ func ExampleResult() {
 		fmt.Println(result)
 	}
 
-	letters, err := client.DeadLetters(ctx, "payments", 0)
+	failed := queen.DeadLetterFilter{Queue: "payments", Group: "billing"}
+	for letter, err := range client.AllDeadLetters(ctx, failed) {
+		check(err)
+		fmt.Println(letter.Error)
+	}
+	_, err = client.ReplayAll(ctx, failed)
 	check(err)
-	check(client.Replay(ctx, letters[0].LetterID))
 	// Output:
 	// charged
 	// queen: nothing to charge
+	// nothing to charge
 }
 
 func ExampleClient_Lock() {

@@ -30,7 +30,8 @@ type Delivery struct {
 	// JSON is the payload as the producer wrote it.
 	JSON json.RawMessage `json:"data"`
 
-	result atomic.Pointer[json.RawMessage]
+	partitionID string
+	result      atomic.Pointer[json.RawMessage]
 }
 
 // A Job is a delivery with its decoded payload.

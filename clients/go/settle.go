@@ -70,6 +70,10 @@ func (l *lane) reject(count int, cause error) bool {
 		delay := min(roundUp(max(asked.delay, 0), time.Millisecond), 1<<32-1)
 		fields.Status, fields.DelayMs, fields.DelayKey = "retry", &delay, asked.isWholeKey
 		fields.WaitingForRoom, fields.Error = asked.refusal != "", asked.refusal
+		if cause != error(asked) {
+			// The handler has wrapped the retry, or joined it with its reason.
+			fields.Error = text
+		}
 	case count > 1:
 		l.note("the batch failed, and is tried one message at a time", job, cause)
 		fields.Status, fields.DelayMs = "retry", new(int64)
@@ -85,7 +89,11 @@ func (l *lane) reject(count int, cause error) bool {
 		l.jobs = nil
 	}
 	if result.Dlq && l.options.ResultTTL > 0 {
-		value := map[string]string{"error": cmp.Or(fields.Error, "the message has reached maxDeliveries")}
+		const limit = "the message has reached maxDeliveries"
+		value := map[string]string{"error": cmp.Or(fields.Error, limit)}
+		if fields.Status == "retry" && fields.Error != "" {
+			value["error"] = limit + "; last error: " + fields.Error
+		}
 		if _, err := l.client.Put(l.aborted, resultKey(l.group, job.MessageID), value, l.options.ResultTTL); err != nil {
 			l.note("cannot store the failure as the job's result", job, err)
 		}

@@ -32,8 +32,9 @@ type timerWrite struct {
 }
 
 // PushLater adds a message that is pushed later, once. It returns the key of its timer.
+// If the message has no ID, it gets the part of the key after its last slash.
 func (tx *Tx) PushLater(ctx context.Context, when When, message Message) (string, error) {
-	return tx.later(ctx, when, message, "", newID())
+	return tx.later(ctx, when, message, "")
 }
 
 // Debounce is like [Tx.PushLater], and replaces a pending message that has the same queue, partition and name.
@@ -41,11 +42,15 @@ func (tx *Tx) Debounce(ctx context.Context, name string, when When, message Mess
 	if err := checkNames(name); err != nil {
 		return "", tx.add(err, nil)
 	}
-	return tx.later(ctx, when, message, name, "debounce:"+strings.NewReplacer("%", "%25", "/", "%2F").Replace(name))
+	return tx.later(ctx, when, message, name)
 }
 
-func (tx *Tx) later(ctx context.Context, when When, message Message, spreadBy, name string) (string, error) {
-	it, err := tx.client.prepare(ctx, message, spreadBy, newID())
+func (tx *Tx) later(ctx context.Context, when When, message Message, debounce string) (string, error) {
+	name := newID()
+	it, err := tx.client.prepare(ctx, message, debounce, name)
+	if debounce != "" {
+		name = "debounce:" + strings.NewReplacer("%", "%25", "/", "%2F").Replace(debounce)
+	}
 	if when.cron != "" {
 		err = invalid("a delayed push cannot recur: use Schedule")
 	}

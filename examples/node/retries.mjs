@@ -28,11 +28,11 @@ for (const n of [1, 2]) {
 await chargeOne();
 blockedCards.clear();
 
-for (const letter of await client.deadLetters.list(QUEUE)) {
+for await (const letter of client.deadLetters.iterate(QUEUE)) {
   const [error] = letter.errorMessage.split("\n"); // The stack follows.
   console.log(`dead letter ${letter.transactionId}: ${error}`);
-  await client.deadLetters.replay(letter.id);
 }
+await client.deadLetters.replayAll(QUEUE);
 
 await chargeOne();
 await client.close();

@@ -33,8 +33,8 @@ with Client(os.environ.get("QUEEN_URL", "http://localhost:6632")) as client:
     charged["card-2"].wait()
     blocked_cards.clear()
 
-    for letter in client.dead_letters.list(QUEUE):
+    for letter in client.dead_letters.iterate(QUEUE):
         print(f"dead letter {letter.transaction_id}: {letter.error}")
-        client.dead_letters.replay(letter.id)
+    client.dead_letters.replay_all(QUEUE)
 
     charged["card-1"].wait()

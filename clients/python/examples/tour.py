@@ -57,9 +57,9 @@ async def coordinate(client: AsyncClient) -> None:
     await client.timers.schedule("reports", "daily", {}, cron="0 6 * * *", timezone="Europe/Rome")
     await client.timers.cancel("reminders", "order-17")
 
-    for letter in await client.dead_letters.list("payments"):
+    async for letter in client.dead_letters.iterate("payments"):
         print(f"{letter.transaction_id}: {letter.error}")
-        await client.dead_letters.replay(letter.id)
+    await client.dead_letters.replay_all("payments")
 
     queues = await client.request("GET", "/api/v1/resources/queues")
     print(f"reports exists: {any(queue['name'] == 'reports' for queue in queues['queues'])}")

@@ -137,6 +137,8 @@ def steps(argument):
                 raise BaseException("asked to panic")
             case "retry" if is_first:
                 raise queen.Retry(0.2)
+            case "busy":
+                raise queen.Retry(0) from RuntimeError("the bank is busy")
             case "dead":
                 raise queen.DeadLetter("asked for a dead letter")
             case "commit":
@@ -150,13 +152,21 @@ def result_of(argument):
     return None if isinstance(argument, list) else argument.data["n"]
 
 
-def handle_in_thread(argument):
+def trace_of(argument):
+    return None if isinstance(argument, list) else argument.data.get("trace")
+
+
+def handle_in_thread(client, argument):
+    if kind := trace_of(argument):
+        client.trace(argument, kind, argument.data["n"], names=[QUEUE])
     for _ in steps(argument):
         time.sleep(STEP)
     return result_of(argument)
 
 
-async def handle_in_task(argument):
+async def handle_in_task(client, argument):
+    if kind := trace_of(argument):
+        await client.trace(argument, kind, argument.data["n"], names=[QUEUE])
     for _ in steps(argument):
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.sleep(STEP)
@@ -167,7 +177,7 @@ def make_worker(client):
     options = given(OPTIONS, concurrency="concurrency", prefetch="prefetch", lease="leaseSeconds", where="where")
     options |= given(OPTIONS, time_limit="timeLimitMs", result_ttl="resultTtlSeconds")
     make = client.batch_worker if OPTIONS.get("style") == "batch" else client.worker
-    handler = handle_in_task if IS_ASYNC else handle_in_thread
+    handler = partial(handle_in_task if IS_ASYNC else handle_in_thread, client)
     return make(QUEUE, GROUP, handler, pipeline_acks=OPTIONS.get("style") == "pipelined", **options)
 
 
@@ -200,8 +210,30 @@ def watch_lock(lock):
     emit("lockLost")
 
 
+def summary(job):
+    groups = [[it.name, it.state, it.failures, it.last_error and it.last_error.error] for it in job.groups]
+    timeline = [[it.type, it.group, it.error, it.data] for it in job.timeline]
+    return {"partition": job.partition, "status": job.status, "groups": groups, "timeline": timeline}
+
+
+async def list_letters(client, replays):
+    letters, ids = client.dead_letters.iterate(QUEUE, group=GROUP), []
+    while letter := await use(anext if IS_ASYNC else next, letters, None):
+        ids.append(letter.transaction_id)
+        if replays:
+            await use(client.dead_letters.replay, letter.id)
+    return ids
+
+
 async def call(client, command):
     match command["op"]:
+        case "find":
+            jobs = await use(client.find_job, QUEUE, command["id"], partition=command.get("partition"))
+            return {"jobs": [summary(job) for job in jobs]}
+        case "letters":
+            return {"ids": await list_letters(client, command.get("replay"))}
+        case "replayAll":
+            return {"count": await use(client.dead_letters.replay_all, QUEUE, group=GROUP)}
         case "later":
             return {"key": await message(command, client.push_later, delay=3600)}
         case "cancel":

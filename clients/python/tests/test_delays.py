@@ -60,3 +60,12 @@ async def test_invalid_times(connect, queue):
     for when in ({}, {"delay": -1}, {"at": datetime(2030, 1, 1)}, {"delay": 1, "at": datetime.now(UTC)}):
         with pytest.raises(Invalid):
             await connect().push_later(queue, 1, **when)
+
+
+async def test_the_key_has_the_id_of_its_message(connect, admin, queue):
+    client = connect()
+    for options in [{}, {"debounce": "index"}, {"transaction_id": "order-13"}]:
+        key = await client.push_later(queue, 1, delay=3600, **options)
+        timer = await admin.request("GET", f"/api/v1/timers/{queue}/{key}")
+        assert key.transaction_id == timer["txn"] == options.get("transaction_id", timer["txn"])
+        assert await client.timers.cancel(queue, key)

@@ -90,10 +90,10 @@ await client.timers.schedule("reminders", "order-17", { order: 17 }, { delayMs: 
 await client.timers.schedule("reports", "weekly", {}, { cron: "0 9 * * MON", timezone: "Europe/Rome" });
 await client.timers.cancel("reports", "weekly");
 
-for (const letter of await client.deadLetters.list("payments", { group: "cards" })) {
+for await (const letter of client.deadLetters.iterate("payments", { group: "cards" })) {
   console.log(`${letter.transactionId}: ${letter.errorMessage}`);
-  await client.deadLetters.replay(letter.id, { failedGroupOnly: true });
 }
+await client.deadLetters.replayAll("payments", { group: "cards", failedGroupOnly: true });
 
 await client.request("POST", "/api/v1/pause", { body: { queue: "payments" }, idempotent: true });
 

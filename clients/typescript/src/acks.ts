@@ -236,7 +236,9 @@ export class Acks {
   }
 
   /** Tells those who wait for the job's result. */
-  async #storeFailure({ message, outcome: { error = "the message has reached maxDeliveries" } }: Ack): Promise<void> {
+  async #storeFailure({ message, outcome }: Ack): Promise<void> {
+    const limit = "the message has reached maxDeliveries";
+    const error = outcome.status === "retry" && outcome.error ? `${limit}; last error: ${outcome.error}` : (outcome.error ?? limit);
     try {
       const options = { ttlSeconds: this.#resultTtlSeconds! };
       await commit(this.#transport, "kv", keyWrite("put", RESULTS, resultKey(this.#group, message.id), { error }, options));

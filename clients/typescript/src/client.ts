@@ -5,11 +5,13 @@ import { fromEnvironment } from "./environment.js";
 import { InvalidError, NotFoundError } from "./errors.js";
 import type { BatchHandler, Handler } from "./handler.js";
 import { integer, json, type PushOptions, type Query, text, withQuery } from "./input.js";
+import type { Job } from "./job.js";
 import { Kv } from "./kv.js";
 import { Locks } from "./locks.js";
 import { type ClientOptions, type QueueOptions, settingsOf } from "./options.js";
 import { pushing } from "./outgoing.js";
 import { Producer, type Pushed } from "./producer.js";
+import { findJob, type FindOptions, type JobReport, trace, type TraceOptions } from "./reports.js";
 import { resultKey, Results } from "./results.js";
 import { TIMER_MAX_MS } from "./time.js";
 import { type LaterOptions, pushingLater, Timers } from "./timers.js";
@@ -83,7 +85,11 @@ export class Client {
     }
   }
 
-  /** Stores a message that is pushed after a delay or at a time. Resolves to the key of its timer, for `timers.cancel`. */
+  /**
+   * Stores a message that is pushed after a delay or at a time. Resolves to the key of its timer,
+   * for `timers.cancel`. Without `transactionId` and `debounce`, the message's ID is the part of
+   * the key after its last slash.
+   */
   async pushLater(queue: string, data: unknown, options: LaterOptions): Promise<string> {
     const send = (timer: string, key: string) => commit(this.#transport, "timers", [timer]).then(() => key);
     return this.#track(pushingLater(this.#transport.settings, queue, data, options, send));
@@ -99,6 +105,22 @@ export class Client {
     const { queue, partition, offset } = pushed as Partial<Pushed>;
     const place = queue && partition && offset !== undefined ? { queue, partition, offset, messageId: pushed.messageId, consumerGroup: group } : undefined;
     return (await this.#results.wait(key, place, integer("timeoutMs", options.timeoutMs ?? 60_000, 1, TIMER_MAX_MS))) as T;
+  }
+
+  /**
+   * Reports what has happened to each job with this ID. An empty list means that the job was never
+   * pushed, or is no longer stored.
+   */
+  findJob(queue: string, transactionId: string, options: FindOptions = {}): Promise<JobReport[]> {
+    return findJob(this.#transport, queue, transactionId, options);
+  }
+
+  /**
+   * Adds an entry to the job's timeline now, and resolves to whether it was recorded. A failure is
+   * only logged, so that it cannot fail the job.
+   */
+  trace(job: Job, eventType: string, data?: unknown, options: TraceOptions = {}): Promise<boolean> {
+    return this.#track(trace(this.#transport, job, eventType, data, options));
   }
 
   /** Cancels a message for all groups. Resolves to `null` if the partition retains no message with this ID. */

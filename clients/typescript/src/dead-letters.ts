@@ -5,6 +5,8 @@ import { type MessageHeaders, type Query, segment, text, withQuery } from "./inp
 import { payloadTexts } from "./payloads.js";
 import { having, type Transport } from "./transport.js";
 
+const PAGE_MAX = 1000;
+
 export interface DeadLetterEntry<T = unknown> {
   /** The argument of `replay`. */
   id: string;
@@ -53,7 +55,37 @@ export class DeadLetters {
     queue: string,
     options: DeadLetterFilter & { limit?: number; offset?: number } = {},
   ): Promise<DeadLetterEntry<T>[]> {
-    const path = withQuery("/api/v1/dlq", { ...queryOf(queue, options), limit: options.limit, offset: options.offset });
+    return this.#page<T>({ ...queryOf(queue, options), limit: options.limit, offset: options.offset });
+  }
+
+  /** Every match, with the most recent failure first. `replayAll` replays them in order. */
+  async *iterate<T = unknown>(queue: string, filter: DeadLetterFilter = {}): AsyncIterableIterator<DeadLetterEntry<T>> {
+    for (let query = queryOf(queue, filter); ; ) {
+      const letters = await this.#newest<T>(query);
+      if (letters.length === 0) return;
+      // The text has microseconds, which a `Date` would lose.
+      query = { ...query, to: letters.at(-1)!.failedAt };
+      yield* letters;
+    }
+  }
+
+  /** The first matches. Those that failed at the same time are never split (rule J4). */
+  async #newest<T>(query: Query): Promise<DeadLetterEntry<T>[]> {
+    const letters: DeadLetterEntry<T>[] = [];
+    for (let offset = 0; ; ) {
+      const page = await this.#page<T>({ ...query, limit: PAGE_MAX, offset });
+      if (page.length === 0) return letters;
+      offset += page.length;
+      // A new dead letter shifts the offsets, which repeats a row.
+      const last = letters.at(-1);
+      letters.push(...page.filter(({ failedAt, id }) => !last || failedAt + id < last.failedAt + last.id));
+      const complete = letters.filter(({ failedAt }) => failedAt !== letters.at(-1)!.failedAt);
+      if (complete.length > 0) return complete;
+    }
+  }
+
+  async #page<T>(query: Query): Promise<DeadLetterEntry<T>[]> {
+    const path = withQuery("/api/v1/dlq", query);
     const call = { method: "GET", path, accepts: having("messages") };
     const { body, text: response } = await this.#transport.send<{ messages: DeadLetterEntry<T>[] }>(call);
     const [texts, { decode }] = [payloadTexts(response), this.#transport.settings];
@@ -79,7 +111,7 @@ export class DeadLetters {
     }
   }
 
-  /** Replays the dead letters that match when it is called, and resolves to their number. */
+  /** Replays the current matches, each partition in order, and resolves to their number. */
   async replayAll(queue: string, options: DeadLetterFilter & ReplayOptions = {}): Promise<number> {
     const send = async (more: Query) => {
       const query = { ...queryOf(queue, options), failedGroupOnly: options.failedGroupOnly, ...more };

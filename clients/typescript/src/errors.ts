@@ -125,8 +125,9 @@ export class Retry extends Error {
   /** Whether every partition of the message's key waits. */
   readonly wholeKey: boolean;
 
-  constructor(delayMs: number, options: { wholeKey?: boolean } = {}) {
-    super(`retry after ${delayMs} ms`);
+  /** `cause` is stored as the job's last error. */
+  constructor(delayMs: number, options: { wholeKey?: boolean; cause?: unknown } = {}) {
+    super(`retry after ${delayMs} ms`, options);
     if (!(delayMs >= 0 && delayMs <= 2 ** 31 - 1)) {
       throw new InvalidError(`invalid delayMs ${delayMs}: use a number from 0 to 2147483647`);
     }

@@ -52,7 +52,10 @@ export async function invoke<T>(given: Handler<T> | BatchHandler<T>, delivery: D
     }
     return COMPLETED;
   } catch (error) {
-    if (isOutcome(error, Retry)) return { status: "retry", delayMs: error.delayMs, delayKey: error.wholeKey || undefined };
+    if (isOutcome(error, Retry)) {
+      const cause = error.cause === undefined ? undefined : failure(explain(error.cause)).error;
+      return { status: "retry", delayMs: error.delayMs, delayKey: error.wholeKey || undefined, error: cause };
+    }
     if (!isOutcome(error, DeadLetter)) return failure(explain(error));
     return failure(describe(error) + (error.cause === undefined ? "" : `\ncaused by ${explain(error.cause)}`), "dlq");
   } finally {

@@ -113,6 +113,11 @@ export class Job<T = unknown> {
     this.attempt = message.deliveryAttempt;
   }
 
+  /** @internal */
+  get partitionId(): string {
+    return this.#message.partitionId;
+  }
+
   /** The payload's exact text. `data` rounds integers above 2^53. */
   get json(): string {
     const { payloads, index } = this.#message.source;

@@ -172,6 +172,10 @@ interface QueueValues {
   namespace: string;
   task: string;
   encryptionEnabled: boolean;
+  /** Whether the broker records each job's failures, for `findJob`. */
+  timeline: boolean;
+  /** Whether a pop is refused if nobody has declared its group. */
+  declaredGroupsOnly: boolean;
 }
 
 /** The options of `POST /api/v1/configure`. An omitted option keeps its value, and `null` resets it. */

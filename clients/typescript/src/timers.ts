@@ -29,12 +29,15 @@ export function pushingLater<T>(
   add: (timer: string, key: string, queue: string) => T,
 ): T | Promise<Awaited<T>> {
   settings.checkOptions("pushLater", options, LATER_OPTIONS);
-  const { delayMs, at, debounce, transactionId } = options as AnyOptions;
+  const { delayMs, at, debounce } = options as AnyOptions;
+  const generated = randomUUID();
+  const transactionId = options.transactionId ?? generated;
   if ((delayMs === undefined) === (at === undefined)) throw new InvalidError("give exactly one of delayMs and at");
-  const partition = partitionOf(options, debounce === undefined ? (transactionId ?? randomUUID()) : text("debounce", debounce));
+  const partition = partitionOf(options, debounce === undefined ? transactionId : text("debounce", debounce));
   // A token that is limited to some partitions needs a key of this form, without a further slash.
-  const key = `${partition}/${debounce === undefined ? randomUUID() : `debounce:${debounce.replace(/[%/]/g, encodeURIComponent)}`}`;
-  return scheduling(settings, queue, key, data, { ...options, partition, spread: false }, (timer, target) => add(timer, key, target));
+  const key = `${partition}/${debounce === undefined ? generated : `debounce:${debounce.replace(/[%/]/g, encodeURIComponent)}`}`;
+  const placed = { ...options, transactionId, partition, spread: false };
+  return scheduling(settings, queue, key, data, placed, (timer, target) => add(timer, key, target));
 }
 
 function scheduling<T>(

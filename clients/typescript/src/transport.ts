@@ -7,6 +7,9 @@ import { findLeader } from "./leader.js";
 import type { Settings, TlsOptions } from "./options.js";
 import { now, sleepUntil } from "./time.js";
 
+/** The name under which the broker shows this process. @internal */
+export const CONSUMER_NAME = `${hostname().replace(/[^!-~]/g, "_").slice(0, 112)}:${process.pid}`;
+
 const PAUSE_MIN_MS = 50;
 const PAUSE_MAX_MS = 5000;
 const SEARCH_INTERVAL_MS = 5000;
@@ -17,7 +20,7 @@ const HEADERS = {
   // Without it, a proxy may choose any encoding.
   "accept-encoding": "identity",
   "content-type": "application/json",
-  "x-queen-consumer": `${hostname().replace(/[^!-~]/g, "_").slice(0, 112)}:${process.pid}`,
+  "x-queen-consumer": CONSUMER_NAME,
 };
 
 /** Lets the sender of a request watch it, and withdraw it. */

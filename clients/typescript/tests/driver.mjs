@@ -68,6 +68,7 @@ function act(job) {
   if (attempt === 1 && data.do === "fail") throw new Error("asked to fail");
   if (attempt === 1 && data.do === "panic") throw undefined;
   if (attempt === 1 && data.do === "retry") throw new queen.Retry(200);
+  if (data.do === "busy") throw new queen.Retry(0, { cause: new Error("the bank is busy") });
   if (data.do === "dead") throw new queen.DeadLetter("asked for a dead letter");
   if (data.do === "commit") {
     job.push(`${queue}-out`, { n: data.n }, { partition });
@@ -84,6 +85,7 @@ async function handle(argument) {
   for (const job of jobs) {
     const { data, partition, attempt, headers, signal } = job;
     emit("start", { n: data.n, partition, attempt, headers, batch: jobs.length });
+    if (data.trace) await client.trace(job, data.trace, data.n, { names: [queue] });
     for (const write of data.writes ?? []) writes[write.op](job, write);
     if (attempt === 1) await wait(job);
     emit("end", { n: data.n, partition, cancelled: signal.aborted });
@@ -94,13 +96,32 @@ async function handle(argument) {
   return jobs[0].data.n;
 }
 
+const summary = ({ partition, status, groups, timeline }) => ({
+  partition,
+  status,
+  groups: groups.map((it) => [it.name, it.state, it.failures, it.lastError?.error]),
+  timeline: timeline.map((it) => [it.type, it.consumerGroup, it.error, it.data]),
+});
+
 const commands = {
   async push({ n, queue: target = queue, partition, spread, id, data, withdrawMs }) {
     const signal = withdrawMs && AbortSignal.timeout(withdrawMs);
     pushed.set(n, await client.push(target, data, { partition, spread, transactionId: id, signal }));
     return { ...pushed.get(n), id: pushed.get(n).transactionId };
   },
-  later: async ({ partition, spread, debounce, data }) => ({ key: await client.pushLater(queue, data, { partition, spread, debounce, delayMs: HOUR_MS }) }),
+  async later({ partition, spread, debounce, id, data }) {
+    return { key: await client.pushLater(queue, data, { partition, spread, debounce, transactionId: id, delayMs: HOUR_MS }) };
+  },
+  find: async ({ id, partition }) => ({ jobs: (await client.findJob(queue, id, { partition })).map(summary) }),
+  async letters({ replay }) {
+    const ids = [];
+    for await (const letter of client.deadLetters.iterate(queue, { group })) {
+      ids.push(letter.transactionId);
+      if (replay) await client.deadLetters.replay(letter.id);
+    }
+    return { ids };
+  },
+  replayAll: async () => ({ count: await client.deadLetters.replayAll(queue, { group }) }),
   cancel: ({ partition, id }) => client.cancel(queue, partition, id),
   result: async ({ of }) => ({ value: await client.result(pushed.get(of), group) }),
   incr: (command) => client.kv.incr(NAMESPACE, command.key, 1, keyOptions(command)),

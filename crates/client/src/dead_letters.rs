@@ -1,6 +1,6 @@
 //! Lists and replays dead letters. A replay deletes its dead letter, so a repetition pushes nothing twice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -8,6 +8,8 @@ use serde_json::value::RawValue;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 use crate::transport::Request;
+
+const PAGE_MAX: usize = 1000;
 
 /// A message that a group has given up on.
 #[derive(Clone, Debug, Deserialize)]
@@ -48,14 +50,51 @@ impl Client {
     }
 }
 
-impl DeadLetters<'_> {
+impl<'a> DeadLetters<'a> {
     /// A page of up to 100 dead letters, newest first, after skipping `offset` of them.
     pub async fn list(self, offset: usize) -> Result<Vec<DeadLetter>, Error> {
+        self.page(Request::get(&["dlq"]), offset).await
+    }
+
+    /// Every dead letter, newest first. [`DeadLetters::replay_all`] replays them in order.
+    pub fn iterate(self) -> DeadLetterListing<'a> {
+        DeadLetterListing { letters: self, before: None, unread: VecDeque::new() }
+    }
+
+    /// The next dead letters. Those that failed at the same time are never split (rule J4).
+    async fn older(self, before: Option<&str>) -> Result<Vec<DeadLetter>, Error> {
+        let mut request = Request::get(&["dlq"]).with("limit", PAGE_MAX);
+        if let Some(before) = before {
+            request = request.with("to", before);
+        }
+        let mut letters = Vec::<DeadLetter>::new();
+        let mut offset = 0;
+        loop {
+            let mut page = self.page(request.clone(), offset).await?;
+            if page.is_empty() {
+                return Ok(letters);
+            }
+            offset += page.len();
+            if let Some(last) = letters.last() {
+                // A new dead letter shifts the offsets, which repeats a row.
+                page.retain(|it| (&it.failed_at, &it.id) < (&last.failed_at, &last.id));
+            }
+            letters.append(&mut page);
+            let oldest = letters.last().map(|it| &it.failed_at);
+            let complete = letters.partition_point(|it| Some(&it.failed_at) != oldest);
+            if complete > 0 {
+                letters.truncate(complete);
+                return Ok(letters);
+            }
+        }
+    }
+
+    async fn page(self, request: Request, offset: usize) -> Result<Vec<DeadLetter>, Error> {
         #[derive(Deserialize)]
         struct Response {
             messages: Vec<DeadLetter>,
         }
-        let request = self.select(Request::get(&["dlq"])).with("offset", offset);
+        let request = self.select(request).with("offset", offset);
         Ok(self.client.connection.call::<Response>(&request).await?.messages)
     }
 
@@ -104,5 +143,27 @@ impl DeadLetters<'_> {
 
     fn select(self, request: Request) -> Request {
         request.with("queue", self.queue).with("consumerGroup", self.group)
+    }
+}
+
+/// Reads the pages of [`DeadLetters::iterate`] as they are needed.
+#[derive(Debug)]
+#[must_use]
+pub struct DeadLetterListing<'a> {
+    letters: DeadLetters<'a>,
+    before: Option<String>,
+    unread: VecDeque<DeadLetter>,
+}
+
+impl DeadLetterListing<'_> {
+    /// The next dead letter, or `None` at the end. After an error, it can be called again.
+    pub async fn next(&mut self) -> Result<Option<DeadLetter>, Error> {
+        if self.unread.is_empty() {
+            self.unread = self.letters.older(self.before.as_deref()).await?.into();
+            if let Some(last) = self.unread.back() {
+                self.before = Some(last.failed_at.clone());
+            }
+        }
+        Ok(self.unread.pop_front())
     }
 }

@@ -28,6 +28,7 @@ mod middleware;
 mod platform;
 mod producer;
 mod push;
+mod reports;
 mod results;
 pub mod testing;
 mod timers;
@@ -43,7 +44,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use cancel::Cancelled;
 pub use client::{Client, ClientOptions};
 pub use clock::Moment;
-pub use dead_letters::{DeadLetter, DeadLetters};
+pub use dead_letters::{DeadLetter, DeadLetterListing, DeadLetters};
 pub use error::{Error, ErrorKind};
 #[cfg(feature = "reqwest")]
 pub use http::HttpTransport;
@@ -52,6 +53,7 @@ pub use locks::{Lock, Locks};
 pub use middleware::Middleware;
 pub use producer::receipt::{Pushed, Receipt};
 pub use push::Push;
+pub use reports::{GroupReport, JobEvent, JobReport, LastError};
 pub use timers::{Timers, When};
 #[cfg(feature = "reqwest")]
 pub use tokio_rustls::rustls;

@@ -39,6 +39,8 @@ impl Client {
     }
 
     /// Pushes a message after a delay or at a time. Returns the key of its timer, for [`Timers::cancel`].
+    ///
+    /// If the message has no transaction ID, it gets the part of the key after its last slash.
     pub async fn push_later(&self, when: &When, message: Push) -> Result<String, Error> {
         self.schedule_once(when, delayed(message)?).await
     }
@@ -75,7 +77,7 @@ impl Timers<'_> {
 pub(crate) fn delayed(message: Push) -> Result<(String, Push), Error> {
     let name = new_id();
     let id = message.transaction_id.clone().unwrap_or_else(|| name.clone());
-    Ok(keyed(&name, message.placed(&id)?))
+    Ok(keyed(&name, message.placed(&id)?.transaction_id(id)))
 }
 
 /// A token that is limited to some partitions needs a key of this form, without a further slash.

@@ -3,6 +3,7 @@
 
 mod jobs;
 mod leases;
+mod lookups;
 mod pushes;
 mod requests;
 mod state;
@@ -34,7 +35,9 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 }
 
 fn cases() -> impl Iterator<Item = (&'static str, Check)> {
-    [leases::CASES, jobs::CASES, state::CASES, requests::CASES, pushes::CASES].concat().into_iter()
+    [leases::CASES, jobs::CASES, state::CASES, requests::CASES, pushes::CASES, lookups::CASES]
+        .concat()
+        .into_iter()
 }
 
 /// Runs each case for each library, and returns the number of runs. After a failure, the logs and events are kept.

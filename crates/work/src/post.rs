@@ -147,15 +147,20 @@ impl Endpoint {
         let delay =
             response.headers().get(RETRY_AFTER).and_then(|it| parse_retry_after(it.to_str().ok()?));
         let text = start_of_body(response).await;
+        let error = || match &*text {
+            "" => format!("the endpoint responded {status}"),
+            _ => format!("the endpoint responded {status}: {text}"),
+        };
         match (status.as_u16(), delay) {
             (200..300, _) => Ok(()),
-            (429 | 503, Some(delay)) => Err(JobError::retry(delay.clamp(DELAY_MIN, DELAY_MAX))),
+            (429 | 503, Some(delay)) => {
+                Err(JobError::retry(delay.clamp(DELAY_MIN, DELAY_MAX)).caused_by(error()))
+            }
             (300..400, _) => {
                 Err(format!("the endpoint responded {status}, and redirects are not followed")
                     .into())
             }
-            _ if text.is_empty() => Err(format!("the endpoint responded {status}").into()),
-            _ => Err(format!("the endpoint responded {status}: {text}").into()),
+            _ => Err(error().into()),
         }
     }
 }

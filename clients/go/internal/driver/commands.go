@@ -19,7 +19,7 @@ type command struct {
 	Op, Queue, Partition, ID, Debounce, Key string
 	N, Of, Callers                          int
 	Data                                    json.RawMessage
-	Spread, Alone, Guarded                  bool
+	Spread, Alone, Guarded, Replay          bool
 	WithdrawMs, TTLSeconds                  int
 	Seconds                                 float64
 }
@@ -77,6 +77,18 @@ func (c command) call() (fields, error) {
 		}
 		key, err := client.Debounce(ctx, c.Debounce, later, c.message())
 		return fields{"key": key}, err
+	case "find":
+		jobs, err := client.FindJob(ctx, queen.JobQuery{Queue: given.Queue, ID: c.ID, Partition: c.Partition})
+		summaries := []fields{}
+		for _, job := range jobs {
+			summaries = append(summaries, summary(job))
+		}
+		return fields{"jobs": summaries}, err
+	case "letters":
+		return c.letters(ctx)
+	case "replayAll":
+		count, err := client.ReplayAll(ctx, queen.DeadLetterFilter{Queue: given.Queue, Group: given.Group})
+		return fields{"count": count}, err
 	case "cancel":
 		cancelled, err := client.Cancel(ctx, given.Queue, c.Partition, c.ID)
 		return fields{"heldBy": cancelled.HeldBy}, err
@@ -103,6 +115,31 @@ func (c command) call() (fields, error) {
 		return fields{}, lock.Load().Release(ctx)
 	}
 	return fields{}, nil
+}
+
+func summary(job queen.JobReport) fields {
+	groups, timeline := [][]any{}, [][]any{}
+	for _, it := range job.Groups {
+		groups = append(groups, []any{it.Name, it.State, it.Failures, cmp.Or(it.LastError, &queen.LastError{}).Error})
+	}
+	for _, it := range job.Timeline {
+		timeline = append(timeline, []any{it.Type, it.Group, it.Error, it.Data})
+	}
+	return fields{"partition": job.Partition, "status": job.Status, "groups": groups, "timeline": timeline}
+}
+
+func (c command) letters(ctx context.Context) (fields, error) {
+	ids := []string{}
+	for letter, err := range client.AllDeadLetters(ctx, queen.DeadLetterFilter{Queue: given.Queue, Group: given.Group}) {
+		if err == nil && c.Replay {
+			err = client.Replay(ctx, letter.LetterID)
+		}
+		if err != nil {
+			return nil, err
+		}
+		ids = append(ids, letter.ID)
+	}
+	return fields{"ids": ids}, nil
 }
 
 func (c command) bench() {

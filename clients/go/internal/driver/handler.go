@@ -15,6 +15,7 @@ const step = 5 * time.Millisecond
 
 // orders is the payload, which the handler obeys.
 type orders struct {
+	Trace                   string
 	N                       int
 	Writes                  []write
 	SleepMs                 int
@@ -97,6 +98,9 @@ func wait(ctx context.Context, it orders) {
 }
 
 func act(ctx context.Context, job *queen.Job[orders]) error {
+	if job.Data.Trace != "" {
+		client.Trace(ctx, job.Delivery, job.Data.Trace, job.Data.N, given.Queue)
+	}
 	switch action, isFirst := job.Data.Do, job.Attempt == 1; {
 	case action == "fail" && isFirst:
 		return errors.New("asked to fail")
@@ -104,6 +108,8 @@ func act(ctx context.Context, job *queen.Job[orders]) error {
 		panic("asked to panic")
 	case action == "retry" && isFirst:
 		return queen.Retry(200 * time.Millisecond)
+	case action == "busy":
+		return errors.Join(errors.New("the bank is busy"), queen.Retry(0))
 	case action == "dead":
 		return queen.DeadLetter(errors.New("asked for a dead letter"))
 	case action == "commit":

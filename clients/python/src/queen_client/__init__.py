@@ -21,10 +21,11 @@ from ._job import Cancelled, DeadLetter, Job, Retry, TimeLimitExceeded
 from ._message import Json, Message, Middleware
 from ._options import ClientOptions, WorkerOptions
 from ._pushes import Pushed
+from ._reports import GroupReport, JobEvent, JobReport, LastError
 from ._state import AsyncDeadLetters, AsyncKv, AsyncLock, AsyncLocks, AsyncTimers, Entry, FailedMessage
 from ._sync import Client, DeadLetters, Kv, Lock, Locks, Timers
 from ._sync_worker import Worker
-from ._transaction import Transaction
+from ._transaction import TimerKey, Transaction
 
 __all__ = [
     "AsyncClient",
@@ -46,11 +47,15 @@ __all__ = [
     "FailedMessage",
     "Forbidden",
     "Full",
+    "GroupReport",
     "Invalid",
     "Job",
+    "JobEvent",
     "JobFailed",
+    "JobReport",
     "Json",
     "Kv",
+    "LastError",
     "Lock",
     "Locks",
     "Message",
@@ -61,6 +66,7 @@ __all__ = [
     "QueenError",
     "Retry",
     "TimeLimitExceeded",
+    "TimerKey",
     "Timers",
     "Transaction",
     "Unauthorized",

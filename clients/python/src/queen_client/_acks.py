@@ -227,7 +227,7 @@ class Acks:
         """Tells those who wait for the results of these jobs."""
         for ack in dead:
             job, writes = ack.job, _transaction.Transaction()
-            value = {"error": ack.fields.get("error", "the message has reached maxDeliveries")}
+            value = {"error": _final_error(ack.fields)}
             key = _results.key(self._settings.group, job.message_id)
             writes.put(_results.NAMESPACE, key, value, ttl=self._settings.result_ttl)
             try:
@@ -276,9 +276,24 @@ def _failure(outcome: BaseException, has_traceback: bool) -> dict[str, object]:
         delay = milliseconds("delay", outcome.delay)
         if isinstance(outcome, WaitForRoom):
             return {"status": "retry", "delayMs": delay, "waitingForRoom": True, "error": outcome.refusal}
-        return present(status="retry", delayMs=delay, delayKey=outcome.whole_key or None)
-    is_dead = isinstance(outcome, DeadLetter)
-    lines = [_describe(outcome, is_named=not is_dead)]
+        # As in a traceback, the exception that was being handled counts, except after `from None`.
+        cause = outcome.__cause__ if outcome.__suppress_context__ else outcome.__context__
+        error = None if cause is None else _error_text(cause, has_traceback)
+        return present(status="retry", delayMs=delay, delayKey=outcome.whole_key or None, error=error)
+    status = "dlq" if isinstance(outcome, DeadLetter) else "failed"
+    return {"status": status, "error": _error_text(outcome, has_traceback)}
+
+
+def _final_error(fields: dict[str, object]) -> object:
+    """The error of a job that this ack has made a dead letter."""
+    limit = "the message has reached maxDeliveries"
+    if "error" not in fields:
+        return limit
+    return f"{limit}; last error: {fields['error']}" if fields["status"] == "retry" else fields["error"]
+
+
+def _error_text(outcome: BaseException, has_traceback: bool) -> str:
+    lines = [_describe(outcome, is_named=not isinstance(outcome, DeadLetter))]
     cause = outcome.__cause__
     while cause and len(lines) <= _CAUSES_MAX:
         lines.append(f"caused by {_describe(cause)}")
@@ -287,7 +302,7 @@ def _failure(outcome: BaseException, has_traceback: bool) -> dict[str, object]:
     if has_traceback and (room := _ERROR_BYTES_MAX - len(text) - 1) > 0:
         # The end of a traceback has the place of the error.
         text += b"\n" + "".join(traceback.format_exception(outcome)).encode(errors="replace")[-room:]
-    return {"status": "dlq" if is_dead else "failed", "error": text.decode(errors="ignore")}
+    return text.decode(errors="ignore")
 
 
 def _describe(error: BaseException, *, is_named: bool = True) -> str:

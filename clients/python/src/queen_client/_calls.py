@@ -1,17 +1,19 @@
 """The calls that are the same in both clients."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
 from . import _results, _state, _transaction
 from ._encoding import DEFAULT_PARTITION, Query, encode, name, route, seconds, with_query
-from ._errors import Invalid, NotFound
-from ._http import escape
+from ._errors import Invalid, NotFound, QueenError
+from ._http import consumer_name, escape
 from ._job import Job
 from ._pushes import Pushed
-from ._transaction import Transaction
+from ._reports import JobReport, parse_step
+from ._runtime import warn
+from ._transaction import TimerKey, Transaction
 from ._transport import Request
 
 CLOSE_IN_HANDLER = "a handler cannot close its client, which waits for the handler: call the worker's stop()"
@@ -37,14 +39,23 @@ class Calls(_state._Api):
         partition: str = DEFAULT_PARTITION,
         headers: Mapping[str, str] | None = None,
         spread: bool = False,
-    ) -> str:
+        transaction_id: str | None = None,
+    ) -> TimerKey:
         """Stores a message that is pushed after `delay` seconds or `at` a time. Returns the key of its timer.
 
         It replaces a pending message that has the same queue, partition and `debounce` name.
         """
         writes = self._writes()
         key = writes.push_later(
-            queue, data, delay=delay, at=at, debounce=debounce, partition=partition, headers=headers, spread=spread
+            queue,
+            data,
+            delay=delay,
+            at=at,
+            debounce=debounce,
+            partition=partition,
+            headers=headers,
+            spread=spread,
+            transaction_id=transaction_id,
         )
         await _state.commit(self._transport, writes)
         return key
@@ -62,6 +73,48 @@ class Calls(_state._Api):
             place = dict(queue=pushed.queue, partition=pushed.partition, offset=pushed.offset, consumerGroup=group)
             place["messageId"] = message_id
         return await self._cores().results.wait(key, place, seconds("timeout", timeout, allow_zero=True))
+
+    async def find_job(self, queue: str, transaction_id: str, *, partition: str | None = None) -> list[JobReport]:
+        """Reports what has happened to each job with this ID. `partition` shortens the search.
+
+        An empty list means that the job was never pushed, or is no longer stored.
+        """
+        query = {
+            "queue": name("queue", queue),
+            "transactionId": name("transaction_id", transaction_id),
+            "partition": None if partition is None else name("partition", partition),
+        }
+        jobs: list[JobReport] = []
+        while True:
+            request = Request("GET", with_query(route("jobs"), query), None, parse_step)
+            found, query["cursor"] = await self._transport.call(request)
+            jobs += found
+            if query["cursor"] is None:
+                return jobs
+
+    async def trace(self, job: Job, event_type: str, data: object = None, *, names: Sequence[str] = ()) -> bool:
+        """Adds an entry to the job's timeline now. `names` are further terms to find it by.
+
+        Returns whether it was recorded. A failure is only logged, so that it cannot fail the job.
+        """
+        fields = {
+            "transactionId": job.transaction_id,
+            "partitionId": job._partition_id,
+            "messageId": job.message_id,
+            "consumerGroup": job._group,
+            "worker": consumer_name(),
+            "eventType": event_type,
+            "data": data,
+            "traceNames": [names] if isinstance(names, str) else list(names),
+        }
+        try:
+            body = self._cores().settings.hooks.encode(fields)
+            request = Request("POST", route("traces"), body, lambda body: body["traceId"], is_repeatable=False)
+            await self._transport.call(request)
+        except QueenError as error:
+            warn(self._transport.runtime, "cannot record a trace of %s: %s", job, error)
+            return False
+        return True
 
     async def cancel(self, queue: str, partition: str, transaction_id: str) -> Cancellation | None:
         """Cancels a message for all groups. Returns None if the partition retains no message with this ID.

@@ -152,9 +152,13 @@ def escape(path: str) -> str:
     return quote(path, safe="%/?&=:+,;@!$'()*[]")
 
 
-def consumer_header() -> str:
+def consumer_name() -> str:
     host = re.sub(r"[^!-~]", "_", socket.gethostname())[:112]
-    return f"x-queen-consumer: {host}:{os.getpid()}\r\n"
+    return f"{host}:{os.getpid()}"
+
+
+def consumer_header() -> str:
+    return f"x-queen-consumer: {consumer_name()}\r\n"
 
 
 def _default_tls() -> ssl.SSLContext:

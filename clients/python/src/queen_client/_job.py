@@ -15,6 +15,7 @@ class Retry(Exception):
     """Delivers the message again after `delay` seconds. It does not count towards the queue's `retryLimit`.
 
     With `whole_key`, every partition that has the message's key waits.
+    `raise Retry(...) from error` stores that error as the job's last error.
     """
 
     def __init__(self, delay: float, *, whole_key: bool = False) -> None:
@@ -54,6 +55,9 @@ class Job(Transaction):
 
     # The rest of the batch that begins with this job.
     _followers: Sequence["Job"] = ()
+    # The worker sets these.
+    _group = ""
+    _partition_id = ""
 
     def __init__(self, queue: str, message: Any) -> None:
         super().__init__()

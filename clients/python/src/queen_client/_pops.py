@@ -40,6 +40,8 @@ class Pops:
         for message in body["messages"]:
             job = Job(self._settings.queue, message)
             job._hooks = self._hooks
-            partitions.setdefault(message["partitionId"], deque()).append(job)
+            job._group = self._settings.group
+            job._partition_id = message["partitionId"]
+            partitions.setdefault(job._partition_id, deque()).append(job)
         lease_id = body["leaseId"] if partitions else ""
         return Popped(lease_id, bool(body.get("filtered")), bool(body.get("suspect")), partitions)

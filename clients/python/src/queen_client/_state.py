@@ -1,14 +1,14 @@
 """Keys, locks, timers and dead letters."""
 
 import random
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Self
 
 from . import _permits, _transaction
-from ._encoding import DEFAULT_PARTITION, count, encode, name, present, route, seconds, with_query
+from ._encoding import DEFAULT_PARTITION, Query, count, encode, name, present, route, seconds, with_query
 from ._errors import Conflict, NotFound, QueenError
 from ._message import new_id
 from ._transaction import Transaction
@@ -16,6 +16,8 @@ from ._transport import Request, Response, Transport
 
 if TYPE_CHECKING:
     from ._core import Cores
+
+_PAGE_MAX = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,6 +215,31 @@ class AsyncDeadLetters(_Api):
         path = with_query(route("dlq"), {**_selection(queue, group), "limit": limit, "offset": offset})
         return await self._transport.call(Request("GET", path, None, _parse_dead_letters))
 
+    async def iterate(self, queue: str, *, group: str | None = None) -> AsyncIterator[FailedMessage]:
+        """Yields every dead letter, the most recent first. `replay_all` replays them in order."""
+        before = None
+        while letters := await self._older(queue, group, before):
+            before = letters[-1].failed_at
+            for letter in letters:
+                yield letter
+
+    async def _older(self, queue: str, group: str | None, before: datetime | None) -> Sequence[FailedMessage]:
+        """The next dead letters. Those that failed at the same time are never split (rule J4)."""
+        query: Query = {**_selection(queue, group), "to": before.isoformat() if before else None, "limit": _PAGE_MAX}
+        letters: list[FailedMessage] = []
+        offset = 0
+        while True:
+            path = with_query(route("dlq"), {**query, "offset": offset})
+            if not (page := await self._transport.call(Request("GET", path, None, _parse_dead_letters))):
+                return letters
+            offset += len(page)
+            for letter in page:
+                # A new dead letter shifts the offsets, which repeats a row.
+                if not letters or (letter.failed_at, letter.id) < (letters[-1].failed_at, letters[-1].id):
+                    letters.append(letter)
+            if complete := [it for it in letters if it.failed_at != letters[-1].failed_at]:
+                return complete
+
     async def replay(self, dead_letter_id: str) -> None:
         """Appends the message to its partition again, and deletes the dead letter."""
         path = route("dlq", name("dead_letter_id", dead_letter_id), "replay")
@@ -224,7 +251,7 @@ class AsyncDeadLetters(_Api):
                 raise
 
     async def replay_all(self, queue: str, *, group: str | None = None) -> int:
-        """Replays the dead letters that exist now, and returns their number."""
+        """Replays the dead letters that exist now, each partition in order, and returns their number."""
 
         async def send(**query: str | bool) -> tuple[int, int, str]:
             path = with_query(route("dlq", "replay"), {**_selection(queue, group), **query})

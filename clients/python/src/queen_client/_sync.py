@@ -4,7 +4,7 @@ import functools
 import inspect
 import os
 import threading
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack
 
@@ -19,7 +19,7 @@ from ._options import ClientOptions, ClientSettings, WorkerOptions, WorkerSettin
 from ._permits import Permit
 from ._processes import Processes
 from ._pushes import Push, Pushed
-from ._state import AsyncDeadLetters, AsyncKv, AsyncLock, AsyncLocks, AsyncTimers
+from ._state import AsyncDeadLetters, AsyncKv, AsyncLock, AsyncLocks, AsyncTimers, FailedMessage
 from ._submitted import Submitted
 from ._sync_worker import Worker
 from ._transaction import Transaction, with_hooks
@@ -64,6 +64,13 @@ class DeadLetters(_Blocking[AsyncDeadLetters]):
     list = _blocking(AsyncDeadLetters.list)
     replay = _blocking(AsyncDeadLetters.replay)
     replay_all = _blocking(AsyncDeadLetters.replay_all)
+
+    def iterate(self, queue: str, *, group: str | None = None) -> Iterator[FailedMessage]:
+        """Yields every dead letter, the most recent first. `replay_all` replays them in order."""
+        before = None
+        while letters := self._cores.run(self._inner._older(queue, group, before)):
+            before = letters[-1].failed_at
+            yield from letters
 
 
 class Lock(_Blocking[AsyncLock]):
@@ -133,6 +140,8 @@ class Client(_Blocking[Calls]):
 
     push_later = _blocking(Calls.push_later)
     result = _blocking(Calls.result)
+    find_job = _blocking(Calls.find_job)
+    trace = _blocking(Calls.trace)
     cancel = _blocking(Calls.cancel)
     commit = _blocking(Calls.commit)
     configure = _blocking(Calls.configure)

@@ -20,6 +20,12 @@ class Guard(Protocol):
     def guard(self) -> Mapping[str, object]: ...
 
 
+class TimerKey(str):
+    """The key of a delayed push's timer. `transaction_id` is the ID that its message will have."""
+
+    transaction_id: str
+
+
 class Transaction:
     """Writes that `commit` applies atomically. Each value is encoded when it is added.
 
@@ -65,19 +71,23 @@ class Transaction:
         partition: str = DEFAULT_PARTITION,
         headers: Mapping[str, str] | None = None,
         spread: bool = False,
-    ) -> str:
+        transaction_id: str | None = None,
+    ) -> TimerKey:
         """Adds a message that is pushed after `delay` seconds or `at` a time. Returns the key of its timer.
 
         It replaces a pending message that has the same queue, partition and `debounce` name.
         """
         if (delay is None) == (at is None):
             raise Invalid("give exactly one of delay and at")
-        identity = new_id() if debounce is None else name("debounce", debounce)
-        message = new_message(queue, data, partition, identity, headers, spread)
+        generated = new_id()
+        chosen = generated if transaction_id is None else name("transaction_id", transaction_id)
+        spread_by = chosen if debounce is None else name("debounce", debounce)
+        message = new_message(queue, data, partition, spread_by, headers, spread)
         # A token that is limited to some partitions needs a key of this form, without a further slash.
-        own = identity if debounce is None else "debounce:" + debounce.replace("%", "%25").replace("/", "%2F")
-        key = f"{message.partition}/{own}"
-        self._schedule(key, message, delay, at, None, None)
+        own = generated if debounce is None else "debounce:" + debounce.replace("%", "%25").replace("/", "%2F")
+        key = TimerKey(f"{message.partition}/{own}")
+        key.transaction_id = chosen
+        self._schedule(key, message, _due(delay, at) | {"txn": chosen})
         return key
 
     def put(self, namespace: str, key: str, value: object, *, ttl: int | None, expect: int | None = None) -> None:
@@ -119,25 +129,15 @@ class Transaction:
         """Sets or replaces a timer, which pushes `data` after `delay` seconds, `at` a time, or on a `cron` schedule."""
         if [delay, at, cron].count(None) != 2:
             raise Invalid("a timer needs exactly one of delay, at and cron")
-        self._schedule(key, Message(queue, data, partition, dict(headers or {})), delay, at, cron, timezone)
+        # A recurring timer derives its IDs from its key, so scheduling it again changes nothing.
+        when = _due(delay, at) | present(cron=cron, timezone=timezone, txn=new_id() if cron is None else None)
+        self._schedule(key, Message(queue, data, partition, dict(headers or {})), when)
 
     def cancel_timer(self, queue: str, key: str) -> None:
         """Cancels a timer, if it is pending."""
         self._add(self._timers, encode({"op": "cancel", "queue": name("queue", queue), "timerKey": name("key", key)}))
 
-    def _schedule(
-        self, key: str, message: Message, delay: float | None, at: datetime | None, cron: str | None, zone: str | None
-    ) -> None:
-        if at is not None and not (isinstance(at, datetime) and at.utcoffset() is not None):
-            raise Invalid(f"at must be a datetime with a time zone, not {at!r}")
-        when = present(
-            delayMs=None if delay is None else milliseconds("delay", delay),
-            deliverAt=at and at.isoformat(),
-            cron=cron,
-            timezone=zone,
-            # A recurring timer derives its IDs from its key, so that scheduling it again changes nothing.
-            txn=new_id() if cron is None else None,
-        )
+    def _schedule(self, key: str, message: Message, when: Mapping[str, object]) -> None:
         timer = {"op": "schedule", "timerKey": name("key", key), "payloadEncoding": "json", **when}
         with self._hooks.pushing(message):
             self._add(self._timers, self._hooks.encode_message(timer | message.fields()))
@@ -149,6 +149,12 @@ class Transaction:
         if self._is_closed:
             raise Invalid("the job's handler has returned: wait for the work that adds writes")
         writes.append(write)
+
+
+def _due(delay: float | None, at: datetime | None) -> dict[str, object]:
+    if at is not None and not (isinstance(at, datetime) and at.utcoffset() is not None):
+        raise Invalid(f"at must be a datetime with a time zone, not {at!r}")
+    return present(delayMs=None if delay is None else milliseconds("delay", delay), deliverAt=at and at.isoformat())
 
 
 def has_writes(transaction: Transaction) -> bool:

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use queen_client::{Client, Error, ErrorKind, Expiry, Push, Pushed, Transaction, When};
+use queen_client::{Client, Error, ErrorKind, Expiry, JobReport, Push, Pushed, Transaction, When};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -31,6 +31,7 @@ struct Command {
     debounce: Option<String>,
     key: String,
     guarded: bool,
+    replay: Option<bool>,
     of: i64,
     ttl_seconds: u64,
     callers: usize,
@@ -108,6 +109,15 @@ async fn call(driver: &Arc<Driver>, command: &Command) -> Result<Value, Error> {
             };
             return Ok(json!({"key": key}));
         }
+        "find" => {
+            let id = command.id.as_deref().unwrap_or("");
+            let jobs = client.find_job(queue, command.partition.as_deref(), id).await?;
+            return Ok(json!({"jobs": jobs.into_iter().map(summary).collect::<Value>()}));
+        }
+        "letters" => return list_letters(driver, command.replay == Some(true)).await,
+        "replayAll" => {
+            return Ok(json!({"count": client.dead_letters(queue, group).replay_all().await?}));
+        }
         "cancel" => {
             let [partition, id] =
                 [&command.partition, &command.id].map(|it| it.as_deref().unwrap_or(""));
@@ -143,6 +153,30 @@ async fn call(driver: &Arc<Driver>, command: &Command) -> Result<Value, Error> {
         _ => {}
     }
     Ok(json!({}))
+}
+
+fn summary(job: JobReport) -> Value {
+    let groups = job
+        .groups
+        .into_iter()
+        .map(|it| json!([it.name, it.state, it.failures, it.last_error.map(|it| it.error)]));
+    let timeline =
+        job.timeline.iter().map(|it| json!([it.kind, it.consumer_group, it.error, it.data]));
+    json!({"partition": job.partition, "status": job.status,
+        "groups": groups.collect::<Value>(), "timeline": timeline.collect::<Value>()})
+}
+
+async fn list_letters(driver: &Driver, replays: bool) -> Result<Value, Error> {
+    let letters = driver.client.dead_letters(&driver.queue, &driver.group);
+    let mut listing = letters.iterate();
+    let mut ids = Vec::new();
+    while let Some(letter) = listing.next().await? {
+        if replays {
+            letters.replay(&letter.id).await?;
+        }
+        ids.push(letter.transaction_id);
+    }
+    Ok(json!({"ids": ids}))
 }
 
 /// Waits in steps, so that `unlock` can take the lock in between.

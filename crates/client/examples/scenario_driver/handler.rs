@@ -23,6 +23,7 @@ struct Orders {
     ignore_cancel: bool,
     block_until: Option<PathBuf>,
     r#do: String,
+    trace: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -65,6 +66,9 @@ pub(crate) async fn all(driver: Arc<Driver>, jobs: Vec<Job>) -> Result<(), JobEr
             json!({"n": n, "partition": partition, "attempt": job.attempt(),
             "headers": job.headers(), "batch": jobs.len()}),
         );
+        if let Some(kind) = &orders.trace {
+            driver.client.trace(job, kind, &n, &[&driver.queue]).await;
+        }
         for write in &orders.writes {
             add(&driver, job, write).await;
         }
@@ -119,6 +123,7 @@ fn act(queue: &str, job: &Job, Orders { n, r#do: action, .. }: &Orders) -> Resul
         ("fail", 1) => return Err("asked to fail".into()),
         ("panic", 1) => panic!("asked to panic"),
         ("retry", 1) => return Err(JobError::retry(Duration::from_millis(200))),
+        ("busy", _) => return Err(JobError::retry(Duration::ZERO).caused_by("the bank is busy")),
         ("dead", _) => return Err(JobError::DeadLetter("asked for a dead letter".into())),
         ("commit", _) => {
             job.push(

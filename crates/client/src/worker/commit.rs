@@ -246,10 +246,9 @@ fn forbidden(
 }
 
 /// Tells those who wait for the result of a job that it is a dead letter. Only the ack's response shows that.
-pub(super) async fn store_failure(worker: &Running, job: &Job, error: Option<&str>) {
+pub(super) async fn store_failure(worker: &Running, job: &Job, error: &str) {
     let Some(ttl) = worker.options.result_ttl else { return };
-    let (message, error) =
-        (job.message(), error.unwrap_or("the message has reached maxDeliveries"));
+    let message = job.message();
     let write = results::write((&worker.options.group, &message.id), Err(error), ttl);
     let reason = tokio::select! {
         stored = worker.connection.commit::<IgnoredAny>(write) => match stored {

@@ -28,12 +28,40 @@ pub enum JobError {
     /// The handler cannot work, through no fault of the message. The message is released, and the worker stops with
     /// this error.
     Fault(String),
+    /// A [`JobError::Retry`] with an error, from [`JobError::caused_by`].
+    #[non_exhaustive]
+    RetryWithCause {
+        /// The time until the redelivery.
+        delay: Duration,
+        /// Whether all partitions of the message's key wait too.
+        whole_key: bool,
+        /// Stored as the job's last error.
+        cause: String,
+    },
 }
 
 impl JobError {
     /// A [`JobError::Retry`] that delays only the message's partition.
     pub fn retry(delay: Duration) -> Self {
         Self::Retry { delay, whole_key: false }
+    }
+
+    /// Adds the error that led to this outcome. That of a retry is stored as the job's last error.
+    /// [`JobError::Released`] and [`JobError::Cancelled`] keep none.
+    #[must_use]
+    pub fn caused_by(mut self, error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        let cause = describe(&*error.into());
+        match self {
+            Self::Retry { delay, whole_key } => {
+                return Self::RetryWithCause { delay, whole_key, cause };
+            }
+            Self::Failed(ref mut text)
+            | Self::DeadLetter(ref mut text)
+            | Self::Fault(ref mut text)
+            | Self::RetryWithCause { cause: ref mut text, .. } => text.extend([": ", &cause]),
+            Self::Released | Self::Cancelled => {}
+        }
+        self
     }
 }
 

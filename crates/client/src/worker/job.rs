@@ -130,6 +130,10 @@ impl Job {
         &self.message().partition
     }
 
+    pub(crate) fn group(&self) -> &str {
+        &self.0.lease.group
+    }
+
     /// The number of this delivery, from 1.
     pub fn attempt(&self) -> u64 {
         self.message().delivery_attempt

@@ -43,7 +43,9 @@ pub(super) fn start(
         partitions.entry(message.partition.clone()).or_default().push(message);
     }
     let names = partitions.keys().cloned().collect();
-    let lease = Arc::new(Lease::new(id, (requested, worker.options.lease), names, lacks_filter));
+    let group = worker.options.group.clone();
+    let lease =
+        Arc::new(Lease::new(id, group, (requested, worker.options.lease), names, lacks_filter));
     let lanes = partitions.into_iter().map(|lane| (lane, slots.next())).collect();
     let is_admitted = worker.gate.admit(popped.suspect);
     if !is_admitted {

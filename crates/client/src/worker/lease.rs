@@ -32,6 +32,7 @@ const TICK: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(crate) struct Lease {
     pub(super) id: String,
+    pub(super) group: String,
     length: Duration,
     /// The group should have a filter, but the broker has applied none.
     pub(super) lacks_filter: bool,
@@ -57,18 +58,19 @@ struct State {
 impl Lease {
     pub(super) fn new(
         id: String,
+        group: String,
         (requested, length): (Moment, Duration),
         held: BTreeSet<String>,
         lacks_filter: bool,
     ) -> Self {
         let (lost, cancelled) = Default::default();
         let state = State { requested, attempts: 0, held, lost, cancelled, is_closing: false };
-        Self { id, length, lacks_filter, state: watch::Sender::new(state) }
+        Self { id, group, length, lacks_filter, state: watch::Sender::new(state) }
     }
 
     /// A lease that no broker has granted, for a test.
     pub(crate) fn endless() -> Self {
-        Self::new(String::new(), (Moment::now(), LEASE_MAX), BTreeSet::new(), false)
+        Self::new(String::new(), String::new(), (Moment::now(), LEASE_MAX), BTreeSet::new(), false)
     }
 
     /// The earliest time at which the broker can let the lease expire.

@@ -107,7 +107,9 @@ pub(super) async fn settle(
             counts.failed.fetch_add(1, SeqCst);
             worker.emit(&Event::Failed { message, error, is_dead_letter: acked.dlq });
         }
-        Err(JobError::Retry { delay, .. }) if !acked.dlq => {
+        Err(JobError::Retry { delay, .. } | JobError::RetryWithCause { delay, .. })
+            if !acked.dlq =>
+        {
             counts.postponed.fetch_add(1, SeqCst);
             worker.emit(&Event::Postponed { message, delay: *delay });
         }
@@ -121,7 +123,7 @@ pub(super) async fn settle(
         }
     }
     if acked.dlq {
-        Box::pin(commit::store_failure(worker, job, ack.error.as_deref())).await;
+        Box::pin(commit::store_failure(worker, job, &ack.final_error())).await;
     }
     Ok(if acked.lease_released { Settled::LeaseEnded } else { Settled::StillLeased })
 }
@@ -293,7 +295,23 @@ impl Ack {
                 delays_key: *whole_key,
                 ..plain("retry")
             },
+            Err(JobError::RetryWithCause { delay, whole_key, cause }) => Self {
+                error: cut(cause),
+                delay_ms: Some(clock::millis(*delay)),
+                delays_key: *whole_key,
+                ..plain("retry")
+            },
             Err(_) => plain("retry"),
+        }
+    }
+
+    /// The error of a job that this ack has made a dead letter.
+    fn final_error(&self) -> String {
+        let limit = "the message has reached maxDeliveries";
+        match &self.error {
+            Some(error) if self.status == "retry" => format!("{limit}; last error: {error}"),
+            Some(error) => error.clone(),
+            None => limit.to_owned(),
         }
     }
 }

@@ -77,9 +77,11 @@ async fn messages_are_filtered_committed_and_replayed() -> Result<(), Error> {
     assert_eq!(invoices["total"], 1);
 
     let letters = client.dead_letters("orders", "billing");
-    for letter in letters.list(0).await? {
-        letters.replay(&letter.id).await?;
+    let mut listing = letters.iterate();
+    while let Some(letter) = listing.next().await? {
+        tracing::info!("{}: {}", letter.transaction_id, letter.error_message);
     }
+    letters.replay_all().await?;
     client.worker("orders", "billing", invoice).drain().run().await?;
     assert_eq!(letters.list(0).await?[0].error_message, "no amount");
     assert_eq!((letters.replay_all().await?, letters.list(0).await?.len()), (1, 0));

@@ -98,6 +98,8 @@ fn retry_after_delays_only_its_partition() {
     let flags = ["--post", &url, "--secret-file", secret.path().to_str().unwrap()];
     let work = Running::start(&fresh.url(), &[&WORK[..], &flags].concat());
     remark_with(&work, "postponed for 3600");
+    let lag = fresh.cli("lag q --json").printed().to_owned();
+    assert!(lag.contains("the endpoint responded 429"), "{lag}");
     fresh.push("q", "b", &["2"]);
     assert_eq!(received.iter().take(2).map(|(_, body)| body).collect::<String>(), "12");
 }
