@@ -25,6 +25,7 @@ const PAGES = {
   key: ["key", "shop.orders", "customer"],
   consumers: ["consumers"],
   consumer: ["consumers", "packing"],
+  job: ["job", "order-1"],
   messages: ["messages", "shop.orders"],
   "dead letters": ["dead-letters", "shop.orders"],
   keys: ["keys"],

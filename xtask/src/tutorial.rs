@@ -19,7 +19,7 @@ const SCREENSHOT: &str = "tutorial-key.png";
 /// The shell prints this and the exit code after each command.
 const MARKER: &str = "exit code ";
 /// A block that starts so only reads. It is repeated, because a job prints before its commit.
-const READ: &str = "$ queen kv get ";
+const READS: [&str; 2] = ["$ queen kv get ", "$ queen job "];
 /// The background processes end with the shell, also after a failure.
 const PRELUDE: &str =
     r#"trap 'kill -9 $(jobs -p)' EXIT; shopt -s expand_aliases; alias queen='"$1"' python='"$2"'"#;
@@ -40,7 +40,7 @@ pub(crate) fn run(binary: &Path, browser: Option<&Browser>) -> Result<Tally> {
         retry(|| {
             let output = terminal.output(start)?;
             let is_complete = shows(&output, block);
-            if !is_complete && block.starts_with(READ) {
+            if !is_complete && READS.iter().any(|read| block.starts_with(read)) {
                 terminal.enter(block)?;
             }
             ensure!(
@@ -134,8 +134,15 @@ fn shows(output: &str, block: &str) -> bool {
     block.lines().filter(|line| !line.starts_with("$ ")).map(without_time).all(|wanted| {
         let customer = wanted.split(' ').next();
         let lines = unread.entry(customer).or_insert_with(|| output.lines());
-        lines.any(|line| without_time(line) == wanted)
+        lines.any(|line| fits(without_time(line), wanted))
     })
+}
+
+/// An ellipsis in `wanted` stands for any text.
+fn fits(line: &str, wanted: &str) -> bool {
+    let Some((start, rest)) = wanted.split_once('…') else { return line == wanted };
+    let Some(line) = line.strip_prefix(start) else { return false };
+    (0..=line.len()).filter_map(|at| line.get(at..)).any(|end| fits(end, rest))
 }
 
 fn without_time(line: &str) -> &str {

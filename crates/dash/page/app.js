@@ -8,6 +8,7 @@ import { badge, head, say } from "./parts.js";
 import { roleNotice } from "./standby.js";
 import * as consumers from "./pages/consumers.js";
 import * as history from "./pages/history.js";
+import * as job from "./pages/job.js";
 import * as key from "./pages/key.js";
 import * as keys from "./pages/keys.js";
 import * as letters from "./pages/letters.js";
@@ -28,6 +29,7 @@ const PAGES = {
   queues,
   "queue-keys": queueKeys,
   consumers,
+  job,
   messages,
   "dead-letters": letters,
   keys,

@@ -9,7 +9,8 @@ import { watch } from "./watch.js";
 
 /**
  * @typedef {{ error: string, attempt: number, at: string }} LastError
- * @typedef {{ lastError?: LastError | null, leaseHolder?: string | null }} Blocker
+ * @typedef {{ failures?: number, keyDelays?: number }} Counts
+ * @typedef {Counts & { lastError?: LastError | null, leaseHolder?: string | null }} Blocker
  * @typedef {{ queue: string, consumerGroup?: string | null, key?: string, partition?: string | null, partitionPrefix?: string }} Scope
  * @typedef {Scope & { since: string }} Pause
  *
@@ -33,11 +34,13 @@ function post(route, body) {
  * The last error and the lease holder, where they are known.
  * @param {Blocker} blocker
  */
-export function blockerNotes({ lastError, leaseHolder }) {
+export function blockerNotes({ lastError, leaseHolder, failures, keyDelays }) {
+  // A retry or a key delay also leaves a last error, without being a failure.
+  const lead = (/** @type {LastError} */ { attempt }) => (failures && !keyDelays ? `Attempt ${count(attempt)} failed ` : "Last attempt ended ");
   return [
     leaseHolder && h("small", null, `Lease holder: ${leaseHolder}`),
     lastError && [
-      h("small", null, `Attempt ${count(lastError.attempt)} failed `, when(lastError.at), lastError.error ? ":" : "."),
+      h("small", null, lead(lastError), when(lastError.at), lastError.error ? ":" : "."),
       lastError.error !== "" && h("pre", { class: "error", tabindex: "0" }, lastError.error),
     ],
   ];

@@ -17,7 +17,9 @@ import { watch } from "./watch.js";
  * @property {number} lagSeconds
  * @property {string} reason
  * @property {string | null} until
- * @property {number} redeliveries
+ * @property {number} redeliveries Includes those after a key delay.
+ * @property {number} [keyDelays]
+ * @property {number} [failures]
  * @property {string} explanation
  * @property {number | null} [offset]
  * @property {import("./control.js").LastError | null} [lastError]
@@ -154,11 +156,11 @@ function rows(partitions, scope, empty, changed) {
 export const reasonBadge = (code) => (Object.hasOwn(REASONS, code) ? badge(...REASONS[code]) : badge(code));
 
 /** @param {Row} row */
-function reason({ reason: code, until, redeliveries, explanation }) {
+function reason({ reason: code, until, redeliveries, keyDelays = 0, explanation }) {
   return [
     reasonBadge(code),
     until && [" · ends ", when(until)],
-    redeliveries > 0 && ` · ${of(redeliveries, "redelivery", "redeliveries")}`,
+    redeliveries > keyDelays && ` · ${of(redeliveries - keyDelays, "redelivery", "redeliveries")}`,
     h("small", null, explanation),
   ];
 }

@@ -5,6 +5,7 @@ import { pages, queueNames, share } from "../browse.js";
 import { h, show } from "../dom.js";
 import { count, group as named, of } from "../format.js";
 import { confirm, field, form, known, label, open as dialog, text, values } from "../forms.js";
+import { jobLink } from "../job.js";
 import { keyLink } from "../key.js";
 import { bar, button, facts, fill, head, moment, say, table, when } from "../parts.js";
 import { headersSection, payloadSection } from "../payload.js";
@@ -140,6 +141,7 @@ function inspect(row, changed) {
           },
           "main",
         ),
+        jobLink("View job", row),
         keyLink("View key", row.queue, row.partition),
       ),
       h("h3", null, "Error"),

@@ -6,6 +6,7 @@ import { blockerNotes } from "../control.js";
 import { h } from "../dom.js";
 import { group as named, of, pretty } from "../format.js";
 import { choice, known, label, open as dialog, text, values } from "../forms.js";
+import { STATES, jobLink } from "../job.js";
 import { keyLink } from "../key.js";
 import { badge, button, facts, fill, head, link, moment, table, when } from "../parts.js";
 import { glimpse, headersSection, payloadSection } from "../payload.js";
@@ -16,19 +17,6 @@ import { search } from "../search.js";
 export const title = () => "Messages";
 
 const LIMIT = 50;
-
-const STATES = {
-  pending: ["pending", "fair"],
-  processing: ["in flight", "fair"],
-  completed: ["completed", "good"],
-  dead_letter: ["dead letter", "bad"],
-  replayed: ["replayed", "fair"],
-  purged: ["purged", "bad"],
-  dropped: ["dropped", "bad"],
-  skipped: ["skipped", "fair"],
-  cancelled: ["cancelled", "fair"],
-  unknown: ["unknown", "fair"],
-};
 
 const SKIP_REASONS = {
   before_start: "before the group started",
@@ -172,6 +160,7 @@ function inspect(row, changed) {
             },
             "danger",
           ),
+        jobLink("View job", row),
         link("View traces", "traces", row.partitionId, row.transactionId),
         keyLink("View key", row.queue, row.partition),
       ),

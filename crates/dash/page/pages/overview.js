@@ -11,6 +11,7 @@ import { figure, figures, part, section, to } from "../parts.js";
 import { RECORDED_GAP_MS, joined, watchBacklog, watchTraffic } from "../recorded.js";
 import { WRONG, findings, verdict } from "../verdict.js";
 import { watch } from "../watch.js";
+import { finder } from "./job.js";
 
 export const title = () => "Overview";
 
@@ -38,6 +39,7 @@ export function open(root, _, life) {
   root.append(
     h("div", { class: "verdict-line" }, sentence, reason),
     list,
+    finder(),
     numbers,
     h("section", { class: "charts" }, work.element, waits.element, waiting.element),
     section("Backlog by partition", cellsPart, cells.element),

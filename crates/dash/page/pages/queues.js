@@ -1,9 +1,9 @@
 // All queues, and making one.
 
-import { call, get } from "../api.js";
+import { Failure, call, get } from "../api.js";
 import { h } from "../dom.js";
 import { bytes, count, of } from "../format.js";
-import { field, form, open as dialog, text } from "../forms.js";
+import { choice, field, form, open as dialog, text } from "../forms.js";
 import { bar, button, head, link, part, table, to } from "../parts.js";
 import { watch } from "../watch.js";
 
@@ -93,14 +93,31 @@ function rows(queues, wanted, order) {
   ];
 }
 
+const PRESETS = [
+  ["recommended", "Recommended"],
+  ["none", "None"],
+  ["", "This node's default"],
+];
+
 function make() {
   dialog("Create queue", (close) =>
     form({
-      fields: [field("Name", text("queue", "", { required: true }))],
+      fields: [
+        field("Name", text("queue", "", { required: true })),
+        field(
+          "Preset",
+          choice("preset", PRESETS, "recommended"),
+          "Recommended retries 10 times with backoff, limits deliveries, and starts new groups at the oldest message. " +
+            "None retries 3 times without a delay.",
+        ),
+      ],
       action: "Create",
       cancel: close,
-      send: async ({ queue }) => {
-        await call("POST", "api/v1/configure", { body: { queue } });
+      send: async ({ queue, preset }) => {
+        // The same request would change the preset of an existing queue.
+        const { queues } = await get("api/v1/resources/queues?stats=lanes");
+        if (queues.some((row) => row.name === queue)) throw new Failure(409, `The queue ${queue} already exists.`);
+        await call("POST", "api/v1/configure", { body: { queue, options: preset ? { preset } : {} } });
         close();
         location.hash = to("queues", queue);
       },

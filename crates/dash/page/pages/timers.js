@@ -1,19 +1,24 @@
-// Timers of a queue: messages that will be pushed later.
+// Timers of one queue or of all: messages that will be pushed later.
 
-import { call, get, query, read, segment } from "../api.js";
-import { pages, queueNames } from "../browse.js";
+import { Failure, call, get, query, read, segment } from "../api.js";
+import { pages, queueNames, share } from "../browse.js";
 import { h } from "../dom.js";
 import { of, pretty } from "../format.js";
 import { confirm, known, label, open as dialog, text, values } from "../forms.js";
-import { button, facts, fill, head, moment, say, table, when } from "../parts.js";
+import { jobLink } from "../job.js";
+import { button, facts, fill, head, link, moment, say, table, when } from "../parts.js";
 import { headersSection } from "../payload.js";
 
 export const title = () => "Timers";
 
 const LIMIT = 100;
+/** Timers are listed by queue. These bound the requests and rows for one page of all queues. */
+const QUEUES_PER_PAGE = 200;
+const QUEUES_AT_ONCE = 5;
+const ROWS_PER_QUEUE = 20;
 
 export function open(root, [queue = ""], life) {
-  const queues = known("queue", queue, { required: true });
+  const queues = known("queue", queue, { placeholder: "All queues" });
   const filters = h(
     "form",
     { class: "filters" },
@@ -21,14 +26,16 @@ export function open(root, [queue = ""], life) {
     label("Count by key prefix", text("prefix", "", { placeholder: "Optional" })),
     h("button", { class: "main" }, "Search"),
   );
+  let wanted = values(filters);
   const load = async (after, signal) => {
-    const { queue: name, prefix } = values(filters);
+    const { queue: name, prefix } = wanted;
+    if (!name) return loadAll(after ?? 0, signal);
     const path = `api/v1/timers/${segment(name)}`;
     const page = await get(`${path}${query({ after, limit: LIMIT })}`, { signal });
     const counted = prefix ? await get(`${path}${query({ mode: "count", prefix })}`, { signal }) : undefined;
     return { rows: page.rows, name, counted, next: page.nextAfter ?? undefined };
   };
-  const list = pages(life, load, (rows, { name, counted }) => [
+  const list = pages(life, load, (rows, { name, counted, notes }) => [
     counted &&
       h(
         "p",
@@ -36,22 +43,50 @@ export function open(root, [queue = ""], life) {
         `${of(counted.count, "timer")} in ${name} with the key prefix “${counted.prefix}”.`,
       ),
     timers(rows, name, list.look),
+    notes?.map((note) => h("p", { class: "note" }, note)),
   ]);
-  const hint = h("p", { class: "empty" }, "Select a queue.");
-  hint.hidden = queue !== "";
+  filters.oninput = () => {
+    queues.input.required = values(filters).prefix !== "";
+  };
   filters.onsubmit = (event) => {
     event.preventDefault();
-    hint.hidden = true;
+    wanted = values(filters);
+    share("timers", [wanted.queue], {});
     list.again();
   };
   root.append(
     head("Timers", "A timer pushes a message to a queue, once or on a schedule."),
     filters,
-    hint,
     list.element,
   );
   queueNames(life, queues.fill);
-  if (queue) list.again();
+  list.again();
+}
+
+/** The first timers of each queue, from the queue at the position `first` on. */
+async function loadAll(first, signal) {
+  const { queues } = await get("api/v1/resources/queues?stats=lanes", { signal });
+  const end = Math.min(queues.length, first + QUEUES_PER_PAGE);
+  const rows = [];
+  const notes = [];
+  const add = async ({ name }) => {
+    try {
+      const page = await get(`api/v1/timers/${segment(name)}${query({ limit: ROWS_PER_QUEUE })}`, { signal });
+      rows.push(...page.rows);
+      if (page.truncated) notes.push([link(name, "timers", name), " has more timers, which may be due earlier."]);
+    } catch (failure) {
+      if (!(failure instanceof Failure)) throw failure;
+      notes.push(`Cannot list the timers of ${name}: ${failure.message}`);
+    }
+  };
+  let next = first;
+  for (; next < end && rows.length < LIMIT; next += QUEUES_AT_ONCE) {
+    await Promise.all(queues.slice(next, next + QUEUES_AT_ONCE).map(add));
+  }
+  const isLast = next >= queues.length;
+  notes.push(isLast ? "To see the timers of a queue that does not exist yet, enter its name." : "The next page covers more queues.");
+  rows.sort((a, b) => a.deliverAt.localeCompare(b.deliverAt));
+  return { rows, notes, next: isLast ? undefined : next };
 }
 
 const schedule = (row) => (row.cron ? `${row.cron} (${row.timezone})` : "Once");
@@ -60,17 +95,18 @@ const timers = (rows, queue, changed) =>
   table({
     label: "Timers",
     rows,
-    key: (row) => row.timerKey,
-    empty: `No timers scheduled for ${queue}.`,
+    key: (row) => JSON.stringify([row.queue, row.timerKey]),
+    empty: queue ? `No timers scheduled for ${queue}.` : "No timers found.",
     columns: [
       {
         title: "Key",
         cell: (row) => h("button", { type: "button", class: "link", onclick: () => inspect(row) }, row.timerKey),
       },
+      ...(queue ? [] : [{ title: "Queue", cell: (row) => link(row.queue, "timers", row.queue) }]),
       { title: "Due", cell: (row) => when(row.deliverAt) },
       { title: "Schedule", cell: schedule },
       { title: "Partition", more: true, cell: (row) => row.partition },
-      { title: "Transaction ID", more: true, cell: (row) => row.txn },
+      { title: "Transaction ID", more: true, cell: (row) => (row.cron ? row.txn : jobLink(row.txn, { ...row, transactionId: row.txn })) },
       {
         title: h("span", { class: "unseen" }, "Actions"),
         cell: (row) =>

@@ -65,7 +65,7 @@ function namesOf(rows, pick) {
     label: "Trace names",
     rows,
     key: (row) => row.trace_name,
-    empty: "No traces yet. Call message.trace() in a client to record one.",
+    empty: "No traces yet. Call client.trace(job, …) in a handler to record one.",
     columns: [
       {
         title: "Name",

@@ -1,0 +1,161 @@
+// What happened to one job: every match of its ID, its state in each group, and its timeline.
+
+import { Failure, get, query } from "../api.js";
+import { queueNames } from "../browse.js";
+import { h, show } from "../dom.js";
+import { count, of } from "../format.js";
+import { known, label, text, values } from "../forms.js";
+import { jobAddress, jobReport } from "../job.js";
+import { button, head, missing, to } from "../parts.js";
+
+/**
+ * @typedef {{ transactionId: string, queue?: string, partition?: string }} Wanted
+ *
+ * @typedef {object} Scan
+ * @property {import("../job.js").Job[]} jobs
+ * @property {number} scanned
+ * @property {number} [total]
+ * @property {string | null} [cursor] Undefined before the first step, null after the last.
+ */
+
+/** A search pauses after this many requests, so that a forgotten tab does not scan everything. */
+const REQUESTS_PER_RUN = 100;
+/** Matches that are shown at first, and that each press of "Show more" adds. */
+const MATCHES_PER_PAGE = 50;
+
+/** @param {string[]} names */
+export const title = ([id]) => (id ? `Job ${id}` : "Find a job");
+
+/** The overview's form, which searches every queue. */
+export const finder = () => searchForm([label("Find a job", idField(""))]);
+
+/** @param {string} id */
+const idField = (id) => text("transactionId", id, { required: true, placeholder: "Transaction ID" });
+
+/**
+ * @param {unknown[]} fields
+ * @param {() => void} [repeat] Called if the page already has the address.
+ */
+function searchForm(fields, repeat) {
+  const form = h("form", { class: "filters", role: "search" }, fields, h("button", null, "Find"));
+  form.onsubmit = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    const before = location.hash;
+    location.hash = jobAddress(/** @type {Wanted} */ (values(form)));
+    if (location.hash === before) repeat?.();
+  };
+  return form;
+}
+
+/**
+ * @param {HTMLElement} root
+ * @param {string[]} names
+ * @param {AbortSignal} life
+ * @param {Record<string, string>} filters
+ */
+export function open(root, [transactionId = ""], life, { queue, partition }) {
+  const queues = known("queue", queue, { placeholder: "All queues" });
+  const search = lookup({ transactionId, queue, partition }, life);
+  const fields = [
+    label("Transaction ID", idField(transactionId)),
+    label("Queue", queues.input, queues.list),
+    label("Partition", text("partition", partition, { placeholder: "All partitions" })),
+  ];
+  root.append(
+    head(title([transactionId]), "A job's state in each consumer group, and its timeline."),
+    searchForm(fields, search.start),
+  );
+  queueNames(life, queues.fill);
+  if (!transactionId) return;
+  root.append(...search.elements);
+  search.start();
+}
+
+/**
+ * A lookup can read many messages, so it is repeated only on request.
+ * @param {Wanted} wanted
+ * @param {AbortSignal} life
+ */
+function lookup(wanted, life) {
+  /** @type {Scan} */
+  let scan;
+  /** @type {AbortController | undefined} */
+  let running;
+  let shown = MATCHES_PER_PAGE;
+  const meter = h("progress", { "aria-label": "Search progress" });
+  const status = h("span", { role: "status" });
+  const toggle = button("Stop", () => (running ? stop() : scan.cursor === null ? start() : run()));
+  const results = h("div", { class: "jobs" });
+
+  /** @param {Error} [failure] */
+  function paint(failure) {
+    const { jobs, scanned, total = 0, cursor } = scan;
+    const isDone = cursor === null;
+    const all = Math.max(total, scanned);
+    const matches = of(jobs.length, "match", "matches");
+    const progress = `${running ? "Searching" : "Search incomplete"}: ${matches}, ${count(scanned)} of ${of(all, "message")} scanned.`;
+    meter.value = scanned / Math.max(all, 1);
+    meter.hidden = isDone;
+    show(status, isDone ? `${matches}.` : progress);
+    show(toggle, running ? "Stop" : isDone ? "Refresh" : "Continue");
+    const more = () => {
+      shown += MATCHES_PER_PAGE;
+      paint(failure);
+    };
+    show(
+      results,
+      failure && missing(failure),
+      jobs.slice(0, shown).map((job) => jobReport(job, jobs)),
+      jobs.length > shown && button("Show more", more),
+      isDone && jobs.length === 0 && notFound(wanted),
+    );
+  }
+
+  /** @param {Error} [failure] */
+  function stop(failure) {
+    running?.abort();
+    running = undefined;
+    paint(failure);
+  }
+
+  async function run() {
+    running?.abort();
+    running = new AbortController();
+    const { signal } = running;
+    try {
+      for (let sent = 0; sent < REQUESTS_PER_RUN && scan.cursor !== null; sent += 1) {
+        paint();
+        const step = await get(`api/v1/jobs${query({ ...wanted, cursor: scan.cursor })}`, { signal, exact: true });
+        if (signal.aborted) return;
+        scan.jobs.push(...step.jobs);
+        scan.scanned += step.scanned;
+        scan.total ??= step.total;
+        scan.cursor = step.nextCursor;
+      }
+      stop();
+    } catch (failure) {
+      if (signal.aborted) return;
+      if (!(failure instanceof Failure)) throw failure;
+      stop(failure);
+    }
+  }
+
+  function start() {
+    scan = { jobs: [], scanned: 0 };
+    run();
+  }
+
+  life.addEventListener("abort", () => running?.abort(), { once: true });
+  return { elements: [h("div", { class: "progress" }, meter, status, toggle), results], start };
+}
+
+/** @param {Wanted} wanted */
+function notFound({ transactionId, queue = "", partition = "" }) {
+  const href = to("messages", queue, partition) + query({ text: transactionId, since: "all" });
+  return h(
+    "p",
+    { class: "empty" },
+    "No job with this ID is stored. It was never pushed, or it is no longer stored. The ID must match exactly. ",
+    h("a", { href }, "Search payloads for this text"),
+  );
+}
