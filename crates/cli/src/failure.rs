@@ -25,3 +25,9 @@ impl Failure {
         }
     }
 }
+
+impl From<queen_input::InputError> for Failure {
+    fn from(error: queen_input::InputError) -> Self {
+        Self::said(error.to_string())
+    }
+}

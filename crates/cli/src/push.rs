@@ -182,7 +182,7 @@ impl<'a> Push<'a> {
             None => Format::Auto,
             Some(InputFormat::Json) => Format::Json,
             Some(InputFormat::Array) => Format::Array,
-            Some(InputFormat::Csv) => Format::Csv(&self.args.csv),
+            Some(InputFormat::Csv) => Format::Csv(&self.args.csv, note),
         };
         let mut batches = Batches::open(input, format)?;
         let (mut count, mut is_array) = (0, false);

@@ -12,7 +12,7 @@ use serde_json::{Number, Value};
 use super::lines::{Line, Lines};
 use super::totals::Totals;
 use super::{InputError, MESSAGE_BYTES_MAX, Parser, Row, Step};
-use crate::names::did_you_mean;
+use crate::did_you_mean;
 
 /// The delimiters that are detected in a header.
 const DELIMITERS: [u8; 4] = *b",;\t|";
@@ -20,7 +20,7 @@ const HEADER_ADVICE: &str = "if the header is further down, use --skip-lines";
 
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]
 #[command(next_help_heading = "CSV options")]
-pub(crate) struct CsvArgs {
+pub struct CsvArgs {
     /// Field delimiter: one character, or `tab`. By default it is taken from a `sep=` line or from the header.
     #[arg(long, value_name = "CHARACTER", value_parser = delimiter)]
     delimiter: Option<u8>,
@@ -48,7 +48,7 @@ fn delimiter(text: &str) -> Result<u8, &'static str> {
 
 /// The column that a flag means: the one with that name, or else the only one that differs in case or surrounding white space.
 /// The error is advice, if there is any.
-pub(crate) fn column_named<'a>(
+pub fn column_named<'a>(
     wanted: &str,
     names: impl Iterator<Item = &'a str> + Clone,
 ) -> Result<&'a str, Option<String>> {
@@ -158,13 +158,23 @@ pub(super) struct Rows<'a> {
     header: Option<Header>,
     unfinished: Option<Record>,
     totals: Totals,
+    warn: fn(&str),
 }
 
 impl<'a> Rows<'a> {
-    pub(super) fn new(lines: Lines<'a>, args: &'a CsvArgs) -> Self {
+    pub(super) fn new(lines: Lines<'a>, args: &'a CsvArgs, warn: fn(&str)) -> Self {
         let delimiter = args.delimiter;
         let totals = Totals::default();
-        Self { lines, args, delimiter, splitter: None, header: None, unfinished: None, totals }
+        Self {
+            lines,
+            args,
+            delimiter,
+            splitter: None,
+            header: None,
+            unfinished: None,
+            totals,
+            warn,
+        }
     }
 
     /// Whether the line precedes the header and is not a record.
@@ -247,7 +257,7 @@ impl<'a> Rows<'a> {
         };
         let payload = header.object(&fields).map_err(invalid)?;
         if let Some(warning) = self.totals.check(&fields, record.line) {
-            crate::note(&warning);
+            (self.warn)(&warning);
         }
         Ok(Step::Row(Row { line: record.line, payload }))
     }
@@ -311,7 +321,10 @@ impl Header {
         let Self { origin, names, padded, numbers, .. } = self;
         let required = names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
         if fields.len() < required {
-            let count = crate::counted(fields.len() as u64, "field");
+            let count = match fields.len() {
+                1 => "1 field".to_owned(),
+                count => format!("{count} fields"),
+            };
             return Err(format!(
                 "has {count}, but {origin} has {required}: complete or remove the row"
             ));
@@ -394,8 +407,11 @@ impl Parser for Rows<'_> {
 #[cfg(test)]
 mod tests {
     use super::CsvArgs;
-    use crate::input::Format::Csv;
-    use crate::input::tests::{assert_fails, read};
+    use crate::tests::{assert_fails, read};
+
+    fn as_csv(args: &CsvArgs) -> crate::Format<'_> {
+        crate::Format::Csv(args, |_| ())
+    }
 
     #[test]
     fn spreadsheet_variants_give_the_same_row() {
@@ -411,13 +427,13 @@ mod tests {
             (",,\n\"zip\",\"name\",\n\"00123\",\"Zoë\",\n", 3),
         ] {
             let expected = format!(r#"{line}:{{"zip":"00123","name":"Zoë"}}"#);
-            assert_eq!(read(input, Csv(&CsvArgs::default())), [expected], "{input}");
+            assert_eq!(read(input, as_csv(&CsvArgs::default())), [expected], "{input}");
         }
     }
 
     #[test]
     fn quoted_fields_keep_their_text() {
-        let rows = read("a,b\n\"x,\r\n\n\"\"y\"\"\",5\" disk\n 1 ,\n", Csv(&CsvArgs::default()));
+        let rows = read("a,b\n\"x,\r\n\n\"\"y\"\"\",5\" disk\n 1 ,\n", as_csv(&CsvArgs::default()));
         assert_eq!(rows, [r#"2:{"a":"x,\r\n\n\"y\"","b":"5\" disk"}"#, r#"5:{"a":" 1 ","b":""}"#]);
     }
 
@@ -438,23 +454,23 @@ mod tests {
             ("a,b\n1,\"2\n3,4\n", "line 2 opens a quote"),
             ("a,b\n1,\"2\n3,\"4\"\n", "line 2 has text after a closing quote"),
         ] {
-            assert_fails(input, Csv(&CsvArgs::default()), expected);
+            assert_fails(input, as_csv(&CsvArgs::default()), expected);
         }
     }
 
     #[test]
     fn only_the_spaces_after_a_delimiter_are_dropped() {
-        let rows = read("a, b\n1, \" x, y\"\n2, é z \n", Csv(&CsvArgs::default()));
+        let rows = read("a, b\n1, \" x, y\"\n2, é z \n", as_csv(&CsvArgs::default()));
         assert_eq!(rows, [r#"2:{"a":"1","b":" x, y"}"#, r#"3:{"a":"2","b":"é z "}"#]);
     }
 
     #[test]
     fn a_number_column_may_differ_in_case_if_only_one_does() {
         let args = CsvArgs { number_columns: vec!["total".into()], ..CsvArgs::default() };
-        assert_eq!(read("id, TOTAL\n1, 2.50\n", Csv(&args)), [r#"2:{"id":"1","TOTAL":2.50}"#]);
-        assert_eq!(read("Total,total\n1,2\n", Csv(&args)), [r#"2:{"Total":"1","total":2}"#]);
+        assert_eq!(read("id, TOTAL\n1, 2.50\n", as_csv(&args)), [r#"2:{"id":"1","TOTAL":2.50}"#]);
+        assert_eq!(read("Total,total\n1,2\n", as_csv(&args)), [r#"2:{"Total":"1","total":2}"#]);
         let ambiguous = r#"line 1 has no column "total" for --number-columns: several"#;
-        assert_fails("Total,TOTAL\n1,2\n", Csv(&args), ambiguous);
+        assert_fails("Total,TOTAL\n1,2\n", as_csv(&args), ambiguous);
     }
 
     #[test]
@@ -466,7 +482,7 @@ mod tests {
             number_columns: vec!["n".into()],
             trim: true,
         };
-        let rows = read("Report\nx,y; 1.50\nz;\nz;00123\n", Csv(&args));
+        let rows = read("Report\nx,y; 1.50\nz;\nz;00123\n", as_csv(&args));
         assert_eq!(rows[..2], [r#"2:{"a":"x,y","n":1.50}"#, r#"3:{"a":"z","n":null}"#]);
         assert!(rows[2].starts_with(r#"line 4 has "00123" in column "n""#), "{rows:?}");
     }

@@ -8,7 +8,7 @@ const UTF16_LE: &[u8] = b"\xff\xfe";
 const UTF16_BE: &[u8] = b"\xfe\xff";
 
 /// An input as UTF-8.
-pub(crate) struct Decoded<R>(Decoder<R>);
+pub struct Decoded<R>(Decoder<R>);
 
 enum Decoder<R> {
     /// With the bytes that were read in search of a mark.
@@ -25,7 +25,7 @@ impl<R: Read> Read for Decoded<R> {
     }
 }
 
-pub(crate) fn to_utf8<R: Read>(input: R) -> io::Result<Decoded<R>> {
+pub fn to_utf8<R: Read>(input: R) -> io::Result<Decoded<R>> {
     let mut input = BufReader::new(input);
     let mut start = Vec::new();
     // Reads only while a mark is possible, so that a short first line of a slow input is not held back.

@@ -6,23 +6,29 @@
 //! ```
 //!
 //! Memory is bounded by one batch and one message. Input that could mean two things is an error.
+//!
+//! The items serve `queen-cli` and may change in any release.
+#![forbid(unsafe_code)]
+#![expect(missing_docs, clippy::missing_errors_doc, reason = "the items serve one crate")]
+#![expect(clippy::should_implement_trait, reason = "a reader's `next` can fail")]
 
 mod array;
 mod csv;
 mod encoding;
 mod json;
 mod lines;
+pub mod payload;
+mod suggest;
 mod totals;
 
 use std::io::{self, BufReader, Read};
 
 use serde_json::value::RawValue;
 
-pub(crate) use self::csv::{CsvArgs, column_named};
-pub(crate) use self::encoding::to_utf8;
-pub(crate) use self::lines::{Line, LineReader};
-use crate::failure::Failure;
-use crate::payload;
+pub use self::csv::{CsvArgs, column_named};
+pub use self::encoding::{Decoded, to_utf8};
+pub use self::lines::{Line, LineReader};
+pub use self::suggest::did_you_mean;
 use lines::Lines;
 
 /// Bytes that are read at once.
@@ -32,34 +38,35 @@ const BATCH_BYTES: usize = 8 * 1024 * 1024;
 /// The largest request that a node accepts, less the fields around a payload.
 const MESSAGE_BYTES_MAX: usize = 63 * 1024 * 1024;
 
-type Input<'a> = BufReader<encoding::Decoded<Box<dyn Read + 'a>>>;
+type Input<'a> = BufReader<Decoded<Box<dyn Read + 'a>>>;
 
 /// How the input is divided into messages.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Format<'a> {
+#[non_exhaustive]
+pub enum Format<'a> {
     /// As `Json`, except that an array of several lines is refused as ambiguous.
     Auto,
     /// One message for each JSON document.
     Json,
     /// One message for each element of a JSON array.
     Array,
-    /// One JSON object for each row.
-    Csv(&'a CsvArgs),
+    /// One JSON object for each row. The function receives warnings.
+    Csv(&'a CsvArgs, fn(&str)),
     /// One JSON string for each line.
     Text,
 }
 
 /// One message.
 #[derive(Debug)]
-pub(crate) struct Row {
+pub struct Row {
     /// The line on which it starts, from 1.
-    pub(crate) line: u64,
-    pub(crate) payload: Box<RawValue>,
+    pub line: u64,
+    pub payload: Box<RawValue>,
 }
 
 /// Why the input cannot be read further.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum InputError {
+pub enum InputError {
     #[error("line {line} {problem}")]
     Invalid { line: u64, problem: String },
     #[error("cannot read the input: {0}")]
@@ -68,7 +75,7 @@ pub(crate) enum InputError {
 
 impl InputError {
     /// `problem` continues a sentence that starts with "line N".
-    pub(crate) fn at(line: u64, problem: impl Into<String>) -> Self {
+    pub fn at(line: u64, problem: impl Into<String>) -> Self {
         Self::Invalid { line, problem: problem.into() }
     }
 
@@ -90,12 +97,6 @@ impl InputError {
 
     fn longer_than(line: u64, bytes: usize) -> Self {
         Self::at(line, format!("starts a message of more than {bytes} bytes"))
-    }
-}
-
-impl From<InputError> for Failure {
-    fn from(error: InputError) -> Self {
-        Self::said(error.to_string())
     }
 }
 
@@ -131,21 +132,23 @@ impl Parser for Text<'_> {
 }
 
 /// The messages of an input, in batches.
-pub(crate) struct Batches<'a> {
+pub struct Batches<'a> {
     parser: Box<dyn Parser + 'a>,
     /// A step that was read but belongs after the previous batch.
     deferred: Option<Result<Step, InputError>>,
 }
 
 impl<'a> Batches<'a> {
-    pub(crate) fn open(input: impl Read + 'a, format: Format<'a>) -> Result<Self, InputError> {
+    pub fn open(input: impl Read + 'a, format: Format<'a>) -> Result<Self, InputError> {
         let input: Box<dyn Read + 'a> = Box::new(input);
         let input = BufReader::with_capacity(BUFFER_BYTES, to_utf8(input)?);
         let parser: Box<dyn Parser + 'a> = match format {
             Format::Auto => Box::new(json::Documents::new(Lines::new(input), false)),
             Format::Json => Box::new(json::Documents::new(Lines::new(input), true)),
             Format::Array => Box::new(array::Elements::new(input)),
-            Format::Csv(args) => Box::new(csv::Rows::new(Lines::new(input).ending_at_cr(), args)),
+            Format::Csv(args, warn) => {
+                Box::new(csv::Rows::new(Lines::new(input).ending_at_cr(), args, warn))
+            }
             Format::Text => Box::new(Text(Lines::new(input))),
         };
         Ok(Self { parser, deferred: None })
@@ -154,7 +157,7 @@ impl<'a> Batches<'a> {
     /// Returns up to `count_max` messages, or `None` at the end. An error comes after all messages before it.
     ///
     /// Only the first message is waited for, so that a slow input is passed on as it arrives.
-    pub(crate) fn next(&mut self, count_max: usize) -> Result<Option<Vec<Row>>, InputError> {
+    pub fn next(&mut self, count_max: usize) -> Result<Option<Vec<Row>>, InputError> {
         let (mut rows, mut bytes) = (Vec::new(), 0);
         while rows.is_empty() || (rows.len() < count_max && self.parser.is_ready()) {
             match self.deferred.take().unwrap_or_else(|| self.parser.step()) {

@@ -6,17 +6,17 @@ use super::encoding::{Decoded, to_utf8};
 use super::{BUFFER_BYTES, InputError, MESSAGE_BYTES_MAX};
 
 #[derive(Debug)]
-pub(crate) struct Line {
+pub struct Line {
     /// From 1.
-    pub(crate) number: u64,
+    pub number: u64,
     /// Without the line ending.
-    pub(crate) text: String,
-    pub(crate) ending: &'static str,
+    pub text: String,
+    pub ending: &'static str,
 }
 
 impl Line {
     /// Rejects NUL characters, which in JSON or CSV indicate the wrong encoding.
-    pub(crate) fn reject_nul(&self) -> Result<(), InputError> {
+    pub fn reject_nul(&self) -> Result<(), InputError> {
         if self.text.contains('\0') {
             return Err(InputError::at(
                 self.number,
@@ -30,7 +30,7 @@ impl Line {
 
 pub(super) type Lines<'a> = LineReader<Box<dyn Read + 'a>>;
 
-pub(crate) struct LineReader<R> {
+pub struct LineReader<R> {
     input: BufReader<Decoded<R>>,
     number: u64,
     bytes_max: usize,
@@ -44,7 +44,7 @@ impl<R: Read> LineReader<R> {
     }
 
     /// Reads lines of up to `bytes_max` bytes with any line ending.
-    pub(crate) fn open(input: R, bytes_max: usize) -> Result<Self, InputError> {
+    pub fn open(input: R, bytes_max: usize) -> Result<Self, InputError> {
         let input = BufReader::with_capacity(BUFFER_BYTES, to_utf8(input)?);
         Ok(Self { bytes_max, ..Self::new(input).ending_at_cr() })
     }
@@ -68,7 +68,7 @@ impl<R: Read> LineReader<R> {
         self.input.fill_buf().map_err(|error| InputError::of_read(self.number, error))
     }
 
-    pub(crate) fn next(&mut self) -> Result<Option<Line>, InputError> {
+    pub fn next(&mut self) -> Result<Option<Line>, InputError> {
         self.number += 1;
         let mut bytes = Vec::new();
         let mut end = None;

@@ -167,8 +167,8 @@ impl Parser for Documents<'_> {
 
 #[cfg(test)]
 mod tests {
-    use crate::input::Format::{Auto, Json};
-    use crate::input::tests::{assert_fails, read};
+    use crate::Format::{Auto, Json};
+    use crate::tests::{assert_fails, read};
 
     #[test]
     fn indented_documents_are_compacted() {

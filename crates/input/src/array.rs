@@ -104,8 +104,8 @@ impl Parser for Elements<'_> {
 
 #[cfg(test)]
 mod tests {
-    use crate::input::Format::Array;
-    use crate::input::tests::{assert_fails, read};
+    use crate::Format::Array;
+    use crate::tests::{assert_fails, read};
 
     #[test]
     fn each_element_is_a_message() {
