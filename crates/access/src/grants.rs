@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use queen_api::{PartitionFilter, QUEUE_MODE};
+use queen_api::{PartitionFilter, QUEUE_MODE, ReadFilter};
 
 use crate::pattern::Pattern;
 use crate::{Action, Forbidden, GrantSpec, InvalidGrant};
@@ -56,6 +56,11 @@ impl<'a> Resource<'a> {
 
     pub(crate) fn partition(queue: &'a str, partition: &'a str) -> Self {
         Self::filtered(Some(queue), Some(partition))
+    }
+
+    /// A key of the form `<partition>/<name>` belongs to that partition, and any other to all.
+    pub(crate) fn timer_key(queue: &'a str, key: &'a str) -> Self {
+        Self::filtered(Some(queue), key.rsplit_once('/').map(|(partition, _)| partition))
     }
 
     pub(crate) fn filtered(queue: Option<&'a str>, partition: Option<&'a str>) -> Self {
@@ -229,6 +234,17 @@ impl Grants {
 impl PartitionFilter for Grants {
     fn may_consume(&self, queue: &str, partition: Option<&str>, group: &str) -> bool {
         self.allows(Action::Consume, Resource::filtered(Some(queue), partition).group(group))
+    }
+}
+
+impl ReadFilter for Grants {
+    fn may_read(&self, queue: &str, partition: &str, group: Option<&str>) -> bool {
+        let resource = Resource::partition(queue, partition);
+        self.allows(Action::Read, group.map_or(resource, |group| resource.group(group)))
+    }
+
+    fn may_read_timer_key(&self, queue: &str, key: &str) -> bool {
+        self.allows(Action::Read, Resource::timer_key(queue, key))
     }
 }
 

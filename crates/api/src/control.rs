@@ -45,6 +45,10 @@ pub struct CursorStatus {
     pub lease: Option<(Offset, Micros)>,
     /// Leases that have expired since the cursor last moved.
     pub expired_leases: u32,
+    /// The `failed` acks of the message at `offset`.
+    pub failures: u32,
+    /// The deliveries of the next message that a key delay or a wait for room has ended.
+    pub key_delays: u32,
     /// The widest pause that covers it, and its time.
     pub pause: Option<(PauseScope, Micros)>,
 }

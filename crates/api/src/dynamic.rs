@@ -257,6 +257,7 @@ forward! {
         fn queue_tallies() -> Result<Vec<QueueTally>, CallError>;
         fn liveness(tenant: Tenant) -> Result<Vec<QueueLiveness>, CallError>;
         fn browse_dead_letters(request: DeadLetterRequest) -> Result<ListedLetters, CallError>;
+        fn find_job(query: JobQuery) -> Result<JobPage, CallError>;
         fn message_report(tenant: Tenant, partition: PartitionRef, transaction_id: String)
             -> Result<Option<MessageReport>, CallError>;
         fn browse_messages(request: BrowseRequest) -> Result<Limited<MessageList>, CallError>;

@@ -22,6 +22,12 @@ impl MessageReport {
     pub fn new(detail: DescribedMessage, status: DeliveryStatus, groups: Vec<GroupReport>) -> Self {
         Self { detail, status, groups }
     }
+
+    /// The most `failed` acks of any group that has not finished the message.
+    pub fn live_failures(&self) -> u32 {
+        let attempts = self.groups.iter().filter_map(|group| group.attempts.as_ref());
+        attempts.map(|attempts| attempts.failures).max().unwrap_or(0)
+    }
 }
 
 /// What has become of a message for one group.
@@ -36,12 +42,32 @@ pub struct GroupReport {
     pub status: DeliveryStatus,
     /// Why the group skips the message, if it does.
     pub skip_reason: Option<SkipReason>,
+    /// `None` once the message has ended for the group: the cursor then forgets them.
+    pub attempts: Option<Attempts>,
+    /// Why it is pending. Only [`Reads::find_job`](crate::Reads::find_job) sets this.
+    pub wait: Option<crate::JobWait>,
+}
+
+/// The deliveries of a message that a group has not finished.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Attempts {
+    /// Its `failed` acks.
+    pub failures: u32,
+    /// All its deliveries. They are counted only for the first message of a batch.
+    pub deliveries: Option<u32>,
+    /// The deliveries that a key delay or a wait for room has ended.
+    pub key_delays: u32,
+    /// Its last error, if it is the message that blocks the partition.
+    pub last_failure: Option<queen_model::Failure>,
+    /// The consumer that is processing it.
+    pub worker: Option<std::sync::Arc<str>>,
 }
 
 impl GroupReport {
     /// A report without a skip reason.
     pub fn new(group: MessageGroup, offset: Offset, status: DeliveryStatus) -> Self {
-        Self { group, offset, status, skip_reason: None }
+        Self { group, offset, status, skip_reason: None, attempts: None, wait: None }
     }
 }
 

@@ -292,6 +292,14 @@ pub trait Reads: Send + Sync + 'static {
         }
     }
 
+    /// One step of the lookup of a job. Only the leader knows who is polling.
+    fn find_job(
+        &self,
+        _query: super::JobQuery,
+    ) -> impl Future<Output = Result<super::JobPage, CallError>> + Send {
+        async { Err(fallback::unsupported("looking up a job")) }
+    }
+
     /// A page of messages, newest first.
     fn browse_messages(
         &self,

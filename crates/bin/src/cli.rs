@@ -111,6 +111,8 @@ enum Command {
     #[command(flatten)]
     Usage(client::UsageCommand),
     #[command(flatten)]
+    Job(client::JobCommand),
+    #[command(flatten)]
     Removal(client::RemovalCommand),
     /// Write the messages and dead letters of some partitions as JSON Lines, from a node or from a backup.
     Export(client::Export),
@@ -147,6 +149,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Some(Command::Delivery(command)) => return Ok(command.run()),
         Some(Command::Limits(command)) => return Ok(command.run()),
         Some(Command::Check(command)) => return Ok(command.run()),
+        Some(Command::Job(command)) => return Ok(command.run()),
         Some(Command::Usage(command)) => return Ok(command.run()),
         Some(Command::Removal(command)) => return Ok(command.run()),
         Some(Command::Export(args)) => {

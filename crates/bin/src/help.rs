@@ -10,7 +10,7 @@ Commands:
   Get started          dev, init, check
   Send and receive     push, pop, ack, work
   Set up queues        queue, group, limits, apply, quota
-  Inspect              queues, groups, keys, lag, tail, search, usage, demand
+  Inspect              queues, groups, keys, lag, job, tail, search, usage, demand
   Control delivery     pause, resume, pauses, unblock, dlq
   Remove or move data  cancel, purge, erase, erasure, export, import
   Values and timers    kv, timer

@@ -65,6 +65,8 @@ struct Row {
     transaction_id: Option<String>,
     last_error: Option<LastError>,
     lease_holder: Option<String>,
+    #[serde(default)]
+    key_delays: u32,
 }
 
 #[derive(Debug, Deserialize)]
@@ -84,6 +86,10 @@ impl Row {
                     .split_once('.')
                     .map_or_else(|| at.clone(), |(seconds, _)| format!("{seconds}Z"));
                 let error = if error.is_empty() { ".".to_owned() } else { format!(": {error}") };
+                // The attempt does not count key delays, and a delay is not a failure.
+                if self.key_delays > 0 {
+                    return format!("Offset {offset} was last returned at {at}{error}");
+                }
                 format!("Offset {offset} failed on attempt {attempt} at {at}{error}")
             },
         );

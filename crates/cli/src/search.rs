@@ -30,7 +30,7 @@ pub struct Args {
     /// Text that the payload contains.
     #[arg(required_unless_present = "id", value_parser = NonEmptyStringValueParser::new())]
     text: Option<String>,
-    /// Only messages with this transactionId.
+    /// Only messages with this transactionId. For the state of a job, use `queen job`.
     #[arg(long, value_name = "TRANSACTION_ID", value_parser = NonEmptyStringValueParser::new())]
     id: Option<String>,
     /// Only this queue.
@@ -110,9 +110,13 @@ fn scan(
         if cursor.is_none() || summary.found >= limit {
             return Ok(summary);
         }
-        let percent = total.and_then(|total| (summary.scanned * 100).checked_div(total));
-        progress.set_message(format!("searching: {}%", percent.unwrap_or(0).min(100)));
+        progress.set_message(progress_text(summary.scanned, total));
     }
+}
+
+pub(crate) fn progress_text(scanned: u64, total: Option<u64>) -> String {
+    let percent = total.and_then(|total| (scanned * 100).checked_div(total));
+    format!("searching: {}%", percent.unwrap_or(0).min(100))
 }
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
@@ -151,6 +155,11 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
             &node,
             args.queue.as_deref(),
             args.partitions.partition.as_deref(),
+        );
+    }
+    if args.id.is_some() {
+        note(
+            "a search covers only stored messages: `queen job QUEUE ID` shows a job's state, and finds delayed jobs and dead letters",
         );
     }
     match summary.unreadable_partitions {

@@ -1,6 +1,6 @@
 //! The fields that explain the blocking message of a partition, in every response that has them.
 
-use queen_api::CursorStatus;
+use queen_api::{Attempts, CursorStatus};
 use queen_model::Failure;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -39,6 +39,10 @@ pub struct Blocker {
     held: bool,
     /// Whether a pause covers the partition and group.
     paused: bool,
+    /// The `failed` acks of the message, until the group has finished it.
+    failures: u32,
+    /// Its deliveries that a key delay or a wait for room has ended. They are not failures.
+    key_delays: u32,
 }
 
 impl Blocker {
@@ -49,6 +53,18 @@ impl Blocker {
             lease_holder: status.holder.as_deref().map(str::to_owned),
             held: status.failure.as_ref().is_some_and(|failure| failure.is_held),
             paused: status.pause.is_some(),
+            failures: status.failures,
+            key_delays: status.key_delays,
+        }
+    }
+
+    /// With the counts of one message, which has none once the group has finished it.
+    #[must_use]
+    pub fn with_counts(self, attempts: Option<&Attempts>) -> Self {
+        Self {
+            failures: attempts.map_or(0, |it| it.failures),
+            key_delays: attempts.map_or(0, |it| it.key_delays),
+            ..self
         }
     }
 

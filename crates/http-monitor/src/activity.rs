@@ -1,9 +1,8 @@
 //! `GET /api/v1/resources/consumer-activity` and `/partition-lag`. The leader serves both, because only it sees pops.
 
 use std::borrow::Cow;
-use std::fmt::Write;
 
-use queen_access::{KafkaGroup, Scoped};
+use queen_access::Scoped;
 use queen_api::{
     Api, CursorName, CursorStatus, LagReason, LagRequest, Limited, PartitionLag, PartitionLagQuery,
     Throttle,
@@ -14,6 +13,7 @@ use queen_http_core::error::Handled;
 use queen_http_core::scope::{Purpose, ScopeFields, ScopeParameters};
 use queen_http_core::wire::{ErrorResponse, TimeMicros};
 use queen_http_core::{routes, truncation};
+use queen_model::Failure;
 use queen_record::ids::{Micros, Tenant};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -133,12 +133,9 @@ pub(crate) fn explained<'a, A: Api>(
     tenant: Tenant,
     lag: &'a PartitionLag,
 ) -> PartitionLagRow<'a> {
-    let kafka = api.kafka_group(tenant, &lag.group);
-    let is_hidden =
-        kafka.is_some() && api.hidden_from_kafka(tenant, &lag.queue, &lag.partition).is_some();
-    let status =
-        api.cursor_status(&CursorName::new(tenant, &lag.queue, &lag.partition, &lag.group));
-    let mut row = row(lag, &status.unwrap_or_default(), kafka.as_ref(), is_hidden);
+    let name = CursorName::new(tenant, &lag.queue, &lag.partition, &lag.group);
+    let status = api.cursor_status(&name).unwrap_or_default();
+    let mut row = row(lag, &status, cause(api, &name, &status, lag.reason, lag.last_poll.at));
     if api.group_filter(tenant, &lag.queue, &lag.group).is_some() {
         row.explanation.push_str(" Only messages that match the group's filter are counted.");
     }
@@ -164,14 +161,26 @@ async fn transaction_id<A: Api>(call: &Call<'_, A>, row: &PartitionLagRow<'_>) -
     Some(String::from_utf8_lossy(&message.transaction_id).into_owned())
 }
 
-fn row<'a>(
-    lag: &'a PartitionLag,
+/// Why the next message of a partition waits, as responses show it.
+pub(crate) struct Cause {
+    pub(crate) reason: Reason,
+    pub(crate) until: Option<Micros>,
+    pub(crate) explanation: String,
+    has_kafka_members: bool,
+}
+
+pub(crate) fn cause<A: Api>(
+    api: Scoped<'_, A>,
+    name: &CursorName,
     status: &CursorStatus,
-    kafka: Option<&KafkaGroup>,
-    is_hidden: bool,
-) -> PartitionLagRow<'a> {
-    let members = kafka.map(|kafka| kafka.live_members);
-    let (reason, until, mut explanation) = match lag.reason {
+    reason: LagReason,
+    last_poll: Option<Micros>,
+) -> Cause {
+    let members = api.kafka_group(name.tenant, &name.group).map(|kafka| kafka.live_members);
+    let is_hidden = members.is_some()
+        && api.hidden_from_kafka(name.tenant, &name.queue, &name.partition).is_some();
+    let has_kafka_members = members.is_some_and(|members| members > 0);
+    let (reason, until, explanation) = match reason {
         LagReason::Leased(at) => {
             (Reason::Leased, Some(at), format!("Leased by a consumer until {}.", time(at)))
         }
@@ -210,7 +219,7 @@ fn row<'a>(
             let text = "Kafka clients cannot see this partition, because its name is not one of the topic's partition numbers.";
             (Reason::NoConsumer, None, text.to_owned())
         }
-        _ if members.is_some_and(|members| members > 0) => {
+        _ if has_kafka_members => {
             let text = "The Kafka group has live members, but has not committed these messages.";
             (Reason::Ready, None, text.to_owned())
         }
@@ -218,20 +227,36 @@ fn row<'a>(
             (Reason::NoConsumer, None, "The Kafka group has no live members.".to_owned())
         }
         LagReason::NoConsumer => {
-            let since = lag.last_poll.at.map_or("the leader started".to_owned(), time);
+            let since = last_poll.map_or("the leader started".to_owned(), time);
             (Reason::NoConsumer, None, format!("No consumer has polled for it since {since}."))
         }
-        _ => {
-            let reason = if lag.redeliveries > 0 { Reason::Redelivered } else { Reason::Ready };
-            (reason, None, "Ready for the group's next pop.".to_owned())
-        }
+        _ => (Reason::Ready, None, "Ready for the group's next pop.".to_owned()),
     };
-    match lag.redeliveries {
-        0 => {}
-        1 => explanation.push_str(" Redelivered once."),
-        // Writing to a string cannot fail.
-        count => write!(explanation, " Redelivered {count} times.").unwrap_or_default(),
+    Cause { reason, until, explanation, has_kafka_members }
+}
+
+/// A sentence to append, such as " Failed 3 times."; empty for a count of 0.
+pub(crate) fn repeated(what: &str, count: u32) -> String {
+    match count {
+        0 => String::new(),
+        1 => format!(" {what} once."),
+        _ => format!(" {what} {count} times."),
     }
+}
+
+/// The same for the deliveries that a key delay or a wait for room has ended.
+pub(crate) fn delays(count: u32, last: Option<&Failure>) -> String {
+    let is_for_room = last.is_some_and(|failure| failure.waits_for_room);
+    repeated(if is_for_room { "Waited for room" } else { "Its key was delayed" }, count)
+}
+
+fn row<'a>(lag: &'a PartitionLag, status: &CursorStatus, cause: Cause) -> PartitionLagRow<'a> {
+    let Cause { mut reason, until, mut explanation, has_kafka_members } = cause;
+    if lag.redeliveries > 0 && matches!(reason, Reason::Ready) && !has_kafka_members {
+        reason = Reason::Redelivered;
+    }
+    explanation += &repeated("Redelivered", lag.redeliveries.saturating_sub(status.key_delays));
+    explanation += &delays(status.key_delays, status.failure.as_ref());
     PartitionLagRow {
         queue: &lag.queue,
         consumer_group: &lag.group,
@@ -282,7 +307,7 @@ fn pause(status: &CursorStatus) -> String {
     format!("{subject} has been paused since {}.", time(*since))
 }
 
-fn time(at: Micros) -> String {
+pub(crate) fn time(at: Micros) -> String {
     let mut text = Vec::new();
     queen_time::iso0(&mut text, at);
     String::from_utf8_lossy(&text).into_owned()
@@ -306,6 +331,7 @@ pub(crate) struct PartitionLagRow<'a> {
     pub(crate) reason: Reason,
     #[schema(required)]
     pub(crate) until: Option<TimeMicros>,
+    /// All deliveries after the first, including those after `keyDelays`.
     redeliveries: u32,
     #[schema(required)]
     last_polled_at: Option<TimeMicros>,

@@ -11,6 +11,7 @@ mod depth;
 mod group_reads;
 mod health;
 mod history;
+mod jobs;
 mod keys;
 mod metrics;
 mod overview;
@@ -19,5 +20,5 @@ mod status;
 mod usage;
 
 queen_http_core::routes_of! {
-    pub mod activity, analytics, analytics::backlog, analytics::findings, analytics::queues, analytics::workload, depth, group_reads, health, history, keys, metrics, overview, settings, status, usage,
+    pub mod activity, analytics, analytics::backlog, analytics::findings, analytics::queues, analytics::workload, depth, group_reads, health, history, jobs, keys, metrics, overview, settings, status, usage,
 }

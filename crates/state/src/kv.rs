@@ -217,6 +217,14 @@ impl KvTable {
         self.spaces.get(number as usize)?.as_ref()
     }
 
+    /// A tenant's namespaces by name, each with the number of its rows.
+    pub(crate) fn namespaces(&self, tenant: Tenant) -> impl Iterator<Item = (&str, u64)> + '_ {
+        self.names.get(&tenant).into_iter().flatten().filter_map(|(name, number)| {
+            let space = self.space(*number)?;
+            Some((&**name, space.rows.len() as u64))
+        })
+    }
+
     fn space_named(&self, tenant: Tenant, namespace: &str) -> Option<&Space> {
         self.space(self.number(tenant, namespace)?)
     }
@@ -483,11 +491,7 @@ impl State {
 
     /// The namespaces of a tenant with the number of their keys, in the order of their names.
     pub fn kv_namespaces(&self, tenant: Tenant) -> impl Iterator<Item = (&str, u64)> + '_ {
-        let names = self.kv.names.get(&tenant);
-        names.into_iter().flatten().filter_map(|(name, number)| {
-            let space = self.kv.space(*number)?;
-            Some((&**name, space.rows.len() as u64))
-        })
+        self.kv.namespaces(tenant)
     }
 
     /// When the first key expires.

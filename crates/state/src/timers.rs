@@ -176,6 +176,11 @@ impl State {
         self.timers.rows_from(tenant, queue, from).filter_map(StoredTimer::of)
     }
 
+    /// The queues that a tenant has timers for, each with their number. They need not exist.
+    pub fn timer_queues(&self, tenant: Tenant) -> impl Iterator<Item = (&str, u64)> + '_ {
+        self.timers.namespaces(tenant)
+    }
+
     /// When the first timer is due.
     pub fn first_timer(&self) -> Option<Micros> {
         self.timers.first_expiry()

@@ -1,11 +1,12 @@
 //! Reads what stops deliveries: failures, holds, pauses and the holders of leases.
 
-use queen_api::{CursorName, CursorStatus, HeldGroup, Pause, StopQuery};
+use queen_api::{Attempts, CursorName, CursorStatus, HeldGroup, Pause, StopQuery};
 use queen_model::PauseScope;
 use queen_record::ids::{Offset, PartitionId};
-use queen_state::{Group, Queue, State};
+use queen_state::{Cursor, Group, Queue, State};
 
 use crate::Views;
+use crate::walk::At;
 
 /// `None` if the queue or the partition does not exist.
 pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
@@ -27,7 +28,47 @@ pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
     status.holder = lease.and(cursor.holder()).cloned();
     status.expired_leases = progress.expired_leases(first, now);
     status.retry_at = progress.not_before(first).filter(|at| *at > now);
+    status.failures = status.offset.map_or(0, |offset| failures_of(cursor, offset));
+    status.key_delays = key_delays(cursor, state.partition(id)?.log_start());
     Some(status)
+}
+
+/// The `failed` acks of a message that the cursor has not passed.
+fn failures_of(cursor: &Cursor, offset: Offset) -> u32 {
+    match cursor.failures() {
+        Some(failures) => failures.counts.of(offset),
+        // Cluster version 7 has one count, for the next message.
+        None if offset == cursor.wanted() => cursor.retries(),
+        None => 0,
+    }
+}
+
+/// The part of [`Cursor::deliveries_from`] that a key delay or a wait for room has ended.
+fn key_delays(cursor: &Cursor, from: Offset) -> u32 {
+    let retry = cursor.retry_state();
+    if retry.delayed >= cursor.wanted().max(from) { retry.delays } else { 0 }
+}
+
+/// What a cursor knows of a message that it has not passed. `worker` took its last lease.
+pub(crate) fn attempts(at: At<'_>, group: &Group, offset: Offset) -> Attempts {
+    let mut attempts = Attempts::default();
+    let Some(cursor) = at.state.cursor(at.id, group.number) else { return attempts };
+    let log = at.state.group_log(&group.name, (at.id, at.row));
+    let progress = log.progress(Some(cursor), cursor.committed);
+    attempts.failures = failures_of(cursor, offset);
+    attempts.last_failure = progress.failure(offset).filter(|it| it.offset == offset).cloned();
+    attempts.worker = cursor.holder().cloned();
+    // A conflating group counts at the start of the span that its newest delivery stands for.
+    let (counted, from) = if group.conflates() {
+        (log.blocker(&progress, true), at.row.log_start())
+    } else {
+        (Some(log.first(cursor.wanted())), offset)
+    };
+    if counted == Some(offset) {
+        attempts.deliveries = Some(cursor.deliveries_from(from)).filter(|count| *count > 0);
+        attempts.key_delays = key_delays(cursor, from);
+    }
+    attempts
 }
 
 /// Whether a message that was just leased should be processed alone, so that a crash counts against no other message.

@@ -11,6 +11,7 @@ use queen_record::ids::{LogId, Micros, Offset, PartitionId, Tenant};
 use queen_state::{Group, LetterEntry};
 
 use super::backlog::{self, Backlogs};
+use super::control::attempts;
 use super::partition_ids::numbered;
 use super::status::Tally;
 use super::stored::{self, Shown};
@@ -118,11 +119,15 @@ fn report(
         retries: letter.map_or(0, |entry| entry.header().retries),
         groups: groups.iter().map(|report| report.group.clone()).collect(),
     });
-    Some((MessageReport::new(detail, status, groups), letter.cloned()))
+    let mut report = MessageReport::new(detail, status, groups);
+    if letter.is_none() {
+        report.detail.retries = report.live_failures();
+    }
+    Some((report, letter.cloned()))
 }
 
 /// `None` if the group does not read the partition.
-fn group_report(
+pub(crate) fn group_report(
     backlogs: Backlogs<'_>,
     group: &Group,
     versions: &[(Offset, Micros)],
@@ -145,5 +150,10 @@ fn group_report(
     };
     let mut report = GroupReport::new(cursor, offset, status);
     report.skip_reason = skip_reason;
+    if matches!(status, DeliveryStatus::Pending | DeliveryStatus::Processing) {
+        let mut attempts = attempts(backlogs.at, group, offset);
+        attempts.worker.take_if(|_| status == DeliveryStatus::Pending);
+        report.attempts = Some(attempts);
+    }
     Some(report)
 }

@@ -6,14 +6,15 @@ use queen_api::{
     OffsetQuery, Overview, PartitionLag, PartitionRef, QueueDepth, QueueDetail, QueueTotals,
     SearchHits, SearchRequest,
 };
-use queen_api::{DescribedMessage, MessageList, MessageReport};
+use queen_api::{DescribedMessage, JobPage, JobQuery, MessageList, MessageReport};
+use queen_model::Partitions;
 use queen_record::ids::Tenant;
 
 use super::Scoped;
 use super::manage::letters_of;
 use crate::Action::Read;
 use crate::Error;
-use crate::grants::Resource;
+use crate::grants::{Names, Resource};
 
 impl<A: Api> Scoped<'_, A> {
     /// Needs `read` on the whole queue.
@@ -93,6 +94,24 @@ impl<A: Api> Scoped<'_, A> {
         Ok(self.api.find_messages(request).await?)
     }
 
+    /// Needs `read` on what the query names. Of the rest, it searches what the caller may read.
+    pub async fn find_job(self, mut query: JobQuery) -> Result<JobPage, Error> {
+        let named = Resource {
+            queue: query.queue.as_deref().map_or(Names::Irrelevant, Names::One),
+            partition: Names::Irrelevant,
+            group: query.group.as_deref().map_or(Names::Irrelevant, Names::One),
+        };
+        if query.scope != Partitions::All {
+            self.require_in(Read, Resource { partition: Names::All, ..named }, &query.scope)?;
+        } else if query.queue.is_some() || query.group.is_some() {
+            self.require(Read, named)?;
+        }
+        if let Some(grants) = self.grants {
+            query.filter = Some(grants.clone());
+        }
+        Ok(self.api.find_job(query).await?)
+    }
+
     /// Needs `read` on the partition, and shows only the groups that the caller may read.
     pub async fn message_report(
         self,
@@ -107,14 +126,16 @@ impl<A: Api> Scoped<'_, A> {
             return Ok(None);
         }
         let mut found = self.api.message_report(tenant, partition, transaction_id).await?;
-        if let Some(MessageReport { detail, groups: reports, .. }) = &mut found {
-            let DescribedMessage { queue, partition, groups, error, retries, .. } = detail;
+        if let Some(report) = &mut found {
+            let MessageReport { detail, groups: reports, .. } = report;
+            let DescribedMessage { queue, partition, groups, .. } = detail;
             let resource = Resource::partition(queue, partition);
             reports.retain(|report| self.allows(Read, resource.group(&report.group.name)));
             groups.retain(|group| self.allows(Read, resource.group(&group.name)));
             // These are from the dead letter of any group.
             if !self.allows(Read, resource.groups(None)) {
-                (*error, *retries) = (None, 0);
+                report.detail.error = None;
+                report.detail.retries = report.live_failures();
             }
         }
         Ok(found)

@@ -100,8 +100,7 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     fn check_timer_key(self, action: Action, queue: &str, key: &str) -> Result<(), Forbidden> {
-        let owner = key.rsplit_once('/').map(|(partition, _)| partition);
-        if self.allows(action, Resource::filtered(Some(queue), owner)) {
+        if self.allows(action, Resource::timer_key(queue, key)) {
             return Ok(());
         }
         self.require(action, Resource { partition: Names::Irrelevant, ..Resource::queue(queue) })?;

@@ -182,6 +182,11 @@ impl Reads for Broker {
         service.read(move |data| views::list_dead_letters_in(&data.views, &query, &scope)).await
     }
 
+    async fn find_job(&self, query: queen_api::JobQuery) -> Result<queen_api::JobPage, CallError> {
+        self.shared.renew_reached_limits(Some(query.tenant), query.queue.clone()).await?;
+        self.shared.service.read(move |data| views::find_job(&data.views, &query)).await
+    }
+
     async fn message_report(
         &self,
         tenant: Tenant,

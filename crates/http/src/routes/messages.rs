@@ -97,7 +97,7 @@ fn group_row(report: &GroupReport, blocker: Blocker) -> MessageGroupRow<'_> {
         committed: report.group.committed,
         consumed: report.group.consumed,
         lease_expires_at: report.group.lease_expires.map(TimeMicros),
-        blocker,
+        blocker: blocker.with_counts(report.attempts.as_ref()),
     }
 }
 
@@ -125,6 +125,7 @@ pub(crate) struct MessageResponse<'a> {
     status: MessageStatus,
     #[schema(required)]
     error_message: Option<&'a str>,
+    /// That of its dead letter. Without one, the most `failed` acks of an unfinished group.
     retry_count: u32,
     is_encrypted: bool,
     queue_config: Options,

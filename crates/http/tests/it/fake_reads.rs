@@ -83,6 +83,7 @@ impl Reads for Fake {
         [async] keys(KeyQuery) -> Called<KeyPage> = Err(CallError::Internal("the fake has no keys".to_owned()));
         [async] keys_in(Selection) -> Called<Limited<Vec<String>>> = Ok(Limited { value: Vec::new(), truncated: false });
         [async] consumed_in(Selection, String, Option<Micros>) -> Called<Option<u64>> = Ok(None);
+        [async] find_job(queen_api::JobQuery) -> Called<queen_api::JobPage> = Ok(queen_api::JobPage::default());
         [async] outcomes(Tenant, Vec<OutcomeQuery>) -> Called<Vec<Option<Uncompleted>>> = Ok(Vec::new());
         [] foreign_backups() -> u64 = 0;
         [] last_backup() -> Option<Micros> = None;

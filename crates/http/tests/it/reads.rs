@@ -151,7 +151,8 @@ async fn a_message_with_its_groups() {
         answer["consumerGroups"],
         json!([{"name":QUEUE_MODE,"committed":1,"consumed":true,"leaseExpiresAt":null,
             "status":"completed","skipReason":null,"offset":answer["offset"],
-            "held":false,"paused":false,"lastError":null,"leaseHolder":null}])
+            "held":false,"paused":false,"lastError":null,"leaseHolder":null,
+            "failures":0,"keyDelays":0}])
     );
     assert_eq!(answer["mode"], json!({"hasQueueMode":true,"busGroupsCount":0,"type":"queue"}));
     assert_eq!((&answer["status"], &answer["queuePath"]), (&json!("completed"), &json!("q/p")));

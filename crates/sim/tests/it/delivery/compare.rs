@@ -9,8 +9,24 @@ use super::model::{GROUPS, Key, Letter, Next, PARTITIONS, Presence, keys};
 use super::world::{QUEUE, World};
 
 /// The node's times are a few rounds after the step's.
-fn is_near(found: Micros, expected: i64) -> bool {
+pub(super) fn is_near(found: Micros, expected: i64) -> bool {
     (0..500).contains(&(found.0 - expected))
+}
+
+pub(super) fn explains(reason: LagReason, next: &Next) -> bool {
+    match (reason, next) {
+        (LagReason::Leased(found), Next::Leased(time))
+        | (LagReason::Backoff(found), Next::Backoff(time))
+        | (LagReason::WaitingForRoom(found), Next::WaitingForRoom(time))
+        | (LagReason::Delayed(found), Next::Delayed(time)) => is_near(found, *time),
+        (LagReason::Held, Next::Held)
+        | (LagReason::Paused, Next::Paused)
+        | (LagReason::OpenTransaction(_), Next::Uncommitted)
+        | (LagReason::Ready | LagReason::NoConsumer, Next::Ready(_))
+        // `check_reasons` compares the limit.
+        | (LagReason::Limited(_), Next::Ready(_) | Next::Backoff(_) | Next::WaitingForRoom(_)) => true,
+        _ => false,
+    }
 }
 
 impl World {
@@ -62,7 +78,7 @@ impl World {
         let Some(id) = self.id_of(key.1) else { return Ok(()) };
         let (state, model) = (self.node.state(), &self.model);
         let (queue, row) = (state.queue(self.tenant, QUEUE).unwrap(), state.partition(id).unwrap());
-        let (group, reader) = (queue.group(GROUPS[key.0].name).unwrap(), model.reader(key));
+        let group = queue.group(GROUPS[key.0].name).unwrap();
         let messages =
             model.partitions[key.1].messages.iter().enumerate().skip(model.partitions[key.1].start);
         let cancelled = &model.partitions[key.1].cancelled;
@@ -82,44 +98,53 @@ impl World {
                 (Offset(offset as u64), created),
                 self.node.now(),
             );
-            let (slot, life) = (&reader.slots[offset], model.groups[key.0].life);
-            let is_leased =
-                reader.progress.lease.as_ref().is_some_and(|it| it.messages.contains(&offset));
-            if cancelled.contains(&offset) {
-                // What the group had done with it before may still show.
-                let is_shown =
-                    found.0 == Status::Cancelled || found.1 == Some(SkipReason::OtherGroup);
-                let is_open = matches!(found.0, Status::Pending | Status::Processing);
-                let is_kept = reader.closed_at_cancel.get(&offset).is_some_and(|was_received| {
-                    found.0 != Status::Completed || *was_received || reader.was_positioned
-                });
-                check!(
-                    is_shown || !is_open && is_kept,
-                    "{key:?}: the cancelled {offset} is {found:?}"
-                );
-                continue;
-            }
-            let expected = match slot.status {
-                _ if !model.receives(key, offset) => (Status::Skipped, None),
-                Status::Pending if is_leased => (Status::Processing, None),
-                Status::Pending => (Status::Pending, None),
-                _ if model.letters.contains(&Letter { key, offset, life }) => {
-                    (Status::DeadLetter, None)
-                }
-                status => (status, slot.skipped.filter(|it| *it == SkipReason::Conflated)),
-            };
-            let is_settled = !matches!(expected.0, Status::Pending | Status::Processing);
-            // A cursor keeps a limited number of reasons, and none for a committed position.
-            let is_forgotten = found.0 == Status::Unknown
-                || reader.was_positioned
-                    && (found.1 == Some(SkipReason::BeforeStart)
-                        || !model.receives(key, offset) && found.0 == Status::Completed);
-            let is_same = found.0 == expected.0 && expected.1.is_none_or(|it| found.1 == Some(it));
-            check!(
-                is_same || is_settled && is_forgotten,
-                "{key:?}: {offset} is {found:?}, expected {expected:?}"
-            );
+            self.compare_status(key, offset, found)?;
         }
+        Ok(())
+    }
+
+    pub(super) fn compare_status(
+        &self,
+        key: Key,
+        offset: usize,
+        found: (Status, Option<SkipReason>),
+    ) -> Result<(), String> {
+        let model = &self.model;
+        let reader = model.reader(key);
+        let cancelled = &model.partitions[key.1].cancelled;
+        let (slot, life) = (&reader.slots[offset], model.groups[key.0].life);
+        let is_leased =
+            reader.progress.lease.as_ref().is_some_and(|it| it.messages.contains(&offset));
+        if cancelled.contains(&offset) {
+            // What the group had done with it before may still show.
+            let is_shown = found.0 == Status::Cancelled || found.1 == Some(SkipReason::OtherGroup);
+            let is_open = matches!(found.0, Status::Pending | Status::Processing);
+            let is_kept = reader.closed_at_cancel.get(&offset).is_some_and(|was_received| {
+                found.0 != Status::Completed || *was_received || reader.was_positioned
+            });
+            check!(is_shown || !is_open && is_kept, "{key:?}: the cancelled {offset} is {found:?}");
+            return Ok(());
+        }
+        let expected = match slot.status {
+            _ if !model.receives(key, offset) => (Status::Skipped, None),
+            Status::Pending if is_leased => (Status::Processing, None),
+            Status::Pending => (Status::Pending, None),
+            _ if model.letters.contains(&Letter { key, offset, life }) => {
+                (Status::DeadLetter, None)
+            }
+            status => (status, slot.skipped.filter(|it| *it == SkipReason::Conflated)),
+        };
+        let is_settled = !matches!(expected.0, Status::Pending | Status::Processing);
+        // A cursor keeps a limited number of reasons, and none for a committed position.
+        let is_forgotten = found.0 == Status::Unknown
+            || reader.was_positioned
+                && (found.1 == Some(SkipReason::BeforeStart)
+                    || !model.receives(key, offset) && found.0 == Status::Completed);
+        let is_same = found.0 == expected.0 && expected.1.is_none_or(|it| found.1 == Some(it));
+        check!(
+            is_same || is_settled && is_forgotten,
+            "{key:?}: {offset} is {found:?}, expected {expected:?}"
+        );
         Ok(())
     }
 
@@ -130,19 +155,7 @@ impl World {
             "{key:?} has {row:?}, expected {pending:?}"
         );
         let Some(row) = row else { return Ok(()) };
-        let agrees = match (row.reason, &next) {
-            (LagReason::Leased(found), Next::Leased(time))
-            | (LagReason::Backoff(found), Next::Backoff(time))
-            | (LagReason::WaitingForRoom(found), Next::WaitingForRoom(time))
-            | (LagReason::Delayed(found), Next::Delayed(time)) => is_near(found, *time),
-            (LagReason::Held, Next::Held)
-            | (LagReason::Paused, Next::Paused)
-            | (LagReason::OpenTransaction(_), Next::Uncommitted)
-            | (LagReason::Ready | LagReason::NoConsumer, Next::Ready(_))
-            // `check_reasons` compares the limit.
-            | (LagReason::Limited(_), Next::Ready(_) | Next::Backoff(_) | Next::WaitingForRoom(_)) => true,
-            _ => false,
-        };
+        let agrees = explains(row.reason, &next);
         check!(agrees, "{key:?} waits for {:?}, expected {next:?}", row.reason);
         let name = CursorName::new(self.tenant, QUEUE, PARTITIONS[key.1], GROUPS[key.0].name);
         let shown = queen_views::cursor_status(&self.node.views, &name).and_then(|it| it.offset);

@@ -19,8 +19,8 @@ const SLACK_BYTES: u64 = 64;
 
 #[derive(Clone, Debug)]
 pub(super) struct Timer {
-    partition: usize,
-    due: i64,
+    pub(super) partition: usize,
+    pub(super) due: i64,
     is_recurring: bool,
     message: Message,
     /// Its payload and its headers.
@@ -29,7 +29,7 @@ pub(super) struct Timer {
 
 impl Timer {
     /// The transactionId of its next message.
-    fn id(&self) -> String {
+    pub(super) fn id(&self) -> String {
         if self.is_recurring {
             queen_time::occurrence_id(&self.message.id, Micros(self.due))
         } else {

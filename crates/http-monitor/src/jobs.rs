@@ -1,0 +1,218 @@
+//! `GET /api/v1/jobs`. The leader serves it, because only it sees pops and reached limits.
+
+mod groups;
+mod timeline;
+
+use std::borrow::Cow;
+
+use queen_access::Scoped;
+use queen_api::{Api, DuplicateOf, JobCursor, JobMatch, JobQuery, QUEUE_MODE, build};
+use queen_http_core::call::Call;
+use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::scope::{Purpose, ScopeFields, ScopeParameters};
+use queen_http_core::shared::{MessageStatus, shown_status};
+use queen_http_core::wire::{ErrorResponse, Id, TimeMicros};
+use queen_http_core::{routes, warning};
+use queen_record::ids::PartitionId;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::activity::time;
+use groups::JobGroupRow;
+use timeline::JobEventRow;
+
+routes! {
+    find().await {
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: HeavyRead,
+    }
+}
+
+/// Look up a job.
+///
+/// Lists every timer, message and dead letter with an ID, with its [state](jobs.md) for each
+/// consumer group and its timeline. If there is none, the job was never pushed or is no longer
+/// stored. A token with grants gets the queues, partitions and groups that it may read.
+///
+/// One request scans at most 262,144 messages or 4,096 partitions, so it can return no matches
+/// although more follow. Repeat it with `cursor` until `nextCursor` is null. The sum of `scanned`
+/// divided by `total`, which only the first response has, is the progress.
+#[utoipa::path(
+    get, path = "/api/v1/jobs", tag = "messages", operation_id = "Job",
+    params(
+        ("transactionId" = String, Query, description = "Exact transaction ID, or the `txn` of a timer"),
+        ("queue" = Option<String>, Query, description = "Filter by queue"),
+        ScopeParameters,
+        ("consumerGroup" = Option<String>, Query, description = "Filter by consumer group"),
+        ("cursor" = Option<String>, Query, description = "`nextCursor` of the previous response"),
+    ),
+    responses(
+        (status = 200, body = JobsResponse<'static>, description = "The matches of one step"),
+        (status = 400, body = ErrorResponse, description = "`transactionId` is missing, or a parameter is invalid"),
+        (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
+    ),
+)]
+async fn find<A: Api>(call: &Call<'_, A>) -> Handled {
+    let owned = |name| call.query.filled(name).map(|text| text.map(Cow::into_owned));
+    let mut query = build!(JobQuery {
+        tenant: call.tenant,
+        transaction_id: owned("transactionId")?
+            .ok_or_else(|| ApiError::bad_request("transactionId is required"))?,
+        queue: owned("queue")?,
+        group: owned("consumerGroup")?,
+        cursor: owned("cursor")?.as_deref().map(parse_cursor).transpose()?,
+    });
+    let names = (query.queue.as_deref(), query.group.as_deref());
+    query.scope = ScopeFields::of_query(call)?.resolve(call, names, Purpose::Read)?;
+    let api = call.api()?;
+    let page = api.find_job(query.clone()).await?;
+    let jobs = page.jobs.iter().map(|job| row(api, &query, job)).collect::<Result<_, _>>()?;
+    call.respond(&JobsResponse {
+        jobs,
+        scanned: page.scanned,
+        total: page.total,
+        next_cursor: page.next.as_ref().map(cursor_text),
+    })
+    .await
+}
+
+/// JSON, because a queue's name and a timer's key can contain any separator.
+fn cursor_text(cursor: &JobCursor) -> String {
+    let JobCursor { queue, timer, partition, below, has_matched, .. } = cursor;
+    serde_json::json!([queue, timer, partition.0, below, has_matched]).to_string()
+}
+
+fn parse_cursor(text: &str) -> Result<JobCursor, ApiError> {
+    let (queue, timer, partition, below, has_matched) =
+        serde_json::from_str(text).map_err(|_| {
+            let text = warning::quoted(text);
+            ApiError::bad_request(format!("invalid cursor {text}: use the previous nextCursor"))
+        })?;
+    Ok(build!(JobCursor { queue, timer, partition: PartitionId(partition), below, has_matched }))
+}
+
+fn row<'a, A: Api>(
+    api: Scoped<'_, A>,
+    query: &'a JobQuery,
+    job: &'a JobMatch,
+) -> Result<JobRow<'a>, ApiError> {
+    let timer = job.timer.as_ref();
+    let (source, status) = match job.status {
+        Some(status) => (Source::Message, Status::Message(shown_status(status))),
+        None if timer.is_some() => (Source::Timer, Status::Absent(Absent::Scheduled)),
+        None if job.dead_letters.is_empty() => (Source::History, Status::Absent(Absent::NotStored)),
+        None => (Source::DeadLetter, Status::Message(MessageStatus::DeadLetter)),
+    };
+    Ok(JobRow {
+        queue: &job.queue,
+        partition: &job.partition,
+        partition_id: job.partition_uuid.map(Id),
+        transaction_id: timer.map_or(&query.transaction_id, |timer| &timer.transaction_id),
+        source,
+        status,
+        explanation: explanation(job),
+        offset: job.offset.map(|offset| offset.0),
+        created_at: job.created.map(TimeMicros),
+        scheduled_for: timer.map(|timer| TimeMicros(timer.due)),
+        timer_key: timer.and_then(|timer| timer.key.as_deref()),
+        warning: timer.and_then(|timer| timer.duplicate_of).map(duplicate_warning),
+        groups: groups::rows(api, query.tenant, job),
+        timeline: job.timeline.iter().map(timeline::row).collect::<Result<_, _>>()?,
+        timeline_enabled: job.records_events,
+    })
+}
+
+fn explanation(job: &JobMatch) -> String {
+    match (&job.timer, job.replay_for.as_deref()) {
+        (Some(timer), _) => format!("Scheduled for {}.", time(timer.due)),
+        _ if job.status.is_none() => "The message is no longer stored.".to_owned(),
+        (_, Some(QUEUE_MODE)) => "A replay for the consumers without a group.".to_owned(),
+        (_, Some(group)) => format!("A replay for the group {group}."),
+        _ if job.groups.is_empty() => {
+            "No consumer group in this lookup reads its partition.".to_owned()
+        }
+        _ => String::new(),
+    }
+}
+
+fn duplicate_warning(original: DuplicateOf) -> String {
+    let cause = match original {
+        DuplicateOf::Message(at) => format!("a message with its ID was pushed at {}", time(at)),
+        DuplicateOf::Timer(at) => format!("another timer pushes its ID at {}", time(at)),
+        _ => {
+            return "The partition has too many recent messages to tell whether deduplication \
+                    drops this timer's message."
+                .to_owned();
+        }
+    };
+    format!(
+        "Deduplication will drop this timer's message: {cause}. If it is another job, schedule it \
+         with another ID."
+    )
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct JobsResponse<'a> {
+    jobs: Vec<JobRow<'a>>,
+    scanned: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    total: Option<u64>,
+    #[schema(required)]
+    next_cursor: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct JobRow<'a> {
+    queue: &'a str,
+    partition: &'a str,
+    #[schema(required)]
+    partition_id: Option<Id>,
+    transaction_id: &'a str,
+    #[schema(inline)]
+    source: Source,
+    /// A message status, `scheduled` or `not_stored`.
+    #[schema(value_type = String)]
+    status: Status,
+    explanation: String,
+    #[schema(required)]
+    offset: Option<u64>,
+    #[schema(required)]
+    created_at: Option<TimeMicros>,
+    #[schema(required)]
+    scheduled_for: Option<TimeMicros>,
+    #[schema(required)]
+    timer_key: Option<&'a str>,
+    /// Set if deduplication will drop a timer's message.
+    #[schema(required)]
+    warning: Option<String>,
+    groups: Vec<JobGroupRow<'a>>,
+    /// Oldest first. Only the partition's first match that is not a timer has it.
+    timeline: Vec<JobEventRow<'a>>,
+    /// The queue option `timeline`.
+    timeline_enabled: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum Source {
+    Message,
+    Timer,
+    DeadLetter,
+    History,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Status {
+    Message(MessageStatus),
+    Absent(Absent),
+}
+
+/// Why there is no message.
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Absent {
+    Scheduled,
+    NotStored,
+}

@@ -1,0 +1,206 @@
+//! The state of a job for each consumer group, with the sentences that every client shows.
+
+use queen_access::Scoped;
+use queen_api::{
+    Api, Attempts, CursorName, DeliveryStatus, GroupReport, JobDeadLetter, JobMatch, SkipReason,
+};
+use queen_http_core::shared::{MessageStatus, shown_status};
+use queen_http_core::wire::{Id, TimeMicros};
+use queen_record::ids::{Micros, Tenant};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::activity::{Cause, Reason, cause, delays, repeated, time};
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct JobGroupRow<'a> {
+    name: &'a str,
+    status: MessageStatus,
+    #[schema(required)]
+    skip_reason: Option<&'static str>,
+    #[schema(inline)]
+    state: State,
+    explanation: String,
+    /// The group's unfinished messages before this one in the partition.
+    #[schema(required)]
+    ahead: Option<u64>,
+    /// Why the first of them waits, or else this one: a `reason` of the partition lag.
+    #[schema(required, value_type = Option<String>)]
+    reason: Option<Reason>,
+    /// The end of that wait, or of the lease.
+    #[schema(required)]
+    until: Option<TimeMicros>,
+    #[schema(required)]
+    worker: Option<&'a str>,
+    /// The `failed` acks so far. Null once the job has ended.
+    #[schema(required)]
+    failures: Option<u32>,
+    /// All deliveries so far. They are counted only for the first message of a batch.
+    #[schema(required)]
+    deliveries: Option<u32>,
+    /// The deliveries that a key delay or a wait for room has ended.
+    #[schema(required)]
+    key_delays: Option<u32>,
+    #[schema(required)]
+    last_error: Option<JobError<'a>>,
+    #[schema(required)]
+    dead_letter_id: Option<Id>,
+    /// That of the dead letter.
+    #[schema(required)]
+    retry_count: Option<u32>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct JobError<'a> {
+    /// At most 1,024 bytes.
+    error: &'a str,
+    /// Null for a dead letter.
+    #[schema(required)]
+    attempt: Option<u32>,
+    at: TimeMicros,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum State {
+    Scheduled,
+    Waiting,
+    Running,
+    Retrying,
+    Held,
+    Ended,
+}
+
+/// One row for each dead letter, and one for each group with another status.
+pub(super) fn rows<'a, A: Api>(
+    api: Scoped<'_, A>,
+    tenant: Tenant,
+    job: &'a JobMatch,
+) -> Vec<JobGroupRow<'a>> {
+    let has_letter = |report: &GroupReport| {
+        report.status == DeliveryStatus::DeadLetter
+            && job.dead_letters.iter().any(|letter| letter.group == report.group.name)
+    };
+    let mut rows = Vec::new();
+    for report in job.groups.iter().filter(|report| !has_letter(report)) {
+        let mut row = JobGroupRow::ended(&report.group.name, report.status, report.skip_reason);
+        if let Some(attempts) = &report.attempts {
+            if let Some(wait) = &report.wait {
+                let name = CursorName::new(tenant, &job.queue, &job.partition, row.name);
+                let status = api.cursor_status(&name).unwrap_or_default();
+                let cause = cause(api, &name, &status, wait.reason, wait.last_poll.at);
+                row.set_waiting(wait.ahead, cause, attempts);
+            } else {
+                row.set_running(attempts.worker.as_deref(), report.group.lease_expires);
+            }
+            row.add_attempts(attempts);
+        }
+        rows.push(row);
+    }
+    rows.extend(job.dead_letters.iter().rev().map(JobGroupRow::of_dead_letter));
+    rows.sort_by_key(|row| row.name);
+    rows
+}
+
+impl<'a> JobGroupRow<'a> {
+    fn ended(name: &'a str, status: DeliveryStatus, skip: Option<SkipReason>) -> Self {
+        Self {
+            name,
+            status: shown_status(status),
+            skip_reason: skip.map(SkipReason::code),
+            state: State::Ended,
+            explanation: ending(status, skip).to_owned(),
+            ahead: None,
+            reason: None,
+            until: None,
+            worker: None,
+            failures: None,
+            deliveries: None,
+            key_delays: None,
+            last_error: None,
+            dead_letter_id: None,
+            retry_count: None,
+        }
+    }
+
+    fn of_dead_letter(letter: &'a JobDeadLetter) -> Self {
+        let JobDeadLetter { id, group, error, retries, at, .. } = letter;
+        let retried = repeated("Retried", *retries);
+        Self {
+            explanation: format!(
+                "A dead letter since {}.{retried}{}",
+                time(*at),
+                last_error(error)
+            ),
+            last_error: Some(JobError { error, attempt: None, at: TimeMicros(*at) }),
+            dead_letter_id: Some(Id(*id)),
+            retry_count: Some(*retries),
+            ..Self::ended(group, DeliveryStatus::DeadLetter, None)
+        }
+    }
+
+    fn set_running(&mut self, worker: Option<&'a str>, expires: Option<Micros>) {
+        let on = worker.map(|worker| format!(" on {worker}")).unwrap_or_default();
+        let lease = expires.map(|at| format!(", with a lease until {}", time(at)));
+        self.state = State::Running;
+        self.explanation = format!("Running{on}{}.", lease.unwrap_or_default());
+        self.worker = worker;
+        self.until = expires.map(TimeMicros);
+    }
+
+    fn set_waiting(&mut self, ahead: u64, cause: Cause, attempts: &Attempts) {
+        let Cause { reason, until, explanation, .. } = cause;
+        self.state = match &attempts.last_failure {
+            Some(failure) if failure.is_held => State::Held,
+            Some(_) => State::Retrying,
+            None if attempts.failures > 0 || attempts.deliveries.is_some() => State::Retrying,
+            None if ahead == 0 && matches!(reason, Reason::Delayed) => State::Scheduled,
+            None => State::Waiting,
+        };
+        self.explanation = match ahead {
+            0 => explanation,
+            1 => format!("Waiting behind 1 message. That one: {explanation}"),
+            _ => format!("Waiting behind {ahead} messages. The first: {explanation}"),
+        };
+        self.ahead = Some(ahead);
+        self.reason = Some(reason);
+        self.until = until.map(TimeMicros);
+    }
+
+    fn add_attempts(&mut self, attempts: &'a Attempts) {
+        let failure = attempts.last_failure.as_ref();
+        self.explanation += &repeated("This job has failed", attempts.failures);
+        self.explanation += &delays(attempts.key_delays, failure);
+        self.explanation += &last_error(failure.map_or("", |failure| &failure.error));
+        self.failures = Some(attempts.failures);
+        self.deliveries = attempts.deliveries;
+        self.key_delays = Some(attempts.key_delays);
+        self.last_error = failure.map(|failure| JobError {
+            error: &failure.error,
+            attempt: Some(failure.attempt),
+            at: TimeMicros(failure.at),
+        });
+    }
+}
+
+fn last_error(error: &str) -> String {
+    if error.is_empty() { String::new() } else { format!(" Last error: {error}") }
+}
+
+fn ending(status: DeliveryStatus, skip: Option<SkipReason>) -> &'static str {
+    match (status, skip) {
+        (DeliveryStatus::Completed, _) => "Completed.",
+        (DeliveryStatus::DeadLetter, _) => "A dead letter.",
+        (DeliveryStatus::Replayed, _) => "Failed, and its dead letter was replayed.",
+        (DeliveryStatus::Purged, _) => "Failed, and its dead letter was deleted.",
+        (DeliveryStatus::Dropped, _) => "Dropped without a dead letter.",
+        (DeliveryStatus::Cancelled, _) => "Cancelled.",
+        (_, Some(SkipReason::BeforeStart)) => "Skipped: the group started after it.",
+        (_, Some(SkipReason::Seek)) => "Skipped: the group was moved past it.",
+        (_, Some(SkipReason::Conflated)) => "Skipped: a newer message took its place.",
+        (_, Some(SkipReason::Filtered)) => "Skipped: it does not match the group's filter.",
+        (DeliveryStatus::Skipped, _) => "Skipped.",
+        _ => "The group is past it, and how it ended is no longer stored.",
+    }
+}

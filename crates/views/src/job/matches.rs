@@ -1,0 +1,149 @@
+//! Describes one offset that has a job's ID: its status for each group, and its dead letters.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use queen_api::{
+    CallError, DeliveryStatus, GroupReport, JobDeadLetter, JobMatch, JobWait, LagReason, build,
+};
+use queen_record::ids::{Micros, Offset, Uuid};
+use queen_state::{Group, LetterEntry};
+
+use super::{Partition, Step};
+use crate::backlog::{self, Backlogs};
+use crate::message::group_report;
+use crate::reasons::{Head, Reasons};
+use crate::status::Tally;
+use crate::stored_letters::load_error;
+use crate::walk::{At, Target};
+
+/// Bytes that are shown of a dead letter's error.
+const ERROR_BYTES_MAX: usize = 1024;
+/// Dead letters that are shown of one message.
+const LETTERS_MAX: usize = 1000;
+
+/// When the next messages of a partition's groups were appended.
+type HeadTimes = BTreeMap<Offset, Micros>;
+
+impl Step<'_> {
+    /// `None` for a replay to a group that is not selected, and if the partition is gone.
+    /// `created` is known if the log has the hash of the message.
+    pub(super) fn describe(
+        &self,
+        target: &Target,
+        partition: &Partition,
+        position: i64,
+        created: Option<Micros>,
+    ) -> Result<Option<JobMatch>, CallError> {
+        let offset = u64::try_from(position).ok().map(Offset);
+        let times = self.head_times(target, partition)?;
+        let mut described = None;
+        // One hold, so that the statuses agree with the dead letters.
+        backlog::some(self.views, target, &[partition.id], |backlogs| {
+            let At { state, id, row, .. } = backlogs.at;
+            let mut found = build!(JobMatch { offset, ..partition.blank.clone() });
+            let letters = self.letters_at(backlogs.at, position);
+            let is_stored = |offset: &Offset| {
+                *offset >= row.log_start()
+                    && (!state.is_gap(id, *offset) || state.is_cancelled(id, *offset))
+            };
+            if let Some((offset, created)) = offset.filter(is_stored).zip(created) {
+                let replay = state.addressed_from(id, offset).next().filter(|it| it.0 == offset);
+                if let Some((_, group)) = replay {
+                    if !self.selects_group(&found.queue, &found.partition, group) {
+                        return;
+                    }
+                    found.replay_for = Some(group.to_owned());
+                }
+                found.created = Some(created);
+                found.groups = self.reports(backlogs, offset, created, &times);
+                let mut tally = Tally::default();
+                for report in &found.groups {
+                    tally.add(&report.group.name, (report.status, report.skip_reason));
+                }
+                found.status =
+                    Some(tally.status(state.is_cancelled(id, offset), !letters.is_empty()));
+                found.groups.retain(|it| replay.is_none_or(|(_, group)| group == it.group.name));
+            }
+            described = Some((found, letters));
+        })?;
+        let Some((mut found, letters)) = described else { return Ok(None) };
+        for entry in &letters {
+            let Some(error) = load_error(self.views, entry)? else { continue };
+            let (shown, _) = error.split_at(error.floor_char_boundary(ERROR_BYTES_MAX));
+            let letter = entry.header();
+            found.dead_letters.push(build!(JobDeadLetter {
+                id: letter.id,
+                group: entry.group().to_owned(),
+                error: shown.to_owned(),
+                retries: letter.retries,
+                at: letter.failed,
+            }));
+        }
+        Ok(Some(found))
+    }
+
+    fn letters_at(&self, at: At<'_>, position: i64) -> Vec<LetterEntry> {
+        let from = (at.id, position, Micros(i64::MIN), Uuid([0; 16]));
+        at.queue
+            .letter_entries_from(Bound::Included(from))
+            .take_while(|it| it.header().partition == at.id && it.header().offset == position)
+            .filter(|it| it.transaction() == self.hash)
+            .filter(|it| self.selects_group(&at.queue.name, at.name(), it.group()))
+            .take(LETTERS_MAX)
+            .cloned()
+            .collect()
+    }
+
+    fn groups<'s>(&self, at: At<'s>) -> impl Iterator<Item = &'s Group> {
+        at.queue.groups().filter(move |it| self.selects_group(&at.queue.name, at.name(), &it.name))
+    }
+
+    /// The delivery rule needs these times only in a queue with a delay.
+    fn head_times(&self, target: &Target, partition: &Partition) -> Result<HeadTimes, CallError> {
+        let has_delay = |at: At<'_>| {
+            at.queue.options.delayed_processing > 0 || at.queue.options.window_buffer > 0
+        };
+        let mut heads = BTreeSet::new();
+        if self.with(partition.id, has_delay) == Some(true) {
+            let now = self.views.clock.now();
+            backlog::some(self.views, target, &[partition.id], |backlogs| {
+                let left = self.groups(backlogs.at).filter_map(|it| backlogs.of_group(it, now));
+                heads.extend(left.map(|left| left.first));
+            })?;
+        }
+        let mut times = HeadTimes::new();
+        for head in heads {
+            times.extend(self.appended(partition, head)?.map(|time| (head, time)));
+        }
+        Ok(times)
+    }
+
+    fn reports(
+        &self,
+        backlogs: Backlogs<'_>,
+        offset: Offset,
+        created: Micros,
+        times: &HeadTimes,
+    ) -> Vec<GroupReport> {
+        let at = backlogs.at;
+        let now = self.views.clock.now();
+        let mut reasons = Reasons::new(now);
+        let report = |group: &Group| {
+            let mut report = group_report(backlogs, group, &[(offset, created)], now)?;
+            if report.status == DeliveryStatus::Pending {
+                let first = backlogs.of_group(group, now)?.first.min(offset);
+                let head = Head { appended: times.get(&first).copied(), ..Head::new(group, first) };
+                let last_poll = self.views.polls.last(at.queue, &group.name, Some(at.name()));
+                let reason = match reasons.of(self.views, at, head).reason {
+                    LagReason::Ready if !last_poll.is_polling => LagReason::NoConsumer,
+                    reason => reason,
+                };
+                let ahead = at.state.group_log(&group.name, (at.id, at.row)).count(first..offset);
+                report.wait = Some(JobWait::new(ahead, reason, last_poll));
+            }
+            Some(report)
+        };
+        self.groups(at).filter_map(report).collect()
+    }
+}

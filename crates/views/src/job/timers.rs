@@ -1,0 +1,137 @@
+//! The timers that will push a job, and whether deduplication will drop their messages.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use queen_api::{CallError, DuplicateOf, JobMatch, JobTimer, build};
+use queen_model::QueueOptions;
+use queen_record::hash::tx_hash;
+use queen_record::ids::{Micros, Offset};
+use queen_state::StoredTimer;
+
+use super::{MATCH_COST, Partition, ROWS_PER_HOLD, STEP, Step};
+use crate::walk::Target;
+
+/// The hashes that the timers of one step are compared with.
+const COMPARED_MAX: u64 = 4 * STEP;
+
+impl Step<'_> {
+    /// Returns the key to continue with if the step ends within the queue's timers.
+    pub(super) fn scan_timers(
+        &mut self,
+        queue: &str,
+        mut from: String,
+    ) -> Result<Option<String>, CallError> {
+        let mut found = Vec::new();
+        let rest = 'scan: loop {
+            let state = self.views.state.read();
+            let mut timers =
+                state.stored_timers_from(self.query.tenant, queue, Bound::Included(&from));
+            for timer in timers.by_ref().take(ROWS_PER_HOLD) {
+                let view = &timer.view;
+                if !self.may_read(queue, view.partition, None) {
+                    continue;
+                }
+                let filter = self.query.filter.as_ref();
+                let shows_key = filter.is_none_or(|it| it.may_read_timer_key(queue, view.key));
+                if self.is_full() && shows_key {
+                    break 'scan Some(view.key.to_owned());
+                }
+                self.work += 1;
+                if self.has_id(&timer) && self.query.scope.covers(view.partition) {
+                    self.work += MATCH_COST;
+                    let timer = build!(JobTimer {
+                        key: shows_key.then(|| view.key.to_owned()),
+                        transaction_id: view.transaction_id.to_owned(),
+                        due: view.due,
+                    });
+                    let job = build!(JobMatch {
+                        queue: queue.to_owned(),
+                        partition: view.partition.to_owned(),
+                        created: Some(view.created),
+                    });
+                    found.push((job, timer));
+                }
+            }
+            let Some(next) = timers.next() else { break None };
+            next.view.key.clone_into(&mut from);
+        };
+        if !found.is_empty() {
+            self.add_timers(queue, found)?;
+        }
+        Ok(rest)
+    }
+
+    /// A recurring timer is also found by its `txn`, without the time of the occurrence.
+    fn has_id(&self, timer: &StoredTimer<'_>) -> bool {
+        let id = timer.view.transaction_id;
+        id == self.query.transaction_id
+            || timer.options.schedule.is_some()
+                && id.rsplit_once('@').is_some_and(|(txn, _)| txn == self.query.transaction_id)
+    }
+
+    fn add_timers(
+        &mut self,
+        queue: &str,
+        mut found: Vec<(JobMatch, JobTimer)>,
+    ) -> Result<(), CallError> {
+        found.sort_by_key(|(_, timer)| timer.due);
+        let mut allowance = COMPARED_MAX;
+        // When the last timer fires that is not dropped, by partition and ID.
+        let mut pushes = BTreeMap::new();
+        for (mut job, mut timer) in found {
+            let state = self.views.state.read();
+            let stored = state.queue(self.query.tenant, queue);
+            let window_s = stored.map_or_else(
+                || QueueOptions::implicit(queue).dedup_window_seconds,
+                |stored| stored.options.dedup_window_seconds,
+            );
+            job.records_events = stored.is_some_and(|stored| stored.retry.timeline);
+            let id = stored.and_then(|stored| state.partition_named(stored, &job.partition));
+            drop(state);
+            let partition = id.and_then(|id| {
+                self.with(id, |at| (self.partition(&Target::of(at.queue), at), at.row.last_created))
+            });
+            job.partition_uuid = partition.as_ref().and_then(|(it, _)| it.blank.partition_uuid);
+            if window_s > 0 {
+                let fires = timer.due.max(self.views.clock.now());
+                let since = Micros(fires.0.saturating_sub(i64::from(window_s) * 1_000_000));
+                let place = (job.partition.clone(), timer.transaction_id.clone());
+                timer.duplicate_of = match (pushes.get(&place), partition) {
+                    (Some(&earlier), _) if earlier >= since => Some(DuplicateOf::Timer(earlier)),
+                    (_, Some((partition, newest))) if newest >= since => {
+                        self.original(&partition, &timer, since, &mut allowance)?
+                    }
+                    _ => None,
+                };
+                if timer.duplicate_of.is_none() {
+                    pushes.insert(place, fires);
+                }
+            }
+            job.timer = Some(timer);
+            self.page.jobs.push(job);
+        }
+        self.work += COMPARED_MAX - allowance;
+        Ok(())
+    }
+
+    /// Looks for a message with the timer's ID that was pushed at or after `since`.
+    fn original(
+        &self,
+        partition: &Partition,
+        timer: &JobTimer,
+        since: Micros,
+        allowance: &mut u64,
+    ) -> Result<Option<DuplicateOf>, CallError> {
+        let end = partition.hashed.end;
+        let start = end.saturating_sub(*allowance).max(partition.hashed.start);
+        *allowance -= end.saturating_sub(start);
+        let hits = self.hashes(partition, tx_hash(&timer.transaction_id), start..end)?;
+        if let Some(hit) = hits.iter().find(|hit| hit.created >= since) {
+            return Ok(Some(DuplicateOf::Message(hit.created)));
+        }
+        let has_more = start > partition.hashed.start
+            && self.appended(partition, Offset(start - 1))?.is_none_or(|time| time >= since);
+        Ok(has_more.then_some(DuplicateOf::Unchecked))
+    }
+}
