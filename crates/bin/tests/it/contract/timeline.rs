@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Rig, all_succeed};
-use crate::client::rows;
+use crate::client::{parse, rows};
 use crate::cluster::trio::eventually;
 
 const ON: &[(&str, &str)] = &[("QUEEN_DEFAULT_TIMELINE", "true")];
@@ -173,5 +173,12 @@ fn the_default_is_for_new_queues_that_do_not_name_the_option() {
     rig.configure("off", &json!({"timeline": false}));
     for (queue, is_on) in [("old", false), ("implicit", true), ("off", false), ("new", true)] {
         assert_eq!(rig.configure(queue, &json!({}))["options"]["timeline"], is_on, "{queue}");
+        let export = json!({"queue": queue, "all": true}).to_string();
+        let lines = rig.node.ask("POST", "/api/v1/export", &export);
+        let mut header = parse(lines.lines().find(|line| line.starts_with('{')).unwrap());
+        let copy = format!("{queue}-copy");
+        header["queue"] = json!(copy);
+        rig.client.post("/api/v1/imports", &header);
+        assert_eq!(rig.configure(&copy, &json!({}))["options"]["timeline"], is_on, "{copy}");
     }
 }

@@ -3,12 +3,13 @@
 use queen_broker::api::NewMessage;
 use queen_broker::cycle::{Command, EventPush};
 use queen_model::JobEventKind as Kind;
+use queen_planner::consume::DeliveryEvent;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Offset, PartitionId};
 use queen_state::DeliveryStatus as Status;
 
 use super::check;
-use super::model::{GROUPS, Key};
+use super::model::{GROUPS, Key, Reader};
 use super::world::World;
 
 impl World {
@@ -17,11 +18,12 @@ impl World {
         key: Key,
         ack: impl FnOnce(&mut Self) -> Result<(), String>,
     ) -> Result<(), String> {
-        self.node.events.take(usize::MAX);
-        let before = self.model.reader(key).slots.clone();
+        self.node.take_events();
+        let Reader { slots: before, progress, .. } = self.model.reader(key).clone();
         ack(self)?;
-        let (mut events, _) = self.node.events.take(usize::MAX);
-        events.retain(|it| Some(it.partition) == self.id_of(key.1));
+        let mut events = self.node.take_events();
+        let id = self.id_of(key.1);
+        events.retain(|it| Some(it.partition) == id);
         if !self.model.options.retry.timeline {
             check!(events.is_empty(), "events without the option: {events:?}");
             return Ok(());
@@ -35,7 +37,19 @@ impl World {
             let count = |kind| own().filter(|it| it.kind == kind).count();
             let became = |status| old.status != status && new.status == status;
             let had_event = old.failures + old.waits > 0 || message.only_for == Some(key.0);
-            let may_have_had = had_event || old.deliveries > 0 || message.copy_of.is_some();
+            let is_earlier = |it: &DeliveryEvent| {
+                it.kind != Kind::Completed
+                    && (Some(it.partition), it.offset) == (id, Some(Offset(at as u64)))
+                    && *it.group == *GROUPS[key.0].name
+            };
+            let may_have_had = || {
+                had_event
+                    || message.copy_of.is_some()
+                    || progress.unfinished >= Some(at)
+                    || progress.blocker.is_some_and(|it| it.0 == at)
+                    || progress.delays.is_some_and(|it| it.0 == at)
+                    || self.node.taken_events.iter().any(is_earlier)
+            };
             // A poll that the ack wakes can complete messages before the model knows.
             let may_complete = became(Status::Completed) || !self.polls.is_empty();
             let rules = [
@@ -44,7 +58,7 @@ impl World {
                 !became(Status::DeadLetter) || count(Kind::DeadLettered) == 1,
                 !became(Status::Dropped) || count(Kind::Dropped) == 1,
                 !(became(Status::Completed) && had_event) || count(Kind::Completed) == 1,
-                count(Kind::Completed) == 0 || may_complete && may_have_had,
+                count(Kind::Completed) == 0 || may_complete && may_have_had(),
             ];
             check!(rules == [true; 6], "{key:?} at {at}: {rules:?} {old:?} {new:?} {events:?}");
         }

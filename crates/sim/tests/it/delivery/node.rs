@@ -19,6 +19,7 @@ use queen_broker::retention::{Scanner, ScannerOptions};
 use queen_broker::{LeaderClock, PageLimits};
 use queen_io::{Disk, ManualClock, SimDisk};
 use queen_model::KINDS_VERSION;
+use queen_planner::consume::DeliveryEvent;
 use queen_planner::kv::{KvAction, KvOp};
 use queen_qlog::{Damage, Fault};
 use queen_raft::{LocalReplicator, Proposal, Replicator, Skips, Step};
@@ -95,7 +96,9 @@ impl Storage for Letters {
 
 pub(super) struct Node {
     pub(super) views: Arc<Views>,
-    pub(super) events: Arc<EventBuffer>,
+    events: Arc<EventBuffer>,
+    /// Since the node started.
+    pub(super) taken_events: Vec<DeliveryEvent>,
     disk: SimDisk,
     store: Arc<Mutex<DiskStore>>,
     machine: Machine,
@@ -164,6 +167,7 @@ impl Node {
             inputs: Vec::new(),
             began: now,
             events,
+            taken_events: Vec::new(),
             disk,
             store,
             orders,
@@ -205,6 +209,12 @@ impl Node {
 
     pub(super) fn state(&self) -> RwLockReadGuard<'_, State> {
         self.machine.state().read()
+    }
+
+    pub(super) fn take_events(&mut self) -> Vec<DeliveryEvent> {
+        let (events, _) = self.events.take(usize::MAX);
+        self.taken_events.extend_from_slice(&events);
+        events
     }
 
     pub(super) fn has_key(&self) -> bool {

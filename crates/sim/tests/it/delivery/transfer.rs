@@ -96,7 +96,9 @@ impl World {
     }
 
     fn begin_import(&mut self, old: &Model, header: &Header) -> Result<(), String> {
-        let change = QueueChange::new(self.tenant, QUEUE.into(), header.options()?);
+        // As in the service, the node's default does not apply.
+        let options = header.options()?.timeline(header.options.contains_key("timeline"));
+        let change = QueueChange::new(self.tenant, QUEUE.into(), options);
         self.node.ask(|reply| Command::ConfigureQueue(change, reply))?;
         let mut step = build!(ImportStep { tenant: self.tenant, queue: QUEUE.into() });
         for (group, kind) in GROUPS.iter().enumerate() {
