@@ -192,8 +192,8 @@ impl Totals {
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let node = Node::new(&args.connection)?;
-    if args.error.is_some() && matches!(args.status(), Status::Completed | Status::Retry) {
-        note("warning: --error has no effect without --status failed or --status dlq");
+    if args.error.is_some() && matches!(args.status(), Status::Completed) {
+        note("warning: --error has no effect with --status completed");
     }
     if args.delay.is_some() && matches!(args.status(), Status::Completed | Status::Dlq) {
         note("warning: --delay has no effect without --status failed or --status retry");
