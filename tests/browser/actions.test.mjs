@@ -27,6 +27,7 @@ test("a queue is made", async () => {
   await dash.go("queues");
   await page.getByRole("button", { name: "Create queue" }).click();
   await dialog().getByLabel("Name", { exact: true }).fill("made.here");
+  await dialog().getByLabel("Preset").selectOption("none");
   await dialog().getByRole("button", { name: "Create" }).click();
   await page.getByRole("heading", { name: "made.here", level: 1 }).waitFor();
   assert.equal((await queue("made.here")).name, "made.here");
