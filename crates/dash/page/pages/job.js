@@ -93,9 +93,11 @@ function lookup(wanted, life) {
     const isDone = cursor === null;
     const all = Math.max(total, scanned);
     const matches = of(jobs.length, "match", "matches");
-    const progress = `${running ? "Searching" : "Search incomplete"}: ${matches}, ${count(scanned)} of ${of(all, "message")} scanned.`;
+    const extent = all > 0 ? `, ${count(scanned)} of ${of(all, "message")} scanned` : "";
+    const progress = `${running ? "Searching" : "Search incomplete"}: ${matches}${extent}.`;
     meter.value = scanned / Math.max(all, 1);
     meter.hidden = isDone;
+    results.setAttribute("aria-busy", String(Boolean(running)));
     show(status, isDone ? `${matches}.` : progress);
     show(toggle, running ? "Stop" : isDone ? "Refresh" : "Continue");
     const more = () => {
