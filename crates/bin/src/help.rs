@@ -10,8 +10,8 @@ Commands:
   Get started          dev, init, check
   Send and receive     push, pop, ack, work
   Set up queues        queue, group, limits, apply, quota
-  Inspect              queues, groups, keys, lag, job, tail, search, usage, demand
-  Control delivery     pause, resume, pauses, unblock, dlq
+  Inspect              queues, groups, keys, lag, job, tail, search, usage
+  Control delivery     pause, resume, pauses, unblock, dlq, demand
   Remove or move data  cancel, purge, erase, erasure, export, import
   Values and timers    kv, timer
   Administer           config, token, cluster, standby

@@ -41,7 +41,7 @@ fn a_job_lookup_does_not_change_with_other_groups_and_keys() {
         assert_eq!(admin.ok(&detail)["retryCount"], 1);
         assert_eq!(narrow.ok(&detail)["retryCount"], 0);
     }
-    admin.ok("POST /api/v1/dlq/replay?queue=q&replayTo=failedGroup");
+    admin.ok("POST /api/v1/dlq/replay?queue=q&failedGroupOnly=true");
     eventually(|| admin.ok(LOOKUP).to_string().contains("deadLettered"));
     // They would fill a step.
     let timers: Vec<_> = (0..70).map(|n| timer(format!("globex/{n}"), "globex")).collect();
