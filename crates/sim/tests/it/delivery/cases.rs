@@ -33,6 +33,7 @@ pub(super) enum Case {
     LagShowsWait,
     /// A limit keeps one partition of a group back, while another is leased or can be popped.
     LimitBesideUnexcused,
+    UndeclaredGroup,
     PopAtQuota,
     AckTransactionAtQuota,
     DeadLetterAtQuota,
@@ -75,6 +76,7 @@ impl Cases {
             Case::CommitAfterLongWait,
             Case::LagShowsWait,
             Case::LimitBesideUnexcused,
+            Case::UndeclaredGroup,
             Case::PopAtQuota,
             Case::AckTransactionAtQuota,
             Case::DeadLetterAtQuota,
