@@ -76,7 +76,7 @@ func (l *lane) reject(count int, cause error) bool {
 		}
 	case count > 1:
 		l.note("the batch failed, and is tried one message at a time", job, cause)
-		fields.Status, fields.DelayMs = "retry", new(int64)
+		fields.Status, fields.DelayMs, fields.Error = "retry", new(int64), "its batch failed: "+text
 	case errors.As(cause, new(*deadLetter)):
 		l.note("the job becomes a dead letter", job, cause)
 		fields.Status, fields.Error = "dlq", text

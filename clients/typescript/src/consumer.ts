@@ -319,7 +319,8 @@ export class Consumer<T> implements Owner {
     const isSplit = isBatch && reported.status !== "retry";
     if (isSplit) this.#report(message, `began a batch that failed, and is tried one message at a time: ${reported.error}`);
     else if (reported.status === "failed") this.#report(message, `failed: ${reported.error}`);
-    this.#acknowledge(lane, () => this.#acks.send({ lane, message, outcome: isSplit ? { status: "retry" } : reported, freesSlot: true }));
+    const outcome: Outcome = isSplit ? { status: "retry", error: `its batch failed: ${reported.error}` } : reported;
+    this.#acknowledge(lane, () => this.#acks.send({ lane, message, outcome, freesSlot: true }));
   }
 
   /** Earlier messages are acknowledged first, because neither a failure nor a rollback completes them. */

@@ -131,8 +131,9 @@ fn run(args: &Args) -> Result<(), Failure> {
         return Ok(());
     }
     let place = args.partitions.describe(&args.queue, None);
+    let hidden = if names::is_limited(&node) { ", or this token may not see it" } else { "" };
     Err(Failure::said(format!(
-        "no job {} in {place}: it was never pushed, or it is no longer stored",
+        "no job {} in {place}: it was never pushed, or it is no longer stored{hidden}",
         args.id
     )))
 }

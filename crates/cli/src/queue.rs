@@ -90,9 +90,12 @@ pub(crate) struct Detail {
 }
 
 impl Detail {
-    /// Whether the queue has the recommended preset, with which a new group starts at the oldest message.
-    pub(crate) fn has_preset(&self) -> bool {
-        self.config.options.get("preset").is_some_and(|preset| preset == "recommended")
+    /// Whether a pop starts a new group at the node's default position. The recommended preset
+    /// starts it at the oldest message, and `declaredGroupsOnly` refuses it.
+    pub(crate) fn uses_default_start(&self) -> bool {
+        let options = &self.config.options;
+        options.get("preset").is_none_or(|preset| preset != "recommended")
+            && options.get("declaredGroupsOnly") != Some(&Value::Bool(true))
     }
 }
 

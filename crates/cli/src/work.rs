@@ -204,7 +204,7 @@ fn check(args: &Args, node: &Node) -> Result<(), Failure> {
     if args.source().warn(node, probe.as_ref())?
         && args.from.is_none()
         && !names::is_limited(node)
-        && queue::detail(node, queue).is_ok_and(|detail| !detail.has_preset())
+        && queue::detail(node, queue).is_ok_and(|detail| detail.uses_default_start())
     {
         note(&format!(
             "group {group} is new and starts at the node's default position, normally the end of the queue: \

@@ -11,7 +11,7 @@ from . import _permits, _results, _state, _transaction
 from ._core import Core
 from ._encoding import array, encode, milliseconds, present, route
 from ._errors import NotFound, QueenError, Unauthorized, Unavailable
-from ._job import DeadLetter, Job, Retry, WaitForRoom
+from ._job import DeadLetter, Job, Retry, SplitBatch, WaitForRoom
 from ._lease import Claim
 from ._options import WorkerSettings
 from ._pops import PARTITIONS_MAX, Popped, Pops
@@ -279,6 +279,8 @@ def _failure(outcome: BaseException, has_traceback: bool) -> dict[str, object]:
         # As in a traceback, the exception that was being handled counts, except after `from None`.
         cause = outcome.__cause__ if outcome.__suppress_context__ else outcome.__context__
         error = None if cause is None else _error_text(cause, has_traceback)
+        if isinstance(outcome, SplitBatch):
+            error = f"its batch failed: {error}"
         return present(status="retry", delayMs=delay, delayKey=outcome.whole_key or None, error=error)
     status = "dlq" if isinstance(outcome, DeadLetter) else "failed"
     return {"status": status, "error": _error_text(outcome, has_traceback)}

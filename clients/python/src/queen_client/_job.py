@@ -26,6 +26,14 @@ class Retry(Exception):
         self.whole_key = whole_key
 
 
+class SplitBatch(Retry):
+    """Returns a failed batch, whose messages are then tried one at a time."""
+
+    def __init__(self, error: BaseException) -> None:
+        super().__init__(0)
+        self.__cause__ = error
+
+
 class WaitForRoom(Retry):
     """The retry of a job whose writes a cap or quota has refused. It does not count towards `maxDeliveries`."""
 

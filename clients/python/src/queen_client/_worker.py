@@ -11,7 +11,7 @@ from ._acks import Ack, Acks
 from ._core import Core
 from ._errors import Conflict, Forbidden, Full, Invalid, NotFound, QueenError, Unavailable
 from ._handover import Overdue
-from ._job import DeadLetter, Job, Retry, TimeLimitExceeded, WaitForRoom
+from ._job import DeadLetter, Job, Retry, SplitBatch, TimeLimitExceeded, WaitForRoom
 from ._lease import Claim, Lease
 from ._options import WorkerSettings
 from ._pops import PARTITIONS_MAX, Popped, Pops
@@ -359,7 +359,7 @@ class Consumer:
         job = claim.jobs[0]
         if outcome is not None and job._followers and not isinstance(outcome, Retry):
             warn(self._runtime, "the batch from %r failed, and is tried one message at a time", job, error=outcome)
-            outcome = Retry(0)
+            outcome = SplitBatch(outcome)
         elif isinstance(outcome, DeadLetter):
             warn(self._runtime, "%r becomes a dead letter: %s", job, outcome.reason)
         elif outcome is not None and not isinstance(outcome, Retry):

@@ -86,7 +86,8 @@ pub(super) async fn settle(
         && job.followers() > 0
     {
         worker.emit(&Event::BatchFailed { message, error });
-        result = Err(JobError::retry(Duration::ZERO));
+        result =
+            Err(JobError::retry(Duration::ZERO).caused_by(format!("its batch failed: {error}")));
     }
     if result.is_err() {
         job.lease().leave(job.partition());

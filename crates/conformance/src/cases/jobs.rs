@@ -231,6 +231,8 @@ fn batch(case: &mut Case<'_>) -> Result<()> {
     case.drained()?;
     has(&driver.event("start", 5)?, &json!({"batch": 5}))?;
     same(statuses(case), json!([["m6", "retry"], ["m7", "dlq"]]))?;
+    let is_explained = |ack: &&Value| ack["error"].to_string().contains("its batch failed: ");
+    same(acks(case).iter().filter(is_explained).count(), 1)?;
     let again = driver.find("a second run", |it| it["event"] == "start" && it["attempt"] == 2)?;
     has(&again, &json!({"n": 6, "batch": 1}))?;
     same(case.value("k")?, 7)

@@ -61,8 +61,12 @@ impl Step<'_> {
                 for report in &found.groups {
                     tally.add(&report.group.name, (report.status, report.skip_reason));
                 }
-                found.status =
-                    Some(tally.status(state.is_cancelled(id, offset), !letters.is_empty()));
+                let status = tally.status(state.is_cancelled(id, offset), !letters.is_empty());
+                // A group outside this lookup may have ended it.
+                let is_open = found.groups.is_empty()
+                    && status == DeliveryStatus::Pending
+                    && (self.query.group.is_some() || self.query.filter.is_some());
+                found.status = Some(if is_open { DeliveryStatus::Unknown } else { status });
                 found.groups.retain(|it| replay.is_none_or(|(_, group)| group == it.group.name));
             }
             described = Some((found, letters));

@@ -96,6 +96,8 @@ fn timers_and_dead_letters_are_found_without_a_message() {
     rig.push("q", "p", 0..3);
     settle(&mut rig, json!({"status": "dlq", "error": "declined"}));
     settle(&mut rig, json!({"status": "completed"}));
+    let misspelt = rig.client.get("/api/v1/jobs?transactionId=p-0&consumerGroup=other");
+    assert_eq!(misspelt["jobs"][0]["status"], "unknown");
     rig.client.post("/api/v1/purge", &json!({"queue": "q", "partition": "p"}));
     let dead = job(&mut rig, "p-0");
     assert_has(&dead, &json!({"source": "dead_letter", "status": "dead_letter"}));
