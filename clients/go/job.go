@@ -46,6 +46,8 @@ func (d *Delivery) SetResult(value any) error {
 	return d.add(err, func() { d.result.Store((*json.RawMessage)(&text)) })
 }
 
+var errGoexit = errors.New("the handler has ended its goroutine")
+
 // A handler takes the jobs of a batch, or one job.
 type handler func(context.Context, []*Delivery) error
 
@@ -76,7 +78,7 @@ func surround(ctx context.Context, middleware []Middleware, handle handler, jobs
 			return invalid("the middleware has returned: wait for next")
 		}
 		earlier := jobs[0].snapshot()
-		last = errors.New("the handler has ended its goroutine")
+		last = errGoexit
 		if last = surround(ctx, middleware[at+1:], handle, jobs); last != nil {
 			jobs[0].restore(earlier)
 			jobs[0].result.Store(nil)
@@ -98,7 +100,9 @@ func recovered(run func() error) (err error) {
 			err = fmt.Errorf("the handler panicked: %v\n%s", value, debug.Stack())
 		}
 	}()
-	err = run()
+	if err = run(); err == nil {
+		return nil
+	}
 	// Unwrapping an error that is a nil pointer panics, which must happen here and not in the worker.
 	errors.As(err, new(*retry))
 	errors.As(err, new(*deadLetter))

@@ -3,9 +3,9 @@ package queen
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -52,7 +52,17 @@ func (l *lease) addLane(partitionID, partition string) *lane {
 	return added
 }
 
+// growStack gives a new goroutine a stack of 8 KiB. The runtime would otherwise grow it deep inside
+// encoding/json, where it has many frames to adjust, and would do so for each job.
+//
+//go:noinline
+func growStack() {
+	var frame [4 << 10]byte
+	runtime.KeepAlive(&frame)
+}
+
 func (l *lane) run() {
+	growStack()
 	if l.previous != nil {
 		<-l.previous.done
 		l.previous = nil
@@ -203,7 +213,8 @@ func (l *lane) invoke(ctx context.Context, batch []*Delivery) (writes, error) {
 	}
 	ended := make(chan outcome, 1)
 	go func() {
-		err := errors.New("the handler has ended its goroutine")
+		growStack()
+		err := errGoexit
 		defer func() { tx.close(); ended <- outcome{err, time.Since(began)} }()
 		err = surround(ctx, l.client.options.Middleware, l.handle, batch)
 	}()

@@ -77,6 +77,7 @@ func (l *line) submit(t *ticket) {
 }
 
 func (l *line) serve() {
+	growStack()
 	for batch := l.take(); len(batch) > 0; batch = l.take() {
 		l.send(batch)
 		if first := batch[0]; first.isShared && first.err != nil && first.err.Code == "no_such_route" {

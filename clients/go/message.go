@@ -42,16 +42,18 @@ type item struct {
 // If it has no ID, it gets newID.
 func (c *Client) prepare(ctx context.Context, message Message, spreadBy, newID string) (item, error) {
 	if len(c.options.Middleware) > 0 {
-		headers := make(map[string]string, len(message.Headers))
-		maps.Copy(headers, message.Headers)
-		message.Headers = headers
-	}
-	for _, middleware := range c.options.Middleware {
-		if middleware.Prepare != nil {
-			if err := middleware.Prepare(ctx, &message); err != nil {
-				return item{}, err
+		// Only this copy moves to the heap, so a client without middleware allocates nothing here.
+		changed := message
+		changed.Headers = make(map[string]string, len(message.Headers))
+		maps.Copy(changed.Headers, message.Headers)
+		for _, middleware := range c.options.Middleware {
+			if middleware.Prepare != nil {
+				if err := middleware.Prepare(ctx, &changed); err != nil {
+					return item{}, err
+				}
 			}
 		}
+		message = changed
 	}
 	it := item{message.Queue, cmp.Or(message.Partition, "Default"), cmp.Or(message.ID, newID), message.Headers, message.Data}
 	if message.Spread {
@@ -109,7 +111,18 @@ func mustEncode(value any) []byte {
 
 // list joins encoded values between start and end.
 func list(start string, values [][]byte, end string) []byte {
-	return append(append([]byte(start), bytes.Join(values, []byte(","))...), end...)
+	size := len(start) + len(values) + len(end)
+	for _, value := range values {
+		size += len(value)
+	}
+	text := append(make([]byte, 0, size), start...)
+	for index, value := range values {
+		if index > 0 {
+			text = append(text, ',')
+		}
+		text = append(text, value...)
+	}
+	return append(text, end...)
 }
 
 // roundUp counts a duration in the API's whole seconds or milliseconds.

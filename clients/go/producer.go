@@ -2,6 +2,7 @@ package queen
 
 import (
 	"context"
+	"encoding/json"
 	"runtime"
 	"slices"
 	"sync"
@@ -160,6 +161,7 @@ func (p *producer) close() {
 
 // send runs until no partition is ready.
 func (p *producer) send() {
+	growStack()
 	// Callers that are ready to run join the request.
 	runtime.Gosched()
 	p.mu.Lock()
@@ -186,7 +188,8 @@ func (p *producer) send() {
 }
 
 func (p *producer) take() (batch []*Receipt, keys []partitionKey) {
-	size := 0
+	size, expected := 0, min(len(p.ready), p.transport.BatchSize)
+	batch, keys = make([]*Receipt, 0, expected), make([]partitionKey, 0, expected)
 	fits := func(r *Receipt) bool {
 		return len(batch) == 0 || (len(batch) < p.transport.BatchSize && size+len(r.json) < requestBytesMax)
 	}
@@ -252,7 +255,10 @@ func (p *producer) post(part []*Receipt, deadline time.Time) ([]itemResult, *Err
 		return it.Status != "queued" && it.Status != "duplicate" && it.Status != "error"
 	}
 	call := request{path: pushPath, deadline: deadline}
-	call.accept = into(&results, func() bool { return len(results) == len(part) && !slices.ContainsFunc(results, isUnknown) })
+	call.accept = func(text []byte) bool {
+		results = make([]itemResult, 0, len(part))
+		return json.Unmarshal(text, &results) == nil && len(results) == len(part) && !slices.ContainsFunc(results, isUnknown)
+	}
 	call.begin = func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()

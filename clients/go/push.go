@@ -21,18 +21,13 @@ type Pushed struct {
 //
 // If ctx ends, the message is withdrawn, unless the broker may already have received it. The [Error] tells which.
 func (c *Client) Push(ctx context.Context, message Message) (Pushed, error) {
+	if len(c.options.Middleware) == 0 {
+		return c.push(ctx, message)
+	}
 	var pushed Pushed
 	var outcome error = invalid("a middleware did not call next, so nothing was pushed")
 	next := func(ctx context.Context) error {
-		var receipt *Receipt
-		if receipt, outcome = c.submit(ctx, message, false); outcome == nil {
-			select {
-			case <-receipt.done:
-			case <-ctx.Done():
-				c.producer.withdraw(receipt, ctx.Err())
-			}
-			pushed, outcome = receipt.pushed, receipt.err
-		}
+		pushed, outcome = c.push(ctx, message)
 		return outcome
 	}
 	for _, middleware := range slices.Backward(c.options.Middleware) {
@@ -44,6 +39,19 @@ func (c *Client) Push(ctx context.Context, message Message) (Pushed, error) {
 		return Pushed{}, err
 	}
 	return pushed, outcome
+}
+
+func (c *Client) push(ctx context.Context, message Message) (Pushed, error) {
+	receipt, err := c.submit(ctx, message, false)
+	if err != nil {
+		return Pushed{}, err
+	}
+	select {
+	case <-receipt.done:
+	case <-ctx.Done():
+		c.producer.withdraw(receipt, ctx.Err())
+	}
+	return receipt.pushed, receipt.err
 }
 
 // Submit is like [Client.Push], but waits only for room in the buffer. Use it to push quickly from one goroutine: a
