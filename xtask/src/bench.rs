@@ -1,6 +1,7 @@
 //! `cargo xtask bench`, `cargo xtask profile` and `cargo xtask soak`: builds the broker and the load driver, and runs them.
 
 mod apps;
+mod fleet;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -24,8 +25,10 @@ pub(crate) fn budget(args: Vec<String>) -> anyhow::Result<()> {
 
 /// The benchmarks, with the broker as it is shipped. The arguments go to the driver; `--help` lists them.
 pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
-    if args.first().is_some_and(|name| name == "apps") {
-        return apps::run(args);
+    match args {
+        [name, ..] if name == "apps" => return apps::run(args),
+        [name, options @ ..] if name == "fleet" => return fleet::run(options),
+        _ => {}
     }
     let has = |word: &str| args.iter().any(|arg| arg == word);
     let mut words: Vec<OsString> = args.iter().map(Into::into).collect();

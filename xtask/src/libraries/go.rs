@@ -83,11 +83,16 @@ fn check_quotations() -> Result<()> {
 
 pub(super) fn check() -> Result<()> {
     let root = must(&mut go(&["env", "GOROOT"])?, LIMIT)?;
+    let mut modules = vec![directory()];
+    modules.extend(cfg!(target_os = "linux").then(|| shell::root().join("tests/fleet")));
     let mut gofmt = Command::new(Path::new(root.trim()).join("bin/gofmt"));
-    let unformatted = must(gofmt.arg("-l").arg(directory()), LIMIT)?;
+    let unformatted = must(gofmt.arg("-l").args(&modules), LIMIT)?;
     ensure!(unformatted.is_empty(), "run gofmt -w on:\n{unformatted}");
-    must(&mut go(&["vet", "./..."])?, LIMIT)?;
-    must(&mut go(&["run", STATICCHECK, "./..."])?, LIMIT).map(drop)
+    for module in &modules {
+        must(go(&["vet", "./..."])?.current_dir(module), LIMIT)?;
+        must(go(&["run", STATICCHECK, "./..."])?.current_dir(module), LIMIT)?;
+    }
+    Ok(())
 }
 
 /// A new module installs the library from a git repository, and processes the flights while the leader is killed.
