@@ -283,7 +283,7 @@ impl Cycle {
         filters::advance_scans(&mut self.cx, &mut self.pops, state, reader, &mut draft);
         self.pops.serve_woken(&mut self.cx, state, reader, &mut draft);
         self.pops.time_out_pops(&mut self.cx, state, now);
-        self.pops.hand_over_appended(&mut self.cx, state, reader.vault(), &mut draft);
+        self.pops.hand_over_appended(&mut self.cx, state, reader, &mut draft);
         self.retries.read_exhausted(&mut self.cx, state);
         retries::log_held(&mut self.cx, state, now);
         throttle::store_key_delays(&mut self.cx, state, &mut draft);

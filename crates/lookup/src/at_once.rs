@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 
-use queen_planner::consume::ClaimFrom;
+use queen_planner::consume::{Claim, ClaimFrom};
 use queen_qlog::{Allowance, ReadError, ReadLimit, StoredRecord};
 use queen_record::ids::Offset;
 
 use crate::claims::{plain_len, select};
 use crate::filtered::Source;
-use crate::{ClaimAnswer, ClaimLookup, ClaimRoom, Reader, Weight};
+use crate::{ClaimAnswer, ClaimLookup, ClaimRead, ClaimRoom, Reader, Weight, decrypt};
 
 /// The cost of one claim, beside its bytes.
 const CLAIM_COST: u64 = 4096;
@@ -19,7 +19,33 @@ pub(crate) const OPEN_COST: u64 = 8;
 /// From this many claims, neighboring records are read with one call.
 const TOGETHER_MIN: usize = 4;
 
+/// A record is decompressed whole, but only the claimed messages are decrypted.
+fn open_cost(record: &StoredRecord, claim: &Claim) -> u64 {
+    let plain = plain_len(record);
+    let count = u64::from(record.count.max(1));
+    let opened = count.min(claim.messages_max.into());
+    plain.div_ceil(count).saturating_mul(opened * OPEN_COST).saturating_add(plain)
+}
+
 impl Reader {
+    /// Whether no message of these records is encrypted. `None` if the allowance is too small.
+    pub fn try_is_plain(records: &[StoredRecord], allowance: &Allowance) -> Option<bool> {
+        let cost = records.iter().map(plain_len).fold(0, u64::saturating_add);
+        allowance.take(cost).then(|| records.iter().all(decrypt::is_plain))
+    }
+
+    /// Decrypts the result of [`ClaimRead::of`]. `None` if the allowance is too small.
+    pub fn try_decrypt(
+        &self,
+        claim: &Claim,
+        read: ClaimRead,
+        allowance: &Allowance,
+    ) -> ClaimAnswer {
+        let costs = read.records.iter().map(|record| open_cost(record, claim));
+        let cost = costs.fold(CLAIM_COST, u64::saturating_add);
+        allowance.take(cost).then(|| decrypt::open(&self.vault, claim.partition, read))
+    }
+
     /// Reads a pop's claims up to the first that needs the disk, or more than the allowance. `offsets` has the matches of a filtered
     /// claim. The caller leaves the remaining claims to a lookup thread.
     pub fn try_claims(
@@ -74,13 +100,10 @@ impl Reader {
                     }
                 };
         }
-        // A record is decompressed whole, but only the claimed messages are decrypted.
-        let cost = |record: &StoredRecord| {
-            let (plain, count) = (plain_len(record), u64::from(record.count.max(1)));
-            let is_unpacked = *sealed || record.compressed && *weight != Weight::Stored;
-            let opened = if *sealed { count.min(claim.messages_max.into()) } else { 0 };
-            let opening = plain.div_ceil(count).saturating_mul(opened * OPEN_COST);
-            opening.saturating_add(if is_unpacked { plain } else { 0 })
+        let cost = |record: &StoredRecord| match (*sealed, *weight) {
+            (true, _) => open_cost(record, claim),
+            (false, Weight::Json { .. }) if record.compressed => plain_len(record),
+            (false, _) => 0,
         };
         if !allowance.take(records.iter().map(cost).fold(0, u64::saturating_add)) {
             return None;
@@ -89,7 +112,7 @@ impl Reader {
         let mut left = *room;
         let read = self.finish_claim(asked, read, &mut left);
         // A lookup thread finds the same, and then all claims are selected again for JSON.
-        if read.as_ref().is_ok_and(crate::ClaimRead::needs_decryption) {
+        if read.as_ref().is_ok_and(ClaimRead::needs_decryption) {
             return None;
         }
         *room = left;

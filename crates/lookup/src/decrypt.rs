@@ -5,18 +5,23 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use queen_cipher::{CipherError, Vault};
+use queen_qlog::StoredRecord;
 use queen_record::frame::{Frame, FrameReader};
 use queen_record::ids::{Offset, PartitionId};
 
 use crate::{ClaimRead, LookupError, frames_of};
 
+/// Whether a record decodes, and has no encrypted message.
+pub(crate) fn is_plain(record: &StoredRecord) -> bool {
+    frames_of(record).is_some_and(|frames| {
+        FrameReader::new(&frames).all(|frame| frame.is_ok_and(|frame| !frame.encrypted))
+    })
+}
+
 /// Removes the records of a claim unless all their messages are plain, including those outside the claim: records are sent whole.
 /// A record that does not decode is reported by [`open`], which follows.
 pub(crate) fn withhold_encrypted(mut read: ClaimRead) -> ClaimRead {
-    let is_plain = |frames: Bytes| {
-        FrameReader::new(&frames).all(|frame| frame.is_ok_and(|frame| !frame.encrypted))
-    };
-    if !read.records.iter().all(|record| frames_of(record).is_some_and(is_plain)) {
+    if !read.records.iter().all(is_plain) {
         read.records.clear();
     }
     read

@@ -50,7 +50,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_model::Features;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
-use queen_state::{Cursor, Queue, State};
+use queen_state::{Cursor, Partition, Queue, State};
 
 use crate::draft::Draft;
 use crate::limits::Limits;
@@ -381,8 +381,19 @@ impl Engine {
 
     /// The part of a partition and group, made from the stored row or from where the group starts.
     fn load_part(&mut self, state: &State, key: PartKey, start: Start) -> Option<&mut Part> {
+        self.load_part_or(state, key, start, None)
+    }
+
+    /// Uses the row `created` if the partition is not applied yet.
+    fn load_part_or(
+        &mut self,
+        state: &State,
+        key: PartKey,
+        start: Start,
+        created: Option<&Partition>,
+    ) -> Option<&mut Part> {
         if self.parts.get(key).is_none() {
-            let row = state.partition(key.0)?;
+            let row = state.partition(key.0).or(created)?;
             let queue = state.queue_by_number(row.queue)?;
             let group =
                 queue.group(&self.groups.get(key.1).name).filter(|_| !self.parts.is_deleted(key));

@@ -5,7 +5,6 @@
 
 mod marks;
 
-use compact_str::CompactString;
 use queen_model::{
     Append, CursorSet, DlqInsert, Effect, Entry, GroupUpsert, LinkEffect, LogPosition,
     PartitionCreate, QueueOptions,
@@ -249,20 +248,7 @@ impl State {
         }
         self.touch(&RowKey::Partition(create.id));
         self.scalars.next_partition += 1;
-        let row = Partition {
-            queue,
-            name: CompactString::default(),
-            uuid: create.uuid,
-            last_offset: -1,
-            created: create.created,
-            // The first append may carry the creation time.
-            last_created: Micros(create.created.0 - 1),
-            retained_bytes: 0,
-            marks: None,
-            cursor: None,
-            other_cursors: Box::default(),
-        };
-        self.put_partition(create.id, row, &create.partition);
+        self.put_partition(create.id, Partition::new(queue, create), &create.partition);
         if let Some(queue) = self.queue_mut(queue) {
             queue.tally.made += 1;
         }

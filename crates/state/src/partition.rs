@@ -6,6 +6,7 @@
 use std::num::NonZeroU32;
 
 use compact_str::CompactString;
+use queen_model::PartitionCreate;
 use queen_record::ids::{Micros, Offset, Uuid};
 
 use crate::cursor::{Cursor, GroupNumber};
@@ -54,6 +55,23 @@ pub struct Partition {
 const _: () = assert!(size_of::<Partition>() <= 168, "the budget is 300 bytes per idle partition");
 
 impl Partition {
+    /// The empty row that this effect creates.
+    pub fn new(queue: QueueNumber, create: &PartitionCreate) -> Self {
+        Self {
+            queue,
+            name: create.partition.as_str().into(),
+            uuid: create.uuid,
+            last_offset: -1,
+            created: create.created,
+            // The first append may carry the creation time.
+            last_created: Micros(create.created.0 - 1),
+            retained_bytes: 0,
+            marks: None,
+            cursor: None,
+            other_cursors: Box::default(),
+        }
+    }
+
     /// Oldest offset that readers may see.
     pub fn log_start(&self) -> Offset {
         Offset(self.marks.as_ref().map_or(0, |marks| marks.log_start))

@@ -1,25 +1,27 @@
 //! Messages that go to a waiting pop with the entry that stores them.
 //!
-//! A pop that waits, for a group that has read everything, takes what this same plan appends: messages, lease and cursor are one
-//! entry, one sync, and one round less until the consumer has them.
+//! A waiting pop takes the messages that this plan appends, if they are next for its group. The
+//! messages, the lease and the cursor are then one entry and one sync, and so is a new partition.
+//! Anything that is not handed over here is claimed as usual once the entry is applied.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use queen_cipher::Vault;
-use queen_lookup::{ClaimRead, ClaimRoom, Weight};
-use queen_model::{Append, AppendPayload};
-use queen_planner::consume::{ClaimRequest, EngineGroup, Start};
+use queen_api::PopTarget;
+use queen_lookup::{ClaimRead, ClaimRoom, Reader, Weight};
+use queen_model::{Append, AppendPayload, Effect};
+use queen_planner::consume::{Claim, ClaimRequest, EngineGroup};
 use queen_planner::draft::Draft;
 use queen_planner::overlay::QueueView;
 use queen_qlog::StoredRecord;
+use queen_record::compress::has_headers;
 use queen_record::ids::{EntryIndex, Offset, PartitionId};
-use queen_state::{QueueNumber, State};
+use queen_state::{Partition, QueueNumber, State};
 use smallvec::SmallVec;
 
-use super::Pops;
 use super::claims::{Attempt, PendingClaim, json_weight, view_of};
 use super::waiters::Place;
+use super::{PendingPop, Pops, declared};
 use crate::Context;
 
 /// What a plan appends to one partition.
@@ -46,28 +48,76 @@ struct Waited {
     at: BTreeMap<PartitionId, usize>,
 }
 
+/// A group with waiting pops.
+#[derive(Clone, Copy)]
+struct Recipient<'a> {
+    group: EngineGroup,
+    queue: QueueView,
+    reader: &'a Reader,
+}
+
+/// The claims of one pop so far.
+struct Response {
+    claims: Vec<PendingClaim>,
+    room: ClaimRoom,
+    is_framed: bool,
+}
+
+impl Response {
+    /// Adds a claim, and returns the number of its messages. `None` if the response or the plan's
+    /// allowance has no room for it, or if it is unreadable, which its next claim reports.
+    fn add(
+        &mut self,
+        cx: &Context,
+        state: &State,
+        to: Recipient<'_>,
+        claim: Claim,
+        records: &[StoredRecord],
+    ) -> Option<usize> {
+        let allowance = cx.lookups.allowance();
+        // The queue's option may have changed since the push was prepared, so the frames decide.
+        let is_encrypted = (to.reader.vault().has_key() || to.queue.encryption_enabled)
+            && !Reader::try_is_plain(records, allowance)?;
+        if self.is_framed
+            && (is_encrypted || records.iter().any(|it| has_headers(&it.payload, it.compressed)))
+        {
+            // Only JSON carries these, and earlier claims were measured as frames.
+            if !self.claims.is_empty() {
+                return None;
+            }
+            self.is_framed = false;
+        }
+        let weight =
+            if self.is_framed { Weight::Stored } else { json_weight(cx, state, to.group, &claim) };
+        let mut read = ClaimRead::of(&claim, records.to_vec(), weight, &mut self.room).ok()??;
+        if is_encrypted {
+            read = to.reader.try_decrypt(&claim, read, allowance)?.ok()?;
+        }
+        let count = read.delivered.hashes.len();
+        self.claims.push(PendingClaim::read_already(to.group, claim, read, is_encrypted));
+        Some(count)
+    }
+}
+
 impl Pops {
     /// Gives what this plan appends to those who wait for it.
     pub(crate) fn hand_over_appended(
         &mut self,
         cx: &mut Context,
         state: &State,
-        vault: &Vault,
+        reader: &Reader,
         draft: &mut Draft<'_>,
     ) {
-        // What may be sealed is opened on another thread, once it is applied.
-        if self.waiters.len() == 0 || vault.has_key() {
+        if self.waiters.len() == 0 {
             return;
         }
         for waited in waited_for(cx, state, draft).into_values() {
             for group in waited.groups {
-                let Some(view) = view_of(cx, state, group).filter(|view| !view.encryption_enabled)
-                else {
-                    continue;
-                };
+                let Some(queue) = view_of(cx, state, group) else { continue };
+                let to = Recipient { group, queue, reader };
                 let mut left = waited.appended.as_slice();
                 while !left.is_empty() {
-                    let seen = self.hand_over(cx, state, draft, (group, view), left);
+                    let seen = self.hand_over(cx, state, draft, to, left);
                     left = left.get(seen.max(1)..).unwrap_or_default();
                 }
             }
@@ -81,22 +131,23 @@ impl Pops {
         cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
-        of: (EngineGroup, QueueView),
+        to: Recipient<'_>,
         left: &[Appended],
     ) -> usize {
         if self.waiters.has_pinned()
             && let Some(next) = left.get(..1)
-            && let Some(row) = next.first().and_then(|next| state.partition(next.partition))
+            && let Some(name) =
+                next.first().and_then(|it| cx.engine.partition_name(state, it.partition))
         {
-            let place = Place::Partition(of.0, state.partition_name(row).into());
+            let place = Place::Partition(to.group, name.into());
             if let Some(token) = self.first_waiter(cx, &place)
-                && let (1.., seen) = self.give(cx, state, draft, token, of, next)
+                && let (1.., seen) = self.give(cx, state, draft, token, to, next)
             {
                 return seen;
             }
         }
-        match self.first_waiter(cx, &Place::Group(of.0)) {
-            Some(token) => self.give(cx, state, draft, token, of, left).1,
+        match self.first_waiter(cx, &Place::Group(to.group)) {
+            Some(token) => self.give(cx, state, draft, token, to, left).1,
             None => left.len().min(if self.waiters.has_pinned() { 1 } else { usize::MAX }),
         }
     }
@@ -119,28 +170,35 @@ impl Pops {
         state: &State,
         draft: &mut Draft<'_>,
         token: u64,
-        (group, view): (EngineGroup, QueueView),
+        to: Recipient<'_>,
         appended: &[Appended],
     ) -> (usize, usize) {
+        if self.pending.get(&token).is_some_and(|pop| !is_eligible(cx, state, pop)) {
+            return (0, appended.len());
+        }
+        let group = to.group;
         // Out of the table while it is worked on; nothing below looks for it there.
         let Some(mut pop) = self.pending.remove(&token) else { return (0, 0) };
         let sizes = self.sizes(cx, state, group, &mut pop);
-        let (takes_frames, per_partition) = (pop.request.frames, pop.per_partition);
+        let is_framed = pop.request.frames;
+        let per_partition = pop.per_partition;
+        let pinned_start = pop.pinned_start();
         self.pending.insert(token, pop);
         let partitions_max = sizes.partitions as usize;
-        let mut room = ClaimRoom::new(cx.budgets.pop, appended.len().min(partitions_max));
-        let (mut held, mut seen, mut messages) = (Vec::new(), 0, sizes.messages);
+        let room = ClaimRoom::new(cx.budgets.pop, appended.len().min(partitions_max));
+        let mut response = Response { claims: Vec::new(), room, is_framed };
+        let (mut seen, mut messages) = (0, sizes.messages);
         for next in appended {
-            if messages == 0 || held.len() >= partitions_max {
+            if messages == 0 || response.claims.len() >= partitions_max {
                 break;
             }
             let asked = ClaimRequest {
                 token,
                 messages_max: messages.min(per_partition),
                 partitions_max: 1,
-                queue: view,
+                queue: to.queue,
                 now: draft.now(),
-                pinned_start: Start::Stored,
+                pinned_start,
                 conflates: sizes.conflates,
             };
             let (key, what) = ((next.partition, group), (next.first(), next.count()));
@@ -149,23 +207,18 @@ impl Pops {
                 seen += 1;
                 continue;
             };
-            let weight =
-                if takes_frames { Weight::Stored } else { json_weight(cx, state, group, &claim) };
-            let Ok(Some(read)) = ClaimRead::of(&claim, next.records.clone(), weight, &mut room)
-            else {
-                // No room is left in its answer.
+            let Some(count) = response.add(cx, state, to, claim, &next.records) else {
                 cx.engine.give_back(state, group, token, &claim);
                 break;
             };
             seen += 1;
-            messages -= u32::try_from(read.delivered.hashes.len()).unwrap_or(0).min(messages);
-            held.push(PendingClaim::read_already(group, claim, read));
+            messages -= u32::try_from(count).unwrap_or(0).min(messages);
         }
-        let given = held.len();
+        let given = response.claims.len();
         if given > 0 {
             self.unpark(token);
             if let Some(pop) = self.pending.get_mut(&token) {
-                pop.claims = held;
+                pop.claims = response.claims;
             }
             if matches!(self.grant(cx, state, draft, token), Attempt::Nothing) {
                 self.park_or_answer(cx, state, draft.now(), token);
@@ -175,13 +228,43 @@ impl Pops {
     }
 }
 
-fn waited_for(cx: &Context, state: &State, draft: &Draft<'_>) -> BTreeMap<QueueNumber, Waited> {
+/// False for a pop that needs its filter's results, or that an ordinary attempt would first refuse
+/// or register again. Its group may have been changed or deleted while it waited.
+fn is_eligible(cx: &mut Context, state: &State, pop: &PendingPop) -> bool {
+    let request = &pop.request;
+    let (PopTarget::Queue(queue) | PopTarget::Partition { queue, .. }) = &request.target else {
+        return false;
+    };
+    let names = (request.tenant, queue.as_str());
+    if pop.filtered_since.is_some()
+        || cx.overlay.is_filter_changing(names, &request.group)
+        || cx.overlay.filter(state, names, &request.group).is_some()
+    {
+        return false;
+    }
+    cx.overlay.subscription(state, request.tenant, queue, &request.group).is_some()
+        || matches!(request.target, PopTarget::Partition { .. })
+            && declared::check(cx, state, request, queue).is_ok()
+}
+
+fn waited_for(cx: &mut Context, state: &State, draft: &Draft<'_>) -> BTreeMap<QueueNumber, Waited> {
+    let mut created = BTreeMap::new();
+    for effect in draft.effects() {
+        if let Effect::PartitionCreate(create) = effect
+            && let Some(queue) = state.queue(create.tenant, &create.queue)
+            && !cx.engine.waiting_on(queue.tenant, &queue.name).is_empty()
+        {
+            let row = Partition::new(queue.number, create);
+            cx.engine.note_created(cx.plans.current(), create.id, row);
+            created.insert(create.id, queue.number);
+        }
+    }
     let mut queues: BTreeMap<QueueNumber, Waited> = BTreeMap::new();
     for append in draft.appends() {
-        // Of a partition that this plan makes nobody has a cursor.
-        let Some(row) = state.partition(append.id) else { continue };
-        let waited = queues.entry(row.queue).or_insert_with(|| {
-            let queue = state.queue_by_number(row.queue);
+        let applied = state.partition(append.id).map(|row| row.queue);
+        let Some(number) = applied.or_else(|| created.get(&append.id).copied()) else { continue };
+        let waited = queues.entry(number).or_insert_with(|| {
+            let queue = state.queue_by_number(number);
             let groups = queue.map(|queue| cx.engine.waiting_on(queue.tenant, &queue.name));
             let groups = groups.into_iter().flatten().copied().collect();
             Waited { groups, appended: Vec::new(), at: BTreeMap::new() }

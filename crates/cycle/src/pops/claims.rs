@@ -43,10 +43,26 @@ pub(super) struct PendingClaim {
     read: Read,
 }
 
+impl PendingPop {
+    /// Where its group starts, if that has no subscription.
+    pub(super) fn pinned_start(&self) -> Start {
+        match start_of(&self.request.subscribe) {
+            // Messages that are pushed while it waits are after its start, also in a new partition.
+            Start::End => Start::From(self.since),
+            other => other,
+        }
+    }
+}
+
 impl PendingClaim {
-    /// One whose messages were at hand, and are plain.
-    pub(super) fn read_already(group: EngineGroup, claim: Claim, read: ClaimRead) -> Self {
-        Self { group, claim, sealed: false, read: Read::Done(Some(Ok(read))) }
+    /// A claim of messages that this plan appends.
+    pub(super) fn read_already(
+        group: EngineGroup,
+        claim: Claim,
+        read: ClaimRead,
+        sealed: bool,
+    ) -> Self {
+        Self { group, claim, sealed, read: Read::Done(Some(Ok(read))) }
     }
 }
 
@@ -178,11 +194,7 @@ impl Pops {
                 partitions_max: now_left.partitions,
                 queue,
                 now,
-                pinned_start: match start_of(&request.subscribe) {
-                    // What is pushed while it waits is after its start, in a partition made meanwhile too.
-                    Start::End => Start::From(pop.since),
-                    other => other,
-                },
+                pinned_start: pop.pinned_start(),
                 conflates: sizes.conflates,
             };
             let found = match &request.target {
@@ -401,7 +413,8 @@ impl Pops {
                 {
                     cx.tallies.conflated(row.queue, grant.passed_over);
                 }
-                let data = claim_data(state, (group, &claim), &delivered, records, grant.attempt);
+                let name = cx.engine.partition_name(state, claim.partition).unwrap_or_default();
+                let data = claim_data(name, (group, &claim), &delivered, records, grant.attempt);
                 retries::log_if_stuck(cx, &data, now);
                 granted.claims.push(data);
             }
@@ -434,7 +447,7 @@ fn read_or_ask(
     let asked = claims.iter().enumerate().map(|(at, &(group, claim))| {
         let (encrypts, fields) =
             last.get(group, || (encrypts(cx, state, group), json_fields(cx, group)));
-        let weight = if is_framed { Weight::Stored } else { weight_of(state, fields, &claim) };
+        let weight = if is_framed { Weight::Stored } else { weight_of(cx, state, fields, &claim) };
         ClaimLookup { at, claim, sealed: has_key || encrypts || is_filtered, weight }
     });
     let mut asked: Vec<ClaimLookup> = asked.collect();
@@ -463,7 +476,7 @@ pub(super) fn json_weight(
     group: EngineGroup,
     claim: &Claim,
 ) -> Weight {
-    weight_of(state, json_fields(cx, group), claim)
+    weight_of(cx, state, json_fields(cx, group), claim)
 }
 
 /// The part of that which is the same for all partitions.
@@ -497,20 +510,18 @@ fn damage_of(cx: &Context, state: &State, held: &PendingClaim) -> Option<Damage>
     Some(Damage { text, ..error.into() })
 }
 
-fn weight_of(state: &State, fields: u64, claim: &Claim) -> Weight {
-    let partition = state.partition(claim.partition);
-    let partition = partition.map_or(0, |row| escaped_len(state.partition_name(row)));
+fn weight_of(cx: &Context, state: &State, fields: u64, claim: &Claim) -> Weight {
+    let partition = cx.engine.partition_name(state, claim.partition).map_or(0, escaped_len);
     Weight::Json { fields: fields + partition }
 }
 
 fn claim_data(
-    state: &State,
+    name: &str,
     (group, claim): (EngineGroup, &Claim),
     delivered: &Delivered,
     records: Vec<StoredRecord>,
     attempt: u32,
 ) -> ClaimData {
-    let name = state.partition(claim.partition).map_or("", |row| state.partition_name(row));
     ClaimData {
         group,
         partition: claim.partition,

@@ -187,7 +187,7 @@ impl Engine {
 
     /// Reserves messages that this same plan appends behind everything that is applied, for a pop that waits for them.
     ///
-    /// Only a group gets them so early that has read all before them and has a cursor to say so.
+    /// The group must have passed all earlier messages, or start after them.
     pub fn claim_appended(
         &mut self,
         state: &State,
@@ -196,8 +196,11 @@ impl Engine {
         (first, count): (Offset, u64),
         request: &ClaimRequest,
     ) -> Option<Claim> {
-        let view = self.view(state, key).filter(|_| !overlay.is_partition_gone(key.0))?;
+        let created = self.log.created(key.0).cloned();
+        let view = self.view_or(state, key, created.as_deref())?;
+        self.load_throttle(state, key.1);
         if view.row.next_offset() != first
+            || overlay.is_partition_gone(key.0)
             || request.conflates
             || self.log.is_withheld(key.0)
             || !self.throttles.allows_overtaking(key.1)
@@ -206,8 +209,18 @@ impl Engine {
         }
         let mut terms = self.terms(key, request);
         terms.appending = count;
-        let part = self.load_part(state, key, Start::Stored)?;
-        let is_next = part.is_written()
+        let (start, is_unregistered) = self.start(state, overlay, key.1, request.pinned_start);
+        if is_unregistered {
+            self.polls.note(key.0);
+        }
+        // No message of this plan is older than the plan.
+        let has_started = match start {
+            Start::All => true,
+            Start::From(time) => time <= request.now,
+            Start::Stored | Start::End => false,
+        };
+        let part = self.load_part_or(state, key, start, created.as_deref())?;
+        let is_next = (part.is_written() || has_started)
             && part.wanted() == first
             && !part.is_taken()
             && matches!(

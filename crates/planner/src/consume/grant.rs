@@ -68,7 +68,9 @@ impl Engine {
         (now, delay_us, terms): (Micros, i64, LeaseTerms),
     ) -> Taken {
         let key = (claim.partition, group);
-        let (Some(mut view), Some(part)) = (self.view(state, key), self.parts.get_mut(key)) else {
+        let created = self.log.created(key.0).cloned();
+        let view = self.view_or(state, key, created.as_deref());
+        let (Some(mut view), Some(part)) = (view, self.parts.get_mut(key)) else {
             return Taken::Lost;
         };
         let Some(reservation) = part.reserved.take_if(|it| it.token == token) else {

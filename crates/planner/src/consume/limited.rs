@@ -31,7 +31,9 @@ impl Engine {
         let mut taken: Vec<_> = self.parts.taken(group).collect();
         taken.sort_unstable();
         for key in taken {
-            self.throttles.count_lease(state, key);
+            if let Some(name) = self.log.name(state, key.0) {
+                self.throttles.count_lease(key, name);
+            }
         }
         for partition in unsorted {
             self.offer((partition, group));
@@ -97,7 +99,7 @@ impl Engine {
     /// How many of `messages` a partition that is about to be reserved or leased may deliver; `None` if a limit refuses it.
     pub(super) fn admit(&mut self, state: &State, key: PartKey, messages: u32) -> Option<u32> {
         self.load_throttle(state, key.1);
-        self.throttles.admit(state, key, messages)
+        self.throttles.admit(key, self.log.name(state, key.0)?, messages)
     }
 
     /// Stops counting a partition that nobody holds. Every change of a part ends with this.

@@ -191,9 +191,9 @@ impl Throttles {
         self.groups.get_mut(group).is_loaded = false;
     }
 
-    pub(super) fn count_lease(&mut self, state: &State, key: PartKey) {
-        if let Some((scheduler, key, now)) = self.keyed(state, key) {
-            scheduler.charge(key, 0, now);
+    pub(super) fn count_lease(&mut self, key: PartKey, name: &str) {
+        if let Some((scheduler, now)) = self.scheduler_mut(key.1) {
+            scheduler.charge((scheduler.key_of(name), key.0), 0, now);
         }
     }
 
@@ -227,8 +227,9 @@ impl Throttles {
 
     /// Counts a partition that is about to be reserved or leased, and returns how many of `messages` it may deliver.
     /// `None` if a limit refuses it.
-    pub(super) fn admit(&mut self, state: &State, key: PartKey, messages: u32) -> Option<u32> {
-        let Some((scheduler, key, now)) = self.keyed(state, key) else { return Some(messages) };
+    pub(super) fn admit(&mut self, part: PartKey, name: &str, messages: u32) -> Option<u32> {
+        let Some((scheduler, now)) = self.scheduler_mut(part.1) else { return Some(messages) };
+        let key = (scheduler.key_of(name), part.0);
         // Its lease may just have expired.
         scheduler.release(key.1, now);
         let messages = Some(scheduler.allowance(key.0, now)).filter(|it| *it > 0)?.min(messages);

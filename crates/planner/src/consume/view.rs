@@ -1,5 +1,6 @@
 //! A partition as one group sees it once the plans in flight are applied.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use queen_record::ids::{Offset, PartitionId};
@@ -17,6 +18,8 @@ pub(super) struct LogChanges {
     /// Partitions with an appended message that not every group may receive.
     withheld: Table<PartitionId, u64>,
     cancelled: Vec<(u64, PartitionId, Offset)>,
+    /// New partitions that a waiting pop may receive. A later plan has higher IDs.
+    created: BTreeMap<PartitionId, (u64, Arc<Partition>)>,
 }
 
 impl LogChanges {
@@ -25,6 +28,19 @@ impl LogChanges {
         self.removals.retain(|_, (removed, _)| *removed > plan);
         self.withheld.retain(|_, appended| *appended > plan);
         self.cancelled.retain(|(cancelled, ..)| *cancelled > plan);
+        while let Some(first) = self.created.first_entry().filter(|it| it.get().0 <= plan) {
+            first.remove();
+        }
+    }
+
+    /// The row of a new partition, without its messages.
+    pub(super) fn created(&self, id: PartitionId) -> Option<&Arc<Partition>> {
+        self.created.get(&id).map(|(_, row)| row)
+    }
+
+    pub(super) fn name<'a>(&'a self, state: &'a State, id: PartitionId) -> Option<&'a str> {
+        let row = state.partition(id).or_else(|| self.created(id).map(Arc::as_ref))?;
+        Some(state.partition_name(row))
     }
 
     pub(super) fn begin_cancel(&mut self, plan: u64, id: PartitionId, offset: Offset) {
@@ -122,11 +138,32 @@ impl<'s> View<'s> {
 impl Engine {
     #[inline]
     pub(super) fn view<'s>(&self, state: &'s State, key: PartKey) -> Option<View<'s>> {
-        let row = state.partition(key.0)?;
+        self.view_or(state, key, None)
+    }
+
+    /// Uses the row `created` if the partition is not applied yet.
+    #[inline]
+    pub(super) fn view_or<'s>(
+        &self,
+        state: &'s State,
+        key: PartKey,
+        created: Option<&'s Partition>,
+    ) -> Option<View<'s>> {
+        let row = state.partition(key.0).or(created)?;
         let start = self.log.starts.get(&key.0).map_or(row.log_start(), |(_, start)| *start);
         let group = self.groups.get(key.1).name.clone();
         let cancelling = self.log.cancelling(key.0).collect();
         Some(View { state, key, row, start, is_conflating_pop: false, group, cancelling })
+    }
+
+    /// Records that this plan creates a partition, so that [`Engine::claim_appended`] can claim it.
+    pub fn note_created(&mut self, plan: u64, id: PartitionId, row: Partition) {
+        self.log.created.insert(id, (plan, Arc::new(row)));
+    }
+
+    /// The name of a partition that is applied, or was passed to [`Engine::note_created`].
+    pub fn partition_name<'a>(&'a self, state: &'a State, id: PartitionId) -> Option<&'a str> {
+        self.log.name(state, id)
     }
 
     /// Records that this plan removes a partition's messages below `start`. Later plans do not deliver them (T4).

@@ -8,6 +8,7 @@ mod cases;
 mod compare;
 mod declarations;
 mod events;
+mod handover;
 mod jobs;
 mod limits;
 mod lookup;

@@ -1,4 +1,4 @@
-//! The cases around caps, quotas and tenants that a run must reach, so that no check is idle.
+//! The cases that a run must reach, so that no check is idle.
 
 use std::collections::BTreeMap;
 
@@ -40,6 +40,11 @@ pub(super) enum Case {
     DeletionAtQuota,
     /// A tenant has written while the other one was at its quota.
     WriteBesideFullTenant,
+    /// A waiting pop got a message in the entry that stores it.
+    HandoverInNewPartition,
+    HandoverWithoutCursor,
+    HandoverEncrypted,
+    HandoverPlainWithKey,
 }
 
 /// How often each case has occurred.
@@ -82,6 +87,10 @@ impl Cases {
             Case::DeadLetterAtQuota,
             Case::DeletionAtQuota,
             Case::WriteBesideFullTenant,
+            Case::HandoverInNewPartition,
+            Case::HandoverWithoutCursor,
+            Case::HandoverEncrypted,
+            Case::HandoverPlainWithKey,
         ];
         let ways =
             [Push, RacingPush, UncommittedPush, Transaction, Link, Timer, Replay, Import, Position];

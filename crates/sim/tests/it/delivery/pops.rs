@@ -229,6 +229,7 @@ impl World {
         self.cases.note_if(self.account.is_full(), Case::PopAtQuota);
         for claim in &granted.claims {
             let (key, batch) = self.check_claim(pop, claim, is_alone)?;
+            self.check_handover(key, claim, granted.sealed)?;
             let model = &mut self.model;
             check!(granted.claims.len() == 1 || !model.is_isolated(key), "{key:?} was not alone");
             let (first, end) = (batch[0], model.partitions[key.1].messages.len());

@@ -10,7 +10,8 @@ use queen_planner::push::{PushPart, PushVerdict};
 use super::cases::Way;
 use super::check;
 use super::jobs::UNIQUE_IDS;
-use super::model::{Message, Presence, SECOND};
+use super::model::{GROUPS, Message, Presence, SECOND};
+use super::pops::Poll;
 use super::quotas::{Full, Write, bytes_of};
 use super::script::QuotaChange;
 use super::world::World;
@@ -69,8 +70,11 @@ impl World {
         change: Option<QuotaChange>,
         pushes: &[(usize, u64)],
     ) -> Result<(), String> {
-        // A poll would be served between two pushes.
-        self.abandon(|_| true)?;
+        // A poll is served between two pushes. The model would expect these to get the second too,
+        // or would not know the room that they make.
+        self.abandon(|Poll { pop, .. }| {
+            pop.commits || pop.partitions == 1 || GROUPS[pop.group].conflates
+        })?;
         let quota = change.filter(|_| self.model.version >= 9).map(|it| self.quota_of(it));
         let mut write = self.write(Way::RacingPush);
         self.node.hold_commits(true);
