@@ -86,8 +86,12 @@ pub(crate) async fn forward(
     let mut answer = Response::new(AnswerBody::from(body));
     *answer.status_mut() = answered.status;
     *answer.headers_mut() = end_to_end(&answered.headers);
+    Ok(mark_forwarded(answer))
+}
+
+pub(crate) fn mark_forwarded(mut answer: Answer) -> Answer {
     answer.headers_mut().insert(FORWARDED, HeaderValue::from_static("true"));
-    Ok(answer)
+    answer
 }
 
 /// Why a call that was handed on has no answer.

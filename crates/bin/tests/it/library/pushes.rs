@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use super::{Log, PATIENCE, http, payloads, soon};
+use crate::cluster::trio::Trio;
 use crate::program::Program;
 
 const LATER: When = When::After(Duration::from_hours(1));
@@ -191,4 +192,33 @@ async fn a_debounced_push_replaces_the_pending_one_of_its_partition() {
     {
         assert_eq!(result.unwrap_err().kind, ErrorKind::Invalid);
     }
+}
+
+/// Records the URL of the last push.
+struct LastUrl(watch::Sender<String>, HttpTransport);
+
+impl Transport for LastUrl {
+    fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
+        if attempt.request.method == "POST" {
+            self.0.send_replace(attempt.url.to_owned());
+        }
+        self.1.send(attempt)
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_only_pushes_moves_to_the_leader() {
+    let trio = Trio::with_message(&[]);
+    let [leader, first, second] = trio.leader_first().map(|node| trio.url(node));
+    let last = watch::Sender::default();
+    let transport = LastUrl(last.clone(), http());
+    let options = ClientOptions::default().timeout(PATIENCE);
+    let client = Client::with_transport([first, second, leader], options, transport).unwrap();
+    soon(async {
+        while *last.borrow() != trio.url(trio.leader()) {
+            client.push(Push::new("q", &0)).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    })
+    .await;
 }
