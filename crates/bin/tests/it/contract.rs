@@ -13,6 +13,7 @@ mod delivery;
 mod failures;
 mod fairness;
 mod filters;
+mod handover;
 mod headers;
 mod idempotency;
 mod input;
