@@ -10,9 +10,14 @@ import (
 )
 
 const (
-	// Polls are short, so that a stop can wait for the response, which may have a lease to release.
-	pollLength = time.Second
-	pollGrace  = 3 * time.Second
+	// pollShort is the length of a poll that cannot be ended. A stop waits for the response,
+	// which may have a lease to release.
+	pollShort = time.Second
+	// pollMax is below the usual timeouts of proxies.
+	pollMax   = 20 * time.Second
+	pollGrace = 3 * time.Second
+	// An end is repeated, because a new leader does not know of it.
+	endInterval = 250 * time.Millisecond
 	// Empty polls are never more frequent than this.
 	pollInterval   = 100 * time.Millisecond
 	reportInterval = time.Minute
@@ -38,7 +43,10 @@ type consumer struct {
 	// occupied counts the slots that have a lane, and pops the requests in flight that can lease messages.
 	occupied, pops, leaseCount int
 	// suspect may have ended the process of an earlier consumer, and runs alone (rule W11).
-	suspect       *lane
+	suspect *lane
+	// popping ends at a stop, and when a suspect arrives. It is replaced after the suspect.
+	popping       context.Context
+	pausePops     context.CancelFunc
 	expectsFilter bool
 	// refused has the partitions whose writes were forbidden since the last commit (rule W12).
 	refused      map[string]bool
@@ -62,6 +70,7 @@ func newConsumer(ctx context.Context, w *Worker) *consumer {
 	c.log = c.transport.Logger.With("queue", w.queue, "group", w.group)
 	c.lanes, c.refused, c.expectsFilter = map[string]*lane{}, map[string]bool{}, w.options.Where != ""
 	c.stopping, c.stop = context.WithCancel(ctx)
+	c.popping, c.pausePops = context.WithCancel(c.stopping)
 	c.jobs = context.WithoutCancel(ctx)
 	c.acks, c.commits = c.newLine(c.transport.BatchSize, c.sendAcks), c.newLine(transactionsMax, c.sendCommits)
 	return c
@@ -150,15 +159,29 @@ func (c *consumer) popPath(route string, slots int) string {
 func (c *consumer) poll(ctx context.Context, slots int) {
 	var response popped
 	parse := into(&response, func() bool { return response.Messages != nil })
+	id := newID()
+	wait := pollShort
+	disarm := func() bool { return false }
+	if c.transport.canEndPolls.Load() {
+		// It gets no more time than a short one, so that a frozen node is left as soon (rule W21).
+		wait = max(min(c.options.Lease/10*3, c.transport.Timeout-pollShort, pollMax), pollShort)
+		unanswered, cancel := context.WithCancel(context.Background())
+		defer cancel()
+		c.mu.Lock()
+		disarm = context.AfterFunc(c.popping, func() { c.endPoll(unanswered, id) })
+		c.mu.Unlock()
+	}
 	sent, err := c.transport.call(ctx, request{
+		pollID:   id,
 		method:   http.MethodGet,
-		path:     fmt.Sprintf("%s&wait=true&timeout=%d", c.popPath("pop/queue", slots), pollLength.Milliseconds()),
+		path:     fmt.Sprintf("%s&wait=true&timeout=%d", c.popPath("pop/queue", slots), wait.Milliseconds()),
 		accept:   func(text []byte) bool { response = popped{}; return len(text) == 0 || parse(text) },
 		deadline: time.Now().Add(forever),
-		timeout:  pollLength + c.transport.Timeout,
+		timeout:  pollShort + c.transport.Timeout,
 		stop:     c.stopping,
 		failed:   c.report,
 	})
+	disarm()
 	if err != nil {
 		response = popped{}
 		// Only a stop ends the repetitions.
@@ -169,6 +192,22 @@ func (c *consumer) poll(ctx context.Context, slots int) {
 	c.endPop(&response, sent.sentAt)
 	if len(response.Messages) == 0 {
 		sleep(c.stopping, time.Until(sent.sentAt.Add(pollInterval)))
+	}
+}
+
+// endPoll asks the broker to respond to a poll, until ctx ends.
+func (c *consumer) endPoll(ctx context.Context, id string) {
+	body, err := encode(map[string]string{"pollId": id, "queue": c.queue, "consumerGroup": c.group})
+	if err != nil {
+		c.fail(err)
+		return
+	}
+	end := request{path: "/api/v1/polls/end", body: body, accept: func(text []byte) bool { return len(text) == 0 }, isOnce: true}
+	for ctx.Err() == nil {
+		if _, err := c.transport.call(ctx, end); err != nil && ctx.Err() == nil {
+			c.report(err)
+		}
+		sleep(ctx, endInterval)
 	}
 }
 
@@ -189,7 +228,7 @@ func (c *consumer) endPop(response *popped, sentAt time.Time) {
 			"stop its consumers before you create it again with its filter, which can repeat or skip messages").withCode("where_mismatch"))
 	}
 	lease := c.newLease(response.LeaseID, sentAt)
-	byID := map[string]*lane{}
+	byID := make(map[string]*lane, min(len(response.Messages), popPartitionsMax))
 	for _, message := range response.Messages {
 		if byID[message.PartitionID] == nil {
 			byID[message.PartitionID] = lease.addLane(message.PartitionID, message.Partition)
@@ -203,6 +242,7 @@ func (c *consumer) endPop(response *popped, sentAt time.Time) {
 		lease.end(ErrLeaseLost)
 	} else if response.Suspect {
 		c.suspect, lease.lanes[0].alone = lease.lanes[0], make(chan struct{}, 1)
+		c.pausePops()
 	}
 	for _, lane := range lease.lanes {
 		// The broker has leased the partition again, so the previous lane has lost it, whether or not it knows yet.
@@ -230,6 +270,7 @@ func (c *consumer) laneEnded(l *lane) {
 	}
 	if c.suspect == l {
 		c.suspect = nil
+		c.popping, c.pausePops = context.WithCancel(c.stopping)
 	}
 	if c.occupied--; c.occupied < c.options.Concurrency {
 		signal(c.changed)

@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -42,7 +41,9 @@ type transport struct {
 	alive          context.Context
 	end            context.CancelFunc
 	hasIdempotency atomic.Bool
-	ownsTransport  bool
+	// canEndPolls tells whether the response to the latest poll said so.
+	canEndPolls   atomic.Bool
+	ownsTransport bool
 
 	mu      sync.Mutex
 	current int
@@ -56,6 +57,7 @@ type request struct {
 	// method is POST if it is empty.
 	method, path string
 	body         []byte
+	pollID       string
 	// accept parses the body of a 2xx response, and reports whether it is the broker's.
 	accept func([]byte) bool
 	// These replace the client's limits.
@@ -101,6 +103,8 @@ func newTransport(urls []string, options Options, trust *tls.Config) (*transport
 			TLSClientConfig:     trust,
 			TLSHandshakeTimeout: options.Timeout,
 			MaxIdleConnsPerHost: 256,
+			// A request that does not fit takes further system calls, and a temporary buffer.
+			WriteBufferSize: 32 << 10,
 			// A firewall or a load balancer can drop an idle connection without telling either side.
 			IdleConnTimeout: 5 * time.Second,
 		}
@@ -252,6 +256,9 @@ func (t *transport) attempt(ctx context.Context, index int, r request, timeout t
 		}
 		t.note(index, response)
 		if response.StatusCode/100 == 2 && r.accept(text) {
+			if r.pollID != "" {
+				t.canEndPolls.Store(response.Header["Queen-Can-End-Polls"] != nil)
+			}
 			return nil
 		}
 		err = refusal(t.urls[index], response.StatusCode, text)
@@ -286,6 +293,9 @@ func (t *transport) exchange(ctx context.Context, index int, r request, token *t
 		// Without it, the status is 429 if a cap refuses any item.
 		call.Header["Queen-Item-Errors"] = []string{"true"}
 	}
+	if r.pollID != "" {
+		call.Header["Queen-Poll-Id"] = []string{r.pollID}
+	}
 	if token != nil {
 		call.Header["Authorization"] = []string{"Bearer " + token.text}
 	}
@@ -293,7 +303,7 @@ func (t *transport) exchange(ctx context.Context, index int, r request, token *t
 	if err == nil {
 		defer response.Body.Close()
 		var text []byte
-		if text, err = io.ReadAll(response.Body); err == nil {
+		if text, err = readBody(response); err == nil {
 			return response, text, nil
 		}
 	}
@@ -305,6 +315,15 @@ func (t *transport) exchange(ctx context.Context, index int, r request, token *t
 	var network *net.OpError
 	failure.MayHaveTakenEffect = !errors.As(err, &network) || network.Op != "dial"
 	return nil, nil, failure
+}
+
+// readBody allocates once for a body whose length is known.
+func readBody(response *http.Response) ([]byte, error) {
+	// The length is only a hint: a response to HEAD has no body, and a faulty proxy can claim any.
+	size := min(max(response.ContentLength, 0), requestBytesMax) + bytes.MinRead
+	buffer := bytes.NewBuffer(make([]byte, 0, size))
+	_, err := buffer.ReadFrom(response.Body)
+	return buffer.Bytes(), err
 }
 
 // note acts on the headers of a response.

@@ -6,12 +6,12 @@ import { ConflictError, describe, ForbiddenError, FullError, type QueenError, Un
 import { type BatchHandler, COMPLETED, failure, type Handler, invoke, type Outcome } from "./handler.js";
 import { Delivery, type Message, Payloads } from "./job.js";
 import { Lane, Lease } from "./lease.js";
+import { Poll } from "./poll.js";
 import { Reserve } from "./reserve.js";
 import { isTurnOverdue, now, sleepUntil } from "./time.js";
 import type { Transport } from "./transport.js";
 
-/** Polls are short, so that a stop can wait for the response. Messages in an unread response stay leased until they expire. */
-const POLL_MS = 1000;
+/** How long a stop waits for the poll. Messages in an unread response stay leased. */
 const POLL_GRACE_MS = 3000;
 /** Empty polls are never more frequent than this. */
 const POLL_INTERVAL_MIN_MS = 100;
@@ -66,7 +66,7 @@ export class Consumer<T> implements Owner {
   #releases = 0;
   #suspect: { lane: Lane; isStarted: boolean } | undefined;
   #hasCommitted = false;
-  #isPolling = false;
+  #polling: Poll | undefined;
   #stoppedAt: number | undefined;
   #wake: (() => void) | undefined;
   #expectsFilter: boolean;
@@ -129,8 +129,9 @@ export class Consumer<T> implements Owner {
   /** Starts whatever has been waiting for a free slot, or for the other jobs to end. */
   #changed(): void {
     const suspect = this.#suspect;
+    if (suspect || this.#stoppedAt !== undefined) void this.#polling?.end(this.#plan.queue, this.#plan.group, this.attemptFailed);
     if (suspect && !suspect.isStarted) {
-      const isAlone = this.#occupied === 1 && this.#releases === 0 && !this.#isPolling;
+      const isAlone = this.#occupied === 1 && this.#releases === 0 && !this.#polling;
       suspect.isStarted = isAlone || !this.#mayStart(suspect.lane);
       if (suspect.isStarted) this.#advance(suspect.lane);
     }
@@ -166,23 +167,26 @@ export class Consumer<T> implements Owner {
 
   /** No other request pops for these slots meanwhile: an ack pops only for the slot that its own lane occupies. */
   async #poll(): Promise<void> {
-    this.#isPolling = true;
+    const poll = (this.#polling = new Poll(this.#transport, this.#plan.leaseMs));
     try {
       const { body, text, sentAt } = await this.#transport.send<Popped | undefined>({
         method: "GET",
-        path: `/api/v1/pop/queue/${this.target(this.#plan.concurrency - this.#occupied)}&wait=true&timeout=${POLL_MS}`,
+        path: `/api/v1/pop/queue/${this.target(this.#plan.concurrency - this.#occupied)}&wait=true&timeout=${poll.waitMs}`,
+        headers: { "queen-poll-id": poll.id },
         accepts: (body) => body === undefined || isPopped(body),
-        attemptTimeoutMs: POLL_MS + this.#transport.settings.attemptTimeoutMs,
+        attemptTimeoutMs: poll.timeoutMs,
         deadline: () => Infinity,
         stop: this.#stop.signal,
         signal: this.#abandonPoll.signal,
         onFailure: this.attemptFailed,
       });
-      this.#isPolling = false;
+      this.#polling = undefined;
+      poll.close();
       this.receive(body && { popped: body, text, requestedAt: sentAt });
       if (!body?.messages.length) await sleepUntil(sentAt + POLL_INTERVAL_MIN_MS);
     } catch (error) {
-      this.#isPolling = false;
+      this.#polling = undefined;
+      poll.close();
       // Only a stop ends the repetitions.
       if (!(error instanceof UnavailableError)) this.#fail(error as Error);
     }

@@ -12,6 +12,7 @@ const IDLE_MAX = 256;
 const IDLE_MS = 4000;
 /** Failures of `fetch` that happen before a request is written. */
 const NOT_SENT = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
+const HEADER_LENGTHS = ["queen-warning", "retry-after", "queen-forwarded", "queen-can-end-polls"].map((name) => name.length);
 
 export interface HttpResponse {
   status: number;
@@ -19,6 +20,7 @@ export interface HttpResponse {
   warnings?: string[];
   retryAfter?: string;
   isForwarded?: boolean;
+  canEndPolls?: boolean;
 }
 
 export interface Exchange {
@@ -131,11 +133,12 @@ class Connections implements Connector {
 function readHeaders(response: HttpResponse, fields: Buffer[]): void {
   for (let index = 0; index < fields.length; index += 2) {
     const { length } = fields[index]!;
-    if (length !== "queen-warning".length && length !== "retry-after".length && length !== "queen-forwarded".length) continue;
+    if (!HEADER_LENGTHS.includes(length)) continue;
     const [name, value] = [fields[index]!.toString().toLowerCase(), fields[index + 1]!.toString()];
     if (name === "queen-warning") (response.warnings ??= []).push(value);
     else if (name === "retry-after") response.retryAfter = value;
     else if (name === "queen-forwarded") response.isForwarded = true;
+    else if (name === "queen-can-end-polls") response.canEndPolls = true;
   }
 }
 
@@ -175,7 +178,8 @@ class BuiltIn implements Connector {
           const [warnings, retryAfter] = [response.headersDistinct["queen-warning"], response.headers["retry-after"]];
           exchange.abort = undefined;
           const isForwarded = "queen-forwarded" in response.headers;
-          resolve({ status: response.statusCode!, text: Buffer.concat(chunks).toString(), warnings, retryAfter, isForwarded });
+          const canEndPolls = "queen-can-end-polls" in response.headers;
+          resolve({ status: response.statusCode!, text: Buffer.concat(chunks).toString(), warnings, retryAfter, isForwarded, canEndPolls });
         });
       });
     });
@@ -208,7 +212,8 @@ class Fetcher implements Connector {
       const warnings = response.headers.get("queen-warning")?.match(/(?:"(?:\\.|[^"\\])*"|\([^)]*\)|[^,]|,(?! ))+/g) ?? undefined;
       const retryAfter = response.headers.get("retry-after") ?? undefined;
       const isForwarded = response.headers.has("queen-forwarded");
-      return { status: response.status, text: await response.text(), warnings, retryAfter, isForwarded };
+      const canEndPolls = response.headers.has("queen-can-end-polls");
+      return { status: response.status, text: await response.text(), warnings, retryAfter, isForwarded, canEndPolls };
     } catch (error) {
       const { name, cause } = Object(error) as Error;
       const reason = name === "TypeError" && cause ? cause : error;

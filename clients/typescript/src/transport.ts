@@ -119,6 +119,8 @@ export class Transport {
   readonly settings: Settings;
   readonly #endpoints: Endpoint[];
   route: Route | undefined;
+  /** Whether the response to the latest poll said so. */
+  canEndPolls = false;
   #current = 0;
   #token: Token | undefined;
   #tokensFetched = 0;
@@ -249,6 +251,7 @@ export class Transport {
       if (response.isForwarded && this.#endpoints.length > 1 && !this.#search && now() >= this.#searchAt) void this.#moveToLeader();
       const outcome = this.#read(call, endpoint, response);
       if ("body" in outcome) this.#noteRoute(endpoint.url, common);
+      if ("body" in outcome && call.headers?.["queen-poll-id"]) this.canEndPolls = response.canEndPolls ?? false;
       return outcome;
     } catch (cause) {
       const code = isObject(cause) && !exchange.isWritten && typeof cause.code === "string" ? cause.code : undefined;

@@ -3,7 +3,7 @@
 mod leader;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
 use crate::lock;
 use crate::token::Tokens;
-use crate::transport::{Attempt, Request, Transport};
+use crate::transport::{Attempt, POLL_ID_HEADER, Reported, Request, Transport};
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// The limits for a `Retry-After`, which may come from any proxy.
@@ -34,6 +34,8 @@ pub(crate) struct Connection {
     route: Mutex<Route>,
     /// Set once a node has shown that it knows idempotency keys.
     pub(crate) has_idempotency: tokio::sync::OnceCell<()>,
+    /// Whether the response to the latest poll said so.
+    pub(crate) can_end_polls: AtomicBool,
     pub(crate) background: Background,
 }
 
@@ -80,10 +82,20 @@ impl Connection {
         }
         let open_at = vec![Moment::PAST; urls.len()];
         let route = Mutex::new(Route { current: 0, open_at, search_at: Moment::PAST });
-        let (tokens, has_idempotency, background) = Default::default();
+        let (tokens, has_idempotency, can_end_polls, background) = Default::default();
         Ok(Arc::new_cyclic(|this| {
             let this = this.clone();
-            Self { this, options, urls, transport, tokens, route, has_idempotency, background }
+            Self {
+                this,
+                options,
+                urls,
+                transport,
+                tokens,
+                route,
+                has_idempotency,
+                can_end_polls,
+                background,
+            }
         }))
     }
 
@@ -223,11 +235,13 @@ impl Connection {
             let index = choose().ok_or_else(not_sent)?;
             let url = self.urls.get(index).map_or("", String::as_str);
             let text = token.as_ref().map(|token| &*token.text);
-            let is_forwarded = AtomicBool::new(false);
-            let attempt =
-                Attempt { url, token: text, request, timeout, is_forwarded: &is_forwarded };
+            let reported = Reported::default();
+            let attempt = Attempt { url, token: text, request, timeout, reported: &reported };
             let body = self.transport.send(attempt).await;
-            if is_forwarded.into_inner() {
+            if request.headers.iter().any(|(name, _)| *name == POLL_ID_HEADER) {
+                self.can_end_polls.store(reported.can_end_polls.into_inner(), Ordering::Relaxed);
+            }
+            if reported.is_forwarded.into_inner() {
                 self.look_for_leader();
             }
             let error = match body.and_then(&read) {

@@ -11,6 +11,7 @@ use crate::error::Error;
 
 /// The header that names the holder of a lease.
 pub const CONSUMER_HEADER: &str = "x-queen-consumer";
+pub(crate) const POLL_ID_HEADER: &str = "queen-poll-id";
 /// Leaves room for the process ID in the header's 128 bytes.
 const HOST_BYTES_MAX: usize = 112;
 
@@ -39,13 +40,26 @@ pub struct Attempt<'a> {
     pub request: &'a Request,
     /// The limit for the whole exchange, which the transport must enforce.
     pub timeout: Duration,
-    pub(crate) is_forwarded: &'a AtomicBool,
+    pub(crate) reported: &'a Reported,
+}
+
+/// What a transport has found in the headers of a response.
+#[derive(Default)]
+pub(crate) struct Reported {
+    pub(crate) is_forwarded: AtomicBool,
+    pub(crate) can_end_polls: AtomicBool,
 }
 
 impl Attempt<'_> {
     /// Reports that the response has the header `Queen-Forwarded`. The client then looks for the leader among its URLs.
     pub fn report_forwarded(&self) {
-        self.is_forwarded.store(true, Ordering::Relaxed);
+        self.reported.is_forwarded.store(true, Ordering::Relaxed);
+    }
+
+    /// Reports that the response has the header `Queen-Can-End-Polls`. Without this report, idle
+    /// workers poll every second.
+    pub fn report_can_end_polls(&self) {
+        self.reported.can_end_polls.store(true, Ordering::Relaxed);
     }
 }
 

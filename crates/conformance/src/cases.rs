@@ -4,6 +4,7 @@
 mod jobs;
 mod leases;
 mod lookups;
+mod polls;
 mod pushes;
 mod requests;
 mod state;
@@ -35,9 +36,17 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 }
 
 fn cases() -> impl Iterator<Item = (&'static str, Check)> {
-    [leases::CASES, jobs::CASES, state::CASES, requests::CASES, pushes::CASES, lookups::CASES]
-        .concat()
-        .into_iter()
+    [
+        leases::CASES,
+        jobs::CASES,
+        state::CASES,
+        requests::CASES,
+        pushes::CASES,
+        lookups::CASES,
+        polls::CASES,
+    ]
+    .concat()
+    .into_iter()
 }
 
 /// Runs each case for each library, and returns the number of runs. After a failure, the logs and events are kept.

@@ -10,6 +10,7 @@ use queen_api::{CallError, MemoryPressure};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use crate::error::ApiError;
+use crate::polls::Polls;
 use crate::query::Query;
 use crate::route::rules::Load;
 use crate::turns::Turns;
@@ -42,6 +43,7 @@ pub struct Guard {
     pub connections: Gauge,
     pub connections_max: Gauge,
     pub turns: Turns,
+    pub polls: Polls,
 }
 
 impl Default for Guard {
@@ -67,6 +69,7 @@ impl Guard {
                 connections: metrics::gauge!(open, "kind" => "open"),
                 connections_max: metrics::gauge!(open, "kind" => "limit"),
                 turns: Turns::default(),
+                polls: Polls::default(),
             }
         })
     }

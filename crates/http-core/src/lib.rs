@@ -32,6 +32,7 @@ pub mod link;
 pub mod metrics;
 pub mod options;
 pub mod peers;
+pub mod polls;
 pub mod query;
 pub mod queue_options;
 pub mod rates;

@@ -33,9 +33,10 @@ use queen_record::headers::HeaderLimits;
 use crate::authorize::{self, AccessOptions, Caller};
 use crate::delivery::forwarded::{self, Deliveries};
 use crate::dispatch::{self, disabled_first};
-use crate::forward::{NotForwarded, forward};
+use crate::forward::{NotForwarded, forward, mark_forwarded};
 use crate::link::{Link, Phase};
 use crate::origin;
+use crate::routes::polls;
 use crate::server::overflow::Overflowed;
 
 /// How long a call waits for a leader: longer than an election takes, shorter than clients do.
@@ -43,9 +44,6 @@ const LEADER_WAIT: Duration = Duration::from_secs(8);
 
 /// How long another member may take to respond to a request that does not wait for messages.
 const ANSWER_MAX: Duration = Duration::from_mins(2);
-
-/// How long pops may still be answered when the node stops.
-const POP_GRACE: Duration = Duration::from_millis(500);
 
 /// How long a read waits until this node has applied what the leader has committed, before it is handed on.
 const READ_WAIT: Duration = Duration::from_secs(2);
@@ -91,6 +89,7 @@ pub struct App<A> {
     pub(crate) warnings: warning::Publisher,
     pub(crate) guard: Guard,
     pub(crate) deliveries: Deliveries,
+    poll_ends: polls::Support,
     /// How long idle keep-alive connections stay open at a stop.
     pub(crate) drain: Duration,
 }
@@ -136,6 +135,7 @@ impl<A: Api> App<A> {
             warnings: warning::Publisher::default(),
             guard: Guard::default(),
             deliveries: Deliveries::default(),
+            poll_ends: polls::Support::default(),
             drain: Duration::ZERO,
         }
     }
@@ -256,6 +256,7 @@ impl<A: Api> App<A> {
             _ => (None, group.unwrap_or(0)),
         };
         let wait = Self::leader_wait(parts, route);
+        let terms = self.poll_ends.terms(&self.gate, parts, rules);
         let unread = buffered_bytes(parts, &body);
         let leader = match rules.locality {
             _ if fan_out.is_some() => None,
@@ -315,15 +316,12 @@ impl<A: Api> App<A> {
         };
         // Whoever leads answers those who wait, but not when that is another node, or becomes one now.
         let never = pin!(std::future::pending());
-        let stopped = async {
-            stopping.await;
-            tokio::time::sleep(POP_GRACE).await;
-        };
-        tokio::select! {
+        let answer = tokio::select! {
             biased;
             answer = self.carry_out(carried, (leader, wait), admitted, never) => answer,
-            () = stopped => (poll.empty)(&Query::new(parts.uri.query())),
-        }
+            () = terms.cut_short(stopping) => (poll.empty)(&Query::new(parts.uri.query())),
+        };
+        answer.map(|answer| terms.announce(answer))
     }
 
     pub(crate) fn leader_wait(parts: &Parts, route: &Route) -> Duration {
@@ -428,7 +426,11 @@ impl<A: Api> App<A> {
                 answers: &self.answers,
                 taker,
             };
+            // The broker itself relays such a write to the leader.
+            let is_relayed = rules.locality == Locality::Prepared
+                && matches!(self.gate.group(group)?.place(Duration::ZERO).await, Place::At(_));
             match dispatch::run(&call, matched, body.clone()).await {
+                Ok(answer) if is_relayed => return Ok(mark_forwarded(answer)),
                 // This node lost the lead with the call under way: the next leader knows what came of it.
                 Err(lost) if may_repeat_here(parts, route, &lost, &mut attempt) => {
                     // A leader that was lost is taken for one until the others have elected.

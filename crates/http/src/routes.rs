@@ -10,6 +10,7 @@ mod messages;
 mod next;
 mod outcomes;
 mod page;
+pub(crate) mod polls;
 pub(crate) mod pop;
 mod positions;
 pub(crate) mod push;
@@ -25,6 +26,6 @@ use transaction::batch;
 pub(crate) use transaction::{Bundle, Shape, framed};
 
 queen_http_core::routes_of! {
-    pub(crate) mod push, pop, transaction, batch, ack, next, lease, browse, search, messages, outcomes, positions, fetch,
+    pub(crate) mod push, pop, transaction, batch, ack, next, lease, polls, browse, search, messages, outcomes, positions, fetch,
     changed, state, admin, monitor, page,
 }

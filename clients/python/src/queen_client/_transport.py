@@ -46,6 +46,7 @@ class Request(Generic[T]):
     then: "Request[T] | None" = None
     # Further header lines, each with its line ending.
     headers: str = ""
+    is_poll: bool = False
 
 
 @dataclass(slots=True)
@@ -108,6 +109,8 @@ class Transport:
         self.timeout = timeout
         self.deadline = deadline
         self.tokens = None if token is None else Tokens(runtime, token)
+        # Whether the response to the latest poll said so. None before the first.
+        self.can_end_polls: bool | None = None
         self._nodes = [_Node(endpoint) for endpoint in endpoints]
         self._current = 0
         self._consumer = consumer_header()
@@ -240,10 +243,13 @@ class Transport:
             self._search_at = monotonic() + _SEARCH_INTERVAL
             self._searches.spawn(self._find_leader(self._current))
         try:
-            return request.parse(None if response.status == 204 else decode(text))
+            value = request.parse(None if response.status == 204 else decode(text))
         except (LookupError, TypeError, ValueError, RecursionError) as cause:
             message = f"{url} sent a response that is not the broker's: {text[:200]!r}"
             raise Unavailable(message, status=response.status, may_have_taken_effect=True) from cause
+        if request.is_poll:
+            self.can_end_polls = bool(response.values(b"queen-can-end-polls"))
+        return value
 
     async def _find_leader(self, first: int) -> None:
         """Moves to the next URL that leads the same cluster, unless a failure has moved the client meanwhile."""

@@ -14,18 +14,17 @@ from ._handover import Overdue
 from ._job import DeadLetter, Job, Retry, SplitBatch, TimeLimitExceeded, WaitForRoom
 from ._lease import Claim, Lease
 from ._options import WorkerSettings
+from ._poll import Poll
 from ._pops import PARTITIONS_MAX, Popped, Pops
 from ._runtime import warn
 from ._supervision import Supervision
 from ._transaction import count_of_writes, has_writes
-from ._transport import Progress, Request
 
 # Runs the handler, and returns what it raised.
 Invoke = Callable[[Job], Coroutine[Any, Any, BaseException | None]]
 
-# A stop waits this long for the pop in flight. If the broker has already responded, closing the connection would leave
-# the messages leased.
-_POLL_GRACE = 0.25
+# A stop waits this long for the task that polls, if that has no request in flight.
+_POLLER_GRACE = 0.25
 # The shortest time from one empty pop to the next. A node that is stopping responds at once.
 _POLL_INTERVAL = 0.1
 # How long a handler has to end after its time limit, at most.
@@ -53,7 +52,7 @@ class Consumer:
         self._tasks.threads_max = settings.concurrency * (2 if settings.pipeline_acks else 1)
         self._acks = Acks(core, settings, self._pops, self._tasks, self)
         self._poller = self._runtime.tasks(self._task_ended)
-        self._polling: Progress | None = None
+        self._polling: Poll | None = None
         self.leases: set[Lease] = set()
         # The newest claim of each partition.
         self._claims: dict[str, Claim] = {}
@@ -72,6 +71,7 @@ class Consumer:
         self._has_room = self._runtime.signal()
         self._wakeup = self._runtime.signal()
         self._stopped_at: float | None = None
+        self._closing_at: float | None = None
         self._is_aborted = False
         self._error: BaseException | None = None
 
@@ -135,7 +135,10 @@ class Consumer:
     def _has_finished(self) -> bool:
         if self._stopped_at is None or self._is_aborted:
             return self._is_aborted
-        if self._poller.running and monotonic() < self._stopped_at + _POLL_GRACE:
+        # Counted from here, because a handler may have blocked the event loop since the stop.
+        self._closing_at = self._closing_at or monotonic()
+        grace = self._polling.grace if self._polling else _POLLER_GRACE
+        if self._poller.running and monotonic() < self._closing_at + grace:
             return False
         self._abandon_poll()
         return self._tasks.running <= self.abandoned
@@ -149,6 +152,8 @@ class Consumer:
             self._wakeup.set()
 
     def _sweep(self) -> None:
+        if self._polling and not self.may_pop():
+            self._polling.end(self._poller)
         if self._supervision and self.leases:
             self._supervision.report_route(self._core, self._settings.lease)
         for lease in list(self.leases):
@@ -204,19 +209,15 @@ class Consumer:
         ]
 
     async def _poll(self) -> None:
-        # The poll ends before a renewal is due, so that a message that arrives in it can start at once.
-        wait = min(max(self._settings.lease * 0.3, 1.0), 20.0)
         slots_max = PARTITIONS_MAX if self._core.settings.batch_size > 1 else 1
         while not self.is_stopping():
             slots = min(self._settings.concurrency - self._occupied, slots_max)
             if slots <= 0 or self._suspect:
                 await self._has_room.wait()
                 continue
-            path = f"{self._pops.path('pop', slots)}&wait=true&timeout={int(wait * 1000)}"
-            request = Request("GET", path, None, self._pops.parse, self._core.transport.timeout + wait)
-            self._polling = Progress(self.may_pop)
+            self._polling = Poll(self._core.transport, self._settings, self.may_pop)
             try:
-                response = await self._core.transport.send(request, math.inf, progress=self._polling)
+                response = await self._polling.send(self._pops, slots)
             except Unavailable:
                 continue
             finally:
@@ -226,8 +227,8 @@ class Consumer:
                 await self._runtime.sleep(response.sent_at + _POLL_INTERVAL - monotonic())
 
     def _abandon_poll(self) -> None:
-        if self._polling and self._polling.connection:
-            self._polling.connection.abort()
+        if self._polling:
+            self._polling.close()
 
     def receive(self, popped: Popped | None, requested: float) -> None:
         """Takes what an ack has popped. The long poll gets the slots that remain free."""

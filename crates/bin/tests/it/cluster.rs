@@ -12,6 +12,7 @@ mod ipv6;
 mod leaving;
 mod members;
 mod paths;
+mod polls;
 mod restart;
 mod retention;
 mod security;
@@ -113,14 +114,18 @@ fn a_message_goes_in_and_out_through_any_node() {
 #[test]
 fn a_forwarded_response_says_so() {
     let trio = Trio::with_message(&[]);
-    let is_forwarded = |node: usize| {
+    let push = r#"{"items":[{"queue":"q","payload":1}]}"#;
+    for (route, body) in [("GET /api/v1/pop/queue/q", ""), ("POST /api/v1/push", push)] {
+        let head = "Host: localhost\r\nConnection: close\r\nContent-Type: application/json";
         let request =
-            b"GET /api/v1/pop/queue/q HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-        let mut response = String::new();
-        send_raw(trio.http(node), request).read_to_string(&mut response).unwrap();
-        response.contains("\r\nqueen-forwarded: true\r\n")
-    };
-    trio::eventually(|| trio.leader_first().map(is_forwarded) == [false, true, true]);
+            format!("{route} HTTP/1.1\r\n{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        let is_forwarded = |node: usize| {
+            let mut response = String::new();
+            send_raw(trio.http(node), request.as_bytes()).read_to_string(&mut response).unwrap();
+            response.contains("\r\nqueen-forwarded: true\r\n")
+        };
+        trio::eventually(|| trio.leader_first().map(is_forwarded) == [false, true, true]);
+    }
 }
 
 #[test]

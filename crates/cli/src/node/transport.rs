@@ -251,6 +251,9 @@ impl Transport for NodeTransport {
             if response.headers().contains_key("queen-forwarded") {
                 attempt.report_forwarded();
             }
+            if response.headers().contains_key("queen-can-end-polls") {
+                attempt.report_can_end_polls();
+            }
             if response.status().is_success() {
                 return Ok(response.into_body());
             }

@@ -1,6 +1,5 @@
 //! Finds the leader among a client's URLs. A follower must forward each request.
 
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -8,7 +7,7 @@ use serde_json::Value;
 use super::Connection;
 use crate::clock::Moment;
 use crate::lock;
-use crate::transport::{Attempt, Request};
+use crate::transport::{Attempt, Reported, Request};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -51,8 +50,8 @@ impl Connection {
     /// `None` for a node that does not serve. Calls report that, if they ever reach it.
     async fn status(&self, index: usize) -> Option<Status> {
         let (url, request) = (self.urls.get(index)?, &Request::health());
-        let is_forwarded = &AtomicBool::new(false);
-        let attempt = Attempt { url, token: None, request, timeout: TIMEOUT, is_forwarded };
+        let reported = &Reported::default();
+        let attempt = Attempt { url, token: None, request, timeout: TIMEOUT, reported };
         let health: Value =
             serde_json::from_slice(&self.transport.send(attempt).await.ok()?).ok()?;
         Some(Status {

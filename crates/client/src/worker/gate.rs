@@ -46,7 +46,7 @@ impl Gate {
         self.0.send_if_modified(|state| {
             is_open = !state.has_suspect;
             state.has_suspect |= is_suspect;
-            false
+            is_suspect
         });
         is_open
     }
@@ -54,6 +54,10 @@ impl Gate {
     /// Called when the suspect's lease has ended.
     pub(super) fn open(&self) {
         self.0.send_modify(|state| state.has_suspect = false);
+    }
+
+    pub(super) async fn closed(&self) {
+        wait_for(&self.0, |state| state.has_suspect).await;
     }
 
     pub(super) async fn without_pops(&self) {

@@ -76,7 +76,8 @@ impl<E: Into<Box<dyn std::error::Error + Send + Sync>>> From<E> for JobError {
 /// Such a function's future is dropped at [`Job::deadline`], and its failure after a cancellation is not acknowledged.
 /// A type that implements this trait must see to both itself.
 pub trait Handler: Send + Sync + 'static {
-    /// Checks that the handler can work, before each poll and each job. An error acts like [`JobError::Fault`].
+    /// Checks that the handler can work, before each poll and each job, and every second of a poll.
+    /// An error acts like [`JobError::Fault`].
     fn check(&self) -> Result<(), String> {
         Ok(())
     }

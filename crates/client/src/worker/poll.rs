@@ -1,11 +1,14 @@
 //! The long poll, and the parameters and response of every pop.
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde_json::json;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::gate::Pass;
 use super::job::Message;
@@ -13,11 +16,15 @@ use super::{Running, Start, drain, invoke, lane};
 use crate::clock::Moment;
 use crate::connection::Backoff;
 use crate::error::{Error, ErrorKind};
-use crate::transport::{CONSUMER_HEADER, Request};
+use crate::transport::{CONSUMER_HEADER, POLL_ID_HEADER, Request};
 
-/// The length of a long poll, and so the time that an idle worker needs to stop. A poll is never abandoned, because its
-/// response may have a lease to release.
+/// The length of a poll that cannot be ended. A stop never abandons a poll, because its response
+/// may have a lease to release.
 const POLL: Duration = Duration::from_secs(1);
+/// Below the usual timeouts of proxies.
+const POLL_MAX: Duration = Duration::from_secs(20);
+/// An end is repeated, because a new leader does not know of it.
+const END_INTERVAL: Duration = Duration::from_millis(250);
 /// For a draining worker, an empty poll may be the last. Empty polls are never more frequent than this.
 const POLL_MIN: Duration = Duration::from_millis(100);
 /// The API's limits for one pop.
@@ -91,12 +98,25 @@ async fn poll(
     let options = &worker.options;
     let mut path = vec!["pop", "queue", &options.queue];
     path.extend(options.partition.iter().flat_map(|name| ["partition", name.as_str()]));
-    let wait = if options.drain { POLL_MIN } else { POLL };
+    let attempt_timeout = worker.connection.options.timeout;
+    let can_end = !options.drain && worker.connection.can_end_polls.load(Ordering::Relaxed);
+    let short = if options.drain { POLL_MIN } else { POLL };
+    // A longer poll gets no more time, so that a frozen node is left as soon (rule W21).
+    let limit = short.saturating_add(attempt_timeout);
+    let long = (options.lease / 10 * 3).min(attempt_timeout.saturating_sub(POLL));
+    let wait = if can_end { long.clamp(POLL, POLL_MAX) } else { short };
     let request = popping(worker, Request::get(&path), slots.len());
-    let request = request.with("wait", true).with("timeout", wait.as_millis());
+    let mut request = request.with("wait", true).with("timeout", wait.as_millis());
+    let id = uuid::Uuid::now_v7().to_string();
+    if !options.drain {
+        request.headers.push((POLL_ID_HEADER, id.clone()));
+    }
     let requested = Moment::now();
-    let limit = wait.saturating_add(worker.connection.options.timeout);
-    let popped = worker.attempt::<Option<Popped>>(&request, limit).await;
+    let popped = tokio::select! {
+        biased;
+        popped = worker.attempt::<Option<Popped>>(&request, limit) => popped,
+        never = end_when_unwanted(worker, &id), if can_end => match never {},
+    };
     let popped = popped.inspect_err(|error| worker.note_failed_pop(error))?.unwrap_or_default();
     let (is_empty, is_scanning) = (popped.messages.is_empty(), popped.scanning);
     lane::start(worker, popped, requested, slots.into_iter());
@@ -112,6 +132,42 @@ async fn poll(
         }
     }
     Ok(Some(pause.max(requested.plus(POLL_MIN).remaining())))
+}
+
+/// Runs beside a poll, until that has its response.
+async fn end_when_unwanted(worker: &Arc<Running>, id: &str) -> Infallible {
+    tokio::select! {
+        () = worker.control.stopping() => {}
+        () = worker.gate.closed() => {}
+        () = handler_unready(worker) => {}
+    }
+    let options = &worker.options;
+    let request = Request::post(&["polls", "end"]).json(&json!({
+        "pollId": id,
+        "queue": options.queue,
+        "partition": options.partition,
+        "consumerGroup": options.group,
+    }));
+    loop {
+        worker.connection.ready().await;
+        let ended = worker.attempt::<()>(&request, worker.connection.options.timeout).await;
+        if let Err(error) = ended {
+            worker.report_failure(&error);
+        }
+        sleep(END_INTERVAL).await;
+    }
+}
+
+/// Returns once the handler's check fails, or the application's runtime is blocked.
+async fn handler_unready(worker: &Arc<Running>) {
+    loop {
+        sleep(POLL).await;
+        match timeout(POLL, invoke::check(worker)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(reason)) => return worker.fail(Error::new(ErrorKind::Other, reason)),
+            Err(_) => return,
+        }
+    }
 }
 
 fn partitions_max(worker: &Running) -> usize {

@@ -21,11 +21,12 @@ use queen_http_core::{group_filter, holder, parameters, receipt, routes, time, w
 use queen_record::ids::{Micros, Uuid};
 
 use crate::binary::framed_answer;
+use crate::routes::polls;
 use crate::routes::schemas::Popped;
 
 const PARTITIONS_MAX: i64 = 64;
 /// Milliseconds.
-const TIMEOUT_MAX: i64 = 60_000;
+pub(super) const TIMEOUT_MAX: i64 = 60_000;
 /// Bytes of a message in the answer, names and payload aside.
 const MESSAGE_BYTES: usize = 330;
 
@@ -69,6 +70,7 @@ routes! {
 /// - A pop that starts a group on messages which another group has completed gets a
 ///   [warning](workers.md#a-misspelt-group). With `declaredGroupsOnly`, a pop creates no group.
 /// - The header `x-queen-consumer` names the consumer, which operators then see as the holder of the lease.
+/// - The header `Queen-Poll-Id` lets another request [end the poll](workers.md#ending-a-long-poll).
 /// - A response has at most 8 MiB plus one message, including names and JSON escapes. The rest stays available for the next pop.
 /// - An out-of-range parameter is clamped, with a warning. A malformed number or boolean is rejected.
 #[utoipa::path(
@@ -106,7 +108,10 @@ async fn pop<A: Api>(call: &Call<'_, A>, target: PopTarget) -> Handled {
         call.count(|stats| &stats.pop_requests, 1);
         ApiError::bad_pop(error.0)
     })?;
-    deliver(call, request, false).await
+    match call.headers.get(&polls::POLL_ID) {
+        Some(id) => polls::deliver(call, request, id.as_bytes()).await,
+        None => deliver(call, request, false).await,
+    }
 }
 
 /// The `where` of a pop. An empty one is invalid, because it would create a group without a filter.
@@ -126,7 +131,7 @@ pub(super) fn per_partition(query: &Query<'_>) -> Result<Option<u32>, ApiError> 
 
 /// The response to a long poll that this node ends itself. A client that sent `where` stops if the response lacks `filtered`.
 /// It has `scanning`, because it does not prove that the group has nothing left.
-fn ended(query: &Query<'_>) -> Answer {
+pub(super) fn ended(query: &Query<'_>) -> Answer {
     if query.pairs().all(|(name, _)| name != "where") {
         return error::no_content();
     }

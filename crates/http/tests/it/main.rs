@@ -1,4 +1,5 @@
 //! The routes over a real listener, with a scripted broker behind them.
+#![recursion_limit = "256"]
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking, as tests do")]
 
 mod access;

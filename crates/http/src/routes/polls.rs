@@ -1,0 +1,196 @@
+//! `POST /api/v1/polls/end`, and the pops that it can end.
+//!
+//! To the broker, an ended poll is one whose client has left: the call is dropped, which gives
+//! back any lease that it was being granted.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use hyper::header::{HeaderName, HeaderValue};
+use hyper::http::request::Parts;
+use queen_api::{Api, PopRequest, PopTarget};
+use queen_groups::Gate;
+use queen_http_core::call::Call;
+use queen_http_core::error::{self, Answer, ApiError, Handled};
+use queen_http_core::query::Query;
+use queen_http_core::route::Rules;
+use queen_http_core::wire::ErrorResponse;
+use queen_http_core::{read, routes, shared};
+use serde::Deserialize;
+use tokio::time::Instant;
+use utoipa::ToSchema;
+
+use super::pop;
+
+/// A header, because earlier releases warn about an unknown parameter.
+pub(super) static POLL_ID: HeaderName = HeaderName::from_static("queen-poll-id");
+const CAN_END: HeaderName = HeaderName::from_static("queen-can-end-polls");
+/// The first cluster version in which every member has the route.
+const CLUSTER_VERSION: u32 = 11;
+/// How long after its timeout a poll with an ID responds at the latest.
+const OVERRUN_MAX: Duration = Duration::from_millis(1500);
+/// How long pops may still be answered when the node stops.
+const STOP_GRACE: Duration = Duration::from_millis(500);
+
+routes! {
+    end(body) {
+        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Light,
+    }
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", expecting = "an object with \"pollId\" and \"queue\"")]
+pub(crate) struct EndPollRequest {
+    /// The pop's header `Queen-Poll-Id`: 16 to 64 random characters.
+    poll_id: String,
+    queue: String,
+    /// Required if the pop names a partition.
+    partition: Option<String>,
+    /// Required if the pop names a group.
+    consumer_group: Option<String>,
+}
+
+/// End a long poll.
+///
+/// Makes the pop with this ID respond at once, even if it arrives after this request. Read its
+/// response, which can still have messages, and repeat this request until then.
+/// It needs the pop's tenant and grants. See [Ending a long poll](workers.md#ending-a-long-poll).
+#[utoipa::path(
+    post, path = "/api/v1/polls/end", tag = "messages", operation_id = "EndPoll",
+    request_body = EndPollRequest,
+    responses(
+        (status = 204, description = "The end is recorded, whether or not such a poll is waiting"),
+        (status = 400, body = ErrorResponse, description = "Invalid request"),
+    ),
+)]
+fn end<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+    let EndPollRequest { poll_id, queue, partition, consumer_group } = read::body(body)?;
+    let target = match partition {
+        Some(partition) => PopTarget::Partition { queue, partition },
+        None => PopTarget::Queue(queue),
+    };
+    let without_query = Call { query: Query::new(None), ..*call };
+    let mut pop = pop::request(&without_query, target).map_err(|it| ApiError::bad_request(it.0))?;
+    pop.group = shared::group(consumer_group.as_deref());
+    check_grants(call, &pop)?;
+    let name = Name::of(&pop, poll_id.as_bytes()).map_err(ApiError::bad_request)?;
+    call.guard.polls.end(call.tenant, name);
+    Ok(error::no_content())
+}
+
+/// Runs a pop until it has a response or is ended.
+pub(super) async fn deliver<A: Api>(call: &Call<'_, A>, pop: PopRequest, id: &[u8]) -> Handled {
+    // Completed messages cannot be given back.
+    if pop.commit_on_delivery {
+        let text = "Queen-Poll-Id cannot be combined with commitOnDelivery or autoAck";
+        return Err(ApiError::bad_pop(text));
+    }
+    let name = Name::of(&pop, id).map_err(ApiError::bad_pop)?;
+    let Some(waiting) = call.guard.polls.begin(call.tenant, name) else {
+        check_grants(call, &pop)?;
+        return Ok(pop::ended(&call.query));
+    };
+    tokio::select! {
+        biased;
+        answer = pop::deliver(call, pop, false) => answer,
+        () = waiting.ended() => Ok(pop::ended(&call.query)),
+    }
+}
+
+fn check_grants<A: Api>(call: &Call<'_, A>, pop: &PopRequest) -> Result<(), ApiError> {
+    call.api()?.is_consumer(pop)?;
+    Ok(())
+}
+
+/// It has all that grants can name, so only a caller who may send a pop can end it.
+#[derive(Hash)]
+struct Name<'a> {
+    queue: &'a str,
+    partition: Option<&'a str>,
+    group: &'a str,
+    id: &'a [u8],
+}
+
+impl<'a> Name<'a> {
+    fn of(pop: &'a PopRequest, id: &'a [u8]) -> Result<Self, String> {
+        if !(16..=64).contains(&id.len()) {
+            return Err(format!(
+                "the poll ID has {} bytes: use 16 to 64, such as a UUID",
+                id.len()
+            ));
+        }
+        let (queue, partition) = match &pop.target {
+            PopTarget::Queue(queue) => (queue, None),
+            PopTarget::Partition { queue, partition } => (queue, Some(partition.as_str())),
+            PopTarget::Labels { .. } => {
+                return Err("Queen-Poll-Id requires a pop from one queue".to_owned());
+            }
+        };
+        Ok(Self { queue, partition, group: &pop.group, id })
+    }
+}
+
+/// Whether the cluster can end polls. Its version never decreases, so a yes is kept.
+#[derive(Debug, Default)]
+pub(crate) struct Support(AtomicBool);
+
+impl Support {
+    /// The terms of a request that arrives now.
+    pub(crate) fn terms<A: Api>(&self, gate: &Gate<A>, parts: &Parts, rules: &Rules) -> Terms {
+        let can_end = self.covers(gate, parts, rules);
+        Terms { can_end, deadline: can_end.then(|| deadline(parts)).flatten() }
+    }
+
+    /// Whether a request is a poll that can be ended, whichever member leads.
+    fn covers<A: Api>(&self, gate: &Gate<A>, parts: &Parts, rules: &Rules) -> bool {
+        if !(rules.leases && rules.long_poll.is_some() && parts.headers.contains_key(&POLL_ID)) {
+            return false;
+        }
+        let is_upgraded = |api: &A| api.health().catalogue >= CLUSTER_VERSION;
+        if !self.0.load(Ordering::Relaxed)
+            && gate.all().is_ok_and(|groups| groups.iter().all(|api| is_upgraded(api)))
+        {
+            self.0.store(true, Ordering::Relaxed);
+        }
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// What the node that receives a poll owes to its client.
+pub(crate) struct Terms {
+    can_end: bool,
+    deadline: Option<Instant>,
+}
+
+impl Terms {
+    /// Completes when the poll must respond without messages.
+    pub(crate) async fn cut_short(&self, stopping: impl Future<Output = ()>) {
+        let stopped = async {
+            stopping.await;
+            tokio::time::sleep(STOP_GRACE).await;
+        };
+        match self.deadline {
+            Some(deadline) => {
+                let (Ok(()) | Err(_)) = Box::pin(tokio::time::timeout_at(deadline, stopped)).await;
+            }
+            None => stopped.await,
+        }
+    }
+
+    /// Tells the client if its polls can be ended.
+    pub(crate) fn announce(&self, mut answer: Answer) -> Answer {
+        if self.can_end {
+            answer.headers_mut().insert(CAN_END, HeaderValue::from_static("true"));
+        }
+        answer
+    }
+}
+
+/// When a poll that arrives now must respond. The wait for a leader would otherwise extend it
+/// until its client gives up, and behind a proxy it would then take a message that nobody reads.
+fn deadline(parts: &Parts) -> Option<Instant> {
+    // The handler reports an invalid timeout.
+    let timeout_ms = Query::new(parts.uri.query()).integer("timeout").ok()??;
+    let timeout = Duration::from_millis(timeout_ms.clamp(0, pop::TIMEOUT_MAX).unsigned_abs());
+    Some(Instant::now() + timeout + OVERRUN_MAX)
+}
