@@ -7,7 +7,7 @@ use queen_model::{DeliveryLimits, KINDS_VERSION};
 use queen_record::frame::FrameReader;
 use queen_record::headers::Headers;
 
-use super::cases::Case;
+use super::cases::{Case, Cases};
 use super::check;
 use super::model::{GROUPS, Key, Presence};
 use super::script::{Pop, Script, Source, Start, Step};
@@ -101,4 +101,36 @@ fn a_new_limit_counts_a_lease_whose_partition_is_not_applied() {
     assert_eq!((world.node.state().applied().0 - before, world.lease_count()), (2, 1));
     world.push_bytes(2, 1);
     assert_eq!(world.lease_count(), 1);
+}
+
+/// In ordinary scripts, few pushes meet a waiting pop.
+#[test]
+fn the_model_agrees_when_a_pop_waits_before_each_push() {
+    let mut cases = Cases::default();
+    for seed in 0..150 {
+        let mut script = Script::new(seed);
+        let steps = std::mem::take(&mut script.steps);
+        let pops =
+            steps.iter().filter_map(|it| if let Step::Pop(pop) = it { Some(*pop) } else { None });
+        let mut pops = pops.map(|pop| Step::Pop(Pop { waits: true, start: Start::New, ..pop }));
+        if script.has_key {
+            script.steps.push(Step::Configure(vec![("encryptionEnabled", "true")]));
+        }
+        for step in &steps {
+            if matches!(step, Step::Push { .. } | Step::Race(..)) {
+                script.steps.extend(pops.next());
+            }
+            script.steps.push(step.clone());
+        }
+        script.steps.truncate(steps.len());
+        match super::run(&script) {
+            Ok(reached) => cases.add(reached),
+            Err(failure) => panic!("seed {seed}, {}", super::shrink(script, failure)),
+        }
+    }
+    println!("{cases:?}");
+    for case in [Case::HandoverInNewPartition, Case::HandoverWithoutCursor, Case::HandoverEncrypted]
+    {
+        assert!(!cases.missing().contains(&case), "no script has reached {case:?}");
+    }
 }
