@@ -52,7 +52,7 @@ fn answered_poll(case: &mut Case<'_>) -> Result<()> {
     let gate = Gate::default();
     case.relay.after(POP, 2..=2, Action::Hold(gate.clone()));
     let mut driver = case.worker(json!({"timeoutMs": 60_000}))?;
-    case.relay.wait_for(POP, 2)?;
+    same(wait_ms(&case.relay.wait_for(POP, 2)?[1]), 20_000)?;
     case.store("p", 1, json!({}))?;
     while wait_ms(&case.relay.next_answered()?) != Some(20_000) {}
     driver.end_input();
