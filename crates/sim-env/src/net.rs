@@ -108,6 +108,7 @@ struct Inner {
     wires: BTreeMap<(u64, u64), (Instant, u64)>,
     pipes: Vec<Weak<Pipe>>,
     numbers: u64,
+    writes: u64,
 }
 
 impl Net {
@@ -130,6 +131,7 @@ impl Net {
             wires: BTreeMap::new(),
             pipes: Vec::new(),
             numbers: 0,
+            writes: 0,
         })))
     }
 
@@ -163,6 +165,11 @@ impl Net {
     /// Connections opened so far.
     pub fn connections(&self) -> u64 {
         self.0.lock().numbers
+    }
+
+    /// Writes to all connections so far. A small message takes one.
+    pub fn writes(&self) -> u64 {
+        self.0.lock().writes
     }
 
     /// Bytes sent from one node to the other so far.
@@ -240,6 +247,7 @@ impl Inner {
         let (free_at, sent) = self.wires.entry(way).or_insert((now, 0));
         *free_at = now.max(*free_at) + takes;
         *sent += bytes;
+        self.writes += 1;
         if bytes <= 1500 { now + takes } else { *free_at }
     }
 

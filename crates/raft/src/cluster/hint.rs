@@ -10,8 +10,10 @@ use super::files::Hint;
 use super::runtime::blocking;
 use super::store::Shared;
 
-/// The pause after a write. The file may lag by this much, which a power loss exceeds anyway.
+/// The pause after a write. It grows while commits continue, because each write wakes two threads.
 const PAUSE: Duration = Duration::from_millis(10);
+/// The file may lag by this much, which a power loss exceeds anyway.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Runs until the node stops or a write fails.
 pub(crate) async fn keep(
@@ -22,6 +24,7 @@ pub(crate) async fn keep(
     let hint = Arc::new(hint);
     let (mut committed, stopped) = (store.committed.subscribe(), store.stopped.subscribe());
     committed.mark_changed();
+    let mut pause = PAUSE;
     loop {
         tokio::select! {
             biased;
@@ -33,6 +36,7 @@ pub(crate) async fn keep(
         if let Ok(Err(error)) = blocking(move || hint.write(id)).await {
             return failed(error.to_string());
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(pause).await;
+        pause = if committed.borrow().has_changed() { PAUSE_MAX.min(pause + PAUSE) } else { PAUSE };
     }
 }

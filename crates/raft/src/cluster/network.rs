@@ -11,6 +11,7 @@ mod append;
 mod client;
 mod dial;
 mod handshake;
+mod notices;
 mod peer;
 
 use std::collections::BTreeSet;

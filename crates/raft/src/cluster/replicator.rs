@@ -14,9 +14,10 @@ mod window;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use crossbeam_channel::Receiver;
+use parking_lot::Mutex;
 use queen_model::Entry;
 use queen_model::{Feature, Features};
 use queen_qlog::Fault;
@@ -47,7 +48,8 @@ const CHANGE_POLL: Duration = Duration::from_millis(2);
 pub struct ClusterReplicator {
     submissions: UnboundedSender<Submission>,
     core: Core,
-    events: Receiver<Event>,
+    /// The mutex only keeps this type `Sync`.
+    events: Mutex<Receiver<Event>>,
     store: Arc<Shared>,
     /// The term in which the library leads.
     role: Option<u64>,
@@ -155,7 +157,7 @@ impl Replicator for ClusterReplicator {
         let stop_by = self.stop_by.filter(|_| !self.in_flight.is_empty());
         let limit = stop_by.map_or(limit, |by| limit.min(by - Instant::now()));
         if !limit.is_zero()
-            && let Ok(event) = self.events.recv_timeout(limit)
+            && let Ok(event) = self.events.get_mut().recv_timeout(limit)
         {
             self.take(event, steps);
         }
@@ -208,7 +210,7 @@ impl ClusterReplicator {
         Self {
             submissions,
             core,
-            events,
+            events: Mutex::new(events),
             store,
             role: None,
             seen_term,
@@ -225,7 +227,7 @@ impl ClusterReplicator {
     }
 
     fn drain(&mut self, steps: &mut Vec<Step>) {
-        while let Ok(event) = self.events.try_recv() {
+        while let Ok(event) = self.events.get_mut().try_recv() {
             self.take(event, steps);
         }
         if !self.in_flight.is_empty() && self.stop_by.is_some_and(|by| by <= Instant::now()) {

@@ -312,6 +312,7 @@ impl Server {
             }
             kind::READ_INDEX => {
                 let confirmed = confirmed(&self.raft, &self.store, self.lease).await?;
+                self.store.note_read();
                 Ok(frame(kind::ANSWER, |out| confirmed.put(out)))
             }
             kind::ERRANDS => {

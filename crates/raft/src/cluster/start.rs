@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, unbounded};
 use openraft::async_runtime::WatchReceiver;
 use queen_io::Disk;
 use queen_qlog::Qlog;
@@ -293,7 +293,7 @@ impl<'a> Opened<'a> {
         let shared = store.shared().clone();
         let purged = shared.state.lock().purged;
         qlog.set_floor(purged.map_or(EntryIndex(0), |id| super::types::entry_index(id.index)));
-        let (events, received) = unbounded();
+        let (events, received) = channel();
         let core = Core { events, wake };
         let machine =
             Machine::new(core.clone(), shared.clone(), files.clone(), fallback.clone(), durable);

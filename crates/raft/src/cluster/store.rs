@@ -13,10 +13,10 @@ use std::io;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use bytes::Bytes;
-use crossbeam_channel::unbounded;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
@@ -64,7 +64,9 @@ pub(crate) struct Shared {
     last: Mutex<Option<LogId>>,
     /// Term and time of the last planned entry that was appended. Together they identify it.
     last_planned: Mutex<Option<(u64, Micros)>>,
-    /// Notified after each append.
+    /// The highest entry that a read on a follower has waited for.
+    read: Mutex<Option<LogId>>,
+    /// Notified after each append, and when `read` rises.
     appended: Notify,
     /// Where a log that was empty began.
     begin: AtomicU64,
@@ -193,6 +195,21 @@ impl Shared {
         self.until_appended(|| *self.last.lock() > id).await;
     }
 
+    /// Waits until the log has an entry after `last`, or a follower's read needs one after `told`.
+    pub(crate) async fn appended_or_read_after(&self, last: Option<LogId>, told: Option<LogId>) {
+        self.until_appended(|| *self.last.lock() > last || self.is_read_after(told)).await;
+    }
+
+    pub(crate) fn is_read_after(&self, id: Option<LogId>) -> bool {
+        *self.read.lock() > id
+    }
+
+    /// A follower's read is about to wait for the entries that are committed now.
+    pub(crate) fn note_read(&self) {
+        *self.read.lock() = *self.committed.borrow();
+        self.appended.notify_waiters();
+    }
+
     /// Waits until the entry planned in `term` at `now` is in the log.
     pub(crate) async fn appended_planned(&self, term: u64, now: Micros) {
         self.until_appended(|| *self.last_planned.lock() == Some((term, now))).await;
@@ -284,6 +301,7 @@ impl Store {
             state: Mutex::new(state.clone()),
             last: Mutex::new(last),
             last_planned: Mutex::default(),
+            read: Mutex::default(),
             appended: Notify::new(),
             suspicion: Suspicion::default(),
             status: Mutex::default(),
@@ -322,7 +340,8 @@ impl Store {
             disk,
             boot: state.boot,
         });
-        let (orders, received) = unbounded();
+        // A receiver of crossbeam would yield the CPU several times before each sleep.
+        let (orders, received) = channel();
         let routes = Routes::new(owners, qlog, made);
         let orders = Orders::new(orders);
         let told = orders.told();

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, Sender, TryRecvError};
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, TryRecvError};
 use openraft::storage::IOFlushed;
 use queen_model::Effect;
 use queen_qlog::{EntryWrite, Fault, MessageWrite, Qlog};

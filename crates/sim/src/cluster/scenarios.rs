@@ -83,6 +83,36 @@ async fn concurrent_writes_take_one_round_trip_each() {
     assert!(slowest < alone.mul_f64(1.2), "{slowest:?} against {alone:?}");
 }
 
+/// Four are the least: the entry and its response, for each follower. Heartbeats count too.
+#[tokio::test(start_paused = true)]
+async fn an_entry_takes_at_most_four_and_a_half_messages_under_steady_load() {
+    let (world, leader, _) = cluster(25, Delays::LOCAL).await;
+    let before = world.watchers.net.writes();
+    latency(&leader, 400).await;
+    let messages = world.watchers.net.writes() - before;
+    assert!((1600..=1800).contains(&messages), "{messages} messages for 400 entries");
+}
+
+#[tokio::test(start_paused = true)]
+async fn followers_learn_the_last_commit_without_a_heartbeat_and_reads_do_not_wait_for_it() {
+    let (world, leader, [follower, _]) = cluster(26, Delays::LOCAL).await;
+    let follower = world.node(follower).unwrap();
+    let read = async || {
+        let began = Instant::now();
+        follower.cluster().ready_to_read().await.unwrap();
+        began.elapsed()
+    };
+    read().await;
+    let idle = read().await;
+    for writes in 1..12 {
+        latency(&leader, writes).await;
+        assert!(read().await <= idle, "after {writes} writes");
+        latency(&leader, writes).await;
+        sleep(Duration::from_millis(10)).await;
+        assert_eq!(follower.cluster().view().committed, leader.cluster().view().committed);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_distant_cluster_keeps_its_leader_and_serves_reads_on_followers() {
     let (world, leader, [follower, _]) = cluster(2, REGIONS).await;

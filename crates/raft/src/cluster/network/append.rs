@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use super::client::Client;
 use super::connection::Connection;
+use super::notices::Notices;
 use super::{CallFailed, Channel, Peer, kind};
 use crate::cluster::replicator::PIPELINE_ROUND_TRIP_MIN;
 use crate::cluster::types::{LogId, Types};
@@ -51,11 +52,12 @@ pub(super) struct AppendStream<'a> {
     /// `None` when no more requests are sent.
     input: Option<BoxStream<'static, Request>>,
     in_flight: VecDeque<Sent>,
+    notices: Notices,
 }
 
 impl<'a> AppendStream<'a> {
     pub(super) fn new(client: &'a mut Client, input: BoxStream<'static, Request>) -> Self {
-        Self { client, input: Some(input), in_flight: VecDeque::new() }
+        Self { client, input: Some(input), in_flight: VecDeque::new(), notices: Notices::new() }
     }
 
     pub(super) fn into_responses(
@@ -82,6 +84,7 @@ impl<'a> AppendStream<'a> {
             let (Some(&oldest), Some(&newest)) = (self.in_flight.front(), self.in_flight.back())
             else {
                 let Some(input) = &mut self.input else { return Ok(None) };
+                self.notices.wait(&store).await;
                 let Some(mut request) = input.next().await else { return Ok(None) };
                 self.client.peer.connect().await?;
                 if self.drop_known_entries(&mut request).await?
@@ -108,6 +111,9 @@ impl<'a> AppendStream<'a> {
                 biased;
                 response = peer.receive_append(oldest) => {
                     self.in_flight.pop_front();
+                    if oldest.last != oldest.prev {
+                        self.notices.acknowledged();
+                    }
                     let result = response?.into_stream_result(oldest.prev, oldest.last);
                     if result != Ok(oldest.last) {
                         self.end();
@@ -130,6 +136,7 @@ impl<'a> AppendStream<'a> {
             request.entries.clear();
             self.input = None;
         }
+        self.notices.prepare(&self.client.peer.caller.store, &mut request);
         let sent = self.client.peer.send_append(Channel::Replication, kind::APPEND, &request)?;
         self.in_flight.push_back(sent);
         Ok(())
