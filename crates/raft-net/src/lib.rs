@@ -6,12 +6,14 @@
 //! A simulation replaces the network through [`link::Network`], and scheduling and randomness through [`tasks::Tasks`].
 #![forbid(unsafe_code)]
 
+pub mod address;
 pub mod channel;
 pub mod codec;
 pub mod connection;
 mod disk_id;
 pub mod frame;
 mod group;
+pub mod latest;
 pub mod link;
 pub mod proof;
 pub mod stats;

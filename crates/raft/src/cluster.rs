@@ -10,7 +10,6 @@
 //! is behind seams, so that a simulation runs whole clusters on one thread: the disk, the network, time and
 //! chance (the `raft-net` crate), and who runs the writer.
 
-mod address;
 mod agree;
 mod alone;
 mod auth;
@@ -45,7 +44,7 @@ mod unsent;
 mod wire;
 mod writer;
 
-use queen_raft_net::{link, throttle, transport};
+use queen_raft_net::{address, link, throttle, transport};
 
 pub use agree::{Compared, Digested};
 pub use alone::promote;

@@ -1,14 +1,13 @@
 //! Runs openraft on tokio, inside the member's group of [`Tasks`] if it has one.
 
-mod latest;
 mod watch;
 
 use std::io;
 use std::time::Duration;
 
-pub(crate) use latest::{Latest, Stop, Stopped};
 use openraft::rt::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime};
+pub(crate) use queen_raft_net::latest::{Latest, Stop, Stopped};
 pub use queen_raft_net::tasks::Tasks;
 pub(crate) use queen_raft_net::tasks::{Chance, blocking, runs_inline, spawn};
 use tokio::task::{JoinError, JoinHandle};

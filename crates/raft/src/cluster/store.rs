@@ -321,7 +321,7 @@ impl Store {
             has_core: AtomicBool::new(false),
             durable: watch::Sender::new(durable),
             heard: Mutex::new(None),
-            stopped: Stop::new(),
+            stopped: Stop::default(),
             is_staged: AtomicBool::new(false),
             is_receiving: AtomicBool::new(false),
             transfers: Transfers::default(),

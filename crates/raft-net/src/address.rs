@@ -8,7 +8,7 @@ use queen_cluster_types::loopback_ip;
 const DEFAULT_PORT: u16 = 7400;
 
 /// `given` comes from the settings, and `stored` is this node's address in the membership. `None` means no network.
-pub(super) fn listen_address(
+pub fn listen_address(
     given: Option<SocketAddr>,
     is_default: bool,
     stored: Option<&str>,

@@ -6,34 +6,37 @@ use std::sync::Arc;
 
 use tokio::sync::{Notify, watch};
 
-pub(crate) struct Latest<T> {
+/// The value and its waiters.
+pub struct Latest<T> {
     value: watch::Sender<T>,
     changed: Notify,
 }
 
 impl<T> Latest<T> {
-    pub(crate) fn new(value: T) -> Self {
+    /// Starts with `value`.
+    pub fn new(value: T) -> Self {
         Self { value: watch::Sender::new(value), changed: Notify::new() }
     }
 
-    pub(crate) fn borrow(&self) -> watch::Ref<'_, T> {
+    /// The current value.
+    pub fn borrow(&self) -> watch::Ref<'_, T> {
         self.value.borrow()
     }
 
     /// A receiver that does not keep that order.
-    pub(crate) fn subscribe(&self) -> watch::Receiver<T> {
+    pub fn subscribe(&self) -> watch::Receiver<T> {
         self.value.subscribe()
     }
 
     /// Returns the previous value.
-    pub(crate) fn send_replace(&self, value: T) -> T {
+    pub fn send_replace(&self, value: T) -> T {
         let previous = self.value.send_replace(value);
         self.changed.notify_waiters();
         previous
     }
 
     /// Waits until `find` has a result.
-    pub(crate) async fn until<R>(&self, find: impl Fn(&T) -> Option<R>) -> R {
+    pub async fn until<R>(&self, find: impl Fn(&T) -> Option<R>) -> R {
         loop {
             let mut changed = pin!(self.changed.notified());
             changed.as_mut().enable();
@@ -47,28 +50,33 @@ impl<T> Latest<T> {
 }
 
 impl<T: PartialOrd + Sync> Latest<T> {
-    pub(crate) async fn until_at_least(&self, least: T) {
+    /// Waits until the value reaches `least`.
+    pub async fn until_at_least(&self, least: T) {
         self.until(|value| (*value >= least).then_some(())).await;
     }
 }
 
 /// Whether a member has stopped. Its tasks end when it has, or when this is dropped.
-pub(crate) struct Stop(Stopped);
+pub struct Stop(Stopped);
 
 /// A task's view of a [`Stop`].
 #[derive(Clone)]
-pub(crate) struct Stopped(Arc<Latest<bool>>);
+pub struct Stopped(Arc<Latest<bool>>);
 
-impl Stop {
-    pub(crate) fn new() -> Self {
+impl Default for Stop {
+    fn default() -> Self {
         Self(Stopped(Arc::new(Latest::new(false))))
     }
+}
 
-    pub(crate) fn set(&self) {
+impl Stop {
+    /// Ends every wait.
+    pub fn set(&self) {
         self.0.0.send_replace(true);
     }
 
-    pub(crate) fn subscribe(&self) -> Stopped {
+    /// A view for one task.
+    pub fn subscribe(&self) -> Stopped {
         self.0.clone()
     }
 }
@@ -80,11 +88,13 @@ impl Drop for Stop {
 }
 
 impl Stopped {
-    pub(crate) fn is_set(&self) -> bool {
+    /// Whether the member has stopped.
+    pub fn is_set(&self) -> bool {
         *self.0.borrow()
     }
 
-    pub(crate) async fn wait(&self) {
+    /// Waits until the member has stopped.
+    pub async fn wait(&self) {
         self.0.until_at_least(true).await;
     }
 }
