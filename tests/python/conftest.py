@@ -5,8 +5,14 @@ import os
 import pytest_asyncio
 from queen import Queen
 
-# Warnings about options that the client's tests set on purpose. What the client sends by itself must cause none.
-DELIBERATE = ("maxSize has no effect", "priority has no effect", "has encryptionEnabled, but this node has no")
+# Warnings about what the client's tests do on purpose. What the client sends by itself must cause none.
+DELIBERATE = (
+    "maxSize has no effect",
+    "priority has no effect",
+    "has encryptionEnabled, but this node has no",
+    "retries without a delay",
+    "is new, and starts on messages",
+)
 
 
 @pytest_asyncio.fixture
