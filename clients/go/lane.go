@@ -62,7 +62,6 @@ func growStack() {
 }
 
 func (l *lane) run() {
-	growStack()
 	if l.previous != nil {
 		<-l.previous.done
 		l.previous = nil
@@ -74,8 +73,10 @@ func (l *lane) run() {
 		case <-l.stopping.Done():
 		}
 	}
-	for len(l.jobs) > 0 && l.mayStart() && l.step() {
-	}
+	l.step()
+}
+
+func (l *lane) leave() {
 	l.flush()
 	l.isLeaving.Store(true)
 	// A partition that was taken from a live lease has nothing to release.
@@ -94,15 +95,41 @@ func (l *lane) mayStart() bool {
 	return l.ctx.Err() == nil && l.stopping.Err() == nil && !l.hasLeftovers.Load()
 }
 
-// step settles the next job or batch, and reports whether the lane continues.
-func (l *lane) step() bool {
+// step runs and settles the next job or batch. Each step has a new goroutine, because a handler can
+// end its goroutine, or leave it locked to a thread.
+func (l *lane) step() {
+	growStack()
+	if !l.mayStart() {
+		l.leave()
+		return
+	}
 	ctx, interrupt := context.WithCancelCause(l.ctx)
-	defer interrupt(nil)
-	batch := l.begin(interrupt)
-	var added writes
-	var err error
-	if len(batch) > 0 {
-		added, err = l.invoke(ctx, batch)
+	batch, tx, err := l.begin(interrupt), &Tx{client: l.client, isJob: true}, errGoexit
+	// This also runs after runtime.Goexit.
+	defer func() {
+		continues := l.settle(batch, tx.close(), err)
+		if interrupt(nil); continues && len(l.jobs) > 0 {
+			go l.step()
+		} else {
+			l.leave()
+		}
+	}()
+	for _, job := range batch {
+		job.Tx = tx
+	}
+	switch {
+	case len(batch) == 0:
+	case l.options.TimeLimit > 0 || l.unacked != nil:
+		err = l.supervise(ctx, batch, tx)
+	default:
+		err = surround(ctx, l.client.options.Middleware, l.handle, batch)
+	}
+}
+
+// settle acts on the outcome of a handler, and reports whether the lane continues.
+func (l *lane) settle(batch []*Delivery, added writes, err error) bool {
+	if err = cmp.Or(err, added.err); err == nil && len(batch) > 0 && l.options.ResultTTL > 0 {
+		added, err = l.withResult(added, batch[0])
 	}
 	isWithdrawn, first := l.finish(), l.jobs[0]
 	switch {
@@ -191,12 +218,10 @@ func (l *lane) withdraw(offset uint64) {
 	}
 }
 
-// invoke runs the handler in a goroutine of its own, which it leaves behind if that ignores its time limit (rule W13).
-func (l *lane) invoke(ctx context.Context, batch []*Delivery) (writes, error) {
-	tx, limit, began := &Tx{client: l.client, isJob: true}, l.options.TimeLimit, time.Now()
-	for _, job := range batch {
-		job.Tx = tx
-	}
+// supervise runs the handler in another goroutine, and sends a pipelined ack that becomes due.
+// It leaves a handler behind that ignores its time limit (rule W13).
+func (l *lane) supervise(ctx context.Context, batch []*Delivery, tx *Tx) error {
+	limit, began := l.options.TimeLimit, time.Now()
 	var abandon, flush <-chan time.Time
 	if limit > 0 {
 		var cancel context.CancelFunc
@@ -232,17 +257,11 @@ func (l *lane) invoke(ctx context.Context, batch []*Delivery) (writes, error) {
 			}
 		}
 	}
-	added := tx.close()
-	switch {
-	case limit > 0 && result.took >= limit:
+	if limit > 0 && result.took >= limit {
 		// The cause is only text, so that a retry that the handler asks for does not count.
-		return added, fmt.Errorf("the job has run for more than %v: %v", limit, cmp.Or(result.err, ErrTimeLimit))
-	case result.err != nil || added.err != nil:
-		return added, cmp.Or(result.err, added.err)
-	case l.options.ResultTTL > 0:
-		return l.withResult(added, batch[0])
+		return fmt.Errorf("the job has run for more than %v: %v", limit, cmp.Or(result.err, ErrTimeLimit))
 	}
-	return added, nil
+	return result.err
 }
 
 func (l *lane) withResult(added writes, job *Delivery) (writes, error) {

@@ -61,10 +61,9 @@ func (l *lease) run() {
 	l.running.Add(len(l.lanes))
 	// Most leases end before their first renewal, and need no goroutine for it.
 	keeper := time.AfterFunc(time.Until(l.dueAt()), l.keep)
-	for _, lane := range l.lanes[1:] {
+	for _, lane := range l.lanes {
 		go lane.run()
 	}
-	l.lanes[0].run()
 	l.running.Wait()
 	keeper.Stop()
 	l.end(nil)
