@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"net/http/httptrace"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -14,8 +16,11 @@ const (
 	// which may have a lease to release.
 	pollShort = time.Second
 	// pollMax is below the usual timeouts of proxies.
-	pollMax   = 20 * time.Second
-	pollGrace = 3 * time.Second
+	pollMax = 20 * time.Second
+	// The broker responds within pollOverrun after a poll's timeout, even without a leader.
+	pollOverrun = 2 * time.Second
+	// An end that a proxy has passed to a frozen node must not hold up the next one.
+	endTimeout = 2 * time.Second
 	// An end is repeated, because a new leader does not know of it.
 	endInterval = 250 * time.Millisecond
 	// Empty polls are never more frequent than this.
@@ -36,6 +41,8 @@ type consumer struct {
 	leases         sync.WaitGroup
 	// changed wakes the goroutine that polls.
 	changed chan struct{}
+	// sentWait is the length of the poll in flight, and 0 while that has no connection.
+	sentWait atomic.Int64
 
 	mu sync.Mutex
 	// lanes has the newest lane of each partition.
@@ -84,7 +91,7 @@ func (c *consumer) run() error {
 	defer context.AfterFunc(c.aborted, func() { c.stop(); abort(ErrAborted) })()
 	polls, abandon := context.WithCancel(context.Background())
 	defer abandon()
-	defer context.AfterFunc(c.stopping, func() { sleep(polls, pollGrace); abandon() })()
+	defer context.AfterFunc(c.stopping, func() { c.awaitPoll(polls); abandon() })()
 	for c.stopping.Err() == nil {
 		if slots := c.beginPoll(); slots > 0 {
 			c.poll(polls, slots)
@@ -99,6 +106,16 @@ func (c *consumer) run() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.err
+}
+
+// awaitPoll waits until ctx ends, or the poll of a stopping worker can no longer take messages.
+func (c *consumer) awaitPoll(ctx context.Context) {
+	sleep(ctx, pollShort+pollOverrun)
+	select {
+	case <-time.After(time.Duration(c.sentWait.Load()) - pollShort):
+	case <-c.aborted.Done():
+	case <-ctx.Done():
+	}
 }
 
 // fail stops the worker. The first error is its result.
@@ -171,6 +188,11 @@ func (c *consumer) poll(ctx context.Context, slots int) {
 		disarm = context.AfterFunc(c.popping, func() { c.endPoll(unanswered, id) })
 		c.mu.Unlock()
 	}
+	// A custom transport may report neither event, so its polls count as sent.
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn: func(string) { c.sentWait.Store(0) },
+		GotConn: func(httptrace.GotConnInfo) { c.sentWait.Store(int64(wait)) },
+	})
 	sent, err := c.transport.call(ctx, request{
 		pollID:   id,
 		method:   http.MethodGet,
@@ -179,7 +201,8 @@ func (c *consumer) poll(ctx context.Context, slots int) {
 		deadline: time.Now().Add(forever),
 		timeout:  pollShort + c.transport.Timeout,
 		stop:     c.stopping,
-		failed:   c.report,
+		begin:    func() bool { c.sentWait.Store(int64(wait)); return true },
+		failed:   c.reportPoll,
 	})
 	disarm()
 	if err != nil {
@@ -195,6 +218,14 @@ func (c *consumer) poll(ctx context.Context, slots int) {
 	}
 }
 
+func (c *consumer) reportPoll(err *Error) {
+	if c.stopping.Err() != nil && c.sentWait.Load() > 0 && err.MayHaveTakenEffect && err.Status == 0 {
+		c.log.Warn("queen: the worker abandoned a long poll: any message that it took waits for its lease", "error", err)
+		return
+	}
+	c.report(err)
+}
+
 // endPoll asks the broker to respond to a poll, until ctx ends.
 func (c *consumer) endPoll(ctx context.Context, id string) {
 	body, err := encode(map[string]string{"pollId": id, "queue": c.queue, "consumerGroup": c.group})
@@ -203,6 +234,7 @@ func (c *consumer) endPoll(ctx context.Context, id string) {
 		return
 	}
 	end := request{path: "/api/v1/polls/end", body: body, accept: func(text []byte) bool { return len(text) == 0 }, isOnce: true}
+	end.timeout = min(c.transport.Timeout, endTimeout)
 	for ctx.Err() == nil {
 		if _, err := c.transport.call(ctx, end); err != nil && ctx.Err() == nil {
 			c.report(err)

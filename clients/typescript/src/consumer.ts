@@ -11,8 +11,6 @@ import { Reserve } from "./reserve.js";
 import { isTurnOverdue, now, sleepUntil } from "./time.js";
 import type { Transport } from "./transport.js";
 
-/** How long a stop waits for the poll. Messages in an unread response stay leased. */
-const POLL_GRACE_MS = 3000;
 /** Empty polls are never more frequent than this. */
 const POLL_INTERVAL_MIN_MS = 100;
 export const POP_MESSAGES_MAX = 10_000;
@@ -142,7 +140,7 @@ export class Consumer<T> implements Owner {
     const time = now();
     this.#reserve?.noteTurn();
     this.#reserve?.collect();
-    if (time > (this.#stoppedAt ?? Infinity) + POLL_GRACE_MS) this.#abandonPoll.abort();
+    if (this.#polling && time > (this.#stoppedAt ?? Infinity) + this.#polling.graceMs) this.#abandonPoll.abort();
     for (const lease of this.#leases) {
       if (!lease.isEnded && lease.isExpiring(time)) lease.end("its lease could not be renewed");
       else if (lease.isDue(time)) void this.#renew(lease);
@@ -178,7 +176,11 @@ export class Consumer<T> implements Owner {
         deadline: () => Infinity,
         stop: this.#stop.signal,
         signal: this.#abandonPoll.signal,
-        onFailure: this.attemptFailed,
+        progress: poll.progress,
+        onFailure: (reason) => {
+          poll.progress.isUncertain = false;
+          this.attemptFailed(reason);
+        },
       });
       this.#polling = undefined;
       poll.close();
@@ -189,6 +191,10 @@ export class Consumer<T> implements Owner {
       poll.close();
       // Only a stop ends the repetitions.
       if (!(error instanceof UnavailableError)) this.#fail(error as Error);
+      else if (poll.progress.isUncertain && error.status === undefined) {
+        const queue = JSON.stringify(this.#plan.queue);
+        this.#transport.log(`the worker of queue ${queue} abandoned a long poll: any message that it took waits for its lease`);
+      }
     }
   }
 

@@ -5,7 +5,7 @@ import math
 import os
 from collections.abc import Callable
 
-from ._errors import QueenError
+from ._errors import QueenError, Unavailable
 from ._options import WorkerSettings
 from ._pops import Popped, Pops
 from ._runtime import Signal, Tasks, warn
@@ -16,8 +16,10 @@ _SHORT = 1.0
 _LONGEST = 20.0
 # An end is repeated, because a new leader does not know of it.
 _END_INTERVAL = 0.25
-# How long a stop waits for the response. Messages in an unread response stay leased.
-_GRACE = 3.0
+# An end that a proxy has passed to a frozen node must not hold up the next one.
+_END_TIMEOUT = 2.0
+# The broker responds within this time after a poll's timeout, even without a leader.
+_OVERRUN = 2.0
 _OLD_CLUSTER_GRACE = 0.25
 
 
@@ -31,7 +33,14 @@ class Poll:
         self._ending: Progress | None = None
         self._closed: Signal | None = None
         self._is_open = True
-        self.grace = _OLD_CLUSTER_GRACE if self._can_end is False else _GRACE
+        self._wait = _SHORT
+
+    @property
+    def grace(self) -> float:
+        """How long a stop waits for the response. A poll that was sent can take messages until then."""
+        if self._can_end is False:
+            return _OLD_CLUSTER_GRACE
+        return (self._wait if self._progress.connection else _SHORT) + _OVERRUN
 
     async def send(self, pops: Pops, slots: int) -> Response[Popped | None]:
         # It ends before a renewal is due, so that a message that arrives in it can start at once.
@@ -43,11 +52,17 @@ class Poll:
             # It gets no more time than a short one, so that a frozen node is left as soon.
             wait = max(min(wait, timeout - _SHORT), _SHORT) if self._can_end else _SHORT
             timeout += _SHORT
+        self._wait = wait
         path = f"{pops.path('pop', slots)}&wait=true&timeout={round(wait * 1000)}"
         header = f"queen-poll-id: {self._id}\r\n"
         request = Request("GET", path, None, pops.parse, timeout, headers=header, is_poll=True)
         try:
             return await self._transport.send(request, math.inf, progress=self._progress)
+        except Unavailable as error:
+            last = error.__cause__
+            if isinstance(last, Unavailable) and last.may_have_taken_effect and last.status is None:
+                self._warn_abandoned()
+            raise
         finally:
             self.close()
 
@@ -60,6 +75,8 @@ class Poll:
 
     def close(self) -> None:
         """Abandons the requests that are still in flight."""
+        if self._progress.connection:
+            self._warn_abandoned()
         self._is_open = False
         for progress in (self._progress, self._ending):
             if progress and progress.connection:
@@ -67,9 +84,15 @@ class Poll:
         if self._closed:
             self._closed.set()
 
+    def _warn_abandoned(self) -> None:
+        if self._is_open and self._can_end is not False:
+            text = "the worker of queue %r abandoned a long poll: any message that it took waits for its lease"
+            warn(self._transport.runtime, text, self._settings.queue)
+
     async def _repeat_end(self, closed: Signal) -> None:
         body = {"pollId": self._id, "queue": self._settings.queue, "consumerGroup": self._settings.group}
-        request = Request("POST", "/api/v1/polls/end", json.dumps(body).encode(), lambda _: None)
+        timeout = min(self._transport.timeout, _END_TIMEOUT)
+        request = Request("POST", "/api/v1/polls/end", json.dumps(body).encode(), lambda _: None, timeout)
         try:
             while self._is_open:
                 await self._transport.send(request, math.inf, Backoff(_END_INTERVAL), self._ending)

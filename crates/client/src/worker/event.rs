@@ -58,6 +58,9 @@ pub enum Event<'a> {
     /// The error of a dead letter could not be stored as its result.
     #[non_exhaustive]
     ResultLost { message: &'a Message, reason: &'a str },
+    /// A stopping worker got no response to its long poll, which may have leased messages.
+    #[non_exhaustive]
+    PollAbandoned { error: &'a Error },
 }
 
 impl fmt::Display for Event<'_> {
@@ -85,6 +88,11 @@ impl fmt::Display for Event<'_> {
             Self::DeliveryLimitReached { message } => {
                 write!(f, "warning: {message} reached maxDeliveries and is now a dead letter")
             }
+            Self::PollAbandoned { error } => write!(
+                f,
+                "warning: the worker abandoned a long poll, and any message that it took waits \
+                 for its lease: {error}"
+            ),
             Self::WaitingForBacklog { reason } => {
                 write!(f, "waiting for the remaining messages: {reason}")
             }

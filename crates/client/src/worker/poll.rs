@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::gate::Pass;
 use super::job::Message;
-use super::{Running, Start, drain, invoke, lane};
+use super::{Event, Running, Start, drain, invoke, lane};
 use crate::clock::Moment;
 use crate::connection::Backoff;
 use crate::error::{Error, ErrorKind};
@@ -25,6 +25,8 @@ const POLL: Duration = Duration::from_secs(1);
 const POLL_MAX: Duration = Duration::from_secs(20);
 /// An end is repeated, because a new leader does not know of it.
 const END_INTERVAL: Duration = Duration::from_millis(250);
+/// An end that a proxy has passed to a frozen node must not hold up the next one.
+const END_TIMEOUT: Duration = Duration::from_secs(2);
 /// For a draining worker, an empty poll may be the last. Empty polls are never more frequent than this.
 const POLL_MIN: Duration = Duration::from_millis(100);
 /// The API's limits for one pop.
@@ -89,7 +91,7 @@ async fn ready(worker: &Arc<Running>) -> Result<(Vec<Slot>, Pass<'_>), String> {
     Ok((first.into_iter().chain(others).take(partitions_max(worker)).collect(), pass))
 }
 
-/// Returns the pause before the next poll, or `None` if the backlog is drained.
+/// Returns the pause before the next poll, or `None` if there is none.
 async fn poll(
     worker: &Arc<Running>,
     slots: Vec<Slot>,
@@ -117,6 +119,14 @@ async fn poll(
         popped = worker.attempt::<Option<Popped>>(&request, limit) => popped,
         never = end_when_unwanted(worker, &id), if can_end => match never {},
     };
+    if let Err(error) = &popped
+        && worker.control.is_stopping()
+        && error.may_have_taken_effect
+        && error.status.is_none()
+    {
+        worker.emit(&Event::PollAbandoned { error });
+        return Ok(None);
+    }
     let popped = popped.inspect_err(|error| worker.note_failed_pop(error))?.unwrap_or_default();
     let (is_empty, is_scanning) = (popped.messages.is_empty(), popped.scanning);
     lane::start(worker, popped, requested, slots.into_iter());
@@ -148,10 +158,10 @@ async fn end_when_unwanted(worker: &Arc<Running>, id: &str) -> Infallible {
         "partition": options.partition,
         "consumerGroup": options.group,
     }));
+    let limit = worker.connection.options.timeout.min(END_TIMEOUT);
     loop {
         worker.connection.ready().await;
-        let ended = worker.attempt::<()>(&request, worker.connection.options.timeout).await;
-        if let Err(error) = ended {
+        if let Err(error) = worker.attempt::<()>(&request, limit).await {
             worker.report_failure(&error);
         }
         sleep(END_INTERVAL).await;

@@ -8,12 +8,15 @@ use crate::relay::{Action, EVERY, Gate, Relay, Seen};
 
 const POP: &str = "/pop/queue";
 const END: &str = "/polls/end";
+const ABANDONED: &str = "abandoned a long poll";
 
 pub(super) const CASES: &[(&str, Check)] = &[
     ("frozen poll", frozen_poll),
     ("ended poll", ended_poll),
     ("overtaken poll", overtaken_poll),
     ("answered poll", answered_poll),
+    ("stop in a failover", stop_in_a_failover),
+    ("abandoned poll", abandoned_poll),
     ("poll beside a suspect", poll_beside_a_suspect),
     ("poll of an old cluster", poll_of_an_old_cluster),
 ];
@@ -61,6 +64,28 @@ fn answered_poll(case: &mut Case<'_>) -> Result<()> {
     driver.stop()?;
     same(starts(&mut driver)?, json!([]))?;
     same(case.pop_rest()?, [[1, 1]])
+}
+
+/// No end gets a response. After the third, at least 4 s into the stop, the poll takes a message.
+fn stop_in_a_failover(case: &mut Case<'_>) -> Result<()> {
+    case.relay.on(END, EVERY, Action::Hold(Gate::default()));
+    let mut driver = case.worker(json!({"timeoutMs": 60_000}))?;
+    same(wait_ms(&case.relay.wait_for(POP, 2)?[1]), 20_000)?;
+    driver.end_input();
+    case.relay.wait_for(END, 3)?;
+    case.store("p", 1, json!({}))?;
+    driver.stop()?;
+    ensure!(!driver.log().contains(ABANDONED), "{}", driver.log_tail());
+    same(case.pop_rest()?, [[1, 1]])
+}
+
+fn abandoned_poll(case: &mut Case<'_>) -> Result<()> {
+    case.relay.on(POP, EVERY, Action::Hold(Gate::default()));
+    let mut driver = case.worker(json!({"timeoutMs": 4000}))?;
+    case.relay.wait_for(POP, 1)?;
+    driver.stop()?;
+    ensure!(driver.log().contains(ABANDONED), "no warning in {}", driver.log_tail());
+    Ok(())
 }
 
 /// An ack pops a suspect while the other slot has a poll.
