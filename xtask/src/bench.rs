@@ -55,7 +55,7 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     drive(&pgo::build_package("queen-bench", "dist")?, words)
 }
 
-fn redis() -> anyhow::Result<PathBuf> {
+pub(crate) fn redis() -> anyhow::Result<PathBuf> {
     let programs = shell::from_conda("redis", &["redis-server=8.8"], &["redis-server"]);
     let programs = programs.context("cannot install Redis: name a server with --redis PATH")?;
     Ok(programs.join("redis-server"))

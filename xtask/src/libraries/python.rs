@@ -67,6 +67,13 @@ pub(super) fn tests(binary: &Path) -> Result<Tally> {
     pytest(&mut test_environment()?.command(), &["tests"], binary)
 }
 
+/// Runs one file in `celery_tests`, or the short tests if `file` is empty.
+pub(crate) fn celery(binary: &Path, file: &str, redis: Option<PathBuf>) -> Result<Tally> {
+    let mut python = environment("celery-requirements.txt", "celery-venv")?.command();
+    python.envs(redis.map(|server| ("REDIS_BIN", server)));
+    pytest(&mut python, &[&format!("celery_tests/{file}")], binary)
+}
+
 /// Runs the tests at `paths`, relative to the library, against a new node.
 pub(crate) fn pytest(python: &mut Command, paths: &[&str], binary: &Path) -> Result<Tally> {
     let scratch = Scratch::new("python-tests")?;

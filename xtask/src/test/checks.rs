@@ -136,6 +136,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Extended, "libraries, Python", Deadlines(60), [BROKER, LIBRARIES], |run| libraries::python_tests(&run.binary));
     row!(Extended, "libraries, TypeScript", Deadlines(100), [BROKER, LIBRARIES], |run| libraries::typescript_tests(&run.binary));
     row!(Extended, "libraries, Go", Deadlines(100), [BROKER, LIBRARIES], |run| libraries::go::tests(&run.binary));
+    row!(Extended, "Celery, transport", Deadlines(50), [BROKER, TOOLS], |run| libraries::python::celery(&run.binary, "", None));
     for (name, scenario) in libraries::scenarios::SCENARIOS {
         row!(Extended, format!("libraries, {name}"), Deadlines(90), [BROKER, LIBRARIES],
             move |run| libraries::scenarios::run(scenario, &run.binary, &libraries::installed()?));
@@ -198,6 +199,8 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Slow, "small volumes, cluster", Alone, [BROKER, ROOT], |run| volumes::run_clusters(&run.binary));
     row!(Slow, "deployment", Alone, [BROKER, ROOT], |run| crate::deploy::run(&run.binary, "", None));
     row!(Slow, "outbox", Alone, [BROKER], |run| outbox::run(&run.binary));
+    row!(Slow, "Celery, faults", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "faults.py", None));
+    row!(Slow, "Celery, upstream", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "upstream.py", Some(bench::redis()?)));
     row!(Slow, "generated clients", Alone, [BROKER, JAVA], |run| generated::run(&run.binary));
     row!(Slow, "generated calls", Alone, [BROKER], |run| schema::run(&run.binary, 60));
     row!(Slow, "clients, killed leaders", Alone, [BROKER, PYTHON], move |run| {

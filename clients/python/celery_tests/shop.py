@@ -1,0 +1,88 @@
+"""The application under test. Its tasks append what they do to a file in the working directory."""
+
+import json
+import os
+import signal
+import time
+from pathlib import Path
+
+from celery import Celery, signals
+from celery.exceptions import Reject
+from kombu import Exchange, Queue
+from kombu.common import Broadcast
+
+import queen_client.celery  # noqa: F401
+
+LATE = {"acks_late": True, "reject_on_worker_lost": True}
+
+
+def note(name, event, **fields):
+    with open("journal", "a") as journal:
+        journal.write(
+            json.dumps({"name": name, "event": event, "pid": os.getpid(), "at": time.time(), **fields}) + "\n"
+        )
+
+
+def wait_for(gate):
+    while gate and not Path(gate).exists():
+        time.sleep(0.02)
+
+
+def start(task, name, **fields):
+    properties = task.request.properties
+    place = {"key": properties.get("queen_key"), "order": properties.get("queen_order")}
+    lease = task.request.get("queen_delivery", {}).get("lease")
+    note(name, "start", retries=task.request.retries, lease=lease, **place, **fields)
+
+
+def step(self, name, gate=None):
+    start(self, name)
+    wait_for(gate)
+    note(name, "end")
+    return name
+
+
+def again(self, name, count=0, padding="", *, until, before=None, gate=None, grow=0, **options):
+    start(self, name, count=count, padding=len(padding))
+    wait_for(before)
+    if count < until:
+        try:
+            self.retry((name, count + 1, os.urandom(grow).hex()), **{"countdown": 0.01} | options)
+        finally:
+            note(name, "retried")
+            wait_for(gate)
+
+
+def refuse(self, name):
+    raise Reject("declined", requeue=False)
+
+
+def die_once(self, name):
+    start(self, name)
+    if not Path(name).exists():
+        Path(name).touch()
+        os.kill(os.getpid(), signal.SIGKILL)
+
+
+def create(settings):
+    app = Celery("shop")
+    app.conf.update(settings)
+    queue = app.conf.task_default_queue
+    app.conf.task_queues = [
+        Queue(queue),
+        Queue(f"{queue}-eu", Exchange(f"{queue}-regions", "topic"), "eu.#"),
+        Broadcast(f"{queue}-all"),
+    ]
+    common = {"bind": True, "shared": False, "lazy": False}
+    app.task(step, name="early", **common)
+    app.task(step, name="keyed", queen_key=lambda name: name.upper(), queen_order=True, **common, **LATE)
+    app.task(die_once, name="die_and_retry", retry_on_worker_lost=True, default_retry_delay=0.1, **common, **LATE)
+    for function in (step, again, refuse, die_once):
+        app.task(function, name=function.__name__, max_retries=30, **common, **LATE)
+    return app
+
+
+if "SHOP" in os.environ:
+    app = create(json.loads(os.environ["SHOP"]))
+    signals.worker_ready.connect(lambda sender, **_: note(sender.hostname, "ready"), weak=False)
+    signals.task_revoked.connect(lambda request, **_: note(request.id, "revoked"), weak=False)

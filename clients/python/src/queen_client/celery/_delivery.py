@@ -1,0 +1,89 @@
+"""A leased task, on its way from the pop to the ack."""
+
+from collections.abc import Callable
+from enum import Enum, auto
+from time import monotonic
+from typing import Protocol
+
+from .._job import DeadLetter, Retry
+from .._lease import Claim
+from .._state import Entry
+from . import _retries
+from ._envelope import DELIVERY, KEY, ORDER
+from ._setup import QueueCheck
+from ._source import Received
+
+
+class Abandon(Exception):
+    """The outcome of a task that does not run here, or no longer. Its message gets no ack."""
+
+
+class Stage(Enum):
+    # Its retry or revocation is being read.
+    LOADING = auto()
+    READY = auto()
+    IN_CELERY = auto()
+    SETTLING = auto()
+
+
+class Execution(Protocol):
+    """Celery's side of a delivery."""
+
+    def is_running(self) -> bool: ...
+
+    def interrupt(self) -> None: ...
+
+
+class Delivery(Received):
+    def __init__(self, claim: Claim, check: QueueCheck, report: Callable[["Delivery", Exception | None], None]) -> None:
+        super().__init__({})
+        self.claim = claim
+        self.check = check
+        self.job = claim.jobs[0]
+        self.stage = Stage.LOADING
+        self.arrived_at = monotonic()
+        # The stored retry that this delivery runs.
+        self.record: Entry | None = None
+        self.is_revoked = False
+        self.is_interrupted = False
+        self.execution: Execution | None = None
+        self._report = report
+
+    @property
+    def is_ordered(self) -> bool:
+        return ORDER in self.envelope["properties"]
+
+    def is_lost(self) -> bool:
+        """Reads the clock itself, because after a pause of the process no sweep may have run."""
+        lease = self.claim.lease
+        return self.claim.is_cancelled or lease.is_expiring() or lease.is_withdrawn(self.job)
+
+    def is_running(self) -> bool:
+        return self.execution is not None and self.execution.is_running()
+
+    def ack(self) -> None:
+        self.end(None)
+
+    def reject(self, requeue: bool) -> None:
+        task = self.envelope["headers"].get("task", "the message")
+        self.end(Retry(0) if requeue else DeadLetter(f"Celery rejected {task}"))
+
+    def end(self, outcome: Exception | None) -> None:
+        """Any thread and any signal handler may call it. The first outcome counts."""
+        self._report(self, outcome)
+
+    def annotate(self) -> None:
+        """Adds what the task's retry and successors need, in whichever process it runs."""
+        headers, properties = self.envelope["headers"], self.envelope["properties"]
+        retries = headers.get("retries") or 0
+        properties["delivery_info"]["redelivered"] = self.job.attempt > 1 + (retries if self.record else 0)
+        if KEY in properties or ORDER in properties:
+            headers[DELIVERY] = {
+                "id": headers.get("id"),
+                "retries": retries,
+                "key": properties.get(KEY),
+                "order": properties.get(ORDER),
+                "record": _retries.record_key(self.job),
+                "lease": self.claim.lease.id,
+                "partition": self.claim.partition_id,
+            }

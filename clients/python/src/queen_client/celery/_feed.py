@@ -1,0 +1,344 @@
+"""Pops one task queue, renews its leases and sends its acks, in the library's threads.
+
+Celery's threads only take from one deque and add to another. Nothing here waits for Celery's loop,
+and that loop never waits for the broker.
+"""
+
+import threading
+from collections import deque
+from time import monotonic
+
+from .._acks import Ack, Acks
+from .._errors import QueenError, Unavailable
+from .._job import DeadLetter
+from .._lease import Claim, Lease
+from .._options import WorkerSettings
+from .._poll import Poll
+from .._pops import Popped, Pops
+from .._runtime import log, warn
+from .._state import commit
+from .._transaction import Transaction
+from . import _envelope, _retries
+from ._broker import Broker
+from ._delivery import Abandon, Delivery, Stage
+from ._lookups import Lookup, keys_of
+from ._names import GROUP
+from ._setup import QueueCheck
+from ._slots import Slots
+from ._source import POLL_INTERVAL, Wake
+
+_THREADS_MAX = 8
+# How long tasks for which no slot is left wait for one, before other workers get them.
+_SURPLUS_WAIT = 0.5
+
+
+class Feed:
+    def __init__(self, broker: Broker, queue: str, slots: Slots, wake: Wake) -> None:
+        self.deliveries: dict[Claim, Delivery] = {}
+        self._namespace = broker.names.kv
+        self._slots = slots
+        self._wake = wake
+        self._check = QueueCheck(broker, queue)
+        self._core = core = broker.client._cores.available()
+        self._settings = WorkerSettings(queue, GROUP, lease=broker.settings.lease)
+        self._pops = Pops(self._settings, core.settings.hooks)
+        self._tasks = core.runtime.tasks(self._task_ended)
+        self._tasks.threads_max = _THREADS_MAX
+        self._acks = Acks(core, self._settings, self._pops, self._tasks, self)
+        self._polling: Poll | None = None
+        self._leases: set[Lease] = set()
+        # Whichever thread removes a delivery from here owns it.
+        self._ready: deque[Delivery] = deque()
+        self._taken: set[Delivery] = set()
+        self._outcomes: deque[tuple[Delivery, Exception | None]] = deque()
+        self._has_room = core.runtime.signal()
+        self._wakeup = core.runtime.signal()
+        self._is_stopped = False
+        self._is_closed = False
+        self._drained = threading.Event()
+        self._error: BaseException | None = None
+        slots.feeds.append(self)
+        threading.Thread(target=core.runtime.run, args=(self._run(),), name="queen-feed", daemon=True).start()
+
+    # Called by Celery's threads.
+
+    @property
+    def in_celery(self) -> int:
+        return len(self._taken)
+
+    def take(self) -> Delivery | None:
+        if self._error:
+            raise self._error
+        if self._ready and not self._is_stopped and self._slots.may_deliver():
+            for delivery in self._ready.copy():
+                if self._may_start(delivery) and self._remove_ready(delivery):
+                    self._taken.add(delivery)
+                    delivery.stage = Stage.IN_CELERY
+                    return delivery
+        return None
+
+    def stop(self) -> None:
+        """Ends the pops. The tasks that Celery has keep their leases."""
+        self._is_stopped = True
+        self._has_room.set()
+        self._wakeup.set()
+
+    def close(self) -> None:
+        """Sends the last acks and releases the leases, except those of tasks that still run."""
+        self._is_closed = True
+        self.stop()
+        if not self._drained.wait(min(self._settings.lease, self._core.transport.deadline)):
+            log.warning("cannot release the tasks of %r, which return when their leases expire", self._settings.queue)
+
+    def _may_start(self, delivery: Delivery) -> bool:
+        if delivery.claim.lease.is_due() or delivery.is_lost():
+            return False
+        # A run that has lost its lease may still be going on in this worker.
+        partition = delivery.claim.partition_id
+        return not (delivery.is_ordered and any(it.claim.partition_id == partition for it in self._taken.copy()))
+
+    def _remove_ready(self, delivery: Delivery) -> bool:
+        try:
+            self._ready.remove(delivery)
+        except ValueError:
+            return False
+        return True
+
+    def _report(self, delivery: Delivery, outcome: Exception | None) -> None:
+        self._outcomes.append((delivery, outcome))
+        self._wakeup.set()
+
+    # Called by `Slots` and `Acks`.
+
+    def awaits_slot(self) -> bool:
+        return self._polling is None and not self._is_stopped
+
+    def offer_slots(self) -> None:
+        if self.awaits_slot():
+            self._has_room.set()
+
+    def is_stopping(self) -> bool:
+        return self._is_closed
+
+    def may_pop(self) -> bool:
+        return not self._is_stopped and self._slots.may_refill(self)
+
+    def fail(self, error: BaseException) -> None:
+        if self._is_stopped:
+            warn(self._core.runtime, "the consumer of %r failed while it stopped: %r", self._settings.queue, error)
+        self._error = self._error or error
+        self.stop()
+        self._wake()
+
+    def receive(self, popped: Popped | None, requested: float) -> None:
+        if popped and popped.partitions:
+            lease = Lease(popped.lease_id, self._settings.lease, requested)
+            claims = [Claim(partition, lease, jobs) for partition, jobs in popped.partitions.items()]
+            lease.claims.update(claims)
+            self._leases.add(lease)
+            if loading := [it for it in map(self._admit, claims) if it.stage is Stage.LOADING]:
+                self._tasks.queue(self._load(lease, loading))
+            self._wake()
+        self._slots.offer()
+
+    def settled(self, ack: Ack, is_accepted: bool) -> None:
+        delivery = self.deliveries[ack.claim]
+        if not is_accepted:
+            warn(self._core.runtime, "the ack of %r was not confirmed, so the task may run again", ack.job)
+        elif delivery.record and isinstance(ack.outcome, DeadLetter):
+            self._tasks.spawn(self._remove_record(delivery))
+        self._finish(delivery, is_acked=is_accepted)
+
+    # Only pipelined acks are flushed.
+    flushed = settled
+
+    def committed(self, ack: Ack) -> None:
+        self.settled(ack, True)
+
+    def rolled_back(self, ack: Ack, error: QueenError) -> None:
+        if error.code == "kv_precondition":
+            self._tasks.queue(self._settle_retry(self.deliveries[ack.claim]))
+        else:
+            self.fail(error)
+            self.settled(ack, False)
+
+    # The library's threads.
+
+    async def _run(self) -> None:
+        tick, sweep_at = min(self._settings.lease / 20, 0.25), 0.0
+        self._tasks.spawn(self._poll())
+        while self._tasks.running or self.deliveries:
+            await self._wakeup.wait(tick)
+            try:
+                self._settle_outcomes()
+                if self._is_stopped or monotonic() >= sweep_at:
+                    sweep_at = monotonic() + tick / 2
+                    self._sweep()
+            except Exception as error:
+                self.fail(error)
+        self._slots.feeds.remove(self)
+        self._tasks.close()
+        self._drained.set()
+
+    def _task_ended(self, error: BaseException | None) -> None:
+        if error:
+            self.fail(error)
+        elif self._is_stopped:
+            self._wakeup.set()
+
+    async def _poll(self) -> None:
+        while not self._is_stopped:
+            if not (slots := self._slots.for_poll()):
+                await self._has_room.wait()
+                continue
+            self._polling = Poll(self._core.transport, self._settings, lambda: not self._is_stopped)
+            try:
+                response = await self._polling.send(self._pops, slots)
+            except Unavailable:
+                # A poll has no deadline, so it was withdrawn.
+                continue
+            finally:
+                self._polling = None
+            self.receive(response.value, response.sent_at)
+            if not (self._is_stopped or (response.value and response.value.partitions)):
+                await self._core.runtime.sleep(response.sent_at + POLL_INTERVAL - monotonic())
+
+    def _admit(self, claim: Claim) -> Delivery:
+        delivery = self.deliveries[claim] = Delivery(claim, self._check, self._report)
+        try:
+            delivery.envelope = _envelope.unpack(delivery.job.data)
+        except ValueError as error:
+            self._settle(delivery, DeadLetter(str(error)))
+        else:
+            if not keys_of(delivery):
+                self._make_ready(delivery)
+        return delivery
+
+    def _lookup(self, lease: Lease) -> Lookup:
+        return Lookup(self._core.transport, self._namespace, lambda: not lease.is_ended)
+
+    async def _load(self, lease: Lease, deliveries: list[Delivery]) -> None:
+        lookup = self._lookup(lease)
+        try:
+            found = await lookup.read([key for delivery in deliveries for key in keys_of(delivery)])
+            outcomes = [await lookup.apply(delivery, found) for delivery in deliveries]
+        except QueenError as error:
+            self._give_up(deliveries, error)
+            return
+        for delivery, outcome in zip(deliveries, outcomes, strict=True):
+            if outcome:
+                self._settle(delivery, outcome)
+            else:
+                self._make_ready(delivery)
+        self._wake()
+
+    def _give_up(self, deliveries: list[Delivery], error: QueenError) -> None:
+        if not isinstance(error, Unavailable):
+            self.fail(error)
+        for delivery in deliveries:
+            warn(self._core.runtime, "cannot read the keys of %r, which is delivered again: %s", delivery.job, error)
+            self._settle(delivery, Abandon())
+
+    def _make_ready(self, delivery: Delivery) -> None:
+        delivery.annotate()
+        delivery.stage = Stage.READY
+        self._ready.append(delivery)
+
+    def _settle_outcomes(self) -> None:
+        while self._outcomes:
+            delivery, outcome = self._outcomes.popleft()
+            if delivery.stage is Stage.IN_CELERY:
+                self._settle(delivery, outcome)
+        if any(feed._ready for feed in self._slots.feeds):
+            self._wake()
+
+    def _settle(self, delivery: Delivery, outcome: Exception | None) -> None:
+        claim, job = delivery.claim, delivery.job
+        delivery.stage = Stage.SETTLING
+        delivery.execution = None
+        self._taken.discard(delivery)
+        if claim.lease.is_withdrawn(job):
+            self._acks.settle(claim, None, drops_writes=True)
+        elif isinstance(outcome, Abandon):
+            claim.cancel()
+            self._finish(delivery, is_acked=False)
+            self._slots.offer()
+        else:
+            if isinstance(outcome, DeadLetter):
+                warn(self._core.runtime, "%r becomes a dead letter: %s", job, outcome.reason)
+            elif outcome is None and delivery.is_ordered:
+                # Celery acks a retried task like a finished one. Only the broker knows which it is.
+                job._kv.clear()
+                _retries.remove(job, self._namespace, _retries.record_key(job), delivery.record)
+            self._acks.settle(claim, outcome)
+
+    async def _settle_retry(self, delivery: Delivery) -> None:
+        key, lease = _retries.record_key(delivery.job), delivery.claim.lease
+        try:
+            record = delivery.record = (await self._lookup(lease).read([key])).get(key)
+        except QueenError as error:
+            self._give_up([delivery], error)
+            return
+        # A record under another lease is from a run that this one has superseded.
+        self._settle(delivery, _retries.wait_for(record) if record and record.value["lease"] == lease.id else None)
+
+    async def _remove_record(self, delivery: Delivery) -> None:
+        writes = Transaction()
+        _retries.remove(writes, self._namespace, _retries.record_key(delivery.job), delivery.record)
+        try:
+            await commit(self._core.transport, writes)
+        except QueenError as error:
+            warn(self._core.runtime, "cannot delete the retry of %r, which is left to expire: %s", delivery.job, error)
+
+    def _finish(self, delivery: Delivery, *, is_acked: bool) -> None:
+        lease = delivery.claim.lease
+        del self.deliveries[delivery.claim]
+        lease.claims.discard(delivery.claim)
+        lease.has_leftovers |= not is_acked
+        if not lease.claims:
+            lease.end()
+            self._leases.discard(lease)
+            # The lease of an interrupted task expires instead, so that its delivery is counted.
+            if lease.has_leftovers and not lease.has_cancelled_handler:
+                self._tasks.spawn(lease.release(self._core.transport))
+
+    def _sweep(self) -> None:
+        if self._polling and self._is_stopped:
+            self._polling.end(self._tasks)
+        for lease in list(self._leases):
+            if not lease.is_ended and lease.is_expiring():
+                lease.end()
+            elif lease.is_due() and not (lease.is_renewing or lease.is_ended):
+                lease.is_renewing = True
+                self._tasks.spawn(self._renew(lease))
+            deliveries = [self.deliveries[claim] for claim in lease.claims]
+            is_unwanted = self._is_stopped or self._is_surplus(deliveries)
+            for delivery in deliveries:
+                self._review(delivery, is_unwanted)
+        if self._is_closed and not self._tasks.running and all(it.is_running() for it in self.deliveries.values()):
+            self._drained.set()
+
+    def _is_surplus(self, deliveries: list[Delivery]) -> bool:
+        """Only a whole lease can be released."""
+        limit = monotonic() - _SURPLUS_WAIT
+        return self._slots.free() < 0 and all(it.stage is Stage.READY and it.arrived_at < limit for it in deliveries)
+
+    def _review(self, delivery: Delivery, is_unwanted: bool) -> None:
+        if delivery.stage is Stage.READY:
+            if (is_unwanted or delivery.is_lost()) and self._remove_ready(delivery):
+                self._settle(delivery, Abandon())
+        elif delivery.stage is Stage.IN_CELERY:
+            if self._is_closed and not delivery.is_running():
+                # Behind the outcomes that Celery has already reported.
+                delivery.end(Abandon())
+            elif delivery.is_lost() and delivery.execution and not delivery.is_interrupted:
+                delivery.is_interrupted = True
+                delivery.claim.lease.has_cancelled_handler |= delivery.is_running()
+                self._core.runtime.later(delivery.execution.interrupt)
+
+    async def _renew(self, lease: Lease) -> None:
+        try:
+            await lease.renew(self._core.transport)
+        finally:
+            lease.is_renewing = False
+        self._wakeup.set()

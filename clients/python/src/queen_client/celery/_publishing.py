@@ -1,0 +1,64 @@
+"""Sends a published message to its place in the broker."""
+
+import time
+
+from .._errors import NotFound
+from .._message import new_id
+from . import _apps, _envelope, _names, _retries, _timers
+from ._broker import Broker
+from ._envelope import Envelope
+from ._outbox import push_ephemeral
+from ._placement import place
+
+_PUBLICATION = "queen_publication"
+
+
+def publish(broker: Broker, message: Envelope, exchange: str, routing_key: str) -> None:
+    envelope = _envelope.pack(message, exchange, routing_key)
+    if _names.is_reply_exchange(exchange):
+        broker.reply_outbox.add(broker.names.replies, envelope, routing_key)
+    elif _names.is_control_exchange(exchange):
+        _send_command(broker, envelope)
+    elif exchange and _apps.is_event_exchange(exchange):
+        broker.event_outbox.add(broker.names.events(routing_key), envelope)
+    else:
+        # Celery repeats a failed publish with the same dictionary, which therefore keeps the ID
+        # until it succeeds. The task's own ID would make retries and replacements duplicates.
+        part = "headers" if "task" in message["headers"] else "properties"
+        unique = message[part].setdefault(_PUBLICATION, new_id())
+        envelope[part].pop(_PUBLICATION, None)
+        if not exchange and _names.is_result_queue(routing_key):
+            broker.client.push(broker.names.results, envelope, partition=routing_key, transaction_id=unique)
+        else:
+            _send_task(broker, envelope, unique)
+        message[part].pop(_PUBLICATION, None)
+
+
+def _send_command(broker: Broker, envelope: Envelope) -> None:
+    command = _envelope.decode_own(envelope)
+    if command.get("method") in ("revoke", "terminate"):
+        ids = command["arguments"].get("task_id") or []
+        _timers.revoke(broker, list(ids) if isinstance(ids, list | tuple | set) else [ids])
+    push_ephemeral(broker.control, broker.names.control, [envelope])
+
+
+def _send_task(broker: Broker, envelope: Envelope, unique: str) -> None:
+    placement = place(envelope)
+    if placement.replaces:
+        _retries.store(broker, placement.replaces, envelope)
+        return
+    address = envelope["properties"]["delivery_info"]
+    exchange, routing_key = address["exchange"], address["routing_key"]
+    queues = broker.bindings.lookup(exchange, routing_key) if exchange else {routing_key}
+    if not queues:
+        raise NotFound(f"no queue is bound to the exchange {exchange!r} with the routing key {routing_key!r}")
+    task_id, due = envelope["headers"].get("id"), _envelope.eta(envelope)
+    options = placement.push_options()
+    options["transaction_id"] = f"{task_id}:{unique}" if task_id else unique
+    for queue in queues:
+        if queue is None:
+            push_ephemeral(broker.control, broker.names.control, [envelope])
+        elif task_id and due and due.timestamp() > time.time():
+            _timers.schedule(broker, queue, envelope, due, options)
+        else:
+            broker.client.push(queue, envelope, **options)
