@@ -30,6 +30,8 @@ type Options struct {
 	BatchSize int
 	// BufferSize and BufferBytes limit the pushes that have no result yet. The defaults are 10,000 and 16 MiB.
 	BufferSize, BufferBytes int
+	// TLS configures the default transport, as for a private CA. It excludes Transport.
+	TLS *tls.Config
 	// Transport sends the requests. The default is like [http.DefaultTransport], with more idle connections.
 	Transport http.RoundTripper
 	// Logger receives the broker's warnings, and the failures that a worker survives. The default is [slog.Default].
@@ -66,10 +68,9 @@ type Client struct {
 
 // New returns a client of the nodes at urls. It connects with its first call.
 func New(urls []string, options Options) (*Client, error) {
-	return newClient(urls, options, nil)
-}
-
-func newClient(urls []string, options Options, trust *tls.Config) (*Client, error) {
+	if options.TLS != nil && options.Transport != nil {
+		return nil, invalid("give either TLS or Transport")
+	}
 	if min(options.Timeout, options.Deadline) < 0 || min(options.BatchSize, options.BufferSize, options.BufferBytes) < 0 {
 		return nil, invalid("an option is negative")
 	}
@@ -79,7 +80,7 @@ func newClient(urls []string, options Options, trust *tls.Config) (*Client, erro
 	options.BufferSize = cmp.Or(options.BufferSize, 10_000)
 	options.BufferBytes = cmp.Or(options.BufferBytes, 16<<20)
 	options.Logger = cmp.Or(options.Logger, slog.Default())
-	transport, err := newTransport(urls, options, trust)
+	transport, err := newTransport(urls, options)
 	if err != nil {
 		return nil, err
 	}

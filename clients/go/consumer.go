@@ -264,6 +264,9 @@ func (c *consumer) endPop(response *popped, sentAt time.Time) {
 	for _, message := range response.Messages {
 		if byID[message.PartitionID] == nil {
 			byID[message.PartitionID] = lease.addLane(message.PartitionID, message.Partition)
+		} else if !c.isBatch && !c.options.PipelineAcks {
+			// The count is that of the first message, which this one has waited for (rule W22).
+			message.Attempt = 1
 		}
 		message.Queue, message.Group = c.queue, c.group
 		message.partitionID = message.PartitionID

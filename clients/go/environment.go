@@ -13,7 +13,7 @@ import (
 
 // FromEnv returns a client of the comma-separated URLs in QUEEN_URL, with the token in QUEEN_TOKEN
 // and the certificate authorities in QUEEN_CA_FILE. All three are optional. Options.Token replaces
-// the second, and Options.Transport the third.
+// the second, and Options.TLS.RootCAs or Options.Transport the third.
 func FromEnv(options Options) (*Client, error) {
 	const defaultURL = "http://127.0.0.1:6632"
 	urls := strings.Split(cmp.Or(variable("QUEEN_URL"), defaultURL), ",")
@@ -32,7 +32,7 @@ func FromEnv(options Options) (*Client, error) {
 		options.Token = func(context.Context) (string, error) { return token, nil }
 	}
 	path := variable("QUEEN_CA_FILE")
-	if path == "" || !isSecure || options.Transport != nil {
+	if path == "" || !isSecure || options.Transport != nil || (options.TLS != nil && options.TLS.RootCAs != nil) {
 		return New(urls, options)
 	}
 	pem, err := os.ReadFile(path)
@@ -43,7 +43,9 @@ func FromEnv(options Options) (*Client, error) {
 	if !roots.AppendCertsFromPEM(bytes.TrimPrefix(pem, []byte("\ufeff"))) {
 		return nil, invalid("cannot use QUEEN_CA_FILE: %s has no PEM certificate", path)
 	}
-	return newClient(urls, options, &tls.Config{RootCAs: roots})
+	options.TLS = cmp.Or(options.TLS.Clone(), &tls.Config{})
+	options.TLS.RootCAs = roots
+	return New(urls, options)
 }
 
 // variable returns a value without the white space and quotes that an environment file can leave.

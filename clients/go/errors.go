@@ -150,8 +150,56 @@ func Retry(delay time.Duration) error { return &retry{delay: delay} }
 // RetryKey is like [Retry], and makes all partitions of the message's key wait.
 func RetryKey(delay time.Duration) error { return &retry{delay: delay, isWholeKey: true} }
 
-// IsRetry reports whether err wraps an error from [Retry] or [RetryKey].
-func IsRetry(err error) bool { return errors.As(err, new(*retry)) }
+// IsRetry reports whether err asks for a retry: it wraps an error from [Retry] or [RetryKey], and
+// no [DeadLetter] is further out.
+func IsRetry(err error) bool {
+	_, isRetry := outermost(err).(*retry)
+	return isRetry
+}
+
+// outermost returns the retry or dead letter that is wrapped least, or nil (rule W5).
+// Of two that are joined, it returns the retry.
+func outermost(err error) error {
+	for level := []error{err}; len(level) > 0; {
+		var inner []error
+		var dead error
+		for _, wrapper := range level {
+			switch it := wrapper.(type) {
+			case *retry:
+				return it
+			case *deadLetter:
+				dead = it
+			case interface{ Unwrap() error }:
+				inner = append(inner, it.Unwrap())
+			case interface{ Unwrap() []error }:
+				inner = append(inner, it.Unwrap()...)
+			}
+		}
+		if dead != nil {
+			return dead
+		}
+		level = inner
+	}
+	// Some lists of errors show their items only through an As method.
+	var hidden decider
+	errors.As(err, &hidden)
+	return hidden
+}
+
+// IsDeadLetter reports whether err asks for a dead letter.
+func IsDeadLetter(err error) bool {
+	_, isDead := outermost(err).(*deadLetter)
+	return isDead
+}
+
+// A decider is an error that chooses the outcome of a job.
+type decider interface {
+	error
+	decides()
+}
+
+func (*retry) decides()      {}
+func (*deadLetter) decides() {}
 
 // DeadLetter returns the error with which a handler makes its message a dead letter at once.
 func DeadLetter(reason error) error {

@@ -8,10 +8,12 @@ import (
 	"log"
 	"log/slog"
 	"os"
+	"testing"
 	"time"
 
 	queen "queen.invalid/queen.git/clients/go"
 	"queen.invalid/queen.git/clients/go/otelqueen"
+	"queen.invalid/queen.git/clients/go/queentest"
 )
 
 // The examples need an empty broker at QUEEN_URL.
@@ -161,4 +163,58 @@ func ExampleMiddleware() {
 	check(client.Do(context.Background(), "GET", "/health", nil, &health))
 	fmt.Println(health.Status)
 	// Output: healthy
+}
+
+func ExampleClient_LimitKey() {
+	ctx := context.Background()
+	client, err := queen.FromEnv(queen.Options{})
+	check(err)
+	defer client.Close(ctx)
+	check(client.Do(ctx, "PATCH", "/api/v1/limits/calls", map[string]any{"perKey": map[string]any{"separator": "/"}}, nil))
+
+	_, err = client.Push(ctx, queen.Message{Queue: "calls", Key: "acme", Spread: true, Data: 17})
+	check(err)
+	acme := queen.KeyScope{Queue: "calls", Key: "acme"}
+	check(client.LimitKey(ctx, acme, queen.KeyLimits{RatePerSecond: queen.LimitTo(5.0), MaxInFlight: queen.LimitTo(2)}))
+	check(client.PauseKey(ctx, acme))
+	state, err := client.KeyBacklog(ctx, acme)
+	check(err)
+	fmt.Println(state.Backlog, state.Paused, *state.MaxInFlight)
+
+	check(client.LimitKey(ctx, acme, queen.KeyLimits{MaxInFlight: queen.DefaultLimit[int]()}))
+	state, err = client.KeyBacklog(ctx, acme)
+	check(err)
+	fmt.Println(*state.RatePerSecond, state.MaxInFlight)
+	// Output:
+	// 1 true 2
+	// 5 <nil>
+}
+
+func TestAHandlerWithoutABroker(t *testing.T) {
+	invoice := func(ctx context.Context, job *queen.Job[int64]) error {
+		return errors.Join(
+			job.Push(ctx, queen.Message{Queue: "invoices", Data: job.Data}),
+			job.Incr(queen.Key{Namespace: "shop", Name: "revenue"}, job.Data, queen.Forever),
+			job.CancelTimer("reminders", job.ID),
+			job.SetResult(job.Attempt),
+		)
+	}
+	job := queentest.NewJob[int64](t, queen.Message{Queue: "orders", Data: 120})
+	check(invoice(t.Context(), job))
+	writes := queentest.WritesOf(t, job)
+	if string(writes.Pushes[0].Data) != "120" {
+		t.Errorf("the pushes are %v", writes.Pushes)
+	}
+	if writes.Keys[0]["delta"] != 120.0 || writes.Timers[0]["timerKey"] != job.ID || string(writes.Result) != "1" {
+		t.Errorf("the writes are %v", writes)
+	}
+}
+
+func TestWithItsOwnBroker(t *testing.T) {
+	client, err := queen.New([]string{queentest.StartBroker(t)}, queen.Options{})
+	check(err)
+	defer client.Close(t.Context())
+	if pushed, err := client.Push(t.Context(), queen.Message{Queue: "orders"}); err != nil || pushed.Offset != 0 {
+		t.Errorf("the push returned %v, %v", pushed, err)
+	}
 }

@@ -16,11 +16,21 @@ const (
 
 type health struct {
 	Raft *struct {
-		Role  string
-		Term  uint64
-		Kinds int
-		Link  struct{ Role string }
+		Role                  string
+		Term                  uint64
+		Kinds, ClusterVersion int
+		Link                  struct{ Role string }
 	}
+}
+
+// health is the check before a write, so its failure means that nothing was written.
+func (t *transport) health(ctx context.Context) (node health, _ error) {
+	accept := into(&node, func() bool { return node.Raft != nil })
+	if _, err := t.call(ctx, request{method: http.MethodGet, path: "/health", accept: accept}); err != nil {
+		err.MayHaveTakenEffect = false
+		return node, err
+	}
+	return node, nil
 }
 
 // requireIdempotency refuses a broker that would ignore an idempotency key, and so commit a repetition twice.
@@ -28,10 +38,8 @@ func (t *transport) requireIdempotency(ctx context.Context) error {
 	if t.hasIdempotency.Load() {
 		return nil
 	}
-	var node health
-	accept := into(&node, func() bool { return node.Raft != nil })
-	if _, err := t.call(ctx, request{method: http.MethodGet, path: "/health", accept: accept}); err != nil {
-		err.MayHaveTakenEffect = false
+	node, err := t.health(ctx)
+	if err != nil {
 		return err
 	}
 	if node.Raft.Kinds < idempotencyVersion {

@@ -23,7 +23,7 @@ type Delivery struct {
 	ID        string `json:"transactionId"`
 	MessageID string `json:"id"`
 	Offset    uint64
-	// Attempt is 1 for the first delivery.
+	// Attempt is 1 for the first delivery, and for a prefetched job that cannot have run before.
 	Attempt   int `json:"deliveryAttempt"`
 	CreatedAt time.Time
 	Headers   map[string]string
@@ -104,7 +104,6 @@ func recovered(run func() error) (err error) {
 		return nil
 	}
 	// Unwrapping an error that is a nil pointer panics, which must happen here and not in the worker.
-	errors.As(err, new(*retry))
-	errors.As(err, new(*deadLetter))
+	_ = outermost(err)
 	return err
 }

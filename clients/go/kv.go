@@ -141,7 +141,7 @@ type keyRow struct {
 	Version uint64
 }
 
-func (t *transport) readKeys(ctx context.Context, keys []Key) ([]keyRow, error) {
+func (t *transport) readKeys(ctx context.Context, keys []Key, shared *sharedAttempt) ([]keyRow, error) {
 	operations := make([]keyWrite, len(keys))
 	for index, key := range keys {
 		operations[index] = keyWrite{Op: "get", Namespace: key.Namespace, Key: key.Name}
@@ -155,7 +155,7 @@ func (t *transport) readKeys(ctx context.Context, keys []Key) ([]keyRow, error) 
 		}
 		return len(response.Results) == len(keys)
 	})
-	_, err := t.send(ctx, request{path: "/api/v1/kv", body: mustEncode(operations), accept: accept})
+	_, err := t.send(ctx, request{path: "/api/v1/kv", body: mustEncode(operations), accept: accept, shared: shared})
 	return response.Results, err
 }
 
@@ -164,7 +164,7 @@ func Get[T any](ctx context.Context, client *Client, key Key) (value T, version 
 	if err := checkNames(key.Namespace, key.Name); err != nil {
 		return value, 0, err
 	}
-	rows, err := client.transport.readKeys(ctx, []Key{key})
+	rows, err := client.transport.readKeys(ctx, []Key{key}, nil)
 	if err != nil {
 		return value, 0, err
 	}

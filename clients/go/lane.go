@@ -104,10 +104,11 @@ func (l *lane) step() {
 		return
 	}
 	ctx, interrupt := context.WithCancelCause(l.ctx)
-	batch, tx, err := l.begin(interrupt), &Tx{client: l.client, isJob: true}, errGoexit
+	batch, tx, err := l.begin(interrupt), &Tx{client: l.client, isJob: true, pinsGuards: true}, errGoexit
 	// This also runs after runtime.Goexit.
 	defer func() {
 		continues := l.settle(batch, tx.close(), err)
+		unpin(tx.takePins(0))
 		if interrupt(nil); continues && len(l.jobs) > 0 {
 			go l.step()
 		} else {
@@ -122,8 +123,15 @@ func (l *lane) step() {
 	case l.options.TimeLimit > 0 || l.unacked != nil:
 		err = l.supervise(ctx, batch, tx)
 	default:
-		err = surround(ctx, l.client.options.Middleware, l.handle, batch)
+		err = l.invoke(ctx, batch)
 	}
+}
+
+// invoke runs the middleware and the handler.
+func (l *lane) invoke(ctx context.Context, batch []*Delivery) error {
+	job := &jobContext{Context: ctx, tx: batch[0].Tx}
+	defer job.close()
+	return surround(job, l.client.options.Middleware, l.handle, batch)
 }
 
 // settle acts on the outcome of a handler, and reports whether the lane continues.
@@ -241,7 +249,7 @@ func (l *lane) supervise(ctx context.Context, batch []*Delivery, tx *Tx) error {
 		growStack()
 		err := errGoexit
 		defer func() { tx.close(); ended <- outcome{err, time.Since(began)} }()
-		err = surround(ctx, l.client.options.Middleware, l.handle, batch)
+		err = l.invoke(ctx, batch)
 	}()
 	var result outcome
 	for isRunning := true; isRunning; {

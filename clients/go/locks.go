@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -32,10 +33,19 @@ type Lock struct {
 	ttl         time.Duration
 	permit      atomic.Pointer[permit]
 	// A renewal changes the token, so it takes turns with everything that sends the token.
-	turn   chan struct{}
+	turn chan struct{}
+	// ctx ends the renewals.
 	ctx    context.Context
 	end    context.CancelCauseFunc
 	expiry *time.Timer
+	// work is the holder's context. It ends before ctx if the release waits for a job.
+	work    context.Context
+	endWork context.CancelFunc
+
+	mu sync.Mutex
+	// pins counts the unsettled jobs that it guards.
+	pins       int
+	isReleased bool
 }
 
 type permit struct {
@@ -46,6 +56,9 @@ type permit struct {
 }
 
 // Lock takes a lock. The error is [ErrConflict] if it is held, unless options.Wait is set.
+//
+// The end of ctx does not end the lock. However, if ctx derives from that of a running handler, the
+// job's cancellation ends the lock's context and its renewals.
 func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*Lock, error) {
 	if options.TTL < 0 || options.Limit < 0 {
 		return nil, invalid("the TTL and the limit of a lock must not be negative")
@@ -57,6 +70,7 @@ func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*L
 	// With the same owner, a repetition gets the permit of the first attempt.
 	lock := &Lock{transport: c.transport, name: name, owner: newID(), ttl: time.Duration(seconds) * time.Second}
 	fields := map[string]any{"owner": lock.owner, "ttlSeconds": seconds, "limit": cmp.Or(options.Limit, 1)}
+	job, _ := ctx.Value(jobKey{}).(*jobContext)
 	for {
 		granted, err := lock.operate(ctx, "acquire", fields, request{})
 		if err != nil {
@@ -66,6 +80,9 @@ func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*L
 			lock.permit.Store(granted)
 			break
 		}
+		if job != nil && job.tx.defersRelease(name) {
+			return nil, newError(ErrConflict, "the lock %q guards this job, and is held until its commit", name).withCode("held")
+		}
 		if !options.Wait || !sleep(ctx, 50*time.Millisecond+rand.N(200*time.Millisecond)) {
 			return nil, newError(ErrConflict, "the lock %q is held", name).withCode("held").withCause(ctx.Err())
 		}
@@ -73,6 +90,10 @@ func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*L
 	lock.turn = make(chan struct{}, 1)
 	lock.ctx, lock.end = context.WithCancelCause(context.WithoutCancel(ctx))
 	lock.expiry = time.AfterFunc(time.Until(cancelTime(lock.permit.Load().sentAt, lock.ttl)), func() { lock.end(ErrLockLost) })
+	lock.work, lock.endWork = context.WithCancel(lock.ctx)
+	if job != nil {
+		job.adopt(lock)
+	}
 	if options.Renew {
 		go lock.keep()
 	}
@@ -84,14 +105,26 @@ func (l *Lock) Token() uint64 { return l.permit.Load().Token }
 
 // Context ends when the lock is released. It ends with the cause [ErrLockLost] when a renewal finds the lock lost,
 // or when 80% of the TTL has passed without one. Do the work that the lock protects under it.
-func (l *Lock) Context() context.Context { return l.ctx }
+// If a handler took the lock, it also ends with the cause of that job's cancellation.
+func (l *Lock) Context() context.Context { return l.work }
 
 // Renew starts the TTL again. The error is [ErrLockLost] if the lock is lost.
 func (l *Lock) Renew(ctx context.Context) error { return l.renew(ctx, request{}) }
 
 // Release releases the lock, unless it is lost. It continues for up to 5 seconds after ctx has ended, so that a
 // deferred call works during a shutdown.
+//
+// If the lock guards a running job, it returns at once. The worker then releases the lock when that
+// job has committed or failed.
 func (l *Lock) Release(ctx context.Context) error {
+	l.endWork()
+	l.mu.Lock()
+	l.isReleased = true
+	isDeferred := l.pins > 0
+	l.mu.Unlock()
+	if isDeferred {
+		return nil
+	}
 	lasting, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { sleep(lasting, releaseGrace); cancel() })()

@@ -9,11 +9,15 @@ import (
 	"fmt"
 	"hash/fnv"
 	"maps"
+	"strings"
 	"time"
 	"unicode/utf8"
 )
 
-const spreadPartitions = 1024
+const (
+	spreadPartitions = 1024
+	keyPartitions    = 64
+)
 
 // A Message is a payload and its destination.
 type Message struct {
@@ -27,6 +31,11 @@ type Message struct {
 	// Data is encoded as JSON. A [json.RawMessage] keeps its digits.
 	Data    any
 	Headers map[string]string
+	// Key names the customer of a spread message, whose partition is then KEY/spread-N. It must not
+	// contain a slash, which must be the queue's separator.
+	Key string
+	// Partitions is the number of partitions for Spread. The default is 1,024, or 64 with a Key.
+	Partitions int
 }
 
 // item is a message in a request.
@@ -56,11 +65,20 @@ func (c *Client) prepare(ctx context.Context, message Message, spreadBy, newID s
 		message = changed
 	}
 	it := item{message.Queue, cmp.Or(message.Partition, "Default"), cmp.Or(message.ID, newID), message.Headers, message.Data}
-	if message.Spread {
-		if message.Partition != "" {
-			return it, invalid("give either Partition or Spread")
-		}
-		it.Partition = spread(cmp.Or(spreadBy, it.ID))
+	switch {
+	case !message.Spread && (message.Key != "" || message.Partitions != 0):
+		return it, invalid("Key and Partitions need Spread")
+	case !message.Spread:
+	case message.Partition != "":
+		return it, invalid("give either Partition or Spread")
+	case message.Partitions < 0:
+		return it, invalid("Partitions must not be negative")
+	case strings.Contains(message.Key, "/"):
+		return it, invalid("the key %q must not contain a slash", message.Key)
+	case message.Key != "":
+		it.Partition = message.Key + "/" + spread(cmp.Or(spreadBy, it.ID), cmp.Or(message.Partitions, keyPartitions))
+	default:
+		it.Partition = spread(cmp.Or(spreadBy, it.ID), cmp.Or(message.Partitions, spreadPartitions))
 	}
 	for name, value := range it.Headers {
 		if !utf8.ValidString(value) {
@@ -81,11 +99,11 @@ func checkNames(names ...string) error {
 }
 
 // spread hashes as the other libraries do, so that every push of an ID reaches the partition that deduplicates it.
-func spread(id string) string {
+func spread(id string, partitions int) string {
 	hash := fnv.New32a()
 	hash.Write([]byte(id))
 	sum := hash.Sum32()
-	return fmt.Sprintf("spread-%d", (sum^sum>>16)%spreadPartitions)
+	return fmt.Sprintf("spread-%d", uint64(sum^sum>>16)%uint64(partitions))
 }
 
 func newID() string { return rand.Text() }

@@ -36,6 +36,8 @@ type Receipt struct {
 	hasRoom, isSettled, hasResult bool
 	// isSending is true during an attempt, and isUncertain after one that may have stored it.
 	isSending, isUncertain bool
+	// attempt is that of its latest request.
+	attempt *sharedAttempt
 }
 
 // producer buffers pushes, and sends them in shared requests (rules P1 to P10).
@@ -104,6 +106,7 @@ func (p *producer) add(ctx context.Context, r *Receipt) error {
 		p.fail(r, err)
 		p.failAll(p.waiting[slices.Index(p.waiting, r):], r.key, behind(err))
 	}
+	p.waiting = without(p.waiting, r)
 	p.dispatch()
 	return r.err
 }
@@ -144,11 +147,32 @@ func (p *producer) withdraw(r *Receipt, cause error) {
 		err := newError(ErrUnavailable, "the push was abandoned after it had been sent: %v", cause).withCause(cause)
 		err.MayHaveTakenEffect, err.ID = true, r.id
 		r.isUncertain = true
+		r.attempt.callerLeft(cause)
 		r.resolve(Pushed{}, err)
 		return
 	}
 	p.fail(r, newError(ErrUnavailable, "the push was withdrawn: %v", cause).withCause(cause))
+	p.remove(r)
 	p.dispatch()
+}
+
+// remove takes a push out of the buffer. During an outage, no sender would come by to do that.
+func (p *producer) remove(r *Receipt) {
+	if len(p.buffered[r.key]) == 0 {
+		return
+	}
+	p.buffered[r.key] = without(p.buffered[r.key], r)
+	if len(p.buffered[r.key]) == 0 && slices.Contains(p.ready, r.key) {
+		p.ready = without(p.ready, r.key)
+		delete(p.buffered, r.key)
+	}
+}
+
+func without[T comparable](all []T, one T) []T {
+	if at := slices.Index(all, one); at >= 0 {
+		return slices.Delete(all, at, at+1)
+	}
+	return all
 }
 
 func (p *producer) close() {
@@ -247,14 +271,16 @@ func (p *producer) store(part, batch []*Receipt) {
 
 func (p *producer) post(part []*Receipt, deadline time.Time) ([]itemResult, *Error) {
 	items := make([][]byte, len(part))
+	attempt := new(sharedAttempt)
 	for index, r := range part {
 		items[index] = r.json
+		r.attempt = attempt
 	}
 	var results []itemResult
 	isUnknown := func(it itemResult) bool {
 		return it.Status != "queued" && it.Status != "duplicate" && it.Status != "error"
 	}
-	call := request{path: pushPath, deadline: deadline}
+	call := request{path: pushPath, deadline: deadline, shared: attempt}
 	call.accept = func(text []byte) bool {
 		results = make([]itemResult, 0, len(part))
 		return json.Unmarshal(text, &results) == nil && len(results) == len(part) && !slices.ContainsFunc(results, isUnknown)
@@ -383,6 +409,8 @@ func (p *producer) settle(r *Receipt) {
 	if r.isSettled = true; r.hasRoom {
 		r.hasRoom, p.count, p.bytes = false, p.count-1, p.bytes-len(r.json)
 	}
+	// The caller or a list may keep the receipt.
+	r.json = nil
 }
 
 func (r *Receipt) resolve(pushed Pushed, err error) {

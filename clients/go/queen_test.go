@@ -212,7 +212,6 @@ func TestAbortCancelsAHandlerAndReleasesItsMessage(t *testing.T) {
 
 func TestInvalidArguments(t *testing.T) {
 	client, queue, ctx := connect(t, queen.Options{})
-	second := func(_ any, err error) error { return err }
 	nothing := func(context.Context, *queen.Job[any]) error { return nil }
 	for index, err := range []error{
 		second(queen.New(nil, queen.Options{})),
@@ -237,4 +236,40 @@ func TestInvalidArguments(t *testing.T) {
 	if _, err := client.Push(ctx, queen.Message{Queue: queue}); !errors.Is(err, queen.ErrClosed) {
 		t.Errorf("a closed client returned %v", err)
 	}
+}
+
+func TestTheOutermostOutcomeDecides(t *testing.T) {
+	retry := queen.Retry(0)
+	for err, isRetry := range map[error]bool{
+		queen.DeadLetter(retry): false,
+		fmt.Errorf("wrapped: %w", queen.DeadLetter(errors.Join(os.ErrClosed, retry))): false,
+		errors.Join(queen.DeadLetter(retry), retry):                                   true,
+		errors.Join(fmt.Errorf("wrapped: %w", queen.DeadLetter(nil)), retry):          true,
+	} {
+		if queen.IsRetry(err) != isRetry || queen.IsDeadLetter(err) == isRetry {
+			t.Errorf("%q has the wrong outcome", err)
+		}
+	}
+}
+
+func TestAJobNeverWaitsForItsOwnDeferredRelease(t *testing.T) {
+	twice := queen.Middleware{Handle: func(ctx context.Context, _ *queen.Delivery, next func(context.Context) error) error {
+		return errors.Join(next(ctx), next(ctx))
+	}}
+	client, queue, ctx := connect(t, queen.Options{Middleware: []queen.Middleware{twice}})
+	push(ctx, t, client, queue, nil)
+	working, stop := context.WithCancel(ctx)
+	options := queen.LockOptions{TTL: time.Hour, Wait: true}
+	ok(t, queen.NewWorker(client, queue, "g", func(ctx context.Context, job *queen.Job[any]) error {
+		stop()
+		lock, err := client.Lock(ctx, queue, options)
+		if ok(t, err); err != nil {
+			return err
+		}
+		ok(t, errors.Join(job.Guard(lock), lock.Release(ctx)))
+		if _, err = client.Lock(ctx, queue, options); !errors.Is(err, queen.ErrConflict) || ctx.Err() != nil {
+			t.Errorf("the second acquisition returned %v", err)
+		}
+		return err
+	}, queen.WorkerOptions{TimeLimit: time.Minute}).Run(working))
 }

@@ -34,6 +34,7 @@ func Result[T any](ctx context.Context, client *Client, pushed Pushed, group str
 	select {
 	case <-w.done:
 	case <-ctx.Done():
+		client.results.attempt.callerLeft(ctx.Err())
 		return value, newError(ErrUnavailable, "the job has no result yet: %v", ctx.Err()).withCause(ctx.Err())
 	}
 	if w.err != nil {
@@ -68,6 +69,7 @@ type waiter struct {
 // results reads the keys of all waiting callers together (rule W14).
 type results struct {
 	transport *transport
+	attempt   sharedAttempt
 
 	mu        sync.Mutex
 	waiters   map[*waiter]bool
@@ -133,10 +135,10 @@ func (r *results) askOutcomes(waiters []*waiter) {
 	var response struct {
 		Entries []struct{ Outcome, Error string }
 	}
-	call := request{path: "/api/v1/outcomes", body: mustEncode(map[string]any{"entries": entries}), isOnce: true}
+	call := request{path: "/api/v1/outcomes", body: mustEncode(map[string]any{"entries": entries}), isOnce: true, shared: &r.attempt}
 	call.accept = into(&response, func() bool { return len(response.Entries) == len(due) })
 	_, err := r.transport.call(r.transport.alive, call)
-	if err != nil && err.kind == ErrForbidden {
+	if err != nil && err.isAboutContent() {
 		if len(due) > 1 {
 			inHalves(due, r.askOutcomes)
 		} else {
@@ -163,8 +165,8 @@ func (r *results) readKeys(waiters []*waiter) {
 	for index, w := range waiters {
 		keys[index] = resultKey(w.group, w.pushed.MessageID)
 	}
-	rows, err := r.transport.readKeys(context.Background(), keys)
-	if errors.Is(err, ErrForbidden) && len(waiters) > 1 {
+	rows, err := r.transport.readKeys(context.Background(), keys, &r.attempt)
+	if (errors.Is(err, ErrForbidden) || errors.Is(err, ErrInvalid)) && len(waiters) > 1 {
 		inHalves(waiters, r.readKeys)
 		return
 	}
@@ -185,7 +187,7 @@ func (r *results) readKeys(waiters []*waiter) {
 	}
 }
 
-// inHalves follows a 403, which can concern any one caller of a shared request.
+// inHalves follows a refusal, which can concern any one caller of a shared request.
 func inHalves(waiters []*waiter, send func([]*waiter)) {
 	send(waiters[:len(waiters)/2])
 	send(waiters[len(waiters)/2:])

@@ -64,9 +64,9 @@ func (l *lane) reject(count int, cause error) bool {
 	// A method of the handler's error can panic too.
 	text := fmt.Sprint(cause)
 	text = strings.ToValidUTF8(text[:min(len(text), errorBytesMax)], "")
-	var asked *retry
+	asked, isRetry := outermost(cause).(*retry)
 	switch {
-	case errors.As(cause, &asked):
+	case isRetry:
 		delay := min(roundUp(max(asked.delay, 0), time.Millisecond), 1<<32-1)
 		fields.Status, fields.DelayMs, fields.DelayKey = "retry", &delay, asked.isWholeKey
 		fields.WaitingForRoom, fields.Error = asked.refusal != "", asked.refusal
@@ -77,7 +77,7 @@ func (l *lane) reject(count int, cause error) bool {
 	case count > 1:
 		l.note("the batch failed, and is tried one message at a time", job, cause)
 		fields.Status, fields.DelayMs, fields.Error = "retry", new(int64), "its batch failed: "+text
-	case errors.As(cause, new(*deadLetter)):
+	case IsDeadLetter(cause):
 		l.note("the job becomes a dead letter", job, cause)
 		fields.Status, fields.Error = "dlq", text
 	default:

@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"strings"
 	"time"
+
+	"queen.invalid/queen.git/clients/go/internal/bridge"
 )
 
 // When tells when a timer fires, by the broker's clock. [After], [At] and [Cron] return one.
@@ -65,9 +67,13 @@ func (tx *Tx) Schedule(ctx context.Context, key string, when When, message Messa
 	if when.cron != "" {
 		// A recurring timer derives its IDs from its key, so that scheduling it again changes nothing.
 		// Its occurrences do not belong to the caller's trace.
-		id, ctx = key, context.Background()
+		id, ctx = key, context.WithValue(ctx, bridge.Recurring{}, true)
 	}
 	it, err := tx.client.prepare(ctx, message, "", id)
+	if when.cron != "" && it.Headers["traceparent"] != message.Headers["traceparent"] {
+		delete(it.Headers, "traceparent")
+		delete(it.Headers, "tracestate")
+	}
 	return tx.addTimer(key, when, it, cmp.Or(checkNames(key), err))
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -27,6 +26,11 @@ const (
 	warningsMax = 256
 	// lastAttempt is the timeout of an attempt just before the deadline. With less, a healthy node would seem to fail.
 	lastAttempt = time.Second
+	// A larger body waits for 100 Continue. A node closes the connection of one that it refuses,
+	// and a client that is still writing can miss the response (rule R9).
+	continueAboveBytes = 1 << 20
+	// A proxy may never send 100 Continue.
+	continueTimeout = time.Second
 	// forever stands for no deadline.
 	forever = 100 * 365 * 24 * time.Hour
 )
@@ -70,6 +74,21 @@ type request struct {
 	// begin is called before each attempt, and can withdraw the request. failed is called after each that fails.
 	begin  func() bool
 	failed func(*Error)
+	// shared is set if the request runs for callers whose contexts it does not have.
+	shared *sharedAttempt
+}
+
+// A sharedAttempt lets a caller's deadline end the running attempt of a shared request (rule R3).
+type sharedAttempt struct{ end atomic.Pointer[func()] }
+
+// callerLeft takes the error of a caller's context. After a deadline, the request moves on to the
+// next URL, unless it gets a response within the minimum time of an attempt.
+func (s *sharedAttempt) callerLeft(cause error) {
+	if errors.Is(cause, context.DeadlineExceeded) {
+		if end := s.end.Swap(nil); end != nil {
+			(*end)()
+		}
+	}
 }
 
 type reply struct {
@@ -85,7 +104,7 @@ func isNodeURL(text string) bool {
 		(parsed.Scheme == "http" || parsed.Scheme == "https")
 }
 
-func newTransport(urls []string, options Options, trust *tls.Config) (*transport, error) {
+func newTransport(urls []string, options Options) (*transport, error) {
 	if len(urls) == 0 {
 		return nil, invalid("at least one URL is required")
 	}
@@ -98,11 +117,12 @@ func newTransport(urls []string, options Options, trust *tls.Config) (*transport
 	}
 	if t.ownsTransport = t.Transport == nil; t.ownsTransport {
 		t.Transport = &http.Transport{
-			Proxy:               http.ProxyFromEnvironment,
-			DialContext:         (&net.Dialer{Timeout: options.Timeout}).DialContext,
-			TLSClientConfig:     trust,
-			TLSHandshakeTimeout: options.Timeout,
-			MaxIdleConnsPerHost: 256,
+			Proxy:                 http.ProxyFromEnvironment,
+			DialContext:           (&net.Dialer{Timeout: options.Timeout}).DialContext,
+			TLSClientConfig:       options.TLS.Clone(),
+			ExpectContinueTimeout: continueTimeout,
+			TLSHandshakeTimeout:   options.Timeout,
+			MaxIdleConnsPerHost:   256,
 			// A request that does not fit takes further system calls, and a temporary buffer.
 			WriteBufferSize: 32 << 10,
 			// A firewall or a load balancer can drop an idle connection without telling either side.
@@ -190,6 +210,7 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 		}
 		// A node that hangs leaves time for the others.
 		share := max(time.Until(deadline)/time.Duration(max(len(t.urls)-pauses.failures, 1)), lastAttempt/time.Duration(len(t.urls)))
+		share = max(share, min(time.Until(deadline), lastAttempt))
 		sentAt := time.Now()
 		if last = t.attempt(ctx, index, r, min(cmp.Or(r.timeout, t.Timeout), share)); last == nil {
 			return reply{sentAt, isUncertain}, nil
@@ -198,7 +219,8 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 		if r.failed != nil {
 			r.failed(last)
 		}
-		if last.kind != ErrUnavailable || ctx.Err() != nil {
+		// A cancellation says nothing about the node, but an expired deadline does.
+		if last.kind != ErrUnavailable || errors.Is(ctx.Err(), context.Canceled) {
 			break
 		}
 		if last.Status != http.StatusTooManyRequests {
@@ -245,6 +267,11 @@ func (t *transport) moveOn(from int) {
 func (t *transport) attempt(ctx context.Context, index int, r request, timeout time.Duration) *Error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	if r.shared != nil && len(t.urls) > 1 {
+		earliest := time.Now().Add(lastAttempt)
+		end := func() { time.AfterFunc(time.Until(earliest), cancel) }
+		r.shared.end.Store(&end)
+	}
 	for stale := t.tokens.fetched.Load(); ; {
 		token, err := t.tokens.get(ctx)
 		if err != nil {
@@ -292,6 +319,9 @@ func (t *transport) exchange(ctx context.Context, index int, r request, token *t
 	if r.path == pushPath && r.begin != nil {
 		// Without it, the status is 429 if a cap refuses any item.
 		call.Header["Queen-Item-Errors"] = []string{"true"}
+	}
+	if len(r.body) > continueAboveBytes {
+		call.Header["Expect"] = []string{"100-continue"}
 	}
 	if r.pollID != "" {
 		call.Header["Queen-Poll-Id"] = []string{r.pollID}

@@ -1,12 +1,19 @@
 package queen_test
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"io"
 	"math"
+	"net"
 	"net/http"
+	"net/http/httptest"
 	"runtime"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	queen "queen.invalid/queen.git/clients/go"
 )
@@ -38,4 +45,40 @@ func TestAResponseIsReadIntoOneBuffer(t *testing.T) {
 		}
 		ok(t, client.Close(t.Context()))
 	}
+}
+
+func TestAPrivateCAKeepsConnections(t *testing.T) {
+	const callers = 16
+	var arrived, ended sync.WaitGroup
+	var connections atomic.Int64
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		arrived.Done()
+		arrived.Wait()
+	}))
+	server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
+		if state == http.StateNew {
+			connections.Add(1)
+		}
+	}
+	server.StartTLS()
+	defer server.Close()
+	roots := x509.NewCertPool()
+	roots.AddCert(server.Certificate())
+	client, err := queen.New([]string{server.URL}, queen.Options{TLS: &tls.Config{RootCAs: roots}, Timeout: time.Minute})
+	ok(t, err)
+	for range 5 {
+		arrived.Add(callers)
+		ended.Add(callers)
+		for range callers {
+			go func() {
+				defer ended.Done()
+				ok(t, client.Do(t.Context(), http.MethodPost, "/", nil, nil))
+			}()
+		}
+		ended.Wait()
+	}
+	if count := connections.Load(); count > 2*callers {
+		t.Errorf("%d callers made %d handshakes", callers, count)
+	}
+	ok(t, client.Close(t.Context()))
 }

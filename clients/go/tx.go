@@ -18,6 +18,9 @@ type Tx struct {
 	writes
 	// A job's transaction is closed when its handler has returned.
 	isJob, isClosed bool
+	// In a worker, pins has the guards whose release waits for the commit (rule L2).
+	pinsGuards bool
+	pins       []*Lock
 }
 
 type writes struct {
@@ -49,6 +52,9 @@ func (tx *Tx) Guard(lock *Lock) error {
 	return tx.add(nil, func() {
 		if !slices.Contains(tx.guards, lock) {
 			tx.guards = append(tx.guards, lock)
+			if tx.pinsGuards && lock.pin() {
+				tx.pins = append(tx.pins, lock)
+			}
 		}
 	})
 }
@@ -75,6 +81,8 @@ func (tx *Tx) snapshot() writes {
 }
 
 func (tx *Tx) restore(earlier writes) {
+	// The next run may take the same locks.
+	unpin(tx.takePins(len(earlier.guards)))
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	if !tx.isClosed {

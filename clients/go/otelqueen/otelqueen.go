@@ -13,6 +13,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	queen "queen.invalid/queen.git/clients/go"
+	"queen.invalid/queen.git/clients/go/internal/bridge"
 )
 
 // Middleware uses the global tracer provider and propagator. A push runs in a producer span, every message gets the
@@ -22,7 +23,7 @@ func Middleware() queen.Middleware {
 }
 
 func prepare(ctx context.Context, message *queen.Message) error {
-	if _, isOwn := message.Headers["traceparent"]; isOwn {
+	if _, isOwn := message.Headers["traceparent"]; isOwn || ctx.Value(bridge.Recurring{}) != nil {
 		return nil
 	}
 	carrier := propagation.MapCarrier{}

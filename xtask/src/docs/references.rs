@@ -26,7 +26,7 @@ These references are generated from the source. [Client libraries](../docs/clien
 /// The references that are pages of the book.
 pub(super) fn pages() -> Result<Vec<GeneratedPage>> {
     let mut go = String::new();
-    for package in [".", "./otelqueen"] {
+    for package in [".", "./otelqueen", "./queentest"] {
         go.extend(["```text\n", &libraries::go::reference(package)?, "```\n\n"]);
     }
     let page =

@@ -22,6 +22,10 @@ type command struct {
 	Spread, Alone, Guarded, Replay          bool
 	WithdrawMs, TTLSeconds                  int
 	Seconds                                 float64
+	MessageID                               string
+	Partitions, PadBytes                    int
+	MaxInFlight, MaxBacklog                 *int
+	RatePerSecond                           *float64
 }
 
 // pushed has the results of pushes, by the numbers of their commands.
@@ -47,7 +51,19 @@ func obey(pushes *sync.WaitGroup) {
 }
 
 func (c command) message() queen.Message {
-	return queen.Message{Queue: cmp.Or(c.Queue, given.Queue), Partition: c.Partition, Spread: c.Spread, ID: c.ID, Data: c.Data}
+	message := queen.Message{Queue: cmp.Or(c.Queue, given.Queue), Partition: c.Partition, Spread: c.Spread, ID: c.ID, Data: c.Data}
+	message.Key, message.Partitions = c.Key, c.Partitions
+	if c.PadBytes > 0 {
+		message.Data = strings.Repeat("x", c.PadBytes)
+	}
+	return message
+}
+
+func limit[T int | float64](value *T) (unchanged queen.Limit[T]) {
+	if value == nil {
+		return unchanged
+	}
+	return queen.LimitTo(*value)
 }
 
 func (c command) stored(it queen.Pushed, err error) (fields, error) {
@@ -67,6 +83,7 @@ func (c command) report(result fields, err error) {
 func (c command) call() (fields, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(time.Duration(c.WithdrawMs)*time.Millisecond, time.Hour))
 	defer cancel()
+	scope := queen.KeyScope{Queue: given.Queue, Key: c.Key}
 	switch later := queen.After(time.Hour); c.Op {
 	case "push":
 		return c.stored(client.Push(ctx, c.message()))
@@ -94,8 +111,25 @@ func (c command) call() (fields, error) {
 		return fields{"heldBy": cancelled.HeldBy}, err
 	case "result":
 		it, _ := pushed.Load(c.Of)
-		value, err := queen.Result[any](ctx, client, it.(queen.Pushed), given.Group)
+		message := it.(queen.Pushed)
+		message.MessageID = cmp.Or(c.MessageID, message.MessageID)
+		value, err := queen.Result[any](ctx, client, message, given.Group)
 		return fields{"value": value}, err
+	case "limitKey":
+		limits := queen.KeyLimits{RatePerSecond: limit(c.RatePerSecond), MaxInFlight: limit(c.MaxInFlight), MaxBacklog: limit(c.MaxBacklog)}
+		return fields{}, client.LimitKey(ctx, scope, limits)
+	case "unlimitKey":
+		return fields{}, client.UnlimitKey(ctx, scope)
+	case "pauseKey":
+		return fields{}, client.PauseKey(ctx, scope)
+	case "resumeKey":
+		return fields{}, client.ResumeKey(ctx, scope)
+	case "purgeKey":
+		purged, err := client.PurgeKey(ctx, scope)
+		return fields{"messages": purged.Messages}, err
+	case "keyBacklog":
+		it, err := client.KeyBacklog(ctx, scope)
+		return fields{"backlog": it.Backlog, "paused": it.Paused, "maxInFlight": it.MaxInFlight}, err
 	case "incr":
 		tx := client.Begin()
 		must(write{Op: "incr", Key: c.Key, Delta: 1, Guarded: c.Guarded}.addTo(ctx, tx))

@@ -18,7 +18,7 @@ type orders struct {
 	Trace                   string
 	N                       int
 	Writes                  []write
-	SleepMs                 int
+	SleepMs, LockSeconds    int
 	WaitFor, BlockUntil, Do string
 	IgnoreCancel            bool
 }
@@ -65,6 +65,14 @@ func handle(ctx context.Context, jobs []*queen.Job[orders]) error {
 	for _, job := range jobs {
 		n := job.Data.N
 		emit("start", fields{"n": n, "partition": job.Partition, "attempt": job.Attempt, "headers": job.Headers, "batch": len(jobs)})
+		if job.Data.LockSeconds > 0 && job.Attempt == 1 {
+			held, err := client.Lock(ctx, given.Queue, queen.LockOptions{TTL: time.Duration(job.Data.LockSeconds) * time.Second, Renew: true})
+			if err != nil {
+				return err
+			}
+			defer func() { must(held.Release(ctx)) }()
+			must(job.Guard(held))
+		}
 		for _, it := range job.Data.Writes {
 			must(it.addTo(ctx, job.Tx))
 		}
@@ -112,6 +120,8 @@ func act(ctx context.Context, job *queen.Job[orders]) error {
 		return errors.Join(errors.New("the bank is busy"), queen.Retry(0))
 	case action == "dead":
 		return queen.DeadLetter(errors.New("asked for a dead letter"))
+	case action == "overruled":
+		return queen.DeadLetter(errors.Join(errors.New("asked for a dead letter"), queen.Retry(0)))
 	case action == "commit":
 		must(job.Push(ctx, queen.Message{Queue: given.Queue + "-out", Partition: job.Partition, Data: fields{"n": job.Data.N}}))
 		must(job.Incr(key(given.Queue+"-commits"), 1, queen.Forever))

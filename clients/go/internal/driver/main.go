@@ -4,6 +4,8 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"log"
@@ -27,6 +29,7 @@ var (
 	given struct {
 		URLs                                  []string
 		Queue, Group, TokenFile, Style, Where string
+		CAFile                                string
 		TimeoutMs, DeadlineMs, TimeLimitMs    int
 		LeaseSeconds, ResultTTLSeconds        int
 		BufferSize, Concurrency, Prefetch     int
@@ -99,6 +102,12 @@ func connect() (*queen.Client, error) {
 			text, err := os.ReadFile(given.TokenFile)
 			return string(text), err
 		}
+	}
+	if given.CAFile != "" {
+		pem, err := os.ReadFile(given.CAFile)
+		must(err)
+		options.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
+		options.TLS.RootCAs.AppendCertsFromPEM(pem)
 	}
 	if given.Batching != nil && !*given.Batching {
 		options.BatchSize = 1

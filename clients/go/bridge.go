@@ -1,0 +1,28 @@
+package queen
+
+import (
+	"context"
+	"time"
+
+	"queen.invalid/queen.git/clients/go/internal/bridge"
+)
+
+func init() {
+	bridge.Deliver = func(message any) (any, error) {
+		tx := &Tx{client: &Client{}, isJob: true}
+		it, err := tx.client.prepare(context.Background(), message.(Message), "", newID())
+		if err != nil {
+			return nil, err
+		}
+		payload, err := encode(it.Payload)
+		return &Delivery{
+			Tx: tx, Queue: it.Queue, Group: "test", Partition: it.Partition, ID: it.ID, MessageID: newID(),
+			Attempt: 1, CreatedAt: time.Now(), Headers: it.Headers, JSON: payload,
+		}, err
+	}
+	bridge.Writes = func(delivery any) (body, result []byte, err error) {
+		job := delivery.(*Delivery)
+		added := job.snapshot()
+		return added.body(nil), mustEncode(job.result.Load()), added.err
+	}
+}

@@ -1,0 +1,162 @@
+package queen
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"net/url"
+)
+
+// keyScopeVersion is the cluster version that added the field key to pauses.
+const keyScopeVersion = 10
+
+// A KeyScope names one customer's partitions, in a queue that has a separator (rule K1).
+// It has nothing to do with a [Key] of the key/value store.
+type KeyScope struct {
+	Queue string `json:"queue"`
+	Key   string `json:"key"`
+	// Group restricts a call to one consumer group. It is optional.
+	Group string `json:"consumerGroup,omitempty"`
+}
+
+func (s KeyScope) check() error {
+	if s.Group != "" {
+		return checkNames(s.Queue, s.Key, s.Group)
+	}
+	return checkNames(s.Queue, s.Key)
+}
+
+func (s KeyScope) withGroup(query url.Values) string {
+	if s.Group != "" {
+		query.Set("consumerGroup", s.Group)
+	}
+	return query.Encode()
+}
+
+// A Limit is a change of one field of [KeyLimits]. The zero value leaves the field as it is.
+type Limit[T int | float64] struct {
+	value   *T
+	isGiven bool
+}
+
+// LimitTo sets a field.
+func LimitTo[T int | float64](value T) Limit[T] { return Limit[T]{&value, true} }
+
+// DefaultLimit removes a field, so that the queue's setting for each key applies again.
+func DefaultLimit[T int | float64]() Limit[T] { return Limit[T]{isGiven: true} }
+
+// MarshalJSON returns the value, or null.
+func (l Limit[T]) MarshalJSON() ([]byte, error) { return json.Marshal(l.value) }
+
+// KeyLimits are the changes for [Client.LimitKey].
+type KeyLimits struct {
+	// RatePerSecond limits deliveries, and Burst those at once after an idle period.
+	RatePerSecond Limit[float64] `json:"ratePerSecond,omitzero"`
+	Burst         Limit[int]     `json:"burst,omitzero"`
+	// MaxInFlight limits the leased partitions.
+	MaxInFlight Limit[int] `json:"maxInFlight,omitzero"`
+	// MaxBacklog is the number of unconsumed messages beyond which pushes are refused.
+	MaxBacklog Limit[int] `json:"maxBacklog,omitzero"`
+	// A higher Priority goes first. Keys of one priority share the deliveries by Weight.
+	Priority Limit[int] `json:"priority,omitzero"`
+	Weight   Limit[int] `json:"weight,omitzero"`
+}
+
+// LimitKey changes the given limits of a key in one step, and keeps all others.
+func (c *Client) LimitKey(ctx context.Context, scope KeyScope, limits KeyLimits) error {
+	return c.patchLimits(ctx, scope, &limits)
+}
+
+// UnlimitKey removes a key's own limits. The queue's limits for each key then apply.
+func (c *Client) UnlimitKey(ctx context.Context, scope KeyScope) error {
+	return c.patchLimits(ctx, scope, nil)
+}
+
+func (c *Client) patchLimits(ctx context.Context, scope KeyScope, limits *KeyLimits) error {
+	if err := scope.check(); err != nil {
+		return err
+	}
+	body, err := encode(map[string]any{"keys": map[string]any{scope.Key: limits}})
+	if err != nil {
+		return err
+	}
+	var document map[string]json.RawMessage
+	path := "/api/v1/limits/" + segment(scope.Queue) + "?" + scope.withGroup(url.Values{})
+	accept := into(&document, func() bool { return document != nil })
+	_, err = c.transport.send(ctx, request{method: http.MethodPatch, path: path, body: body, accept: accept})
+	return err
+}
+
+// PauseKey stops the deliveries of a key. Pushes and running jobs continue.
+func (c *Client) PauseKey(ctx context.Context, scope KeyScope) error {
+	return c.setPause(ctx, "/api/v1/pause", scope)
+}
+
+// ResumeKey ends the pause that has exactly this scope.
+func (c *Client) ResumeKey(ctx context.Context, scope KeyScope) error {
+	return c.setPause(ctx, "/api/v1/resume", scope)
+}
+
+func (c *Client) setPause(ctx context.Context, path string, scope KeyScope) error {
+	if err := scope.check(); err != nil {
+		return err
+	}
+	// An older node would ignore the key, and act on the whole queue.
+	node, err := c.transport.health(ctx)
+	if err != nil {
+		return err
+	}
+	if node.Raft.ClusterVersion < keyScopeVersion {
+		return invalid("the pause of a key needs cluster version 10: upgrade every node first").withCode("cluster_version")
+	}
+	var response struct{ Success bool }
+	return c.transport.post(ctx, path, scope, &response, func() bool { return response.Success })
+}
+
+// Purged counts what a purge has removed. Pending is the number of unconsumed Messages.
+type Purged struct{ Partitions, Messages, Pending, Bytes int64 }
+
+// PurgeKey removes the messages that a key has now. It acts for all groups, so the scope must not
+// name one. Dead letters and timers stay.
+func (c *Client) PurgeKey(ctx context.Context, scope KeyScope) (Purged, error) {
+	if scope.Group != "" {
+		return Purged{}, invalid("a purge removes messages for all groups: give no Group")
+	}
+	if err := scope.check(); err != nil {
+		return Purged{}, err
+	}
+	var response struct {
+		Purged
+		Success bool
+	}
+	body := map[string]string{"queue": scope.Queue, "key": scope.Key, "idempotencyKey": newID()}
+	err := c.transport.post(ctx, "/api/v1/purge", body, &response, func() bool { return response.Success })
+	return response.Purged, err
+}
+
+// A KeyBacklog is the state of a key.
+type KeyBacklog struct {
+	// Backlog counts the unconsumed messages of the slowest group.
+	Backlog, OldestWaitSeconds           int64
+	Partitions, HeldPartitions, InFlight int64
+	Paused, NeedsAttention               bool
+	// Reason says why the most urgent partition waits, such as "rate_limited".
+	Reason, Explanation string
+	// A limit is nil if the key has none.
+	RatePerSecond           *float64
+	MaxInFlight, MaxBacklog *int64
+}
+
+// KeyBacklog returns the state of a key, or the zero value if the broker does not list the key.
+func (c *Client) KeyBacklog(ctx context.Context, scope KeyScope) (KeyBacklog, error) {
+	if err := scope.check(); err != nil {
+		return KeyBacklog{}, err
+	}
+	var page struct{ Keys []KeyBacklog }
+	path := "/api/v1/resources/keys?" + scope.withGroup(url.Values{"queue": {scope.Queue}, "key": {scope.Key}})
+	accept := into(&page, func() bool { return page.Keys != nil })
+	if _, err := c.transport.send(ctx, request{method: http.MethodGet, path: path, accept: accept}); err != nil || len(page.Keys) == 0 {
+		return KeyBacklog{}, err
+	}
+	return page.Keys[0], nil
+}

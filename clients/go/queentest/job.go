@@ -1,0 +1,64 @@
+// Package queentest is for an application's tests. It has a job without a broker, and a real broker
+// that the test starts.
+package queentest
+
+import (
+	"encoding/json"
+	"testing"
+
+	queen "queen.invalid/queen.git/clients/go"
+	"queen.invalid/queen.git/clients/go/internal/bridge"
+)
+
+// NewJob returns the first delivery of a message, to pass to a handler. Set its Attempt for a later
+// one. The payload is encoded and decoded, as on its way through a broker.
+func NewJob[T any](t testing.TB, message queen.Message) *queen.Job[T] {
+	t.Helper()
+	delivery, err := bridge.Deliver(message)
+	if err != nil {
+		t.Fatalf("invalid message: %v", err)
+	}
+	job := &queen.Job[T]{Delivery: delivery.(*queen.Delivery)}
+	if err := json.Unmarshal(job.JSON, &job.Data); err != nil {
+		t.Fatalf("the payload cannot be decoded: %v", err)
+	}
+	return job
+}
+
+// Writes is what a handler has added to its job.
+type Writes struct {
+	Pushes []Push
+	// Keys and Timers have the merged operations, with the fields of the HTTP API.
+	Keys, Timers []map[string]any
+	// Result is the value of SetResult, or null.
+	Result json.RawMessage
+}
+
+// A Push is a message that a handler has added.
+type Push struct {
+	Queue, Partition string
+	ID               string `json:"transactionId"`
+	Headers          map[string]string
+	Data             json.RawMessage `json:"payload"`
+}
+
+// WritesOf returns what would be committed with the job's ack. An invalid write fails the test.
+func WritesOf[T any](t testing.TB, job *queen.Job[T]) Writes {
+	t.Helper()
+	var transaction struct {
+		Operations []struct{ Items []Push }
+		KV, Timers []map[string]any
+	}
+	body, result, err := bridge.Writes(job.Delivery)
+	if err == nil {
+		err = json.Unmarshal(body, &transaction)
+	}
+	if err != nil {
+		t.Fatalf("the job has an invalid write: %v", err)
+	}
+	writes := Writes{Keys: transaction.KV, Timers: transaction.Timers, Result: result}
+	for _, operation := range transaction.Operations {
+		writes.Pushes = append(writes.Pushes, operation.Items...)
+	}
+	return writes
+}
