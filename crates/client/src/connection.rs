@@ -1,6 +1,8 @@
 //! Chooses the URL of each attempt, and repeats requests after transient failures.
 
 mod leader;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -46,6 +48,8 @@ struct Route {
     open_at: Vec<Moment>,
     /// The earliest time of the next search for the leader.
     search_at: Moment,
+    /// The URL and the start of the first attempt that its caller dropped since one last ended.
+    first_dropped: Option<(usize, Moment)>,
 }
 
 impl Route {
@@ -59,9 +63,45 @@ impl Route {
         }
         // Requests that fail together move on by one URL, not by one each.
         if index == self.current && error.status != Some(429) {
-            let count = self.open_at.len();
-            let following = (1..=count).map(|step| (index + step) % count);
-            self.current = following.min_by_key(|&other| self.wait_for(other)).unwrap_or(index);
+            self.move_on();
+        }
+    }
+
+    fn move_on(&mut self) {
+        let count = self.open_at.len();
+        let following = (1..=count).map(|step| (self.current + step) % count);
+        self.current = following.min_by_key(|&other| self.wait_for(other)).unwrap_or(self.current);
+        self.first_dropped = None;
+    }
+}
+
+/// Notices an attempt whose future is dropped. A caller's timeout looks like a cancellation, so the
+/// client moves on only if that happens again a second later, without a response in between.
+struct InFlight<'a> {
+    route: &'a Mutex<Route>,
+    index: usize,
+    began: Moment,
+    has_ended: bool,
+}
+
+impl InFlight<'_> {
+    fn end(mut self) {
+        self.has_ended = true;
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        let mut route = lock(self.route);
+        match route.first_dropped {
+            _ if route.current != self.index => {}
+            _ if self.has_ended => route.first_dropped = None,
+            Some((index, first)) if index == self.index => {
+                if self.began >= first.plus(LAST_ATTEMPT) {
+                    route.move_on();
+                }
+            }
+            _ => route.first_dropped = Some((self.index, self.began)),
         }
     }
 }
@@ -81,7 +121,8 @@ impl Connection {
             url.truncate(url.trim_end_matches('/').len());
         }
         let open_at = vec![Moment::PAST; urls.len()];
-        let route = Mutex::new(Route { current: 0, open_at, search_at: Moment::PAST });
+        let route =
+            Mutex::new(Route { current: 0, open_at, search_at: Moment::PAST, first_dropped: None });
         let (tokens, has_idempotency, can_end_polls, background) = Default::default();
         Ok(Arc::new_cyclic(|this| {
             let this = this.clone();
@@ -174,7 +215,7 @@ impl Connection {
         let is_again = tried.contains(&lock(&self.route).current);
         let shares = self.urls.len() - tried.len() + usize::from(is_again);
         let share = deadline.remaining().max(LAST_ATTEMPT) / shares.try_into().unwrap_or(u32::MAX);
-        self.options.timeout.min(share)
+        self.options.timeout.min(share.max(deadline.remaining().min(LAST_ATTEMPT)))
     }
 
     /// Sends a request to the current URL: once, or again with a new token. An empty body is read as `null`.
@@ -237,7 +278,10 @@ impl Connection {
             let text = token.as_ref().map(|token| &*token.text);
             let reported = Reported::default();
             let attempt = Attempt { url, token: text, request, timeout, reported: &reported };
+            let in_flight =
+                InFlight { route: &self.route, index, began: Moment::now(), has_ended: false };
             let body = self.transport.send(attempt).await;
+            in_flight.end();
             if request.headers.iter().any(|(name, _)| *name == POLL_ID_HEADER) {
                 self.can_end_polls.store(reported.can_end_polls.into_inner(), Ordering::Relaxed);
             }

@@ -2,15 +2,20 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::header::{ACCEPT_ENCODING, CONTENT_TYPE, HeaderMap, RETRY_AFTER};
+use reqwest::header::{
+    ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HeaderMap, RETRY_AFTER,
+};
 use reqwest::redirect::Policy;
+use reqwest::{RequestBuilder, Response, StatusCode};
 use serde::Deserialize;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::client::{Client, ClientOptions};
+use crate::clock::Moment;
 use crate::error::{Error, describe};
 use crate::transport::{Attempt, BoxFuture, Request, Transport, parse_retry_after};
 use crate::{background, lock};
@@ -20,6 +25,10 @@ const NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.')
 const WARNINGS_MAX: usize = 256;
 /// How much of a proxy's page an error shows.
 const SHOWN_CHARS_MAX: usize = 200;
+/// A node reads a smaller body to its end, even one that it refuses.
+const LARGE_BODY_BYTES: usize = 1 << 20;
+/// How long a node gets to refuse a length. One that accepts it waits for the body.
+const PROBE_TIME: Duration = Duration::from_secs(1);
 
 impl Client {
     /// A client with the default options. It connects at its first call.
@@ -103,10 +112,11 @@ impl HttpTransport {
         if let Some(token) = token {
             builder = builder.bearer_auth(token);
         }
-        if let Some(body) = &request.body {
-            builder = builder.header(CONTENT_TYPE, "application/json").body(body.clone());
-        }
-        let response = builder.send().await.map_err(|error| no_response(url, error))?;
+        let response = match &request.body {
+            Some(body) => upload(builder, body, Moment::now().plus(timeout)).await,
+            None => builder.send().await,
+        };
+        let response = response.map_err(|error| no_response(url, error))?;
         self.log_warnings(response.headers());
         if response.headers().contains_key("queen-forwarded") {
             attempt.report_forwarded();
@@ -117,7 +127,12 @@ impl HttpTransport {
         let status = response.status();
         let retry_after = response.headers().get(RETRY_AFTER);
         let retry_after = retry_after.and_then(|value| parse_retry_after(value.to_str().ok()?));
-        let body = response.bytes().await.map_err(|error| no_response(url, error))?;
+        let body = match response.bytes().await {
+            Ok(body) => body,
+            // The broken upload can cut off the text, which adds nothing to the status.
+            Err(_) if status == StatusCode::PAYLOAD_TOO_LARGE => "the body is too large".into(),
+            Err(error) => return Err(no_response(url, error)),
+        };
         if status.is_success() {
             return Ok(body.into());
         }
@@ -141,6 +156,28 @@ impl HttpTransport {
 impl Transport for HttpTransport {
     fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
         Box::pin(self.exchange(attempt))
+    }
+}
+
+/// Sends a request with a body (rule R9).
+///
+/// A node closes the connection of an oversized body, and the failed write hides its 413. Since
+/// reqwest cannot wait for `100 Continue`, a broken upload is followed by its head alone.
+async fn upload(head: RequestBuilder, body: &[u8], deadline: Moment) -> reqwest::Result<Response> {
+    let head = head.header(CONTENT_TYPE, "application/json");
+    let probe = if body.len() > LARGE_BODY_BYTES { head.try_clone() } else { None };
+    match (head.body(body.to_vec()).send().await, probe) {
+        (Err(error), Some(probe)) if !error.is_connect() && !error.is_timeout() => {
+            let probe = probe
+                .header(CONTENT_LENGTH, body.len())
+                .header(EXPECT, "100-continue")
+                // The server would take the connection's next request for the body.
+                .header(CONNECTION, "close")
+                .timeout(deadline.remaining().min(PROBE_TIME));
+            let response = Box::pin(probe.send()).await.ok();
+            response.filter(|it| it.status() == StatusCode::PAYLOAD_TOO_LARGE).ok_or(error)
+        }
+        (result, _) => result,
     }
 }
 

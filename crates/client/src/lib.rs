@@ -22,6 +22,7 @@ mod environment;
 mod error;
 #[cfg(feature = "reqwest")]
 mod http;
+mod keys;
 mod kv;
 mod locks;
 mod middleware;
@@ -48,6 +49,7 @@ pub use dead_letters::{DeadLetter, DeadLetterListing, DeadLetters};
 pub use error::{Error, ErrorKind};
 #[cfg(feature = "reqwest")]
 pub use http::HttpTransport;
+pub use keys::{KeyBacklog, KeyLimits, KeyScope, Purged};
 pub use kv::{Entry, Expiry, Kv, Written};
 pub use locks::{Lock, Locks};
 pub use middleware::Middleware;

@@ -1,7 +1,9 @@
 //! Locks and semaphores. Each acquisition has its own owner, so a repeated request gets the same permit.
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -15,6 +17,7 @@ use crate::clock::{self, Moment};
 use crate::connection::Backoff;
 use crate::error::Error;
 use crate::transport::Request;
+use crate::worker::locks::CURRENT_JOB;
 use crate::{lock, new_id};
 
 const ATTEMPT_MIN: Duration = Duration::from_millis(500);
@@ -46,6 +49,23 @@ pub(crate) struct Held {
     lost_at: watch::Sender<Moment>,
     /// A renewal changes the token, so it overlaps nothing that sends the token.
     turn: Arc<tokio::sync::Mutex<()>>,
+    /// The job whose handler took it was cancelled. A late renewal must not undo that.
+    is_abandoned: AtomicBool,
+    deferred: Mutex<Weak<DeferredRelease>>,
+}
+
+/// Shared by the unsettled jobs that a lock guards. It has the lock once the holder has let it go.
+#[derive(Debug, Default)]
+pub(crate) struct DeferredRelease(Mutex<Option<Lock>>);
+
+impl DeferredRelease {
+    /// The last owner carries out the release.
+    pub(crate) async fn finish(self: Arc<Self>) -> Result<(), Error> {
+        match Arc::into_inner(self).and_then(|last| lock(&last.0).take()) {
+            Some(released) => released.release_now().await,
+            None => Ok(()),
+        }
+    }
 }
 
 // A panic cannot leave it half changed, and `Transaction` has both traits.
@@ -101,8 +121,14 @@ impl Locks<'_> {
             permit: Mutex::new(permit),
             lost_at: watch::Sender::new(lost_at(sent, ttl)),
             turn: Arc::default(),
+            is_abandoned: AtomicBool::new(false),
+            deferred: Mutex::default(),
         });
-        Ok(held.map(|held| Lock { held: Arc::new(held), renewals: JoinSet::new() }))
+        let Some(held) = held.map(Arc::new) else { return Ok(None) };
+        if let Ok(job) = CURRENT_JOB.try_with(Clone::clone) {
+            job.adopt(&held, &self.0.connection.background.handle()?);
+        }
+        Ok(Some(Lock { held, renewals: JoinSet::new() }))
     }
 }
 
@@ -129,6 +155,7 @@ impl Lock {
     }
 
     /// Resolves when a renewal has found the lock lost, or 80% of its TTL has passed without one.
+    /// If a handler took the lock, that job's cancellation counts as its loss too.
     pub async fn lost(&self) {
         let mut lost_at = self.held.lost_at.subscribe();
         loop {
@@ -142,7 +169,18 @@ impl Lock {
     }
 
     /// Releases the lock, unless it was lost.
-    pub async fn release(mut self) -> Result<(), Error> {
+    ///
+    /// If the lock guards a running job, it returns at once. The worker then releases the lock when
+    /// that job has committed or failed.
+    pub async fn release(self) -> Result<(), Error> {
+        // Jobs that add the guard later do not delay the release further.
+        let deferred = std::mem::take(&mut *lock(&self.held.deferred));
+        let deferred = deferred.upgrade().unwrap_or_default();
+        *lock(&deferred.0) = Some(self);
+        deferred.finish().await
+    }
+
+    async fn release_now(mut self) -> Result<(), Error> {
         let _turn = self.held.turn.lock().await;
         self.renewals.abort_all();
         let operation = {
@@ -162,6 +200,19 @@ impl Lock {
 }
 
 impl Held {
+    pub(crate) fn defer_release(&self) -> Arc<DeferredRelease> {
+        let mut shared = lock(&self.deferred);
+        let deferred = shared.upgrade().unwrap_or_default();
+        *shared = Arc::downgrade(&deferred);
+        deferred
+    }
+
+    /// Ends the renewals and tells the holder, but does not release the lock.
+    pub(crate) fn abandon(&self) {
+        self.is_abandoned.store(true, SeqCst);
+        self.lost_at.send_replace(Moment::PAST);
+    }
+
     pub(crate) fn guard(&self) -> Value {
         lock(&self.permit).guard.clone()
     }
@@ -189,7 +240,10 @@ impl Held {
         if is_granted {
             *lock(&self.permit) = permit;
         }
-        self.lost_at.send_replace(if is_granted { lost_at(sent, self.ttl) } else { Moment::PAST });
+        self.lost_at.send_modify(|time| {
+            let is_live = is_granted && !self.is_abandoned.load(SeqCst);
+            *time = if is_live { lost_at(sent, self.ttl) } else { Moment::PAST };
+        });
         is_granted
     }
 

@@ -9,6 +9,7 @@ use crate::error::Error;
 
 const DEFAULT_PARTITION: &str = "Default";
 const SPREAD_PARTITIONS: u32 = 1024;
+const KEY_PARTITIONS: u32 = 64;
 /// Room for the field names and a generated ID.
 const OTHER_BYTES: usize = 112;
 
@@ -23,6 +24,8 @@ pub struct Push {
     pub(crate) payload: Result<Box<RawValue>, Error>,
     /// The partition has yet to be derived from an ID.
     is_spread: bool,
+    key: Option<String>,
+    partitions: Option<u32>,
     /// The caller has set `traceparent`.
     pub(crate) has_own_context: bool,
 }
@@ -43,6 +46,8 @@ impl Push {
             headers,
             payload: to_raw_value(data).map_err(|error| not_json(&error)),
             is_spread: false,
+            key: None,
+            partitions: None,
             has_own_context: false,
         }
     }
@@ -56,6 +61,17 @@ impl Push {
     /// [`Push::partition`].
     pub fn spread(self) -> Self {
         Self { is_spread: true, ..self }
+    }
+
+    /// The customer of a [spread](Push::spread) message, whose partition is then `KEY/spread-N`.
+    /// It must not contain a slash, which must be the queue's separator.
+    pub fn key(self, key: impl Into<String>) -> Self {
+        Self { key: Some(key.into()), ..self }
+    }
+
+    /// The number of partitions for [`Push::spread`]. The default is 1,024, or 64 with a key.
+    pub fn partitions(self, count: u32) -> Self {
+        Self { partitions: Some(count), ..self }
     }
 
     /// The ID by which the broker detects a duplicate. By default the client generates one.
@@ -99,12 +115,27 @@ impl Push {
     /// Chooses the partition of a spread message by this ID.
     pub(crate) fn placed(self, id: &str) -> Result<Self, Error> {
         if !self.is_spread {
+            if self.key.is_some() || self.partitions.is_some() {
+                return Err(Error::invalid("a key and a number of partitions need spread"));
+            }
             return Ok(self);
         }
         if self.partition != DEFAULT_PARTITION {
             return Err(Error::invalid("give either a partition or spread"));
         }
-        Ok(Self { partition: spread_partition(id), is_spread: false, ..self })
+        if self.partitions == Some(0) {
+            return Err(Error::invalid("the number of partitions must be at least 1"));
+        }
+        let among = |default| spread_partition(id, self.partitions.unwrap_or(default));
+        let partition = match &self.key {
+            Some(key) if key.is_empty() || key.contains('/') => {
+                let text = format!("the key {key:?} must not be empty or contain a slash");
+                return Err(Error::invalid(text));
+            }
+            Some(key) => format!("{key}/{}", among(KEY_PARTITIONS)),
+            None => among(SPREAD_PARTITIONS),
+        };
+        Ok(Self { partition, is_spread: false, key: None, partitions: None, ..self })
     }
 
     /// The item of a push or a transaction.
@@ -147,10 +178,10 @@ impl Push {
 }
 
 /// FNV-1a, as in the other libraries, so that every push of an ID reaches the partition that deduplicates it.
-fn spread_partition(id: &str) -> String {
+fn spread_partition(id: &str, partitions: u32) -> String {
     let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     let hash = id.bytes().fold(0x811C_9DC5, step);
-    format!("spread-{}", (hash ^ (hash >> 16)) % SPREAD_PARTITIONS)
+    format!("spread-{}", (hash ^ (hash >> 16)) % partitions)
 }
 
 pub(crate) fn parse_payload<'a, T: Deserialize<'a>>(payload: &'a RawValue) -> Result<T, Error> {

@@ -114,7 +114,7 @@ struct Waiter {
     key: String,
     /// The message and the group, as an entry of a request for outcomes.
     place: Option<Value>,
-    /// `None` once the token has been refused the outcome.
+    /// `None` once the broker has refused to tell the outcome.
     ask_at: Mutex<Option<Moment>>,
     reading: watch::Sender<Reading>,
 }
@@ -196,14 +196,14 @@ impl Results {
             let limit = self.connection.options.timeout;
             match self.connection.attempt(&request, limit, is_complete).await {
                 Ok(response) => rows = response.entries.into_iter(),
-                Err(error) if error.kind == ErrorKind::Forbidden && entries.len() > 1 => {
+                Err(error) if error.is_about_content() && entries.len() > 1 => {
                     let mut failures = Vec::new();
                     for half in halves(waiters) {
                         failures.extend(Box::pin(self.failures(half)).await);
                     }
                     return failures;
                 }
-                Err(error) if error.kind == ErrorKind::Forbidden => asks_again = false,
+                Err(error) if error.is_about_content() => asks_again = false,
                 // An earlier release lacks the route. The read of the keys reports an outage or a bad token.
                 Err(error) => tracing::debug!("cannot read outcomes: {error}"),
             }
@@ -252,7 +252,7 @@ impl Results {
                 Err(error) if error.is_transient() => {
                     return tracing::debug!("cannot read results: {error}; retrying");
                 }
-                Err(error) if error.kind == ErrorKind::Forbidden && waiters.len() > 1 => {
+                Err(error) if error.is_about_content() && waiters.len() > 1 => {
                     for (waiters, failures) in halves(waiters).zip(halves(failures)) {
                         Box::pin(self.read(waiters, failures)).await;
                     }
@@ -266,7 +266,7 @@ impl Results {
     }
 }
 
-/// A 403 can concern any one caller of a shared request.
+/// A refusal can concern any one caller of a shared request.
 fn halves<T>(items: &[T]) -> std::slice::Chunks<'_, T> {
     items.chunks(items.len().div_ceil(2))
 }

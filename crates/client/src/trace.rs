@@ -72,7 +72,7 @@ pub(crate) async fn in_span(
         KeyValue::new("messaging.destination.partition.id", message.partition.clone()),
         KeyValue::new("messaging.consumer.group.name", group.to_owned()),
         KeyValue::new("messaging.message.id", message.transaction_id.clone()),
-        KeyValue::new("messaging.queen.attempt", message.delivery_attempt.cast_signed()),
+        KeyValue::new("messaging.queen.attempt", message.attempt().cast_signed()),
     ]);
     let result = handler.with_context(context.clone()).await;
     if let Err(JobError::Failed(reason) | JobError::DeadLetter(reason)) = &result {

@@ -35,6 +35,8 @@ pub struct Transaction {
     timers: Vec<Timer>,
     /// The locks that are renewed in the background. Their guards are added at the commit.
     guards: Vec<Arc<Held>>,
+    /// The other locks, whose guards are in `kv`.
+    fixed_guards: Vec<Arc<Held>>,
     error: Option<Error>,
 }
 
@@ -116,6 +118,7 @@ impl Transaction {
     /// Commits only while the lock is held. Otherwise the code is `kv_precondition`.
     pub fn guard(mut self, lock: &Lock) -> Self {
         if !lock.is_kept() {
+            self.fixed_guards.push(Arc::clone(lock.held()));
             return self.key_operation(&lock.held().guard());
         }
         self.guards.push(Arc::clone(lock.held()));
@@ -208,7 +211,12 @@ impl Transaction {
         self.guards.iter().map(|held| held.attempt_max()).min()
     }
 
+    pub(crate) fn locks(&self) -> impl Iterator<Item = &Arc<Held>> {
+        self.guards.iter().chain(&self.fixed_guards)
+    }
+
     pub(crate) fn append(&mut self, other: Self) {
+        self.fixed_guards.extend(other.fixed_guards);
         self.guards.extend(other.guards);
         self.pushes.extend(other.pushes);
         self.kv.extend(other.kv);
@@ -321,12 +329,17 @@ impl Connection {
 
     /// Refuses a broker that would ignore an idempotency key, and so commit a repeated transaction twice.
     async fn require_idempotency(&self) -> Result<(), Error> {
+        self.require_version("/raft/kinds", IDEMPOTENCY_VERSION).await
+    }
+
+    /// `field` is the JSON pointer to a version in `/health`.
+    pub(crate) async fn require_version(&self, field: &str, version: u64) -> Result<(), Error> {
         let health = self.call::<Value>(&Request::health()).await;
         let health = health.map_err(|error| Error { may_have_taken_effect: false, ..error })?;
-        if health.pointer("/raft/kinds").and_then(Value::as_u64) >= Some(IDEMPOTENCY_VERSION) {
+        if health.pointer(field).and_then(Value::as_u64) >= Some(version) {
             return Ok(());
         }
-        let text = "this write needs cluster version 8: upgrade every node first";
+        let text = format!("this write needs cluster version {version}: upgrade every node first");
         Err(Error { code: Some("cluster_version".to_owned()), ..Error::invalid(text) })
     }
 }

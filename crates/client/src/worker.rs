@@ -21,6 +21,7 @@ pub(crate) mod job;
 mod lane;
 pub(crate) mod lease;
 mod line;
+pub(crate) mod locks;
 mod pipeline;
 mod poll;
 mod refusals;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use queen_client::{Client, Error, ErrorKind, Expiry, JobReport, Push, Pushed, Transaction, When};
+use queen_client::{
+    Client, Error, ErrorKind, Expiry, JobReport, KeyLimits, Push, Pushed, Transaction, When,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -36,6 +38,12 @@ struct Command {
     ttl_seconds: u64,
     callers: usize,
     seconds: f64,
+    partitions: Option<u32>,
+    pad_bytes: Option<usize>,
+    message_id: Option<String>,
+    rate_per_second: Option<f64>,
+    max_in_flight: Option<u32>,
+    max_backlog: Option<u64>,
 }
 
 impl Command {
@@ -47,7 +55,30 @@ impl Command {
         if let Some(id) = &self.id {
             message = message.transaction_id(id);
         }
+        if !self.key.is_empty() {
+            message = message.key(&self.key);
+        }
+        if let Some(count) = self.partitions {
+            message = message.partitions(count);
+        }
+        if let Some(bytes) = self.pad_bytes {
+            message = message.payload(&"x".repeat(bytes));
+        }
         if self.spread { message.spread() } else { message }
+    }
+
+    fn limits(&self) -> KeyLimits {
+        let mut limits = KeyLimits::default();
+        if let Some(rate) = self.rate_per_second {
+            limits = limits.rate_per_second(rate);
+        }
+        if let Some(partitions) = self.max_in_flight {
+            limits = limits.max_in_flight(partitions);
+        }
+        if let Some(messages) = self.max_backlog {
+            limits = limits.max_backlog(messages);
+        }
+        limits
     }
 
     fn pushed(&self, pushed: Pushed) -> Value {
@@ -128,7 +159,8 @@ async fn call(driver: &Arc<Driver>, command: &Command) -> Result<Value, Error> {
         "result" => {
             let pushed =
                 PUSHED.lock().unwrap_or_else(PoisonError::into_inner).get(&command.of).cloned();
-            let pushed = pushed.ok_or_else(|| missing("no such push"))?;
+            let mut pushed = pushed.ok_or_else(|| missing("no such push"))?;
+            pushed.message_id = command.message_id.clone().unwrap_or(pushed.message_id);
             let value: Value = client.result_of(&pushed, group, Duration::from_mins(1)).await?;
             return Ok(json!({"value": value}));
         }
@@ -149,6 +181,25 @@ async fn call(driver: &Arc<Driver>, command: &Command) -> Result<Value, Error> {
         "unlock" => {
             let held = lock.write().await.take();
             held.ok_or_else(|| missing("no lock"))?.release().await?;
+        }
+        _ => return call_for_key(driver, command).await,
+    }
+    Ok(json!({}))
+}
+
+async fn call_for_key(driver: &Driver, command: &Command) -> Result<Value, Error> {
+    let key = driver.client.key(&driver.queue, &command.key);
+    match &*command.op {
+        "limitKey" => key.limit(command.limits()).await?,
+        "unlimitKey" => key.unlimit().await?,
+        "pauseKey" => key.pause().await?,
+        "resumeKey" => key.resume().await?,
+        "purgeKey" => return Ok(json!({"messages": key.purge().await?.messages})),
+        "keyBacklog" => {
+            let it = key.backlog().await?;
+            return Ok(
+                json!({"backlog": it.backlog, "paused": it.paused, "maxInFlight": it.max_in_flight}),
+            );
         }
         _ => {}
     }

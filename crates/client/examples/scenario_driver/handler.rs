@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use queen_client::{BoxFuture, Error, Expiry, Job, JobError, Middleware, Push, Transaction, When};
+use queen_client::{
+    BoxFuture, Error, Expiry, Job, JobError, Lock, Middleware, Push, Transaction, When,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -19,6 +21,7 @@ struct Orders {
     n: u64,
     writes: Vec<Write>,
     sleep_ms: u64,
+    lock_seconds: Option<u64>,
     wait_for: Option<PathBuf>,
     ignore_cancel: bool,
     block_until: Option<PathBuf>,
@@ -69,11 +72,15 @@ pub(crate) async fn all(driver: Arc<Driver>, jobs: Vec<Job>) -> Result<(), JobEr
         if let Some(kind) = &orders.trace {
             driver.client.trace(job, kind, &n, &[&driver.queue]).await;
         }
+        let held = take_lock(&driver, job, &orders).await?;
         for write in &orders.writes {
             add(&driver, job, write).await;
         }
         if job.attempt() == 1 {
             wait(job, &orders).await;
+        }
+        if let Some(held) = held {
+            held.release().await?;
         }
         let is_cancelled = job.is_cancelled();
         emit("end", json!({"n": n, "partition": partition, "cancelled": is_cancelled}));
@@ -84,6 +91,15 @@ pub(crate) async fn all(driver: Arc<Driver>, jobs: Vec<Job>) -> Result<(), JobEr
         }
     }
     Ok(())
+}
+
+async fn take_lock(driver: &Driver, job: &Job, orders: &Orders) -> Result<Option<Lock>, JobError> {
+    let Some(seconds) = orders.lock_seconds.filter(|_| job.attempt() == 1) else { return Ok(None) };
+    let acquired = driver.client.locks().acquire(&driver.queue, Duration::from_secs(seconds));
+    let mut held = acquired.await?.ok_or("the lock is held")?;
+    held.keep_renewed()?;
+    job.with_ack(|writes| writes.guard(&held));
+    Ok(Some(held))
 }
 
 async fn add(driver: &Driver, job: &Job, write: &Write) {
@@ -124,7 +140,10 @@ fn act(queue: &str, job: &Job, Orders { n, r#do: action, .. }: &Orders) -> Resul
         ("panic", 1) => panic!("asked to panic"),
         ("retry", 1) => return Err(JobError::retry(Duration::from_millis(200))),
         ("busy", _) => return Err(JobError::retry(Duration::ZERO).caused_by("the bank is busy")),
-        ("dead", _) => return Err(JobError::DeadLetter("asked for a dead letter".into())),
+        // One `JobError` cannot wrap another.
+        ("dead" | "overruled", _) => {
+            return Err(JobError::DeadLetter("asked for a dead letter".into()));
+        }
         ("commit", _) => {
             job.push(
                 Push::new(format!("{queue}-out"), &json!({"n": n})).partition(job.partition()),

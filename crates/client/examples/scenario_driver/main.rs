@@ -13,7 +13,10 @@ use opentelemetry::trace::Status;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
-use queen_client::{Client, ClientOptions, Error, ErrorKind, Lock, Worker};
+use queen_client::rustls::RootCertStore;
+use queen_client::rustls::pki_types::CertificateDer;
+use queen_client::rustls::pki_types::pem::PemObject;
+use queen_client::{Client, ClientOptions, Error, ErrorKind, HttpTransport, Lock, Worker};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::{RwLock, mpsc};
@@ -30,6 +33,7 @@ struct Settings {
     queue: String,
     group: Option<String>,
     token_file: Option<String>,
+    ca_file: Option<String>,
     timeout_ms: Option<u64>,
     deadline_ms: Option<u64>,
     buffer_size: Option<u32>,
@@ -94,7 +98,7 @@ impl SpanExporter for Spans {
     }
 }
 
-fn connect(settings: &Settings) -> Result<Client, Error> {
+fn connect(settings: &Settings) -> Result<Client, Failure> {
     let mut options = ClientOptions::default();
     if let Some(path) = settings.token_file.clone() {
         options = options.token(move || std::future::ready(std::fs::read_to_string(&path)));
@@ -114,7 +118,11 @@ fn connect(settings: &Settings) -> Result<Client, Error> {
     if settings.middleware {
         options = options.middleware(handler::Forgiving);
     }
-    Client::with_options(settings.urls.clone(), options)
+    let urls = settings.urls.clone();
+    let Some(path) = &settings.ca_file else { return Ok(Client::with_options(urls, options)?) };
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(path)?)?;
+    Ok(Client::with_transport(urls, options, HttpTransport::with_roots(roots)?)?)
 }
 
 fn worker(driver: &Arc<Driver>, settings: &Settings) -> Worker {

@@ -14,6 +14,7 @@ use super::control::Control;
 use super::event::Event;
 use super::handler::JobError;
 use super::job::Job;
+use super::locks::CURRENT_JOB;
 use super::{Running, handover};
 use crate::clock::Moment;
 
@@ -80,7 +81,10 @@ pub(super) async fn run(
         _ = started.send(job.start_time_limit(limit));
     }
     let handler = async {
-        let result = AssertUnwindSafe(call(&worker, &job)).catch_unwind().await;
+        job.begin_deferring_releases();
+        let result = AssertUnwindSafe(CURRENT_JOB.scope(job.clone(), call(&worker, &job)))
+            .catch_unwind()
+            .await;
         job.close();
         let result = result.unwrap_or_else(|panic| Err(JobError::Failed(panicked(&*panic))));
         limited(&worker, &job, result)

@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use serde_json::value::RawValue;
 
 use super::control::Control;
 use super::lease::Lease;
+use super::locks::JobLocks;
 use crate::clock::Moment;
 use crate::error::Error;
 use crate::kv::Expiry;
@@ -40,7 +41,8 @@ pub struct Message {
     pub partition: String,
     /// The position in the partition.
     pub offset: u64,
-    /// The number of this delivery, from 1.
+    /// The number of this delivery, from 1. The broker counts for the first message that a pop
+    /// takes from a partition: see [`Job::attempt`].
     pub delivery_attempt: u64,
     /// The time of the push, in RFC 3339.
     pub created_at: String,
@@ -51,6 +53,15 @@ pub struct Message {
     pub headers: BTreeMap<String, String>,
     pub(crate) partition_id: String,
     pub(crate) lease_id: String,
+    /// The worker knows that no handler has started it before (rule W22).
+    #[serde(skip)]
+    pub(crate) is_first_run: bool,
+}
+
+impl Message {
+    pub(crate) fn attempt(&self) -> u64 {
+        if self.is_first_run { 1 } else { self.delivery_attempt }
+    }
 }
 
 impl fmt::Display for Message {
@@ -84,6 +95,7 @@ struct Inner {
     is_closed: AtomicBool,
     writes: Mutex<Transaction>,
     result: Mutex<Option<Result<Value, Error>>>,
+    locks: Mutex<JobLocks>,
 }
 
 #[derive(Debug)]
@@ -111,6 +123,7 @@ impl Job {
             is_closed,
             writes,
             result,
+            locks: Mutex::default(),
         };
         Self(Arc::new(inner), 0)
     }
@@ -134,9 +147,9 @@ impl Job {
         &self.0.lease.group
     }
 
-    /// The number of this delivery, from 1.
+    /// The number of this delivery, from 1. It is 1 for a prefetched job that cannot have run yet.
     pub fn attempt(&self) -> u64 {
-        self.message().delivery_attempt
+        self.message().attempt()
     }
 
     /// The message's headers.
@@ -219,6 +232,7 @@ impl Job {
                 "a write of {message} is dropped, because its handler has returned"
             );
         }
+        self.defer_releases(added.locks());
         writes.append(added);
     }
 
@@ -254,6 +268,11 @@ impl Job {
 
     pub(super) fn close(&self) {
         self.0.is_closed.store(true, SeqCst);
+        self.detach_locks();
+    }
+
+    pub(super) fn locks(&self) -> MutexGuard<'_, JobLocks> {
+        lock(&self.0.locks)
     }
 
     pub(super) fn has_writes(&self) -> bool {

@@ -39,8 +39,12 @@ pub(super) fn start(
     let lacks_filter = worker.expects_filter.fetch_or(popped.filtered, SeqCst) && !popped.filtered;
     let Some(id) = popped.messages.first().map(|first| first.lease_id.clone()) else { return };
     let mut partitions = BTreeMap::<String, Vec<Message>>::new();
-    for message in popped.messages {
-        partitions.entry(message.partition.clone()).or_default().push(message);
+    // In the other styles, a message can have run before the previous one's ack (rule W22).
+    let waits_for_acks = !matches!(worker.options.style, Style::Batch | Style::Pipelined);
+    for mut message in popped.messages {
+        let earlier = partitions.entry(message.partition.clone()).or_default();
+        message.is_first_run = waits_for_acks && !earlier.is_empty();
+        earlier.push(message);
     }
     let names = partitions.keys().cloned().collect();
     let group = worker.options.group.clone();
@@ -93,9 +97,12 @@ async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<Lane>) 
     for ((partition, messages), slot) in lanes {
         let (worker, lease) = (Arc::clone(worker), Arc::clone(lease));
         tasks.spawn(async move {
-            let leftover = run_lane(&worker, &lease, messages, slot).await;
+            let mut holdings = Holdings::default();
+            let leftover = run_lane(&worker, &lease, messages, slot, &mut holdings).await;
             lease.leave(&partition);
-            leftover.inspect(|_| lease.close())
+            let leftover = leftover.inspect(|_| lease.close());
+            holdings.release_guards().await;
+            leftover
         });
     }
     let mut finished = pin!(tasks.join_all());
@@ -119,21 +126,40 @@ async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<Lane>) 
     }
 }
 
-async fn run_lane(
-    worker: &Arc<Running>,
+/// What a lane must give up before its partition's next job, which may need the same locks.
+#[derive(Default)]
+struct Holdings<'a> {
+    claim: Option<Claim<'a>>,
+    latest_job: Option<Job>,
+}
+
+impl Holdings<'_> {
+    async fn release_guards(&mut self) {
+        if let Some(job) = self.latest_job.take() {
+            job.release_guards().await;
+        }
+    }
+}
+
+async fn run_lane<'a>(
+    worker: &'a Arc<Running>,
     lease: &Arc<Lease>,
     messages: Vec<Message>,
     mut slot: Option<Slot>,
+    holdings: &mut Holdings<'a>,
 ) -> Option<Leftover> {
     let middleware = &worker.connection.options.middleware;
     let new_job =
         |batch| Job::new(batch, Arc::clone(lease), worker.control.clone(), middleware.clone());
     let (style, mut pipeline) = (worker.options.style, Pipeline::default());
-    let (mut messages, mut claim) = (messages.into_iter(), None);
+    let mut messages = messages.into_iter();
     while let Some(first) = messages.next() {
+        holdings.release_guards().await;
         let count = followers((worker, lease), &first, messages.as_slice());
         let job = new_job((first, messages.by_ref().take(count).collect()));
-        let result = pipeline.beside(worker, pin!(process(worker, &job, &mut claim))).await;
+        holdings.latest_job = Some(job.clone());
+        let result =
+            pipeline.beside(worker, pin!(process(worker, &job, &mut holdings.claim))).await;
         let is_last = messages.len() == 0;
         let mut covered = job.followers() as u64;
         let result = match result {

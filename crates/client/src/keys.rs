@@ -1,0 +1,212 @@
+//! Limits, pauses, purges and the backlog of one customer's partitions (rule K1).
+
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::new_id;
+use crate::transaction::set;
+use crate::transport::Request;
+
+/// The cluster version that added the field `key` to pauses.
+const KEY_SCOPE_VERSION: u64 = 10;
+
+/// One customer's partitions, in a queue that has a separator.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct KeyScope<'a> {
+    client: &'a Client,
+    queue: &'a str,
+    key: &'a str,
+    group: Option<&'a str>,
+}
+
+/// Changes of a key's limits. `None` removes a field, so that the queue's setting for each key
+/// applies again.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct KeyLimits {
+    fields: Map<String, Value>,
+    /// JSON would turn such a rate into null, which removes the limit.
+    has_non_finite_rate: bool,
+}
+
+impl KeyLimits {
+    /// Delivered messages per second.
+    pub fn rate_per_second(mut self, rate: impl Into<Option<f64>>) -> Self {
+        let rate = rate.into();
+        self.has_non_finite_rate = rate.is_some_and(|rate| !rate.is_finite());
+        self.with("ratePerSecond", rate)
+    }
+
+    /// Messages that may be delivered at once after an idle period.
+    pub fn burst(self, messages: impl Into<Option<u32>>) -> Self {
+        self.with("burst", messages.into())
+    }
+
+    /// Leased partitions.
+    pub fn max_in_flight(self, partitions: impl Into<Option<u32>>) -> Self {
+        self.with("maxInFlight", partitions.into())
+    }
+
+    /// Unconsumed messages beyond which pushes are refused.
+    pub fn max_backlog(self, messages: impl Into<Option<u64>>) -> Self {
+        self.with("maxBacklog", messages.into())
+    }
+
+    /// A higher one goes first.
+    pub fn priority(self, priority: impl Into<Option<i32>>) -> Self {
+        self.with("priority", priority.into())
+    }
+
+    /// The share of the deliveries among the keys of one priority.
+    pub fn weight(self, weight: impl Into<Option<u32>>) -> Self {
+        self.with("weight", weight.into())
+    }
+
+    fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
+        self.fields.insert(name.to_owned(), value.into());
+        self
+    }
+}
+
+/// What a purge has removed.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Purged {
+    /// The partitions that it covered.
+    pub partitions: u64,
+    /// The messages, consumed or not.
+    pub messages: u64,
+    /// Those of them that were not consumed.
+    pub pending: u64,
+    /// The size of the messages.
+    pub bytes: u64,
+}
+
+/// The state of a key.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct KeyBacklog {
+    /// The unconsumed messages of the slowest group.
+    pub backlog: u64,
+    /// The leased partitions.
+    pub in_flight: u64,
+    /// The number of its partitions.
+    pub partitions: u64,
+    /// The partitions in which a message has run out of retries.
+    pub held_partitions: u64,
+    /// How long the oldest unconsumed message has waited.
+    pub oldest_wait_seconds: u64,
+    /// Whether a pause covers it.
+    pub paused: bool,
+    /// Whether it needs a person.
+    pub needs_attention: bool,
+    /// Why the most urgent partition waits, such as `rate_limited`.
+    pub reason: Option<String>,
+    /// The reason as a sentence.
+    pub explanation: Option<String>,
+    /// Its limit on deliveries.
+    pub rate_per_second: Option<f64>,
+    /// Its limit on leased partitions.
+    pub max_in_flight: Option<u64>,
+    /// Its cap.
+    pub max_backlog: Option<u64>,
+}
+
+impl Client {
+    /// One customer's partitions. For the key/value store, see [`Client::kv`].
+    pub fn key<'a>(&'a self, queue: &'a str, key: &'a str) -> KeyScope<'a> {
+        KeyScope { client: self, queue, key, group: None }
+    }
+}
+
+impl<'a> KeyScope<'a> {
+    /// Restricts the calls to one consumer group.
+    pub fn group(self, group: &'a str) -> Self {
+        Self { group: Some(group), ..self }
+    }
+
+    /// Changes the given limits in one step, and keeps all others.
+    pub async fn limit(self, limits: KeyLimits) -> Result<(), Error> {
+        if limits.has_non_finite_rate {
+            return Err(Error::invalid("the rate must be a finite number"));
+        }
+        self.patch_limits(limits.fields.into()).await
+    }
+
+    /// Removes the key's own limits. The queue's limits for each key then apply.
+    pub async fn unlimit(self) -> Result<(), Error> {
+        self.patch_limits(Value::Null).await
+    }
+
+    /// Stops the key's deliveries. Pushes and running jobs continue.
+    pub async fn pause(self) -> Result<(), Error> {
+        self.set_pause("pause").await
+    }
+
+    /// Ends the pause that has exactly this scope.
+    pub async fn resume(self) -> Result<(), Error> {
+        self.set_pause("resume").await
+    }
+
+    /// Removes the messages that the key has now. It acts for all groups, so the scope must not
+    /// name one. Dead letters and timers stay.
+    pub async fn purge(self) -> Result<Purged, Error> {
+        self.check()?;
+        if self.group.is_some() {
+            return Err(Error::invalid("a purge removes messages for all groups: give no group"));
+        }
+        let body = json!({"queue": self.queue, "key": self.key, "idempotencyKey": new_id()});
+        self.client.connection.call(&Request::post(&["purge"]).json(&body)).await
+    }
+
+    /// The key's state, or the default if the broker does not list the key.
+    pub async fn backlog(self) -> Result<KeyBacklog, Error> {
+        #[derive(Deserialize)]
+        struct Page {
+            keys: Vec<KeyBacklog>,
+        }
+        self.check()?;
+        let request = Request::get(&["resources", "keys"])
+            .with("queue", self.queue)
+            .with("key", self.key)
+            .with_some("consumerGroup", self.group);
+        let Page { mut keys } = self.client.connection.call(&request).await?;
+        Ok(keys.pop().unwrap_or_default())
+    }
+
+    /// The broker can read an empty name as an absent one, which would widen the scope.
+    fn check(self) -> Result<(), Error> {
+        if self.queue.is_empty() || self.key.is_empty() || self.group == Some("") {
+            return Err(Error::invalid("the queue, key and group must not be empty"));
+        }
+        Ok(())
+    }
+
+    async fn patch_limits(self, limits: Value) -> Result<(), Error> {
+        self.check()?;
+        let request = Request::new("PATCH", &["limits", self.queue])
+            .repeatable()
+            .with_some("consumerGroup", self.group)
+            .json(&json!({"keys": {self.key: limits}}));
+        let connection = &self.client.connection;
+        connection.call_until(connection.deadline(), &request, Value::is_object).await.map(drop)
+    }
+
+    async fn set_pause(self, route: &str) -> Result<(), Error> {
+        self.check()?;
+        let connection = &self.client.connection;
+        // An older node would ignore the key, and act on the whole queue.
+        connection.require_version("/raft/clusterVersion", KEY_SCOPE_VERSION).await?;
+        let mut body = json!({"queue": self.queue, "key": self.key});
+        if let Some(group) = self.group {
+            set(&mut body, "consumerGroup", group);
+        }
+        let request = Request::post(&[route]).json(&body);
+        let is_complete = |response: &Value| response.get("paused").is_some();
+        connection.call_until(connection.deadline(), &request, is_complete).await.map(drop)
+    }
+}
