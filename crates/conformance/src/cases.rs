@@ -2,6 +2,7 @@
 #![expect(clippy::indexing_slicing, reason = "a missing field of JSON is null, and fails a check")]
 
 mod jobs;
+mod keys;
 mod leases;
 mod lookups;
 mod polls;
@@ -44,6 +45,7 @@ fn cases() -> impl Iterator<Item = (&'static str, Check)> {
         pushes::CASES,
         lookups::CASES,
         polls::CASES,
+        keys::CASES,
     ]
     .concat()
     .into_iter()
@@ -60,7 +62,7 @@ pub fn run(binary: &Path, libraries: &[Library], is_wanted: impl Fn(&str) -> boo
         let work = || {
             let next = || waiting.lock().ok()?.next();
             let failures = std::iter::from_fn(next).filter_map(|(at, ((name, check), library))| {
-                let case = Case::new(library, format!("q{at}"), base, options.address);
+                let case = Case::new(library, format!("q{at}"), base, &options);
                 let error = case.and_then(|mut case| check(&mut case)).err()?;
                 Some(format!("{name}, {}, queue q{at}: {error:#}", library.name))
             });
@@ -82,6 +84,7 @@ struct Case<'a> {
     library: &'a Library,
     queue: String,
     base: &'a Path,
+    binary: &'a Path,
     address: SocketAddr,
     broker: Client,
     relay: Relay,
@@ -93,10 +96,12 @@ impl<'a> Case<'a> {
         library: &'a Library,
         queue: String,
         base: &'a Path,
-        address: SocketAddr,
+        node: &'a NodeOptions,
     ) -> Result<Self> {
+        let address = node.address;
         let (broker, relay) = (Client::new(address, LIMIT), Relay::start(address)?);
-        let mut case = Self { library, queue, base, address, broker, relay, drivers: 0 };
+        let mut case =
+            Self { library, queue, base, binary: &node.binary, address, broker, relay, drivers: 0 };
         case.configure(&json!({"retryLimit": 100, "retryDelay": 0}))?;
         Ok(case)
     }

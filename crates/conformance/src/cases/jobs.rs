@@ -23,6 +23,8 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("pipelined acks", pipelined_acks),
     ("batch", batch),
     ("trace", trace),
+    ("prefetched attempts", prefetched_attempts),
+    ("overruled retry", overruled_retry),
 ];
 
 /// The acks that were sent without a transaction.
@@ -251,4 +253,21 @@ fn trace(case: &mut Case<'_>) -> Result<()> {
         has(&span, &json!({"name": name, "parent": send["span"], "isError": attempt == 1}))?;
     }
     Ok(())
+}
+
+/// The broker gives all messages of a partition the count of the first.
+fn prefetched_attempts(case: &mut Case<'_>) -> Result<()> {
+    for (n, action) in (1..).zip(["retry", "", "fail", ""]) {
+        case.store("p", n, json!({"do": action}))?;
+    }
+    let mut driver = case.worker(json!({"prefetch": 5}))?;
+    case.drained()?;
+    same(starts(&mut driver)?, [[1, 1], [1, 2], [2, 1], [3, 1], [3, 2], [4, 1]])
+}
+
+fn overruled_retry(case: &mut Case<'_>) -> Result<()> {
+    case.store("p", 1, json!({"do": "overruled"}))?;
+    let _driver = case.worker(json!({}))?;
+    case.relay.wait_for("/ack", 1)?;
+    same(&statuses(case)[0], ["m1", "dlq"])
 }

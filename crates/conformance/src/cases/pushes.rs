@@ -129,7 +129,9 @@ fn spread(case: &mut Case<'_>) -> Result<()> {
 fn timer_keys(case: &mut Case<'_>) -> Result<()> {
     let (mut driver, rows) = (case.producer(json!({}))?, table("timer-keys")?);
     for row in rows.iter().chain(&rows) {
-        has(&driver.call(with(row.clone(), json!({"op": "later"})))?, &json!({"key": row["key"]}))?;
+        let mut command = with(row.clone(), json!({"op": "later"}));
+        let key = command.as_object_mut().and_then(|it| it.remove("key"));
+        has(&driver.call(command)?, &json!({"key": key}))?;
     }
     for _ in 0..2 {
         let done = driver.call(json!({"op": "later", "partition": "p"}))?;

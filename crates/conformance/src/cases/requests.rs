@@ -1,12 +1,15 @@
-//! Rules R1 to R7: failover, errors, tokens and repetitions.
+//! Rules R1 to R9: failover, errors, tokens and repetitions.
 
 use std::fs;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use queen_testkit::node::{Node, NodeOptions};
+use queen_testkit::tls::KeyPair;
+use queen_testkit::wait::until;
 use serde_json::{Value, json};
 
-use super::{Case, Check, has, same, table};
+use super::{Case, Check, has, same, table, with};
 use crate::relay::{Action, EVERY, Relay};
 
 pub(super) const CASES: &[(&str, Check)] = &[
@@ -18,6 +21,9 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("warnings", warnings),
     ("lost responses", lost_responses),
     ("old node", old_node),
+    ("short deadline", short_deadline),
+    ("slow node", slow_node),
+    ("oversized push", oversized_push),
 ];
 
 pub(super) fn push(partition: &str) -> Value {
@@ -129,4 +135,55 @@ fn old_node(case: &mut Case<'_>) -> Result<()> {
     let refused = driver.call(json!({"op": "incr", "key": case.key("k")}))?;
     has(&refused, &json!({"type": "invalid", "code": "cluster_version", "uncertain": false}))?;
     same(case.relay.seen("/transaction").len(), 0)
+}
+
+/// Pushes while the first of six URLs is silent. Returns the time until another gets a request.
+fn time_to_move_on(case: &mut Case<'_>, deadline_ms: u64) -> Result<Duration> {
+    let other = Relay::start(case.address)?;
+    case.relay.set_silent(true);
+    let urls = [vec![case.relay.url()], vec![other.url(); 5]].concat();
+    let mut driver = case.producer(json!({"urls": urls, "deadlineMs": deadline_ms}))?;
+    driver.call(json!({"op": "ping"}))?;
+    let began = Instant::now();
+    until("a request to another URL", || {
+        driver.call(push("p")).map(|_| !other.seen("/").is_empty())
+    })?;
+    Ok(other.seen("/")[0].at - began)
+}
+
+/// The only attempt gets the whole deadline, and its expiry moves the client on.
+fn short_deadline(case: &mut Case<'_>) -> Result<()> {
+    let time = time_to_move_on(case, 600)?;
+    ensure!(time >= Duration::from_millis(550), "the attempt ended after {time:?}");
+    Ok(())
+}
+
+fn slow_node(case: &mut Case<'_>) -> Result<()> {
+    let time = time_to_move_on(case, 2000)?;
+    ensure!(time >= Duration::from_millis(950), "the attempt ended after {time:?}");
+    Ok(())
+}
+
+/// The node closes the connection long before such a body has been sent.
+fn oversized_push(case: &mut Case<'_>) -> Result<()> {
+    let base = case.base.join(case.key("tls"));
+    fs::create_dir(&base)?;
+    let mut options = NodeOptions::below(&base, case.binary)?;
+    let authority = KeyPair::authority(&base, "ca")?;
+    let pair = authority.issue(&base, "node", options.address.ip())?;
+    options.ca = Some(authority.certificate);
+    let options = options
+        .set("QUEEN_TLS_CERT_FILE", &pair.certificate.to_string_lossy())
+        .set("QUEEN_TLS_KEY_FILE", &pair.key.to_string_lossy())
+        .set("QUEEN_MAX_BODY_BYTES", "100000");
+    let node = Node::start(&options)?;
+    let mut driver = case.producer(json!({"urls": [options.url()], "caFile": options.ca}))?;
+    for (offset, bytes) in [15_000_000, 500_000, 15_000_000].into_iter().enumerate() {
+        let large = driver.ask(with(push("p"), json!({"padBytes": bytes})))?;
+        let small = driver.ask(push("p"))?;
+        has(&driver.answer(large)?, &json!({"type": "invalid", "uncertain": false}))?;
+        has(&driver.answer(small)?, &json!({"offset": offset}))?;
+    }
+    driver.stop()?;
+    node.stop()
 }

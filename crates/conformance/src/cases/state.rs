@@ -5,7 +5,7 @@ use queen_testkit::wait::until;
 use serde_json::{Value, json};
 
 use super::leases::SHORT_LEASE;
-use super::{Case, Check, has, same, table};
+use super::{Case, Check, has, same, starts, table};
 use crate::driver::Driver;
 use crate::relay::{Action, EVERY, Gate};
 
@@ -18,6 +18,9 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("result after a lost ack", result_after_a_lost_ack),
     ("result of a cancelled job", result_of_a_cancelled_job),
     ("result without outcomes", result_without_outcomes),
+    ("invalid result", invalid_result),
+    ("scoped lock", scoped_lock),
+    ("lock of a cancelled job", lock_of_a_cancelled_job),
 ];
 
 /// Pushes a message whose handler does `action`. Returns the end of the push.
@@ -174,4 +177,43 @@ fn lost_lock(case: &mut Case<'_>) -> Result<()> {
     same(driver.of("lockLost").count(), 1)?;
     let refused = driver.call(json!({"op": "incr", "key": case.key("k"), "guarded": true}))?;
     has(&refused, &json!({"type": "conflict", "code": "kv_precondition"}))
+}
+
+/// Each handler releases its guard before it returns, and the next one takes the same lock.
+fn scoped_lock(case: &mut Case<'_>) -> Result<()> {
+    for (n, action) in (1..).zip(["", "dead", "", "", ""]) {
+        let orders = json!({"lockSeconds": 600, "do": action, "writes": [case.increment("k")]});
+        case.store("p", n, orders)?;
+    }
+    let mut driver = case.worker(json!({"prefetch": 2}))?;
+    case.drained()?;
+    driver.stop()?;
+    same(starts(&mut driver)?, [[1, 1], [2, 1], [3, 1], [4, 1], [5, 1]])?;
+    ensure!(is_free(case)?, "the lock was not released");
+    same(case.value("k")?, 4)
+}
+
+/// The handler ignores its cancellation, so its lock is not released, but expires.
+fn lock_of_a_cancelled_job(case: &mut Case<'_>) -> Result<()> {
+    let orders = json!({"lockSeconds": SHORT_LEASE, "waitFor": case.file(), "ignoreCancel": true});
+    case.store("p", 1, orders)?;
+    let _driver = case.worker(json!({"leaseSeconds": SHORT_LEASE}))?;
+    case.relay.wait_for("/locks", 2)?;
+    case.cancel("p", "m1")?;
+    until("the expiry", || is_free(case))?;
+    let seen = case.relay.seen("/locks");
+    let is_released = seen.iter().any(|it| it.body.to_string().contains("release"));
+    ensure!(!is_released, "the lock was released under a running handler");
+    case.create_file()
+}
+
+fn invalid_result(case: &mut Case<'_>) -> Result<()> {
+    let mut driver = case.producer(json!({}))?;
+    let message = pushed(&mut driver, "")?;
+    let waiting = driver.ask(json!({"op": "result", "of": message["n"]}))?;
+    case.relay.wait_for("/kv", 1)?;
+    let overlong = json!({"op": "result", "of": message["n"], "messageId": "x".repeat(5000)});
+    has(&driver.call(overlong)?, &json!({"type": "invalid"}))?;
+    case.cancel("p", message["id"].as_str().context("no ID")?)?;
+    has(&driver.answer(waiting)?, &json!({"type": "jobFailed", "code": "cancelled"}))
 }

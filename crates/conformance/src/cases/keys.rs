@@ -1,0 +1,91 @@
+//! Rules P8 and K1: the partitions of one customer.
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use super::requests::push;
+use super::{Case, Check, has, same, table, with};
+use crate::driver::Driver;
+use crate::relay::{Action, EVERY};
+
+pub(super) const CASES: &[(&str, Check)] = &[
+    ("spread key", spread_key),
+    ("key calls", key_calls),
+    ("pause on an old node", pause_on_an_old_node),
+];
+
+/// It needs escaping in a query.
+const KEY: &str = "a&b é+";
+
+fn spread_key(case: &mut Case<'_>) -> Result<()> {
+    let mut driver = case.producer(json!({}))?;
+    for mut row in table("spread-keys")? {
+        let partition = row.as_object_mut().and_then(|it| it.remove("partition"));
+        let partition = partition.as_ref().and_then(Value::as_str).context("no partition")?;
+        let pushed = driver.call(with(row.clone(), json!({"op": "push", "spread": true})))?;
+        same(case.stored("", partition)?, [&pushed["n"]])?;
+        let timer = driver.call(with(row, json!({"op": "later", "spread": true})))?;
+        same(timer["key"].as_str().and_then(|it| Some(it.rsplit_once('/')?.0)), partition)?;
+    }
+    for options in [
+        json!({"key": "acme"}),
+        json!({"partitions": 4}),
+        json!({"key": "acme", "partition": "p"}),
+        json!({"key": "acme/eu", "spread": true}),
+    ] {
+        for op in ["push", "later"] {
+            let refused = driver.call(with(options.clone(), json!({"op": op})))?;
+            has(&refused, &json!({"type": "invalid"})).with_context(|| options.to_string())?;
+        }
+    }
+    Ok(())
+}
+
+fn call(driver: &mut Driver, command: Value) -> Result<Value> {
+    let done = driver.call(with(json!({"key": KEY}), command))?;
+    has(&done, &json!({"event": "done"})).map(|()| done)
+}
+
+fn key_calls(case: &mut Case<'_>) -> Result<()> {
+    let path = format!("/api/v1/limits/{}", case.queue);
+    let before = json!({"perKey": {"separator": "/"}, "keys": {"other": {"weight": 2}}});
+    let answer = case.broker.call("PUT", &path, before.to_string().as_bytes())?;
+    ensure!(answer.status == 200, "{}", answer.text());
+    for route in ["/limits", "/pause", "/resume", "/purge"] {
+        case.relay.on(route, 1..=1, Action::Drop);
+    }
+    let driver = &mut case.producer(json!({}))?;
+    let backlog = |driver: &mut Driver, key| call(driver, json!({"op": "keyBacklog", "key": key}));
+    driver.call(push("other/1"))?;
+    has(&backlog(driver, KEY)?, &json!({"backlog": 0, "paused": false}))?;
+    for _ in 0..3 {
+        call(driver, json!({"op": "push", "spread": true}))?;
+    }
+    call(driver, json!({"op": "limitKey", "maxInFlight": 2}))?;
+    call(driver, json!({"op": "limitKey", "ratePerSecond": 0.5, "maxBacklog": 9}))?;
+    let limits = json!({"maxInFlight": 2, "ratePerSecond": 0.5, "maxBacklog": 9});
+    same(&case.broker.get(&path)?.json()["keys"][KEY], limits)?;
+    call(driver, json!({"op": "pauseKey"}))?;
+    has(&backlog(driver, KEY)?, &json!({"backlog": 3, "paused": true, "maxInFlight": 2}))?;
+    for op in ["pauseKey", "resumeKey", "purgeKey", "unlimitKey", "keyBacklog"] {
+        has(&driver.call(json!({"op": op, "key": ""}))?, &json!({"type": "invalid"}))?;
+    }
+    has(&call(driver, json!({"op": "purgeKey"}))?, &json!({"messages": 3}))?;
+    has(&backlog(driver, "other")?, &json!({"backlog": 1, "paused": false}))?;
+    call(driver, json!({"op": "resumeKey"}))?;
+    call(driver, json!({"op": "unlimitKey"}))?;
+    has(&backlog(driver, KEY)?, &json!({"backlog": 0, "paused": false, "maxInFlight": null}))?;
+    same(case.broker.get(&path)?.json(), before)
+}
+
+/// Such a node would pause or resume the whole queue.
+fn pause_on_an_old_node(case: &mut Case<'_>) -> Result<()> {
+    let old = Action::Reshape(|health| health["raft"]["clusterVersion"] = json!(9));
+    case.relay.on("/health", EVERY, old);
+    let mut driver = case.producer(json!({}))?;
+    for op in ["pauseKey", "resumeKey"] {
+        let refused = driver.call(json!({"op": op, "key": KEY}))?;
+        has(&refused, &json!({"type": "invalid", "code": "cluster_version", "uncertain": false}))?;
+    }
+    same(case.relay.seen("/api").len(), 0)
+}
