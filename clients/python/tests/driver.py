@@ -2,8 +2,10 @@
 
 import asyncio
 import contextlib
+import dataclasses
 import json
 import os
+import ssl
 import statistics
 import sys
 import threading
@@ -84,6 +86,7 @@ def connect():
     options = given(OPTIONS, timeout="timeoutMs", deadline="deadlineMs", buffer_size="bufferSize")
     options |= {} if OPTIONS.get("batching", True) else {"batch_size": 1}
     options |= {"middleware": [Forgiving()]} if OPTIONS.get("middleware") else {}
+    options |= {"tls": ssl.create_default_context(cafile=OPTIONS["caFile"])} if OPTIONS.get("caFile") else {}
     token = Path(OPTIONS["tokenFile"]).read_text if OPTIONS.get("tokenFile") else None
     return (queen.AsyncClient if IS_ASYNC else queen.Client)(OPTIONS["urls"], token, **options)
 
@@ -141,6 +144,8 @@ def steps(argument):
                 raise queen.Retry(0) from RuntimeError("the bank is busy")
             case "dead":
                 raise queen.DeadLetter("asked for a dead letter")
+            case "overruled":
+                raise queen.DeadLetter("asked for a dead letter") from queen.Retry(0)
             case "commit":
                 job.push(f"{QUEUE}-out", {"n": n}, partition=job.partition)
                 job.incr(NAMESPACE, f"{QUEUE}-commits", ttl=None)
@@ -156,20 +161,30 @@ def trace_of(argument):
     return None if isinstance(argument, list) else argument.data.get("trace")
 
 
+def lock_seconds(argument):
+    return None if isinstance(argument, list) or argument.attempt > 1 else argument.data.get("lockSeconds")
+
+
 def handle_in_thread(client, argument):
     if kind := trace_of(argument):
         client.trace(argument, kind, argument.data["n"], names=[QUEUE])
-    for _ in steps(argument):
-        time.sleep(STEP)
+    with contextlib.ExitStack() as stack:
+        if ttl := lock_seconds(argument):
+            argument.guard(stack.enter_context(client.locks.acquire(QUEUE, ttl=ttl, renew=True)))
+        for _ in steps(argument):
+            time.sleep(STEP)
     return result_of(argument)
 
 
 async def handle_in_task(client, argument):
     if kind := trace_of(argument):
         await client.trace(argument, kind, argument.data["n"], names=[QUEUE])
-    for _ in steps(argument):
-        with contextlib.suppress(asyncio.CancelledError):
-            await asyncio.sleep(STEP)
+    async with contextlib.AsyncExitStack() as stack:
+        if ttl := lock_seconds(argument):
+            argument.guard(await stack.enter_async_context(await client.locks.acquire(QUEUE, ttl=ttl, renew=True)))
+        for _ in steps(argument):
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.sleep(STEP)
     return result_of(argument)
 
 
@@ -189,7 +204,9 @@ def worker_ended(task):
 
 def message(command, method, **more):
     options = given(command, partition="partition", spread="spread", transaction_id="id", debounce="debounce")
-    return use(method, command.get("queue", QUEUE), command["data"], **options, **more)
+    options |= given(command, key="key", partitions="partitions")
+    data = "x" * command["padBytes"] if "padBytes" in command else command["data"]
+    return use(method, command.get("queue", QUEUE), data, **options, **more)
 
 
 async def push(client, command, is_buffered):
@@ -239,7 +256,19 @@ async def call(client, command):
         case "cancel":
             return {"heldBy": (await use(client.cancel, QUEUE, command["partition"], command["id"])).held_by}
         case "result":
-            return {"value": await use(client.result, pushed[command["of"]], GROUP)}
+            awaited = dataclasses.replace(pushed[command["of"]], **given(command, message_id="messageId"))
+            return {"value": await use(client.result, awaited, GROUP)}
+        case "limitKey":
+            names = {"max_in_flight": "maxInFlight", "rate_per_second": "ratePerSecond", "max_backlog": "maxBacklog"}
+            limits = {ours: command[theirs] for ours, theirs in names.items() if theirs in command}
+            await use(client.limit_key, QUEUE, command["key"], **limits)
+        case "unlimitKey" | "pauseKey" | "resumeKey":
+            await use(getattr(client, command["op"].replace("Key", "_key")), QUEUE, command["key"])
+        case "purgeKey":
+            return {"messages": (await use(client.purge_key, QUEUE, command["key"])).messages}
+        case "keyBacklog":
+            found = await use(client.key_backlog, QUEUE, command["key"])
+            return {"backlog": found.backlog, "paused": found.paused, "maxInFlight": found.max_in_flight}
         case "incr":
             add(writes := client.transaction(), command | {"delta": 1})
             await use(client.commit, writes)

@@ -176,3 +176,25 @@ async def test_from_env_reaches_a_secure_node(identity, tls, monkeypatch):
         monkeypatch.setenv("QUEEN_URL", "localhost:6632")
         with pytest.raises(Invalid, match="QUEEN_URL"):
             Client.from_env(token)
+
+
+async def test_a_push_above_the_limit_is_invalid_over_tls(connect, identity, tls, queue):
+    files = {"QUEEN_TLS_CERT_FILE": identity[0], "QUEEN_TLS_KEY_FILE": identity[1]}
+    with running_broker(QUEEN_MAX_BODY_BYTES="2000000", **files) as url:
+        client = connect(url.replace("127.0.0.1", "localhost"), tls=tls, deadline=30)
+        large, allowed, small = [await client.submit(queue, "x" * size) for size in (24 << 20, 1_500_000, 1)]
+        with pytest.raises(Invalid) as raised:
+            await large
+        assert not raised.value.may_have_taken_effect
+        assert [(await allowed).offset, (await small).offset] == [0, 1]
+
+
+async def test_a_large_push_passes_a_proxy_that_ignores_its_expectation(connect, proxy, queue):
+    assert (await connect(proxy.url).push(queue, "x" * 1_500_000)).offset == 0
+
+
+async def test_jobs_share_their_tls_connections(connect, secure_url, tls, queue):
+    client = connect(secure_url, tls=tls)
+    await asyncio.gather(*[await client.submit(queue, n, spread=True) for n in range(100)])
+    await consume(client, queue, 100, concurrency=16)
+    assert 0 < tls.session_stats()["connect"] < 16

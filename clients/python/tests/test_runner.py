@@ -277,3 +277,52 @@ async def test_a_blocked_process_is_killed_before_its_lease_ends(programs, admin
     await until(lambda: pids(runner, "end"))
     assert not is_running(pids(runner, "start")[0])
     assert reason in runner.errors()
+
+
+MIXED = """
+    import ctypes, threading
+    mailing = threading.Event()
+
+    def send(job):
+        report("mail", job)
+        mailing.set()
+        time.sleep(0.5)
+
+    def build(job):
+        print("start", job.data, os.getpid(), job.attempt, flush=True)
+        if job.data and job.attempt == 1:
+            mailing.wait()
+            ctypes.PyDLL(None).sleep(job.data)
+        report("end", job)
+
+    client = Client(url)
+    reports = client.worker(queue, "g", build, time_limit=300, lease=8)
+    mail = client.worker(queue + "-mail", "g", send, time_limit=2, lease=8)
+    both = [reports, mail]
+"""
+
+
+async def test_a_job_within_its_limit_may_block_one_with_a_shorter_limit(programs, admin, queue):
+    await admin.push(queue, 9)
+    programs.write("app.py", HEAD, MIXED)
+    runner = programs.start("-m", "queen_client", "app:both")
+    await until(lambda: pids(runner, "start"))
+    await admin.push(f"{queue}-mail", 0)
+    await until(lambda: pids(runner, "end"))
+    runner.process.terminate()
+    assert await exit_code(runner) == 0
+    assert attempts(runner, 9) == ["1"]
+    assert await admin.request("GET", f"/api/v1/pop/queue/{queue}", query={"consumerGroup": "g"}) is None
+    assert "name each as a target" in runner.errors()
+
+
+async def test_each_target_has_its_own_processes(programs, admin, queue):
+    await admin.push(queue, 0)
+    await admin.push(f"{queue}-mail", 0, partition="a")
+    programs.write("app.py", HEAD, MIXED)
+    runner = programs.start("-m", "queen_client", "app:reports", "app:mail")
+    await until(lambda: pids(runner, "end") and pids(runner, "mail"))
+    os.kill(pids(runner, "mail")[0], signal.SIGKILL)
+    await admin.push(f"{queue}-mail", 1, partition="b")
+    await until(lambda: len(set(pids(runner, "mail"))) == 2)
+    assert pids(runner, "end")[0] not in pids(runner, "mail")

@@ -18,6 +18,7 @@ from ._errors import (
     Unavailable,
 )
 from ._job import Cancelled, DeadLetter, Job, Retry, TimeLimitExceeded
+from ._keys import KeyBacklog, KeyLimits, Purged
 from ._message import Json, Message, Middleware
 from ._options import ClientOptions, WorkerOptions
 from ._pushes import Pushed
@@ -54,6 +55,8 @@ __all__ = [
     "JobFailed",
     "JobReport",
     "Json",
+    "KeyBacklog",
+    "KeyLimits",
     "Kv",
     "LastError",
     "Lock",
@@ -62,6 +65,7 @@ __all__ = [
     "Middleware",
     "NoResult",
     "NotFound",
+    "Purged",
     "Pushed",
     "QueenError",
     "Retry",

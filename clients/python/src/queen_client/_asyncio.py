@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from ._http import IDLE_MAX, Endpoint, HttpResponse
+from ._http import IDLE_MAX, Endpoint, HttpResponse, announcement, continue_timeout
 from ._runtime import Work
 
 # How long handlers may keep the event loop from its next turn before the next one waits.
@@ -118,6 +118,8 @@ class _Connection(asyncio.Protocol):
     def __init__(self) -> None:
         self._pending: tuple[HttpResponse, asyncio.Future[None]] | None = None
         self._used_at = 0.0
+        # A body that waits for "100 Continue".
+        self._body: memoryview | None = None
 
     def is_reusable(self) -> bool:
         return not self._transport.is_closing() and time.monotonic() - self._used_at < IDLE_MAX
@@ -128,12 +130,19 @@ class _Connection(asyncio.Protocol):
         loop = asyncio.get_running_loop()
         response, finished = self._pending = HttpResponse(request), loop.create_future()
         timer = loop.call_later(timeout, self._fail, TimeoutError("timed out"))
+        patience = None
+        if head := announcement(request):
+            self._body = memoryview(request)[len(head) :]
+            patience = loop.call_later(continue_timeout(timeout), self._send_body)
         try:
-            self._transport.write(request)
+            self._transport.write(head or request)
             await finished
+            response.keeps_alive &= self._body is None
         finally:
             timer.cancel()
-            self._pending = None
+            if patience:
+                patience.cancel()
+            self._pending = self._body = None
         self._used_at = time.monotonic()
         return response
 
@@ -158,12 +167,19 @@ class _Connection(asyncio.Protocol):
         else:
             if response.is_complete:
                 finished.set_result(None)
+            elif response.status == 100:
+                self._send_body()
 
     def connection_lost(self, error: Exception | None) -> None:
         if error is None:
             self.data_received(b"")
         else:
             self._fail(ConnectionError(repr(error)))
+
+    def _send_body(self) -> None:
+        if self._body and self._pending and self._pending[0].status < 200 and not self._pending[1].done():
+            body, self._body = self._body, None
+            self._transport.write(body)
 
     def _fail(self, error: OSError) -> None:
         if self._pending and not self._pending[1].done():

@@ -7,6 +7,7 @@ runs in its caller's thread. Primitives are looked up when they are used, becaus
 import contextvars
 import select
 import socket
+import ssl
 import threading
 import time
 from collections import deque
@@ -14,7 +15,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any, TypeVar
 
-from ._http import IDLE_MAX, Endpoint, HttpResponse
+from ._http import IDLE_MAX, Endpoint, HttpResponse, announcement, continue_timeout
 from ._runtime import Work, log
 
 T = TypeVar("T")
@@ -268,13 +269,23 @@ class _Connection:
     def _exchange(self, request: bytes, timeout: float) -> HttpResponse:
         opened, response, end = self._socket, HttpResponse(request), time.monotonic() + timeout
         self._limit(timeout)
+        if head := announcement(request):
+            opened.sendall(head)
+            self._limit(continue_timeout(timeout))
+            with suppress(TimeoutError):
+                while not response.status:
+                    response.feed(opened.recv(1 << 16))
+            self._limit(end - time.monotonic())
+        is_refused = response.status >= 200
         try:
-            opened.sendall(request)
-        except (BrokenPipeError, ConnectionResetError):
+            if not is_refused:
+                opened.sendall(memoryview(request)[len(head) :] if head else request)
+        except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
             pass  # A server can refuse a large request before its end. Reading gives that response, or the error.
         while not response.is_complete:
             self._limit(end - time.monotonic())
             response.feed(opened.recv(1 << 16))
+        response.keeps_alive &= not is_refused
         self._used_at = time.monotonic()
         return response
 

@@ -10,6 +10,7 @@ from ._encoding import DEFAULT_PARTITION, Query, encode, name, route, seconds, w
 from ._errors import Invalid, NotFound, QueenError
 from ._http import consumer_name, escape
 from ._job import Job
+from ._keys import KeyCalls
 from ._pushes import Pushed
 from ._reports import JobReport, parse_step
 from ._runtime import warn
@@ -27,7 +28,7 @@ class Cancellation:
     held_by: list[str]
 
 
-class Calls(_state._Api):
+class Calls(KeyCalls):
     async def push_later(
         self,
         queue: str,
@@ -39,6 +40,8 @@ class Calls(_state._Api):
         partition: str = DEFAULT_PARTITION,
         headers: Mapping[str, str] | None = None,
         spread: bool = False,
+        key: str | None = None,
+        partitions: int | None = None,
         transaction_id: str | None = None,
     ) -> TimerKey:
         """Stores a message that is pushed after `delay` seconds or `at` a time. Returns the key of its timer.
@@ -46,7 +49,7 @@ class Calls(_state._Api):
         It replaces a pending message that has the same queue, partition and `debounce` name.
         """
         writes = self._writes()
-        key = writes.push_later(
+        timer = writes.push_later(
             queue,
             data,
             delay=delay,
@@ -55,10 +58,12 @@ class Calls(_state._Api):
             partition=partition,
             headers=headers,
             spread=spread,
+            key=key,
+            partitions=partitions,
             transaction_id=transaction_id,
         )
         await _state.commit(self._transport, writes)
-        return key
+        return timer
 
     async def result(self, pushed: Pushed | str, group: str, *, timeout: float = 60) -> Any:
         """Waits for what the group's handler returns for a message. `pushed` can also be its `message_id`.

@@ -1,6 +1,7 @@
 """The client for asyncio."""
 
 import asyncio
+import weakref
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Self, Unpack
 
@@ -13,7 +14,7 @@ from ._job import Job
 from ._loops import Loops
 from ._message import chosen_id, new_message
 from ._options import ClientOptions, ClientSettings, WorkerOptions, WorkerSettings
-from ._pushes import Push, Pushed
+from ._pushes import Push, Pushed, Pushes
 from ._tokens import Token
 from ._transaction import Transaction, with_hooks
 
@@ -48,13 +49,16 @@ class AsyncClient(Calls):
         transaction_id: str | None = None,
         headers: Mapping[str, str] | None = None,
         spread: bool = False,
+        key: str | None = None,
+        partitions: int | None = None,
     ) -> Pushed:
         """Stores a message, and returns when it is durable. Concurrent calls share requests and keep their order.
 
         With `spread`, the client chooses one of many partitions, for a job that needs no order.
+        With a `key` too, they are that customer's: 64, unless `partitions` says otherwise.
         """
         hooks, chosen = self._settings.hooks, chosen_id(transaction_id)
-        message = new_message(queue, data, partition, chosen, headers, spread)
+        message = new_message(queue, data, partition, chosen, headers, spread, key=key, partitions=partitions)
         with hooks.sending(message, chosen):
             return await (await self._add(Push(hooks, message, chosen, transaction_id is None)))
 
@@ -67,10 +71,12 @@ class AsyncClient(Calls):
         transaction_id: str | None = None,
         headers: Mapping[str, str] | None = None,
         spread: bool = False,
+        key: str | None = None,
+        partitions: int | None = None,
     ) -> asyncio.Future[Pushed]:
         """Like `push`, but waits only for room in the buffer. The future has the result, and a failure is logged."""
         hooks, chosen = self._settings.hooks, chosen_id(transaction_id)
-        message = new_message(queue, data, partition, chosen, headers, spread)
+        message = new_message(queue, data, partition, chosen, headers, spread, key=key, partitions=partitions)
         with hooks.pushing(message):
             push = Push(hooks, message, chosen, transaction_id is None)
             push.is_submitted = True
@@ -123,6 +129,23 @@ class AsyncClient(Calls):
         await self.close()
 
     async def _add(self, push: Push) -> asyncio.Future[Pushed]:
-        result: asyncio.Future[Pushed] = asyncio.get_running_loop().create_future()
-        await self._cores().pushes.add(push, result, result.cancel)
+        pushes = self._cores().pushes
+        result = _Pending()
+        # The buffer owns the push, so a future that the caller keeps does not keep the payload.
+        result.push, result.pushes = weakref.ref(push), pushes
+        await pushes.add(push, result, result.cancel)
         return result
+
+
+class _Pending(asyncio.Future[Pushed]):
+    """The result of a push. Cancelling it frees the message's room in the buffer."""
+
+    __slots__ = ("push", "pushes")
+    push: weakref.ref[Push]
+    pushes: Pushes
+
+    def cancel(self, msg: object = None) -> bool:
+        is_cancelled = super().cancel(msg)
+        if is_cancelled and (push := self.push()) and not self.get_loop().is_closed():
+            self.get_loop().call_soon(self.pushes.discard, push)
+        return is_cancelled

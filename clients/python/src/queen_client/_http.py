@@ -18,6 +18,10 @@ from ._errors import Invalid
 
 # A firewall or a load balancer can drop an idle connection without telling either side.
 IDLE_MAX = 5.0
+# A server that refuses a body during its upload resets the connection, which can lose the response.
+# A larger body therefore waits for "100 Continue". Shared requests stay below this size.
+_UNANNOUNCED_MAX = (1 << 20) + (128 << 10)
+_EXPECT = "expect: 100-continue\r\n"
 
 
 class ConnectError(OSError):
@@ -57,6 +61,8 @@ class Endpoint:
 
     def request(self, method: str, path: str, headers: str, body: bytes | None) -> bytes:
         length = "" if body is None and method == "GET" else f"content-length: {len(body or b'')}\r\n"
+        if body and len(body) > _UNANNOUNCED_MAX:
+            length += _EXPECT
         head = f"{method} {self._prefix}{path} HTTP/1.1\r\n{self._headers}{headers}{length}\r\n".encode()
         return head + body if body else head
 
@@ -145,6 +151,19 @@ class HttpResponse:
     def on_message_complete(self) -> None:
         self.is_complete = self.status >= 200
         self.keeps_alive = self._parser.should_keep_alive()
+
+
+def announcement(request: bytes) -> bytes:
+    """The head of a request whose body waits for "100 Continue". Empty for any other."""
+    if len(request) <= _UNANNOUNCED_MAX:
+        return b""
+    head = request[: request.index(b"\r\n\r\n") + 4]
+    return head if head.endswith(f"{_EXPECT}\r\n".encode()) else b""
+
+
+def continue_timeout(timeout: float) -> float:
+    """A proxy may ignore the expectation, so the body is sent after this time anyway."""
+    return min(timeout / 4, 1.0)
 
 
 def escape(path: str) -> str:

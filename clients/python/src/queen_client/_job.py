@@ -2,13 +2,18 @@
 
 import threading
 from collections.abc import Sequence
+from contextvars import ContextVar
 from typing import Any
 
 from ._encoding import milliseconds
 from ._errors import Invalid
+from ._permits import Permit
 from ._transaction import Transaction
 
 _DELAY_MS_MAX = 2**32 - 1
+
+# The job whose handler this thread or task runs. Each handler has a context of its own.
+RUNNING: ContextVar["Job | None"] = ContextVar("job", default=None)
 
 
 class Retry(Exception):
@@ -63,6 +68,8 @@ class Job(Transaction):
 
     # The rest of the batch that begins with this job.
     _followers: Sequence["Job"] = ()
+    # The locks that guard it, and that its handler has released (rule L2).
+    _releases: Sequence[Permit] = ()
     # The worker sets these.
     _group = ""
     _partition_id = ""
@@ -109,6 +116,13 @@ class Job(Transaction):
         for job in followers:
             job._operations, job._kv, job._timers = self._operations, self._kv, self._timers
             job._permits = self._permits
+
+    def _defer_release(self, permit: Permit) -> bool:
+        """Returns whether the worker will release the lock, because the job's commit needs it."""
+        if self._is_closed or not any(permit in job._guards for job in (self, *self._followers)):
+            return False
+        self._releases = (*self._releases, permit)
+        return True
 
     def _close(self) -> None:
         self._is_closed = True

@@ -1,6 +1,7 @@
 """The supervisor's care for one process: it renews the leases that the process cannot, and cleans up after it."""
 
 import json
+import math
 import os
 import signal
 import threading
@@ -18,6 +19,10 @@ _RENEW_AFTER = 0.5
 _KILL_AFTER = 0.9
 # A killed process runs no more code, but stays in its group until its parent has reaped it.
 _GROUP_WAIT = 1.0
+_SEPARATE = (
+    "process %d is blocked beyond a job's time limit, possibly by a job of another worker. To give workers their own"
+    " processes, name each as a target: python -m queen_client app:reports app:mail"
+)
 
 
 class Keeper:
@@ -30,21 +35,24 @@ class Keeper:
         self._overdue: list[Overdue] = []
         self._thread: threading.Thread | None = None
         self._is_killed = False
+        # While a job is blocked beyond its limit: until when another may be the cause.
+        self._excused_until: float | None = None
 
     def watch(self, pid: int) -> None:
         """Called at each tick while the process lives."""
         self._read_reports()
         now, due = monotonic(), []
-        for entry in _lease_table.read(self.table):
-            if not (route := self._routes.get(entry.worker)):
-                continue
-            age = (now - entry.requested) / route.lease
+        entries = [entry for entry in _lease_table.read(self.table) if entry.worker in self._routes]
+        is_excused = self._is_excused(pid, [entry for entry in entries if entry.has_handler], now)
+        for entry in entries:
+            age = self._age(entry, now)
+            is_overdue = entry.has_handler and now >= entry.limit_at and not is_excused
             if age >= _KILL_AFTER and entry.has_handler and not self._is_killed:
                 self._is_killed = True
-                reason = "its job is over the time limit" if now >= entry.limit_at else "its lease cannot be renewed"
+                reason = "its job is over the time limit" if is_overdue else "its lease cannot be renewed"
                 log.warning("process %d is killed, because it is blocked and %s", pid, reason)
                 kill_group(pid)
-            elif _RENEW_AFTER <= age < 1 and not (entry.has_handler and now >= entry.limit_at):
+            elif _RENEW_AFTER <= age < 1 and not is_overdue:
                 due.append(entry)
         if due and not (self._is_killed or self.is_busy()):
             self._thread = threading.Thread(target=self._renew, args=(due,), daemon=True)
@@ -60,6 +68,23 @@ class Keeper:
 
     def is_busy(self) -> bool:
         return self._thread is not None and self._thread.is_alive()
+
+    def _age(self, entry: _lease_table.Entry, now: float) -> float:
+        return (now - entry.requested) / self._routes[entry.worker].lease
+
+    def _is_excused(self, pid: int, running: list[_lease_table.Entry], now: float) -> bool:
+        """Any running job may hold the interpreter lock, so the last of their limits decides.
+
+        A job without a limit excuses no other, because a runaway job beside it would never end.
+        """
+        late = [entry for entry in running if now >= entry.limit_at]
+        if not late:
+            self._excused_until = None
+        elif self._excused_until is None and any(self._age(entry, now) >= _RENEW_AFTER for entry in late):
+            self._excused_until = max(entry.limit_at for entry in running if entry.limit_at < math.inf)
+            if len({entry.worker for entry in running}) > 1:
+                log.warning(_SEPARATE, pid)
+        return now < (self._excused_until or 0)
 
     def _read_reports(self) -> None:
         with suppress(BlockingIOError):

@@ -6,7 +6,7 @@ sent the request, and compares no times with the broker.
 
 import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from time import monotonic
 from typing import Any
@@ -15,6 +15,7 @@ from ._encoding import encode, route
 from ._errors import Closed, QueenError
 from ._job import Job
 from ._lease_table import Slot
+from ._permits import Permit
 from ._runtime import warn
 from ._transport import Backoff, Progress, Request, Response, Transport
 
@@ -41,6 +42,8 @@ class Claim:
     # What waits until the broker has those acks.
     after_flush: Callable[[], None] | None = None
     is_cancelled: bool = False
+    # The locks to release before the partition continues.
+    releases: Sequence[Permit] = ()
     # A later claim of the same partition, which waits for this one.
     successor: "Claim | None" = None
 

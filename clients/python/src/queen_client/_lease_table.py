@@ -44,15 +44,14 @@ class Slot:
             _TIME.pack_into(self._table.memory, self._at + _REQUESTED_AT, requested)
 
     def started(self, limit_at: float) -> None:
-        if not self._running:
-            self.limit(limit_at)
+        self.limit(limit_at)
         self._count(1)
 
     def ended(self) -> None:
         self._count(-1)
 
     def limit(self, limit_at: float) -> None:
-        """Sets the earliest time limit among the lease's running jobs."""
+        """Sets the latest time limit among the lease's running jobs."""
         _TIME.pack_into(self._table.memory, self._at + _LIMIT_AT, limit_at)
 
     def renewed_outside(self) -> float:

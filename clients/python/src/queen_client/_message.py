@@ -10,13 +10,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from . import _tracing
-from ._encoding import DEFAULT_PARTITION, Encoder, encoding, name
+from ._encoding import DEFAULT_PARTITION, Encoder, count, encoding, name
 from ._errors import Invalid
 
 if TYPE_CHECKING:
     from ._job import Job
 
 _SPREAD_PARTITIONS = 1024
+_KEY_PARTITIONS = 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,12 +137,22 @@ if hasattr(os, "register_at_fork"):
 
 
 def new_message(
-    queue: str, data: object, partition: str, transaction_id: str, headers: Mapping[str, str] | None, spread: bool
+    queue: str,
+    data: object,
+    partition: str,
+    transaction_id: str,
+    headers: Mapping[str, str] | None,
+    spread: bool,
+    *,
+    key: str | None = None,
+    partitions: int | None = None,
 ) -> Message:
     if spread:
         if partition != DEFAULT_PARTITION:
             raise Invalid("give either partition or spread")
-        partition = _spread(transaction_id)
+        partition = _spread(transaction_id, key, partitions)
+    elif key is not None or partitions is not None:
+        raise Invalid('key and partitions need spread=True: for jobs in order, use partition="KEY/NAME"')
     return Message(queue, data, partition, dict(headers) if headers else {})
 
 
@@ -149,9 +160,14 @@ def chosen_id(transaction_id: str | None) -> str:
     return new_id() if transaction_id is None else name("transaction_id", transaction_id)
 
 
-def _spread(transaction_id: str) -> str:
+def _spread(transaction_id: str, key: str | None = None, partitions: int | None = None) -> str:
     """FNV-1a, as in the other libraries, so that every push of an ID reaches the partition that deduplicates it."""
+    if key is not None and "/" in name("key", key):
+        raise Invalid(f'invalid key {key!r}: it cannot contain "/", which ends a key')
+    if partitions is None:
+        partitions = _SPREAD_PARTITIONS if key is None else _KEY_PARTITIONS
     state = 0x811C9DC5
     for byte in transaction_id.encode(errors="replace"):
         state = (state ^ byte) * 0x01000193 & 0xFFFFFFFF
-    return f"spread-{(state ^ state >> 16) % _SPREAD_PARTITIONS}"
+    number = (state ^ state >> 16) % count("partitions", partitions)
+    return f"spread-{number}" if key is None else f"{key}/spread-{number}"

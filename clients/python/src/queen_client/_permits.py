@@ -4,12 +4,15 @@ from collections import deque
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 from time import monotonic
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ._encoding import encode, present, route
 from ._errors import Closed, QueenError
 from ._runtime import Runtime, Signal, warn
 from ._transport import Backoff, Request, Response, Transport
+
+if TYPE_CHECKING:
+    from ._job import Job
 
 # Fractions of the TTL.
 _RENEW_AFTER = 1 / 3
@@ -31,6 +34,8 @@ class Permit:
         self.name = name
         self.grant = granted.value
         self.is_kept = False
+        # The job whose cancellation ends the renewals.
+        self.job: Job | None = None
         self._owner = owner
         self._ttl = ttl
         self._confirmed_at = granted.sent_at
@@ -43,10 +48,15 @@ class Permit:
     def is_lost(self) -> bool:
         if self._is_released:
             return self._is_lost
+        self._is_lost |= self.job is not None and self.job._is_cancelled
         is_late = monotonic() >= self._lost_at()
         # A holder that renews the lock itself may still do so in time.
         self._is_lost |= is_late and self.is_kept
         return self._is_lost or is_late
+
+    def abandon(self) -> None:
+        """Ends the renewals, so that the lock expires."""
+        self._is_lost = True
 
     def keep(self, transport: Transport) -> None:
         def ended(error: BaseException | None) -> None:
@@ -69,12 +79,18 @@ class Permit:
                 self._is_lost = True
             return bool(response.value["renewed"])
 
-    async def release(self, transport: Transport) -> None:
+    async def release(self, transport: Transport, deadline: float | None = None) -> None:
         self._is_lost, self._is_released = self.is_lost(), True
         if self._wakeup:
             self._wakeup.set()
         async with self.turn(transport.runtime):
-            await operate(transport, self._fields("release"))
+            await operate(transport, self._fields("release"), self._ttl if deadline else None, deadline)
+
+    async def release_after_job(self, transport: Transport) -> None:
+        try:
+            await self.release(transport, monotonic() + min(self._ttl, transport.deadline))
+        except QueenError as error:
+            warn(transport.runtime, "cannot release the lock %r, so it is held until its TTL: %s", self.name, error)
 
     @asynccontextmanager
     async def turn(self, runtime: Runtime) -> AsyncIterator[None]:

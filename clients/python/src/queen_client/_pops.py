@@ -26,6 +26,8 @@ class Pops:
     def __init__(self, settings: WorkerSettings, hooks: Hooks) -> None:
         self._settings = settings
         self._hooks = hooks
+        # A message then starts only after the ack of the one before it (rule W22).
+        self._is_stepwise = not (settings.is_batch or settings.pipeline_acks)
         routes = {"pop": ["pop", "queue"], **{kind: [*kind.split("/"), "pop"] for kind in _WRITES}}
         self._paths = {kind: with_query(route(*it, settings.queue), settings.query()) for kind, it in routes.items()}
 
@@ -42,6 +44,8 @@ class Pops:
             job._hooks = self._hooks
             job._group = self._settings.group
             job._partition_id = message["partitionId"]
+            if self._is_stepwise and job._partition_id in partitions:
+                job.attempt = 1
             partitions.setdefault(job._partition_id, deque()).append(job)
         lease_id = body["leaseId"] if partitions else ""
         return Popped(lease_id, bool(body.get("filtered")), bool(body.get("suspect")), partitions)

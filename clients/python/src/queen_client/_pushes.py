@@ -63,7 +63,7 @@ class Push:
 
     __slots__ = (
         *("key", "body", "transaction_id", "is_id_generated", "result", "is_submitted"),
-        *("deadline", "is_uncertain", "progress", "waiter"),
+        *("deadline", "is_uncertain", "progress", "waiter", "__weakref__"),
     )
 
     def __init__(self, hooks: Hooks, message: Message, transaction_id: str, is_id_generated: bool) -> None:
@@ -179,10 +179,22 @@ class Pushes:
             reply.is_cancelled = reply.outcome is None
             self._without_room.pop(push, None)
             self._decline(reply)
-            self._dispatch()
+            self.discard(push)
         if isinstance(reply.outcome, BaseException):
             raise reply.outcome
         return reply.outcome
+
+    def discard(self, push: Push) -> None:
+        """Frees the room of a push if it is withdrawn and in no request."""
+        if push.progress and push.result.cancelled():
+            self._transport.check_soon(push.progress)
+        elif push.is_withdrawn() and (pushes := self._buffered.get(push.key)) and push in pushes:
+            pushes.remove(push)
+            self._finish(push, None)
+            if not pushes:
+                del self._buffered[push.key]
+                self._ready.pop(push.key, None)
+        self._dispatch()
 
     async def flush(self) -> None:
         wakeup = self._runtime.signal()

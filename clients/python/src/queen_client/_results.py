@@ -6,7 +6,7 @@ from time import monotonic
 from typing import Any
 
 from ._encoding import encode, route
-from ._errors import Forbidden, JobFailed, NoResult, QueenError, Unavailable
+from ._errors import Forbidden, Invalid, JobFailed, NoResult, QueenError, Unavailable
 from ._runtime import Signal, Work
 from ._transport import Progress, Request, Transport
 
@@ -46,6 +46,8 @@ class Results:
         self._pause = _PAUSE_MIN
 
     async def wait(self, key: str, place: dict[str, object] | None, timeout: float) -> Any:
+        # Text that cannot be encoded must not reach the shared request.
+        encode([key, place])
         ask_at, end = monotonic() + (_OUTCOME_AFTER if timeout > _OUTCOME_INTERVAL else 0), monotonic() + timeout
         waiter = _Waiter(key, self._transport.runtime.signal(), place, ask_at)
         self._waiters[waiter] = None
@@ -95,7 +97,7 @@ class Results:
         request = Request("POST", route("outcomes"), body, parse, is_repeatable=False)
         try:
             failures = (await self._transport.send(request, progress=Progress(lambda: bool(self._waiters)))).value
-        except Forbidden:
+        except (Forbidden, Invalid):
             if len(due) == 1:
                 due[0].place = None
             else:
@@ -119,7 +121,7 @@ class Results:
         except Unavailable:
             return
         except QueenError as error:
-            if isinstance(error, Forbidden) and len(waiters) > 1:
+            if isinstance(error, Forbidden | Invalid) and len(waiters) > 1:
                 return await _in_halves(self._read_some, waiters)
             outcomes = [type(error)(str(error), status=error.status, code=error.code) for _ in waiters]
         for waiter, outcome in zip(waiters, outcomes, strict=True):
@@ -130,7 +132,7 @@ class Results:
 
 
 async def _in_halves(send: Callable[[list[_Waiter]], Work], waiters: list[_Waiter]) -> None:
-    """A 403 can concern any one caller of a shared request."""
+    """A refusal can concern any one caller of a shared request."""
     await send(waiters[: len(waiters) // 2])
     await send(waiters[len(waiters) // 2 :])
 

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import time
 from contextlib import suppress
+from typing import NamedTuple
 
 from . import _runner_child
 from ._keeper import Keeper, kill_group
@@ -24,67 +25,78 @@ def main() -> int:
         description="Runs workers until SIGTERM or SIGINT, which lets their jobs finish. A second signal kills them.",
     )
     parser.add_argument(
-        "target", metavar="MODULE:NAME", help="a worker, a list of them, or a function that returns one"
+        "targets",
+        nargs="+",
+        metavar="MODULE:NAME",
+        help="a worker, a list of them, or a function that returns one; each target has its own processes",
     )
-    parser.add_argument("--processes", type=int, default=1, metavar="N", help="number of processes (default: 1)")
+    parser.add_argument("--processes", type=int, default=1, metavar="N", help="processes for each target (default: 1)")
     parser.add_argument("--descriptors", type=int, nargs=3, help=argparse.SUPPRESS)
-    arguments = parser.parse_args()
-    module, _, name = arguments.target.partition(":")
-    if not (module and name):
-        parser.error(f"invalid target {arguments.target!r}: expected one such as app:worker")
+    arguments = parser.parse_intermixed_args()
+    for target in arguments.targets:
+        module, _, name = target.partition(":")
+        if not (module and name):
+            parser.error(f"invalid target {target!r}: expected one such as app:worker")
     if not 1 <= arguments.processes <= 1024:
         parser.error("--processes must be from 1 to 1024")
     if arguments.descriptors:
         return _runner_child.run(module, name, *arguments.descriptors)
     logging.basicConfig(level=logging.INFO, format=_runner_child.LOG_FORMAT)
-    return _Supervisor(arguments.target).run(arguments.processes)
+    return _Supervisor().run(arguments.targets * arguments.processes)
+
+
+class _Child(NamedTuple):
+    process: subprocess.Popen[bytes]
+    target: str
+    started: float
+    keeper: Keeper
 
 
 class _Supervisor:
-    def __init__(self, target: str) -> None:
-        self._target = target
+    def __init__(self) -> None:
         # The children stop when the pipe closes, also if this process is killed.
         self._lifeline, self._holder = os.pipe()
-        self._children: dict[int, tuple[subprocess.Popen[bytes], float, Keeper]] = {}
+        self._children: dict[int, _Child] = {}
         # The keepers of processes that have ended.
         self._finishing: list[Keeper] = []
-        self._starts: list[float] = []
+        # The time and the target of each process that is to be started.
+        self._starts: list[tuple[float, str]] = []
         self._signals: list[int] = []
         self._is_stopping = False
         self._status = 0
 
-    def run(self, processes: int) -> int:
+    def run(self, targets: list[str]) -> int:
         # Process 1 receives only the signals that it handles.
         for number in signal.SIGTERM, signal.SIGINT:
             signal.signal(number, lambda number, _: self._signals.append(number))
-        self._starts = [0.0] * processes
+        self._starts = [(0.0, target) for target in targets]
         while self._children or self._finishing or (self._starts and not self._is_stopping):
             if self._signals:
                 self._stop()
             if len(self._signals) > 1:
                 self._status = 128 + self._signals[-1]
-                for child in self._children:
-                    kill_group(child)
+                for pid in self._children:
+                    kill_group(pid)
                 self._finishing.clear()
             self._reap()
-            for pid, (_, _, keeper) in self._children.items():
-                keeper.watch(pid)
+            for pid, child in self._children.items():
+                child.keeper.watch(pid)
             self._finishing = [keeper for keeper in self._finishing if keeper.is_busy()]
-            while self._starts and min(self._starts) <= time.monotonic() and not self._is_stopping:
-                self._starts.remove(min(self._starts))
-                self._start()
+            while self._starts and (first := min(self._starts))[0] <= time.monotonic() and not self._is_stopping:
+                self._starts.remove(first)
+                self._start(first[1])
             time.sleep(_TICK)
         return self._status
 
-    def _start(self) -> None:
+    def _start(self, target: str) -> None:
         keeper = Keeper()
         passed = [self._lifeline, keeper.table, keeper.reporter]
-        command = [sys.executable, "-m", "queen_client", self._target, "--descriptors", *map(str, passed)]
+        command = [sys.executable, "-m", "queen_client", target, "--descriptors", *map(str, passed)]
         # In a session of its own, so that Ctrl-C does not interrupt the programs that its jobs have started.
         child = subprocess.Popen(command, pass_fds=passed, start_new_session=True)
         os.close(keeper.reporter)
-        self._children[child.pid] = child, time.monotonic(), keeper
-        log.info("started process %d", child.pid)
+        self._children[child.pid] = _Child(child, target, time.monotonic(), keeper)
+        log.info("started process %d for %s", child.pid, target)
 
     def _stop(self) -> None:
         if not self._is_stopping:
@@ -97,17 +109,17 @@ class _Supervisor:
         with suppress(ChildProcessError):
             while (ended := os.waitpid(-1, os.WNOHANG))[0]:
                 if ended[0] in self._children:
-                    child, started, keeper = self._children.pop(ended[0])
-                    child.returncode = os.waitstatus_to_exitcode(ended[1])
-                    keeper.finish(child.pid, child.returncode not in _runner_child.EXIT_CODES)
-                    self._finishing.append(keeper)
-                    self._ended(child.pid, child.returncode, started)
+                    self._ended(self._children.pop(ended[0]), os.waitstatus_to_exitcode(ended[1]))
 
-    def _ended(self, pid: int, code: int, started: float) -> None:
+    def _ended(self, child: _Child, code: int) -> None:
+        pid = child.process.pid
+        child.process.returncode = code
+        child.keeper.finish(pid, code not in _runner_child.EXIT_CODES)
+        self._finishing.append(child.keeper)
         if code == _runner_child.FAILED:
             self._status = 1
             self._stop()
         elif code != _runner_child.STOPPED and not self._is_stopping:
             how = f"signal {-code}" if code < 0 else f"exit code {code}"
             log.warning("process %d has ended with %s, and is replaced", pid, how)
-            self._starts.append(started + _RESTART_INTERVAL)
+            self._starts.append((child.started + _RESTART_INTERVAL, child.target))

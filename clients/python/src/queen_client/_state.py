@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Self
 from . import _permits, _transaction
 from ._encoding import DEFAULT_PARTITION, Query, count, encode, name, present, route, seconds, with_query
 from ._errors import Conflict, NotFound, QueenError
+from ._job import RUNNING
 from ._message import new_id
 from ._transaction import Transaction
 from ._transport import Request, Response, Transport
@@ -140,8 +141,10 @@ class AsyncLock(_Api):
         return await self._permit.renew(self._transport)
 
     async def release(self) -> None:
-        """Releases the lock, if it is still held."""
-        await self._permit.release(self._transport)
+        """Releases the lock, if it is still held. If it guards the caller's job, that ends first."""
+        job = RUNNING.get()
+        if not (job and job._defer_release(self._permit)):
+            await self._permit.release(self._transport)
 
     async def __aenter__(self) -> Self:
         return self
@@ -162,19 +165,24 @@ class AsyncLocks(_Api):
         """Takes a lock for `ttl` seconds. Returns None if it still has `limit` holders after `wait` seconds.
 
         With `renew`, it is renewed until it is released. Leaving its `with` block raises `Conflict` if it was lost.
+        In a handler, it also counts as lost when the job is cancelled.
         """
         # With the same owner, a repetition gets the permit of the first attempt.
         owner = new_id()
         fields = {"name": name, "owner": owner, "ttlSeconds": count("ttl", ttl), "limit": count("limit", limit)}
         end = monotonic() + seconds("wait", wait, allow_zero=True)
+        job = None if (running := RUNNING.get()) is None or running._is_closed else running
         while True:
             response = await _permits.operate(self._transport, {"op": "acquire", **fields})
             if response.value["acquired"]:
                 permit = _permits.Permit(name, owner, ttl, response)
                 if renew:
+                    permit.job = job
                     permit.keep(self._transport)
                 return AsyncLock(self._cores, permit)
-            if monotonic() >= end:
+            # The job would wait for its own end.
+            is_own = job is not None and sum(it.name == name for it in set(job._releases)) >= limit
+            if is_own or monotonic() >= end:
                 return None
             await self._transport.runtime.sleep(min(random.uniform(0.05, 0.25), end - monotonic()))
 

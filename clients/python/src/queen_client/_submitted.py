@@ -4,15 +4,16 @@ from collections.abc import Callable
 from concurrent.futures import Future
 
 from ._blocking import BlockingRuntime
-from ._pushes import Push, Pushed
+from ._pushes import Push, Pushed, Pushes
 
 
 class Submitted(Future[Pushed]):
     """It changes only under the runtime's lock, and its callbacks run after that has been released."""
 
-    def __init__(self, runtime: BlockingRuntime, push: Push) -> None:
+    def __init__(self, runtime: BlockingRuntime, pushes: Pushes, push: Push) -> None:
         super().__init__()
         self._runtime = runtime
+        self._pushes = pushes
         self._push: Push | None = push
 
     def cancel(self) -> bool:
@@ -25,9 +26,10 @@ class Submitted(Future[Pushed]):
 
     def withdraw(self) -> bool:
         if self._push and not self.done() and not self._push.may_be_stored():
-            self._push = None
+            push, self._push = self._push, None
             super().cancel()
             self.set_running_or_notify_cancel()
+            self._pushes.discard(push)
         return self.cancelled()
 
     def set_result(self, result: Pushed) -> None:

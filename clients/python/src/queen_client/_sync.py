@@ -25,12 +25,13 @@ from ._sync_worker import Worker
 from ._transaction import Transaction, with_hooks
 
 A = TypeVar("A")
+A_co = TypeVar("A_co", covariant=True)
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class _Blocking(Generic[A]):
-    def __init__(self, cores: Processes, inner: A) -> None:
+class _Blocking(Generic[A_co]):
+    def __init__(self, cores: Processes, inner: A_co) -> None:
         self._cores = cores
         self._inner = inner
 
@@ -110,6 +111,7 @@ class Locks(_Blocking[AsyncLocks]):
         """Takes a lock for `ttl` seconds. Returns None if it still has `limit` holders after `wait` seconds.
 
         With `renew`, it is renewed until it is released. Leaving its `with` block raises `Conflict` if it was lost.
+        In a handler, it also counts as lost when the job is cancelled.
         """
         lock = self._cores.run(self._inner.acquire(name, ttl=ttl, wait=wait, limit=limit, renew=renew))
         return None if lock is None else Lock(self._cores, lock)
@@ -145,6 +147,12 @@ class Client(_Blocking[Calls]):
     cancel = _blocking(Calls.cancel)
     commit = _blocking(Calls.commit)
     configure = _blocking(Calls.configure)
+    limit_key = _blocking(Calls.limit_key)
+    unlimit_key = _blocking(Calls.unlimit_key)
+    pause_key = _blocking(Calls.pause_key)
+    resume_key = _blocking(Calls.resume_key)
+    purge_key = _blocking(Calls.purge_key)
+    key_backlog = _blocking(Calls.key_backlog)
     request = _blocking(Calls.request)
 
     def push(
@@ -156,13 +164,16 @@ class Client(_Blocking[Calls]):
         transaction_id: str | None = None,
         headers: Mapping[str, str] | None = None,
         spread: bool = False,
+        key: str | None = None,
+        partitions: int | None = None,
     ) -> Pushed:
         """Stores a message, and returns when it is durable. Concurrent calls share requests and keep their order.
 
         With `spread`, the client chooses one of many partitions, for a job that needs no order.
+        With a `key` too, they are that customer's: 64, unless `partitions` says otherwise.
         """
         hooks, chosen = self._settings.hooks, chosen_id(transaction_id)
-        message = new_message(queue, data, partition, chosen, headers, spread)
+        message = new_message(queue, data, partition, chosen, headers, spread, key=key, partitions=partitions)
         with hooks.sending(message, chosen):
             push, core = Push(hooks, message, chosen, transaction_id is None), self._cores.available()
             return core.runtime.run(core.pushes.push_in_this_thread(push))
@@ -176,17 +187,19 @@ class Client(_Blocking[Calls]):
         transaction_id: str | None = None,
         headers: Mapping[str, str] | None = None,
         spread: bool = False,
+        key: str | None = None,
+        partitions: int | None = None,
     ) -> Future[Pushed]:
         """Like `push`, but waits only for room in the buffer. The future has the result, and a failure is logged.
 
         The process does not exit before the push has its result.
         """
         hooks, chosen = self._settings.hooks, chosen_id(transaction_id)
-        message = new_message(queue, data, partition, chosen, headers, spread)
+        message = new_message(queue, data, partition, chosen, headers, spread, key=key, partitions=partitions)
         with hooks.pushing(message):
             push, core = Push(hooks, message, chosen, transaction_id is None), self._cores.available()
             push.is_submitted = True
-            result = Submitted(core.runtime, push)
+            result = Submitted(core.runtime, core.pushes, push)
             core.runtime.run(core.pushes.add(push, result, result.withdraw))
             return result
 

@@ -35,6 +35,8 @@ class Transaction:
     _hooks = NO_HOOKS
     # Only a job is ever closed.
     _is_closed = False
+    # Every lock that guards it.
+    _guards: Sequence[Permit] = ()
 
     def __init__(self) -> None:
         self._operations: list[bytes] = []
@@ -52,10 +54,12 @@ class Transaction:
         transaction_id: str | None = None,
         headers: Mapping[str, str] | None = None,
         spread: bool = False,
+        key: str | None = None,
+        partitions: int | None = None,
     ) -> None:
         """Adds a message. If the partition already has its `transaction_id`, the transaction is rolled back."""
         chosen = chosen_id(transaction_id)
-        message = new_message(queue, data, partition, chosen, headers, spread)
+        message = new_message(queue, data, partition, chosen, headers, spread, key=key, partitions=partitions)
         with self._hooks.pushing(message):
             item = message.fields() | present(transactionId=transaction_id)
             self._add(self._operations, b'{"type":"push","items":[%s]}' % self._hooks.encode_message(item))
@@ -71,6 +75,8 @@ class Transaction:
         partition: str = DEFAULT_PARTITION,
         headers: Mapping[str, str] | None = None,
         spread: bool = False,
+        key: str | None = None,
+        partitions: int | None = None,
         transaction_id: str | None = None,
     ) -> TimerKey:
         """Adds a message that is pushed after `delay` seconds or `at` a time. Returns the key of its timer.
@@ -82,13 +88,13 @@ class Transaction:
         generated = new_id()
         chosen = generated if transaction_id is None else name("transaction_id", transaction_id)
         spread_by = chosen if debounce is None else name("debounce", debounce)
-        message = new_message(queue, data, partition, spread_by, headers, spread)
+        message = new_message(queue, data, partition, spread_by, headers, spread, key=key, partitions=partitions)
         # A token that is limited to some partitions needs a key of this form, without a further slash.
         own = generated if debounce is None else "debounce:" + debounce.replace("%", "%25").replace("/", "%2F")
-        key = TimerKey(f"{message.partition}/{own}")
-        key.transaction_id = chosen
-        self._schedule(key, message, _due(delay, at) | {"txn": chosen})
-        return key
+        timer = TimerKey(f"{message.partition}/{own}")
+        timer.transaction_id = chosen
+        self._schedule(timer, message, _due(delay, at) | {"txn": chosen})
+        return timer
 
     def put(self, namespace: str, key: str, value: object, *, ttl: int | None, expect: int | None = None) -> None:
         """Sets a key for `ttl` seconds, or forever if that is None.
@@ -112,6 +118,8 @@ class Transaction:
             self._add(self._permits, permit)
         else:
             self._add(self._kv, encode(lock.guard))
+        if isinstance(permit, Permit):
+            self._guards = (*self._guards, permit)
 
     def schedule(
         self,

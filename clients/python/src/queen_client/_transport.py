@@ -84,6 +84,8 @@ class Progress:
     is_uncertain: bool = False
     # The connection of the running attempt.
     connection: Connection | None = None
+    # The node of the latest attempt.
+    node: "_Node | None" = None
 
 
 @dataclass(slots=True)
@@ -141,16 +143,20 @@ class Transport:
 
     async def require_idempotency(self) -> None:
         """Refuses a broker that would ignore an idempotency key, and so commit a repeated transaction twice."""
-        if self._has_idempotency:
-            return
+        if not self._has_idempotency:
+            await self.require_version(_IDEMPOTENCY_VERSION, "kinds")
+            self._has_idempotency = True
+
+    async def require_version(self, needed: int, source: str = "clusterVersion") -> None:
+        """`source` is a field of /health. "kinds" is the node's own version."""
         try:
-            version = await self.call(Request("GET", "/health", None, lambda body: int(body["raft"]["kinds"])))
+            version = await self.call(Request("GET", "/health", None, lambda body: int(body["raft"][source])))
         except QueenError as error:
             error.may_have_taken_effect = False
             raise
-        if version < _IDEMPOTENCY_VERSION:
-            raise Invalid("this write needs cluster version 8: upgrade every node first", code="cluster_version")
-        self._has_idempotency = True
+        if version < needed:
+            message = f"this write needs cluster version {needed}: upgrade every node first"
+            raise Invalid(message, code="cluster_version")
 
     async def send(
         self,
@@ -167,14 +173,17 @@ class Transport:
         untried = len(self._nodes)
         while node := await self._next_node(deadline, backoff, progress):
             sent_at = monotonic()
+            progress.node = node
+            left = deadline - sent_at
             # A node that hangs leaves time for the others.
-            share = (deadline - sent_at) / untried if untried > 1 else max(deadline - sent_at, _ATTEMPT_MIN)
+            share = max(left / untried, min(left, _ATTEMPT_MIN)) if untried > 1 else max(left, _ATTEMPT_MIN)
             try:
                 value = await self._attempt(node, request, min(request.timeout or self.timeout, share), progress)
             except Unavailable as error:
                 last, is_token_new, untried = error, False, untried - 1
                 is_uncertain = progress.is_uncertain = is_uncertain or error.may_have_taken_effect
-                if not progress.is_wanted():
+                # The node is at fault for these, also if the caller has given up meanwhile.
+                if not (progress.is_wanted() or isinstance(error.__cause__, TimeoutError | ConnectError)):
                     break
                 self._note_failure(node, error, backoff)
                 if is_uncertain and not request.is_repeatable:
@@ -185,6 +194,11 @@ class Transport:
                     error.may_have_taken_effect = is_uncertain
                     raise
                 last, is_token_new = error, True
+            except BaseException as error:
+                # The caller's own timeout, of asyncio or gevent, looks like any other cancellation.
+                if not (isinstance(error, GeneratorExit | KeyboardInterrupt | SystemExit) or request.is_poll):
+                    self.check_soon(progress)
+                raise
             else:
                 backoff.failures = 0
                 return Response(value, sent_at, is_uncertain)
@@ -250,6 +264,18 @@ class Transport:
         if request.is_poll:
             self.can_end_polls = bool(response.values(b"queen-can-end-polls"))
         return value
+
+    def check_soon(self, progress: Progress) -> None:
+        """After a caller has given up on a request: leaves its node if that does not serve."""
+
+        async def check(node: _Node) -> None:
+            if await self._status(node) is None and not self._is_closed:
+                self._note_failure(node, Unavailable(f"{node.endpoint.url} fails its health check"), Backoff())
+                if progress.node is node and progress.connection:
+                    progress.connection.abort()
+
+        if progress.node and len(self._nodes) > 1 and not (self._searches.running or self._is_closed):
+            self._searches.spawn(check(progress.node))
 
     async def _find_leader(self, first: int) -> None:
         """Moves to the next URL that leads the same cluster, unless a failure has moved the client meanwhile."""

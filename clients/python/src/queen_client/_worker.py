@@ -11,7 +11,7 @@ from ._acks import Ack, Acks
 from ._core import Core
 from ._errors import Conflict, Forbidden, Full, Invalid, NotFound, QueenError, Unavailable
 from ._handover import Overdue
-from ._job import DeadLetter, Job, Retry, SplitBatch, TimeLimitExceeded, WaitForRoom
+from ._job import RUNNING, DeadLetter, Job, Retry, SplitBatch, TimeLimitExceeded, WaitForRoom
 from ._lease import Claim, Lease
 from ._options import WorkerSettings
 from ._poll import Poll
@@ -98,6 +98,8 @@ class Consumer:
             self._abandon_poll()
             for lease in self.leases:
                 lease.end()
+                for permit in (permit for claim in lease.claims for permit in claim.releases):
+                    permit.abandon()
             self._tasks.close()
             self._poller.close()
         if error_to_raise := cancellation or self._error:
@@ -195,7 +197,7 @@ class Consumer:
         """Hung jobs keep their leases, so that their next delivery does not run beside them."""
         for lease in self.leases:
             if lease.slot and (began := [claim.began for claim in lease.claims if claim.running]):
-                lease.slot.limit(min(began) + limit)
+                lease.slot.limit(max(began) + limit)
         if hung and not self.is_stopping():
             warn(self._runtime, "the handler of %r ignores its time limit, so the process ends", hung[0].running)
         if hung:
@@ -270,7 +272,9 @@ class Consumer:
                 self._advance(claim)
 
     def _advance(self, claim: Claim) -> None:
-        if claim is self._suspect and not self._is_suspect_started:
+        if claim.releases:
+            self._release_locks(claim, lambda: self._advance(claim))
+        elif claim is self._suspect and not self._is_suspect_started:
             self._is_suspect_waiting = True
             self._wakeup.set()
         elif claim.jobs and not (claim.is_cancelled or self.is_stopping()):
@@ -304,6 +308,7 @@ class Consumer:
         claim.began, claim.interrupt = monotonic(), self._runtime.interrupter()
         if claim.lease.slot:
             claim.lease.slot.started(claim.began + (self._settings.time_limit or math.inf))
+        RUNNING.set(job)
         outcome = await self._invoke(job)
         if claim.lease.slot:
             claim.lease.slot.ended()
@@ -329,6 +334,7 @@ class Consumer:
     def _handled(self, claim: Claim, outcome: BaseException | None) -> None:
         job, claim.running, claim.interrupt = claim.jobs[0], None, None
         job._close()
+        claim.releases = job._releases
         # The thread that renews for a blocked event loop may have found the partition lost.
         claim.lease.cancel_withdrawn()
         is_withdrawn = claim.lease.is_withdrawn(job)
@@ -357,6 +363,10 @@ class Consumer:
         self._after_flush(claim, lambda: self._acks.settle(claim, None, drops_writes=True))
 
     def _settle(self, claim: Claim, outcome: BaseException | None) -> None:
+        if claim.releases and outcome is not None:
+            # The next attempt may need them at once, in any worker.
+            self._release_locks(claim, lambda: self._settle(claim, outcome))
+            return
         job = claim.jobs[0]
         if outcome is not None and job._followers and not isinstance(outcome, Retry):
             warn(self._runtime, "the batch from %r failed, and is tried one message at a time", job, error=outcome)
@@ -463,7 +473,23 @@ class Consumer:
                 self._advance(claim)
             self._offer_slots()
 
+    def _release_locks(self, claim: Claim, then: Callable[[], None]) -> None:
+        async def release() -> None:
+            for permit in claim.releases:
+                await permit.release_after_job(self._core.transport)
+            claim.releases = ()
+            claim.is_acking = False
+            then()
+            self._offer_slots()
+
+        # The lease may no longer cover the partition.
+        claim.is_acking = True
+        self._tasks.spawn(release())
+
     def _finish(self, claim: Claim) -> None:
+        if claim.releases:
+            self._release_locks(claim, lambda: self._finish(claim))
+            return
         if claim.unacked or claim.is_flushing:
             self._after_flush(claim, lambda: self._finish(claim))
             return

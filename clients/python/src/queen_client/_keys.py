@@ -1,0 +1,138 @@
+"""Limits, pauses, purges and the backlog of one customer's key (rule K1)."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, TypedDict, Unpack
+
+from ._encoding import encode, name, present, route, with_query
+from ._errors import Invalid
+from ._message import new_id
+from ._state import _Api
+from ._transport import Request
+
+# An earlier node ignores `key`, and would pause the whole queue.
+_KEYS_VERSION = 10
+_LIMITS = {
+    "rate_per_second": "ratePerSecond",
+    "burst": "burst",
+    "max_in_flight": "maxInFlight",
+    "max_backlog": "maxBacklog",
+    "priority": "priority",
+    "weight": "weight",
+}
+
+
+class KeyLimits(TypedDict, total=False):
+    """The limits of one key. An omitted field keeps its value, and None removes it."""
+
+    rate_per_second: float | None
+    """Delivered messages per second."""
+    burst: int | None
+    """Messages that may be delivered at once after an idle period."""
+    max_in_flight: int | None
+    """Leased partitions."""
+    max_backlog: int | None
+    """Unconsumed messages beyond which pushes are refused."""
+    priority: int | None
+    """A higher one goes first."""
+    weight: int | None
+    """The key's share among those of its priority."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyBacklog:
+    """A key's unconsumed messages, and why its most urgent partition waits."""
+
+    backlog: int = 0
+    in_flight: int = 0
+    partitions: int = 0
+    held_partitions: int = 0
+    oldest_wait_seconds: int = 0
+    paused: bool = False
+    needs_attention: bool = False
+    reason: str | None = None
+    explanation: str | None = None
+    rate_per_second: float | None = None
+    max_in_flight: int | None = None
+    max_backlog: int | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Purged:
+    """The counts of a purge. `pending` of the `messages` were not consumed yet."""
+
+    partitions: int
+    messages: int
+    pending: int
+    bytes: int
+
+
+class KeyCalls(_Api):
+    async def limit_key(self, queue: str, key: str, *, group: str | None = None, **limits: Unpack[KeyLimits]) -> None:
+        """Changes the given limits of a key. The queue's limits need a separator."""
+        if not limits or limits.keys() - _LIMITS.keys():
+            raise Invalid(f"invalid limits {limits!r}: give one or more of {', '.join(_LIMITS)}")
+        await self._change_limits(queue, key, group, {_LIMITS[field]: value for field, value in limits.items()})
+
+    async def unlimit_key(self, queue: str, key: str, *, group: str | None = None) -> None:
+        """Removes a key's own limits. Those for every key then apply to it."""
+        await self._change_limits(queue, key, group, None)
+
+    async def pause_key(self, queue: str, key: str, *, group: str | None = None) -> None:
+        """Stops the deliveries of a key, to one group or to all. Pushes and running jobs continue."""
+        await self._switch("pause", _scope(queue, key, group))
+
+    async def resume_key(self, queue: str, key: str, *, group: str | None = None) -> None:
+        """Ends the pause that has the same arguments."""
+        await self._switch("resume", _scope(queue, key, group))
+
+    async def purge_key(self, queue: str, key: str) -> Purged:
+        """Removes a key's messages, but not its timers and dead letters."""
+        body = encode(_scope(queue, key, None) | {"idempotencyKey": new_id()})
+        await self._transport.require_version(_KEYS_VERSION)
+        return await self._transport.call(Request("POST", route("purge"), body, _purged))
+
+    async def key_backlog(self, queue: str, key: str, *, group: str | None = None) -> KeyBacklog:
+        """Reads a key's backlog in one group, or else in the slowest."""
+        path = with_query(route("resources", "keys"), _scope(queue, key, group))
+        return await self._transport.call(Request("GET", path, None, _backlog))
+
+    async def _change_limits(
+        self, queue: str, key: str, group: str | None, limits: Mapping[str, object] | None
+    ) -> None:
+        query = {"consumerGroup": _scope(queue, key, group).get("consumerGroup")}
+        path = with_query(route("limits", queue), query)
+        await self._transport.call(Request("PATCH", path, encode({"keys": {key: limits}}), dict))
+
+    async def _switch(self, action: str, scope: dict[str, str]) -> None:
+        await self._transport.require_version(_KEYS_VERSION)
+        await self._transport.call(Request("POST", route(action), encode(scope), lambda body: body["paused"]))
+
+
+def _scope(queue: str, key: str, group: str | None) -> dict[str, str]:
+    group = None if group is None else name("group", group)
+    return present(queue=name("queue", queue), key=name("key", key), consumerGroup=group)
+
+
+def _purged(body: Any) -> Purged:
+    return Purged(**{field: body[field] for field in ("partitions", "messages", "pending", "bytes")})
+
+
+def _backlog(body: Any) -> KeyBacklog:
+    if not body["keys"]:
+        return KeyBacklog()
+    row = body["keys"][0]
+    return KeyBacklog(
+        backlog=row["backlog"],
+        in_flight=row["inFlight"],
+        partitions=row["partitions"],
+        held_partitions=row["heldPartitions"],
+        oldest_wait_seconds=row["oldestWaitSeconds"],
+        paused=row["paused"],
+        needs_attention=row["needsAttention"],
+        reason=row["reason"],
+        explanation=row["explanation"],
+        rate_per_second=row["ratePerSecond"],
+        max_in_flight=row["maxInFlight"],
+        max_backlog=row["maxBacklog"],
+    )
