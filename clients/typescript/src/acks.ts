@@ -3,8 +3,8 @@
 import type { Plan } from "./consumer.js";
 import { describe, InvalidError, NotFoundError, type QueenError, refusal, rejection, UnauthorizedError, UnavailableError } from "./errors.js";
 import type { Outcome } from "./handler.js";
-import type { Message, Writes } from "./job.js";
-import { keyWrite, merged } from "./kv.js";
+import type { Message } from "./job.js";
+import { keyWrite } from "./kv.js";
 import type { Lane } from "./lease.js";
 import { Lock } from "./locks.js";
 import { requestsMax } from "./producer.js";
@@ -12,6 +12,7 @@ import { resultKey, RESULTS } from "./results.js";
 import { coalesced, now } from "./time.js";
 import { commit, isTransactionResult, type TransactionResult } from "./transaction.js";
 import { type Call, isObject, listOf, type Transport } from "./transport.js";
+import { encodeWrites, type Writes } from "./writes.js";
 
 export const POP_PARTITIONS_MAX = 64;
 const TRANSACTIONS_MAX = 256;
@@ -145,13 +146,10 @@ export class Acks {
   }
 
   /** The lease makes a repetition harmless. An idempotency key would also make the leader keep each outcome for an hour. */
-  commit(ack: Ack, { pushes, keys, timers, guards }: Writes): void {
-    const operations = [JSON.stringify({ type: "ack", ...this.#fields(ack), consumerGroup: this.#group })];
-    if (pushes.length > 0) operations.push(`{"type":"push","items":[${pushes.join(",")}]}`);
-    const bodyWith = (conditions: string[]) => {
-      const lists = `"operations":[${operations.join(",")}],"kv":[${[...conditions, ...merged(keys)].join(",")}]`;
-      return timers ? `{${lists},"timers":[${[...timers.values()].join(",")}]}` : `{${lists}}`;
-    };
+  commit(ack: Ack, writes: Writes): void {
+    const { guards } = writes;
+    const operation = JSON.stringify({ type: "ack", ...this.#fields(ack), consumerGroup: this.#group });
+    const bodyWith = (conditions: string[]) => `{${encodeWrites(writes, [operation], conditions)}}`;
     if (guards) return void Lock.unchanging(guards, (conditions, limit) => this.#commitAlone({ ...ack, body: bodyWith(conditions) }, false, limit));
     const body = bodyWith([]);
     if (this.#canShareCommits && body.length < SHARED_LENGTH_MAX) this.#commits.add({ ...ack, body });

@@ -6,6 +6,7 @@ import { InvalidError, NotFoundError } from "./errors.js";
 import type { BatchHandler, Handler } from "./handler.js";
 import { integer, json, type PushOptions, type Query, text, withQuery } from "./input.js";
 import type { Job } from "./job.js";
+import { changeLimits, keyBacklog, type KeyBacklog, type KeyLimits, type KeyOptions, type Purged, purgeKey, scopeOf, switchKey } from "./keys.js";
 import { Kv } from "./kv.js";
 import { Locks } from "./locks.js";
 import { type ClientOptions, type QueueOptions, settingsOf } from "./options.js";
@@ -18,6 +19,7 @@ import { type LaterOptions, pushingLater, Timers } from "./timers.js";
 import { commit } from "./transaction.js";
 import { having, Transport } from "./transport.js";
 import { Worker, type WorkerOptions } from "./worker.js";
+import { type CommitOptions, Transaction } from "./writes.js";
 
 /** Longer than an idle worker needs to stop. */
 const CLOSE_HINT_MS = 5000;
@@ -54,7 +56,7 @@ export class Client {
   readonly timers: Timers;
   readonly deadLetters: DeadLetters;
 
-  /** The client uses one of the URLs until it fails, and then the next. */
+  /** `urls` is a list, or a string with commas. The client uses one until it fails. */
   constructor(urls: string | readonly string[], options: ClientOptions = {}) {
     this.#transport = new Transport(urls, settingsOf(options));
     this.#producer = new Producer(this.#transport);
@@ -136,6 +138,50 @@ export class Client {
     }
   }
 
+  /** Starts collecting writes for `commit`. */
+  transaction(): Transaction {
+    return new Transaction(this.#transport.settings);
+  }
+
+  /**
+   * Applies all writes once, or none. It rejects with a `ConflictError` if a condition fails or a
+   * push is a duplicate.
+   */
+  async commit(transaction: Transaction, options: CommitOptions = {}): Promise<void> {
+    if (this.#isClosed) throw new InvalidError("the client is closed");
+    return this.#track(Transaction.commit(this.#transport, transaction, options));
+  }
+
+  /** Changes the given limits of a key. The queue's limits need a separator. */
+  async limitKey(queue: string, key: string, { group, ...limits }: KeyLimits & KeyOptions): Promise<void> {
+    return changeLimits(this.#transport, scopeOf(queue, key, { group }), limits);
+  }
+
+  /** Removes a key's own limits. Those for every key then apply to it. */
+  async unlimitKey(queue: string, key: string, options: KeyOptions = {}): Promise<void> {
+    return changeLimits(this.#transport, scopeOf(queue, key, options), null);
+  }
+
+  /** Stops the deliveries of a key. Pushes and running jobs continue. */
+  async pauseKey(queue: string, key: string, options: KeyOptions = {}): Promise<void> {
+    return switchKey(this.#transport, "pause", scopeOf(queue, key, options));
+  }
+
+  /** Ends the pause that has the same arguments. */
+  async resumeKey(queue: string, key: string, options: KeyOptions = {}): Promise<void> {
+    return switchKey(this.#transport, "resume", scopeOf(queue, key, options));
+  }
+
+  /** Removes a key's messages for all groups, but not its timers and dead letters. */
+  async purgeKey(queue: string, key: string): Promise<Purged> {
+    return purgeKey(this.#transport, scopeOf(queue, key, {}));
+  }
+
+  /** Reads a key's backlog in one group, or else in the slowest. */
+  async keyBacklog(queue: string, key: string, options: KeyOptions = {}): Promise<KeyBacklog> {
+    return keyBacklog(this.#transport, scopeOf(queue, key, options));
+  }
+
   /** Resolves when the push buffer has room. A producer that does not await each push awaits this, to bound its memory. */
   ready(): Promise<void> {
     return this.#producer.ready();
@@ -173,10 +219,10 @@ export class Client {
   }
 
   /** Calls any route that responds with JSON, such as `/api/v1/resources/queues`. A 204 resolves to `undefined`. */
-  async request<T = unknown>(method: "GET" | "POST" | "PUT" | "DELETE", path: string, options: RequestOptions = {}): Promise<T> {
+  async request<T = unknown>(method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE", path: string, options: RequestOptions = {}): Promise<T> {
     const { query = {}, idempotent = method === "GET" } = options;
-    if (!["GET", "POST", "PUT", "DELETE"].includes(method)) {
-      throw new InvalidError(`invalid method ${method}: use GET, POST, PUT or DELETE`);
+    if (!["GET", "POST", "PUT", "PATCH", "DELETE"].includes(method)) {
+      throw new InvalidError(`invalid method ${method}: use GET, POST, PUT, PATCH or DELETE`);
     }
     if (!text("path", path).startsWith("/")) throw new InvalidError(`invalid path ${JSON.stringify(path)}: start it with "/"`);
     if (method === "GET" && options.body !== undefined) throw new InvalidError("a GET request cannot have a body");

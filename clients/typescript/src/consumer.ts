@@ -10,6 +10,7 @@ import { Poll } from "./poll.js";
 import { Reserve } from "./reserve.js";
 import { isTurnOverdue, now, sleepUntil } from "./time.js";
 import type { Transport } from "./transport.js";
+import type { Writes } from "./writes.js";
 
 /** Empty polls are never more frequent than this. */
 const POLL_INTERVAL_MIN_MS = 100;
@@ -217,6 +218,8 @@ export class Consumer<T> implements Owner {
         lanes.set(message.partition, (lane = new Lane(lease, message.partition)));
         lease.lanes.add(lane);
       }
+      // It could have started only after the ack of the one before it (rule W22).
+      if (lane.messages.length > 0 && !this.#plan.isBatch && !this.#plan.pipelineAcks) message.deliveryAttempt = 1;
       message.source = { payloads, index };
       lane.messages.push(message);
     }
@@ -244,6 +247,7 @@ export class Consumer<T> implements Owner {
   }
 
   #advance(lane: Lane): void {
+    if (lane.guarded) return void this.#leaveLocks(lane, lane.guarded, () => this.#advance(lane));
     if (lane === this.#suspect?.lane && !this.#suspect.isStarted) return;
     if (lane.next === lane.messages.length || !this.#mayStart(lane)) return this.#finish(lane);
     const time = now();
@@ -286,6 +290,7 @@ export class Consumer<T> implements Owner {
     if (lane.running !== delivery) return;
     lane.running = undefined;
     const { message, writes, beganAt, followers } = delivery;
+    if (writes.locks?.length) lane.guarded = writes;
     // If the handler has blocked the event loop, only the other thread knows of a cancellation.
     this.#reserve?.collect();
     const isWithdrawn = lane.hasWithdrawn(delivery);
@@ -325,6 +330,8 @@ export class Consumer<T> implements Owner {
 
   /** Acknowledges the lane's message as anything but completed. */
   #reject(lane: Lane, reported: Outcome, isBatch = false): void {
+    // The next attempt may need the locks at once, in any worker.
+    if (lane.guarded) return void this.#leaveLocks(lane, lane.guarded, () => this.#reject(lane, reported, isBatch));
     const message = lane.messages[lane.next]!;
     const isSplit = isBatch && reported.status !== "retry";
     if (isSplit) this.#report(message, `began a batch that failed, and is tried one message at a time: ${reported.error}`);
@@ -401,7 +408,18 @@ export class Consumer<T> implements Owner {
     for (const lane of lease.waiting.splice(0)) this.#advance(lane);
   }
 
+  async #leaveLocks(lane: Lane, writes: Writes, then: () => void): Promise<void> {
+    lane.guarded = undefined;
+    // The lease may no longer cover the partition.
+    lane.isAcking = true;
+    await Promise.all(writes.locks!.map((lock) => lock.leave(writes)));
+    lane.isAcking = false;
+    then();
+    this.#changed();
+  }
+
   #finish(lane: Lane): void {
+    if (lane.guarded) return void this.#leaveLocks(lane, lane.guarded, () => this.#finish(lane));
     if (this.#flush(lane)) return void (lane.afterFlush = () => this.#finish(lane));
     const { lease } = lane;
     this.#occupied -= 1;

@@ -2,10 +2,11 @@
 
 import { types } from "node:util";
 import { DeadLetter, describe, explain, InvalidError, isOutcome, Retry } from "./errors.js";
-import { type Delivery, Job, type Writes } from "./job.js";
+import { type Delivery, Job } from "./job.js";
 import { keyWrite } from "./kv.js";
 import { resultKey, RESULTS } from "./results.js";
 import { inConsumerSpan, isTraced } from "./tracing.js";
+import type { Writes } from "./writes.js";
 
 /** The broker keeps no more of an error. */
 const ERROR_LENGTH_MAX = 8192;
@@ -39,6 +40,7 @@ export function failure(text: string, status: "failed" | "dlq" = "failed"): Outc
 /** Never rejects. @internal */
 export async function invoke<T>(given: Handler<T> | BatchHandler<T>, delivery: Delivery, resultTtlSeconds?: number): Promise<Outcome> {
   const { settings, group, message, writes, followers } = delivery;
+  writes.locks = [];
   try {
     const job = new Job<T>(delivery);
     const handler: Handler<T> = followers
@@ -98,12 +100,15 @@ async function around(middleware: (next: () => Promise<unknown>) => unknown, inn
 async function undoneOnFailure(run: () => Promise<unknown>, writes: Writes): Promise<unknown> {
   if (writes.pending.length > 0) await finishPushes(writes);
   const [pushes, keys, timers] = [writes.pushes.length, writes.keys.length, writes.timers && new Map(writes.timers)];
-  const { guards } = writes;
+  const { guards, locks = [] } = writes;
+  const earlierLocks = locks.length;
   try {
     return await run();
   } catch (error) {
     while (writes.pending.length > 0) await Promise.allSettled(writes.pending.splice(0));
     [writes.pushes.length, writes.keys.length, writes.timers, writes.guards] = [pushes, keys, timers, guards];
+    // Another run may need them.
+    await Promise.all(locks.splice(earlierLocks).map((lock) => lock.leave(writes)));
     throw error;
   }
 }

@@ -19,6 +19,7 @@ export {
 export type { BatchHandler, Handler } from "./handler.js";
 export type { MessageHeaders, PushOptions } from "./input.js";
 export type { Job } from "./job.js";
+export type { KeyBacklog, KeyLimits, KeyOptions, Purged } from "./keys.js";
 export type { DeleteOptions, Expiry, IncrOptions, KeyValue, Kv, PutOptions, Written } from "./kv.js";
 export type { Lock, LockOptions, Locks } from "./locks.js";
 export type { ClientOptions, Logger, QueueOptions, TlsOptions } from "./options.js";
@@ -27,3 +28,4 @@ export type { Pushed } from "./producer.js";
 export type { FindOptions, GroupReport, JobEvent, JobReport, TraceOptions } from "./reports.js";
 export type { LaterOptions, Schedule, Scheduled, TimerOptions, Timers } from "./timers.js";
 export type { Worker, WorkerOptions } from "./worker.js";
+export type { CommitOptions, Transaction } from "./writes.js";

@@ -14,6 +14,10 @@ export interface PushOptions {
   headers?: MessageHeaders;
   /** Instead of `partition`: chooses one of many partitions, for a job that needs no order. */
   spread?: boolean;
+  /** With `spread`: the customer whose partitions are used, so that limits and fairness apply. */
+  key?: string;
+  /** With `spread`: the number of partitions. Default: 64 with `key`, and otherwise 1,024. */
+  partitions?: number;
   /** Withdraws the message of `client.push`, unless it has been sent. */
   signal?: AbortSignal;
 }

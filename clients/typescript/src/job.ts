@@ -1,13 +1,9 @@
 // A message as its handler sees it, and the writes that commit with its ack.
 
-import { InvalidError } from "./errors.js";
-import type { MessageHeaders, PushOptions } from "./input.js";
-import { type DeleteOptions, type Guarded, type IncrOptions, keyWrite, type PutOptions } from "./kv.js";
-import type { Lock } from "./locks.js";
+import type { MessageHeaders } from "./input.js";
 import type { Settings } from "./options.js";
-import { pushing } from "./outgoing.js";
 import { payloadTexts } from "./payloads.js";
-import { type LaterOptions, pushingLater } from "./timers.js";
+import { noWrites, Transaction } from "./writes.js";
 
 /** The payloads of one response, which are looked for only if a handler asks for their text. @internal */
 export class Payloads {
@@ -37,22 +33,9 @@ export interface Message {
   source: { payloads: Payloads; index: number };
 }
 
-/** Encoded operations. @internal */
-export interface Writes {
-  pushes: string[];
-  keys: string[];
-  /** By queue and key, because a transaction may name a timer only once. */
-  timers?: Map<string, string>;
-  /** The locks that are renewed in the background. Their guards are added at the commit. */
-  guards?: Lock[];
-  /** Middleware that has not finished. */
-  pending: Promise<unknown>[];
-  isClosed: boolean;
-}
-
 /** The worker's side of a job. @internal */
 export class Delivery {
-  readonly writes: Writes = { pushes: [], keys: [], pending: [], isClosed: false };
+  readonly writes = noWrites(true);
   overTimeAt: number | undefined;
   /** Created on demand, because that takes longer than the rest of a job. */
   #controller: AbortController | undefined;
@@ -77,10 +60,10 @@ export class Delivery {
 }
 
 /**
- * One delivery of a message. `push`, `pushLater`, `put`, `incr` and `delete` send nothing: their writes are committed in one transaction
- * with the ack, if the handler returns. If one of them cannot be applied, none is, and the message fails.
+ * One delivery of a message. Its writes are committed with the ack, if the handler returns. If one
+ * of them cannot be applied, none is, and the message fails.
  */
-export class Job<T = unknown> {
+export class Job<T = unknown> extends Transaction {
   readonly #context: Delivery;
   readonly #message: Message;
   /** The payload. The library does not check that it is a `T`. */
@@ -98,6 +81,7 @@ export class Job<T = unknown> {
 
   /** @internal */
   constructor(context: Delivery, message = context.message) {
+    super(context.settings, context.writes);
     const { settings } = context;
     this.#context = context;
     this.#message = message;
@@ -130,47 +114,5 @@ export class Job<T = unknown> {
    */
   get signal(): AbortSignal {
     return this.#context.signal;
-  }
-
-  push(queue: string, data: unknown, options: PushOptions = {}): void {
-    const writes = this.#writes();
-    this.#track(pushing(this.#context.settings, queue, data, options, (item) => void writes.pushes.push(item.json)));
-  }
-
-  /** Like `client.pushLater`. */
-  pushLater(queue: string, data: unknown, options: LaterOptions): void {
-    const writes = this.#writes();
-    const add = (timer: string, key: string, target: string) => void (writes.timers ??= new Map()).set(JSON.stringify([target, key]), timer);
-    this.#track(pushingLater(this.#context.settings, queue, data, options, add));
-  }
-
-  put(namespace: string, key: string, value: unknown, options: PutOptions): void {
-    this.#addKey(keyWrite("put", namespace, key, value, options, true), options);
-  }
-
-  incr(namespace: string, key: string, delta: number, options: IncrOptions): void {
-    this.#addKey(keyWrite("incr", namespace, key, delta, options, true), options);
-  }
-
-  /** Without `expect`, the key need not exist. */
-  delete(namespace: string, key: string, options: DeleteOptions = {}): void {
-    this.#addKey(keyWrite("delete", namespace, key, undefined, options, options.expect !== undefined), options);
-  }
-
-  #addKey(operations: string[], { guard }: Guarded): void {
-    const writes = this.#writes();
-    writes.keys.push(...operations);
-    if (guard?.isKept && !writes.guards?.includes(guard)) writes.guards = [...(writes.guards ?? []), guard];
-  }
-
-  #track(middleware: Promise<unknown> | undefined): void {
-    // The worker reads the outcome only after the handler has returned.
-    middleware?.catch(() => {});
-    if (middleware) this.#context.writes.pending.push(middleware);
-  }
-
-  #writes(): Writes {
-    if (this.#context.writes.isClosed) throw new InvalidError("the job's handler has returned: await the work that adds writes");
-    return this.#context.writes;
   }
 }

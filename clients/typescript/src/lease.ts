@@ -7,6 +7,7 @@ import { describe, UnavailableError } from "./errors.js";
 import type { Delivery, Message } from "./job.js";
 import { now, sleepUntil } from "./time.js";
 import { having, type Transport } from "./transport.js";
+import type { Writes } from "./writes.js";
 
 /** Fractions of the lease's length. */
 const RENEW_AFTER = 1 / 3;
@@ -40,6 +41,8 @@ export class Lane {
   isFlushing = false;
   /** What waits until the broker has those acks. */
   afterFlush: (() => void) | undefined;
+  /** The writes of its last job, until the locks that guard them know of its end. */
+  guarded: Writes | undefined;
   /** Why it may start no more messages. */
   cancellation: string | undefined;
   /** The offsets that a renewal has reported as cancelled in the broker. */

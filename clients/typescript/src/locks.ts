@@ -6,6 +6,7 @@ import { integer, text } from "./input.js";
 import { now, sleepUntil, TIMER_MAX_MS } from "./time.js";
 import { detached } from "./tracing.js";
 import { type Call, isObject, listOf, type Transport } from "./transport.js";
+import type { Writes } from "./writes.js";
 
 /** Fractions of the TTL. */
 const RENEW_AFTER = 1 / 3;
@@ -19,6 +20,8 @@ export interface LockOptions {
   owner?: string;
   /** Renews the lock until it is released or lost, or the client is closed. Default: false. */
   renew?: boolean;
+  /** If this job is cancelled, the lock counts as lost and is no longer renewed. */
+  job?: { readonly signal: AbortSignal };
 }
 
 interface Permit {
@@ -47,6 +50,9 @@ export class Lock {
   readonly #lost = new AbortController();
   /** Ends the renewals in the background. */
   #kept: AbortController | undefined;
+  /** The writes of the unfinished jobs that it guards. */
+  readonly #jobs = new Set<Writes>();
+  #isReleaseDue = false;
   readonly name: string;
   readonly owner: string;
 
@@ -84,10 +90,37 @@ export class Lock {
     return this.#renew();
   }
 
-  /** Does nothing if the lock is lost or already released. */
+  /**
+   * Does nothing if the lock is lost or already released. If it guards a write of a running job,
+   * this resolves at once, and the worker releases the lock when that job has ended.
+   */
   async release(): Promise<void> {
+    this.#isReleaseDue = true;
+    if (this.#jobs.size === 0) await this.#release();
+  }
+
+  /** @internal Returns whether the job must call `leave`. */
+  holdFor(job: Writes): boolean {
+    if (this.#isReleaseDue || this.#jobs.has(job)) return false;
+    this.#jobs.add(job);
+    return true;
+  }
+
+  /** @internal Carries out a release that has waited for the job (rule L2). Never rejects. */
+  async leave(job: Writes): Promise<void> {
+    this.#jobs.delete(job);
+    if (!this.#isReleaseDue || this.#jobs.size > 0) return;
+    const end = now() + Math.min(this.#ttlSeconds * 1000, this.#transport.settings.timeoutMs);
+    try {
+      await this.#release({ deadline: () => end, attemptTimeoutMs: this.#attemptTimeoutMs });
+    } catch (error) {
+      this.#transport.log(`cannot release the lock ${JSON.stringify(this.name)}, so it is held until its TTL: ${describe(error)}`);
+    }
+  }
+
+  #release(options?: Partial<Call>): Promise<unknown> {
     this.#kept?.abort();
-    await this.#inTurn(() => this.#send({ op: "release" }));
+    return this.#inTurn(() => this.#send({ op: "release" }, options));
   }
 
   /** @internal Renews it until it is released or lost. */
@@ -165,10 +198,17 @@ export class Locks {
     const permit = await send(this.#transport, { op: "acquire", name: text("name", name), ttlSeconds, limit, owner });
     if (!permit.acquired) return undefined;
     const lock = new Lock(this.#transport, name, owner, ttlSeconds, permit);
+    const cancelled = options.job?.signal;
+    const lose = () => lock.lose();
+    cancelled?.addEventListener("abort", lose);
     if (options.renew) {
       this.#kept.add(lock);
-      void detached(() => lock.keep()).then(() => this.#kept.delete(lock));
+      void detached(() => lock.keep()).then(() => {
+        this.#kept.delete(lock);
+        cancelled?.removeEventListener("abort", lose);
+      });
     }
+    if (cancelled?.aborted) lose();
     return lock;
   }
 

@@ -2,13 +2,14 @@
 
 import { randomUUID } from "node:crypto";
 import { describe, InvalidError } from "./errors.js";
-import { json, messageHeaders, type MessageHeaders, type PushOptions, text } from "./input.js";
+import { integer, json, messageHeaders, type MessageHeaders, type PushOptions, text } from "./input.js";
 import type { Job } from "./job.js";
 import type { Settings } from "./options.js";
 import { inProducerSpan, isTraced } from "./tracing.js";
 
 const SPREAD_PARTITIONS = 1024;
-const PUSH_OPTIONS = new Set(["partition", "transactionId", "headers", "spread", "signal"]);
+const KEY_PARTITIONS = 64;
+const PUSH_OPTIONS = new Set(["partition", "transactionId", "headers", "spread", "key", "partitions", "signal"]);
 
 /** A message that is about to be pushed. Middleware may change it before it calls `next`. */
 export interface OutgoingMessage {
@@ -41,16 +42,17 @@ export function pushing<T>(
   queue: string,
   data: unknown,
   options: PushOptions,
-  add: (item: Item) => T,
+  add: (item: Item, fieldsWithoutId: string) => T,
   isSent = false,
 ): T | Promise<Awaited<T>> {
   settings.checkOptions("push", options, PUSH_OPTIONS);
   const transactionId = options.transactionId === undefined ? randomUUID() : text("transactionId", options.transactionId);
   const message = { queue, data, partition: partitionOf(options, transactionId), headers: options.headers! };
   const encodeAndAdd = () => {
-    const encoded = `{"transactionId":${JSON.stringify(transactionId)},${messageFields(settings, message, settings.tracing)}}`;
+    const fields = messageFields(settings, message, settings.tracing);
+    const encoded = `{"transactionId":${JSON.stringify(transactionId)},${fields}}`;
     const hasGeneratedId = options.transactionId === undefined;
-    return add({ queue: message.queue, partition: message.partition, transactionId, hasGeneratedId, json: encoded });
+    return add({ queue: message.queue, partition: message.partition, transactionId, hasGeneratedId, json: encoded }, fields);
   };
   if (!isSent || !isTraced(settings.tracing)) return around(settings, message, encodeAndAdd);
   return around(settings, message, () => inProducerSpan({ ...message, transactionId }, encodeAndAdd) as T);
@@ -90,10 +92,18 @@ function payload({ encode }: Settings, data: unknown): string {
 }
 
 /** FNV-1a, as in the other libraries, so that every push of an ID reaches the partition that deduplicates it. */
-export function partitionOf({ partition, spread }: PushOptions, identity: string): string {
+export function partitionOf({ partition, spread, key, partitions }: PushOptions, identity: string): string {
+  if (!spread && (key !== undefined || partitions !== undefined)) {
+    throw new InvalidError('key and partitions need spread: true; for jobs in order, use the partition "KEY/NAME"');
+  }
   if (!spread) return partition === undefined ? "Default" : partition;
   if (partition !== undefined) throw new InvalidError("give either partition or spread");
+  if (key !== undefined && text("key", key).includes("/")) {
+    throw new InvalidError(`invalid key ${JSON.stringify(key)}: it cannot contain "/", which ends a key`);
+  }
+  const count = integer("partitions", partitions ?? (key === undefined ? SPREAD_PARTITIONS : KEY_PARTITIONS), 1);
   let state = 0x811c9dc5;
   for (const byte of Buffer.from(identity)) state = Math.imul(state ^ byte, 0x01000193);
-  return `spread-${((state ^ (state >>> 16)) >>> 0) % SPREAD_PARTITIONS}`;
+  const name = `spread-${((state ^ (state >>> 16)) >>> 0) % count}`;
+  return key === undefined ? name : `${key}/${name}`;
 }

@@ -1,6 +1,6 @@
 // The results of jobs. They are keys, and one loop reads those of all waiting callers together.
 
-import { copy, ForbiddenError, JobFailedError, NoResultError, type QueenError, UnavailableError } from "./errors.js";
+import { copy, ForbiddenError, InvalidError, JobFailedError, NoResultError, type QueenError, UnavailableError } from "./errors.js";
 import { now, sleepUntil } from "./time.js";
 import { detached } from "./tracing.js";
 import { isObject, listOf, type Transport } from "./transport.js";
@@ -33,7 +33,11 @@ interface Row {
   value?: { value?: unknown; error?: string };
 }
 
-/** A 403 can concern any one caller of a shared request. */
+/** Such an error can concern any one caller of a shared request. */
+function isRefusal(error: unknown): boolean {
+  return error instanceof ForbiddenError || error instanceof InvalidError;
+}
+
 async function inHalves(waiters: Waiter[], send: (half: Waiter[]) => Promise<void>): Promise<void> {
   await send(waiters.slice(0, waiters.length >> 1));
   await send(waiters.slice(waiters.length >> 1));
@@ -96,7 +100,7 @@ export class Results {
       ({ entries } = (await this.#transport.send<{ entries: typeof entries }>(call)).body);
     } catch (error) {
       // Any other error is ignored: an earlier release lacks the route, and the read of the keys reports an outage or a bad token.
-      if (error instanceof ForbiddenError) {
+      if (isRefusal(error)) {
         if (waiters.length > 1) return inHalves(waiters, (half) => this.#askOutcomes(half));
         waiters[0]!.place = undefined;
       }
@@ -121,7 +125,7 @@ export class Results {
         else if (waiters[index]!.failure) waiters[index]!.reject(waiters[index]!.failure);
       });
     } catch (error) {
-      if (error instanceof ForbiddenError && waiters.length > 1) return inHalves(waiters, (half) => this.#readSome(half));
+      if (isRefusal(error) && waiters.length > 1) return inHalves(waiters, (half) => this.#readSome(half));
       if (!(error instanceof UnavailableError)) for (const waiter of waiters) waiter.reject(copy(error as QueenError, false));
     }
   }

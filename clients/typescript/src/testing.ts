@@ -7,10 +7,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { InvalidError } from "./errors.js";
 import { json, type MessageHeaders } from "./input.js";
-import { Delivery, Job, Payloads, type Writes } from "./job.js";
+import { Delivery, Job, Payloads } from "./job.js";
 import { settingsOf } from "./options.js";
 import type { OutgoingMessage } from "./outgoing.js";
 import { now } from "./time.js";
+import type { Writes } from "./writes.js";
 
 const START_TIMEOUT_MS = 60_000;
 const LOG_LENGTH_MAX = 2000;

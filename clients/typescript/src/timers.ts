@@ -17,8 +17,9 @@ export type LaterOptions = ({ delayMs: number } | { at: Date }) & { debounce?: s
 
 type AnyOptions = PushOptions & { delayMs?: number; at?: Date; cron?: string; timezone?: string; debounce?: string };
 
-const ONCE = ["partition", "transactionId", "headers", "spread", "delayMs", "at"];
-const [LATER_OPTIONS, TIMER_OPTIONS] = [new Set([...ONCE, "debounce"]), new Set([...ONCE, "cron", "timezone"])];
+const ONCE = ["partition", "transactionId", "headers", "spread", "key", "partitions", "delayMs", "at"];
+const LATER_OPTIONS = new Set([...ONCE, "debounce"]);
+export const TIMER_OPTIONS = new Set([...ONCE, "cron", "timezone"]);
 
 /** Calls `add` with the encoded timer, its key and its queue, inside the middleware. @internal */
 export function pushingLater<T>(
@@ -36,11 +37,12 @@ export function pushingLater<T>(
   const partition = partitionOf(options, debounce === undefined ? transactionId : text("debounce", debounce));
   // A token that is limited to some partitions needs a key of this form, without a further slash.
   const key = `${partition}/${debounce === undefined ? generated : `debounce:${debounce.replace(/[%/]/g, encodeURIComponent)}`}`;
-  const placed = { ...options, transactionId, partition, spread: false };
+  const placed = { ...options, transactionId, partition, spread: false, key: undefined, partitions: undefined };
   return scheduling(settings, queue, key, data, placed, (timer, target) => add(timer, key, target));
 }
 
-function scheduling<T>(
+/** Calls `add` with the encoded timer and its queue, inside the middleware. @internal */
+export function scheduling<T>(
   settings: Settings,
   queue: string,
   key: string,
@@ -69,6 +71,10 @@ function scheduling<T>(
   return around(settings, message, () => add(`${fields.slice(0, -1)},${messageFields(settings, message, tracing)}}`, message.queue));
 }
 
+export function cancellation(queue: string, key: string): string {
+  return JSON.stringify({ op: "cancel", queue: text("queue", queue), timerKey: text("key", key) });
+}
+
 export interface Scheduled {
   /** When the timer fires next. */
   at: Date;
@@ -95,7 +101,6 @@ export class Timers {
 
   /** Resolves to false if no such timer was pending. It may have fired already. */
   async cancel(queue: string, key: string): Promise<boolean> {
-    const operation = JSON.stringify({ op: "cancel", queue: text("queue", queue), timerKey: text("key", key) });
-    return (await commit<{ status: string }>(this.#transport, "timers", [operation])).status === "cancelled";
+    return (await commit<{ status: string }>(this.#transport, "timers", [cancellation(queue, key)])).status === "cancelled";
   }
 }

@@ -1,4 +1,4 @@
-// Commits writes of keys and timers under an idempotency key, so that a repetition changes nothing.
+// Commits writes under an idempotency key, so that a repetition changes nothing.
 
 import { randomUUID } from "node:crypto";
 import { ConflictError, NotFoundError, type QueenError, rejection } from "./errors.js";
@@ -15,11 +15,14 @@ export function isTransactionResult(body: unknown): boolean {
   return isObject(body) && typeof body.success === "boolean" && Array.isArray(body.results);
 }
 
-const ROLLBACKS: Record<string, typeof QueenError> = { kv_precondition: ConflictError, queue_not_found: NotFoundError };
+const ROLLBACKS: Record<string, typeof QueenError> = { kv_precondition: ConflictError, duplicate: ConflictError, queue_not_found: NotFoundError };
 
 /** Returns the result of the last of the encoded operations. */
-export async function commit<T>(transport: Transport, list: "kv" | "timers", operations: string[], attemptTimeoutMs?: number): Promise<T> {
-  const body = `{"idempotencyKey":"${randomUUID()}","${list}":[${operations.join(",")}]}`;
+export function commit<T>(transport: Transport, list: "kv" | "timers", operations: string[], attemptTimeoutMs?: number): Promise<T> {
+  return commitBody(transport, `{"idempotencyKey":"${randomUUID()}","${list}":[${operations.join(",")}]}`, attemptTimeoutMs);
+}
+
+export async function commitBody<T>(transport: Transport, body: string, attemptTimeoutMs?: number): Promise<T> {
   await transport.requireIdempotency();
   const reply = await transport.send<TransactionResult<T>>({ path: "/api/v1/transaction", body, accepts: isTransactionResult, attemptTimeoutMs });
   const { success, results, reason: code = "", error = code } = reply.body;

@@ -12,6 +12,8 @@ export const CONSUMER_NAME = `${hostname().replace(/[^!-~]/g, "_").slice(0, 112)
 
 const PAUSE_MIN_MS = 50;
 const PAUSE_MAX_MS = 5000;
+const ATTEMPT_MIN_MS = 1000;
+const TIMER_SLACK_MS = 10;
 const SEARCH_INTERVAL_MS = 5000;
 const IDEMPOTENCY_VERSION = 8;
 /** A request that is too large stays so, whoever refuses it. These responses need not be JSON. */
@@ -29,6 +31,8 @@ export interface Progress {
   isWanted(): boolean;
   /** Whether an attempt may have taken effect, including one that is running. */
   isUncertain: boolean;
+  /** Set during an attempt. After a caller's deadline, it cuts the attempt's timeout to a second. */
+  hurry?: () => void;
 }
 
 /** How the latest successful request was sent. Its URL is the first. */
@@ -96,6 +100,7 @@ interface Failure {
   reason: string;
   isUnknown: boolean;
   isFinal?: boolean;
+  isTimeout?: boolean;
   status?: number;
   code?: string;
   cause?: unknown;
@@ -129,7 +134,7 @@ export class Transport {
   #search: AbortController | undefined;
 
   constructor(urls: string | readonly string[], settings: Settings) {
-    const list = typeof urls === "string" ? [urls] : urls;
+    const list = typeof urls === "string" ? urls.split(",").map((url) => url.trim()) : urls;
     if (!list?.length) throw new InvalidError("a client needs at least one URL");
     this.#endpoints = list.map((url) => ({ url: baseUrl(url), notBefore: 0 }));
     this.settings = settings;
@@ -165,7 +170,7 @@ export class Transport {
       if (stop?.aborted || left <= 0 || progress?.isWanted() === false) break;
       const token = this.#currentToken();
       // A node that hangs leaves time for the others.
-      const share = left / Math.max(this.#endpoints.length - failures, 1);
+      const share = Math.max(left / Math.max(this.#endpoints.length - failures, 1), Math.min(left, ATTEMPT_MIN_MS));
       const timeoutMs = Math.min(call.attemptTimeoutMs ?? this.settings.attemptTimeoutMs, share);
       const outcome = await this.#attempt(call, endpoint, token, timeoutMs);
       if ("body" in outcome) return { body: outcome.body as T, text: outcome.text, sentAt, isRepeated: mayHaveTakenEffect };
@@ -177,12 +182,17 @@ export class Transport {
         if (failure.status === 401 && token && token.number <= staleTokens) continue;
         throw refusal(failure.status!, failure.reason, { code: failure.code, mayHaveTakenEffect });
       }
-      if (stop?.aborted || progress?.isWanted() === false) break;
+      const isWithdrawn = stop?.aborted || progress?.isWanted() === false;
+      // The node is at fault for a timeout, also if the caller has given up meanwhile.
+      const movesOn = isWithdrawn ? failure.isTimeout : failure.status !== 429;
+      // Concurrent calls that fail at the same URL move on by one URL together.
+      if (movesOn && this.#current === index) this.#current = (index + 1) % this.#endpoints.length;
+      if (isWithdrawn) break;
+      // A timer can fire early, and the next node must not be blamed for the rest of a millisecond.
+      if (failure.isTimeout && deadline() - now() < TIMER_SLACK_MS) await sleepUntil(deadline());
       call.onFailure?.(failure.reason);
       // A token can expire during an outage.
       staleTokens = this.#tokensFetched;
-      // Concurrent calls that fail at the same URL move on by one URL together.
-      if (failure.status !== 429 && this.#current === index) this.#current = (index + 1) % this.#endpoints.length;
       if (repeat === "never" || (repeat === "unsent" && mayHaveTakenEffect)) break;
       if (failure.status === 429 || ++failures % this.#endpoints.length === 0) {
         resumeAt = now() + Math.min(PAUSE_MIN_MS * 2 ** pauses++, pauseMaxMs) * (1 - Math.random() / 2);
@@ -194,15 +204,19 @@ export class Transport {
 
   /** Refuses a broker that would ignore an idempotency key, and so commit a repeated transaction twice. */
   async requireIdempotency(): Promise<void> {
-    if (this.#hasIdempotency) return;
-    const accepts = (body: unknown) => isObject(body) && having("kinds")(body.raft);
-    const { body } = await this.send<{ raft: { kinds: number } }>({ method: "GET", path: "/health", accepts }).catch(
+    if (!this.#hasIdempotency) await this.requireVersion(IDEMPOTENCY_VERSION, "kinds");
+    this.#hasIdempotency = true;
+  }
+
+  /** `source` is a field of /health. `kinds` is the node's own version. */
+  async requireVersion(needed: number, source: "clusterVersion" | "kinds" = "clusterVersion"): Promise<void> {
+    const accepts = (body: unknown) => isObject(body) && having(source)(body.raft);
+    const { body } = await this.send<{ raft: Record<typeof source, number> }>({ method: "GET", path: "/health", accepts }).catch(
       (error: QueenError) => Promise.reject(copy(error, false)),
     );
-    if (body.raft.kinds < IDEMPOTENCY_VERSION) {
-      throw new InvalidError("this write needs cluster version 8: upgrade every node first", { code: "cluster_version" });
+    if (body.raft[source] < needed) {
+      throw new InvalidError(`this write needs cluster version ${needed}: upgrade every node first`, { code: "cluster_version" });
     }
-    this.#hasIdempotency = true;
   }
 
   /** Keeps the current URL, unless it has asked for a pause and another is free sooner. A 429 is repeated where it came from. */
@@ -235,8 +249,21 @@ export class Transport {
     const mayWrite = () => !progress || (progress.isWanted() && (progress.isUncertain = true));
     const exchange: Exchange = { method, path, headers: token?.headers ?? HEADERS, body, mayWrite, isWritten: false };
     const abort = () => exchange.abort?.(new Error(`no response within ${Math.ceil(timeoutMs)} ms`));
-    // After the event loop was blocked, timers run before the responses that have arrived are read.
-    const timer = setTimeout(() => setImmediate(abort), Math.ceil(timeoutMs));
+    let isTimeout = false;
+    const expire = () => {
+      isTimeout = true;
+      // After the event loop was blocked, timers run before the responses that have arrived are read.
+      setImmediate(abort);
+    };
+    let timer = setTimeout(expire, Math.ceil(timeoutMs));
+    if (progress && this.#endpoints.length > 1 && timeoutMs > ATTEMPT_MIN_MS) {
+      const end = now() + ATTEMPT_MIN_MS;
+      progress.hurry = () => {
+        clearTimeout(timer);
+        timeoutMs = ATTEMPT_MIN_MS;
+        timer = setTimeout(expire, Math.max(end - now(), 0));
+      };
+    }
     signal?.addEventListener("abort", abort);
     try {
       try {
@@ -255,9 +282,10 @@ export class Transport {
       return outcome;
     } catch (cause) {
       const code = isObject(cause) && !exchange.isWritten && typeof cause.code === "string" ? cause.code : undefined;
-      return { reason: `${endpoint.url}: ${code ?? describe(cause)}`, isUnknown: exchange.isWritten, cause };
+      return { reason: `${endpoint.url}: ${code ?? describe(cause)}`, isUnknown: exchange.isWritten, isTimeout, cause };
     } finally {
       exchange.abort = undefined;
+      if (progress) progress.hurry = undefined;
       clearTimeout(timer);
       signal?.removeEventListener("abort", abort);
     }

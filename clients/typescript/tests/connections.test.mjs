@@ -4,13 +4,15 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { pipeline } from "node:stream";
 import { after, before, describe, it } from "node:test";
 import { pathToFileURL } from "node:url";
 import { Client, InvalidError } from "queen-client";
 import { startBroker } from "queen-client/testing";
-import { direct, listen, start, work } from "./host.mjs";
+import { direct, fill, listen, start, work } from "./host.mjs";
 import { leaseSeconds, limits, OVER_LEASE_MS, payloads, until, url } from "./support.mjs";
 
 /** A copy of the package that cannot find undici, like a bundle in ES module format. */
@@ -29,6 +31,14 @@ for (const [name, Client] of Object.entries(CLIENTS)) {
       assert.match(received, /^POST \/api\/v1\/push /);
       assert.deepEqual(await payloads(queue), [1]);
     });
+
+    for (const scheme of ["http:", "https:"]) {
+      it(`leave a frozen node when pushes time out over ${scheme}`, async (t) => {
+        const frozen = (await listen(t, () => {})).replace("http:", scheme);
+        const client = new Client([frozen, url], { attemptTimeoutMs: 110_000, timeoutMs: 600_000 });
+        await until(() => client.push("timing-out", 1, { signal: AbortSignal.timeout(300) }).catch(() => false));
+      });
+    }
 
     it("move on after a response that breaks off", async (t) => {
       const broken = await listen(t, (socket) => socket.once("data", () => socket.end("HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\n[")));
@@ -63,6 +73,17 @@ for (const [name, Client] of Object.entries(CLIENTS)) {
 }
 
 describe("the library's connections", limits, () => {
+  it("go to URLs that are separated by commas", async (t) => {
+    const broken = await listen(t, (socket) => socket.destroy());
+    assert.equal((await new Client(`${broken}, ${url}`).push(randomUUID(), 1)).offset, 0);
+    assert.throws(() => new Client(`${url},`), InvalidError);
+  });
+
+  it("keep no pushes that have timed out while they hang", async (t) => {
+    const { lines } = await start(t, "timing-out", { url: await listen(t, () => {}) }).ended;
+    assert.ok(Number(lines[0]) < 16, `${lines[0]} MiB`);
+  });
+
   it("are replaced by the fetch option", async (t) => {
     const targets = [];
     const forward = (target, init) => (targets.push(target), fetch(target.replace("http://a.invalid", url), init));
@@ -97,7 +118,7 @@ describe("the tls option", limits, () => {
     create("leaf", "-CA", "ca.crt", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=IP:127.0.0.1");
     const [ca, cert, key] = ["ca.crt", "leaf.crt", "leaf.key"].map((name) => join(directory, name));
     tls = { ca: readFileSync(ca, "utf8"), cert: readFileSync(cert, "utf8"), key: readFileSync(key, "utf8") };
-    broker = await startBroker({ settings: { QUEEN_TLS_CERT_FILE: cert, QUEEN_TLS_KEY_FILE: key, QUEEN_TLS_CLIENT_CA_FILE: ca } });
+    broker = await startBroker({ settings: { QUEEN_TLS_CERT_FILE: cert, QUEEN_TLS_KEY_FILE: key, QUEEN_TLS_CLIENT_CA_FILE: ca, QUEEN_MAX_BODY_BYTES: "2000000" } });
   });
 
   after(async () => {
@@ -114,6 +135,26 @@ describe("the tls option", limits, () => {
   });
 
   for (const [name, Client] of Object.entries(CLIENTS)) {
+    it(`lets ${name} see that a push is above the limit`, async () => {
+      const client = new Client(broker.url, { tls, timeoutMs: 30_000 });
+      const queue = randomUUID();
+      const [large, ...others] = await Promise.allSettled([24 << 20, 1_500_000, 1].map((size) => client.push(queue, "x".repeat(size))));
+      assert.deepEqual([large.reason.name, large.reason.mayHaveTakenEffect], ["InvalidError", false]);
+      assert.deepEqual(others.map(({ value }) => value?.offset), [0, 1]);
+    });
+
+    it(`keeps the connections of ${name}`, async (t) => {
+      let connections = 0;
+      const relay = await listen(t, (socket) => {
+        connections += 1;
+        pipeline(socket, connect(new URL(broker.url).port, "127.0.0.1"), socket, () => {});
+      });
+      const test = { client: new Client(relay.replace("http:", "https:"), { tls }), queue: randomUUID() };
+      await fill(test, 100);
+      await work(test, 100, undefined, { concurrency: 16 });
+      assert.ok(connections < 16, `${connections} connections`);
+    });
+
     it(`decides whether ${name} trusts the node`, async () => {
       assert.equal((await new Client(broker.url, { tls }).push(randomUUID(), 1)).offset, 0);
       await assert.rejects(new Client(broker.url, { timeoutMs: 1000 }).push("q", 1), { name: "UnavailableError", mayHaveTakenEffect: false });

@@ -41,6 +41,7 @@ const client = new queen.Client(given.urls, {
   token: given.tokenFile ? () => readFile(given.tokenFile, "utf8") : undefined,
   attemptTimeoutMs: given.timeoutMs,
   timeoutMs: given.deadlineMs,
+  tls: given.caFile ? { ca: await readFile(given.caFile) } : undefined,
   bufferSize: given.bufferSize,
   batchSize: given.batching === false ? 1 : undefined,
   middleware: given.middleware ? [forgiving] : [],
@@ -70,6 +71,7 @@ function act(job) {
   if (attempt === 1 && data.do === "retry") throw new queen.Retry(200);
   if (data.do === "busy") throw new queen.Retry(0, { cause: new Error("the bank is busy") });
   if (data.do === "dead") throw new queen.DeadLetter("asked for a dead letter");
+  if (data.do === "overruled") throw new queen.DeadLetter("asked for a dead letter", { cause: new queen.Retry(0) });
   if (data.do === "commit") {
     job.push(`${queue}-out`, { n: data.n }, { partition });
     job.incr(NAMESPACE, `${queue}-commits`, 1, { forever: true });
@@ -82,6 +84,18 @@ function act(job) {
 
 async function handle(argument) {
   const jobs = [argument].flat();
+  const [job] = jobs;
+  if (job.attempt > 1 || !job.data.lockSeconds) return work(jobs);
+  const guard = await client.locks.acquire(queue, { ttlSeconds: job.data.lockSeconds, renew: true, job });
+  try {
+    job.put(NAMESPACE, `${queue}-guarded`, 1, { forever: true, guard });
+    return await work(jobs);
+  } finally {
+    await guard.release();
+  }
+}
+
+async function work(jobs) {
   for (const job of jobs) {
     const { data, partition, attempt, headers, signal } = job;
     emit("start", { n: data.n, partition, attempt, headers, batch: jobs.length });
@@ -104,13 +118,13 @@ const summary = ({ partition, status, groups, timeline }) => ({
 });
 
 const commands = {
-  async push({ n, queue: target = queue, partition, spread, id, data, withdrawMs }) {
+  async push({ n, queue: target = queue, partition, spread, key, partitions, id, data, padBytes, withdrawMs }) {
     const signal = withdrawMs && AbortSignal.timeout(withdrawMs);
-    pushed.set(n, await client.push(target, data, { partition, spread, transactionId: id, signal }));
+    pushed.set(n, await client.push(target, padBytes ? "x".repeat(padBytes) : data, { partition, spread, key, partitions, transactionId: id, signal }));
     return { ...pushed.get(n), id: pushed.get(n).transactionId };
   },
-  async later({ partition, spread, debounce, id, data }) {
-    return { key: await client.pushLater(queue, data, { partition, spread, debounce, transactionId: id, delayMs: HOUR_MS }) };
+  async later({ partition, spread, key, partitions, debounce, id, data }) {
+    return { key: await client.pushLater(queue, data, { partition, spread, key, partitions, debounce, transactionId: id, delayMs: HOUR_MS }) };
   },
   find: async ({ id, partition }) => ({ jobs: (await client.findJob(queue, id, { partition })).map(summary) }),
   async letters({ replay }) {
@@ -123,7 +137,13 @@ const commands = {
   },
   replayAll: async () => ({ count: await client.deadLetters.replayAll(queue, { group }) }),
   cancel: ({ partition, id }) => client.cancel(queue, partition, id),
-  result: async ({ of }) => ({ value: await client.result(pushed.get(of), group) }),
+  result: async ({ of, messageId }) => ({ value: await client.result({ ...pushed.get(of), ...(messageId && { messageId }) }, group) }),
+  limitKey: ({ key, maxInFlight, ratePerSecond, maxBacklog }) => client.limitKey(queue, key, { maxInFlight, ratePerSecond, maxBacklog }),
+  unlimitKey: ({ key }) => client.unlimitKey(queue, key),
+  pauseKey: ({ key }) => client.pauseKey(queue, key),
+  resumeKey: ({ key }) => client.resumeKey(queue, key),
+  purgeKey: ({ key }) => client.purgeKey(queue, key),
+  keyBacklog: ({ key }) => client.keyBacklog(queue, key),
   incr: (command) => client.kv.incr(NAMESPACE, command.key, 1, keyOptions(command)),
   async lock({ ttlSeconds }) {
     lock = await client.locks.acquire(queue, { ttlSeconds, renew: true });

@@ -1,0 +1,115 @@
+// Limits, pauses, purges and the backlog of one customer's key (rule K1).
+
+import { randomUUID } from "node:crypto";
+import { InvalidError } from "./errors.js";
+import { segment, text, withQuery } from "./input.js";
+import { having, isObject, type Transport } from "./transport.js";
+
+/** An earlier node ignores `key`, and would pause the whole queue. */
+const KEYS_VERSION = 10;
+const LIMITS = ["ratePerSecond", "burst", "maxInFlight", "maxBacklog", "priority", "weight"];
+
+export interface KeyOptions {
+  /** Default: every consumer group. */
+  group?: string;
+}
+
+/** An omitted field keeps its value, and `null` removes it. */
+export interface KeyLimits {
+  /** Delivered messages per second. */
+  ratePerSecond?: number | null;
+  /** Messages that may be delivered at once after an idle period. */
+  burst?: number | null;
+  /** Leased partitions. */
+  maxInFlight?: number | null;
+  /** Unconsumed messages beyond which pushes are refused. */
+  maxBacklog?: number | null;
+  /** A higher one goes first. */
+  priority?: number | null;
+  /** The key's share among those of its priority. */
+  weight?: number | null;
+}
+
+/** A key's unconsumed messages, and why its most urgent partition waits. */
+export interface KeyBacklog {
+  backlog: number;
+  inFlight: number;
+  partitions: number;
+  heldPartitions: number;
+  oldestWaitSeconds: number;
+  paused: boolean;
+  needsAttention: boolean;
+  reason: string | null;
+  explanation: string | null;
+  ratePerSecond: number | null;
+  maxInFlight: number | null;
+  maxBacklog: number | null;
+}
+
+/** The counts of a purge. `pending` of the `messages` were not consumed yet. */
+export interface Purged {
+  partitions: number;
+  messages: number;
+  pending: number;
+  bytes: number;
+}
+
+const NO_BACKLOG: KeyBacklog = {
+  backlog: 0,
+  inFlight: 0,
+  partitions: 0,
+  heldPartitions: 0,
+  oldestWaitSeconds: 0,
+  paused: false,
+  needsAttention: false,
+  reason: null,
+  explanation: null,
+  ratePerSecond: null,
+  maxInFlight: null,
+  maxBacklog: null,
+};
+
+type Scope = { queue: string; key: string; consumerGroup: string | undefined };
+
+/** A misspelt option is refused, because ignoring it would widen the scope. @internal */
+export function scopeOf(queue: string, key: string, options: KeyOptions): Scope {
+  if (typeof options !== "object" || Object.keys(options).some((name) => name !== "group")) {
+    throw new InvalidError(`invalid options ${JSON.stringify(options)}: use { group }`);
+  }
+  const consumerGroup = options.group === undefined ? undefined : text("group", options.group);
+  return { queue: text("queue", queue), key: text("key", key), consumerGroup };
+}
+
+/** @internal */
+export async function changeLimits(transport: Transport, { queue, key, consumerGroup }: Scope, limits: KeyLimits | null): Promise<void> {
+  const given = Object.entries(limits ?? {}).filter(([, value]) => value !== undefined);
+  // JSON would turn NaN into null, which removes the limit.
+  const isValid = given.every(([name, value]) => LIMITS.includes(name) && (value === null || Number.isFinite(value)));
+  if (limits !== null && (given.length === 0 || !isValid)) {
+    throw new InvalidError(`invalid limits: give a finite number or null for one or more of ${LIMITS.join(", ")}`);
+  }
+  const path = withQuery(`/api/v1/limits/${segment("queue", queue)}`, { consumerGroup });
+  await transport.send({ method: "PATCH", path, body: JSON.stringify({ keys: { [key]: limits } }), accepts: isObject });
+}
+
+/** @internal */
+export async function switchKey(transport: Transport, action: "pause" | "resume", scope: Scope): Promise<void> {
+  await transport.requireVersion(KEYS_VERSION);
+  await transport.send({ path: `/api/v1/${action}`, body: JSON.stringify(scope), accepts: having("paused") });
+}
+
+/** @internal */
+export async function purgeKey(transport: Transport, scope: Scope): Promise<Purged> {
+  await transport.requireVersion(KEYS_VERSION);
+  const body = JSON.stringify({ ...scope, idempotencyKey: randomUUID() });
+  const reply = await transport.send<Purged>({ path: "/api/v1/purge", body, accepts: having("pending") });
+  const { partitions, messages, pending, bytes } = reply.body;
+  return { partitions, messages, pending, bytes };
+}
+
+/** @internal */
+export async function keyBacklog(transport: Transport, scope: Scope): Promise<KeyBacklog> {
+  const path = withQuery("/api/v1/resources/keys", scope);
+  const { body } = await transport.send<{ keys: KeyBacklog[] }>({ method: "GET", path, accepts: having("keys") });
+  return { ...NO_BACKLOG, ...body.keys[0] };
+}

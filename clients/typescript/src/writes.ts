@@ -1,0 +1,140 @@
+// Collects writes that are committed together, by `client.commit` or with a job's ack.
+
+import { randomUUID } from "node:crypto";
+import { InvalidError } from "./errors.js";
+import { type PushOptions, text } from "./input.js";
+import { type DeleteOptions, type Guarded, type IncrOptions, keyWrite, merged, type PutOptions } from "./kv.js";
+import { Lock } from "./locks.js";
+import type { Settings } from "./options.js";
+import { type Item, pushing } from "./outgoing.js";
+import { cancellation, type LaterOptions, pushingLater, scheduling, TIMER_OPTIONS, type TimerOptions } from "./timers.js";
+import { commitBody } from "./transaction.js";
+import type { Transport } from "./transport.js";
+
+const COMMIT_OPTIONS = new Set(["idempotencyKey"]);
+
+export interface CommitOptions {
+  /** For an hour, the same writes with this key are not committed again. Default: a random UUID. */
+  idempotencyKey?: string;
+}
+
+/** Encoded operations. @internal */
+export interface Writes {
+  pushes: string[];
+  keys: string[];
+  /** By queue and key, because a transaction may name a timer only once. */
+  timers?: Map<string, string>;
+  /** The locks that are renewed in the background. Their guards are added at the commit. */
+  guards?: Lock[];
+  /** Middleware that has not finished. */
+  pending: Promise<unknown>[];
+  /** Under a worker: every lock that guards the job. */
+  locks?: Lock[];
+  isJob: boolean;
+  isClosed: boolean;
+}
+
+/** @internal */
+export function noWrites(isJob: boolean): Writes {
+  return { pushes: [], keys: [], pending: [], locks: undefined, isJob, isClosed: false };
+}
+
+/** The fields of a request to commit them, without braces. @internal */
+export function encodeWrites({ pushes, keys, timers }: Writes, acks: string[], conditions: string[]): string {
+  const operations = pushes.length > 0 ? [...acks, `{"type":"push","items":[${pushes.join(",")}]}`] : acks;
+  const lists = `"operations":[${operations.join(",")}],"kv":[${[...conditions, ...merged(keys)].join(",")}]`;
+  return timers ? `${lists},"timers":[${[...timers.values()].join(",")}]` : lists;
+}
+
+/** Writes that are applied atomically. Its methods only encode them, and send nothing. */
+export class Transaction {
+  readonly #settings: Settings;
+  readonly #writes: Writes;
+
+  /** @internal */
+  constructor(settings: Settings, writes = noWrites(false)) {
+    this.#settings = settings;
+    this.#writes = writes;
+  }
+
+  /** If the partition already has the `transactionId`, the transaction is rolled back. */
+  push(queue: string, data: unknown, options: PushOptions = {}): void {
+    const { pushes, isJob } = this.#open();
+    // Without generated IDs, a restarted program builds the same bytes for its idempotency key.
+    const add = (item: Item, fields: string) => void pushes.push(item.hasGeneratedId && !isJob ? `{${fields}}` : item.json);
+    this.#track(pushing(this.#settings, queue, data, options, add));
+  }
+
+  /** Like `client.pushLater`. */
+  pushLater(queue: string, data: unknown, options: LaterOptions): void {
+    this.#open();
+    this.#track(pushingLater(this.#settings, queue, data, options, (timer, key, target) => this.#addTimer(target, key, timer)));
+  }
+
+  /** Like `client.timers.schedule`. */
+  schedule(queue: string, key: string, data: unknown, options: TimerOptions): void {
+    this.#open();
+    this.#settings.checkOptions("timer", options, TIMER_OPTIONS);
+    this.#track(scheduling(this.#settings, queue, key, data, options, (timer, target) => this.#addTimer(target, key, timer)));
+  }
+
+  /** The timer need not be pending. */
+  cancelTimer(queue: string, key: string): void {
+    this.#open();
+    this.#addTimer(queue, key, cancellation(queue, key));
+  }
+
+  put(namespace: string, key: string, value: unknown, options: PutOptions): void {
+    this.#addKey(keyWrite("put", namespace, key, value, options, true), options);
+  }
+
+  incr(namespace: string, key: string, delta: number, options: IncrOptions): void {
+    this.#addKey(keyWrite("incr", namespace, key, delta, options, true), options);
+  }
+
+  /** Without `expect`, the key need not exist. */
+  delete(namespace: string, key: string, options: DeleteOptions = {}): void {
+    this.#addKey(keyWrite("delete", namespace, key, undefined, options, options.expect !== undefined), options);
+  }
+
+  /** @internal */
+  static async commit(transport: Transport, transaction: Transaction, options: CommitOptions): Promise<void> {
+    if (!(transaction instanceof Transaction)) throw new InvalidError("invalid transaction: use client.transaction()");
+    const writes = transaction.#writes;
+    if (writes.isJob) throw new InvalidError("a job is committed with its ack, when its handler returns");
+    transport.settings.checkOptions("commit", options, COMMIT_OPTIONS);
+    const key = JSON.stringify(text("idempotencyKey", options.idempotencyKey ?? randomUUID()));
+    writes.isClosed = true;
+    // They stay in the list, so that a failed middleware also fails a second commit.
+    await Promise.all(writes.pending);
+    if (writes.pushes.length + writes.keys.length === 0 && !writes.timers) return;
+    const send = (conditions: string[], limit?: number) =>
+      commitBody(transport, `{"idempotencyKey":${key},${encodeWrites(writes, [], conditions)}}`, limit);
+    // Renewals must not wait for the check.
+    await transport.requireIdempotency();
+    await (writes.guards ? Lock.unchanging(writes.guards, send) : send([]));
+  }
+
+  #addKey(operations: string[], { guard }: Guarded): void {
+    const writes = this.#open();
+    writes.keys.push(...operations);
+    if (guard?.isKept && !writes.guards?.includes(guard)) writes.guards = [...(writes.guards ?? []), guard];
+    if (writes.locks && guard?.holdFor(writes)) writes.locks.push(guard);
+  }
+
+  #addTimer(queue: string, key: string, operation: string): undefined {
+    (this.#writes.timers ??= new Map()).set(JSON.stringify([queue, key]), operation);
+  }
+
+  #track(middleware: Promise<unknown> | undefined): void {
+    // Its outcome is read only at the commit.
+    middleware?.catch(() => {});
+    if (middleware) this.#writes.pending.push(middleware);
+  }
+
+  #open(): Writes {
+    if (!this.#writes.isClosed) return this.#writes;
+    const reason = this.#writes.isJob ? "the job's handler has returned" : "the transaction has been passed to commit";
+    throw new InvalidError(`${reason}: await the work that adds writes`);
+  }
+}
