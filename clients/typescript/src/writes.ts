@@ -24,6 +24,8 @@ export interface Writes {
   keys: string[];
   /** By queue and key, because a transaction may name a timer only once. */
   timers?: Map<string, string>;
+  /** How many calls have named a timer, and the number of the latest one in effect for each. */
+  timerCalls?: { count: number; latest: Map<string, number> };
   /** The locks that are renewed in the background. Their guards are added at the commit. */
   guards?: Lock[];
   /** Middleware that has not finished. */
@@ -67,21 +69,21 @@ export class Transaction {
 
   /** Like `client.pushLater`. */
   pushLater(queue: string, data: unknown, options: LaterOptions): void {
-    this.#open();
-    this.#track(pushingLater(this.#settings, queue, data, options, (timer, key, target) => this.#addTimer(target, key, timer)));
+    const add = this.#timerCall();
+    this.#track(pushingLater(this.#settings, queue, data, options, (timer, key, target) => add(target, key, timer)));
   }
 
   /** Like `client.timers.schedule`. */
   schedule(queue: string, key: string, data: unknown, options: TimerOptions): void {
-    this.#open();
+    const add = this.#timerCall();
     this.#settings.checkOptions("timer", options, TIMER_OPTIONS);
-    this.#track(scheduling(this.#settings, queue, key, data, options, (timer, target) => this.#addTimer(target, key, timer)));
+    this.#track(scheduling(this.#settings, queue, key, data, options, (timer, target) => add(target, key, timer)));
   }
 
   /** The timer need not be pending. */
   cancelTimer(queue: string, key: string): void {
-    this.#open();
-    this.#addTimer(queue, key, cancellation(queue, key));
+    const add = this.#timerCall();
+    add(queue, key, cancellation(queue, key));
   }
 
   put(namespace: string, key: string, value: unknown, options: PutOptions): void {
@@ -122,8 +124,17 @@ export class Transaction {
     if (writes.locks && guard?.holdFor(writes)) writes.locks.push(guard);
   }
 
-  #addTimer(queue: string, key: string, operation: string): undefined {
-    (this.#writes.timers ??= new Map()).set(JSON.stringify([queue, key]), operation);
+  /** Numbers a call, so that it cannot replace a later one after middleware has delayed it. */
+  #timerCall(): (queue: string, key: string, operation: string) => undefined {
+    const writes = this.#open();
+    const calls = (writes.timerCalls ??= { count: 0, latest: new Map<string, number>() });
+    const number = ++calls.count;
+    return (queue, key, operation) => {
+      const name = JSON.stringify([queue, key]);
+      if (number < (calls.latest.get(name) ?? 0)) return;
+      calls.latest.set(name, number);
+      (writes.timers ??= new Map()).set(name, operation);
+    };
   }
 
   #track(middleware: Promise<unknown> | undefined): void {

@@ -25,6 +25,30 @@ describe("a transaction", limits, () => {
     assert.deepEqual([await client.timers.cancel(queue, "deadline"), await client.timers.cancel(queue, "Default/debounce:d")], [true, false]);
   });
 
+  it("keeps the last call for each timer, however long middleware takes", async (t) => {
+    const push = ({ data }, next) => (data === "slow" ? new Promise(setImmediate).then(next) : next());
+    const { client, queue, to } = setup(t, { middleware: [{ push }] });
+    const later = { delayMs: 600_000 };
+    const add = (writes) => {
+      writes.schedule(queue, "cancelled", "slow", later);
+      writes.cancelTimer(queue, "cancelled");
+      writes.cancelTimer(queue, "set");
+      writes.schedule(queue, "set", "slow", later);
+      for (const data of ["slow", "fast"]) {
+        writes.schedule(queue, "replaced", data, later);
+        writes.pushLater(queue, data, { ...later, debounce: "d" });
+      }
+    };
+    const writes = client.transaction();
+    add(writes);
+    await client.commit(writes);
+    await client.push(queue, 0);
+    await work({ client, queue }, 1, add);
+    const sent = to("transaction").map(({ body }) => Object.fromEntries(body.timers.map((it) => [it.timerKey, it.payload ?? it.op])));
+    const expected = { cancelled: "cancel", set: "slow", replaced: "fast", "Default/debounce:d": "fast" };
+    assert.deepEqual(sent, [expected, expected]);
+  });
+
   it("is rolled back by a condition, a duplicate or a lost lock", async (t) => {
     const { client, queue } = setup(t);
     await client.push(queue, 0, { transactionId: "first" });
