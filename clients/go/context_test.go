@@ -150,6 +150,17 @@ func (e ending) Err() error {
 	}
 }
 
+func TestACancelledCallDoesNotBlameADeadline(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	for name, call := range newFrozen(t).calls(ctx) {
+		if text := fmt.Sprint(call()); strings.Contains(text, "deadline") || !strings.Contains(text, "canceled") {
+			t.Errorf("%s: the error is %s", name, text)
+		}
+	}
+}
+
 func TestEveryCallObeysItsContext(t *testing.T) {
 	t.Parallel()
 	all := new(frozen).calls(t.Context())

@@ -192,7 +192,7 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 	if own, ok := ctx.Deadline(); ok && own.Before(deadline) {
 		deadline = own
 	}
-	last, isUncertain := newError(ErrUnavailable, "the request was not sent before its deadline"), false
+	last, isUncertain := newError(ErrUnavailable, "the call ended before its request was sent"), false
 	pauses, resumeAt := backoff{longest: cmp.Or(r.pauseMax, pauseMax)}, time.Time{}
 	for stop.Err() == nil && ctx.Err() == nil && time.Now().Before(deadline) {
 		if t.alive.Err() != nil {
@@ -235,6 +235,9 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 		<-ctx.Done()
 	}
 	if last.kind == ErrUnavailable && ctx.Err() != nil {
+		if !errors.Is(last.cause, ctx.Err()) {
+			last.text += ": " + ctx.Err().Error()
+		}
 		last.cause = errors.Join(ctx.Err(), last.cause)
 	}
 	last.MayHaveTakenEffect = isUncertain
