@@ -3,12 +3,17 @@ package queen
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"net/url"
+	"time"
 )
 
 // keyScopeVersion is the cluster version that added the field key to pauses.
 const keyScopeVersion = 10
+
+// separatorCheckTime is how long the check of the separator may delay a call that has succeeded.
+const separatorCheckTime = 5 * time.Second
 
 // A KeyScope names one customer's partitions, in a queue that has a separator (rule K1).
 // It has nothing to do with a [Key] of the key/value store.
@@ -64,7 +69,11 @@ type KeyLimits struct {
 
 // LimitKey changes the given limits of a key in one step, and keeps all others.
 func (c *Client) LimitKey(ctx context.Context, scope KeyScope, limits KeyLimits) error {
-	return c.patchLimits(ctx, scope, &limits)
+	if err := c.patchLimits(ctx, scope, &limits); err != nil {
+		return err
+	}
+	c.checkSeparator(ctx, scope.Queue)
+	return nil
 }
 
 // UnlimitKey removes a key's own limits. The queue's limits for each key then apply.
@@ -89,7 +98,11 @@ func (c *Client) patchLimits(ctx context.Context, scope KeyScope, limits *KeyLim
 
 // PauseKey stops the deliveries of a key. Pushes and running jobs continue.
 func (c *Client) PauseKey(ctx context.Context, scope KeyScope) error {
-	return c.setPause(ctx, "/api/v1/pause", scope)
+	if err := c.setPause(ctx, "/api/v1/pause", scope); err != nil {
+		return err
+	}
+	c.checkSeparator(ctx, scope.Queue)
+	return nil
 }
 
 // ResumeKey ends the pause that has exactly this scope.
@@ -131,6 +144,9 @@ func (c *Client) PurgeKey(ctx context.Context, scope KeyScope) (Purged, error) {
 	}
 	body := map[string]string{"queue": scope.Queue, "key": scope.Key, "idempotencyKey": newID()}
 	err := c.transport.post(ctx, "/api/v1/purge", body, &response, func() bool { return response.Success })
+	if err == nil {
+		c.checkSeparator(ctx, scope.Queue)
+	}
 	return response.Purged, err
 }
 
@@ -155,8 +171,35 @@ func (c *Client) KeyBacklog(ctx context.Context, scope KeyScope) (KeyBacklog, er
 	var page struct{ Keys []KeyBacklog }
 	path := "/api/v1/resources/keys?" + scope.withGroup(url.Values{"queue": {scope.Queue}, "key": {scope.Key}})
 	accept := into(&page, func() bool { return page.Keys != nil })
-	if _, err := c.transport.send(ctx, request{method: http.MethodGet, path: path, accept: accept}); err != nil || len(page.Keys) == 0 {
+	if _, err := c.transport.send(ctx, request{method: http.MethodGet, path: path, accept: accept}); err != nil {
 		return KeyBacklog{}, err
 	}
-	return page.Keys[0], nil
+	var backlog KeyBacklog
+	if len(page.Keys) > 0 {
+		backlog = page.Keys[0]
+	}
+	if backlog.Partitions == 0 {
+		c.checkSeparator(ctx, scope.Queue)
+	}
+	return backlog, nil
+}
+
+// checkSeparator warns if the queue's separator leaves spread jobs outside their keys (rule K2).
+func (c *Client) checkSeparator(ctx context.Context, queue string) {
+	ctx, cancel := context.WithTimeout(ctx, separatorCheckTime)
+	defer cancel()
+	var limits struct{ PerKey struct{ Separator string } }
+	var page struct{ Keys []struct{} }
+	err := c.Do(ctx, http.MethodGet, "/api/v1/limits/"+segment(queue), nil, &limits)
+	if separator := limits.PerKey.Separator; err == nil && separator != "" && separator != "/" {
+		query := url.Values{"queue": {queue}, "search": {"/spread"}, "limit": {"1"}}
+		err = c.Do(ctx, http.MethodGet, "/api/v1/resources/keys?"+query.Encode(), nil, &page)
+	}
+	// A token for some partitions or groups may not read the limits.
+	if err != nil && !errors.Is(err, ErrForbidden) {
+		c.transport.Logger.Warn("queen: cannot check the queue's separator", "queue", queue, "error", err)
+	} else if len(page.Keys) > 0 {
+		c.transport.Logger.Warn("queen: the queue's separator is not /, so its keys do not cover the jobs that were pushed with Key and Spread",
+			"queue", queue)
+	}
 }

@@ -145,7 +145,7 @@ export class Client {
 
   /**
    * Applies all writes once, or none. It rejects with a `ConflictError` if a condition fails or a
-   * push is a duplicate.
+   * push is a duplicate. A second call applies them again, unless both have one `idempotencyKey`.
    */
   async commit(transaction: Transaction, options: CommitOptions = {}): Promise<void> {
     if (this.#isClosed) throw new InvalidError("the client is closed");
@@ -153,7 +153,8 @@ export class Client {
   }
 
   /** Changes the given limits of a key. The queue's limits need a separator. */
-  async limitKey(queue: string, key: string, { group, ...limits }: KeyLimits & KeyOptions): Promise<void> {
+  async limitKey(queue: string, key: string, changes: KeyLimits & KeyOptions): Promise<void> {
+    const { group, ...limits } = { ...changes };
     return changeLimits(this.#transport, scopeOf(queue, key, { group }), limits);
   }
 
@@ -173,7 +174,8 @@ export class Client {
   }
 
   /** Removes a key's messages for all groups, but not its timers and dead letters. */
-  async purgeKey(queue: string, key: string): Promise<Purged> {
+  async purgeKey(queue: string, key: string, options?: never): Promise<Purged> {
+    if (options !== undefined) throw new InvalidError("a purge removes messages for all groups: give no options");
     return purgeKey(this.#transport, scopeOf(queue, key, {}));
   }
 

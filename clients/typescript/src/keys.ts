@@ -1,12 +1,15 @@
 // Limits, pauses, purges and the backlog of one customer's key (rule K1).
 
 import { randomUUID } from "node:crypto";
-import { InvalidError } from "./errors.js";
+import { describe, ForbiddenError, InvalidError } from "./errors.js";
 import { segment, text, withQuery } from "./input.js";
+import { now } from "./time.js";
 import { having, isObject, type Transport } from "./transport.js";
 
 /** An earlier node ignores `key`, and would pause the whole queue. */
 const KEYS_VERSION = 10;
+/** How long the check of the separator may delay a call that has succeeded. */
+const CHECK_MS = 5000;
 const LIMITS = ["ratePerSecond", "burst", "maxInFlight", "maxBacklog", "priority", "weight"];
 
 export interface KeyOptions {
@@ -73,7 +76,7 @@ type Scope = { queue: string; key: string; consumerGroup: string | undefined };
 
 /** A misspelt option is refused, because ignoring it would widen the scope. @internal */
 export function scopeOf(queue: string, key: string, options: KeyOptions): Scope {
-  if (typeof options !== "object" || Object.keys(options).some((name) => name !== "group")) {
+  if (typeof options !== "object" || options === null || Object.keys(options).some((name) => name !== "group")) {
     throw new InvalidError(`invalid options ${JSON.stringify(options)}: use { group }`);
   }
   const consumerGroup = options.group === undefined ? undefined : text("group", options.group);
@@ -90,12 +93,14 @@ export async function changeLimits(transport: Transport, { queue, key, consumerG
   }
   const path = withQuery(`/api/v1/limits/${segment("queue", queue)}`, { consumerGroup });
   await transport.send({ method: "PATCH", path, body: JSON.stringify({ keys: { [key]: limits } }), accepts: isObject });
+  if (limits !== null) await checkSeparator(transport, queue);
 }
 
 /** @internal */
 export async function switchKey(transport: Transport, action: "pause" | "resume", scope: Scope): Promise<void> {
   await transport.requireVersion(KEYS_VERSION);
   await transport.send({ path: `/api/v1/${action}`, body: JSON.stringify(scope), accepts: having("paused") });
+  if (action === "pause") await checkSeparator(transport, scope.queue);
 }
 
 /** @internal */
@@ -103,6 +108,7 @@ export async function purgeKey(transport: Transport, scope: Scope): Promise<Purg
   await transport.requireVersion(KEYS_VERSION);
   const body = JSON.stringify({ ...scope, idempotencyKey: randomUUID() });
   const reply = await transport.send<Purged>({ path: "/api/v1/purge", body, accepts: having("pending") });
+  await checkSeparator(transport, scope.queue);
   const { partitions, messages, pending, bytes } = reply.body;
   return { partitions, messages, pending, bytes };
 }
@@ -111,5 +117,22 @@ export async function purgeKey(transport: Transport, scope: Scope): Promise<Purg
 export async function keyBacklog(transport: Transport, scope: Scope): Promise<KeyBacklog> {
   const path = withQuery("/api/v1/resources/keys", scope);
   const { body } = await transport.send<{ keys: KeyBacklog[] }>({ method: "GET", path, accepts: having("keys") });
+  if (!body.keys[0]?.partitions) await checkSeparator(transport, scope.queue);
   return { ...NO_BACKLOG, ...body.keys[0] };
+}
+
+/** Warns if the queue's separator leaves spread jobs outside their keys (rule K2). */
+async function checkSeparator(transport: Transport, queue: string): Promise<void> {
+  const end = now() + CHECK_MS;
+  const read = async <T>(path: string) => (await transport.send<T>({ method: "GET", path, accepts: isObject, deadline: () => end })).body;
+  const subject = `the separator of queue ${JSON.stringify(queue)}`;
+  try {
+    const { perKey } = await read<{ perKey?: { separator?: string } }>(`/api/v1/limits/${segment("queue", queue)}`);
+    if ((perKey?.separator ?? "/") === "/") return;
+    const { keys } = await read<{ keys: unknown[] }>(withQuery("/api/v1/resources/keys", { queue, search: "/spread", limit: 1 }));
+    if (keys.length > 0) transport.log(`${subject} is not "/", so its keys do not cover the jobs that were pushed with key and spread`);
+  } catch (error) {
+    // A token for some partitions or groups may not read the limits.
+    if (!(error instanceof ForbiddenError)) transport.log(`cannot check ${subject}: ${describe(error)}`);
+  }
 }

@@ -28,14 +28,15 @@ describe("a key", limits, () => {
     await client.limitKey(queue, "acme", { ratePerSecond: 5, weight: 3 });
     await client.limitKey(queue, "acme", { maxInFlight: 2, weight: null });
     await client.unlimitKey(queue, "acme", { group: "g" });
-    for (const wrong of [{}, { rate: 1 }, { ratePerSecond: NaN }]) await assert.rejects(client.limitKey(queue, "acme", wrong), InvalidError);
+    for (const wrong of [null, {}, { rate: 1 }, { ratePerSecond: NaN }]) await assert.rejects(client.limitKey(queue, "acme", wrong), InvalidError);
     assert.deepEqual((await client.request("GET", path)).keys, { acme: { ratePerSecond: 5, maxInFlight: 2 } });
   });
 
   it("is never paused or purged with a wider scope", async (t) => {
     const { client, queue, requests } = setup(t, { intercept: () => Response.json({ raft: { clusterVersion: 9 } }) });
     await assert.rejects(client.pauseKey(queue, ""), /invalid key/);
-    for (const wrong of ["g", { consumerGroup: "g" }]) await assert.rejects(client.pauseKey(queue, "acme", wrong), /invalid options/);
+    await assert.rejects(client.purgeKey(queue, "acme", { group: "g" }), /for all groups/);
+    for (const wrong of [null, "g", { consumerGroup: "g" }]) await assert.rejects(client.pauseKey(queue, "acme", wrong), /invalid options/);
     for (const call of ["pauseKey", "resumeKey", "purgeKey"]) await assert.rejects(client[call](queue, "acme"), { code: "cluster_version" });
     assert.ok(requests.every(({ path }) => path === "/health"));
   });

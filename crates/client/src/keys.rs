@@ -1,9 +1,12 @@
 //! Limits, pauses, purges and the backlog of one customer's partitions (rule K1).
 
+use std::time::Duration;
+
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::client::Client;
+use crate::clock::Moment;
 use crate::error::Error;
 use crate::new_id;
 use crate::transaction::set;
@@ -11,6 +14,8 @@ use crate::transport::Request;
 
 /// The cluster version that added the field `key` to pauses.
 const KEY_SCOPE_VERSION: u64 = 10;
+/// How long the check of the separator may delay a call that has succeeded.
+const CHECK_TIME: Duration = Duration::from_secs(5);
 
 /// One customer's partitions, in a queue that has a separator.
 #[derive(Clone, Copy, Debug)]
@@ -134,7 +139,9 @@ impl<'a> KeyScope<'a> {
         if limits.has_non_finite_rate {
             return Err(Error::invalid("the rate must be a finite number"));
         }
-        self.patch_limits(limits.fields.into()).await
+        self.patch_limits(limits.fields.into()).await?;
+        self.check_separator().await;
+        Ok(())
     }
 
     /// Removes the key's own limits. The queue's limits for each key then apply.
@@ -144,7 +151,9 @@ impl<'a> KeyScope<'a> {
 
     /// Stops the key's deliveries. Pushes and running jobs continue.
     pub async fn pause(self) -> Result<(), Error> {
-        self.set_pause("pause").await
+        self.set_pause("pause").await?;
+        self.check_separator().await;
+        Ok(())
     }
 
     /// Ends the pause that has exactly this scope.
@@ -160,7 +169,9 @@ impl<'a> KeyScope<'a> {
             return Err(Error::invalid("a purge removes messages for all groups: give no group"));
         }
         let body = json!({"queue": self.queue, "key": self.key, "idempotencyKey": new_id()});
-        self.client.connection.call(&Request::post(&["purge"]).json(&body)).await
+        let purged = self.client.connection.call(&Request::post(&["purge"]).json(&body)).await?;
+        self.check_separator().await;
+        Ok(purged)
     }
 
     /// The key's state, or the default if the broker does not list the key.
@@ -175,7 +186,43 @@ impl<'a> KeyScope<'a> {
             .with("key", self.key)
             .with_some("consumerGroup", self.group);
         let Page { mut keys } = self.client.connection.call(&request).await?;
-        Ok(keys.pop().unwrap_or_default())
+        let backlog = keys.pop().unwrap_or_default();
+        if backlog.partitions == 0 {
+            self.check_separator().await;
+        }
+        Ok(backlog)
+    }
+
+    /// Warns if the queue's separator leaves spread jobs outside their keys (rule K2).
+    async fn check_separator(self) {
+        let queue = self.queue;
+        match self.has_uncovered_jobs().await {
+            Ok(true) => tracing::warn!(
+                "the separator of queue {queue:?} is not \"/\", so its keys do not cover the jobs \
+                 that were pushed with key and spread"
+            ),
+            // A token for some partitions or groups may not read the limits.
+            Err(error) if error.status != Some(403) => {
+                tracing::warn!("cannot check the separator of queue {queue:?}: {error}");
+            }
+            _ => {}
+        }
+    }
+
+    async fn has_uncovered_jobs(self) -> Result<bool, Error> {
+        let connection = &self.client.connection;
+        let deadline = Moment::now().plus(CHECK_TIME);
+        let request = Request::get(&["limits", self.queue]);
+        let limits = connection.call_until(deadline, &request, Value::is_object).await?;
+        if matches!(limits.pointer("/perKey/separator").and_then(Value::as_str), None | Some("/")) {
+            return Ok(false);
+        }
+        let request = Request::get(&["resources", "keys"])
+            .with("queue", self.queue)
+            .with("search", "/spread")
+            .with("limit", "1");
+        let page = connection.call_until(deadline, &request, Value::is_object).await?;
+        Ok(page.pointer("/keys/0").is_some())
     }
 
     /// The broker can read an empty name as an absent one, which would widen the scope.

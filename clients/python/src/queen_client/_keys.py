@@ -2,16 +2,20 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from time import monotonic
 from typing import Any, TypedDict, Unpack
 
 from ._encoding import encode, name, present, route, with_query
-from ._errors import Invalid
+from ._errors import Forbidden, Invalid, QueenError
 from ._message import new_id
+from ._runtime import warn
 from ._state import _Api
 from ._transport import Request
 
 # An earlier node ignores `key`, and would pause the whole queue.
 _KEYS_VERSION = 10
+# How long the check of the separator may delay a call that has succeeded.
+_CHECK_SECONDS = 5
 _LIMITS = {
     "rate_per_second": "ratePerSecond",
     "burst": "burst",
@@ -73,6 +77,7 @@ class KeyCalls(_Api):
         if not limits or limits.keys() - _LIMITS.keys():
             raise Invalid(f"invalid limits {limits!r}: give one or more of {', '.join(_LIMITS)}")
         await self._change_limits(queue, key, group, {_LIMITS[field]: value for field, value in limits.items()})
+        await self._check_separator(queue)
 
     async def unlimit_key(self, queue: str, key: str, *, group: str | None = None) -> None:
         """Removes a key's own limits. Those for every key then apply to it."""
@@ -81,6 +86,7 @@ class KeyCalls(_Api):
     async def pause_key(self, queue: str, key: str, *, group: str | None = None) -> None:
         """Stops the deliveries of a key, to one group or to all. Pushes and running jobs continue."""
         await self._switch("pause", _scope(queue, key, group))
+        await self._check_separator(queue)
 
     async def resume_key(self, queue: str, key: str, *, group: str | None = None) -> None:
         """Ends the pause that has the same arguments."""
@@ -90,12 +96,39 @@ class KeyCalls(_Api):
         """Removes a key's messages, but not its timers and dead letters."""
         body = encode(_scope(queue, key, None) | {"idempotencyKey": new_id()})
         await self._transport.require_version(_KEYS_VERSION)
-        return await self._transport.call(Request("POST", route("purge"), body, _purged))
+        purged = await self._transport.call(Request("POST", route("purge"), body, _purged))
+        await self._check_separator(queue)
+        return purged
 
     async def key_backlog(self, queue: str, key: str, *, group: str | None = None) -> KeyBacklog:
         """Reads a key's backlog in one group, or else in the slowest."""
         path = with_query(route("resources", "keys"), _scope(queue, key, group))
-        return await self._transport.call(Request("GET", path, None, _backlog))
+        backlog = await self._transport.call(Request("GET", path, None, _backlog))
+        if not backlog.partitions:
+            await self._check_separator(queue)
+        return backlog
+
+    async def _check_separator(self, queue: str) -> None:
+        """Warns if the queue's separator leaves spread jobs outside their keys (rule K2)."""
+        transport = self._transport
+        deadline = monotonic() + _CHECK_SECONDS
+
+        async def read(path: str) -> dict[str, Any]:
+            return (await transport.send(Request("GET", path, None, dict), deadline)).value
+
+        try:
+            limits = await read(route("limits", queue))
+            if limits.get("perKey", {}).get("separator") in (None, "/"):
+                return
+            page = await read(with_query(route("resources", "keys"), {"queue": queue, "search": "/spread", "limit": 1}))
+        except Forbidden:
+            return  # A token for some partitions or groups may not read the limits.
+        except QueenError as error:
+            warn(transport.runtime, "cannot check the separator of queue %r: %s", queue, error)
+            return
+        if page.get("keys"):
+            effect = "its keys do not cover the jobs that were pushed with key and spread"
+            warn(transport.runtime, 'the separator of queue %r is not "/", so %s', queue, effect)
 
     async def _change_limits(
         self, queue: str, key: str, group: str | None, limits: Mapping[str, object] | None

@@ -11,6 +11,7 @@ use crate::relay::{Action, EVERY};
 pub(super) const CASES: &[(&str, Check)] = &[
     ("spread key", spread_key),
     ("key calls", key_calls),
+    ("other separator", other_separator),
     ("pause on an old node", pause_on_an_old_node),
 ];
 
@@ -76,6 +77,27 @@ fn key_calls(case: &mut Case<'_>) -> Result<()> {
     call(driver, json!({"op": "unlimitKey"}))?;
     has(&backlog(driver, KEY)?, &json!({"backlog": 0, "paused": false, "maxInFlight": null}))?;
     same(case.broker.get(&path)?.json(), before)
+}
+
+fn other_separator(case: &mut Case<'_>) -> Result<()> {
+    const WARNING: &str = "do not cover the jobs";
+    let path = format!("/api/v1/limits/{}", case.queue);
+    let answer = case.broker.call("PUT", &path, br#"{"perKey": {"separator": ":"}}"#)?;
+    ensure!(answer.status == 200, "{}", answer.text());
+    let driver = &mut case.producer(json!({}))?;
+    // The separator is no mistake until a job is spread with a key.
+    driver.call(push("other:1"))?;
+    call(driver, json!({"op": "pauseKey"}))?;
+    call(driver, json!({"op": "push", "spread": true}))?;
+    call(driver, json!({"op": "limitKey", "maxInFlight": 2}))?;
+    for op in ["pauseKey", "purgeKey", "keyBacklog"] {
+        call(driver, json!({"op": op}))?;
+    }
+    // A check that fails does not fail the call.
+    case.relay.on("/resources/keys", EVERY, Action::BadGateway);
+    call(driver, json!({"op": "pauseKey"}))?;
+    driver.stop()?;
+    same(driver.log().matches(WARNING).count(), 4)
 }
 
 /// Such a node would pause or resume the whole queue.
