@@ -98,7 +98,8 @@ const PYTHON: [System; 3] = [
 const SYNCING: &[System] = NODE.split_at(2).0;
 const LAYOUTS: [System; 3] =
     [System::Queen("plain"), System::SharedLog, System::Redis("bullmq", "always")];
-const CASES: [Case; 11] = [
+const CELERY: [System; 2] = [System::Queen("celery"), System::Redis("celery", "always")];
+const CASES: [Case; 15] = [
     Case::new("node-1", 1, NODE.split_at(4).0),
     Case::new("node-16", 16, &NODE),
     Case::new("node-256", 256, NODE.split_at(4).0),
@@ -110,6 +111,10 @@ const CASES: [Case; 11] = [
     Case { is_slow: true, ..Case::new("slow-16", 16, SYNCING) },
     Case { is_slow: true, queues: 20, ..Case::new("slow-20-queues", 20, &LAYOUTS) },
     Case::new("three-nodes", 16, &[System::Queen("plain"), System::Cluster]),
+    Case::new("celery-1", 1, &CELERY),
+    Case::new("celery-16", 16, &CELERY),
+    Case::new("celery-threads", 16, &CELERY),
+    Case { is_slow: true, ..Case::new("celery-slow", 16, &CELERY) },
 ];
 /// A cloud volume: 1.5 ms more for each sync, and 3,000 of them per second.
 const SLOW_DISK: [&str; 2] = ["-DDELAY_NS=1500000", "-DGAP_NS=333333"];
@@ -246,13 +251,17 @@ impl Bench {
             command.current_dir(shell::root().join("clients/python/src"));
             command.args(["-c", "import runpy; runpy.run_path('../../../tests/apps/jobs.py')"]);
             warm_up /= 4;
+        } else if case.name.starts_with("celery") {
+            command = self.python.command();
+            command.arg(shell::root().join("tests/apps/celery_jobs.py"));
+            warm_up /= 4;
         } else if case.name.starts_with("go") {
             command = Command::new(libraries::go::built("bench")?);
             warm_up /= 4;
         }
         let given = json!({"library": library, "style": style, "host": address.ip(), "port": address.port(),
             "callers": case.callers, "partitions": case.partitions, "queues": case.queues,
-            "warmUp": warm_up, "seconds": seconds});
+            "warmUp": warm_up, "seconds": seconds, "case": case.name, "binary": self.broker});
         let limit = SLACK + Duration::from_secs(u64::from(warm_up) + u64::from(seconds));
         let output = shell::must(command.arg(given.to_string()), limit)?;
         let result = output.lines().rev().find_map(|line| serde_json::from_str(line).ok());
