@@ -201,6 +201,10 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Slow, "outbox", Alone, [BROKER], |run| outbox::run(&run.binary));
     row!(Slow, "Celery, faults", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "faults.py", None));
     row!(Slow, "Celery, upstream", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "upstream.py", Some(bench::redis()?)));
+    row!(Slow, "Celery, Django", Alone, [BROKER], |run| {
+        let python = libraries::python::environment("django-requirements.txt", "django-venv")?;
+        libraries::python::pytest(&mut python.command(), &["celery_tests/flights.py"], &run.binary)
+    });
     row!(Slow, "generated clients", Alone, [BROKER, JAVA], |run| generated::run(&run.binary));
     row!(Slow, "generated calls", Alone, [BROKER], |run| schema::run(&run.binary, 60));
     row!(Slow, "clients, killed leaders", Alone, [BROKER, PYTHON], move |run| {
