@@ -34,7 +34,7 @@ impl Python {
     pub(crate) fn from_list(list: &str, place: &str) -> anyhow::Result<Self> {
         let _installing = shell::lock(place)?;
         let list = directory().join(list);
-        let wanted = fs::read_to_string(&list).with_context(|| list.display().to_string())?;
+        let wanted = requirements(&list)?;
         let place = shell::target()?.join(place);
         let stamp = place.join("requirements.done");
         let bare = place.join("packages");
@@ -110,6 +110,16 @@ impl Python {
 /// Our own Python files.
 pub(crate) fn directory() -> PathBuf {
     shell::root().join("tests").join("python")
+}
+
+/// The text of a requirements file, followed by that of the files which it includes.
+fn requirements(list: &Path) -> anyhow::Result<String> {
+    let own = fs::read_to_string(list).with_context(|| list.display().to_string())?;
+    let mut text = own.clone();
+    for included in own.lines().filter_map(|line| line.strip_prefix("-r ")) {
+        text += &requirements(&list.with_file_name(included))?;
+    }
+    Ok(text)
 }
 
 fn install(place: &Path, bare: &Path, list: &Path) -> anyhow::Result<()> {
