@@ -1,3 +1,5 @@
+//! Tests of the choice of a node.
+
 use futures_util::FutureExt;
 
 use super::*;
