@@ -1,7 +1,8 @@
-"""The slow tests: each pool through a leader kill, and 1,000 killed listeners."""
+"""The slow tests: each pool through a leader kill, a long outage, and 1,000 killed listeners."""
 
 import itertools
 import os
+import signal
 import subprocess
 
 import pytest
@@ -67,6 +68,24 @@ def test_a_pool_works_through_a_leader_kill(nodes, new_site, pool):
     assert site.token not in str(site.app.control.inspect(limit=1, timeout=PATIENCE).stats())
     worker.terminate()
     assert worker.wait(PATIENCE) == 0
+
+
+def test_a_worker_resumes_after_an_outage_that_outlasts_its_leases_and_bindings(nodes, new_site):
+    site = new_site(list(nodes), lease=10)
+    site.worker("-E", concurrency=1)
+    results = [site.send("step", f"pay-{n}", "gate", queen_order=n) for n in range(3)]
+    until(lambda: site.journal("pay") and site.log().count("] received") == 3)
+    for node in nodes.values():
+        node.send_signal(signal.SIGSTOP)
+    until(lambda: "its process is killed" in site.log() and "will try again" in site.log())
+    site.open("gate")
+    assert len(site.journal("pay")) == 1
+    for node in nodes.values():
+        node.send_signal(signal.SIGCONT)
+    names = [result.get(PATIENCE) for result in results]
+    site.drain()
+    assert sorted(row["name"] for row in site.journal("pay", "end")) == names
+    until(lambda: site.app.control.ping(limit=1, timeout=5))
 
 
 def test_a_thousand_killed_listeners_leave_nothing_that_grows(new_site):

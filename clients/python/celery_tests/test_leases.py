@@ -98,6 +98,16 @@ def test_a_worker_takes_only_its_slots_and_releases_them_at_shutdown(new_site, p
     assert (depth["processing"], depth["pending"]) == (0, 10 - len(site.journal("task", "end")))
 
 
+def test_a_sequence_continues_after_a_purge_of_its_running_task(site):
+    site.send("step", "purged", "purged", queen_order="purged")
+    site.wait("purged")
+    site.admin.request("POST", "/api/v1/purge", json={"queue": site.name, "partition": "purged"})
+    site.send("step", "purged-next", queen_order="purged")
+    site.open("purged")
+    site.wait("purged-next", "end")
+    assert [row["event"] for row in site.journal("purged")] == ["start", "end"] * 2
+
+
 def test_a_busy_queue_leaves_slots_for_the_others(new_site):
     site = new_site(worker_prefetch_multiplier=1, task_ignore_result=True)
     for queue in (site.name, f"{site.name}-eu"):

@@ -19,7 +19,7 @@ from queen_client.testing import running_broker
 FILES = [f"t/integration/test_{name}.py" for name in ("tasks", "canvas", "inspect")]
 LIMIT = 50 * 60
 # The tests that pass only on Redis, each with the words by which the guide explains that.
-DIFFERENCES = {}
+DIFFERENCES = {"test_Inspect::test_scheduled": "`inspect scheduled`"}
 
 
 def download(directory):
@@ -46,6 +46,9 @@ def start_tests(stack, source, directory, queen_url):
     variables = environment(TEST_BROKER=queen_url or redis, TEST_BACKEND=redis, REDIS_HOST="127.0.0.1", REDIS_PORT=port)
     command = [sys.executable, "-m", "pytest", "-v", "--tb=short", "-p", "celery.contrib.pytest", *FILES]
     command += ["--timeout=300", f"--junitxml={directory}/report.xml", "-k", os.environ.get("CELERY_TESTS", "")]
+    # Some tests reset a flag after their call, and so fail if the worker gets the task first.
+    command += ["--reruns=10"]
+    variables["WORKER_LOGLEVEL"] = "INFO"
     command += ["-p", "queen_client.celery"] if queen_url else []
     return start(stack, command, directory / "pytest.log", cwd=source, env=variables)
 

@@ -13,7 +13,7 @@ use crate::shell::{self, Scratch};
 use crate::suite::{PYTEST, pytest_tally};
 use crate::test::Tally;
 
-const LIMIT: Duration = Duration::from_mins(30);
+const LIMIT: Duration = Duration::from_hours(1);
 const FIRST_EXAMPLE_LINES_MAX: usize = 15;
 /// Each example and its output. The README starts with the first.
 const EXAMPLES: [(&str, &str); 3] = [

@@ -13,6 +13,9 @@ from ._envelope import DELIVERY, KEY, ORDER
 from ._setup import QueueCheck
 from ._source import Received
 
+# The fraction of a lease after which its renewal has clearly failed.
+_AT_RISK_AFTER = 0.55
+
 
 class Abandon(Exception):
     """The outcome of a task that does not run here, or no longer. Its message gets no ack."""
@@ -57,6 +60,11 @@ class Delivery(Received):
         """Reads the clock itself, because after a pause of the process no sweep may have run."""
         lease = self.claim.lease
         return self.claim.is_cancelled or lease.is_expiring() or lease.is_withdrawn(self.job)
+
+    def is_at_risk(self) -> bool:
+        """A task that started now would probably be killed halfway."""
+        lease = self.claim.lease
+        return self.is_lost() or monotonic() >= lease._requested + lease._length * _AT_RISK_AFTER
 
     def is_running(self) -> bool:
         return self.execution is not None and self.execution.is_running()

@@ -6,7 +6,7 @@ from celery.concurrency.prefork import TaskPool as PreforkPool
 from celery.exceptions import TaskRevokedError
 from celery.worker import state
 
-from .._job import DeadLetter
+from .._job import DeadLetter, Retry
 from .._runtime import log
 from ._delivery import Abandon, Delivery
 from ._placement import order_refusal
@@ -56,7 +56,7 @@ class _Execution:
         request = self._request
         del request.execute_using_pool
         self._is_in_pool = True
-        if self._delivery.is_lost():
+        if self._delivery.is_at_risk():
             self._skip_lost()
         if self._delivery.is_ordered and (refusal := order_refusal(request.task)):
             backend = request.task.backend
@@ -67,12 +67,12 @@ class _Execution:
 
     def _accepted(self, pid: int, time_accepted: float) -> None:
         """With prefork the task has already started. Other pools call this just before it."""
-        request, is_lost = self._request, self._delivery.is_lost()
+        request = self._request
         vars(request).pop("on_accepted", None)
-        if is_lost and not self._is_prefork:
+        if not self._is_prefork and self._delivery.is_at_risk():
             self._skip_lost()
         request.on_accepted(pid, time_accepted)
-        if is_lost:
+        if self._is_prefork and self._delivery.is_lost():
             self._kill()
 
     def _kill(self) -> None:
@@ -83,8 +83,8 @@ class _Execution:
             self._delivery.end(Abandon())
 
     def _skip_lost(self) -> NoReturn:
-        log.warning("task %s has lost its lease before its start, and is skipped", self._name())
-        self._skip(Abandon())
+        log.warning("task %s is not started, because its lease has not been renewed", self._name())
+        self._skip(Abandon() if self._delivery.is_lost() else Retry(0))
 
     def _skip(self, outcome: Exception) -> NoReturn:
         """The worker frees the task's place in the pool when it gets this exception."""
