@@ -2,7 +2,7 @@
 
 import { Client, Retry } from "queen-client";
 
-const client = new Client(process.env.QUEEN_URL ?? "http://localhost:6632");
+const client = Client.fromEnv();
 const QUEUE = "example-calls";
 const partitions = ["globex/order-1", "acme/order-7", "acme/order-8"];
 

@@ -2,7 +2,7 @@
 
 import { Client } from "queen-client";
 
-const client = new Client(process.env.QUEEN_URL ?? "http://localhost:6632");
+const client = Client.fromEnv();
 const [ORDERS, INVOICES] = ["example-sales", "example-invoices"];
 
 /** @param {import("queen-client").Job<{ amount: number }>} job */

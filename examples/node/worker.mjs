@@ -2,7 +2,7 @@
 
 import { Client } from "queen-client";
 
-const client = new Client(process.env.QUEEN_URL ?? "http://localhost:6632");
+const client = Client.fromEnv();
 
 /** @param {import("queen-client").Job<{ id: number }>} job */
 function bill(job) {

@@ -1,7 +1,5 @@
 """Uses compare-and-set, a lock and a timer. See docs/kv-locks-timers.md."""
 
-import os
-
 from queen_client import Client, Conflict, Job
 
 REMINDERS = "example-reminders"
@@ -12,7 +10,7 @@ def remind(job: Job) -> None:
     worker.stop()
 
 
-with Client(os.environ.get("QUEEN_URL", "http://localhost:6632")) as client:
+with Client.from_env() as client:
     client.request("DELETE", f"/api/v1/resources/queues/{REMINDERS}")
     client.configure(REMINDERS, {"preset": "recommended"})
 

@@ -1,12 +1,11 @@
 """Resizes the photos of an album in parallel, and publishes it when all are done. See docs/fan-in.md."""
 
-import os
 from threading import Thread
 
 from queen_client import Client, Job
 
 PHOTOS, RESIZED, ALBUMS = "example-photos", "example-resized", "example-albums"
-client = Client(os.environ.get("QUEEN_URL", "http://localhost:6632"))
+client = Client.from_env()
 
 
 def start(album: str, photos: list[str]) -> None:

@@ -1,6 +1,6 @@
 """The README's producer and worker."""
 
-import os
+import signal
 
 from queen_client import Client, Job
 
@@ -10,7 +10,8 @@ def bill(job: Job) -> None:  # One job at a time for each customer. An exception
     job.push("receipts", job.data)  # Committed with the ack, exactly once.
     worker.stop()  # Without this, it runs until Ctrl-C.
 
-with Client(os.environ.get("QUEEN_URL", "http://localhost:6632")) as client:
+with Client.from_env() as client:
     client.push("sales", {"id": 1}, partition="acme")  # Returns when it is on disk.
     worker = client.worker("sales", "billing", bill, concurrency=8)
+    signal.signal(signal.SIGTERM, lambda *_: worker.stop())  # Lets running jobs finish.
     worker.run()

@@ -1,6 +1,5 @@
 """Turns each order into exactly one invoice and keeps a total. See docs/transactions.md."""
 
-import os
 from threading import Thread
 
 from queen_client import Client, Job
@@ -27,7 +26,7 @@ def mail(job: Job) -> None:
         mailer.stop()
 
 
-with Client(os.environ.get("QUEEN_URL", "http://localhost:6632")) as client:
+with Client.from_env() as client:
     for queue in (ORDERS, INVOICES):
         client.request("DELETE", f"/api/v1/resources/queues/{queue}")
         client.configure(queue, {"preset": "recommended", "retryDelay": 100})

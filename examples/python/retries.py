@@ -1,6 +1,5 @@
 """Retries a failing message until it becomes a dead letter, and replays it. See docs/retries.md."""
 
-import os
 from threading import Event, Thread
 
 from queen_client import Client, Job
@@ -17,7 +16,7 @@ def charge_card(card: str) -> None:
     charged[card].set()
 
 
-with Client(os.environ.get("QUEEN_URL", "http://localhost:6632")) as client:
+with Client.from_env() as client:
     client.request("DELETE", f"/api/v1/resources/queues/{QUEUE}")
     client.configure(QUEUE, {"preset": "recommended", "retryLimit": 2, "retryDelay": 100})
 

@@ -1,5 +1,7 @@
 """Pushes three orders and consumes them with a worker. See docs/workers.md."""
 
+import signal
+
 from queen_client import Client, Job
 
 
@@ -15,4 +17,5 @@ with Client.from_env() as client:
         client.push("example-orders", {"id": number}, partition="customer-42")
 
     worker = client.worker("example-orders", "billing", bill, concurrency=8)
+    signal.signal(signal.SIGTERM, lambda *_: worker.stop())  # Lets running jobs finish.
     worker.run()

@@ -1,6 +1,7 @@
 """Bills orders until it is stopped."""
 
 import os
+import signal
 import time
 
 from queen_client import Client, Job
@@ -32,5 +33,7 @@ def bill(job: Job) -> None:
     report(job, "paid")
 
 
-with Client(os.environ.get("QUEEN_URL", "http://localhost:6632")) as client:
-    client.worker("orders", "billing", bill, concurrency=4, lease=10).run()
+with Client.from_env() as client:
+    worker = client.worker("orders", "billing", bill, concurrency=4, lease=10)
+    signal.signal(signal.SIGTERM, lambda *_: worker.stop())  # Lets running jobs finish.
+    worker.run()

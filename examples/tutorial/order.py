@@ -1,12 +1,11 @@
 """Places orders. Usage: python order.py CUSTOMER NUMBER..."""
 
-import os
 import sys
 
 from queen_client import Client
 
 customer, *numbers = sys.argv[1:]
-with Client(os.environ.get("QUEEN_URL", "http://localhost:6632")) as client:
+with Client.from_env() as client:
     for number in numbers:
         order = {"number": int(number), "amount": 10}
         pushed = client.push("orders", order, partition=customer, transaction_id=number)

@@ -10,4 +10,5 @@ def bill(job: Job) -> None:
 with Client.from_env() as client:
     # Messages of one partition, or without a partition, run one at a time. Pass spread=True if they need no order.
     client.push("orders", {"id": 1}, partition="customer-42")
-    (worker := client.worker("orders", "billing", bill, concurrency=8)).run()
+    worker = client.worker("orders", "billing", bill, concurrency=8)
+    worker.run()  # SIGTERM kills this. A service uses the runner, or calls stop() on that signal.

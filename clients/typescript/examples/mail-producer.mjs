@@ -11,6 +11,6 @@ for (const to of ["ada@example.com", "nobody"]) {
   console.log(await client.result(pushed, "senders").catch((error) => `${error.name}: ${error.message}`));
 }
 
-await client.pushLater("mail", { to: "ada@example.com" }, { delayMs: 86_400_000, debounce: "tips-ada", headers: { name: "tips" } });
+await client.pushLater("mail", { to: "ada@example.com" }, { delayMs: 86_400_000, debounce: "tips-ada", spread: true, headers: { name: "tips" } });
 await client.timers.schedule("mail", "digest", { to: "all@example.com" }, { cron: "0 9 * * MON", headers: { name: "digest" } });
 await client.close();
