@@ -39,7 +39,7 @@ pub(crate) fn docs(args: &Args) -> Result<()> {
         let binary = node::tested("queen")?;
         let browser = Browser::set_up(false)?;
         browser.picture_under_load(&binary, &image("dashboard.png"))?;
-        tutorial::run(&binary, Some(&browser))?;
+        tutorial::run("tutorial", &binary, Some(&browser))?;
     }
     let site = build(if args.no_references { Extent::Manual } else { Extent::WithReferences })?;
     println!("open {}", site.join("index.html").display());

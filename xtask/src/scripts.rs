@@ -61,7 +61,7 @@ fn python(files: &[&str]) -> anyhow::Result<()> {
             "--ignore-missing-imports",
             "--explicit-package-bases",
         ]);
-        mypy.env("MYPYPATH", "clients/python/src");
+        mypy.env("MYPYPATH", "clients/python/src:examples/webhooks");
         mypy.arg("--cache-dir").arg(shell::target()?.join("mypy")).args(sources);
         shell::must(mypy.current_dir(shell::root()), LIMIT)?;
     }

@@ -1,12 +1,14 @@
-//! Types the `console` blocks of `docs/tutorial.md` into a shell, and waits for their output.
+//! Types the `console` blocks of a guide into a shell, and waits for their output.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{self, Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use queen_testkit::ports::Ports;
 use queen_testkit::wait::{LIMIT, retry};
 
 use crate::dashboard::Browser;
@@ -20,22 +22,32 @@ const SCREENSHOT: &str = "tutorial-key.png";
 const MARKER: &str = "exit code ";
 /// A block that starts so only reads. It is repeated, because a job prints before its commit.
 const READS: [&str; 2] = ["$ queen kv get ", "$ queen job "];
+/// The port of the webhook receiver, which is replaced by a free one.
+const RECEIVER_PORT: &str = "8642";
+/// A rate limit makes the block with this text last at least `RATE_WAIT_S`.
+const RATE_LIMITED: &str = "order-6: 200";
+const RATE_WAIT_S: u64 = 4;
 /// The background processes end with the shell, also after a failure.
 const PRELUDE: &str =
     r#"trap 'kill -9 $(jobs -p)' EXIT; shopt -s expand_aliases; alias queen='"$1"' python='"$2"'"#;
 
-/// Each block counts as one test. With a browser, this also takes the page's screenshot.
-pub(crate) fn run(binary: &Path, browser: Option<&Browser>) -> Result<Tally> {
-    let page = fs::read_to_string(shell::root().join("docs/tutorial.md"))?;
-    let scratch = Scratch::new("tutorial")?;
-    for name in ["order.py", "billing.py"] {
-        fs::copy(shell::root().join("examples/tutorial").join(name), scratch.path().join(name))?;
+/// Runs `docs/NAME.md` in a copy of `examples/NAME`. Each block counts as one test.
+/// With a browser, this also takes the page's screenshot.
+pub(crate) fn run(name: &str, binary: &Path, browser: Option<&Browser>) -> Result<Tally> {
+    let page = fs::read_to_string(shell::root().join(format!("docs/{name}.md")))?;
+    let scratch = Scratch::new(name)?;
+    let ports = Ports::reserve()?;
+    let files = queen_tidy::files::read(&shell::root().join("examples").join(name))?;
+    for file in files.iter().filter(|file| file.is("py") || file.is("toml")) {
+        let text = file.text.replace(RECEIVER_PORT, &ports.http().port().to_string());
+        fs::write(scratch.path().join(&file.name), text)?;
     }
     let mut terminal = Terminal::open(scratch.path(), binary)?;
     let mut tally = Tally::default();
     for section in page.split("```console\n").skip(1) {
         let (block, prose) = section.split_once("```").context("a block does not end")?;
         let start = terminal.output(0)?.len();
+        let entered = Instant::now();
         terminal.enter(block)?;
         retry(|| {
             let output = terminal.output(start)?;
@@ -50,6 +62,9 @@ pub(crate) fn run(binary: &Path, browser: Option<&Browser>) -> Result<Tally> {
             );
             Ok(())
         })?;
+        if block.contains(RATE_LIMITED) {
+            ensure!(entered.elapsed().as_secs() >= RATE_WAIT_S, "no delay in:\n{block}");
+        }
         if prose.contains(SCREENSHOT) {
             terminal.wait_for_hold()?;
             if let Some(browser) = browser {
@@ -89,7 +104,7 @@ impl Terminal {
     fn enter(&mut self, block: &str) -> Result<()> {
         for command in block.lines().filter_map(|line| line.strip_prefix("$ ")) {
             self.execute(command)?;
-            if command.contains("kill ") {
+            if command.contains("kill -9 ") {
                 self.execute("wait")?;
             }
         }

@@ -155,7 +155,8 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Extended, "rolling restart", Deadlines(100), [BROKER, PYTHON], move |run| restart::run(&run.binary, &python()?, 1, 1));
     row!(Extended, "switchover", Deadlines(60), [BROKER, PYTHON], move |run| standby::switchover(&run.binary, &python()?));
     row!(Extended, "examples", Deadlines(30), [BROKER, PYTHON, LIBRARIES], move |run| examples::run(&run.binary, &python()?));
-    row!(Extended, "tutorial", Deadlines(20), [BROKER], |run| tutorial::run(&run.binary, None));
+    row!(Extended, "tutorial", Deadlines(20), [BROKER], |run| tutorial::run("tutorial", &run.binary, None));
+    row!(Extended, "webhook guide", Deadlines(20), [BROKER], |run| tutorial::run("webhooks", &run.binary, None));
     row!(Extended, "README", Deadlines(20), [BROKER, TOOLS], |run| readme::run(&run.binary));
     row!(Extended, "health check of the image", Deadlines(20), [BROKER, TOOLS], |run| healthcheck::run(&run.binary));
     row!(Extended, "client, through a follower", Deadlines(60), [BROKER, PYTHON], |run| suite::Suite::new(&run.binary)?.followed());
