@@ -53,6 +53,17 @@ def again(self, name, count=0, padding="", *, until, before=None, gate=None, gro
             wait_for(gate)
 
 
+def swap(self, name, replacement, gate=None):
+    start(self, name)
+    wait_for(gate)
+    return self.replace(self.app.signature(replacement))
+
+
+def send(self, name, gate):
+    wait_for(gate)
+    self.app.tasks["step"].delay(name)
+
+
 def refuse(self, name):
     raise Reject("declined", requeue=False)
 
@@ -77,7 +88,7 @@ def create(settings):
     app.task(step, name="early", **common)
     app.task(step, name="keyed", queen_key=lambda name: name.upper(), queen_order=True, **common, **LATE)
     app.task(die_once, name="die_and_retry", retry_on_worker_lost=True, default_retry_delay=0.1, **common, **LATE)
-    for function in (step, again, refuse, die_once):
+    for function in (step, again, swap, send, refuse, die_once):
         app.task(function, name=function.__name__, max_retries=30, **common, **LATE)
     return app
 

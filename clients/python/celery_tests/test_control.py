@@ -86,3 +86,13 @@ def test_refused_events_do_not_block_tasks_or_results(new_site):
         until(results[-1].ready)
         assert [result.get(PATIENCE) for result in results] == [str(n) for n in range(30)]
         until(lambda: "dropped messages" in site.log())
+
+
+def test_purge_deletes_the_retries_of_its_queue(site):
+    site.send("again", "wiped", kwargs={"until": 1, "countdown": 3600, "grow": 60_000}, queen_order="wiped")
+    site.wait("wiped", "retried")
+    with site.app.connection_for_write(site.broker_url(site.admin_token)) as connection:
+        connection.default_channel.queue_purge(f"{site.name}-eu")
+        assert site.admin.kv.scan(site.name, "retry/")
+        connection.default_channel.queue_purge(site.name)
+    assert site.admin.kv.scan(site.name, "retry/") == []

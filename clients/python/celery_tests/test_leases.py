@@ -116,3 +116,23 @@ def test_a_busy_queue_leaves_slots_for_the_others(new_site):
     site.worker(pool="solo", concurrency=1, all_queues=True)
     runs = site.wait("task", count=40)
     assert len({row["name"] for row in runs[:15]}) == len({row["name"] for row in runs[-15:]}) == 2
+
+
+def test_a_stopping_worker_kills_a_task_that_loses_its_lease(new_site):
+    site = new_site(lease=6)
+    worker = site.worker(concurrency=1)
+    site.send("step", "last", "never", queen_order="a")
+    [run] = site.wait("last")
+    until(lambda: any((site.app.control.inspect(limit=1).active() or {}).values()))
+    worker.terminate()
+    until(lambda: "Warm shutdown" in site.log())
+    site.admin.request("POST", "/api/v1/pause", json={"queue": site.name})
+    site.admin.request("POST", f"/api/v1/lease/{run['lease']}/release")
+    until(lambda: has_ended(run["pid"]))
+    until(lambda: worker.poll() is not None)
+    assert site.depth()["pending"] == 1
+
+
+def test_the_dead_letter_of_an_unknown_task_says_why(site):
+    site.app.send_task("absent")
+    until(lambda: any("absent: the worker has no task" in it.error for it in site.admin.dead_letters.list(site.name)))

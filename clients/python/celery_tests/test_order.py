@@ -1,13 +1,15 @@
 """Customers, order and retries."""
 
+import base64
 import re
+import zlib
 
 import pytest
-from celery import chain, chord
+from celery import chain, chord, group
 from rig import PATIENCE, kill, until
 
 from queen_client import Invalid
-from queen_client.celery import _apps
+from queen_client.celery import _apps, _sealing
 
 
 def test_ordered_tasks_never_overlap(site):
@@ -144,3 +146,93 @@ def test_a_run_that_has_lost_its_lease_stores_no_retry(site):
     site.admin.resume_key(site.name, "stale")
     site.drain()
     assert [row["count"] for row in site.journal("stale", "start")] == [0, 0, 1]
+
+
+@pytest.mark.parametrize("moment", ["waiting", "before", "gate"])
+def test_a_revoked_retry_frees_its_sequence(site, moment):
+    name = f"revoked-{moment}"
+    gates = {} if moment == "waiting" else {moment: name}
+    result = site.send("again", name, kwargs={"until": 1, "countdown": 3600, **gates}, queen_order=name)
+    site.send("step", f"{name}-next", queen_order=name)
+    site.wait(name, "start" if moment == "before" else "retried")
+    until(lambda: gates or "waiting_for_room" in str(site.get("resources/partition-lag", partition=name)))
+    result.revoke()
+    if gates:
+        lease = site.journal(name)[0]["lease"]
+        assert site.admin.request("POST", f"/api/v1/lease/{lease}/extend", json={"seconds": 600})["renewed"]
+    site.open(name)
+    site.wait(f"{name}-next")
+    site.wait(result.id, "revoked")
+    assert len(site.journal(name, "start")) == 2
+
+
+def test_a_stored_retry_is_unreadable_without_its_message(site):
+    options = {"kwargs": {"until": 1, "countdown": 3600}, "queen_key": "gone", "queen_order": True}
+    results = [site.send("again", "card-4111", **options) for _ in range(2)]
+    site.wait("card-4111", "retried")
+    messages = [site.messages(result.id)[0] for result in results]
+    site.admin.purge_key(site.name, "gone")
+    keys = [site.admin.kv.scan(site.name, prefix) for prefix in ("retry/", "eta/")]
+    [record] = site.admin.kv.scan(site.name, f"retry/{messages[0]['id']}")
+    site.admin.kv.delete(site.name, record.key)
+    stored = base64.b64decode(record.value["text"])
+    with pytest.raises(zlib.error):
+        zlib.decompress(stored)
+    own, other = (message["data"]["properties"]["queen_secret"] for message in messages)
+    plain = _sealing.unseal(own, stored)
+    assert b"card-4111" in zlib.decompress(plain) and plain[:16] not in stored and own not in str(keys)
+    with pytest.raises(ValueError):
+        _sealing.unseal(other, stored)
+
+
+def test_a_replacement_keeps_the_place(site):
+    tasks = site.app.tasks
+    inner = tasks["swap"].si("swap-1", tasks["again"].si("swap-2", until=1).set(countdown=0.2))
+    (tasks["swap"].si("swap-0", inner, "swap") | tasks["step"].si("after-swap")).apply_async(queen_order="swap")
+    site.send("step", "swap-3", queen_order="swap")
+    site.open("swap")
+    assert [row["name"] for row in site.wait("swap", count=5)] == [f"swap-{n}" for n in (0, 1, 2, 2, 3)]
+    assert site.wait("after-swap")[0]["order"] is None
+
+
+@pytest.mark.parametrize("kind", ["chain", "group", "early", "queue", "sequence", "customer"])
+def test_a_replacement_that_cannot_keep_the_place_is_refused(site, kind):
+    step = site.app.tasks["step"].si("misfit")
+    replacement = {
+        "chain": step.clone() | step.clone(),
+        "group": group(step.clone(), step.clone()),
+        "early": site.app.tasks["early"].si("misfit"),
+        "queue": step.clone(queue=f"{site.name}-eu"),
+        "sequence": step.clone(queen_order="other"),
+        "customer": step.clone(queen_key="other"),
+    }[kind]
+    with pytest.raises(Exception, match="ordered"):
+        site.send("swap", "refused", replacement, queen_order="misfit").get(PATIENCE, interval=0.05)
+    assert not site.journal("misfit")
+
+
+def test_a_replacement_can_give_up_the_place(site):
+    site.send("swap", "leaving", site.app.tasks["early"].si("left").set(queen_order=False), queen_order="leaving")
+    assert site.wait("left")[0]["order"] is None
+
+
+@pytest.mark.parametrize("kind", ["chain", "link", "errback", "chord", "replace", "retry"])
+def test_accepted_work_waits_for_room(site, kind):
+    name, tasks = f"full-{kind}", site.app.tasks
+    first, second = tasks["step"].si(name, name), tasks["step"].si(name)
+    work = {
+        "chain": first.clone() | second.clone(),
+        "link": first.clone(link=second),
+        # A call in the task's own code still raises `Full`.
+        "errback": tasks["send"].si("unsent", name).set(link_error=second),
+        "chord": chord([first.clone()], second.clone()),
+        "replace": tasks["swap"].si(name, second, name),
+        "retry": tasks["again"].si(name, until=1, before=name, countdown=0),
+    }[kind]
+    work.apply_async(queen_key=name)
+    site.admin.limit_key(site.name, name, max_backlog=0)
+    site.open(name)
+    until(lambda: any(timer["partition"].startswith(name) for timer in site.timers()))
+    site.admin.unlimit_key(site.name, name)
+    site.wait(name, count=1 if kind == "errback" else 2)
+    assert not site.journal("unsent")

@@ -81,6 +81,17 @@ def test_a_worker_warns_of_what_is_missing_and_changes_nothing(new_site):
     until(lambda: f"declared {site.name}.control" in site.log())
 
 
+def test_a_worker_says_what_its_token_cannot_check(site):
+    assert f"cannot check the preset and retention of the queue {site.name!r}" in site.log()
+
+
+def test_an_ignored_priority_is_logged_once(new_site, caplog):
+    site = new_site(is_set_up=False)
+    for priority, warnings in [(None, 0), (5, 1), (6, 1)]:
+        site.send("step", "urgent", priority=priority)
+        assert caplog.text.count("ignores the priority") == warnings
+
+
 def test_the_guides_setup_causes_no_warning(new_site):
     site = new_site()
     site.settings["broker_url"] = site.broker_url(site.admin_token)

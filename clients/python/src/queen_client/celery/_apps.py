@@ -1,8 +1,20 @@
 """Looks up Celery's tasks and settings, which kombu does not pass to a transport."""
 
+import sys
+import traceback
+from collections.abc import Iterator
 from typing import Any
 
 from celery import _state
+
+# Celery's functions that send the rest of a call that was accepted earlier.
+_CONTINUATIONS = {
+    "celery.app.builtins": ("unlock_chord",),
+    "celery.app.task": ("retry", "replace", "add_to_chord"),
+    "celery.app.trace": ("_dispatch_callbacks_and_chain",),
+    "celery.backends.base": ("mark_as_done", "mark_as_failure", "mark_as_revoked", "_call_task_errbacks"),
+    "celery.worker.request": ("_retry_worker_lost",),
+}
 
 
 def find_task(name: str) -> Any:
@@ -16,6 +28,23 @@ def find_task(name: str) -> Any:
 def running_request() -> Any:
     task = _state.get_current_worker_task()
     return task.request if task else None
+
+
+def is_continuing() -> bool:
+    return any(function in _CONTINUATIONS.get(module, ()) for module, function in _callers())
+
+
+def is_replacing() -> bool:
+    return ("celery.app.task", "replace") in _callers()
+
+
+def _callers() -> Iterator[tuple[str, str]]:
+    """Nothing in a message tells whether Celery or the task's own code has sent it."""
+    for frame, _ in traceback.walk_stack(sys._getframe()):
+        yield frame.f_globals.get("__name__", ""), frame.f_code.co_name
+        # An eager task can run inside another.
+        if frame.f_code.co_name == "trace_task":
+            return
 
 
 def is_event_exchange(exchange: str) -> bool:

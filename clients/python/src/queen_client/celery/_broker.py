@@ -35,6 +35,7 @@ class Broker:
         self.results = TaskResults(self.client, self.names.results)
         self.bindings = Bindings(self.client, settings.namespace)
         self.has_checked_ephemeral = False
+        self.has_warned_of_priority = False
 
 
 _brokers: dict[tuple[int, object, Settings], Broker] = {}

@@ -15,7 +15,7 @@ from kombu.transport import virtual
 from .._encoding import route
 from .._errors import NotFound
 from .._message import new_id
-from . import _apps, _names, _publishing, _requests, _setup, _timers
+from . import _apps, _names, _publishing, _requests, _retries, _setup, _timers
 from ._bindings import Binding
 from ._broker import Broker, shared
 from ._delivery import Delivery
@@ -90,8 +90,14 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             return 0
         # A token that may not purge must not cancel the timers either.
         self._purge(queue, dryRun=True)
+        broker = self._broker
+        # Listed before the purge, so that the retry of a newer task stays.
+        retries = _retries.keys_in(broker, queue)
         # Timers first, so that one that fires meanwhile is purged as a message.
-        return _timers.cancel_all(self._broker, queue) + self._purge(queue, idempotencyKey=new_id())
+        count = _timers.cancel_all(broker, queue) + self._purge(queue, idempotencyKey=new_id())
+        for key in retries:
+            broker.client.kv.delete(broker.names.kv, key)
+        return count
 
     def basic_publish(self, message: Envelope, exchange: str, routing_key: str, **_: Any) -> None:
         _publishing.publish(self._broker, message, exchange or "", routing_key or "")

@@ -3,13 +3,13 @@
 from collections.abc import Callable
 from enum import Enum, auto
 from time import monotonic
-from typing import Protocol
+from typing import Any, Protocol
 
 from .._job import DeadLetter, Retry
 from .._lease import Claim
 from .._state import Entry
-from . import _retries
-from ._envelope import DELIVERY, KEY, ORDER
+from . import _apps, _retries
+from ._envelope import DELIVERY, KEY, ORDER, SECRET
 from ._setup import QueueCheck
 from ._source import Received
 
@@ -56,6 +56,17 @@ class Delivery(Received):
     def is_ordered(self) -> bool:
         return ORDER in self.envelope["properties"]
 
+    @property
+    def secret(self) -> str:
+        return str(self.job.data["properties"].get(SECRET, ""))
+
+    @property
+    def address(self) -> dict[str, Any]:
+        """What `_timers.wake` needs to find the message."""
+        job = self.job
+        ack = {"partitionId": self.claim.partition_id, "transactionId": job.transaction_id}
+        return {"queue": job.queue, "partition": job.partition, "offset": job.offset, "ack": ack}
+
     def is_lost(self) -> bool:
         """Reads the clock itself, because after a pause of the process no sweep may have run."""
         lease = self.claim.lease
@@ -73,8 +84,13 @@ class Delivery(Received):
         self.end(None)
 
     def reject(self, requeue: bool) -> None:
-        task = self.envelope["headers"].get("task", "the message")
-        self.end(Retry(0) if requeue else DeadLetter(f"Celery rejected {task}"))
+        task = self.envelope["headers"].get("task")
+        reason = f"Celery rejected {task or 'the message'}"
+        if isinstance(task, str) and _apps.find_task(task) is None:
+            reason += ": the worker has no task of that name"
+        elif self.execution is None:
+            reason += ": the worker cannot read the message, and has logged why"
+        self.end(Retry(0) if requeue else DeadLetter(reason))
 
     def end(self, outcome: Exception | None) -> None:
         """Any thread and any signal handler may call it. The first outcome counts."""
@@ -84,7 +100,9 @@ class Delivery(Received):
         """Adds what the task's retry and successors need, in whichever process it runs."""
         headers, properties = self.envelope["headers"], self.envelope["properties"]
         retries = headers.get("retries") or 0
-        properties["delivery_info"]["redelivered"] = self.job.attempt > 1 + (retries if self.record else 0)
+        earlier_runs = self.record.value["runs"] if self.record else 0
+        properties["delivery_info"]["redelivered"] = self.job.attempt > 1 + earlier_runs
+        properties.pop(SECRET, None)
         if KEY in properties or ORDER in properties:
             headers[DELIVERY] = {
                 "id": headers.get("id"),
@@ -94,4 +112,6 @@ class Delivery(Received):
                 "record": _retries.record_key(self.job),
                 "lease": self.claim.lease.id,
                 "partition": self.claim.partition_id,
+                "message": self.address,
+                "secret": self.secret,
             }

@@ -14,6 +14,8 @@ Envelope = dict[str, Any]
 # The options of a call or task, which are also properties of the stored message.
 KEY = "queen_key"
 ORDER = "queen_order"
+# A property of an ordered message, which encrypts its retry record.
+SECRET = "queen_secret"
 # A header that the worker adds. Celery copies it to the task's retry.
 DELIVERY = "queen_delivery"
 

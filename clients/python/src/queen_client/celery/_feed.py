@@ -10,7 +10,7 @@ from time import monotonic
 
 from .._acks import Ack, Acks
 from .._errors import QueenError, Unavailable
-from .._job import DeadLetter
+from .._job import DeadLetter, WaitForRoom
 from .._lease import Claim, Lease
 from .._options import WorkerSettings
 from .._poll import Poll
@@ -18,7 +18,7 @@ from .._pops import Popped, Pops
 from .._runtime import log, warn
 from .._state import commit
 from .._transaction import Transaction
-from . import _envelope, _retries
+from . import _envelope, _retries, _timers
 from ._broker import Broker
 from ._delivery import Abandon, Delivery, Stage
 from ._lookups import Lookup, keys_of
@@ -30,6 +30,8 @@ from ._source import POLL_INTERVAL, Wake
 _THREADS_MAX = 8
 # How long tasks for which no slot is left wait for one, before other workers get them.
 _SURPLUS_WAIT = 0.5
+# A retry that is due this soon is not worth waking.
+_SHORT_WAIT = 1.0
 
 
 class Feed:
@@ -147,6 +149,8 @@ class Feed:
             warn(self._core.runtime, "the ack of %r was not confirmed, so the task may run again", ack.job)
         elif delivery.record and isinstance(ack.outcome, DeadLetter):
             self._tasks.spawn(self._remove_record(delivery))
+        if isinstance(ack.outcome, WaitForRoom) and ack.outcome.delay > _SHORT_WAIT:
+            self._tasks.queue(self._wake_if_revoked(delivery))
         self._finish(delivery, is_acked=is_accepted)
 
     # Only pipelined acks are flushed.
@@ -281,6 +285,17 @@ class Feed:
             return
         # A record under another lease is from a run that this one has superseded.
         self._settle(delivery, _retries.wait_for(record) if record and record.value["lease"] == lease.id else None)
+
+    async def _wake_if_revoked(self, delivery: Delivery) -> None:
+        """`revoke` leaves a leased message alone."""
+        key = _timers.revoked_key(delivery.envelope["headers"].get("id"))
+        transport = self._core.transport
+        end = monotonic() + transport.deadline
+        try:
+            if await Lookup(transport, self._namespace, lambda: monotonic() < end).read([key]):
+                await _timers.wake(transport, delivery.address)
+        except QueenError as error:
+            warn(self._core.runtime, "%r waits for its retry even if it is revoked: %s", delivery.job, error)
 
     async def _remove_record(self, delivery: Delivery) -> None:
         writes = Transaction()

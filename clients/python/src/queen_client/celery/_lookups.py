@@ -57,7 +57,8 @@ class Lookup:
         keys = _retries.further_keys(record)
         parts = await self.read(keys)
         try:
-            delivery.envelope = _retries.envelope_of(record, [parts[key] for key in keys if key in parts])
+            further = [parts[key] for key in keys if key in parts]
+            delivery.envelope = _retries.envelope_of(record, further, delivery.secret)
         except ValueError as error:
             return DeadLetter(str(error))
         return None

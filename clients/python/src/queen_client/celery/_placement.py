@@ -13,7 +13,7 @@ from ._envelope import DELIVERY, KEY, ORDER, Envelope, decode_own
 class Placement:
     key: str | None = None
     order: str | None = None
-    # For the retry of an ordered task: the delivery whose place it keeps.
+    # For the retry or replacement of an ordered task: the delivery whose place it keeps.
     replaces: dict[str, Any] | None = None
 
     def push_options(self) -> dict[str, Any]:
@@ -56,13 +56,32 @@ def _choose(envelope: Envelope) -> Placement:
     key = _text(KEY, _option(envelope, task, KEY, sender.get("key")))
     if key is not None and "/" in key:
         raise Invalid(f"{KEY} must not contain the separator '/': {key!r}")
+    if sender.get("order") is not None and properties.get(ORDER) is not False and _apps.is_replacing():
+        return _replacement(envelope, task, key, sender)
     # An ordered `celery.chord_unlock` would wait for the tasks behind it.
     order = None if headers["task"].startswith("celery.") else _option(envelope, task, ORDER, None)
     if order is None or order is False:
         return Placement(key)
     if task is not None and (refusal := order_refusal(task)):
         raise refusal
-    return Placement(key, "ordered" if order is True else _text(ORDER, order))
+    return Placement(key, _sequence(order))
+
+
+def _replacement(envelope: Envelope, task: Any, key: str | None, sender: dict[str, Any]) -> Placement:
+    if envelope["headers"].get("id") != sender["id"] or envelope["headers"]["task"].startswith("celery."):
+        raise Invalid("an ordered task can be replaced only by one task: a chain, group or chord cannot keep its place")
+    order = _option(envelope, task, ORDER, None)
+    if order is False:
+        return Placement(key)
+    if key != sender["key"] or _sequence(order) not in (None, sender["order"]):
+        raise Invalid(f"the replacement of an ordered task keeps its place, and cannot have another {KEY} or {ORDER}")
+    if task is not None and (refusal := order_refusal(task)):
+        raise refusal
+    return Placement(key, sender["order"], sender)
+
+
+def _sequence(order: object) -> str | None:
+    return "ordered" if order is True else _text(ORDER, order)
 
 
 def _option(envelope: Envelope, task: Any, option: str, inherited: object) -> object:

@@ -1,10 +1,13 @@
 """Sends a published message to its place in the broker."""
 
 import time
+from datetime import UTC, datetime
+from typing import Any
 
-from .._errors import NotFound
+from .._errors import Full, Invalid, NotFound
 from .._message import new_id
-from . import _apps, _envelope, _names, _retries, _timers
+from .._runtime import log
+from . import _apps, _envelope, _names, _retries, _sealing, _timers
 from ._broker import Broker
 from ._envelope import Envelope
 from ._outbox import push_ephemeral
@@ -44,21 +47,46 @@ def _send_command(broker: Broker, envelope: Envelope) -> None:
 
 def _send_task(broker: Broker, envelope: Envelope, unique: str) -> None:
     placement = place(envelope)
+    if envelope["properties"].get("priority") and not broker.has_warned_of_priority:
+        broker.has_warned_of_priority = True
+        log.warning("Queen ignores the priority of a task: give its queen_key a priority, or use another queue")
     if placement.replaces:
+        own = placement.replaces["message"]["queue"]
+        if _apps.is_replacing() and _queues(broker, envelope) != {own}:
+            raise Invalid(f"the replacement of an ordered task keeps its place, so it needs queue={own!r}")
         _retries.store(broker, placement.replaces, envelope)
         return
-    address = envelope["properties"]["delivery_info"]
-    exchange, routing_key = address["exchange"], address["routing_key"]
-    queues = broker.bindings.lookup(exchange, routing_key) if exchange else {routing_key}
-    if not queues:
-        raise NotFound(f"no queue is bound to the exchange {exchange!r} with the routing key {routing_key!r}")
+    if placement.order is not None:
+        envelope["properties"][_envelope.SECRET] = _sealing.new_secret()
     task_id, due = envelope["headers"].get("id"), _envelope.eta(envelope)
     options = placement.push_options()
     options["transaction_id"] = f"{task_id}:{unique}" if task_id else unique
-    for queue in queues:
+    for queue in _queues(broker, envelope):
         if queue is None:
             push_ephemeral(broker.control, broker.names.control, [envelope])
         elif task_id and due and due.timestamp() > time.time():
             _timers.schedule(broker, queue, envelope, due, options)
         else:
-            broker.client.push(queue, envelope, **options)
+            _push(broker, queue, envelope, options)
+
+
+def _queues(broker: Broker, envelope: Envelope) -> set[str | None]:
+    address = envelope["properties"]["delivery_info"]
+    exchange, routing_key = address["exchange"], address["routing_key"]
+    queues = broker.bindings.lookup(exchange, routing_key) if exchange else {routing_key}
+    if not queues:
+        raise NotFound(f"no queue is bound to the exchange {exchange!r} with the routing key {routing_key!r}")
+    return queues
+
+
+def _push(broker: Broker, queue: str, envelope: Envelope, options: dict[str, Any]) -> None:
+    try:
+        broker.client.push(queue, envelope, **options)
+    except Full:
+        if not (envelope["headers"].get("id") and _apps.is_continuing()):
+            raise
+        # A timer waits for room. The sender must not, because its own ack may be what makes room.
+        # The `eta` makes the worker read the task's revocation.
+        now = datetime.now(UTC)
+        delayed = envelope | {"headers": envelope["headers"] | {"eta": now.isoformat()}}
+        _timers.schedule(broker, queue, delayed, now, options)

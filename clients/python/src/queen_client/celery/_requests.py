@@ -1,5 +1,6 @@
 """Ties a worker's request to its lease. All uses of the internals of Celery's worker are here."""
 
+import threading
 from typing import Any, NoReturn
 
 from celery.concurrency.prefork import TaskPool as PreforkPool
@@ -10,6 +11,9 @@ from .._job import DeadLetter, Retry
 from .._runtime import log
 from ._delivery import Abandon, Delivery
 from ._placement import order_refusal
+
+# The fraction of a lease for which a kill waits for Celery's loop.
+_LOOP_WAIT = 0.05
 
 
 def on_received(sender: Any, request: Any, **_: object) -> None:
@@ -32,6 +36,7 @@ class _Execution:
         self._delivery = delivery
         self._is_prefork = isinstance(consumer.pool, PreforkPool)
         self._is_in_pool = False
+        self._killing = threading.Lock()
         request.execute_using_pool = self._execute
         if not self._is_prefork:
             # Celery leaves acks to its loop, which a solo task or a shutdown blocks. With prefork
@@ -47,7 +52,11 @@ class _Execution:
         if not self._is_in_pool:
             self._delivery.end(Abandon())
         elif self._is_prefork:
-            # Only the loop's thread knows whether the process still runs this task.
+            # A running loop may be giving the process its next task, so the kill is left to it.
+            # A loop that is blocked, or has ended for a shutdown, does neither.
+            fallback = threading.Timer(self._delivery.claim.lease._length * _LOOP_WAIT, self._kill)
+            fallback.daemon = True
+            fallback.start()
             self._consumer.call_soon(self._kill)
         elif self.is_running():
             log.error("task %s has lost its lease, and this pool cannot stop it: it may run twice", self._name())
@@ -77,7 +86,7 @@ class _Execution:
 
     def _kill(self) -> None:
         # An early ack may still succeed, and the task would then never be delivered again.
-        if self.is_running() and not self._request.acknowledged:
+        if self.is_running() and not self._request.acknowledged and self._killing.acquire(blocking=False):
             log.error("task %s has lost its lease, so its process is killed", self._name())
             self._request.cancel(self._consumer.pool, signal="KILL", emit_retry=False)
             self._delivery.end(Abandon())

@@ -1,4 +1,4 @@
-"""The retry of an ordered task: its message stays first, and a key holds the new envelope."""
+"""An ordered retry or replacement: the message stays first, and a key holds the new envelope."""
 
 import base64
 import json
@@ -13,7 +13,7 @@ from .._job import Job, WaitForRoom
 from .._runtime import log
 from .._state import Entry
 from .._transaction import Transaction
-from . import _envelope, _timers
+from . import _envelope, _sealing, _timers
 from ._broker import Broker
 from ._envelope import Envelope
 
@@ -33,12 +33,18 @@ def further_keys(record: Entry) -> list[str]:
     return [f"{record.key}/{number}" for number in range(1, record.value["parts"])]
 
 
-def envelope_of(record: Entry, further: list[Entry]) -> Envelope:
+def keys_in(broker: Broker, queue: str) -> list[str]:
+    entries = broker.client.kv.scan(broker.names.kv, "retry/")
+    records = [it for it in entries if isinstance(it.value, dict) and it.value.get("queue") == queue]
+    return [key for record in records for key in (record.key, *further_keys(record))]
+
+
+def envelope_of(record: Entry, further: list[Entry], secret: str) -> Envelope:
     """Raises ValueError if the record is incomplete."""
     text = record.value["text"] + "".join(part.value for part in further)
     try:
-        return _envelope.unpack(json.loads(zlib.decompress(base64.b64decode(text))))
-    except zlib.error as error:
+        return _envelope.unpack(json.loads(zlib.decompress(_sealing.unseal(secret, base64.b64decode(text)))))
+    except (zlib.error, ValueError) as error:
         raise ValueError(f"the key {record.key} with the task's retry is damaged: {error}") from error
 
 
@@ -84,17 +90,19 @@ def _is_leased(broker: Broker, delivery: dict[str, Any]) -> bool:
 
 def _writes(broker: Broker, delivery: dict[str, Any], envelope: Envelope, previous: Entry | None) -> Transaction:
     writes, namespace, key = broker.client.transaction(), broker.names.kv, delivery["record"]
-    text = base64.b64encode(zlib.compress(writes._hooks.encode(envelope))).decode()
+    text = base64.b64encode(_sealing.seal(delivery["secret"], zlib.compress(writes._hooks.encode(envelope)))).decode()
     parts = [text[start : start + _PART_BYTES] for start in range(0, len(text), _PART_BYTES)]
     eta = _envelope.eta(envelope)
     due = eta.timestamp() if eta else 0
     ttl = _timers.seconds_until(due) + _TTL_MARGIN
     record = {"lease": delivery["lease"], "due": due, "retries": envelope["headers"]["retries"]}
+    record |= {"queue": delivery["message"]["queue"], "runs": previous.value["runs"] + 1 if previous else 1}
     record |= {"parts": len(parts), "text": parts[0]}
     writes.put(namespace, key, record, ttl=ttl, expect=previous.version if previous else 0)
     for number, part in enumerate(parts[1:], 1):
         writes.put(namespace, f"{key}/{number}", part, ttl=ttl)
     for unused in further_keys(previous)[len(parts) - 1 :] if previous else ():
         writes.delete(namespace, unused)
-    _timers.index(broker, writes, _timers.index_key(delivery["id"], "ordered"), {"due": due})
+    entry = {"due": due, "message": delivery["message"]}
+    _timers.index(broker, writes, _timers.index_key(delivery["id"], "ordered"), entry)
     return writes

@@ -45,7 +45,7 @@ class QueueCheck:
     def __init__(self, broker: Broker, queue: str) -> None:
         self._queue = queue
         self._warned: set[str] = set()
-        limits = _read(broker, route("limits", queue), consumerGroup=GROUP)
+        limits = _read(broker, f"the limits of the queue {queue!r}", route("limits", queue), consumerGroup=GROUP)
         per_key = (limits or {}).get("perKey") or {}
         scopes = [limits or {}, per_key, *((limits or {}).get("keys") or {}).values()]
         self._has_max_in_flight = any(scope.get("maxInFlight") for scope in scopes)
@@ -82,16 +82,16 @@ def _has_retention(options: dict[str, Any]) -> bool:
 
 
 def _options(broker: Broker, queue: str) -> dict[str, Any] | None:
-    found = _read(broker, route("resources", "queues", queue))
+    found = _read(broker, f"the preset and retention of the queue {queue!r}", route("resources", "queues", queue))
     return None if found is None else found.get("options", {})
 
 
-def _read(broker: Broker, path: str, **query: str) -> dict[str, Any] | None:
+def _read(broker: Broker, subject: str, path: str, **query: str) -> dict[str, Any] | None:
     """Empty for a queue that does not exist yet, and None if the settings cannot be read."""
     try:
         return dict(broker.client.request("GET", path, query=query))
     except NotFound:
         return {}
     except QueenError as error:
-        log.info("cannot check a queue's settings: %s", error)
+        log.warning("cannot check %s: %s", subject, error)
         return None

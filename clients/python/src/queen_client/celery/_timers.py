@@ -11,11 +11,14 @@ from datetime import datetime
 from typing import Any
 from urllib.parse import quote
 
-from .._encoding import route
-from .._errors import Conflict
+from .._encoding import encode, route, with_query
+from .._errors import Conflict, Forbidden, NotFound
+from .._runtime import log
 from .._transaction import Transaction
+from .._transport import Request, Transport
 from ._broker import Broker
 from ._envelope import Envelope
+from ._names import GROUP
 
 # How long the keys outlast the time at which the task is due, in seconds.
 _INDEX_MARGIN = 600
@@ -57,12 +60,32 @@ def revoke(broker: Broker, task_ids: list[object]) -> None:
         entries = client.kv.scan(namespace, index_key(task_id, ""))
         wait = seconds_until(max((entry.value["due"] for entry in entries), default=0))
         client.kv.put(namespace, revoked_key(task_id), True, ttl=wait + _REVOKED_MARGIN)
-        for entry in entries:
+        # Read again: a worker that stores a retry after this sees the mark.
+        for entry in client.kv.scan(namespace, index_key(task_id, "")):
             if "timer" in entry.value:
                 writes = client.transaction()
                 writes.cancel_timer(entry.value["queue"], entry.value["timer"])
                 writes.delete(namespace, entry.key)
                 client.commit(writes)
+            elif "message" in entry.value:
+                core = client._cores.available()
+                try:
+                    core.runtime.run(wake(core.transport, entry.value["message"]))
+                except (Forbidden, NotFound) as error:
+                    log.warning("cannot end the wait of the revoked task %s: %s", task_id, error)
+
+
+async def wake(transport: Transport, message: dict[str, Any]) -> None:
+    """Ends the wait of an ordered retry that is marked as revoked, so that a worker discards it."""
+    query = {"queue": message["queue"], "partition": message["partition"], "consumerGroup": GROUP}
+    path = with_query(route("resources", "partition-lag"), query)
+    rows = await transport.call(Request("GET", path, None, lambda body: list(body["partitions"])))
+    # This ack would end the lease of a running task. One that is leased after the check never runs.
+    if any(row["offset"] == message["offset"] and row["reason"] not in ("leased", "held") for row in rows):
+        ack = message["ack"] | {"consumerGroup": GROUP, "status": "retry", "delayMs": 1, "waitingForRoom": True}
+        # It is rolled back if the message has been settled meanwhile.
+        body = encode({"operations": [{"type": "ack", **ack}]})
+        await transport.call(Request("POST", route("transaction"), body, lambda it: it["success"]))
 
 
 def cancel_all(broker: Broker, queue: str) -> int:
