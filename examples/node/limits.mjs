@@ -24,7 +24,8 @@ async function callApi(partition) {
 /** @param {import("queen-client").Job} job */
 async function call(job) {
   const { status, retryAfterMs } = await callApi(job.partition);
-  if (status === 429) throw new Retry(retryAfterMs, { wholeKey: true });
+  if (status === 429 && job.attempt <= 20) throw new Retry(retryAfterMs, { wholeKey: true });
+  if (status >= 300) throw new Error(`HTTP ${status}`);
   if (++succeeded === partitions.length) worker.stop();
 }
 
