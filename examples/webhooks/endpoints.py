@@ -26,5 +26,5 @@ class Endpoint:
         return secret.encode()
 
 
-_CONFIG = tomllib.loads(Path(__file__).with_name("endpoints.toml").read_text())
+_CONFIG = tomllib.loads(Path(__file__).with_name("endpoints.toml").read_text("utf-8-sig"))
 ENDPOINTS = {name: Endpoint(**fields) for name, fields in _CONFIG.items()}
