@@ -18,6 +18,8 @@ class Endpoint:
         is_local = url.scheme == "http" and url.hostname == "127.0.0.1"
         if url.scheme != "https" and not is_local:
             raise ValueError(f"the URL for {url.hostname} must use https")
+        if self.queue not in {"webhooks", "webhooks-bulk"}:
+            raise ValueError(f"no worker reads the queue {self.queue!r}")
 
     def secret(self) -> bytes:
         secret = os.environ.get(self.secret_variable, "")

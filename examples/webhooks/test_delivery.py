@@ -42,6 +42,10 @@ class HandlerTest(TestCase):
         with self.assertRaises(ValueError):
             Endpoint("http://acme.invalid", "ACME_SECRET", "webhooks")
 
+    def test_a_misspelt_queue_is_refused(self) -> None:
+        with self.assertRaises(ValueError):
+            Endpoint("https://acme.invalid", "ACME_SECRET", "Webhooks")
+
 
 class BadEndpoint(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
