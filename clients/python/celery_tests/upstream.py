@@ -46,8 +46,7 @@ def start_tests(stack, source, directory, queen_url):
     variables = environment(TEST_BROKER=queen_url or redis, TEST_BACKEND=redis, REDIS_HOST="127.0.0.1", REDIS_PORT=port)
     command = [sys.executable, "-m", "pytest", "-v", "--tb=short", "-p", "celery.contrib.pytest", *FILES]
     command += ["--timeout=300", f"--junitxml={directory}/report.xml", "-k", os.environ.get("CELERY_TESTS", "")]
-    # Some tests reset a flag after their call, and so fail if the worker gets the task first.
-    command += ["--reruns=10"]
+    command += ["-p", "upstream_reruns"]
     variables["WORKER_LOGLEVEL"] = "INFO"
     command += ["-p", "queen_client.celery"] if queen_url else []
     return start(stack, command, directory / "pytest.log", cwd=source, env=variables)
