@@ -311,7 +311,10 @@ fn optional(field: &str, name: Option<Name<'_>>) -> Result<Option<String>, ApiEr
 #[utoipa::path(
     get, path = "/api/v1/resources/pauses", tag = "consumer groups", operation_id = "Pauses",
     params(StopFilters, ScopeParameters),
-    responses((status = 200, body = PausesResponse<'static>, description = "The pauses that affect the selection")),
+    responses(
+        (status = 200, body = PausesResponse<'static>, description = "The pauses that affect the selection"),
+        (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
+    ),
 )]
 async fn pauses<A: Api>(call: &Call<'_, A>) -> Handled {
     let StopQuery { queue, group, limit, .. } = query(call)?;

@@ -59,7 +59,10 @@ routes! {
         ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 100"),
         ("offset" = Option<i64>, Query, description = "Number of rows to skip"),
     ),
-    responses((status = 200, body = DeadLettersResponse<'static>, description = "One page of results")),
+    responses(
+        (status = 200, body = DeadLettersResponse<'static>, description = "One page of results"),
+        (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
+    ),
 )]
 async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
     let query = page_query(call)?;
@@ -350,6 +353,7 @@ impl ReplayRequest<'_> {
     responses(
         (status = 200, body = PurgeResponse<'static>, description = "The dead letters were deleted"),
         (status = 400, body = ErrorResponse, description = "`queue` is missing, or a filter is empty"),
+        (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
     ),
 )]
 async fn purge<A: Api>(call: &Call<'_, A>) -> Handled {

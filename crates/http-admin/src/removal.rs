@@ -236,6 +236,7 @@ pub(crate) struct PurgedMessages {
         (status = 202, body = ErasureResponse, description = "The erasure has begun, and will continue after any failure"),
         (status = 200, body = ErasureResponse, description = "The counts of a dry run"),
         (status = 400, body = ErrorResponse, description = "Invalid body, a Kafka topic, or not every node is upgraded. Nothing was changed"),
+        (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
     ),
 )]
 async fn erase<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {

@@ -79,7 +79,7 @@ pub(crate) struct ActivityRow<'a> {
 /// - `held`: it has run out of retries, and waits to be unblocked.
 /// - `paused`: an operator has paused the queue, the group, the key, a prefix or the partition.
 /// - `open_transaction`: the message is in or behind an open Kafka transaction, which times out at `until`.
-/// - `waiting_for_room`: a cap or quota refused the writes of its job, which is retried at `until`.
+/// - `waiting_for_room`: its consumer postponed it to `until`, usually because a cap or quota refused its writes.
 /// - `backoff`: the message failed and is retried at `until`.
 /// - `delayed`: `delayedProcessing` or `windowBuffer` holds it until `until`.
 /// - `key_delayed`: a consumer has delayed its key until `until`.
@@ -103,6 +103,7 @@ pub(crate) struct ActivityRow<'a> {
     responses(
         (status = 200, body = PartitionLagResponse<'static>, description = "Held partitions first, then failing ones, and those that a pause, a limit or a delay keeps back last. Otherwise the oldest backlog first. A truncated list starts with one row for each group and queue"),
         (status = 400, body = ErrorResponse, description = "Invalid parameter"),
+        (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
     ),
 )]
 async fn partition_lag<A: Api>(call: &Call<'_, A>) -> Handled {
@@ -202,7 +203,7 @@ pub(crate) fn cause<A: Api>(
         LagReason::WaitingForRoom(at) => (
             Reason::WaitingForRoom,
             Some(at),
-            format!("A cap or quota refused the job's writes. It is retried at {}.", time(at)),
+            format!("Postponed by its consumer until {}, without using a retry.", time(at)),
         ),
         LagReason::OpenTransaction(at) => (
             Reason::OpenTransaction,

@@ -66,6 +66,26 @@ fn schemas_have_only_portable_constructs() {
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
+/// A key is resolved with the separator of its queue, which may not exist.
+#[test]
+fn every_operation_that_selects_a_key_documents_404() {
+    let document = document();
+    let selects_key = |operation: &&Value| {
+        let reference = &operation["requestBody"]["content"]["application/json"]["schema"]["$ref"];
+        let body = reference.as_str().and_then(|it| document.pointer(it.trim_start_matches('#')));
+        ["key", "partitionPrefix"].into_iter().all(|name| {
+            list(&operation["parameters"]).iter().any(|it| it["name"] == name)
+                || body.is_some_and(|it| it["properties"].get(name).is_some())
+        })
+    };
+    let operations = members(&document["paths"]).flat_map(|(_, path)| members(path));
+    let selecting: Vec<_> = operations.map(|it| it.1).filter(selects_key).collect();
+    assert!(!selecting.is_empty());
+    for operation in selecting {
+        assert!(operation["responses"]["404"].is_object(), "{}", operation["operationId"]);
+    }
+}
+
 #[test]
 fn every_reference_names_a_schema() {
     let document = document();

@@ -8,7 +8,7 @@ use queen_http_core::routes;
 use queen_http_core::scope::{CoveredKeys, Purpose, ScopeParameters};
 use queen_http_core::shared::count;
 use queen_http_core::warning::{clamp, quoted, warn};
-use queen_http_core::wire::{self, TimeMicros};
+use queen_http_core::wire::{self, ErrorResponse, TimeMicros};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -39,6 +39,7 @@ routes! {
     ),
     responses(
         (status = 200, body = BulkReplayResponse, description = "The counts. While `remaining` is above 0, repeat the request with the returned `to`"),
+        (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
         (status = 409, body = BulkReplayResponse, description = "The replay stopped at a dead letter that cannot be replayed"),
     ),
 )]

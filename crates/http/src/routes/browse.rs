@@ -13,7 +13,7 @@ use queen_http_core::headers::ShownHeaders;
 use queen_http_core::routes;
 use queen_http_core::scope::{Purpose, ScopeFields, ScopeParameters};
 use queen_http_core::shared::{self, MessageStatus, Mode, Pagination, count, wide};
-use queen_http_core::wire::{self, Id, Payload, TimeMicros, TimeMillis};
+use queen_http_core::wire::{self, ErrorResponse, Id, Payload, TimeMicros, TimeMillis};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -46,7 +46,10 @@ routes! {
         ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 200"),
         ("offset" = Option<i64>, Query, description = "Number of rows to skip"),
     ),
-    responses((status = 200, body = MessagesResponse<'static>, description = "One page of results")),
+    responses(
+        (status = 200, body = MessagesResponse<'static>, description = "One page of results"),
+        (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
+    ),
 )]
 async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
     let query = &call.query;

@@ -67,6 +67,7 @@ fn waiting_for_room_spends_no_delivery_and_shows_in_lag() {
     let mut rig = rig.restarted(&[]);
     let lag = rig.client.get("/api/v1/resources/partition-lag?queue=q")["partitions"][0].take();
     assert_eq!(lag["reason"], "waiting_for_room");
+    assert!(lag["explanation"].as_str().unwrap().starts_with("Postponed by its consumer"), "{lag}");
     assert_eq!(lag["lastError"]["error"], "backlog_full: out");
     // The other partitions of the key may be the ones that make room.
     rig.push("q", "acme/2", 1..2);
