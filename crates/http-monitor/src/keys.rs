@@ -56,8 +56,9 @@ async fn keys<A: Api>(call: &Call<'_, A>) -> Handled {
         && scope::separator(call, queue)?.is_none()
     {
         return Err(ApiError::bad_request(
-            "the queue has no keys, because its limits have no perKey.separator: set one, or list its partitions with \
-             partition-lag (queen lag)",
+            "the queue has no keys, because its limits have no perKey.separator: set one \
+             (queen limits set QUEUE --separator /), or list its partitions with partition-lag \
+             (queen lag)",
         ));
     }
     let names = (queue.as_deref(), group.as_deref());

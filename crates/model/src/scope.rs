@@ -48,8 +48,9 @@ impl Partitions {
     /// There is no separator, or no partition can have this key.
     pub fn of_key(key: &str, separator: Option<&str>) -> Result<Self, &'static str> {
         let separator = separator.ok_or(
-            "the queue has no keys, because its limits have no perKey.separator: set one, or select \
-             partitions with partition or partitionPrefix",
+            "the queue has no keys, because its limits have no perKey.separator: set one \
+             (queen limits set QUEUE --separator /), or select partitions with partition or \
+             partitionPrefix",
         )?;
         if key.is_empty() {
             return Err("key must not be empty");

@@ -83,6 +83,7 @@ fn a_scope_that_is_probably_a_mistake_says_so() {
     for line in ["lag", "pause", "dlq", "purge --yes", "erase --yes", "export"] {
         let refused = rig.cli(&format!("{line} plain --key acme"));
         assert!(refused.failed().contains("with partition or partitionPrefix"), "{line}");
+        assert!(refused.failed().contains("queen limits set QUEUE --separator /"), "{line}");
     }
 }
 
