@@ -86,6 +86,7 @@ struct Event {
     consumer_group: Option<String>,
     worker: Option<String>,
     text: String,
+    retry_at: Option<String>,
     data: Option<Box<RawValue>>,
 }
 
@@ -198,10 +199,12 @@ impl Job {
 impl Event {
     fn line(&self) -> String {
         let worker = self.worker.as_ref().map(|worker| format!("[{worker}]"));
+        let retry = self.retry_at.as_ref().map(|at| format!("(retry at {at})"));
         let cells = [
             Some(self.at.as_str()),
             self.consumer_group.as_deref().map(group_name),
             Some(&self.text),
+            retry.as_deref(),
             self.data.as_deref().map(RawValue::get),
             worker.as_deref(),
         ];
