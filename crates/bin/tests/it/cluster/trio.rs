@@ -75,6 +75,7 @@ impl Trio {
     pub(crate) fn start(settings: &[(&str, &str)]) -> Self {
         let mut trio = Self::new(settings);
         trio.restart_stopped();
+        trio.wait_for_version();
         trio.leader();
         trio
     }
@@ -130,6 +131,20 @@ impl Trio {
     pub(crate) fn start_healthy(&mut self) {
         self.restart_stopped();
         self.cluster.all().for_each(|node| wait_healthy(&self.http(node)));
+        self.wait_for_version();
+    }
+
+    /// A new cluster is healthy with a majority, but raises its version only when every member has
+    /// responded. A standby has the version of its source.
+    fn wait_for_version(&self) {
+        for node in self.cluster.all() {
+            let is_settled = || {
+                let raft = self.health(node).1["raft"].take();
+                raft["clusterVersion"] == queen_model::KINDS_VERSION
+                    || raft["link"]["role"] == "standby"
+            };
+            wait(is_settled, || format!("node {node}: {:?}", self.health(node)));
+        }
     }
 
     /// Requires that a stopped node refuses to start with these settings, and returns its log.
