@@ -230,7 +230,7 @@ impl SimDisk {
         }
         inner.link_missing(path, false);
         if let Ok(node) = inner.live.find(path) {
-            *inner.live.file_mut(node) = Content::from_bytes(bytes);
+            inner.live.change_file(node, |file| *file = Content::from_bytes(bytes));
         }
         inner.restart();
     }
@@ -325,8 +325,10 @@ impl Inner {
         }
         match &op {
             Op::Name(change) => self.live.apply(change),
-            Op::Write { node, offset, bytes } => self.live.file_mut(*node).write(*offset, bytes),
-            Op::SetLen { node, len } => self.live.file_mut(*node).set_len(*len),
+            Op::Write { node, offset, bytes } => {
+                self.live.change_file(*node, |file| file.write(*offset, bytes));
+            }
+            Op::SetLen { node, len } => self.live.change_file(*node, |file| file.set_len(*len)),
             _ => {}
         }
         self.record(op);

@@ -361,8 +361,8 @@ impl Coin {
 
 fn apply_data(tree: &mut Tree, node: Node, data: &Data) {
     match data {
-        Data::Write { offset, bytes } => tree.file_mut(node).write(*offset, bytes),
-        Data::SetLen(len) => tree.file_mut(node).set_len(*len),
+        Data::Write { offset, bytes } => tree.change_file(node, |file| file.write(*offset, bytes)),
+        Data::SetLen(len) => tree.change_file(node, |file| file.set_len(*len)),
     }
 }
 
@@ -372,7 +372,7 @@ fn apply_torn(tree: &mut Tree, pending: &PendingData, bytes: usize) {
         && (all.len() as u64 != SECTOR || offset % SECTOR != 0)
         && let Some(part) = all.get(..bytes)
     {
-        tree.file_mut(pending.node).write(*offset, part);
+        tree.change_file(pending.node, |file| file.write(*offset, part));
     }
 }
 
@@ -388,7 +388,7 @@ fn apply_scattered(tree: &mut Tree, pending: &PendingData, coin: &mut Coin) {
         let to_sector = usize::try_from(SECTOR - offset % SECTOR).unwrap_or(usize::MAX);
         let (sector, later) = bytes.split_at(bytes.len().min(to_sector));
         if coin.flip() {
-            tree.file_mut(pending.node).write(offset, sector);
+            tree.change_file(pending.node, |file| file.write(offset, sector));
         }
         offset += sector.len() as u64;
         bytes = later;

@@ -49,11 +49,20 @@ impl NameChange {
 pub(super) struct Tree {
     dirs: BTreeMap<Node, BTreeMap<String, Node>>,
     files: BTreeMap<Node, Content>,
+    /// The number of names of each node that has any.
+    links: BTreeMap<Node, u32>,
+    /// The total length of the files in `links`. A simulation reads it too often to add it up.
+    named_bytes: u64,
 }
 
 impl Tree {
     pub(super) fn new() -> Self {
-        Self { dirs: BTreeMap::from([(ROOT, BTreeMap::new())]), files: BTreeMap::new() }
+        Self {
+            dirs: BTreeMap::from([(ROOT, BTreeMap::new())]),
+            files: BTreeMap::new(),
+            links: BTreeMap::new(),
+            named_bytes: 0,
+        }
     }
 
     pub(super) fn apply(&mut self, change: &NameChange) {
@@ -64,14 +73,12 @@ impl Tree {
                 } else {
                     self.files.entry(*node).or_default();
                 }
-                self.names_mut(*dir).insert(name.clone(), *node);
+                self.link(*dir, name, *node);
             }
-            NameChange::Unlink { dir, name, .. } => {
-                self.names_mut(*dir).remove(name);
-            }
+            NameChange::Unlink { dir, name, .. } => self.unlink(*dir, name),
             NameChange::Rename { from, to, node } => {
-                self.names_mut(from.0).remove(&from.1);
-                self.names_mut(to.0).insert(to.1.clone(), *node);
+                self.unlink(from.0, &from.1);
+                self.link(to.0, &to.1, *node);
             }
         }
     }
@@ -80,31 +87,31 @@ impl Tree {
         self.files.get(&node)
     }
 
-    /// The file's bytes; the file is made when this state has not seen it, so that data can outlive its name.
-    pub(super) fn file_mut(&mut self, node: Node) -> &mut Content {
-        self.files.entry(node).or_default()
+    /// Creates the file if this state has not seen it, so that data can outlive its name.
+    pub(super) fn change_file(&mut self, node: Node, change: impl FnOnce(&mut Content)) {
+        let content = self.files.entry(node).or_default();
+        let before = content.len();
+        change(content);
+        if self.links.contains_key(&node) {
+            self.named_bytes = self.named_bytes - before + content.len();
+        }
     }
 
     /// Forgets those of these files that no name leads to.
-    pub(super) fn forget_unnamed(&mut self, mut files: BTreeSet<Node>) {
-        if files.is_empty() {
-            return;
-        }
-        for node in self.dirs.values().flat_map(BTreeMap::values) {
-            files.remove(node);
-        }
+    pub(super) fn forget_unnamed(&mut self, files: BTreeSet<Node>) {
         for node in files {
-            self.files.remove(&node);
+            if !self.has_name(node) {
+                self.files.remove(&node);
+            }
         }
     }
 
     pub(super) fn named_bytes(&self) -> u64 {
-        let named: BTreeSet<&Node> = self.dirs.values().flat_map(BTreeMap::values).collect();
-        named.into_iter().filter_map(|node| self.files.get(node)).map(Content::len).sum()
+        self.named_bytes
     }
 
     pub(super) fn has_name(&self, node: Node) -> bool {
-        self.dirs.values().flat_map(BTreeMap::values).any(|named| *named == node)
+        self.links.contains_key(&node)
     }
 
     pub(super) fn names(&self, dir: Node) -> Option<&BTreeMap<String, Node>> {
@@ -164,15 +171,15 @@ impl Tree {
         let mut tree = Self::new();
         let mut dirs = vec![ROOT];
         while let Some(dir) = dirs.pop() {
-            let names = self.names(dir).cloned().unwrap_or_default();
-            for node in names.values() {
+            tree.dirs.entry(dir).or_default();
+            for (name, node) in self.names(dir).into_iter().flatten() {
                 if self.is_dir(*node) {
                     dirs.push(*node);
                 } else {
                     tree.files.insert(*node, self.file(*node).cloned().unwrap_or_default());
                 }
+                tree.link(dir, name, *node);
             }
-            tree.dirs.insert(dir, names);
         }
         tree
     }
@@ -197,6 +204,26 @@ impl Tree {
             } else if let Some(content) = self.file(*node) {
                 content.fingerprint(hash);
             }
+        }
+    }
+
+    fn link(&mut self, dir: Node, name: &str, node: Node) {
+        self.unlink(dir, name);
+        self.names_mut(dir).insert(name.to_owned(), node);
+        let links = self.links.entry(node).or_default();
+        *links += 1;
+        if *links == 1 {
+            self.named_bytes += self.file(node).map_or(0, Content::len);
+        }
+    }
+
+    fn unlink(&mut self, dir: Node, name: &str) {
+        let Some(node) = self.names_mut(dir).remove(name) else { return };
+        if let Some(links @ 2..) = self.links.get_mut(&node) {
+            *links -= 1;
+        } else {
+            self.links.remove(&node);
+            self.named_bytes -= self.file(node).map_or(0, Content::len);
         }
     }
 

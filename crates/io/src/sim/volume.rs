@@ -83,4 +83,18 @@ mod tests {
         file.write_all_at(&[1; 100], 0).unwrap();
         assert_eq!((disk.used_bytes(), disk.refusals()), (100, 1));
     }
+
+    #[test]
+    fn a_file_that_a_rename_replaces_no_longer_counts() {
+        let disk = SimDisk::new();
+        let [a, b] = ["/a", "/b"].map(Path::new);
+        let [kept, replaced] = [a, b].map(|path| disk.open(path, OpenMode::CreateNew).unwrap());
+        kept.set_len(10).unwrap();
+        replaced.set_len(20).unwrap();
+        disk.rename(a, b).unwrap();
+        replaced.set_len(30).unwrap();
+        kept.set_len(5).unwrap();
+        assert_eq!(disk.used_bytes(), 5);
+        assert_eq!(disk.lock().live.pruned().named_bytes(), 5);
+    }
 }
