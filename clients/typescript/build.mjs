@@ -15,7 +15,9 @@ for (const options of [[], [...commonJs, "--outDir", "dist/cjs"]]) {
 }
 writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
 
-// With its default target, tsc refuses `#private` in a declaration.
+// With its default target, tsc refuses `#private` in a declaration. Each replacement gets its own
+// name, because a class cannot repeat a private member of its base class.
+let count = 0;
 for (const name of readdirSync("dist", { recursive: true }).filter((name) => name.endsWith(".d.ts"))) {
-  writeFileSync(`dist/${name}`, readFileSync(`dist/${name}`, "utf8").replaceAll("#private;", "private _private;"));
+  writeFileSync(`dist/${name}`, readFileSync(`dist/${name}`, "utf8").replaceAll("#private;", () => `private _private${count++};`));
 }

@@ -1,5 +1,7 @@
 // Lists and replays dead letters.
 
+/// <reference lib="es2018.asynciterable" preserve="true" />
+
 import { NotFoundError } from "./errors.js";
 import { type MessageHeaders, type Query, segment, text, withQuery } from "./input.js";
 import { payloadTexts } from "./payloads.js";

@@ -19,6 +19,7 @@ type AnyOptions = PushOptions & { delayMs?: number; at?: Date; cron?: string; ti
 
 const ONCE = ["partition", "transactionId", "headers", "spread", "key", "partitions", "delayMs", "at"];
 const LATER_OPTIONS = new Set([...ONCE, "debounce"]);
+/** @internal */
 export const TIMER_OPTIONS = new Set([...ONCE, "cron", "timezone"]);
 
 /** Calls `add` with the encoded timer, its key and its queue, inside the middleware. @internal */
