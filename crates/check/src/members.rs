@@ -310,13 +310,14 @@ fn cluster(observed: &Observed, members: &Members, report: &mut Report) {
 
 fn other_urls(observed: &Observed, members: &Members, report: &mut Report) {
     for (url, response) in &observed.other_urls {
-        let reason = match parse::<Members>(response) {
+        let (reason, fix) = match parse::<Members>(response) {
             Ok(other) if !other.addresses().is_disjoint(&members.addresses()) => continue,
-            Ok(_) => "it is not a member of the cluster that was checked".to_owned(),
-            Err(reason) => reason,
+            Ok(_) => (
+                "it is not a member of the cluster that was checked".to_owned(),
+                "check this URL by itself, or remove it from the list",
+            ),
+            Err(reason) => (reason, "start its node if it is down, or check this URL by itself"),
         };
-        report
-            .add(Unchecked, "url", format!("{url}: {reason}"))
-            .fix("check this URL by itself, or remove it from the list");
+        report.add(Unchecked, "url", format!("{url}: {reason}")).fix(fix);
     }
 }

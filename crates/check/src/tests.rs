@@ -88,6 +88,14 @@ fn what_could_not_be_read_never_passes() {
 }
 
 #[test]
+fn the_url_of_a_node_that_is_down_should_stay_in_the_list() {
+    let mut seen = observed(&[member(1)]);
+    seen.other_urls = vec![("down".into(), Err("connection refused".into()))];
+    let fix = json!(seen.check())["findings"][0]["fix"].to_string();
+    assert!(fix.contains("start its node") && !fix.contains("remove"), "{fix}");
+}
+
+#[test]
 fn one_voter_with_learners_does_not_pass() {
     let members = [1, 2, 3].map(|id| {
         let mut member = member(id);

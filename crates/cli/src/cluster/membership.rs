@@ -133,7 +133,8 @@ pub(super) fn add(args: &Add, node: &Node) -> Result<(), Failure> {
         format!("run the command again to continue, or `queen cluster remove {id}` to undo it");
     let procedure = Procedure::new(node, args.join.timeout, resume);
     if member.is_none() {
-        note(&format!("on node {id}: {}", start_instructions(id, &addresses)));
+        let start = start_instructions(id, &addresses);
+        note(&format!("on node {id}: unless you have started it already, {start}"));
         add_learner(&procedure, id, &addresses, &args.join)?;
     } else if view.is_missing_in_a_group(id) {
         procedure.add_learner(id, &addresses)?;
