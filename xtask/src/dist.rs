@@ -17,7 +17,7 @@ use queen_tidy::{files, versions};
 
 const LIMIT: Duration = Duration::from_mins(5);
 /// Files and directories beside the program.
-const BESIDE: [&str; 9] = [
+const BESIDE: [&str; 13] = [
     "LICENSE",
     "README.md",
     "CHANGELOG.md",
@@ -27,6 +27,11 @@ const BESIDE: [&str; 9] = [
     "examples",
     "clients",
     "deploy",
+    // The manual and the examples refer to these.
+    "data",
+    "tests/generated",
+    "crates/client/README.md",
+    "crates/planner/tests/it/transcripts/README.md",
 ];
 const SHELLS: [(&str, &str); 3] =
     [("bash", "queen.bash"), ("zsh", "_queen"), ("fish", "queen.fish")];
