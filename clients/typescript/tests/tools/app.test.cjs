@@ -9,6 +9,7 @@ test("a job is retried, and has a result", async () => {
   const [broker, logs] = [await startBroker(), []];
   const client = new Client(broker.url, { logger: { warn: (line) => logs.push(line) } });
   try {
+    await client.configure("q", { preset: "recommended" });
     // This error comes from outside Jest's realm.
     const handle = (job) => (job.attempt === 1 ? require("node:fs").readFileSync("missing") : job.data * 2);
     client.worker("q", "g", handle, { from: new Date(0), resultTtlSeconds: 60 }).run();
