@@ -278,6 +278,14 @@ mod tests {
     }
 
     #[test]
+    fn the_manual_pages_name_environment_variables() {
+        let dir = tempfile::tempdir().unwrap();
+        clap_mangen::generate_to(Cli::command(), &dir).unwrap();
+        let page = std::fs::read_to_string(dir.path().join("queen-push.1")).unwrap();
+        assert!(page.contains("QUEEN_URL") && page.contains("QUEEN_TOKEN"), "{page}");
+    }
+
+    #[test]
     fn the_command_line_is_sound() {
         Cli::command().debug_assert();
         assert!(Cli::try_parse_from(["queen"]).unwrap().command.is_none());
