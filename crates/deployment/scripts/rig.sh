@@ -85,7 +85,7 @@ boot() {
 reboot() {
   # systemd's signal for an orderly power-off.
   kill -RTMIN+4 "$(<"$home/$1.pid")"
-  # Until it has stopped, systemd creates empty cgroups that it then needs.
+  # Removing a cgroup before systemd has moved its process there makes the shutdown hang.
   eventually grep -qx 'populated 0' "/sys/fs/cgroup/$1/cgroup.events"
   eventually find "/sys/fs/cgroup/$1" -depth -type d -delete
   boot "$1"
