@@ -33,7 +33,7 @@ def until(condition: Callable[[], T | None], seconds: float = 60) -> T:
 
 
 def reserve_ports() -> socket.socket:
-    """Locks a block of 20 ports as `crates/testkit/src/ports.rs` does. The socket has the first port."""
+    """Locks a block of 20 ports as `crates/testing/testkit/src/ports.rs` does. The socket has the first port."""
     for first in random.sample(range(20_000, 32_000, 20), k=600):
         lock = socket.socket(type=socket.SOCK_DGRAM)
         try:

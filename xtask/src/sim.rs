@@ -1,4 +1,4 @@
-//! The programs of `crates/sim`: `cargo xtask age`, `crash`, `damage` and `simulate` in release mode, and the clusters of the
+//! The programs of `crates/testing/sim`: `cargo xtask age`, `crash`, `damage` and `simulate` in release mode, and the clusters of the
 //! tests.
 
 use std::process::Command;

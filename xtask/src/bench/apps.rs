@@ -191,7 +191,7 @@ impl Bench {
         let python = Python::from_list("../apps/requirements.txt", "apps-venv")?;
         let (slow_disk, mut cc) = (home.join("slow_sync.so"), Command::new("cc"));
         cc.args(["-shared", "-fPIC"]).args(SLOW_DISK).arg("-o").arg(&slow_disk);
-        shell::must(cc.arg(shell::root().join("crates/bench/src/slow_sync.c")), SLACK)?;
+        shell::must(cc.arg(shell::root().join("crates/testing/bench/src/slow_sync.c")), SLACK)?;
         Ok(Self { args, broker, redis, home, python, slow_disk })
     }
 

@@ -19,7 +19,7 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
                 sources.any(|file| names(&file.text, &name.replace('-', "_")))
             };
             // `queen-unify` only selects features.
-            if !is_used && name != "queen-unify" && directory != "crates/unify/" {
+            if !is_used && name != "queen-unify" && directory != "crates/testing/unify/" {
                 let text = format!("unused dependency {name}");
                 findings.push(Finding::new(&manifest.name, line, text));
             }

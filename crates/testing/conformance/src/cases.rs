@@ -240,7 +240,7 @@ fn starts(driver: &mut Driver) -> Result<Value> {
 
 /// The rows of a file in `clients/conformance`.
 fn table(name: &str) -> Result<Vec<Value>> {
-    let path = format!("{}/../../clients/conformance/{name}.json", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../../clients/conformance/{name}.json", env!("CARGO_MANIFEST_DIR"));
     let rows: Vec<Value> = serde_json::from_slice(&fs::read(path)?)?;
     ensure!(!rows.is_empty(), "{name} has no rows");
     Ok(rows)

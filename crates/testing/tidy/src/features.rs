@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::{Finding, array};
 
-const MANIFEST: &str = "crates/unify/Cargo.toml";
+const MANIFEST: &str = "crates/testing/unify/Cargo.toml";
 
 pub(super) fn check(root: &Path, metadata: &Value) -> Result<Vec<Finding>> {
     let mut builds = vec!["--workspace --all-features --edges=no-dev".to_owned()];

@@ -76,7 +76,7 @@ fn series(files: &[SourceFile], findings: &mut Vec<Finding>) {
     let page = page.map_or("", |file| &*file.text);
     let emits = |file: &&SourceFile| {
         // The benchmarks only read metrics, and the default of a setting is not one.
-        let has_none = ["crates/bench/", "crates/config/", "crates/tidy/"]
+        let has_none = ["crates/testing/bench/", "crates/config/", "crates/testing/tidy/"]
             .iter()
             .any(|dir| file.name.starts_with(dir));
         let has_series = file.name.starts_with("crates/") && !has_none;

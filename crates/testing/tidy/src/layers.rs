@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::files::SourceFile;
 use super::{Finding, array};
 
-/// Each directory below `crates/` and the layers directly below it, lowest first. It may also use what those may use.
+/// Each crate and the layers directly below it, lowest first. It may also use what those may use.
 const LAYERS: &[(&str, &[&str])] = &[
     ("record", &[]),
     ("model", &["record"]),
@@ -139,7 +139,11 @@ fn package_edges(package: &Value, findings: &mut Vec<Finding>) -> anyhow::Result
         )
     } else {
         let layer = LAYERS.iter().find(|(layer, _)| *layer == here);
-        (format!("crates/{here}/Cargo.toml"), layer.map(|(_, allowed)| *allowed))
+        let path = text(package, "manifest_path").unwrap_or_default();
+        let testing = format!("crates/testing/{here}/Cargo.toml");
+        let manifest =
+            if path.ends_with(&testing) { testing } else { format!("crates/{here}/Cargo.toml") };
+        (manifest, layer.map(|(_, allowed)| *allowed))
     };
     let Some(allowed) = allowed else {
         findings.push(Finding::new(&manifest, 1, "a crate that the layer table does not have"));
@@ -233,7 +237,8 @@ fn architecture(files: &[SourceFile], findings: &mut Vec<Finding>) {
 }
 
 fn crate_of(name: &str) -> Option<&str> {
-    let (name, rest) = name.strip_prefix("crates/")?.split_once('/')?;
+    let path = name.strip_prefix("crates/")?;
+    let (name, rest) = path.strip_prefix("testing/").unwrap_or(path).split_once('/')?;
     (rest == "Cargo.toml").then_some(name)
 }
 
@@ -291,7 +296,8 @@ mod tests {
     fn the_code_map_names_every_crate_and_no_other() {
         let file = |name: &str, text: &str| SourceFile { name: name.into(), text: text.into() };
         let map = "\n## Code map\n- **a**: x\n- **b**: y\n## Rest\n- **c**\n";
-        let crates = ["crates/a/Cargo.toml", "crates/d/Cargo.toml"].map(|name| file(name, ""));
+        let crates =
+            ["crates/a/Cargo.toml", "crates/testing/d/Cargo.toml"].map(|name| file(name, ""));
         let files = [file("ARCHITECTURE.md", map)].into_iter().chain(crates).collect::<Vec<_>>();
         let mut findings = Vec::new();
         architecture(&files, &mut findings);

@@ -31,7 +31,7 @@ mod tests {
 
     #[test]
     fn the_guide_has_at_most_ten_commands_and_the_scenarios_run_every_block() {
-        let guide = blocks(include_str!("../../../docs/deploy.md"));
+        let guide = blocks(include_str!("../../../../docs/deploy.md"));
         assert!(guide.iter().flat_map(|(_, block)| block.lines()).count() <= 10);
         let scripts = concat!(
             include_str!("../scripts/cluster.sh"),
@@ -39,7 +39,9 @@ mod tests {
             include_str!("../scripts/compose.sh"),
             include_str!("../scripts/units.sh"),
         );
-        for (name, _) in guide.into_iter().chain(blocks(include_str!("../../../docs/service.md"))) {
+        for (name, _) in
+            guide.into_iter().chain(blocks(include_str!("../../../../docs/service.md")))
+        {
             assert!(scripts.contains(&format!("'{name}'")), "no scenario runs {name:?}");
         }
     }

@@ -47,7 +47,7 @@ pub(super) fn check(files: &[SourceFile]) -> anyhow::Result<Vec<Finding>> {
     for place in PLACES {
         if files.iter().all(|file| stated(file, place).next().is_none()) {
             let text = format!("no file has a version after {:?}", place.1);
-            findings.push(Finding::new("crates/tidy/src/versions.rs", 0, text));
+            findings.push(Finding::new("crates/testing/tidy/src/versions.rs", 0, text));
         }
         for file in files {
             for range in stated(file, place).filter(|it| file.text.get(it.clone()) != Some(version))
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_release_sets_every_place_and_one_left_behind_is_found() {
-        let mut files = set(crate::files::read("../..".as_ref()).unwrap(), "98.7.6");
+        let mut files = set(crate::files::read("../../..".as_ref()).unwrap(), "98.7.6");
         assert_eq!(current(&files).unwrap(), "98.7.6");
         assert_eq!(check(&files).unwrap(), []);
         let lock = files.iter().find(|file| file.name == "operator/Cargo.lock").unwrap();

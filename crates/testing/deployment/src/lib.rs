@@ -36,7 +36,7 @@ pub const PROGRAMS: [(&str, &str); 10] = [
     ("xz", "xz-utils"),
 ];
 
-const SCRIPTS: &str = "crates/deployment/scripts";
+const SCRIPTS: &str = "crates/testing/deployment/scripts";
 const LIMIT: Duration = Duration::from_mins(30);
 
 /// A checkout, and the images that its scenarios start from.
