@@ -1,14 +1,23 @@
-# The image for all nodes. Build it from the repository root: docker build -f deploy/Dockerfile -t queen .
+# The image for all nodes. Build it from the repository root:
+#   docker build -f deploy/Dockerfile --build-arg PGO=false -t queen .
+# In an unpacked release archive, this takes the archive's binary and compiles nothing:
+#   docker build -f deploy/Dockerfile --build-context build=. -t queen .
+# `queen init` removes this stage up to the first empty line.
 FROM rust:1.95-bookworm AS build
+RUN apt-get update && apt-get install -y --no-install-recommends rsync
 WORKDIR /src
 COPY . .
-# With --build-arg PGO=false, the broker is compiled once, without profile-guided optimization, and is slower.
+# Profile-guided optimization compiles the broker twice, and makes it faster.
 ARG PGO=true
-RUN case "$PGO" in \
+ARG TARGETARCH
+# COPY keeps modification times, so Cargo could take a changed file for a cached one. in-copy compares contents.
+RUN --mount=type=cache,id=queen-registry,target=/usr/local/cargo/registry,sharing=locked \
+    --mount=type=cache,id=queen-build-$TARGETARCH,target=/cache,sharing=locked \
+    bash .ci/in-copy /cache/src sh -c 'case "$PGO" in \
       true) rustup component add llvm-tools && cargo xtask pgo && cp target/pgo/queen /queen ;; \
       false) cargo build --locked --profile dist --package queen && cp target/dist/queen /queen ;; \
       *) echo "PGO must be true or false, not $PGO" >&2; exit 1 ;; \
-    esac
+    esac'
 
 FROM debian:bookworm-slim
 # curl runs the health check.

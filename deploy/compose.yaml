@@ -31,6 +31,7 @@ services:
     build:
       context: ..
       dockerfile: deploy/Dockerfile
+      args: { PGO: "false" }
     environment:
       <<: *settings
       QUEEN_RAFT_NODE_ID: "1"
