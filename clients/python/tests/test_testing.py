@@ -40,6 +40,36 @@ def test_a_broker_that_cannot_start():
         pytest.fail("the block was entered")
 
 
+def test_the_order_in_which_the_program_is_found(monkeypatch, tmp_path):
+    def program(place):
+        path = tmp_path / place / "queen"
+        path.parent.mkdir()
+        path.write_text(f"#!/bin/sh\necho from the {place}\n")
+        path.chmod(0o755)
+        return str(path)
+
+    def expect(text, binary=None):
+        with pytest.raises((RuntimeError, FileNotFoundError), match=text), running_broker(binary):
+            pytest.fail("the block was entered")
+
+    monkeypatch.delenv("QUEEN_BIN", raising=False)
+    monkeypatch.setenv("PATH", str(tmp_path / "path"))
+    expect("cannot find the broker 'queen'")
+    info = tmp_path / "packages/queen_broker-1.0.dist-info"
+    info.mkdir(parents=True)
+    (info / "RECORD").write_text("../wheel/queen,,\n")
+    monkeypatch.syspath_prepend(info.parent)
+    program("wheel")
+    expect("from the wheel")
+    program("path")
+    expect("from the path")
+    monkeypatch.setenv("QUEEN_BIN", program("variable"))
+    expect("from the variable")
+    expect("from the argument", program("argument"))
+    monkeypatch.setenv("QUEEN_BIN", "mistyped")
+    expect("cannot find the broker 'mistyped'")
+
+
 @pytest.mark.anyio
 async def test_the_fixture_gives_each_test_an_empty_broker(programs):
     tests = """

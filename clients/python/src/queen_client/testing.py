@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
+from importlib import metadata
 from pathlib import Path
 from typing import Any
 
@@ -56,9 +57,10 @@ def writes_of(job: Job) -> Writes:
 def running_broker(binary: str | None = None, **settings: str) -> Iterator[str]:
     """Starts a node on a free loopback port with an empty temporary directory, and yields its URL.
 
-    The program is `binary`, else `QUEEN_BIN`, else `queen` in the path. `settings` are environment variables.
+    The program is `binary`, else `QUEEN_BIN`, else `queen` in the path, else that of the broker's wheel.
+    `settings` are environment variables.
     """
-    name = binary or os.environ.get("QUEEN_BIN") or "queen"
+    name = binary or os.environ.get("QUEEN_BIN") or shutil.which("queen") or _program_of_wheel() or "queen"
     if (program := shutil.which(name)) is None:
         raise FileNotFoundError(f"cannot find the broker {name!r}: install it, or set QUEEN_BIN to its path")
     with tempfile.TemporaryDirectory(prefix="queen-") as directory:
@@ -75,6 +77,15 @@ def running_broker(binary: str | None = None, **settings: str) -> Iterator[str]:
         finally:
             node.kill()
             node.wait()
+
+
+def _program_of_wheel() -> str | None:
+    """The path does not have it if the virtual environment is not activated."""
+    try:
+        files = metadata.files("queen-broker") or []
+    except metadata.PackageNotFoundError:
+        return None
+    return next((os.path.realpath(file.locate()) for file in files if file.name == "queen"), None)
 
 
 def _wait_for_address(node: subprocess.Popen[bytes], log: Path) -> str:
