@@ -16,11 +16,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use queen_io::{Disk, DiskFile, OpenMode};
+use queen_raft_snapshot::PENDING;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::identity::{Boot, DiskId, Sighting};
-use super::snapshot::swap::{PENDING, Pending};
+use super::snapshot::swap::Pending;
 use super::types::{LogId, Member, Membership, Payload, StoredMembership, Vote, log_id};
 
 /// The directory of these files.

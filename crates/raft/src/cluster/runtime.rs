@@ -9,7 +9,7 @@ use openraft::rt::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime};
 pub(crate) use queen_raft_net::latest::{Latest, Stop, Stopped};
 pub use queen_raft_net::tasks::Tasks;
-pub(crate) use queen_raft_net::tasks::{Chance, blocking, runs_inline, spawn};
+pub(crate) use queen_raft_net::tasks::{Chance, blocking, spawn};
 use tokio::task::{JoinError, JoinHandle};
 
 /// Tokio, with these groups.

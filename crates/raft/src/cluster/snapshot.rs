@@ -12,43 +12,31 @@
 //! ```
 //!
 //! Between nodes of version 7 the request is extended and the member responds with `ACCEPT`. Both then send keepalives
-//! (`session.rs`), and a delta (`delta.rs`) replaces the pieces unless an earlier one failed.
+//! and a delta replaces the pieces unless an earlier one failed. The `raft-snapshot` crate
+//! implements both.
 //!
 //! - N1: a snapshot covers one entry, and its membership is the one in force there.
 //! - N2: the member's log writer decides in the order of the appends whether it is needed, and writes nothing after the
 //!   marker: what the member has acknowledged is in its log or in the snapshot.
 //! - N3: nothing of it is used before everything came, verified and is durable; then it is used whole, at a start.
 
-mod delta;
-mod download;
-mod pieces;
 pub(crate) mod receive;
 pub(crate) mod seed;
 pub(crate) mod send;
-mod session;
 pub(crate) mod swap;
-pub(crate) mod transfers;
 
-use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use futures_util::future::BoxFuture;
+use queen_raft_snapshot::{ClusterView, DiskError, TransferError};
 use queen_record::ids::EntryIndex;
 use tokio::sync::mpsc;
 
 use super::files::FilesError;
+use super::member::View;
 use super::types::{LogId, Membership, StoredMembership, Vote};
 use super::wire::{Wire, WireError, u8_of, u64_of};
-
-/// The member accepts an extended request: u8 1 if it accepts a delta, else 0.
-const ACCEPT: u8 = 32;
-const KEEPALIVE: u8 = 33;
-const OFFER: u8 = 34;
-const RECORDS: u8 = 35;
-/// The response to [`OFFER`] and [`RECORDS`].
-const FOUND: u8 = 36;
-const PATCH: u8 = 37;
 
 /// Gives copies of this node while it runs, one at a time.
 pub trait SnapshotSource: Send + Sync {
@@ -113,39 +101,23 @@ impl Wire for Request {
     }
 }
 
-/// Why a transfer failed, on either side.
-#[derive(Debug, thiserror::Error)]
-enum TransferError {
-    #[error("the transfer ended early: {0}")]
-    Broken(#[from] std::io::Error),
-    #[error("the peer was silent for {0:?}")]
-    Silent(Duration),
-    #[error("the peer refused it: {0}")]
-    Refused(String),
-    /// The leader cannot read its own files, so another voter should lead.
-    #[error("this node cannot be copied: {0}")]
-    Unreadable(String),
-    /// The data failed verification.
-    #[error("{0}; the next attempt is a full copy")]
-    Invalid(String),
-    /// A failure of this node that a full copy would not avoid.
-    #[error("{0}")]
-    Local(String),
-}
-
-impl TransferError {
-    fn invalid(reason: impl Display) -> Self {
-        Self::Invalid(format!("{reason}"))
+impl ClusterView for View {
+    fn term(&self) -> u64 {
+        self.term
     }
 
-    fn local(reason: impl Display) -> Self {
-        Self::Local(format!("{reason}"))
+    fn is_leader(&self) -> bool {
+        self.is_leader
+    }
+
+    fn member(&self, node: u64) -> Option<(Option<EntryIndex>, Option<Duration>)> {
+        self.members.iter().find(|it| it.node == node).map(|it| (it.matched, it.answered))
     }
 }
 
-impl From<WireError> for TransferError {
-    fn from(error: WireError) -> Self {
-        Self::invalid(error)
+impl From<DiskError> for FilesError {
+    fn from(DiskError { path, operation, error, .. }: DiskError) -> Self {
+        Self::Io { path, operation, error }
     }
 }
 

@@ -22,6 +22,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use queen_model::Entry;
 use queen_qlog::{EntryReader, Fault, Qlog, ReadError, StoredEntry};
+use queen_raft_snapshot::Transfers;
 use queen_record::ids::{EntryIndex, Micros, PartitionId, QueueId};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
@@ -42,7 +43,6 @@ use super::reports::Reports;
 use super::routes::{Owners, Routes};
 use super::runtime::blocking;
 use super::runtime::{Latest, Stop};
-use super::snapshot::transfers::Transfers;
 use super::types::{
     Command, LogEntry, LogId, Payload, StoredMembership, Types, Vote, entry_index, log_id,
     raft_index,

@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use queen_io::Disk;
+use queen_raft_snapshot::{ACCEPT, Download, Session, TransferError, remove_unstaged};
 use queen_space::Purpose;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::Instant;
 
-use super::download::Download;
-use super::session::Session;
-use super::swap::{Pending, remove_unstaged};
-use super::{ACCEPT, Head, Request, TransferError};
+use super::swap::Pending;
+use super::{Head, Request};
 use crate::cluster::link::Link;
 use crate::cluster::network::{frame, kind};
 use crate::cluster::runtime::blocking;
@@ -167,8 +166,8 @@ impl Intake {
         room?;
         session.attempt.start(bytes);
         tracing::info!(index = index.0, bytes, "snapshot: receiving");
-        let space = Some((self.store.qlog.account(), bytes));
-        let download = Download { disk: self.disk.clone(), data: self.dir.clone(), index, space };
+        let download = Download::new(self.disk.clone(), &self.dir, index)
+            .with_space(self.store.qlog.account(), bytes);
         download.run(session).await?;
         let transferred = session.transferred;
         tracing::info!(index = index.0, bytes, transferred, "snapshot: received");

@@ -10,14 +10,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use queen_io::Disk;
+use queen_raft_snapshot::{Download, TransferError};
 use queen_record::ids::EntryIndex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use super::Head;
-use super::download::Download;
-use super::pieces::consume;
-use super::swap::{Pending, STAGED, remove_unstaged};
+use super::swap::{Pending, STAGED};
 use crate::cluster::files::{DIR, Files, FilesError, STATE, read_json};
 use crate::cluster::types::{Member, Membership, StoredMembership, Vote, log_id, raft_index};
 
@@ -76,24 +75,17 @@ impl Seed {
             Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, member)]));
         let membership = StoredMembership::new(Some(covers), membership.map_err(io::Error::other)?);
         let head = Head { vote: Vote::new(self.term, node), covers, membership, bytes: 0 };
-        let (download, seed) =
-            (Download { disk, data: dir.to_owned(), index, space: None }, self.clone());
-        let staged = consume(pieces, move |archive| {
-            // Each attempt has its own directory, so failed ones would add up.
-            let clear = || remove_unstaged(&*download.disk, &download.data);
-            clear()?;
-            if let Err(error) = download.unpack(archive) {
-                if let Err(error) = clear() {
-                    tracing::warn!("cannot remove an incomplete seed, will retry: {error}");
-                }
-                return Err(error);
-            }
-            let files = Files::open(download.disk.clone(), &download.data)?;
+        let download = Download::new(disk.clone(), dir, index);
+        let pending = Pending::of(&head, download.name());
+        let dir = dir.to_owned();
+        let seed = self.clone();
+        let staged = download.seed(pieces, move || {
+            let files = Files::open(disk, &dir)?;
             files.replace(FILE, &seed)?;
-            Ok(files.write_pending(&Pending::of(&head, download.name()))?)
+            Ok(files.write_pending(&pending)?)
         });
         staged.await.map_err(|error| match error {
-            super::TransferError::Unreadable(reason) | super::TransferError::Invalid(reason) => {
+            TransferError::Unreadable(reason) | TransferError::Invalid(reason) => {
                 io::Error::other(reason)
             }
             other => io::Error::other(other),

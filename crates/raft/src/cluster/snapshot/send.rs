@@ -2,25 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::BufMut;
 use parking_lot::Mutex;
 use queen_members::SnapshotPhase;
+use queen_raft_snapshot::{ACCEPT, Running, Session, TransferError, Upload};
 use tokio::time::Instant;
 
-use super::session::Session;
-use super::transfers::Running;
-use super::{ACCEPT, Head, Request, Snapshot, SnapshotSource, TransferError, delta};
+use super::{Head, Request, Snapshot, SnapshotSource};
 use crate::cluster::link::Link;
 use crate::cluster::network::{frame, kind};
 use crate::cluster::store::Shared;
 use crate::cluster::types::{LogId, Vote, log_id, raft_index};
 use crate::cluster::unsent::Unsent;
 use crate::cluster::wire::{Wire, u8_of};
-
-/// Interval between log lines about a running transfer.
-const REPORT_EVERY: Duration = Duration::from_secs(10);
 
 /// Sends copies of this node.
 pub(crate) struct Sending {
@@ -73,7 +67,7 @@ impl Sending {
         session.attempt = running.0.clone();
         let result = tokio::select! {
             biased;
-            reason = running.0.released.until(|reason| *reason) => Err(TransferError::local(reason)),
+            reason = running.0.released() => Err(TransferError::local(reason)),
             result = self.transfer(&mut session, target, request, least) => result,
         };
         running.0.update(|progress| match &result {
@@ -134,58 +128,11 @@ impl Sending {
         tracing::info!(node = target, index = snapshot.index.0, bytes, delta, "snapshot: sending");
         session.attempt.start(bytes);
         session.send(frame(kind::SNAPSHOT_HEAD, |out| head.put(out))).await?;
-        upload(session, target, snapshot, delta).await?;
+        Upload::new(target, bytes, snapshot.pieces).run(session, delta).await?;
         let vote = Vote::decode(session.receive_kind(kind::ANSWER).await?)?;
         let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         let transferred = session.transferred;
         tracing::info!(node = target, took_ms, bytes, transferred, delta, "snapshot: sent");
         Ok(Sent { vote, covers: Some(covers) })
-    }
-}
-
-/// Sends the archive and the frame that ends it.
-pub(super) async fn upload(
-    session: &mut Session<'_>,
-    target: u64,
-    mut snapshot: Snapshot,
-    is_delta: bool,
-) -> Result<(), TransferError> {
-    let mut report = Report { target, bytes: snapshot.bytes, sent: 0, logged: Instant::now() };
-    if is_delta {
-        delta::encode::send(session, snapshot, &mut report).await?;
-    } else {
-        while let Some(piece) = session.during(snapshot.pieces.recv()).await? {
-            let piece = piece.map_err(TransferError::Unreadable)?;
-            session.send(frame(kind::SNAPSHOT_PIECE, |out| out.put_slice(&piece))).await?;
-            report.advance(piece.len(), session);
-        }
-        let Report { sent, bytes, .. } = report;
-        if sent != bytes {
-            return Err(TransferError::Local(format!("{sent} of {bytes} bytes could be read")));
-        }
-    }
-    // A delta leaves out the side files.
-    session.attempt.update(|progress| progress.received_bytes = progress.total_bytes);
-    session.stop_keepalives();
-    session.send(frame(kind::SNAPSHOT_END, |_| ())).await
-}
-
-/// Logs the progress of a transfer, in bytes of the archive.
-pub(super) struct Report {
-    target: u64,
-    bytes: u64,
-    sent: u64,
-    logged: Instant,
-}
-
-impl Report {
-    pub(super) fn advance(&mut self, len: usize, session: &Session<'_>) {
-        self.sent += len as u64;
-        session.attempt.update(|progress| progress.received_bytes = self.sent);
-        if self.logged.elapsed() >= REPORT_EVERY {
-            self.logged = Instant::now();
-            let (sent, bytes, transferred) = (self.sent, self.bytes, session.transferred);
-            tracing::info!(node = self.target, sent, bytes, transferred, "snapshot: sending");
-        }
     }
 }

@@ -17,6 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use queen_io::Disk;
+use queen_raft_snapshot::{PENDING, remove_tree};
 use queen_record::ids::EntryIndex;
 use serde::{Deserialize, Serialize};
 
@@ -27,9 +28,7 @@ use crate::cluster::files::{
 use crate::cluster::types::{Vote, entry_index};
 
 /// Where snapshots are staged, in the data directory.
-pub const SNAPSHOTS: &str = "snapshots";
-/// Says that a snapshot waits to be loaded.
-pub(crate) const PENDING: &str = "snapshot.pending";
+pub const SNAPSHOTS: &str = queen_raft_snapshot::SNAPSHOTS;
 const SWAPPING: &str = "snapshot.swapping";
 /// What says, in the data directory, that a start loads a snapshot before anything else.
 pub const STAGED: [&str; 2] = [PENDING, SWAPPING];
@@ -97,16 +96,6 @@ pub fn load_staged(
     Ok(pending.map(|pending| EntryIndex(pending.applied)))
 }
 
-/// Removes all received snapshots, unless one waits for the next start. No transfer may be running.
-pub(super) fn remove_unstaged(disk: &dyn Disk, dir: &Path) -> Result<(), FilesError> {
-    // The marker may be there although writing it has failed.
-    let marker = dir.join(PENDING);
-    if disk.exists(&marker).map_err(FilesError::io(&marker, "check for"))? {
-        return Ok(());
-    }
-    remove_tree(disk, &dir.join(SNAPSHOTS))
-}
-
 /// Makes sure that from here on it only goes forward; `None` when nothing is staged.
 fn begin(disk: &dyn Disk, dir: &Path) -> Result<Option<Pending>, FilesError> {
     let path = dir.join(PENDING);
@@ -170,22 +159,6 @@ fn rename(disk: &dyn Disk, (from, to): (&Path, &Path), name: &str) -> Result<(),
     // The new place first: until the old one is synced, the name may be in either, and that is looked at.
     disk.sync_dir(to).map_err(FilesError::io(to, "sync"))?;
     disk.sync_dir(from).map_err(FilesError::io(from, "sync"))
-}
-
-/// Removes a directory with everything in it; nothing is done when it is missing.
-pub(crate) fn remove_tree(disk: &dyn Disk, dir: &Path) -> Result<(), FilesError> {
-    if !disk.exists(dir).map_err(FilesError::io(dir, "check for"))? {
-        return Ok(());
-    }
-    for entry in disk.list(dir).map_err(FilesError::io(dir, "list"))? {
-        let path = dir.join(&entry.name);
-        if entry.is_dir {
-            remove_tree(disk, &path)?;
-        } else {
-            disk.remove_file(&path).map_err(FilesError::io(&path, "remove"))?;
-        }
-    }
-    disk.remove_dir(dir).map_err(FilesError::io(dir, "remove"))
 }
 
 #[cfg(test)]

@@ -1,63 +1,49 @@
-//! Deltas between simulated disks whose log files differ in the ways that those of real nodes do.
+//! Choosing between a delta and a full copy, through the two calls that the network uses.
 
-mod fallback;
-
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use queen_archive::{Pack, Source};
-use queen_io::sim::{Explorer, SimDisk};
-
+use queen_io::sim::SimDisk;
+use queen_raft_snapshot::Transfers;
 use queen_record::header::FileHeader;
 use queen_record::ids::{Micros, Offset, PartitionId, TxHash};
 use queen_record::record::MessageRecord;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use tokio::io::AsyncWriteExt;
 
-use super::delta::decode::Decoder;
-use super::download::Download;
-use super::session::Session;
 use super::*;
 use crate::cluster::link::Link;
-use crate::cluster::runtime::Tasks;
+use crate::cluster::network::{frame, kind, read_frame};
+use crate::cluster::snapshot::receive::{Intake, Taken};
+use crate::cluster::snapshot::send::Sending;
+use crate::cluster::store::Store;
+use crate::cluster::store::tests::open_on;
+use crate::cluster::types::{Member, log_id};
 
 const STAGED: &str = "/data/snapshots/recv-9";
 const FIRST_FILE: &str = "/data/qlog/q1/r00000001.qlog";
 
-/// A record of entry `seq` with an incompressible payload.
-fn record(seq: u64, seed: u64, len: u64) -> Vec<u8> {
-    let word = |n: u64| xxh3_64_with_seed(&(seq << 32 | n).to_le_bytes(), seed).to_le_bytes();
-    let payload: Vec<u8> = (0..len / 8).flat_map(word).collect();
-    let record = MessageRecord {
-        seq: EntryIndex(seq),
-        partition: PartitionId(seed),
-        base: Offset(seq),
-        created: Micros(1),
-        compressed: false,
-        hashes: &[TxHash([1; 16])],
-        payload: &payload,
-    };
-    let mut out = Vec::new();
-    record.encode(&mut out).unwrap();
-    out
-}
-
-fn records(seqs: impl Iterator<Item = u64>) -> Vec<Vec<u8>> {
-    seqs.map(|seq| record(seq, 0, 400)).collect()
-}
-
-fn write_log(disk: &SimDisk, log: u64, records: &[Vec<u8>], per_file: usize) {
-    for (records, number) in records.chunks(per_file).zip(1..) {
-        let header = FileHeader { number, first_seq: EntryIndex(1) }.encode();
-        let path = format!("/data/qlog/q{log}/r{number:08}.qlog");
-        disk.set_contents(Path::new(&path), &[&header[..], &records.concat()].concat());
-    }
-}
-
-/// A data directory with one log.
-fn node(records: &[Vec<u8>], per_file: usize) -> Arc<SimDisk> {
+/// A data directory with one log, whose files have two records each.
+fn node(files: u64) -> Arc<SimDisk> {
     let disk = SimDisk::new();
-    disk.set_contents(Path::new("/data/store/image"), &records.len().to_le_bytes());
-    write_log(&disk, 1, records, per_file);
+    disk.set_contents(Path::new("/data/store/image"), &files.to_le_bytes());
+    for number in 1..=files {
+        let mut bytes = FileHeader { number, first_seq: EntryIndex(1) }.encode().to_vec();
+        for seq in [2 * number - 1, 2 * number] {
+            let record = MessageRecord {
+                seq: EntryIndex(seq),
+                partition: PartitionId(0),
+                base: Offset(seq),
+                created: Micros(1),
+                compressed: false,
+                hashes: &[TxHash([1; 16])],
+                payload: &[7; 400],
+            };
+            record.encode(&mut bytes).unwrap();
+        }
+        disk.set_contents(Path::new(&format!("/data/qlog/q1/r{number:08}.qlog")), &bytes);
+    }
     Arc::new(disk.copy())
 }
 
@@ -83,27 +69,6 @@ fn snapshot(disk: &SimDisk) -> Snapshot {
     Snapshot { index: EntryIndex(9), term: 1, bytes: pack.bytes(), pieces }
 }
 
-/// Sends a delta and returns the bytes transferred, in percent of a full copy.
-async fn transfer(leader: &SimDisk, member: &Arc<SimDisk>) -> Result<u64, TransferError> {
-    let (near, far) = tokio::io::duplex(64 << 10);
-    let snapshot = snapshot(leader);
-    let download =
-        Download { disk: member.clone(), data: "/data".into(), index: snapshot.index, space: None };
-    let (tasks, bytes) = (Tasks::new(0), snapshot.bytes);
-    let (mut near, mut far): (Box<dyn Link>, Box<dyn Link>) = (Box::new(near), Box::new(far));
-    let sent = tasks.spawn(async move {
-        let mut session = Session::new(&mut near, true);
-        send::upload(&mut session, 2, snapshot, true).await.map(|()| session.transferred)
-    });
-    let received =
-        tasks.spawn(async move { download.run(&mut Session::new(&mut far, true)).await });
-    let received = received.await.unwrap();
-    let transferred = sent.await.unwrap()?;
-    received?;
-    assert_staged(leader, member);
-    Ok(transferred * 100 / bytes)
-}
-
 fn assert_staged(leader: &SimDisk, member: &SimDisk) {
     for (path, _) in leader.files() {
         let staged = Path::new(STAGED).join(path.strip_prefix("/data").unwrap());
@@ -111,117 +76,94 @@ fn assert_staged(leader: &SimDisk, member: &SimDisk) {
     }
 }
 
-#[tokio::test]
-async fn roll_points_side_files_and_an_uncommitted_tail_cost_nothing() {
-    let leader = node(&records(1..=5000), 1700);
-    for number in [1, 2] {
-        let log = queen_record::ids::LogId(1);
-        queen_qlog::copied::build_side_files(&*leader, Path::new("/data/qlog"), log, number)
-            .unwrap();
+/// Claims another entry than the archive holds while `lies` is set.
+struct FakeSource {
+    disk: Arc<SimDisk>,
+    lies: parking_lot::Mutex<bool>,
+}
+
+impl SnapshotSource for FakeSource {
+    fn open(&self) -> BoxFuture<'_, Result<Snapshot, String>> {
+        let index = EntryIndex(9 + u64::from(*self.lies.lock()));
+        Box::pin(async move { Ok(Snapshot { index, ..snapshot(&self.disk) }) })
     }
-    let mut own = records(1..=4950);
-    own.extend((4951..4990).map(|seq| record(seq, 7, 400)));
-    own.push(vec![0; 4096]);
-    assert!(transfer(&leader, &node(&own, 777)).await.unwrap() < 2);
 }
 
-#[tokio::test]
-async fn files_rewritten_on_either_side_are_matched_by_record() {
-    let all = || node(&records(1..=4000), 1500);
-    let rewritten = || node(&records((1..=4000).filter(|seq| seq % 10 != 0)), 900);
-    assert!(transfer(&rewritten(), &all()).await.unwrap() < 2);
-    assert!(transfer(&all(), &rewritten()).await.unwrap() < 12);
+struct Pair {
+    source: Arc<FakeSource>,
+    member: Arc<SimDisk>,
+    sending: Sending,
+    intake: Intake,
+    _stores: [Store; 2],
 }
 
-#[tokio::test]
-async fn many_small_logs_are_matched() {
-    let (leader, member) = (node(&[], 1), node(&[], 1));
-    for log in 1..=200 {
-        let all: Vec<_> = (1..=20).map(|seq| record(seq, log, 400)).collect();
-        write_log(&leader, log, &all, 20);
-        write_log(&member, log, &all[..20 - usize::from(log % 5 == 0)], 20);
+impl Pair {
+    fn new(member_version: u32) -> Self {
+        let member = node(0);
+        let open = |disk| open_on(disk, Path::new("/data"), |reason| panic!("{reason}"));
+        let (ours, theirs) = (open(node(0)), open(member.clone()));
+        let (shared, disk) = (ours.shared().clone(), theirs.shared().disk);
+        let nodes = BTreeMap::from([(2, Member { disk: Some(disk), ..Member::default() })]);
+        let membership = Membership::new(vec![[2].into()], nodes).unwrap();
+        shared.memberships.lock().push(StoredMembership::new(Some(log_id(1, 0)), membership));
+        shared.catalogues.lock().insert(disk, member_version);
+        let source = Arc::new(FakeSource { disk: node(2), lies: false.into() });
+        let intake = Intake {
+            disk: member.clone(),
+            dir: "/data".into(),
+            store: theirs.shared().clone(),
+            orders: theirs.orders(),
+            turn: tokio::sync::Mutex::default(),
+            restart: Arc::new(|reason| panic!("{reason}")),
+        };
+        let sending = Sending::new(source.clone(), shared);
+        Self { source, member, sending, intake, _stores: [ours, theirs] }
     }
-    assert!(transfer(&leader, &member).await.unwrap() < 3);
-}
 
-#[tokio::test]
-async fn records_and_entries_larger_than_a_batch_are_matched() {
-    let mut all = vec![record(1, 0, 1_500_000)];
-    all.extend((1..=150).map(|partition| record(2, partition, 10_000)));
-    assert!(transfer(&node(&all, 200), &node(&[], 1)).await.unwrap() > 95);
-    assert_eq!(transfer(&node(&all, 200), &node(&all, 200)).await.unwrap(), 0);
-}
-
-#[tokio::test]
-async fn records_that_the_member_cannot_use_are_sent() {
-    let all = records(1..=1000);
-    let leader = node(&all, 300);
-    // A payload costs its record; a length costs the rest of its file.
-    for (at, percent_max) in [(200, 2), (32 + all[0].len() + 3, 26)] {
-        let member = node(&all, 250);
-        flip(&member, at);
-        assert!(transfer(&leader, &member).await.unwrap() < percent_max);
+    /// One attempt; on success, whether it was a delta.
+    async fn attempt(&self) -> Option<bool> {
+        let (near, far) = tokio::io::duplex(64 << 10);
+        let send = async {
+            let mut link: Box<dyn Link> = Box::new(near);
+            let running = Transfers::default().begin_sending(2, 1);
+            self.sending.send(&mut link, 2, Vote::new_committed(1, 1), None, running).await
+        };
+        let take = async {
+            let mut link: Box<dyn Link> = Box::new(far);
+            let (_, request) = read_frame(&mut link, 100).await.unwrap();
+            if let Ok(Taken::Staged(vote)) = self.intake.take(&mut link, request).await {
+                link.write_all(&frame(kind::ANSWER, |out| vote.put(out))).await.unwrap();
+            }
+        };
+        let is_sent = tokio::join!(send, take).0.is_ok();
+        assert_eq!(self.member.contents(Path::new("/data/snapshot.pending")).is_some(), is_sent);
+        is_sent.then(|| {
+            assert_staged(&self.source.disk, &self.member);
+            // The source has no side files, and only a delta builds them.
+            self.member.contents(&Path::new(STAGED).join("qlog/q1/r00000001.qidx")).is_some()
+        })
     }
-    let unreadable = node(&all, 250);
-    unreadable.set_unreadable(Path::new(FIRST_FILE), 100_000..100_001);
-    assert!(transfer(&leader, &unreadable).await.unwrap() < 26);
-    let other_layout = node(&[], 1);
-    write_log(&other_layout, 2, &all, 250);
-    assert!(transfer(&leader, &other_layout).await.unwrap() > 80);
 }
 
 #[tokio::test]
-async fn a_fingerprint_collision_does_not_change_the_result() {
-    let mut seen = std::collections::BTreeMap::new();
-    let collides = |ours: Vec<u8>| Some((seen.insert(ours[4..8].to_vec(), ours.clone())?, ours));
-    let (theirs, ours) = (0..1 << 20).map(|seed| record(1, seed, 8)).find_map(collides).unwrap();
-    transfer(&node(&[ours], 1), &node(&[theirs], 1)).await.unwrap();
+async fn only_a_member_of_version_7_gets_a_delta() {
+    assert_eq!(Pair::new(6).attempt().await, Some(false));
+    assert_eq!(Pair::new(7).attempt().await, Some(true));
 }
 
 #[tokio::test]
-async fn damage_on_the_leader_asks_for_a_full_copy_and_leaves_nothing_staged() {
-    let all = records(1..=4000);
-    let (leader, member) = (node(&all, 4000), node(&all, 4000));
-    flip(&leader, 1_800_000);
-    let before = member.files();
-    assert!(matches!(transfer(&leader, &member).await, Err(TransferError::Invalid(_))));
-    assert_eq!(member.files(), before);
+async fn a_full_copy_follows_a_delta_that_the_leader_cannot_make() {
+    let pair = Pair::new(7);
+    flip(&pair.source.disk, 200);
+    assert_eq!(pair.attempt().await, None);
+    assert_eq!(pair.attempt().await, Some(false));
 }
 
 #[tokio::test]
-async fn power_loss_during_a_delta_keeps_the_old_files_and_a_retry_succeeds() {
-    let (leader, member) = (node(&records(1..=4), 2), node(&records(1..=3), 3));
-    let before = member.copy();
-    transfer(&leader, &member).await.unwrap();
-    for choice in member.choices(1) {
-        assert_staged(&leader, &member.crash_now(&choice));
-    }
-    let mut images = 0;
-    for image in Explorer::new(&member, 1) {
-        for (path, _) in before.files() {
-            assert_eq!(image.disk.contents(&path), before.contents(&path));
-        }
-        transfer(&leader, &Arc::new(image.disk)).await.unwrap();
-        images += 1;
-    }
-    assert!(images > 20, "{images}");
-}
-
-#[test]
-fn malformed_delta_frames_are_errors() {
-    let mut decoder = Decoder::new(node(&records(1..=3), 3), Path::new("/data"));
-    let cases: [(u8, &[u8]); 8] = [
-        (OFFER, &[1; 43]),
-        (OFFER, &[0xFF; 44]),
-        (RECORDS, &[0; 8]),
-        (PATCH, &[]),
-        (PATCH, &[1, 2, 3]),
-        (PATCH, &[0, 0, 0xFF, 0xFF, 0xFF, 0xFF]),
-        (PATCH, &[0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0]),
-        (47, &[]),
-    ];
-    for (kind, body) in cases {
-        let result = decoder.handle(kind, Bytes::from_static(body));
-        assert!(matches!(result, Err(TransferError::Invalid(_))), "{kind} {body:?}");
-    }
+async fn a_full_copy_follows_a_delta_that_fails_verification() {
+    let pair = Pair::new(7);
+    *pair.source.lies.lock() = true;
+    assert_eq!(pair.attempt().await, None);
+    *pair.source.lies.lock() = false;
+    assert_eq!(pair.attempt().await, Some(false));
 }

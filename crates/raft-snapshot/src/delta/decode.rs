@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 use queen_io::Disk;
+use queen_raft_net::codec::{blob_of, put_blob, u8_of};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::basis::Basis;
@@ -13,16 +14,15 @@ use super::{
     BATCH_BYTES_MAX, COPY, DIFFERENT, EQUAL, LITERAL, MISSING, PATCH_BYTES, Run, compressor,
     fingerprint, packed_frame, read_size, unpack,
 };
-use crate::cluster::snapshot::{FOUND, OFFER, PATCH, RECORDS, TransferError};
-use crate::cluster::wire::{Wire, blob_of, put_blob, u8_of};
+use crate::{FOUND, OFFER, PATCH, RECORDS, TransferError};
 
-pub(in crate::cluster::snapshot) struct Decoder {
+pub(crate) struct Decoder {
     basis: Basis,
     /// The runs of the current batch, each with the records found for it.
     runs: Vec<(Run, Vec<u8>)>,
 }
 
-pub(in crate::cluster::snapshot) enum Decoded {
+pub(crate) enum Decoded {
     /// A frame for the leader.
     Response(Vec<u8>),
     /// The next bytes of the archive.
@@ -30,16 +30,12 @@ pub(in crate::cluster::snapshot) enum Decoded {
 }
 
 impl Decoder {
-    pub(in crate::cluster::snapshot) fn new(disk: Arc<dyn Disk>, data: &Path) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, data: &Path) -> Self {
         Self { basis: Basis::new(disk, data.join("qlog")), runs: Vec::new() }
     }
 
     /// Handles one frame. It reads from the disk.
-    pub(in crate::cluster::snapshot) fn handle(
-        &mut self,
-        kind: u8,
-        body: Bytes,
-    ) -> Result<Decoded, TransferError> {
+    pub(crate) fn handle(&mut self, kind: u8, body: Bytes) -> Result<Decoded, TransferError> {
         let response = match kind {
             OFFER => self.find_runs(body)?,
             RECORDS => self.find_records(body)?,

@@ -10,7 +10,7 @@ use queen_record::record::{RecordError, decode};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{BATCH_BYTES, RUN_BYTES, RUN_BYTES_MAX, Run, log_file};
-use crate::cluster::snapshot::TransferError;
+use crate::TransferError;
 
 /// A part of the archive.
 #[derive(Default)]

@@ -6,20 +6,31 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use queen_members::{Release, SnapshotPhase, SnapshotProgress};
+use queen_raft_net::latest::Latest;
+use queen_record::ids::EntryIndex;
 use tokio::time::Instant;
-
-use crate::cluster::member::View;
-use crate::cluster::runtime::Latest;
 
 /// How long a refusal stays in the report. A leader that still wants to send repeats it sooner.
 const REFUSAL_AGE_MAX: Duration = Duration::from_secs(15);
 
+/// The state of the cluster as this node knows it.
+pub trait ClusterView {
+    /// The current term.
+    fn term(&self) -> u64;
+
+    /// Whether this node leads.
+    fn is_leader(&self) -> bool;
+
+    /// If `node` is a member: its last matching entry and the age of its last response, if known.
+    fn member(&self, node: u64) -> Option<(Option<EntryIndex>, Option<Duration>)>;
+}
+
 /// One attempt to transfer a snapshot.
-pub(crate) struct Attempt {
+pub struct Attempt {
     /// With the time of its last update.
     progress: Mutex<(SnapshotProgress, Instant)>,
     /// Set when the log is no longer held for it.
-    pub(super) released: Latest<Option<Release>>,
+    released: Latest<Option<Release>>,
 }
 
 impl Default for Attempt {
@@ -31,18 +42,24 @@ impl Default for Attempt {
 
 impl Attempt {
     /// Changes the progress, and resets its idle time.
-    pub(crate) fn update(&self, change: impl FnOnce(&mut SnapshotProgress)) {
+    pub fn update(&self, change: impl FnOnce(&mut SnapshotProgress)) {
         let (progress, updated) = &mut *self.progress.lock();
         change(progress);
         *updated = Instant::now();
     }
 
-    pub(super) fn start(&self, total_bytes: u64) {
+    /// Notes that the transfer of an archive of this size begins.
+    pub fn start(&self, total_bytes: u64) {
         self.update(|progress| {
             *progress = SnapshotProgress::default();
             progress.phase = SnapshotPhase::Transferring;
             progress.total_bytes = total_bytes;
         });
+    }
+
+    /// Waits until the log is no longer held for this attempt, and returns the reason.
+    pub async fn released(&self) -> Release {
+        self.released.until(|reason| *reason).await
     }
 
     fn progress(&self) -> SnapshotProgress {
@@ -53,7 +70,8 @@ impl Attempt {
 }
 
 /// Ends an attempt when it is dropped, so also when its task is cancelled.
-pub(crate) struct Running(pub(crate) Arc<Attempt>);
+#[non_exhaustive]
+pub struct Running(pub Arc<Attempt>);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -67,15 +85,17 @@ impl Drop for Running {
     }
 }
 
+/// The latest attempts of this node, in both directions.
 #[derive(Default)]
-pub(crate) struct Transfers {
+pub struct Transfers {
     /// The last attempt for each member, and the term in which it was made.
     outgoing: Mutex<BTreeMap<u64, (u64, Arc<Attempt>)>>,
     incoming: Mutex<Option<Arc<Attempt>>>,
 }
 
 impl Transfers {
-    pub(crate) fn begin_sending(&self, node: u64, term: u64) -> Running {
+    /// Records an attempt for `node`. It keeps the error of the last attempt in the same term.
+    pub fn begin_sending(&self, node: u64, term: u64) -> Running {
         let attempt = Arc::<Attempt>::default();
         let mut outgoing = self.outgoing.lock();
         let last = outgoing.insert(node, (term, attempt.clone())).filter(|last| last.0 == term);
@@ -87,12 +107,13 @@ impl Transfers {
         Running(attempt)
     }
 
-    pub(super) fn begin_receiving(&self) -> Running {
+    /// Records an attempt to receive a snapshot.
+    pub fn begin_receiving(&self) -> Running {
         Running(self.incoming.lock().insert(Arc::default()).clone())
     }
 
     /// The snapshot that this node is receiving, or has recently had no room for.
-    pub(crate) fn incoming(&self) -> Option<SnapshotProgress> {
+    pub fn incoming(&self) -> Option<SnapshotProgress> {
         self.incoming.lock().as_ref().map(|attempt| attempt.progress()).filter(|progress| {
             progress.phase == SnapshotPhase::Transferring
                 || progress.missing_bytes > 0 && progress.idle <= REFUSAL_AGE_MAX
@@ -100,40 +121,40 @@ impl Transfers {
     }
 
     /// The snapshot for a member, if this node leads.
-    pub(crate) fn outgoing(&self, view: &View, node: u64) -> Option<SnapshotProgress> {
+    pub fn outgoing(&self, view: &impl ClusterView, node: u64) -> Option<SnapshotProgress> {
         let outgoing = self.outgoing.lock();
         let (term, attempt) = outgoing.get(&node)?;
-        (view.is_leader && *term == view.term).then(|| attempt.progress())
+        (view.is_leader() && *term == view.term()).then(|| attempt.progress())
     }
 
     /// Notes which members have loaded their snapshot, and forgets those that have reached the
     /// entry `current` or have left. `view` was taken after `viewed`.
-    pub(crate) fn observe(&self, view: &View, viewed: Instant, current: u64) {
+    pub fn observe(&self, view: &impl ClusterView, viewed: Instant, current: u64) {
         self.outgoing.lock().retain(|node, (term, attempt)| {
             let (progress, updated) = &mut *attempt.progress.lock();
             if *updated >= viewed {
                 return true;
             }
-            let member = view.members.iter().find(|member| member.node == *node);
-            let Some(member) = member.filter(|_| *term == view.term) else {
+            let member = view.member(*node);
+            let Some((matched, answered)) = member.filter(|_| *term == view.term()) else {
                 // openraft starts an attempt before it publishes the member or the term.
                 return progress.is_preparing || progress.phase == SnapshotPhase::Transferring;
             };
             // A member with a staged snapshot refuses heartbeats until it has restarted.
-            let has_responded = member.answered.is_some_and(|age| age < viewed - *updated);
+            let has_responded = answered.is_some_and(|age| age < viewed - *updated);
             if progress.phase == SnapshotPhase::Loading && has_responded {
                 progress.phase = SnapshotPhase::CatchingUp;
             }
             // After a cancelled attempt, the member may turn out to need no other.
             let is_over = !progress.is_needed()
                 || progress.phase == SnapshotPhase::Waiting && !progress.is_preparing;
-            !is_over || member.matched.is_none_or(|matched| matched.0 < current)
+            !is_over || matched.is_none_or(|matched| matched.0 < current)
         });
     }
 
     /// Gives up a snapshot whose hold has ended. The member could not continue from it, and a
     /// running transfer keeps the space of every log file.
-    pub(crate) fn release(&self, node: u64, reason: Release) {
+    pub fn release(&self, node: u64, reason: Release) {
         let mut outgoing = self.outgoing.lock();
         let Some((_, attempt)) = outgoing.get(&node) else { return };
         attempt.released.send_replace(Some(reason));
@@ -143,7 +164,7 @@ impl Transfers {
     }
 
     /// Forgets an earlier member with this ID.
-    pub(crate) fn forget(&self, node: u64) {
+    pub fn forget(&self, node: u64) {
         self.outgoing.lock().remove(&node);
     }
 }

@@ -3,16 +3,16 @@
 use std::io::{self, Read};
 
 use bytes::{Buf, Bytes};
+use queen_raft_net::tasks::{blocking, runs_inline};
 use tokio::sync::mpsc;
 
 use super::TransferError;
-use crate::cluster::runtime::{blocking, runs_inline};
 
 /// Bytes of an archive, or the reason why its source failed.
-pub(super) type Piece = Result<Bytes, String>;
+pub(crate) type Piece = Result<Bytes, String>;
 
 /// Runs `work` on the concatenated pieces. A failure of their source takes precedence over its result.
-pub(super) async fn consume<T: Send + 'static>(
+pub(crate) async fn consume<T: Send + 'static>(
     mut pieces: mpsc::Receiver<Piece>,
     work: impl FnOnce(&mut dyn Read) -> Result<T, TransferError> + Send + 'static,
 ) -> Result<T, TransferError> {

@@ -4,6 +4,9 @@ use std::io;
 use std::ops::Range;
 
 use bytes::Bytes;
+use queen_raft_net::codec::{blob_of, put_blob};
+use queen_raft_net::frame::frame;
+use queen_raft_net::tasks::{blocking, runs_inline, spawn};
 use queen_record::compress::PayloadCompressor;
 use queen_record::record::Head;
 use tokio::sync::mpsc;
@@ -14,24 +17,21 @@ use super::{
     COPY, DIFFERENT, EQUAL, LITERAL, PATCH_BYTES, compressor, fingerprint, packed_frame, put_size,
     read_hash, unpack,
 };
-use crate::cluster::network::frame;
-use crate::cluster::runtime::{blocking, runs_inline, spawn};
-use crate::cluster::snapshot::pieces::consume;
-use crate::cluster::snapshot::send::Report;
-use crate::cluster::snapshot::session::Session;
-use crate::cluster::snapshot::{FOUND, OFFER, PATCH, RECORDS, Snapshot, TransferError};
-use crate::cluster::wire::{Wire, blob_of, put_blob};
+use crate::pieces::{Piece, consume};
+use crate::session::Session;
+use crate::upload::Report;
+use crate::{FOUND, OFFER, PATCH, RECORDS, TransferError};
 
 /// Sends the archive of a snapshot as a delta.
-pub(in crate::cluster::snapshot) async fn send(
+pub(crate) async fn send(
     session: &mut Session<'_>,
-    snapshot: Snapshot,
+    pieces: mpsc::Receiver<Piece>,
     report: &mut Report,
 ) -> Result<(), TransferError> {
     // The simulator has one thread, so the splitter cannot wait for the sender there.
     let capacity = if runs_inline() { tokio::sync::Semaphore::MAX_PERMITS } else { 1 };
     let (sender, mut batches) = mpsc::channel(capacity);
-    let splitter = spawn(consume(snapshot.pieces, move |archive| {
+    let splitter = spawn(consume(pieces, move |archive| {
         split(archive, &mut |batch| {
             let is_sent = if runs_inline() {
                 sender.try_send(batch).is_ok()

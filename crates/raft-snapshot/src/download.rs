@@ -2,39 +2,39 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use queen_archive::{ArchiveError, Manifest, Place, Progress, read_archive};
 use queen_io::Disk;
 use queen_qlog::OpenError;
 use queen_qlog::copied::build_side_files;
+use queen_raft_net::frame::kind;
+use queen_raft_net::tasks::{blocking, runs_inline, spawn};
 use queen_record::ids::EntryIndex;
 use queen_space::{Account, Claim, Purpose};
 use tokio::sync::mpsc;
 
-use super::TransferError;
 use super::delta::decode::{Decoded, Decoder};
 use super::delta::log_file;
 use super::pieces::{Piece, consume};
 use super::session::Session;
-use super::swap::{SNAPSHOTS, remove_tree};
-use crate::cluster::files::FilesError;
-use crate::cluster::network::kind;
-use crate::cluster::runtime::{blocking, runs_inline, spawn};
+use super::staging::{SNAPSHOTS, remove_tree, remove_unstaged};
+use super::{DiskError, TransferError};
 
 /// Pieces that wait to be written.
 const PIECES_WAITING: usize = 4;
 
+/// The member's side of a transfer.
 #[derive(Clone)]
-pub(super) struct Download {
-    pub(super) disk: Arc<dyn Disk>,
+pub struct Download {
+    disk: Arc<dyn Disk>,
     /// The data directory.
-    pub(super) data: PathBuf,
+    data: PathBuf,
     /// The last entry in the snapshot.
-    pub(super) index: EntryIndex,
+    index: EntryIndex,
     /// The volume's account and the snapshot's bytes; `None` while no node runs on the volume.
-    pub(super) space: Option<(Account, u64)>,
+    space: Option<(Account, u64)>,
 }
 
 /// Reports to a claim what is read from an archive, which is what gets written.
@@ -54,8 +54,19 @@ impl Read for Counted<'_> {
 }
 
 impl Download {
+    /// Prepares to receive the snapshot of entry `index` below the data directory `data`.
+    pub fn new(disk: Arc<dyn Disk>, data: &Path, index: EntryIndex) -> Self {
+        Self { disk, data: data.to_owned(), index, space: None }
+    }
+
+    /// Makes [`Self::run`] claim `bytes` from the volume's account while it writes.
+    #[must_use]
+    pub fn with_space(self, account: Account, bytes: u64) -> Self {
+        Self { space: Some((account, bytes)), ..self }
+    }
+
     /// The staging directory's name below `snapshots/`.
-    pub(super) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         format!("recv-{}", self.index)
     }
 
@@ -64,7 +75,10 @@ impl Download {
     }
 
     /// On success the staging directory is verified and durable. On failure it is removed.
-    pub(super) async fn run(&self, session: &mut Session<'_>) -> Result<(), TransferError> {
+    ///
+    /// # Errors
+    /// The session or the disk failed, or the archive is invalid or does not fit.
+    pub async fn run(&self, session: &mut Session<'_>) -> Result<(), TransferError> {
         let result = self.fill(session).await;
         if result.is_err() {
             let (disk, dir) = (self.disk.clone(), self.dir());
@@ -74,6 +88,31 @@ impl Download {
             }
         }
         result
+    }
+
+    /// Unpacks another cluster's archive while no node runs in the directory. Once the copy is
+    /// verified and durable, `stage` runs on the same blocking thread.
+    ///
+    /// # Errors
+    /// The archive is unreadable or invalid, or the disk or `stage` failed.
+    pub async fn seed(
+        self,
+        pieces: mpsc::Receiver<Piece>,
+        stage: impl FnOnce() -> Result<(), TransferError> + Send + 'static,
+    ) -> Result<(), TransferError> {
+        consume(pieces, move |archive| {
+            // Each attempt has its own directory, so failed ones would add up.
+            let clear = || remove_unstaged(&*self.disk, &self.data);
+            clear()?;
+            if let Err(error) = self.unpack(archive) {
+                if let Err(error) = clear() {
+                    tracing::warn!("cannot remove an incomplete seed, will retry: {error}");
+                }
+                return Err(error);
+            }
+            stage()
+        })
+        .await
     }
 
     async fn fill(&self, session: &mut Session<'_>) -> Result<(), TransferError> {
@@ -132,10 +171,10 @@ impl Download {
         }
     }
 
-    pub(super) fn unpack(&self, archive: &mut dyn Read) -> Result<Manifest, TransferError> {
+    fn unpack(&self, archive: &mut dyn Read) -> Result<Manifest, TransferError> {
         let (disk, snapshots, dir) = (&*self.disk, self.data.join(SNAPSHOTS), self.dir());
-        disk.create_dir(&snapshots).map_err(FilesError::io(&snapshots, "create"))?;
-        disk.sync_dir(&self.data).map_err(FilesError::io(&self.data, "sync"))?;
+        disk.create_dir(&snapshots).map_err(DiskError::at(&snapshots, "create"))?;
+        disk.sync_dir(&self.data).map_err(DiskError::at(&self.data, "sync"))?;
         remove_tree(disk, &dir)?;
         let mut place = Place::new(disk, &dir);
         if !runs_inline() {
@@ -151,7 +190,7 @@ impl Download {
                 format!("the snapshot of entry {} holds entry {}", self.index, manifest.index);
             return Err(TransferError::Invalid(reason));
         }
-        disk.sync_dir(&snapshots).map_err(FilesError::io(&snapshots, "sync"))?;
+        disk.sync_dir(&snapshots).map_err(DiskError::at(&snapshots, "sync"))?;
         Ok(manifest)
     }
 

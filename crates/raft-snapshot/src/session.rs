@@ -11,14 +11,14 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use queen_raft_net::frame::{FrameDecoder, frame, kind};
+use queen_raft_net::link::Link;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::codec::Decoder;
 
 use super::transfers::Attempt;
 use super::{KEEPALIVE, TransferError};
-use crate::cluster::link::Link;
-use crate::cluster::network::{FrameDecoder, frame, kind};
 
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(5);
 /// Silence after which the peer is considered dead.
@@ -31,7 +31,8 @@ const STEP_MAX: Duration = Duration::from_hours(1);
 const FRAME_BYTES_MAX: usize = 16 << 20;
 const READ_BYTES: usize = 64 << 10;
 
-pub(super) struct Session<'a> {
+/// One side of the connection of a transfer. It sends keepalives and times out on silence.
+pub struct Session<'a> {
     link: &'a mut Box<dyn Link>,
     input: BytesMut,
     /// The next frame. Reading pauses until it is taken.
@@ -46,13 +47,14 @@ pub(super) struct Session<'a> {
     silence_max: Duration,
     deadline: Pin<Box<Sleep>>,
     /// Bytes sent and received.
-    pub(super) transferred: u64,
+    pub transferred: u64,
     /// Where the progress is recorded.
-    pub(super) attempt: Arc<Attempt>,
+    pub attempt: Arc<Attempt>,
 }
 
 impl<'a> Session<'a> {
-    pub(super) fn new(link: &'a mut Box<dyn Link>, has_keepalives: bool) -> Self {
+    /// Wraps `link`. Both sides must agree on `has_keepalives`.
+    pub fn new(link: &'a mut Box<dyn Link>, has_keepalives: bool) -> Self {
         let silence_max = if has_keepalives { SILENCE_MAX } else { LEGACY_SILENCE_MAX };
         Self {
             link,
@@ -70,23 +72,38 @@ impl<'a> Session<'a> {
         }
     }
 
-    pub(super) async fn send(&mut self, frame: Vec<u8>) -> Result<(), TransferError> {
+    /// Sends one frame.
+    ///
+    /// # Errors
+    /// The connection failed or timed out, or the peer sent an error.
+    pub async fn send(&mut self, frame: Vec<u8>) -> Result<(), TransferError> {
         self.flush().await?;
         (self.output, self.output_is_keepalive) = (frame.into(), false);
         self.flush().await
     }
 
     /// Completes a partly written frame.
-    pub(super) async fn flush(&mut self) -> Result<(), TransferError> {
+    ///
+    /// # Errors
+    /// As [`Self::send`].
+    pub async fn flush(&mut self) -> Result<(), TransferError> {
         self.until(|session| (session.output.is_empty() && !session.needs_flush).then_some(()))
             .await
     }
 
-    pub(super) async fn receive(&mut self) -> Result<(u8, Bytes), TransferError> {
+    /// Returns the kind and body of the next frame.
+    ///
+    /// # Errors
+    /// As [`Self::send`].
+    pub async fn receive(&mut self) -> Result<(u8, Bytes), TransferError> {
         self.until(|session| session.received.take()).await
     }
 
-    pub(super) async fn receive_kind(&mut self, expected: u8) -> Result<Bytes, TransferError> {
+    /// Returns the body of the next frame.
+    ///
+    /// # Errors
+    /// As [`Self::send`], or the frame is of another kind.
+    pub async fn receive_kind(&mut self, expected: u8) -> Result<Bytes, TransferError> {
         match self.receive().await? {
             (found, body) if found == expected => Ok(body),
             (found, _) => {
@@ -96,10 +113,10 @@ impl<'a> Session<'a> {
     }
 
     /// Keeps the connection alive during local work. If the connection fails, `work` is dropped.
-    pub(super) async fn during<T>(
-        &mut self,
-        work: impl Future<Output = T>,
-    ) -> Result<T, TransferError> {
+    ///
+    /// # Errors
+    /// As [`Self::send`], or `work` timed out.
+    pub async fn during<T>(&mut self, work: impl Future<Output = T>) -> Result<T, TransferError> {
         let mut work = pin!(timeout(STEP_MAX, work));
         poll_fn(|cx| {
             self.drive(cx)?;
@@ -116,7 +133,7 @@ impl<'a> Session<'a> {
     }
 
     /// As [`Self::during`], for work that must run to its end even if the connection fails.
-    pub(super) async fn complete<T>(&mut self, work: impl Future<Output = T>) -> T {
+    pub async fn complete<T>(&mut self, work: impl Future<Output = T>) -> T {
         let keep_alive = async {
             if let Err(error) = self.during(pending::<()>()).await {
                 tracing::debug!("snapshot: continuing without the connection: {error}");
@@ -132,12 +149,12 @@ impl<'a> Session<'a> {
 
     /// Called before the leader's last frame. Unread bytes would turn the member's close into a reset, which can
     /// discard its response.
-    pub(super) fn stop_keepalives(&mut self) {
+    pub(crate) fn stop_keepalives(&mut self) {
         self.keepalive = None;
     }
 
     /// Called after the leader's last frame.
-    pub(super) fn expect_silence(&mut self) {
+    pub(crate) fn expect_silence(&mut self) {
         self.expects_keepalives = false;
     }
 

@@ -21,18 +21,18 @@
 //! - D4: memory is bounded by a few batches, whatever the size of the directory.
 
 mod basis;
-pub(super) mod decode;
-pub(super) mod encode;
+pub(crate) mod decode;
+pub(crate) mod encode;
 mod split;
 
 use bytes::{BufMut, Bytes};
+use queen_raft_net::codec::{WireError, u8_of, u32_of, u64_of};
+use queen_raft_net::frame::frame;
 use queen_record::compress::{PayloadCompressor, content_size, decompress};
 use queen_record::ids::{EntryIndex, LogId};
 use queen_record::record::{Head, LEN_MAX};
 
 use super::TransferError;
-use crate::cluster::network::frame;
-use crate::cluster::wire::{Wire, WireError, u8_of, u32_of, u64_of};
 
 /// A run ends at the first entry boundary after this many bytes.
 const RUN_BYTES: usize = 256 << 10;
@@ -67,7 +67,7 @@ struct Run {
     hash: u128,
 }
 
-impl Wire for Run {
+impl Run {
     fn put(&self, out: &mut Vec<u8>) {
         for number in [self.log.0, self.first.0, self.last.0] {
             out.put_u64_le(number);
@@ -108,7 +108,7 @@ fn fingerprint(head: &Head) -> [u8; 4] {
 }
 
 /// The log and number of an archive member that is a record file.
-pub(super) fn log_file(name: &str) -> Option<(LogId, u64)> {
+pub(crate) fn log_file(name: &str) -> Option<(LogId, u64)> {
     queen_qlog::copied::parse_path(name.strip_prefix("qlog/")?)
 }
 
