@@ -7,10 +7,8 @@
 mod api;
 mod baseline;
 mod bench;
-mod chaos;
 mod ci;
 mod clients;
-mod clocks;
 mod coverage;
 mod cross;
 mod dashboard;
@@ -20,12 +18,11 @@ mod deploy;
 mod dist;
 mod docs;
 mod examples;
+mod faults;
 mod fixtures;
-mod flush;
 mod fuzz;
 mod generated;
 mod healthcheck;
-mod json;
 mod kafka;
 mod libraries;
 mod monitoring;
@@ -48,13 +45,12 @@ mod suite;
 mod test;
 mod tidy;
 mod tutorial;
-mod volumes;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use queen_device as device;
-use queen_testkit::{cluster, http, network, rng};
+use queen_testkit::{cluster, http, json, rng};
 
 /// Build, test and release automation for Queen
 #[derive(Parser)]
@@ -86,11 +82,11 @@ enum Command {
     /// Compile the program for macOS and the client library for Windows, without linking
     Platforms,
     Demo(demo::Args),
-    Chaos(chaos::ChaosOptions),
-    Flush(flush::Args),
-    Volumes(volumes::Args),
-    Clocks(clocks::Args),
-    Upgrade(chaos::upgrade::Args),
+    Chaos(faults::ChaosArgs),
+    Flush(faults::FlushArgs),
+    Volumes(faults::VolumesArgs),
+    Clocks(faults::ClocksArgs),
+    Upgrade(faults::UpgradeArgs),
     Fixtures(fixtures::Args),
     Clients(clients::ClientsOptions),
     Libraries(libraries::Args),
@@ -161,11 +157,11 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Docs(args) => docs::docs(&args),
         Command::Platforms => cross::check_platforms().map(drop),
         Command::Demo(args) => demo::demo(&args),
-        Command::Chaos(args) => chaos::chaos(&args),
-        Command::Flush(args) => flush::flush(args),
-        Command::Volumes(args) => volumes::volumes(args),
-        Command::Clocks(args) => clocks::clocks(args),
-        Command::Upgrade(args) => chaos::upgrade::upgrade(args),
+        Command::Chaos(args) => faults::chaos(args),
+        Command::Flush(args) => faults::flush(args),
+        Command::Volumes(args) => faults::volumes(args),
+        Command::Clocks(args) => faults::clocks(args),
+        Command::Upgrade(args) => faults::upgrade(args),
         Command::Fixtures(args) => fixtures::fixtures(args),
         Command::Clients(args) => clients::clients(&args),
         Command::Libraries(args) => libraries::libraries(args),

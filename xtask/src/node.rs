@@ -62,8 +62,3 @@ pub(crate) fn released(program: &str) -> anyhow::Result<PathBuf> {
     ensure!(binary.is_file(), "{} was not built", binary.display());
     Ok(binary)
 }
-
-/// Whether a single node has planned an entry while its log thread had others in flight.
-pub(crate) fn has_used_log_thread(node: &Node) -> anyhow::Result<bool> {
-    Ok(node.options().metric("queen_raft_pipelined_entries_total")? > 0.0)
-}

@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use anyhow::ensure;
 use queen_testkit::rng::Rng;
+pub(crate) use queen_testkit::tally::Tally;
 
 use crate::{node, shell};
 use checks::Check;
@@ -22,34 +23,6 @@ pub(crate) use workspace::libtest;
 
 /// Lines of a failed check's output that are repeated at the end.
 const ERROR_LINES: usize = 15;
-
-/// What a part counted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally {
-    pub(crate) passed: u64,
-    /// Failed, or skipped: nothing here may be skipped.
-    pub(crate) failed: u64,
-}
-
-impl Tally {
-    /// One thing that was tried as a whole.
-    pub(crate) fn one(is_passed: bool) -> Self {
-        Self { passed: u64::from(is_passed), failed: u64::from(!is_passed) }
-    }
-
-    /// Adds another part's.
-    pub(crate) fn add(&mut self, other: Self) {
-        self.passed += other.passed;
-        self.failed += other.failed;
-    }
-}
-
-/// A check that counts nothing is one test.
-impl From<()> for Tally {
-    fn from((): ()) -> Self {
-        Self::one(true)
-    }
-}
 
 /// Run the tests that need only Rust, a C compiler and Python
 #[derive(clap::Args, Default)]

@@ -1,19 +1,20 @@
 //! The table of all checks. An earlier row starts first, and a row needs only earlier ones.
 
 use anyhow::Result;
+use queen_faults::chaos::{self, ChaosOptions};
+use queen_faults::volumes;
 
 use super::schedule::Load::{self, Alone, Batch, Build, Deadlines};
 use super::{Run, Tally, long, workspace};
 use crate::baseline::{self, RELEASES};
-use crate::chaos::{self, ChaosOptions};
 use crate::clients::{self, ClientsOptions};
 use crate::dashboard::{self, Browser};
 use crate::device::FileSystem;
 use crate::python::Python;
 use crate::{
-    api, bench, ci, clocks, cross, decode, demo, docs, examples, fixtures, flush, fuzz, generated,
+    api, bench, ci, cross, decode, demo, docs, examples, faults, fixtures, fuzz, generated,
     healthcheck, kafka, libraries, monitoring, node, operator, outbox, panics, procedures, readme,
-    restart, schema, scripts, shell, sim, standby, suite, tidy, tutorial, volumes,
+    restart, schema, scripts, shell, sim, standby, suite, tidy, tutorial,
 };
 use Suite::{Budget, Extended, Faults, Lints, SetUp, Slow, Standard};
 
@@ -116,13 +117,13 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
             move |run| chaos::upgrade::run(&old(release)?, &run.binary, run.seed));
         if release.commit == volumes::FILLING_RELEASE {
             row!(Faults, "small volumes", Deadlines(80), [BROKER, ROOT, &built],
-                move |run| volumes::run(&run.binary, &old(release)?, run.seed));
+                move |run| Ok(volumes::run(&run.binary, &old(release)?, [run.seed], "")));
         }
     }
     let (one, three) = if is_slow { (120, 180) } else { (30, 60) };
     let options = |run: &Run, seconds| ChaosOptions { seconds, seed: run.seed, ..ChaosOptions::default() };
-    row!(Faults, "cache flushes", Deadlines(60), [BROKER, ROOT], |run| flush::run(&run.binary));
-    row!(Faults, "wrong clocks", Deadlines(30), [BROKER], |run| clocks::run(&run.binary));
+    row!(Faults, "cache flushes", Deadlines(60), [BROKER, ROOT], |run| faults::run_flush(&run.binary));
+    row!(Faults, "wrong clocks", Deadlines(30), [BROKER], |run| faults::run_clocks(&run.binary));
     row!(Faults, "chaos", Deadlines(80), [BROKER, ROOT], move |run| chaos::run(&run.binary, &options(run, one)));
     row!(Faults, "chaos, three nodes", Deadlines(90), [BROKER, ROOT], move |run| {
         chaos::run(&run.binary, &ChaosOptions { nodes: 3, file_system: FileSystem::Xfs, ..options(run, three) })
@@ -197,7 +198,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Slow, "other platforms", Alone, [], |_| cross::check_platforms());
     row!(Slow, "monitoring", Alone, [BROKER], |run| monitoring::run(&run.binary));
     row!(Slow, "operator", Alone, [BROKER], |run| operator::run(&run.binary, 1));
-    row!(Slow, "small volumes, cluster", Alone, [BROKER, ROOT], |run| volumes::run_clusters(&run.binary));
+    row!(Slow, "small volumes, cluster", Alone, [BROKER, ROOT], |run| faults::run_cluster_volumes(&run.binary, ""));
     row!(Slow, "deployment", Alone, [BROKER, ROOT], |run| crate::deploy::run(&run.binary, "", None));
     row!(Slow, "outbox", Alone, [BROKER], |run| outbox::run(&run.binary));
     row!(Slow, "Celery, faults", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "faults.py", None));

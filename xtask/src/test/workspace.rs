@@ -14,11 +14,12 @@ use crate::node;
 use crate::shell::{self, capture, tail};
 
 /// The crates that are not part of the program, or whose tests run on the simulator.
-pub(super) const EXTENDED: [&str; 12] = [
+pub(super) const EXTENDED: [&str; 13] = [
     "bench",
     "conformance",
     "deployment",
     "device",
+    "faults",
     "manual",
     "relayout",
     "rollout",

@@ -75,10 +75,15 @@ fn series(files: &[SourceFile], findings: &mut Vec<Finding>) {
     let page = files.iter().find(|file| file.name == "docs/metrics.md");
     let page = page.map_or("", |file| &*file.text);
     let emits = |file: &&SourceFile| {
-        // The benchmarks only read metrics, and the default of a setting is not one.
-        let has_none = ["crates/testing/bench/", "crates/config/", "crates/testing/tidy/"]
-            .iter()
-            .any(|dir| file.name.starts_with(dir));
+        // Benchmarks and fault tests only read metrics, and the default of a setting is not one.
+        let has_none = [
+            "crates/testing/bench/",
+            "crates/testing/faults/",
+            "crates/config/",
+            "crates/testing/tidy/",
+        ]
+        .iter()
+        .any(|dir| file.name.starts_with(dir));
         let has_series = file.name.starts_with("crates/") && !has_none;
         has_series && file.name.contains("/src/") && file.is("rs")
     };

@@ -14,13 +14,15 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("model", &["record"]),
     ("filter", &[]),
     ("state", &["filter", "model"]),
-    ("planner", &["state"]),
+    ("ops", &["state"]),
+    ("planner-ingest", &["ops"]),
+    ("planner", &["planner-ingest"]),
     ("ephemeral", &["model"]),
     ("members", &[]),
     ("cluster-types", &["model"]),
     ("time", &["record"]),
     ("transfer", &["model", "time"]),
-    ("api", &["cluster-types", "ephemeral", "planner", "transfer"]),
+    ("api", &["cluster-types", "ephemeral", "ops", "transfer"]),
     ("auth", &[]),
     ("access", &["api", "auth"]),
     ("io", &[]),
@@ -36,10 +38,11 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("history", &["io"]),
     ("reclaim", &["planner", "qlog"]),
     ("raft-net", &["cluster-types", "tls"]),
-    ("raft", &["archive", "members", "memory", "qlog", "raft-net"]),
+    ("raft-snapshot", &["archive", "members", "qlog", "raft-net"]),
+    ("raft", &["memory", "raft-snapshot"]),
     ("standby", &["raft", "state"]),
     ("kafka-wire", &[]),
-    ("lookup", &["api", "cipher", "kafka-wire", "qlog"]),
+    ("lookup", &["api", "cipher", "kafka-wire", "planner", "qlog"]),
     ("cycle", &["clock", "lookup", "time"]),
     ("views", &["clock", "lookup"]),
     ("service", &["cycle", "reclaim", "views"]),
@@ -73,6 +76,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("sim", &["doctor", "sim-judge"]),
     ("testkit", &[]),
     ("device", &["testkit"]),
+    ("faults", &["device", "testkit"]),
     ("deployment", &["testkit"]),
     ("manual", &["testkit"]),
     ("tidy", &["testkit"]),
@@ -84,7 +88,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 ];
 
 /// The pure core: no clock, environment, thread or file, not even in tests of another layer.
-const CORE: &[&str] = &["record", "model", "filter", "state", "planner", "ephemeral"];
+const CORE: &[&str] = &["record", "model", "filter", "state", "ops", "planner-ingest", "planner", "ephemeral"];
 
 /// What each core crate's `clippy.toml` must name.
 const CORE_BANS: &[&str] = &[
@@ -135,7 +139,7 @@ fn package_edges(package: &Value, findings: &mut Vec<Finding>) -> anyhow::Result
     let (manifest, allowed) = if here == "xtask" {
         (
             "xtask/Cargo.toml".into(),
-            Some(["conformance", "deployment", "device", "manual", "tidy"].as_slice()),
+            Some(["conformance", "deployment", "device", "faults", "manual", "tidy"].as_slice()),
         )
     } else {
         let layer = LAYERS.iter().find(|(layer, _)| *layer == here);
@@ -267,10 +271,10 @@ mod tests {
     }
 
     #[test]
-    fn front_ends_cannot_reach_storage_or_consensus() {
-        for (front, below) in ["http", "api", "cli"]
+    fn front_ends_cannot_reach_the_planner_storage_or_consensus() {
+        for (front, below) in ["http", "kafka", "api", "cli"]
             .into_iter()
-            .flat_map(|front| ["broker", "raft", "qlog", "store"].map(|below| (front, below)))
+            .flat_map(|front| ["broker", "planner", "planner-ingest", "raft", "qlog", "store"].map(|below| (front, below)))
         {
             assert!(!reaches(&[front], below), "{front} reaches {below}");
         }

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use queen_testkit::http::{Answer, Client};
+use queen_testkit::rng::Rng;
 use queen_testkit::wait::{LIMIT, poll, until};
 use serde_json::{Value, json};
 
 use super::rig::noise;
-use crate::rng::Rng;
 
 const MESSAGES_PER_PUSH: u64 = 8;
 const PAYLOAD_BYTES: usize = 8 << 10;

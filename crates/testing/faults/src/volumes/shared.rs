@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use queen_testkit::node::{Node, NodeOptions};
+use queen_testkit::rng::Rng;
 use queen_testkit::wait::until;
 use serde_json::json;
 
 use super::rig::{Kind, MIB, Session, Volume, noise};
-use crate::node::{Node, NodeOptions};
-use crate::rng::Rng;
 
 const VOLUME_BYTES: u64 = 32 * MIB;
 const PAYLOAD_BYTES: usize = 8000;

@@ -3,10 +3,9 @@
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use queen_testkit::node::Node;
+use queen_testkit::node::{Node, NodeOptions};
 
 use super::rig::{Kind, MIB, Session, Volume};
-use crate::node::NodeOptions;
 
 const MESSAGES: u64 = 100;
 

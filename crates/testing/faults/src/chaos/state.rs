@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use queen_testkit::json::{items, text};
+use queen_testkit::rng::Rng;
+use queen_testkit::wait::pause;
 use serde_json::{Value, json};
 
 use super::load::{Caller, LEASE, QUEUE, Shared};
-use crate::json::{items, text};
-use crate::rng::Rng;
-use crate::shell::pause;
 
 pub(super) use judge::judge;
 

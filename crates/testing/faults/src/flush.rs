@@ -1,6 +1,6 @@
-//! `cargo xtask flush`: whatever a node has confirmed survives the loss of the device's cache.
+//! Whatever a node has confirmed survives the loss of the device's cache.
 //!
-//! Each case gets newly formatted [devices](crate::device), and cuts their power as soon as it has a confirmation.
+//! Each case gets newly formatted [devices](queen_device), and cuts their power as soon as it has a confirmation.
 
 mod cluster;
 mod errors;
@@ -8,17 +8,15 @@ mod load;
 mod merges;
 mod single;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-
-use crate::device::{Device, FileSystem};
-use crate::node;
-use crate::rng::Rng;
-use crate::shell::{self, Scratch};
-use crate::test::Tally;
+use queen_device::{Device, FileSystem};
+use queen_testkit::process::capture;
+use queen_testkit::scratch::Scratch;
+use queen_testkit::tally::Tally;
 
 const LIMIT: Duration = Duration::from_mins(2);
 
@@ -62,7 +60,7 @@ impl Rig<'_> {
     /// Requires that `queen doctor` finds no problem in the directory of a stopped node, except side files to rebuild. Those
     /// are not synced.
     fn doctor(&self, directory: &Path) -> Result<()> {
-        let done = shell::capture(self.tool(&["doctor"]).arg(directory), LIMIT)?;
+        let done = capture(self.tool(&["doctor"]).arg(directory), LIMIT)?;
         let mut findings = done.text.lines().skip(1).take_while(|line| !line.is_empty());
         let is_harmless = |line: &str| {
             let is_side_file = line.contains(".qidx ") || line.contains(".qhsh ");
@@ -75,47 +73,17 @@ impl Rig<'_> {
     }
 }
 
-/// Check that logs, checkpoints, votes, snapshots and backups survive the loss of the disk's cache
-#[derive(clap::Args)]
-pub(crate) struct Args {
-    /// Test only this file system: xfs, ext4 or ext4-nojournal
-    #[arg(long, value_name = "NAME")]
-    fs: Option<FileSystem>,
-    /// Run only these cases
-    #[arg(long, value_name = "CASE", value_delimiter = ',', value_parser = CASES.map(|(name, _)| name))]
-    only: Vec<String>,
-    /// Seed of the random choices [default: random]
-    #[arg(long, default_value_t = Rng::fresh_seed(), hide_default_value = true)]
-    seed: u64,
-    /// Test this broker binary instead of building one
-    #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
-    binary: Option<PathBuf>,
+/// The names of the cases.
+pub fn case_names() -> Vec<&'static str> {
+    CASES.map(|(name, _)| name).to_vec()
 }
 
-/// The command.
-pub(crate) fn flush(args: Args) -> Result<()> {
-    let Args { fs: kind, only, seed, binary: given } = args;
-    let mut cases = CASES.map(|(name, _)| name).to_vec();
-    cases.retain(|name| only.is_empty() || only.iter().any(|it| it == name));
-    shell::need_devices()?;
-    let binary = given.map_or_else(|| node::tested("queen"), Ok)?;
-    let kinds = kind.map_or(FileSystem::ALL.to_vec(), |kind| vec![kind]);
-    let Tally { passed, failed } = run_cases(&binary, &kinds, &cases, seed)?;
-    println!("{passed} passed, {failed} failed");
-    ensure!(failed == 0, "the flush test failed");
-    Ok(())
-}
-
-/// Runs every case on every file system.
-pub(crate) fn run(binary: &Path) -> Result<Tally> {
-    shell::need_devices()?;
-    run_cases(binary, &FileSystem::ALL, &CASES.map(|(name, _)| name), Rng::fresh_seed())
-}
-
-fn run_cases(binary: &Path, kinds: &[FileSystem], cases: &[&str], seed: u64) -> Result<Tally> {
+/// Runs the cases named in `only`, or all if it is empty, on each file system.
+pub fn run(binary: &Path, kinds: &[FileSystem], only: &[String], seed: u64) -> Result<Tally> {
+    let is_selected = |name: &str| only.is_empty() || only.iter().any(|it| it == name);
     let mut tally = Tally::default();
     for &kind in kinds {
-        for (name, case) in CASES.into_iter().filter(|(name, _)| cases.contains(name)) {
+        for (name, case) in CASES.into_iter().filter(|(name, _)| is_selected(name)) {
             let (mut scratch, started) = (Scratch::new("flush")?, Instant::now());
             let result = case(&Rig { binary, base: scratch.path(), kind, seed });
             tally.add(Tally::one(result.is_ok()));
@@ -123,7 +91,8 @@ fn run_cases(binary: &Path, kinds: &[FileSystem], cases: &[&str], seed: u64) -> 
                 scratch.keep();
                 format!("FAILED: {error:#} (seed {seed}, data in {})", scratch.path().display())
             });
-            println!("{:<14} {name:<13} {:>7}  {text}", kind.name(), shell::seconds(started));
+            let seconds = started.elapsed().as_secs_f64();
+            println!("{:<14} {name:<13} {seconds:>5.1} s  {text}", kind.name());
         }
     }
     Ok(tally)

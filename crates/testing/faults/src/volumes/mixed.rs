@@ -6,13 +6,13 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
+use queen_testkit::node::{Node, NodeOptions};
+use queen_testkit::process::must;
+use queen_testkit::rng::Rng;
 use queen_testkit::wait::{LIMIT, until};
 use serde_json::Value;
 
 use super::rig::{Erased, Kind, MIB, Session, Volume, noise, under_load};
-use crate::node::{Node, NodeOptions};
-use crate::rng::Rng;
-use crate::shell::must;
 
 /// Up to this usage, with a small store, everything must succeed.
 const ROOMY_PERCENT: u64 = 70;

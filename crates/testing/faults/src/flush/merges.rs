@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use queen_testkit::http::Client;
+use queen_testkit::node::{Node, NodeOptions};
+use queen_testkit::rng::Rng;
+use queen_testkit::wait::pause;
 use serde_json::{Value, json};
 
 use super::load::node_on;
 use super::{LIMIT, Rig};
-use crate::http::Client;
-use crate::node::{Node, NodeOptions};
-use crate::rng::Rng;
-use crate::shell::pause;
 
 /// Together they exceed the 8 MiB from which a checkpoint goes to the delta, and a merge is due.
 const KEYS: usize = 160;

@@ -1,4 +1,4 @@
-//! `cargo xtask chaos --nodes 3`: three real nodes that are one broker, and everything that can happen to them.
+//! Three real nodes that are one broker, and everything that can happen to them.
 //!
 //! Each runs in a network of its own where we may make one, else on one address of loopback, where networks cannot be cut.
 //! The load and the rules are those of one node; its clients go to another member when one does not answer.
@@ -12,18 +12,20 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
+use queen_device::Device;
+use queen_testkit::cluster::{Cluster, MEMBERS};
 use queen_testkit::history::{Delivered, Verdict};
+use queen_testkit::network::Network;
+use queen_testkit::process::must;
+use queen_testkit::rng::Rng;
+use queen_testkit::scratch::Scratch;
+use queen_testkit::tally::Tally;
+use queen_testkit::wait::pause;
 use rustix::process::Signal;
 
 use super::load::{self, Load, Shared};
 use super::nemesis::{Kind, Nemesis};
 use super::{ChaosOptions, SHOWN_MAX, pick, stalls};
-use crate::cluster::{Cluster, MEMBERS};
-use crate::device::Device;
-use crate::network::Network;
-use crate::rng::Rng;
-use crate::shell::{self, Scratch};
-use crate::test::Tally;
 
 /// After this time a leader does not take a member for one that answers.
 const SILENT: Duration = Duration::from_millis(1_500);
@@ -271,7 +273,7 @@ pub(super) fn read_everywhere(cluster: &mut Cluster, shared: &Shared) -> Result<
         // Who does not answer is not handed the lead.
         let other = (0..MEMBERS).find(|at| *at != leader && *at != wanted).context("no third")?;
         cluster.signal(other, Signal::STOP)?;
-        shell::pause(SILENT);
+        pause(SILENT);
         cluster.stop(leader)?;
         cluster.signal(other, Signal::CONT)?;
         cluster.launch(leader)?;
@@ -315,15 +317,13 @@ pub(super) fn compare_rows(mut cluster: Cluster, binary: &Path) -> Result<()> {
     let mut first: Option<String> = None;
     for at in 0..MEMBERS {
         let directory = cluster.options(at)?.directory.clone();
-        shell::must(Command::new(binary).arg("doctor").arg(&directory), DUMP_LIMIT)?;
+        must(Command::new(binary).arg("doctor").arg(&directory), DUMP_LIMIT)?;
         let groups = (1..).map(|group| directory.join(format!("groups/g{group}")));
         let mut rows = String::new();
         for directory in [directory.clone()].into_iter().chain(groups.take_while(|it| it.exists()))
         {
-            let dump = shell::must(
-                Command::new(binary).args(["store", "dump"]).arg(&directory),
-                DUMP_LIMIT,
-            )?;
+            let dump =
+                must(Command::new(binary).args(["store", "dump"]).arg(&directory), DUMP_LIMIT)?;
             ensure!(dump.contains(ROWS_END), "{}: the dump has no end", directory.display());
             rows.push_str(&dump);
         }

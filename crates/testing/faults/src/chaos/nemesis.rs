@@ -10,15 +10,16 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
+use queen_device::Device;
+use queen_testkit::cluster::{Cluster, MEMBERS};
+use queen_testkit::network::Network;
+use queen_testkit::process::Running;
+use queen_testkit::rng::Rng;
+use queen_testkit::wait::pause;
 use rustix::process::Signal;
 
 use super::load::Shared;
 use super::stalls::Fault;
-use crate::cluster::{Cluster, MEMBERS};
-use crate::device::Device;
-use crate::network::Network;
-use crate::rng::Rng;
-use crate::shell::{Running, pause};
 
 /// How long the cluster may take to be whole again once nothing is done to it. Late in a long run that is a snapshot of some
 /// hundred MiB.

@@ -8,12 +8,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use queen_testkit::http::Client;
-use queen_testkit::wait::LIMIT;
+use queen_testkit::node::NodeOptions;
+use queen_testkit::process::{capture, must};
+use queen_testkit::rng::Rng;
+use queen_testkit::wait::{LIMIT, pause};
 use serde_json::{Value, json};
-
-use crate::node::NodeOptions;
-use crate::rng::Rng;
-use crate::shell::{self, must, pause};
 
 pub(super) const MIB: u64 = 1 << 20;
 /// Part of the name of every partition that a case erases.
@@ -101,7 +100,7 @@ impl Volume {
     /// A file that contains `text`, if there is one. No node may be running.
     pub(super) fn find(&self, text: &str) -> Result<Option<String>> {
         let mut grep = Command::new("grep");
-        let done = shell::capture(grep.args(["-rlF", text]).arg(&self.dir), LIMIT)?;
+        let done = capture(grep.args(["-rlF", text]).arg(&self.dir), LIMIT)?;
         ensure!(done.status.code().is_some_and(|code| code < 2), "grep failed: {}", done.text);
         Ok(done.status.success().then_some(done.text))
     }

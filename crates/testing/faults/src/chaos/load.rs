@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use queen_testkit::history::{self, Delivered, History, Verdict};
+use queen_testkit::rng::Rng;
 use queen_testkit::workload::{self, Consumers};
 pub(super) use queen_testkit::workload::{Caller, QUEUE, Shared, configure, read_all};
 
 use super::state::{self, Seen};
-use crate::rng::Rng;
 
 pub(super) const LEASE: Duration = Duration::from_secs(3);
 /// The first three of [`STATE_THREADS`] consume too.

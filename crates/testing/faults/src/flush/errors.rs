@@ -6,12 +6,12 @@ use std::os::unix::fs::FileExt;
 use std::time::Instant;
 
 use anyhow::{Context, ensure};
+use queen_device::Device;
+use queen_testkit::node::{Node, NodeOptions};
 
 use super::load::{Pushes, WIDE, limit_dirty_data, node_on};
 use super::single::{finish, power_cycle};
 use super::{LIMIT, Rig};
-use crate::device::Device;
-use crate::node::{Node, NodeOptions};
 
 const BAD_TEXT: &str = "unwritable";
 /// What the node logs when `syncfs` reports the error of some file.

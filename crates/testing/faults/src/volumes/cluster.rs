@@ -6,20 +6,18 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use queen_testkit::cluster::Cluster;
+use queen_testkit::process::{Done, capture};
 use queen_testkit::proxy::Proxy;
 use queen_testkit::wait::{LIMIT, retry, until};
 
 use super::ledger::Ledger;
 use super::rig::{Kind, MIB, Volume};
-use crate::cluster::Cluster;
-use crate::procedures::blocks;
-use crate::shell::{self, Done, capture};
 
 /// Takes a scratch directory and the broker.
 pub(super) type Case = fn(&Path, &Path) -> Result<String>;
 
-pub(super) const CASES: [(&str, Case); 4] = [
-    ("move to larger volumes", move_to_larger_volumes),
+pub(super) const SNAPSHOT_CASES: [(&str, Case); 3] = [
     ("slow snapshot", slow_snapshot),
     ("snapshot given up", snapshot_given_up),
     ("member without room", member_without_room),
@@ -131,9 +129,12 @@ impl Site {
 }
 
 /// Follows the guide, with its commands and the default settings.
-fn move_to_larger_volumes(base: &Path, binary: &Path) -> Result<String> {
-    let page = fs::read_to_string(shell::root().join("docs/cluster-membership.md"))?;
-    let [wait, check, replace] = *blocks(&page, "Moving to larger volumes") else {
+pub(super) fn move_to_larger_volumes(
+    base: &Path,
+    binary: &Path,
+    commands: &[&str],
+) -> Result<String> {
+    let [wait, check, replace] = *commands else {
         bail!("the guide no longer has three commands");
     };
     let (mut site, mut ledger) = Site::start(base, binary, Kind::Ext4, &[])?;

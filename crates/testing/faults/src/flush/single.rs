@@ -7,13 +7,15 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
+use queen_device::Device;
+use queen_testkit::node::{Node, NodeOptions};
+use queen_testkit::process::must;
+use queen_testkit::rng::Rng;
+use queen_testkit::wait::pause;
 
 use super::load::{Pushes, WIDE, limit_dirty_data, node_on, syncs};
 use super::{LIMIT, Rig};
-use crate::device::Device;
-use crate::node::{Node, NodeOptions, has_used_log_thread};
-use crate::rng::Rng;
-use crate::shell::{must, pause};
+use crate::has_used_log_thread;
 
 /// Pushes that the node must have synced with `syncfs`, and the limit for all of them.
 const VOLUME_PUSHES: u64 = 100;

@@ -1,22 +1,20 @@
-//! `cargo xtask upgrade`: a rolling upgrade from each released build, under the load and the rules of `chaos`.
+//! A rolling upgrade from each released build, under the load and the rules of `chaos`.
 //!
 //! Every mix of builds serves for a while: each build leads followers of the other and sends one of them a snapshot.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use queen_testkit::cluster::{Cluster, MEMBERS};
+use queen_testkit::scratch::Scratch;
+use queen_testkit::tally::Tally;
 use serde_json::{Value, json};
 
 use super::load::{self, Load, Shared};
 use super::{SHOWN_MAX, three};
-use crate::cluster::{Cluster, MEMBERS};
-use crate::rng::Rng;
-use crate::shell::Scratch;
-use crate::test::Tally;
-use crate::{baseline, node};
 
 /// Entries that the cluster commits in each stage.
 const STAGE_ENTRIES: u64 = 300;
@@ -34,40 +32,8 @@ const SETTINGS: [(&str, &str); 4] = [
     ("QUEEN_RAFT_PURGE_HOLD_S", "2"),
 ];
 
-/// Test a rolling upgrade under load from each released commit
-#[derive(clap::Args)]
-pub(crate) struct Args {
-    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3 or 0d7ee4e2
-    #[arg(long, value_name = "COMMIT")]
-    release: Option<baseline::Release>,
-    /// Use this binary of the release instead of building it
-    #[arg(long, value_name = "PATH")]
-    baseline: Option<PathBuf>,
-    /// Test this broker binary instead of building one
-    #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
-    binary: Option<PathBuf>,
-    /// Seed of the random choices [default: random]
-    #[arg(long, default_value_t = Rng::fresh_seed(), hide_default_value = true)]
-    seed: u64,
-}
-
-/// The command.
-pub(crate) fn upgrade(args: Args) -> anyhow::Result<()> {
-    let Args { release, baseline: old, binary: new, seed } = args;
-    let new = new.map_or_else(node::build, Ok)?;
-    if old.is_some() {
-        return run(&baseline::binary(release.unwrap_or(baseline::FIRST), old)?, &new, seed)
-            .map(drop);
-    }
-    for release in release.map_or(baseline::RELEASES.to_vec(), |release| vec![release]) {
-        println!("upgrade from {} (version {})", release.commit, release.version);
-        run(&baseline::binary(release, None)?, &new, seed)?;
-    }
-    Ok(())
-}
-
 /// Upgrades a cluster from `old` to `new`. After a failure its directories and logs are kept.
-pub(crate) fn run(old: &Path, new: &Path, seed: u64) -> anyhow::Result<Tally> {
+pub fn run(old: &Path, new: &Path, seed: u64) -> anyhow::Result<Tally> {
     Scratch::keep_on_error("upgrade", |base| run_in(base, old, new, seed))
         .with_context(|| format!("the upgrade failed with seed {seed}"))?;
     Ok(Tally::one(true))

@@ -1,17 +1,16 @@
-//! `cargo xtask clocks`: real nodes whose system clocks are wrong, by means of libfaketime.
+//! Real nodes whose system clocks are wrong, by means of libfaketime.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
+use queen_testkit::cluster::Cluster;
+use queen_testkit::node::{Node, NodeOptions};
+use queen_testkit::scratch::Scratch;
+use queen_testkit::tally::Tally;
 use queen_testkit::wait::{retry, until};
 use serde_json::{Value, json};
-
-use crate::cluster::Cluster;
-use crate::node::{self, Node, NodeOptions};
-use crate::shell::{self, Scratch};
-use crate::test::Tally;
 
 const HOUR_S: i64 = 3600;
 const YEAR_S: i64 = 365 * 24 * HOUR_S;
@@ -29,25 +28,8 @@ const SCENARIOS: [(&str, Scenario); 7] = [
     ("a standby returns after its source's downtime", standby),
 ];
 
-/// Step the clocks of real nodes, and check that nothing fires or expires early
-#[derive(clap::Args)]
-pub(crate) struct Args {
-    /// Test this broker binary instead of building one
-    #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
-    binary: Option<PathBuf>,
-}
-
-/// The command.
-pub(crate) fn clocks(args: Args) -> Result<()> {
-    let binary = args.binary.map_or_else(|| node::tested("queen"), Ok)?;
-    let Tally { passed, failed } = run(&binary)?;
-    ensure!(failed == 0, "{failed} scenarios failed");
-    println!("{passed} scenarios passed");
-    Ok(())
-}
-
-pub(crate) fn run(binary: &Path) -> Result<Tally> {
-    shell::need(&[("faketime", "faketime")])?;
+/// Runs every scenario. libfaketime must be installed.
+pub fn run(binary: &Path) -> Result<Tally> {
     let mut tally = Tally::default();
     for (name, scenario) in SCENARIOS {
         let result = scenario(Scratch::new("clocks")?.path(), binary);

@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, ensure};
+use queen_device::Device;
 use queen_testkit::history::{self, Delivered, History, Push, Stored, Verdict};
+use queen_testkit::http::{Answer, Client};
+use queen_testkit::node::NodeOptions;
 use serde_json::{Value, json};
 
 use super::{LIMIT, Rig};
-use crate::device::Device;
-use crate::http::{Answer, Client};
-use crate::node::NodeOptions;
 
 /// Enough queues for one `syncfs` to replace their syncs.
 pub(super) const WIDE: usize = 64;

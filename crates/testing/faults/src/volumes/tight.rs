@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use queen_testkit::node::{Node, NodeOptions};
+use queen_testkit::rng::Rng;
 use queen_testkit::wait::{poll, until};
 
 use super::rig::{ERASED, Erased, Kind, MIB, Session, Volume, noise, under_load};
-use crate::node::{Node, NodeOptions};
-use crate::rng::Rng;
 
 /// What a volume is filled with.
 #[derive(Clone, Copy)]

@@ -1,29 +1,28 @@
-//! `cargo xtask chaos`: a real node under load, killed or cut from its power at random moments.
+//! A real node under load, killed or cut from its power at random moments.
 //!
 //! The load's histories are kept and judged at the end ([`queen_testkit::history`]); the nemesis is the loop below. A kill shows
-//! wrong bookkeeping, a power cut shows what was answered before it was on the disk ([`crate::device`]).
+//! wrong bookkeeping, a power cut shows what was answered before it was on the disk ([`queen_device`]).
 
 mod load;
 mod nemesis;
 mod stalls;
 mod state;
 mod three;
-pub(crate) mod upgrade;
+pub mod upgrade;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use queen_testkit::ports::RAFT_PORTS;
+use queen_device::{Device, FileSystem};
+use queen_testkit::node::{Node, NodeOptions};
+use queen_testkit::rng::Rng;
+use queen_testkit::scratch::Scratch;
+use queen_testkit::tally::Tally;
+use queen_testkit::wait::pause;
 use rustix::process::Signal;
-
-use crate::device::{Device, FileSystem};
-use crate::node::{self, Node, NodeOptions};
-use crate::rng::Rng;
-use crate::shell::{self, Scratch};
-use crate::test::Tally;
 
 use load::{Load, Shared};
 
@@ -32,39 +31,25 @@ const AGAIN_WITHIN_MS: u64 = 300;
 /// Violations that are printed.
 const SHOWN_MAX: usize = 20;
 
-/// Kill nodes under load and cut their power at random
-///
-/// One node needs --kill, --power or both. Three nodes run in network namespaces, and are killed, stopped, paused, partitioned,
-/// slowed and replaced.
-#[derive(Clone, Debug, clap::Args)]
-pub(crate) struct ChaosOptions {
-    /// Kill the node (one node only; three are always killed)
-    #[arg(long = "kill")]
-    pub(crate) has_kills: bool,
-    /// Cut the power of a simulated disk
-    #[arg(long = "power")]
-    pub(crate) has_power_cuts: bool,
-    /// File system of that disk: xfs, ext4 or ext4-nojournal
-    #[arg(long = "fs", value_name = "NAME", default_value = "ext4", requires = "has_power_cuts")]
-    pub(crate) file_system: FileSystem,
-    /// Nodes: 1 or 3
-    #[arg(long, default_value_t = 1)]
-    pub(crate) nodes: u32,
-    /// Raft groups
-    #[arg(long, default_value_t = 1)]
-    pub(crate) groups: u16,
-    /// With three nodes, inject only these faults
-    #[arg(long, value_name = "FAULT", value_delimiter = ',')]
-    pub(crate) only: Vec<String>,
-    /// Duration of the faults
-    #[arg(long, default_value_t = ChaosOptions::default().seconds)]
-    pub(crate) seconds: u64,
-    /// Seed of the random choices [default: random]
-    #[arg(long, default_value_t = Rng::fresh_seed(), hide_default_value = true)]
-    pub(crate) seed: u64,
-    /// Test this broker binary instead of building one
-    #[arg(long, value_name = "PATH", value_parser = crate::shell::existing_path)]
-    pub(crate) binary: Option<PathBuf>,
+/// The nodes, faults and duration of a run.
+#[derive(Clone, Debug)]
+pub struct ChaosOptions {
+    /// Whether a single node is killed. Three nodes always are.
+    pub has_kills: bool,
+    /// Whether the nodes run on simulated disks that lose power.
+    pub has_power_cuts: bool,
+    /// The file system of those disks.
+    pub file_system: FileSystem,
+    /// The number of nodes: 1 or 3.
+    pub nodes: u32,
+    /// The number of Raft groups.
+    pub groups: u16,
+    /// The faults to inject into three nodes; all if empty.
+    pub only: Vec<String>,
+    /// The duration of the faults.
+    pub seconds: u64,
+    /// The seed of the random choices.
+    pub seed: u64,
 }
 
 impl Default for ChaosOptions {
@@ -78,26 +63,8 @@ impl Default for ChaosOptions {
             nodes: 1,
             groups: 1,
             only: Vec::new(),
-            binary: None,
         }
     }
-}
-
-/// The command.
-pub(crate) fn chaos(options: &ChaosOptions) -> anyhow::Result<()> {
-    ensure!(matches!(options.nodes, 1 | 3), "--nodes is 1 or 3");
-    ensure!((1..=RAFT_PORTS).contains(&options.groups), "--groups is 1 to {RAFT_PORTS}");
-    if options.nodes == 1 {
-        ensure!(options.groups == 1, "--groups goes with --nodes 3");
-        ensure!(options.has_kills || options.has_power_cuts, "say --kill, --power or both");
-        ensure!(options.only.is_empty(), "--only goes with --nodes 3");
-    } else {
-        ensure!(!options.has_kills, "three nodes are always killed");
-    }
-    let binary = options.binary.clone().map_or_else(node::build, Ok)?;
-    let tally = run(&binary, options)?;
-    ensure!(tally.failed == 0, "chaos found something wrong");
-    Ok(())
 }
 
 /// What the nemesis did.
@@ -112,10 +79,7 @@ struct Count {
 }
 
 /// Runs it; counts one for the violations and one for the crashes.
-pub(crate) fn run(binary: &Path, options: &ChaosOptions) -> anyhow::Result<Tally> {
-    if options.has_power_cuts {
-        shell::need_devices()?;
-    }
+pub fn run(binary: &Path, options: &ChaosOptions) -> anyhow::Result<Tally> {
     if options.nodes > 1 {
         return three::run(binary, options);
     }
@@ -231,10 +195,10 @@ fn disturb(
     loop {
         let wait =
             if is_recovering { rng.within(0, AGAIN_WITHIN_MS) } else { rng.within(200, 2200) };
-        shell::pause(Duration::from_millis(wait));
+        pause(Duration::from_millis(wait));
         // One that ended by itself is a crash, and so is one that cannot start again.
         node.check_running().context("crash")?;
-        let is_overlapped = !is_recovering && node::has_used_log_thread(&node)?;
+        let is_overlapped = !is_recovering && crate::has_used_log_thread(&node)?;
         if let Some(device) = device.as_mut().filter(|_| !options.has_kills || rng.chance(40)) {
             cut_power(&node, device, rng).context("power cut")?;
             node.kill();

@@ -1,12 +1,12 @@
 //! The cases of a cluster: votes and snapshots.
 
 use anyhow::{Context, ensure};
+use queen_device::Device;
+use queen_testkit::cluster::{Cluster, MEMBERS, RESTART_CODE};
 use queen_testkit::wait::until;
 
 use super::Rig;
 use super::load::{Pushes, QUIET};
-use crate::cluster::{Cluster, MEMBERS, RESTART_CODE};
-use crate::device::Device;
 
 const ELECTIONS: u64 = 3;
 
