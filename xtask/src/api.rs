@@ -3,6 +3,8 @@
 //! Left to itself, that tool skips unpublished crates, allows any change between two 0.x versions, and compiles the dependencies
 //! once for each crate. It is therefore given each crate's name and rustdoc output, and told that this is a minor release.
 
+mod moved;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,6 +15,7 @@ use anyhow::{Context, Result, ensure};
 use crate::baseline::{self, LAST};
 use crate::shell::{self, Scratch};
 use crate::test::Tally;
+use moved::Moves;
 
 const TOOL: &str = "cargo-semver-checks";
 const TOOL_VERSION: &str = "0.51.0";
@@ -51,13 +54,44 @@ pub(crate) fn run(only: &[String]) -> Result<Tally> {
     for name in only {
         ensure!(crates.iter().any(|(known, _)| known == name), "{name} is not a released library");
     }
+    let list = fs::read_to_string(shell::root().join(moved::LIST))?;
+    let moves = Moves::parse(&list)?;
     let mut tally = Tally::default();
     for (name, file) in crates.iter().filter(|(name, _)| only.is_empty() || only.contains(name)) {
-        let breaks = compare(&tool, name, &released.join(file), &current.join(file))?;
+        let breaks = compare_parts(&tool, &moves, &released.join(file), &current)?;
         tally.add(Tally::one(breaks.is_none()));
         println!("{name:<28} {}", breaks.as_deref().unwrap_or("ok"));
     }
     Ok(tally)
+}
+
+/// Compares the items of a released crate with each crate in `current` that defines some of them.
+fn compare_parts(
+    tool: &Path,
+    moves: &Moves<'_>,
+    released: &Path,
+    current: &Path,
+) -> Result<Option<String>> {
+    let name = released.file_stem().context("no crate name")?.to_string_lossy();
+    let scratch = Scratch::new("api")?;
+    let crates = moves.crates_below(&name);
+    let mut reports = Vec::new();
+    for new_crate in &crates {
+        let file = format!("{new_crate}.json");
+        let mut baseline = released.to_owned();
+        if crates.len() > 1 {
+            let part = moves.part(serde_json::from_slice(&fs::read(released)?)?, new_crate)?;
+            baseline = scratch.path().join(&file);
+            fs::write(&baseline, part.to_string())?;
+        }
+        reports.extend(compare(
+            tool,
+            &new_crate.replace('_', "-"),
+            &baseline,
+            &current.join(file),
+        )?);
+    }
+    Ok((!reports.is_empty()).then(|| reports.join("\n")))
 }
 
 /// The tool's report, if anything is broken.
@@ -72,11 +106,13 @@ fn compare(tool: &Path, name: &str, released: &Path, current: &Path) -> Result<O
     Ok((!done.status.success()).then(|| format!("not ok\n{}", done.text)))
 }
 
-/// Requires that an added variant is reported, so that a check that has stopped working cannot pass.
+/// Requires that an added variant is reported, also after a move, so that a check that has stopped working cannot pass.
 fn check_tool(tool: &Path) -> Result<()> {
     let scratch = Scratch::new("api")?;
-    let [old, new] = [("old", "A"), ("new", "A, B")].map(|(name, variants)| {
-        let (source, out) = (scratch.path().join("sample.rs"), scratch.path().join(name));
+    let samples = [("old", "sample", "A"), ("new", "sample", "A, B"), ("new", "other", "A, C")];
+    for (directory, name, variants) in samples {
+        let source = scratch.path().join(format!("{name}.rs"));
+        let out = scratch.path().join(directory);
         fs::write(&source, format!("pub enum Effect {{ {variants} }}"))?;
         let mut rustdoc = Command::new("rustdoc");
         rustdoc
@@ -84,10 +120,14 @@ fn check_tool(tool: &Path) -> Result<()> {
             .env("RUSTC_BOOTSTRAP", "1")
             .args(RUSTDOC_FLAGS.split(' '));
         shell::must(rustdoc.arg(source).arg("-o").arg(&out), LIMIT)?;
-        anyhow::Ok(out.join("sample.json"))
-    });
-    let report = compare(tool, "sample", &old?, &new?)?.unwrap_or_default();
-    ensure!(report.contains("enum_variant_added"), "{TOOL} misses an added variant\n{report}");
+    }
+    let [old, new] = ["old/sample.json", "new"].map(|name| scratch.path().join(name));
+    for list in ["", "mod to_other {\nuse sample::Effect;\n}"] {
+        let report = compare_parts(tool, &Moves::parse(list)?, &old, &new)?.unwrap_or_default();
+        let variant = if list.is_empty() { ":B " } else { ":C " };
+        let is_found = report.contains("enum_variant_added") && report.contains(variant);
+        ensure!(is_found, "{TOOL} misses an added variant\n{report}");
+    }
     Ok(())
 }
 

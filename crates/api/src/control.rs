@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use queen_model::{Failure, PauseScope};
-use queen_planner::consume::{NotUnblocked, UnblockAction};
+use queen_ops::consume::{NotUnblocked, UnblockAction};
 use queen_record::ids::{Micros, Offset, Tenant, Uuid};
 
 use crate::PartitionFilter;

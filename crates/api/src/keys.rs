@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use queen_model::{Failure, KeyLimits, Partitions};
-use queen_planner::consume::Flow;
+use queen_ops::consume::Flow;
 use queen_record::ids::{Micros, Tenant};
 
 use crate::{PartitionFilter, PartitionLag};

@@ -134,15 +134,15 @@ pub use queen_cluster_types::{
 };
 pub use queen_filter::{Filter, InvalidFilter, Limits as FilterLimits};
 pub use queen_model::INTERNAL_TENANT;
-pub use queen_planner::consume::Throttle;
-pub use queen_planner::consume::{BatchSettled, BatchStep, NotUnblocked, UnblockAction};
-pub use queen_planner::kafka;
-pub use queen_planner::kv::{
+pub use queen_ops::consume::Throttle;
+pub use queen_ops::consume::{BatchSettled, BatchStep, NotUnblocked, UnblockAction};
+pub use queen_ops::kafka;
+pub use queen_ops::kv::{
     Expiry, KvAction, KvLost, KvOp, KvOutcome, KvRead, KvRefused, KvResult, Number,
     READ_BYTES_MAX as KV_READ_BYTES_MAX,
 };
-pub use queen_planner::stream::{Registered, Registration, StateOp};
-pub use queen_planner::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
+pub use queen_ops::stream::{Registered, Registration, StateOp};
+pub use queen_ops::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
 pub use queen_state::QUEUE_MODE;
 pub use queues::{
     Configured, Counts, PartitionSummary, QueueChange, QueueDefinition, QueueDetail, QueueLiveness,

@@ -1,6 +1,6 @@
 //! How a stream processor finds and leases partitions whose windows stay open because no message arrives.
 
-pub use queen_planner::consume::QuietStatus;
+pub use queen_ops::consume::QuietStatus;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 
 /// A request to lease partitions that a query has read to the end.

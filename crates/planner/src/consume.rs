@@ -61,13 +61,11 @@ pub use crate::compat::{AckCall, AckDelays, AckItem, BundleAck};
 pub use ack::{
     AckFacts, AckOutcome, AckQuestion, AckResult, ItemResult, MessageAck, PartitionAcks,
 };
-pub use batch::{BatchDecision, BatchSettled, BatchStep};
+pub use batch::BatchDecision;
 pub use bundle::{BundleStep, BundleVerdict, FILED_FROM_AT_ONCE, GroupAcks};
-pub use claim::{Claim, ClaimFrom, ClaimRequest, Start};
+pub use claim::ClaimRequest;
 pub use clock::LeaseSet;
-pub use control::{NotUnblocked, UnblockAction};
 pub use events::DeliveryEvent;
-pub use flow::Flow;
 pub use grant::{Delivered, Grant, LeaseTerms, Taken};
 pub use groups::EngineGroup;
 use groups::{ANY, GroupSet, Groups};
@@ -80,10 +78,13 @@ use parts::Parts;
 pub use poison::Exhausted;
 use polls::Polls;
 pub use position::{Place, add_passed};
+pub use queen_ops::consume::{
+    BatchSettled, BatchStep, Flow, NotUnblocked, QuietStatus, Throttle, UnblockAction,
+};
+pub use queen_planner_ingest::consume::{Claim, ClaimFrom, Start};
 pub use queen_state::QUEUE_MODE;
-pub use quiet::QuietStatus;
 use throttle::Throttles;
-pub use throttle::{KeyDelay, LimitScan, NextPop, ReachedLimits, Throttle};
+pub use throttle::{KeyDelay, LimitScan, NextPop, ReachedLimits};
 use view::{LogChanges, View};
 use waits::Waits;
 

@@ -1,5 +1,7 @@
 //! Decides: turns a command, a view of the state and the entries in flight into effects, or a refusal.
 //!
+//! This crate plans delivery and removal. `queen-planner-ingest` plans the commands that store data.
+//!
 //! P1. Planning never changes applied state; it changes the draft, the overlay and the engine.
 //! P2. Whatever apply could refuse is refused here, before it is logged.
 //! P3. No clock, no disk, no thread, no randomness: time and entropy come in with the stamp. What only the log knows
@@ -7,21 +9,14 @@
 #![forbid(unsafe_code)]
 
 pub mod ack;
-pub mod caps;
-pub mod catalog;
 pub mod cleanup;
 #[deprecated(note = "each item names its replacement")]
 pub mod compat;
 pub mod consume;
-pub mod draft;
-pub mod ephemeral;
-pub mod filter;
-pub mod kafka;
-pub mod kv;
-pub mod limits;
-mod names;
-pub mod overlay;
-pub mod push;
 pub mod retention;
-pub mod stream;
-pub mod timer;
+
+pub use queen_ops::kafka;
+use queen_planner_ingest::names;
+pub use queen_planner_ingest::{
+    caps, catalog, draft, ephemeral, filter, kv, limits, overlay, push, stream, timer,
+};

@@ -22,6 +22,7 @@ mod lead_again;
 mod letters;
 mod member;
 mod model;
+mod moved;
 mod overlap;
 mod pipeline;
 mod quotas;

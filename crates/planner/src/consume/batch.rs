@@ -1,5 +1,6 @@
 //! Settling a leased batch by position: what a stream processor does, which names no messages.
 
+use queen_ops::consume::{BatchSettled, BatchStep};
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_state::State;
 
@@ -7,26 +8,6 @@ use super::failures::Settlement;
 use super::removal::is_withdrawn;
 use super::{Engine, EngineGroup, Part, Start, View};
 use crate::ack::{AckCursor, Place, Surroundings, Verdict, decide_among};
-
-/// What becomes of a leased batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BatchStep {
-    /// All of it is done.
-    Whole,
-    /// So many messages from its start are done, and the rest stays leased.
-    Messages(u64),
-    /// It is given back as it is.
-    Back,
-}
-
-/// What was done to a batch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct BatchSettled {
-    /// Messages that the cursor moved over.
-    pub count: u64,
-    /// Whether the lease ended.
-    pub released: bool,
-}
 
 /// A decision about a batch.
 #[derive(Debug)]

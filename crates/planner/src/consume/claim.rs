@@ -7,15 +7,15 @@
 use std::sync::Arc;
 
 use queen_model::Feature;
-use queen_record::ids::{Micros, Offset, PartitionId, QueueId};
+use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Next, State, Terms, Verdict};
 
 use super::groups::ANY;
 use super::part::Reservation;
 use super::view::View;
-use super::{Engine, EngineGroup, PartKey, QUEUE_MODE};
+use super::{Claim, ClaimFrom, Engine, EngineGroup, PartKey, QUEUE_MODE, Start};
 use crate::ack::{Reason, Step};
-use crate::overlay::{Overlay, QueueView, Subscription};
+use crate::overlay::{Overlay, QueueView};
 
 /// A paused or held partition waits like a delayed one. Whatever ends its stop also ends the wait.
 const STOPPED_RECHECK_SECONDS: i64 = 3600;
@@ -23,28 +23,6 @@ const STOPPED_RECHECK_SECONDS: i64 = 3600;
 const EXHAUSTED_RECHECK_SECONDS: i64 = 1;
 /// Partitions without a deliverable message that one claim visits.
 const VISITED_MAX: usize = 1 << 14;
-
-/// Where a group starts in a partition that it has no cursor in.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
-    /// Where its stored subscription says; without one before the oldest retained message.
-    Stored,
-    /// Before the oldest retained message.
-    All,
-    /// After the newest message.
-    End,
-    /// Before the first message at or after this time.
-    From(Micros),
-}
-
-impl From<Subscription> for Start {
-    fn from(subscription: Subscription) -> Self {
-        match subscription {
-            Subscription::All => Self::All,
-            Subscription::From(time) => Self::From(time),
-        }
-    }
-}
 
 /// What a pop may take.
 #[derive(Clone, Copy, Debug)]
@@ -63,41 +41,6 @@ pub struct ClaimRequest {
     pub pinned_start: Start,
     /// Whether only the newest message is taken, for all before it.
     pub conflates: bool,
-}
-
-/// Where a claim begins to read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClaimFrom {
-    /// At this offset.
-    Offset(Offset),
-    /// At the first message at or after this time.
-    Time(Micros),
-    /// At the newest message that may be delivered, which stands for all before it.
-    Newest {
-        /// First offset that the group has not done.
-        wanted: Offset,
-        /// Newest message of the partition.
-        last: Offset,
-        /// Only a message at or after this time.
-        since: Option<Micros>,
-    },
-}
-
-/// A reserved partition and what to read of it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Claim {
-    /// The partition.
-    pub partition: PartitionId,
-    /// Routes to its log.
-    pub route: QueueId,
-    /// Where to begin.
-    pub from: ClaimFrom,
-    /// Oldest offset that is retained: nothing below it may be delivered.
-    pub start: Offset,
-    /// Messages at most.
-    pub messages_max: u32,
-    /// Only messages appended at or before this time may be delivered.
-    pub deliver_until: Option<Micros>,
 }
 
 /// What the rule allows a pop to read.

@@ -3,6 +3,7 @@
 //! Pauses are read from the applied state. The response to a pause is sent once it is applied, so it covers every later pop.
 
 use queen_model::{Partitions, PauseScope, Refusal};
+use queen_ops::consume::{NotUnblocked, UnblockAction};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::State;
 
@@ -14,30 +15,6 @@ use crate::draft::Draft;
 
 /// Waiting pops of one group that a resume wakes at most. Each later ack or push wakes another.
 const WOKEN_MAX: usize = 1 << 16;
-
-/// What to do with the message that blocks a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum UnblockAction {
-    /// Deliver it again now.
-    Retry,
-    /// Make it a dead letter, and continue with the next message.
-    DeadLetter,
-}
-
-/// Why a partition was not unblocked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum NotUnblocked {
-    /// The queue, the partition or the group does not exist.
-    Missing,
-    /// The group's next message has not failed, or there is none.
-    NotBlocked,
-    /// A consumer has the message until this time, so it cannot be delivered to another.
-    Leased(Micros),
-    /// The request names another message than this one, which blocks the partition.
-    OtherOffset(Offset),
-}
 
 impl Engine {
     /// A resume is applied: offers the partitions of its scope again, and wakes their pops.

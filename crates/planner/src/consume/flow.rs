@@ -2,35 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use queen_ops::consume::Flow;
 use queen_record::ids::{Offset, PartitionId};
 use queen_state::{QueueNumber, State};
 
 use super::view::View;
 use super::{Engine, EngineGroup, Start};
-
-/// Numbers of messages. Each group counts separately.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Flow {
-    /// Delivered, including redeliveries.
-    pub delivered: u64,
-    /// Completed by an ack or a committed position, or at their delivery.
-    pub completed: u64,
-    /// Acknowledged with `failed` or `dlq`.
-    pub failed: u64,
-    /// Made a dead letter.
-    pub dead_lettered: u64,
-}
-
-impl Flow {
-    /// Adds other counts.
-    pub fn add(&mut self, other: Self) {
-        self.delivered += other.delivered;
-        self.completed += other.completed;
-        self.failed += other.failed;
-        self.dead_lettered += other.dead_lettered;
-    }
-}
 
 impl Engine {
     /// The counts since the last call.

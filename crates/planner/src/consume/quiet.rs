@@ -3,24 +3,12 @@
 //! The batch ends at the cursor, so settling it moves nothing, and its expiry is not a failed delivery.
 
 use queen_model::Lease;
+use queen_ops::consume::QuietStatus;
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_state::{Next, State, Terms};
 
 use super::{Engine, EngineGroup, PartKey, Start};
 use crate::ack::{Reason, Step};
-
-/// The result of claiming one partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum QuietStatus {
-    /// It is leased to the caller.
-    Claimed,
-    /// Another consumer holds it, or it is paused or limited.
-    Busy,
-    /// The group has unread messages in it.
-    Backlog,
-    /// It is not a partition of the source queue, or has never had a message.
-    Missing,
-}
 
 impl Engine {
     /// Leases a partition until `expires` if the group has read all of it.

@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use std::hash::Hash;
 use std::sync::Arc;
 
+use queen_ops::consume::Throttle;
 use queen_record::ids::{Micros, PartitionId, Tenant, TxHash};
 use queen_state::State;
 
@@ -23,18 +24,6 @@ use super::groups::PerGroup;
 use super::{EngineGroup, PartKey, Table};
 pub use reached::{LimitScan, ReachedLimits};
 use scheduler::{KeyId, Lane, Scheduler};
-
-/// The limit that keeps a partition from being delivered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Throttle {
-    /// A consumer has delayed its key until this time.
-    KeyDelay(Micros),
-    /// Its key or its group has as many leased partitions as are allowed.
-    MaxInFlight,
-    /// The bucket of its key or its group is empty until this time.
-    Rate(Micros),
-}
 
 /// Which waiting pop of a limited group goes next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

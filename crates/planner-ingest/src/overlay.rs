@@ -10,10 +10,10 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use queen_model::{GroupUpsert, Preset, QueueOptions, RetryOptions, SubscriptionMode};
+use queen_ops::kafka;
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, TxHash, Uuid};
 use queen_state::{GroupFilter, State};
 
-use crate::kafka;
 use crate::names::{Name, Names};
 
 /// A map without iteration order.

@@ -3,7 +3,6 @@
 //! A call is judged as a whole first and changes nothing; only when no required condition is lost, its changes become
 //! effects. So a transaction can judge the keys that ride in it last and still leave nothing behind.
 
-mod number;
 mod overlay;
 mod page;
 
@@ -11,238 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use queen_model::{Effect, KvPut};
+pub use queen_ops::kv::{
+    Expiry, KvAction, KvLost, KvOp, KvOutcome, KvRead, KvRefused, KvResult, Number, READ_BYTES_MAX,
+};
 use queen_record::ids::{Micros, Tenant};
 use queen_state::State;
 
 use crate::draft::{Draft, Route};
-pub use number::Number;
 pub use overlay::KvOverlay;
 use page::Page;
-
-/// Bytes of rows that the reads of one call take at most.
-pub const READ_BYTES_MAX: usize = 4 << 20;
-
-/// When a written key ceases to count.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Expiry {
-    /// Never.
-    Never,
-    /// So many seconds after the call's time.
-    After(i64),
-}
-
-impl Expiry {
-    fn at(self, now: Micros) -> Option<Micros> {
-        match self {
-            Self::Never => None,
-            Self::After(seconds) => Some(now.plus_seconds(seconds)),
-        }
-    }
-}
-
-/// What one operation does.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KvAction {
-    /// Reads a key.
-    Get {
-        /// The key.
-        key: String,
-    },
-    /// Reads several keys.
-    GetMany {
-        /// The keys.
-        keys: Vec<String>,
-    },
-    /// Reads a page of the keys that begin with a text.
-    GetPrefix {
-        /// The text.
-        prefix: String,
-        /// Only keys above this one.
-        after: Option<String>,
-        /// Keys at most.
-        limit: usize,
-        /// Whether values are left out.
-        keys_only: bool,
-    },
-    /// Writes a key.
-    Put {
-        /// The key.
-        key: String,
-        /// Its value: JSON without blanks.
-        value: Bytes,
-        /// When it expires.
-        expires: Expiry,
-        /// The version that it must have, 0 for none.
-        expect: Option<u64>,
-    },
-    /// Removes a key.
-    Delete {
-        /// The key.
-        key: String,
-        /// The version that it must have, 0 for none.
-        expect: Option<u64>,
-    },
-    /// Adds to a number.
-    Incr {
-        /// The key.
-        key: String,
-        /// What is added.
-        delta: Number,
-        /// The result must not be below.
-        min: Option<Number>,
-        /// The result must not be above.
-        max: Option<Number>,
-        /// When a key that is made expires; one that is there keeps its own.
-        expires: Expiry,
-    },
-    /// Asks for a version and changes nothing.
-    Check {
-        /// The key.
-        key: String,
-        /// The version that it must have, 0 for none.
-        expect: u64,
-    },
-}
-
-/// One operation.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KvOp {
-    /// Namespace.
-    pub namespace: String,
-    /// What it does.
-    pub action: KvAction,
-    /// Whether a lost condition refuses the whole call.
-    pub is_required: bool,
-}
-
-impl KvOp {
-    /// Whether it writes a key or asks for its version: one key has at most one of these in a call.
-    pub fn is_write(&self) -> bool {
-        matches!(
-            self.action,
-            KvAction::Put { .. }
-                | KvAction::Delete { .. }
-                | KvAction::Incr { .. }
-                | KvAction::Check { .. }
-        )
-    }
-
-    /// The key of an operation on one; the text that a page's keys begin with; of several keys none.
-    pub fn key(&self) -> &str {
-        match &self.action {
-            KvAction::Get { key }
-            | KvAction::Put { key, .. }
-            | KvAction::Delete { key, .. }
-            | KvAction::Incr { key, .. }
-            | KvAction::Check { key, .. } => key,
-            KvAction::GetPrefix { prefix, .. } => prefix,
-            KvAction::GetMany { .. } => "",
-        }
-    }
-
-    /// Reads of several keys come last, so that they see what the call writes; before that the order is that of the keys.
-    fn rank(&self) -> (bool, &str, &str) {
-        let is_last = matches!(self.action, KvAction::GetMany { .. } | KvAction::GetPrefix { .. });
-        (is_last, &self.namespace, self.key())
-    }
-}
-
-/// Why a condition is lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KvLost {
-    /// There is such a key.
-    Exists,
-    /// There is no such key.
-    Absent,
-    /// It has another version.
-    Version,
-    /// The sum would pass a bound.
-    Limit,
-    /// Its value is no number that can be added to.
-    Type,
-}
-
-impl KvLost {
-    /// The stable code string.
-    pub fn code(self) -> &'static str {
-        match self {
-            Self::Exists => "exists",
-            Self::Absent => "absent",
-            Self::Version => "version",
-            Self::Limit => "limit",
-            Self::Type => "type",
-        }
-    }
-}
-
-/// A key that was read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KvRead {
-    /// The key.
-    pub key: String,
-    /// Its value; `None` when it was not asked for.
-    pub value: Option<Bytes>,
-    /// Its version.
-    pub version: u64,
-    /// When it expires.
-    pub expires: Option<Micros>,
-    /// When it was written.
-    pub updated: Micros,
-}
-
-/// The result of one operation.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KvResult {
-    /// Of one that writes or asks for a version.
-    Judged {
-        /// Whether it was done, or why not.
-        done: Result<(), KvLost>,
-        /// The value that was written or removed; of a lost condition the one that stands there.
-        value: Option<Bytes>,
-        /// The version of that, 0 for none.
-        version: u64,
-    },
-    /// Of a read of one key.
-    Got(Option<KvRead>),
-    /// Of a read of several: those that are there in the order of their bytes, and the rest as asked for.
-    Many {
-        /// What is there.
-        rows: Vec<KvRead>,
-        /// What is not.
-        missing: Vec<String>,
-        /// Whether keys are in neither because there was no room for them.
-        is_cut: bool,
-    },
-    /// Of a read of a page.
-    Page {
-        /// In the order of their bytes.
-        rows: Vec<KvRead>,
-        /// Whether there are more behind them.
-        is_cut: bool,
-    },
-}
-
-/// The end of a call.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KvOutcome {
-    /// One result per operation, in order.
-    Done(Vec<KvResult>),
-    /// Nothing was done.
-    Refused(KvRefused),
-}
-
-/// A required condition that is lost.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KvRefused {
-    /// Which operation.
-    pub at: usize,
-    /// Why.
-    pub lost: KvLost,
-    /// The version that stands there, 0 for none.
-    pub version: u64,
-    /// The value that stands there.
-    pub value: Option<Bytes>,
-}
 
 /// A row as it stands, or as an entry in flight or an earlier operation leaves it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -328,7 +104,7 @@ pub fn judge<'a>(
     let (now, next) = (draft.now(), draft.next_key_version());
     let mut call = Call { state, overlay, tenant, now, next, own: BTreeMap::new() };
     let mut order: Vec<(usize, &KvOp)> = ops.iter().enumerate().collect();
-    order.sort_by_key(|(at, op)| (op.rank(), *at));
+    order.sort_by_key(|(at, op)| (rank(op), *at));
     let mut results: Vec<Option<KvResult>> = vec![None; ops.len()];
     let (mut changed, mut left) = (Vec::new(), READ_BYTES_MAX);
     for (at, op) in order {
@@ -384,7 +160,7 @@ impl Call<'_, '_> {
                 if let Some(lost) = expect.and_then(|expect| lost(expect, live.as_ref())) {
                     return lost_to(lost, live);
                 }
-                let expires = expires.at(self.now);
+                let expires = expiry_time(*expires, self.now);
                 self.written(value.clone(), expires, live.as_ref())
             }
             KvAction::Delete { key, expect } => self.delete(namespace, key, *expect),
@@ -473,7 +249,7 @@ impl Call<'_, '_> {
         }
         let expires = match &live {
             Some(row) => row.expires,
-            None => expires.at(self.now),
+            None => expiry_time(expires, self.now),
         };
         self.written(Bytes::from(sum.text()), expires, live.as_ref())
     }
@@ -566,4 +342,17 @@ pub fn sweep(
         removed += 1;
     }
     removed
+}
+
+fn expiry_time(expiry: Expiry, now: Micros) -> Option<Micros> {
+    match expiry {
+        Expiry::Never => None,
+        Expiry::After(seconds) => Some(now.plus_seconds(seconds)),
+    }
+}
+
+/// Operations run in key order. Reads of several keys come last, to see what the call writes.
+fn rank(op: &KvOp) -> (bool, &str, &str) {
+    let is_last = matches!(op.action, KvAction::GetMany { .. } | KvAction::GetPrefix { .. });
+    (is_last, &op.namespace, op.key())
 }

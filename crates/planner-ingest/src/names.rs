@@ -5,10 +5,10 @@ use std::sync::Arc;
 use hashbrown::Equivalent;
 
 #[derive(Hash)]
-pub(crate) struct Name<'a, K>(pub(crate) K, pub(crate) &'a str);
+pub struct Name<'a, K>(pub K, pub &'a str);
 
 #[derive(Hash)]
-pub(crate) struct Names<'a, K>(pub(crate) K, pub(crate) &'a str, pub(crate) &'a str);
+pub struct Names<'a, K>(pub K, pub &'a str, pub &'a str);
 
 impl<K: PartialEq> Equivalent<(K, Arc<str>)> for Name<'_, K> {
     fn equivalent(&self, key: &(K, Arc<str>)) -> bool {

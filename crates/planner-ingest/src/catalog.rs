@@ -6,9 +6,10 @@ use queen_model::{
 };
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Tenant, Uuid};
+use queen_state::QUEUE_MODE;
 use queen_state::{GroupFilter, State};
 
-use crate::consume::{QUEUE_MODE, Start};
+use crate::consume::Start;
 use crate::draft::{Draft, Route};
 use crate::limits::check_names;
 use crate::overlay::{Overlay, QueueView, Registration, Subscription};

@@ -154,7 +154,8 @@ impl Caps {
     }
 
     /// Like [`State::done_by`], with the start of the group if the log has been asked for it.
-    pub(crate) fn done_by(
+    #[doc(hidden)]
+    pub fn done_by(
         &self,
         (state, queue): (&State, &Queue),
         group: &Group,

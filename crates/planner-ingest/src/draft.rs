@@ -97,7 +97,8 @@ impl<'a> Draft<'a> {
     }
 
     /// Random bits.
-    pub(crate) fn random(&mut self) -> u64 {
+    #[doc(hidden)]
+    pub fn random(&mut self) -> u64 {
         (self.stamp.entropy)()
     }
 

@@ -1,0 +1,22 @@
+//! The half of the planner that stores data: pushes, queue settings, keys, timers and stream state.
+//!
+//! It also has the [`draft`] of an entry and the [`overlay`] of the entries in flight.
+//! `queen-planner` adds delivery and removal, and exports these modules. Its rules P1 to P3 apply.
+#![forbid(unsafe_code)]
+
+pub mod caps;
+pub mod catalog;
+#[deprecated(note = "each item names its replacement")]
+pub mod compat;
+pub mod consume;
+pub mod draft;
+pub mod ephemeral;
+pub mod filter;
+pub mod kv;
+pub mod limits;
+#[doc(hidden)]
+pub mod names;
+pub mod overlay;
+pub mod push;
+pub mod stream;
+pub mod timer;
