@@ -1,7 +1,7 @@
 //! The broker behind its HTTP server, compiled once.
 //!
 //! The servers are generic over the broker, and a future is compiled in the crate that first polls it. Without this crate, the
-//! program and each of its test executables would compile them again. The HTTP handlers are not compiled here: they use `DynApi`.
+//! program and each of its test executables would compile them again. Their handlers are not compiled here: they use `DynApi`.
 #![forbid(unsafe_code)]
 
 use std::sync::Arc;

@@ -7,13 +7,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use queen_access::Need;
 use queen_api::kafka::topic_key;
-use queen_api::{Api, Place, QUEUE_MODE};
+use queen_api::{Api, DynApi, Place, QUEUE_MODE, Reads};
 use queen_model::Feature;
 use queen_record::ids::Tenant;
 
-use crate::Server;
 use crate::error::{Closed, Code, Failure};
 use crate::lead::{Key, Lead};
+use crate::listener::Listener;
 use crate::login::Caller;
 use crate::rows::{self, Rows};
 
@@ -25,18 +25,18 @@ const DENIALS_LOGGED_MAX: u64 = 8;
 pub(crate) const NAMES_BYTES_MAX: usize =
     queen_model::NAMES_BYTES_MAX - queen_record::ids::UUID_TEXT_LEN;
 
-pub(crate) struct Call<'a, A> {
-    pub(crate) server: &'a Server<A>,
+pub(crate) struct Call<'a> {
+    pub(crate) server: &'a Listener,
     pub(crate) caller: &'a Caller,
     pub(crate) tenant: Tenant,
     pub(crate) peer: SocketAddr,
-    pub(crate) api: Arc<A>,
+    pub(crate) api: Arc<DynApi>,
     raft_group: usize,
 }
 
-impl<'a, A: Api> Call<'a, A> {
+impl<'a> Call<'a> {
     pub(crate) fn new(
-        server: &'a Server<A>,
+        server: &'a Listener,
         caller: &'a Caller,
         peer: SocketAddr,
     ) -> Result<Self, Closed> {
@@ -46,7 +46,7 @@ impl<'a, A: Api> Call<'a, A> {
 
     /// What the cluster version allows. A single node raises its version with its first write.
     pub(crate) fn has(&self, feature: Feature) -> bool {
-        has(&*self.api, feature)
+        has(&self.api, feature)
     }
 
     pub(crate) fn may(&self, need: Need<'_>) -> bool {
@@ -72,7 +72,7 @@ impl<'a, A: Api> Call<'a, A> {
         code
     }
 
-    pub(crate) fn rows(&self) -> Rows<'_, A> {
+    pub(crate) fn rows(&self) -> Rows<'_> {
         Rows { api: &self.api, tenant: self.tenant, timeout: self.server.options.write_timeout }
     }
 
@@ -99,7 +99,7 @@ impl<'a, A: Api> Call<'a, A> {
     }
 
     /// The leader's memory for this term.
-    pub(crate) async fn lead(&self) -> Result<Arc<Lead<A>>, Failure> {
+    pub(crate) async fn lead(&self) -> Result<Arc<Lead>, Failure> {
         if !self.is_leader().await {
             return Err(Code::NotLeaderOrFollower.into());
         }
@@ -112,11 +112,7 @@ impl<'a, A: Api> Call<'a, A> {
     }
 
     /// The coordinator of a group, for a caller that has `need`.
-    pub(crate) async fn coordinator(
-        &self,
-        group: &str,
-        need: Need<'_>,
-    ) -> Result<Arc<Lead<A>>, Code> {
+    pub(crate) async fn coordinator(&self, group: &str, need: Need<'_>) -> Result<Arc<Lead>, Code> {
         self.require(need, Code::GroupAuthorizationFailed)?;
         if !is_group_name(group) {
             return Err(Code::InvalidGroupId);
@@ -141,7 +137,7 @@ impl<'a, A: Api> Call<'a, A> {
     }
 }
 
-pub(crate) fn has<A: Api>(api: &A, feature: Feature) -> bool {
+pub(crate) fn has(api: &DynApi, feature: Feature) -> bool {
     let health = api.health();
     !health.is_clustered || health.features().has(feature)
 }

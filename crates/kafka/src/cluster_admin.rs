@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     ListPartitionReassignmentsResponse,
 };
 use queen_access::Need;
-use queen_api::Api;
+use queen_api::Reads;
 use queen_kafka_wire::request::Topic;
 
 use crate::Address;
@@ -27,7 +27,7 @@ const LOG_DIR: &str = "/queen";
 /// The partitions of one queue whose sizes are read.
 const SIZES_MAX: usize = 100_000;
 
-pub(crate) fn describe<A: Api>(call: &Call<'_, A>, endpoint_type: i8) -> DescribeClusterResponse {
+pub(crate) fn describe(call: &Call<'_>, endpoint_type: i8) -> DescribeClusterResponse {
     let response = DescribeClusterResponse::default().with_cluster_id(text(CLUSTER_ID));
     if endpoint_type != BROKERS {
         return response
@@ -54,8 +54,8 @@ pub(crate) fn reassignments() -> ListPartitionReassignmentsResponse {
     ListPartitionReassignmentsResponse::default().with_error_message(None)
 }
 
-pub(crate) async fn log_dirs<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn log_dirs(
+    call: &Call<'_>,
     topics: Option<Vec<Topic<i32>>>,
 ) -> DescribeLogDirsResponse {
     let result = DescribeLogDirsResult::default().with_log_dir(text(LOG_DIR));
@@ -67,8 +67,8 @@ pub(crate) async fn log_dirs<A: Api>(
 }
 
 /// Leaves out what does not exist or may not be read. Empty partitions are listed while they take at most half of the limit.
-async fn sizes<A: Api>(
-    call: &Call<'_, A>,
+async fn sizes(
+    call: &Call<'_>,
     topics: Option<Vec<Topic<i32>>>,
 ) -> Result<Vec<DescribeLogDirsTopic>, Failure> {
     let mut wanted = BTreeMap::<String, Option<BTreeSet<i32>>>::new();

@@ -11,7 +11,6 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use queen_access::Need;
-use queen_api::Api;
 use queen_kafka_wire::request::{AlterConfigs, DescribeConfigs, Resource};
 use queen_model::OptionChanges;
 use serde::{Deserialize, Serialize};
@@ -39,10 +38,7 @@ pub(crate) struct Alteration {
     validate_only: bool,
 }
 
-pub(crate) async fn describe<A: Api>(
-    call: &Call<'_, A>,
-    request: DescribeConfigs,
-) -> DescribeConfigsResponse {
+pub(crate) async fn describe(call: &Call<'_>, request: DescribeConfigs) -> DescribeConfigsResponse {
     let (is_current, voters) = (call.is_current().await, Cluster::of(call).replicas.len());
     let mut described = BTreeSet::new();
     let results = request.into_iter().map(|(resource, wanted)| {
@@ -79,11 +75,7 @@ pub(crate) async fn describe<A: Api>(
     DescribeConfigsResponse::default().with_results(results.collect())
 }
 
-fn configs_of<A: Api>(
-    call: &Call<'_, A>,
-    resource: &Resource,
-    voters: usize,
-) -> Result<Vec<Config>, Failure> {
+fn configs_of(call: &Call<'_>, resource: &Resource, voters: usize) -> Result<Vec<Config>, Failure> {
     match resource.kind {
         TOPIC => {
             call.require(Need::DescribeQueue(&resource.name), Code::TopicAuthorizationFailed)?;
@@ -113,8 +105,8 @@ fn configs_of<A: Api>(
     }
 }
 
-pub(crate) async fn alter<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn alter(
+    call: &Call<'_>,
     request: AlterConfigs,
 ) -> IncrementalAlterConfigsResponse {
     let results = alter_all(call, request, false).await.into_iter().map(|(resource, altered)| {
@@ -127,10 +119,7 @@ pub(crate) async fn alter<A: Api>(
     IncrementalAlterConfigsResponse::default().with_responses(results.collect())
 }
 
-pub(crate) async fn replace<A: Api>(
-    call: &Call<'_, A>,
-    request: AlterConfigs,
-) -> AlterConfigsResponse {
+pub(crate) async fn replace(call: &Call<'_>, request: AlterConfigs) -> AlterConfigsResponse {
     let results = alter_all(call, request, true).await.into_iter().map(|(resource, altered)| {
         alter_configs_response::AlterConfigsResourceResponse::default()
             .with_error_code(code(&altered))
@@ -141,8 +130,8 @@ pub(crate) async fn replace<A: Api>(
     AlterConfigsResponse::default().with_responses(results.collect())
 }
 
-async fn alter_all<A: Api>(
-    call: &Call<'_, A>,
+async fn alter_all(
+    call: &Call<'_>,
     AlterConfigs { resources, validate_only }: AlterConfigs,
     replaces: bool,
 ) -> Vec<(Resource, Result<(), Failure>)> {
@@ -176,8 +165,8 @@ async fn alter_all<A: Api>(
 }
 
 /// Makes a change on the leader.
-pub(crate) async fn store<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn store(
+    call: &Call<'_>,
     Alteration { topic: name, changes, replaces, validate_only }: &Alteration,
 ) -> Result<(), Failure> {
     let lead = call.lead().await?;

@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 
-use queen_api::Api;
 use queen_kafka_wire::request::Incoming;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
@@ -13,9 +12,10 @@ use crate::call::Call;
 use crate::error::Closed;
 use crate::frames::{self, Frame, Limits};
 use crate::holds::Holds;
+use crate::listener::Listener;
 use crate::login::{self, Caller};
 use crate::produce::{self, Pending};
-use crate::{Server, dispatch, standby};
+use crate::{dispatch, standby};
 
 /// The memory of the requests that are read while an earlier one is handled. A larger one counts as this much.
 const READ_AHEAD_BYTES: u32 = 1 << 20;
@@ -35,11 +35,7 @@ type Received = Result<Frame, Closed>;
 /// A request, with its part of [`READ_AHEAD_BYTES`].
 type Ahead<'a> = (Received, Option<SemaphorePermit<'a>>);
 
-pub(crate) async fn run<A: Api>(
-    server: &Server<A>,
-    stream: Stream,
-    peer: SocketAddr,
-) -> Result<(), Closed> {
+pub(crate) async fn run(server: &Listener, stream: Stream, peer: SocketAddr) -> Result<(), Closed> {
     let (reader, mut writer) = tokio::io::split(stream);
     let mut reader = BufReader::new(reader);
     let caller = tokio::select! {
@@ -66,8 +62,8 @@ pub(crate) async fn run<A: Api>(
 }
 
 /// The reason why reading ended follows the last request, so that earlier ones are still handled.
-async fn read_all<'a, A>(
-    server: &Server<A>,
+async fn read_all<'a>(
+    server: &Listener,
     reader: &mut (impl AsyncBufRead + Unpin),
     (sender, room): (&mpsc::UnboundedSender<Ahead<'a>>, &'a Semaphore),
     ended: &watch::Sender<bool>,
@@ -95,8 +91,8 @@ async fn read_all<'a, A>(
     std::future::pending().await
 }
 
-struct Connection<'a, A> {
-    server: &'a Server<A>,
+struct Connection<'a> {
+    server: &'a Listener,
     caller: Caller,
     peer: SocketAddr,
     received: mpsc::UnboundedReceiver<Ahead<'a>>,
@@ -107,7 +103,7 @@ struct Connection<'a, A> {
     fetches: usize,
 }
 
-impl<A: Api> Connection<'_, A> {
+impl Connection<'_> {
     /// `Ok` if the broker ends the connection in order.
     async fn handle_all(&mut self, writer: &mut (impl AsyncWrite + Unpin)) -> Result<(), Closed> {
         let server = self.server;

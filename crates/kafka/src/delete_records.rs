@@ -18,8 +18,8 @@ use crate::response::{signed, topic_name};
 /// Stands for the end of a partition.
 const HIGH_WATERMARK: i64 = -1;
 
-pub(crate) async fn handle<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn handle(
+    call: &Call<'_>,
     topics: Vec<Topic<(i32, i64)>>,
 ) -> DeleteRecordsResponse {
     let is_leader = call.is_leader().await && call.is_current().await;
@@ -41,8 +41,8 @@ pub(crate) async fn handle<A: Api>(
 }
 
 /// The new first offset of each partition.
-async fn delete<A: Api>(
-    call: &Call<'_, A>,
+async fn delete(
+    call: &Call<'_>,
     is_leader: bool,
     name: &str,
     partitions: &[(i32, i64)],

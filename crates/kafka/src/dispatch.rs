@@ -4,7 +4,6 @@ use kafka_protocol::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use kafka_protocol::messages::{ApiVersionsResponse, SaslHandshakeResponse};
-use queen_api::Api;
 use queen_kafka_wire::request::{Header, Incoming, PRODUCE, SERVED};
 use queen_model::Feature;
 use queen_record::ids::Tenant;
@@ -12,9 +11,10 @@ use queen_record::ids::Tenant;
 use crate::budget::Share;
 use crate::call::{Call, has};
 use crate::error::{Closed, Code};
+use crate::listener::Listener;
 use crate::response::{Response, text};
 use crate::{
-    Server, cluster_admin, configs, fetch, find_coordinator, group_admin, list_offsets, membership,
+    cluster_admin, configs, fetch, find_coordinator, group_admin, list_offsets, membership,
     metadata, offsets, old_versions, topic_admin, transaction_admin, transactions,
 };
 
@@ -22,13 +22,13 @@ use crate::{
 const WITHOUT_TRANSACTION_EPOCHS: [(i16, i16); 3] = [(PRODUCE, 11), (26, 3), (28, 3)];
 
 /// A client that has heard of transaction version 2 from one node uses it with all, so every member must have it.
-pub(crate) fn api_versions<A: Api>(
-    server: &Server<A>,
+pub(crate) fn api_versions(
+    server: &Listener,
     version: i16,
     request: &Incoming,
 ) -> ApiVersionsResponse {
     let has_epochs =
-        (server.brokers)(Tenant::DEFAULT).is_ok_and(|(_, api)| has(&*api, Feature::KafkaProducers));
+        (server.brokers)(Tenant::DEFAULT).is_ok_and(|(_, api)| has(&api, Feature::KafkaProducers));
     let versions = SERVED.iter().map(|api| {
         let (min, max) = api.advertised().into_inner();
         let lower =
@@ -67,8 +67,8 @@ pub(crate) fn api_versions<A: Api>(
 
 /// `fetches` counts the fetch requests of the connection, and `held` is the request's memory.
 #[expect(clippy::too_many_lines, reason = "one arm for each request type")]
-pub(crate) async fn handle<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn handle(
+    call: &Call<'_>,
     header: &Header,
     (request, epochs): (Incoming, &[i32]),
     fetches: usize,

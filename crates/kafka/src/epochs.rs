@@ -4,7 +4,7 @@
 //! created again: consumers keep their position when only the topic ID changes. Both kinds of epoch are derived from the time, so a
 //! restored history does not repeat one that was lost.
 
-use queen_api::{Api, OffsetQuery};
+use queen_api::{OffsetQuery, Reads};
 use queen_kafka_wire::request::Commit;
 use queen_record::ids::Micros;
 
@@ -52,8 +52,8 @@ impl Epochs {
 
 /// If a truncation has ended `epoch`: the last epoch up to it, and its end offset in the partition. The end may be above the true one
 /// by offsets that have no records.
-pub(crate) async fn end_of<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn end_of(
+    call: &Call<'_>,
     (topic, index): (&str, i32),
     epochs: &Epochs,
     epoch: i32,
@@ -77,8 +77,8 @@ pub(crate) async fn end_of<A: Api>(
 
 /// Lowers the offsets of a commit that lie beyond the end of their epoch. The group's next consumer would otherwise skip the records
 /// that have reused them.
-pub(crate) async fn truncate_commit<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn truncate_commit(
+    call: &Call<'_>,
     commit: &mut Commit,
     epochs: &[i32],
 ) -> Result<(), Code> {

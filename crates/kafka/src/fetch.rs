@@ -8,8 +8,8 @@ use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, Partition
 use queen_access::Need;
 use queen_api::offload::offload;
 use queen_api::{
-    Api, FETCH_ENTRIES_MAX, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError,
-    FetchRequest, FetchedMessages, Readable,
+    FETCH_ENTRIES_MAX, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest,
+    FetchedMessages, Readable, Reads,
 };
 use queen_kafka_wire::batch::{HEADER_BYTES, Writer};
 use queen_kafka_wire::envelope::Record;
@@ -88,8 +88,8 @@ fn size(bytes: i32) -> usize {
 }
 
 /// `turn` rotates the partition that is read first, so that a busy one cannot starve the others. `held` is the request's own memory.
-pub(crate) async fn handle<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn handle(
+    call: &Call<'_>,
     mut topics: FetchTopics,
     turn: usize,
     held: &mut [Share; 2],
@@ -142,7 +142,7 @@ fn total(parts: &[Part<'_>]) -> usize {
 }
 
 /// Checks each partition, from memory only.
-async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a FetchTopics) -> Vec<Part<'a>> {
+async fn locate<'a>(call: &Call<'_>, request: &'a FetchTopics) -> Vec<Part<'a>> {
     let (is_leader, mut parts) = (call.is_leader().await, Vec::new());
     let mut leader_epochs = request.leader_epochs.iter().copied();
     for (at, asked) in request.fetch.topics.iter().enumerate() {
@@ -200,8 +200,8 @@ async fn locate<'a, A: Api>(call: &Call<'_, A>, request: &'a FetchTopics) -> Vec
 }
 
 /// Waits until about `min_bytes` have arrived. The broker returns what it read meanwhile, which is discarded.
-async fn wait<A: Api>(
-    call: &Call<'_, A>,
+async fn wait(
+    call: &Call<'_>,
     parts: &[Part<'_>],
     (min_bytes, until): (usize, Instant),
     held: &mut [Share; 2],
@@ -241,7 +241,7 @@ async fn wait<A: Api>(
 }
 
 /// Reserves memory for the payloads and the response. When it is short, the response is smaller: a fetch never waits for it.
-fn reserve<A: Api>(call: &Call<'_, A>, mut bytes: usize) -> (usize, Option<Share>) {
+fn reserve(call: &Call<'_>, mut bytes: usize) -> (usize, Option<Share>) {
     while bytes > FREE_BYTES {
         if let Some(share) = call.server.budgets.fetches.try_take(3 * bytes) {
             return (bytes, Some(share));
@@ -252,8 +252,8 @@ fn reserve<A: Api>(call: &Call<'_, A>, mut bytes: usize) -> (usize, Option<Share
 }
 
 /// Fills in the batches. Returns their memory, unless they are small. They stay empty if the first record finds no memory.
-async fn read<A: Api>(
-    call: &Call<'_, A>,
+async fn read(
+    call: &Call<'_>,
     request: &Fetch,
     parts: &mut [Part<'_>],
     turn: usize,

@@ -3,7 +3,6 @@
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorResponse};
 use queen_access::Need;
-use queen_api::Api;
 use queen_api::kafka::transaction_key;
 
 use crate::Address;
@@ -12,7 +11,7 @@ use crate::error::Code;
 use crate::metadata::Cluster;
 use crate::response::text;
 
-fn find<A: Api>(call: &Call<'_, A>, cluster: &Cluster, key: &str, key_type: i8) -> Coordinator {
+fn find(call: &Call<'_>, cluster: &Cluster, key: &str, key_type: i8) -> Coordinator {
     let allowed = match key_type {
         0 => call.require(Need::SeeGroup(key), Code::GroupAuthorizationFailed),
         1 => call.require(
@@ -32,7 +31,7 @@ fn find<A: Api>(call: &Call<'_, A>, cluster: &Cluster, key: &str, key_type: i8) 
 }
 
 /// Up to version 3.
-pub(crate) fn one<A: Api>(call: &Call<'_, A>, key: &str, key_type: i8) -> FindCoordinatorResponse {
+pub(crate) fn one(call: &Call<'_>, key: &str, key_type: i8) -> FindCoordinatorResponse {
     let found = find(call, &Cluster::of(call), key, key_type);
     FindCoordinatorResponse::default()
         .with_error_code(found.error_code)
@@ -42,11 +41,7 @@ pub(crate) fn one<A: Api>(call: &Call<'_, A>, key: &str, key_type: i8) -> FindCo
         .with_port(found.port)
 }
 
-pub(crate) fn batch<A: Api>(
-    call: &Call<'_, A>,
-    keys: &[String],
-    key_type: i8,
-) -> FindCoordinatorResponse {
+pub(crate) fn batch(call: &Call<'_>, keys: &[String], key_type: i8) -> FindCoordinatorResponse {
     let cluster = Cluster::of(call);
     let found = keys.iter().map(|key| find(call, &cluster, key, key_type));
     FindCoordinatorResponse::default().with_coordinators(found.collect())

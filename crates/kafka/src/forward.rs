@@ -12,10 +12,10 @@ use queen_record::ids::{Tenant, Uuid};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use crate::Server;
 use crate::call::Call;
 use crate::configs::{self, Alteration};
 use crate::error::{Code, Failure};
+use crate::listener::Listener;
 use crate::login::Caller;
 use crate::response::message;
 use crate::standby::{self, Visit};
@@ -46,18 +46,15 @@ fn unreadable(error: impl std::fmt::Display) -> Failure {
     Failure::new(Code::UnknownServerError, format_args!("cannot forward the change: {error}"))
 }
 
-pub(crate) async fn send<A: Api>(
-    call: &Call<'_, A>,
-    alteration: Alteration,
-) -> Result<(), Failure> {
+pub(crate) async fn send(call: &Call<'_>, alteration: Alteration) -> Result<(), Failure> {
     ask(call, Task::Alteration(alteration), call.server.options.write_timeout).await
 }
 
-pub(crate) async fn send_visit<A: Api>(call: &Call<'_, A>, visit: Visit) -> Result<(), Failure> {
+pub(crate) async fn send_visit(call: &Call<'_>, visit: Visit) -> Result<(), Failure> {
     ask(call, Task::Visit(visit), VISIT_WAIT).await
 }
 
-async fn ask<A: Api>(call: &Call<'_, A>, task: Task, limit: Duration) -> Result<(), Failure> {
+async fn ask(call: &Call<'_>, task: Task, limit: Duration) -> Result<(), Failure> {
     let request = Request { tenant: call.tenant.0.0, task };
     let request = serde_json::to_vec(&request).map_err(unreadable)?;
     let response = call.api.forward_kafka(request, limit).await?;
@@ -66,8 +63,8 @@ async fn ask<A: Api>(call: &Call<'_, A>, task: Task, limit: Duration) -> Result<
 }
 
 /// A request is forwarded once: a node that no longer leads refuses it.
-pub(crate) async fn respond<A: Api>(
-    server: Arc<Server<A>>,
+pub(crate) async fn respond(
+    server: Arc<Listener>,
     request: Vec<u8>,
     reply: oneshot::Sender<Vec<u8>>,
 ) {

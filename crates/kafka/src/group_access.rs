@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use queen_access::Need;
-use queen_api::Api;
+use queen_api::Reads;
 use queen_api::kafka::topic_key;
 use queen_kafka_coordinator::Group;
 use queen_kafka_wire::request::{Join, subscribed_topics};
@@ -31,7 +31,7 @@ impl Access {
     }
 }
 
-impl<A: Api> Call<'_, A> {
+impl Call<'_> {
     /// Whether the caller has access to every topic of one member.
     fn covers(
         &self,
@@ -91,7 +91,7 @@ impl<A: Api> Call<'_, A> {
     /// Refuses a group without members that belongs only to other topics, unless a grant names it. `topics` are those of the request.
     pub(crate) async fn check_idle_group(
         &self,
-        lead: &Lead<A>,
+        lead: &Lead,
         name: &str,
         topics: &[&str],
     ) -> Result<(), Code> {
@@ -124,7 +124,7 @@ impl<A: Api> Call<'_, A> {
         &self,
         (name, member_id): (&str, &str),
         topics: Vec<&str>,
-    ) -> Result<std::sync::Arc<Lead<A>>, Code> {
+    ) -> Result<std::sync::Arc<Lead>, Code> {
         let lead = self.coordinator(name, Need::JoinGroup(name)).await?;
         self.check_idle_group(&lead, name, &topics).await?;
         let key = self.key(name);

@@ -11,8 +11,8 @@ use kafka_protocol::messages::{
     DeleteGroupsResponse, DescribeGroupsResponse, GroupId, ListGroupsResponse,
 };
 use queen_access::{KafkaGroup, Need};
-use queen_api::Api;
 use queen_api::kafka::group_key;
+use queen_api::{Api, Reads};
 use queen_kafka_coordinator::Group;
 
 use crate::call::{Call, is_group_name};
@@ -26,24 +26,21 @@ const DEAD: &str = "Dead";
 const CLASSIC: &str = "classic";
 
 /// Empty for a group that has never had Kafka members.
-fn stored_type<A: Api>(call: &Call<'_, A>, group: &str) -> String {
+fn stored_type(call: &Call<'_>, group: &str) -> String {
     let row = call.api.kafka_row(call.tenant, &group_key(group));
     row.and_then(|row| KafkaGroup::read(&row, SystemTime::now())).unwrap_or_default().protocol_type
 }
 
 /// The queues on which a group has a cursor or a subscription.
-pub(crate) async fn stored_queues<A: Api>(
-    call: &Call<'_, A>,
-    group: &str,
-) -> Result<Vec<Arc<str>>, Code> {
+pub(crate) async fn stored_queues(call: &Call<'_>, group: &str) -> Result<Vec<Arc<str>>, Code> {
     let queues = call.api.group_limited(call.tenant, group.to_owned(), 1).await;
     let queues = queues.map_err(|error| Failure::from(error).of_coordinator())?;
     Ok(queues.into_iter().map(|found| found.value.queue).collect())
 }
 
 /// Clients ask every broker and join the lists, so a follower's is empty.
-pub(crate) async fn list<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn list(
+    call: &Call<'_>,
     states: &[String],
     types: &[String],
 ) -> ListGroupsResponse {
@@ -97,8 +94,8 @@ pub(crate) async fn list<A: Api>(
     ListGroupsResponse::default().with_groups(groups.collect())
 }
 
-pub(crate) async fn describe<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn describe(
+    call: &Call<'_>,
     names: Vec<String>,
     version: i16,
 ) -> DescribeGroupsResponse {
@@ -115,7 +112,7 @@ pub(crate) async fn describe<A: Api>(
     DescribeGroupsResponse::default().with_groups(groups)
 }
 
-async fn describe_one<A: Api>(call: &Call<'_, A>, name: &str) -> Result<DescribedGroup, Code> {
+async fn describe_one(call: &Call<'_>, name: &str) -> Result<DescribedGroup, Code> {
     let lead = call.coordinator(name, Need::SeeGroup(name)).await?;
     let live = {
         let groups = lead.groups.lock();
@@ -157,7 +154,7 @@ fn described(group: &Group) -> DescribedGroup {
         .with_members(members.collect())
 }
 
-pub(crate) async fn delete<A: Api>(call: &Call<'_, A>, names: Vec<String>) -> DeleteGroupsResponse {
+pub(crate) async fn delete(call: &Call<'_>, names: Vec<String>) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(names.len());
     for name in names {
         let deleted = delete_one(call, &name).await;
@@ -172,7 +169,7 @@ pub(crate) async fn delete<A: Api>(call: &Call<'_, A>, names: Vec<String>) -> De
     DeleteGroupsResponse::default().with_results(results)
 }
 
-async fn delete_one<A: Api>(call: &Call<'_, A>, name: &str) -> Result<(), Failure> {
+async fn delete_one(call: &Call<'_>, name: &str) -> Result<(), Failure> {
     let (lead, key) = (call.coordinator(name, Need::DeleteGroup(name)).await?, call.key(name));
     let was_known = lead.delete_group(&key).await?;
     lead.forget_commits(&key);

@@ -5,7 +5,7 @@
 //! group began answers its start. A group that has never committed in the topic gets no such offsets: it may want only new records.
 
 use queen_api::kafka::start_key;
-use queen_api::{Api, Expiry, KvOp};
+use queen_api::{Expiry, KvOp, Reads};
 use queen_record::ids::Micros;
 
 use crate::call::{Call, NAMES_BYTES_MAX};
@@ -17,7 +17,7 @@ use crate::rows;
 const JOINED_SECONDS: i64 = 30 * 86_400;
 const ROWS_PER_WRITE: usize = 1000;
 
-async fn write<A: Api>(call: &Call<'_, A>, operations: Vec<KvOp>) -> Result<(), Failure> {
+async fn write(call: &Call<'_>, operations: Vec<KvOp>) -> Result<(), Failure> {
     for batch in operations.chunks(ROWS_PER_WRITE) {
         call.rows().write(batch.to_vec()).await?;
     }
@@ -25,7 +25,7 @@ async fn write<A: Api>(call: &Call<'_, A>, operations: Vec<KvOp>) -> Result<(), 
 }
 
 /// Makes now the beginning in these topics.
-async fn begin<A: Api>(call: &Call<'_, A>, group: &str, topics: Vec<String>, expires: Expiry) {
+async fn begin(call: &Call<'_>, group: &str, topics: Vec<String>, expires: Expiry) {
     let topics = topics
         .into_iter()
         .filter(|topic| topic.len() + group.len() <= NAMES_BYTES_MAX && call.topic(topic).is_ok());
@@ -37,7 +37,7 @@ async fn begin<A: Api>(call: &Call<'_, A>, group: &str, topics: Vec<String>, exp
 }
 
 /// Call it before a new generation gets its assignments.
-pub(crate) async fn assigning<A: Api>(call: &Call<'_, A>, lead: &Lead<A>, group: &str) {
+pub(crate) async fn assigning(call: &Call<'_>, lead: &Lead, group: &str) {
     if !lead.stores_groups() {
         return;
     }
@@ -52,14 +52,14 @@ pub(crate) async fn assigning<A: Api>(call: &Call<'_, A>, lead: &Lead<A>, group:
 }
 
 /// Call it when offsets in these topics are deleted, so that their partitions do not answer their start instead.
-pub(crate) async fn restart<A: Api>(call: &Call<'_, A>, group: &str, mut topics: Vec<String>) {
+pub(crate) async fn restart(call: &Call<'_>, group: &str, mut topics: Vec<String>) {
     topics.retain(|topic| call.api.subscribed_at(call.tenant, topic, group).is_some());
     begin(call, group, topics, Expiry::Never).await;
 }
 
 /// The offsets of those partitions without a commit that were empty when the group began.
-pub(crate) fn offsets<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) fn offsets(
+    call: &Call<'_>,
     (group, has_members): (&str, bool),
     topic: &str,
     mut indexes: Vec<i32>,

@@ -10,7 +10,9 @@ use std::time::Instant;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use queen_api::kafka::{MEMBERS_PREFIX, NAMESPACE, chunk_key, members_key};
-use queen_api::{Api, CallError, CallErrorKind, Expiry, KvAction, KvOp, KvOutcome, KvResult};
+use queen_api::{
+    Api, CallError, CallErrorKind, Expiry, KvAction, KvOp, KvOutcome, KvResult, Reads,
+};
 use queen_kafka_coordinator::Snapshot;
 use queen_model::Feature;
 use queen_record::ids::Tenant;
@@ -66,12 +68,12 @@ impl GroupStore {
 }
 
 /// Marks a group as unsaved again if its write fails or is cancelled.
-struct Saving<'a, A> {
-    lead: &'a Lead<A>,
+struct Saving<'a> {
+    lead: &'a Lead,
     key: Option<&'a Key>,
 }
 
-impl<A> Drop for Saving<'_, A> {
+impl Drop for Saving<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.key {
             self.lead.groups.lock().mark_unsaved(key);
@@ -92,7 +94,7 @@ impl From<Failure> for Unwritten {
     }
 }
 
-impl<A: Api> Rows<'_, A> {
+impl Rows<'_> {
     /// The keys that start with `prefix`, as of now or later.
     pub(crate) async fn keys(&self, prefix: &str) -> Result<Vec<String>, Failure> {
         let mut keys = Vec::new();
@@ -195,7 +197,7 @@ impl<A: Api> Rows<'_, A> {
     }
 }
 
-impl<A: Api> Lead<A> {
+impl Lead {
     /// Whether groups are stored. A leader of an earlier release would let the rows go stale, and a standby has only its source's.
     pub(crate) fn stores_groups(&self) -> bool {
         self.api.health().features().has(Feature::KafkaState) && !self.api.is_standby_cluster()

@@ -3,7 +3,7 @@
 //! A record's envelope keeps all of its headers, so Kafka consumers receive exactly what was produced. The message's own headers are a
 //! copy for HTTP consumers and filters.
 
-use queen_api::Api;
+use queen_api::{Api, Reads};
 use queen_kafka_wire::batch::Envelopes;
 use queen_kafka_wire::envelope::{Record, headers_of};
 use queen_model::Feature;
@@ -12,11 +12,7 @@ use queen_record::headers::{HeaderBlock, Headers, HeadersBuilder};
 use crate::call::Call;
 
 /// The message headers of each record; empty if none is copied.
-pub(crate) fn copies<A: Api>(
-    call: &Call<'_, A>,
-    topic: &str,
-    envelopes: &Envelopes,
-) -> Vec<Headers> {
+pub(crate) fn copies(call: &Call<'_>, topic: &str, envelopes: &Envelopes) -> Vec<Headers> {
     if envelopes.iter().all(|envelope| headers_of(envelope).is_empty()) || !may_copy(call, topic) {
         return Vec::new();
     }
@@ -37,7 +33,7 @@ pub(crate) fn copies<A: Api>(
 }
 
 /// Message headers are never encrypted, so a copy would expose a part of an encrypted record.
-fn may_copy<A: Api>(call: &Call<'_, A>, topic: &str) -> bool {
+fn may_copy(call: &Call<'_>, topic: &str) -> bool {
     let health = call.api.health();
     // A single node raises its version with its next entry.
     (!health.is_clustered || health.features().has(Feature::Headers))

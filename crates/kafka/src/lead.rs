@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 use parking_lot::Mutex;
 use queen_access::KafkaGroup;
 use queen_api::kafka::{GROUP_REFRESH, group_key};
-use queen_api::{Api, Expiry};
+use queen_api::{Api, DynApi, Expiry, Reads};
 use queen_kafka_coordinator::{GroupLimits, Groups, Sequences};
 use queen_record::ids::{Micros, QueueId, Tenant};
 use tokio::time::sleep;
@@ -30,8 +30,8 @@ pub(crate) type Key = (Tenant, String);
 /// A topic, a partition and a producer ID.
 pub(crate) type StreamKey = (QueueId, i32, i64);
 
-pub(crate) struct Lead<A> {
-    pub(crate) api: Arc<A>,
+pub(crate) struct Lead {
+    pub(crate) api: Arc<DynApi>,
     term: u64,
     role_since: Option<Micros>,
     /// The time of the term's first request.
@@ -50,22 +50,17 @@ pub(crate) struct Lead<A> {
 }
 
 /// The current lead of each Raft group.
-pub(crate) struct Leads<A>(Mutex<BTreeMap<usize, std::sync::Weak<Lead<A>>>>);
+#[derive(Default)]
+pub(crate) struct Leads(Mutex<BTreeMap<usize, std::sync::Weak<Lead>>>);
 
-impl<A> Default for Leads<A> {
-    fn default() -> Self {
-        Self(Mutex::default())
-    }
-}
-
-impl<A: Api> Leads<A> {
+impl Leads {
     /// Call it on the leader.
     pub(crate) fn current(
         &self,
         raft_group: usize,
-        api: &Arc<A>,
+        api: &Arc<DynApi>,
         options: &Options,
-    ) -> Arc<Lead<A>> {
+    ) -> Arc<Lead> {
         let (term, role_since) = (api.health().term, api.history().role_since);
         let mut leads = self.0.lock();
         let known = leads.get(&raft_group).and_then(std::sync::Weak::upgrade);
@@ -99,7 +94,7 @@ impl<A: Api> Leads<A> {
     }
 }
 
-impl<A: Api> Lead<A> {
+impl Lead {
     /// Applies the timeouts until the term ends. Dropping the groups fails the requests that wait in them.
     async fn run(self: Arc<Self>) {
         let ticks = async {
@@ -130,7 +125,7 @@ impl<A: Api> Lead<A> {
             && self.api.history().role_since == self.role_since
     }
 
-    pub(crate) fn rows(&self, tenant: Tenant) -> Rows<'_, A> {
+    pub(crate) fn rows(&self, tenant: Tenant) -> Rows<'_> {
         Rows { api: &self.api, tenant, timeout: self.write_timeout }
     }
 

@@ -38,6 +38,7 @@ mod headers;
 mod holds;
 mod lead;
 mod list_offsets;
+mod listener;
 mod login;
 mod membership;
 mod metadata;

@@ -10,7 +10,7 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
 };
 use kafka_protocol::messages::{ListOffsetsResponse, OffsetForLeaderEpochResponse};
 use queen_access::Need;
-use queen_api::{Api, Readable};
+use queen_api::{Readable, Reads};
 use queen_kafka_wire::request::{EpochQuery, ListOffsets, Topic};
 use tokio::time::Instant;
 
@@ -39,17 +39,17 @@ fn lowest_time(version: i16) -> i64 {
 }
 
 /// A deposed leader would report an old end, from which a consumer would then read too much.
-async fn is_leader<A: Api>(call: &Call<'_, A>) -> bool {
+async fn is_leader(call: &Call<'_>) -> bool {
     call.is_leader().await && call.is_current().await
 }
 
-fn topic<A: Api>(call: &Call<'_, A>, name: &str, is_leader: bool) -> Result<topics::Topic, Code> {
+fn topic(call: &Call<'_>, name: &str, is_leader: bool) -> Result<topics::Topic, Code> {
     if is_leader { call.topic(name).map_err(|it| it.code) } else { Err(Code::NotLeaderOrFollower) }
 }
 
 /// The topic of a partition that the caller may read, and the partition's offsets.
-fn locate<'a, A: Api>(
-    call: &Call<'_, A>,
+fn locate<'a>(
+    call: &Call<'_>,
     (name, topic): (&str, &'a Result<topics::Topic, Code>),
     index: i32,
 ) -> Result<(&'a topics::Topic, Readable), Code> {
@@ -60,8 +60,8 @@ fn locate<'a, A: Api>(
     Ok((topic, readable.unwrap_or_default()))
 }
 
-pub(crate) async fn handle<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn handle(
+    call: &Call<'_>,
     ListOffsets { reads_committed, topics, .. }: ListOffsets,
     version: i16,
 ) -> ListOffsetsResponse {
@@ -110,8 +110,8 @@ pub(crate) async fn handle<A: Api>(
 }
 
 /// The last epoch up to that of the query, and its end.
-async fn epoch_end<A: Api>(
-    call: &Call<'_, A>,
+async fn epoch_end(
+    call: &Call<'_>,
     topic: (&str, &Result<topics::Topic, Code>),
     query: EpochQuery,
 ) -> Result<(i32, u64), Code> {
@@ -127,8 +127,8 @@ async fn epoch_end<A: Api>(
     })
 }
 
-pub(crate) async fn for_leader_epoch<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn for_leader_epoch(
+    call: &Call<'_>,
     topics: Vec<Topic<EpochQuery>>,
 ) -> OffsetForLeaderEpochResponse {
     let (is_leader, mut responses) = (is_leader(call).await, Vec::with_capacity(topics.len()));

@@ -5,17 +5,17 @@ use std::time::SystemTime;
 
 use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use queen_access::Permissions;
-use queen_api::Api;
 use queen_auth::{Authenticator, Principal, Rejected};
 use queen_kafka_wire::request::{Incoming, SASL_HANDSHAKE};
 use queen_record::ids::Tenant;
 use tokio::io::{AsyncBufRead, AsyncWrite};
 use tokio::time::timeout;
 
+use crate::dispatch;
 use crate::error::{Closed, Code, Failure, number};
 use crate::frames::{self, Frame, Limits};
+use crate::listener::Listener;
 use crate::response::{Response, message, text};
-use crate::{Server, dispatch};
 
 const MECHANISM: &str = "PLAIN";
 const FRAME_BYTES_MAX: usize = 512 << 10;
@@ -40,7 +40,7 @@ impl Caller {
     }
 
     /// Ends the connection once its token has expired, or its key is withdrawn.
-    pub(crate) async fn check_token<A>(&self, server: &Server<A>) -> Result<(), Closed> {
+    pub(crate) async fn check_token(&self, server: &Listener) -> Result<(), Closed> {
         let Some(authenticator) = &server.security.authenticator else { return Ok(()) };
         verify(authenticator, &self.token).await?.map(drop).map_err(Closed::Rejected)
     }
@@ -65,8 +65,8 @@ async fn verify(
 }
 
 /// Serves a connection until it has logged in.
-pub(crate) async fn run<A: Api>(
-    server: &Server<A>,
+pub(crate) async fn run(
+    server: &Listener,
     reader: &mut (impl AsyncBufRead + Unpin),
     writer: &mut (impl AsyncWrite + Unpin),
 ) -> Result<Caller, Closed> {
@@ -146,8 +146,8 @@ pub(crate) async fn run<A: Api>(
 }
 
 /// Checks a PLAIN message. The errors are those of [`verify`].
-async fn authenticate<A>(
-    server: &Server<A>,
+async fn authenticate(
+    server: &Listener,
     authenticator: &Authenticator,
     message: &[u8],
 ) -> Result<Result<Caller, Failure>, Closed> {
@@ -171,7 +171,7 @@ fn password(bytes: &[u8]) -> Result<&str, &'static str> {
     Ok(token.trim())
 }
 
-fn caller<A>(server: &Server<A>, principal: &Principal, token: &str) -> Result<Caller, String> {
+fn caller(server: &Listener, principal: &Principal, token: &str) -> Result<Caller, String> {
     let (access, token) = (&server.security.access, token.to_owned());
     let permissions = access.permissions(principal).map_err(|error| error.to_string())?;
     let tenant =

@@ -10,7 +10,6 @@ use kafka_protocol::messages::{
     HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse,
 };
 use queen_access::Need;
-use queen_api::Api;
 use queen_kafka_coordinator::{Client, Joined, Reply};
 use queen_kafka_wire::request::{Identity, Join, Member, Sync};
 
@@ -25,17 +24,17 @@ use crate::response::text;
 const ID_PREFIX_BYTES_MAX: usize = 255;
 
 /// Waits for the rest of the group, and then until the result is stored (K7). The reply is closed when the term ends.
-async fn wait<A: Api, T>(lead: &Lead<A>, key: &Key, reply: Reply<T>) -> Result<T, Code> {
+async fn wait<T>(lead: &Lead, key: &Key, reply: Reply<T>) -> Result<T, Code> {
     let result = reply.await.unwrap_or(Err(Code::NotCoordinator))?;
     lead.save_group(key).await?;
     Ok(result)
 }
 
-async fn enter<A: Api>(
-    call: &Call<'_, A>,
+async fn enter(
+    call: &Call<'_>,
     client_id: &str,
     request: &Join,
-) -> Result<(Arc<Lead<A>>, Reply<Joined>), Code> {
+) -> Result<(Arc<Lead>, Reply<Joined>), Code> {
     let (name, key) = (&*request.group, call.key(&request.group));
     let lead = call.coordinator(name, Need::JoinGroup(name)).await?;
     call.check_subscription(request)?;
@@ -61,11 +60,7 @@ async fn enter<A: Api>(
     Ok((lead, reply?))
 }
 
-pub(crate) async fn join<A: Api>(
-    call: &Call<'_, A>,
-    client_id: &str,
-    request: Join,
-) -> JoinGroupResponse {
+pub(crate) async fn join(call: &Call<'_>, client_id: &str, request: Join) -> JoinGroupResponse {
     let joined = async {
         let (lead, reply) = enter(call, client_id, &request).await?;
         wait(&lead, &call.key(&request.group), reply).await
@@ -96,8 +91,8 @@ pub(crate) async fn join<A: Api>(
 }
 
 /// The member's assignment, and the group's protocol type and name.
-async fn assignment<A: Api>(
-    call: &Call<'_, A>,
+async fn assignment(
+    call: &Call<'_>,
     request: Sync,
     expected: [Option<String>; 2],
 ) -> Result<(Bytes, [String; 2]), Code> {
@@ -129,8 +124,8 @@ async fn assignment<A: Api>(
     Ok((wait(&lead, &key, reply).await?, protocol))
 }
 
-pub(crate) async fn sync<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn sync(
+    call: &Call<'_>,
     request: Sync,
     expected: [Option<String>; 2],
 ) -> SyncGroupResponse {
@@ -143,7 +138,7 @@ pub(crate) async fn sync<A: Api>(
     }
 }
 
-pub(crate) async fn heartbeat<A: Api>(call: &Call<'_, A>, member: &Member) -> HeartbeatResponse {
+pub(crate) async fn heartbeat(call: &Call<'_>, member: &Member) -> HeartbeatResponse {
     let lead = call.coordinator(&member.group, Need::JoinGroup(&member.group)).await;
     let result = lead.and_then(|lead| {
         let (mut groups, key) = (lead.groups.lock(), call.key(&member.group));
@@ -154,8 +149,8 @@ pub(crate) async fn heartbeat<A: Api>(call: &Call<'_, A>, member: &Member) -> He
     HeartbeatResponse::default().with_error_code(number(&result))
 }
 
-pub(crate) async fn leave<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn leave(
+    call: &Call<'_>,
     group: &str,
     members: Vec<Identity>,
     version: i16,

@@ -8,8 +8,8 @@ use kafka_protocol::messages::metadata_response::{
 };
 use kafka_protocol::messages::{BrokerId, MetadataResponse};
 use queen_access::Need;
-use queen_api::Api;
 use queen_api::offload::offload;
+use queen_api::{Api, Reads};
 use queen_kafka_wire::request::{Metadata, TopicId};
 use uuid::Uuid;
 
@@ -54,7 +54,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn of<A: Api>(call: &Call<'_, A>) -> Self {
+    pub(crate) fn of(call: &Call<'_>) -> Self {
         let options = &call.server.options;
         let Some(view) = call.api.members() else {
             return Self {
@@ -93,8 +93,8 @@ impl Cluster {
     }
 }
 
-pub(crate) async fn handle<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn handle(
+    call: &Call<'_>,
     request: Metadata,
     ids: &[TopicId],
 ) -> Result<MetadataResponse, Closed> {
@@ -174,8 +174,8 @@ pub(crate) async fn handle<A: Api>(
 }
 
 /// Adds the names of these topics to `names`, and returns the errors for the other IDs.
-fn resolve<A: Api>(
-    call: &Call<'_, A>,
+fn resolve(
+    call: &Call<'_>,
     ids: &[TopicId],
     names: &mut BTreeSet<String>,
     is_current: bool,
@@ -198,7 +198,7 @@ fn resolve<A: Api>(
 }
 
 /// If a listing does not fit, the queues that no Kafka client has used end at their last partition that has had a message.
-fn narrow<A: Api>(call: &Call<'_, A>, shapes: &mut [(String, Result<Shape, Code>)]) {
+fn narrow(call: &Call<'_>, shapes: &mut [(String, Result<Shape, Code>)]) {
     let options = &call.server.options;
     let widths = shapes.iter().flat_map(|(_, shape)| shape).map(|it| it.partitions.unsigned_abs());
     let total: usize = widths.map(|width| width as usize).sum();
@@ -218,7 +218,7 @@ fn narrow<A: Api>(call: &Call<'_, A>, shapes: &mut [(String, Result<Shape, Code>
     });
 }
 
-fn width<A: Api>(call: &Call<'_, A>, name: &str) -> Result<Shape, Code> {
+fn width(call: &Call<'_>, name: &str) -> Result<Shape, Code> {
     call.require(Need::SeeQueue(name), Code::TopicAuthorizationFailed)?;
     if !topics::is_name(name) {
         return Err(Code::InvalidTopicException);
@@ -230,7 +230,7 @@ fn width<A: Api>(call: &Call<'_, A>, name: &str) -> Result<Shape, Code> {
 }
 
 /// A follower cannot write. It describes the topic as it will be, and the leader creates it with the first produce request.
-async fn create<A: Api>(call: &Call<'_, A>, name: &str) -> Result<Shape, Code> {
+async fn create(call: &Call<'_>, name: &str) -> Result<Shape, Code> {
     let Ok(lead) = call.lead().await else {
         return Ok(Shape::of(&topics::Topic::new(call.server.options.default_partitions)));
     };

@@ -18,7 +18,9 @@ use kafka_protocol::messages::{
     GroupId, OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse,
 };
 use queen_access::Need;
-use queen_api::{Api, Bounds, CommitRequest, PositionSet, Pushes, Subscribe, TransactionAnswer};
+use queen_api::{
+    Api, Bounds, CommitRequest, PositionSet, Pushes, Reads, Subscribe, TransactionAnswer,
+};
 use queen_kafka_wire::request::{Commit, CommittedOffset, Member, OffsetFetch, Topic};
 use queen_model::Feature;
 use queen_record::ids::Offset;
@@ -43,9 +45,9 @@ const EARLIEST: i64 = -2;
 pub(crate) type Checked = Vec<Topic<(i32, Result<PositionSet, Code>)>>;
 
 /// `lead` is an error if the whole request is refused.
-pub(crate) async fn check<A: Api>(
-    call: &Call<'_, A>,
-    lead: Result<&Lead<A>, Code>,
+pub(crate) async fn check(
+    call: &Call<'_>,
+    lead: Result<&Lead, Code>,
     group: &str,
     topics: Vec<Topic<CommittedOffset>>,
 ) -> Checked {
@@ -127,7 +129,7 @@ pub(crate) fn codes(
         .map(move |(index, own)| (*index, number(&own.as_ref().map_err(|code| *code).and(result))))
 }
 
-async fn write<A: Api>(call: &Call<'_, A>, positions: Vec<PositionSet>) -> Result<(), Code> {
+async fn write(call: &Call<'_>, positions: Vec<PositionSet>) -> Result<(), Code> {
     if positions.is_empty() {
         return Ok(());
     }
@@ -143,11 +145,11 @@ async fn write<A: Api>(call: &Call<'_, A>, positions: Vec<PositionSet>) -> Resul
 }
 
 /// Finds the coordinator of a commit, and checks its offsets, which have these leader epochs.
-pub(crate) async fn prepare<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn prepare(
+    call: &Call<'_>,
     mut commit: Commit,
     epochs: &[i32],
-) -> (Member, Result<Arc<Lead<A>>, Code>, Checked) {
+) -> (Member, Result<Arc<Lead>, Code>, Checked) {
     let member = (&*commit.member.group, &*commit.member.identity.member_id);
     let mut lead = call.offset_coordinator(member, names(&commit.topics)).await;
     let is_checked = lead.is_ok() && epochs.len() <= PARTITIONS_MAX;
@@ -160,8 +162,8 @@ pub(crate) async fn prepare<A: Api>(
     (commit.member, lead, checked)
 }
 
-pub(crate) async fn commit<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn commit(
+    call: &Call<'_>,
     commit: Commit,
     epochs: &[i32],
 ) -> OffsetCommitResponse {
@@ -196,8 +198,8 @@ pub(crate) async fn commit<A: Api>(
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-pub(crate) async fn delete<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn delete(
+    call: &Call<'_>,
     group: &str,
     topics: Vec<Topic<i32>>,
 ) -> OffsetDeleteResponse {
@@ -257,7 +259,7 @@ pub(crate) async fn delete<A: Api>(
 /// Offsets and their metadata, by topic and partition.
 type Committed = BTreeMap<String, BTreeMap<i32, Result<Option<(u64, String)>, Code>>>;
 
-pub(crate) async fn fetch<A: Api>(call: &Call<'_, A>, request: OffsetFetch) -> OffsetFetchResponse {
+pub(crate) async fn fetch(call: &Call<'_>, request: OffsetFetch) -> OffsetFetchResponse {
     let mut committed = Committed::new();
     for Topic { name, partitions } in request.topics.iter().flatten() {
         committed
@@ -287,8 +289,8 @@ pub(crate) async fn fetch<A: Api>(call: &Call<'_, A>, request: OffsetFetch) -> O
 }
 
 /// `OffsetFetch` from version 8 on.
-pub(crate) async fn fetch_batch<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn fetch_batch(
+    call: &Call<'_>,
     requests: Vec<OffsetFetch>,
 ) -> OffsetFetchResponse {
     let (mut groups, mut bytes) = (Vec::with_capacity(requests.len()), 0);
@@ -321,8 +323,8 @@ pub(crate) async fn fetch_batch<A: Api>(
     OffsetFetchResponse::default().with_groups(groups)
 }
 
-async fn read<A: Api>(
-    call: &Call<'_, A>,
+async fn read(
+    call: &Call<'_>,
     request: &OffsetFetch,
     committed: &mut Committed,
 ) -> Result<(), Code> {

@@ -9,7 +9,7 @@ use kafka_protocol::messages::produce_response::{PartitionProduceResponse, Topic
 use queen_access::Need;
 use queen_api::offload::offload;
 use queen_api::request_memory::{RequestMemory, WriteSize};
-use queen_api::{Api, BatchAction};
+use queen_api::{BatchAction, Reads};
 use queen_kafka_coordinator::{Order, Sequences};
 use queen_kafka_wire::batch::{Batch, BatchError, Limits, Sequence};
 use queen_kafka_wire::request::{Header, Produce};
@@ -69,8 +69,8 @@ struct AppendTime {
 type Outcome = Result<i64, Failure>;
 
 /// Returns the responses, and whether the connection must be closed after them (K2).
-pub(crate) async fn handle<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn handle(
+    call: &Call<'_>,
     holds: &mut Holds,
     mut pending: &[Pending],
 ) -> Result<(Response, bool), Closed> {
@@ -114,7 +114,7 @@ fn could_be_overtaken(failure: &Failure) -> bool {
     failure.code.is_retriable() && failure.cause != Cause::Hold
 }
 
-fn log_failure<A>(call: &Call<'_, A>, topic: &str, partition: i32, failure: &Failure) {
+fn log_failure(call: &Call<'_>, topic: &str, partition: i32, failure: &Failure) {
     let topic = topic.get(..topic.floor_char_boundary(256));
     let reason = failure.message.clone().unwrap_or_else(|| failure.code.to_string());
     tracing::warn!(peer = %call.peer, topic, partition, "rejected a Kafka produce request: {reason}");
@@ -131,7 +131,7 @@ fn needs_no_log(failure: &Failure) -> bool {
 }
 
 /// Decodes the first request, and as many of the following ones as need no more memory than expected.
-async fn decode_some<A: Api>(call: &Call<'_, A>, pending: &[Pending]) -> (Vec<Vec<Part>>, Share) {
+async fn decode_some(call: &Call<'_>, pending: &[Pending]) -> (Vec<Vec<Part>>, Share) {
     let budget = &call.server.budgets.records;
     let mut share =
         budget.take(2 * pending.iter().map(Pending::expected_bytes).sum::<usize>()).await;
@@ -150,7 +150,7 @@ async fn decode_some<A: Api>(call: &Call<'_, A>, pending: &[Pending]) -> (Vec<Ve
 }
 
 /// `None` if the request needs more than `bytes`, and may have more.
-fn decode<A: Api>(call: &Call<'_, A>, pending: &Pending, bytes: usize) -> Option<Vec<Part>> {
+fn decode(call: &Call<'_>, pending: &Pending, bytes: usize) -> Option<Vec<Part>> {
     let memory = call.server.options.request_memory;
     // The decompressed records and their envelopes must both fit beside the request.
     let room = memory.map_or(usize::MAX, |it| it.body_bytes_max().saturating_sub(pending.size / 2));
@@ -243,7 +243,7 @@ fn behind_refused(cause: Cause) -> Failure {
     Failure { cause, ..Failure::of_cap(reason) }
 }
 
-fn batch_id<A>(call: &Call<'_, A>, records: &Records) -> BatchId {
+fn batch_id(call: &Call<'_>, records: &Records) -> BatchId {
     let Records { topic, index, sequence, count, .. } = records;
     BatchId {
         topic: queue_id(call.tenant, topic),
@@ -255,8 +255,8 @@ fn batch_id<A>(call: &Call<'_, A>, records: &Records) -> BatchId {
 
 /// Returns the outcomes of each request, up to the first one that must close the connection before
 /// the push.
-async fn store<A: Api>(
-    call: &Call<'_, A>,
+async fn store(
+    call: &Call<'_>,
     holds: &mut Holds,
     requests: impl Iterator<Item = (&Pending, Vec<Part>)>,
     time: &mut AppendTime,
@@ -357,7 +357,7 @@ fn set_outcome(all: &mut [Vec<Outcome>], (request, part): Place, outcome: Outcom
 }
 
 /// If a cap has refused the batch, holds back later ones, so that the connection can stay open.
-fn hold<A>(call: &Call<'_, A>, holds: &mut Holds, batch: &Accepted, failure: &mut Failure) {
+fn hold(call: &Call<'_>, holds: &mut Holds, batch: &Accepted, failure: &mut Failure) {
     if failure.cause != Cause::Cap {
         return;
     }
@@ -379,11 +379,7 @@ fn hold<A>(call: &Call<'_, A>, holds: &mut Holds, batch: &Accepted, failure: &mu
 
 /// Closes the connection if a held batch without sequence numbers would fit. On the next
 /// connection, the producer starts with its oldest batch.
-async fn check_room<A: Api>(
-    call: &Call<'_, A>,
-    batches: Vec<(Place, Records)>,
-    all: &mut [Vec<Outcome>],
-) {
+async fn check_room(call: &Call<'_>, batches: Vec<(Place, Records)>, all: &mut [Vec<Outcome>]) {
     let records: Vec<_> = batches.iter().map(|(_, records)| records).collect();
     let checked = push::push_each(call, &records, BatchAction::Check).await;
     for ((place, _), outcome) in batches.iter().zip(checked) {
@@ -398,9 +394,9 @@ async fn check_room<A: Api>(
     }
 }
 
-async fn check_topic<A: Api>(
-    call: &Call<'_, A>,
-    lead: &Lead<A>,
+async fn check_topic(
+    call: &Call<'_>,
+    lead: &Lead,
     records: &Records,
 ) -> Result<topics::Topic, Failure> {
     let topic = call.topic_to_produce(lead, &records.topic, records.sequence.is_some()).await?;

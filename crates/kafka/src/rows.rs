@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use queen_api::kafka::NAMESPACE;
 use queen_api::{
-    Api, CommitRequest, Expiry, KvAction, KvOp, KvOutcome, KvResult, PositionSet, PushAnswer,
-    Pushes, RequestId, RollbackReason, TransactionAnswer, TransactionStep,
+    Api, CommitRequest, DynApi, Expiry, KvAction, KvOp, KvOutcome, KvResult, PositionSet,
+    PushAnswer, Pushes, Reads, RequestId, RollbackReason, TransactionAnswer, TransactionStep,
 };
 use queen_model::OpenTransactionId;
 use queen_record::ids::{Tenant, Uuid};
@@ -16,8 +16,8 @@ use crate::error::{Code, Failure};
 
 const CONFLICT: &str = "a concurrent change came first: retry";
 
-pub(crate) struct Rows<'a, A> {
-    pub(crate) api: &'a A,
+pub(crate) struct Rows<'a> {
+    pub(crate) api: &'a DynApi,
     pub(crate) tenant: Tenant,
     pub(crate) timeout: Duration,
 }
@@ -46,7 +46,7 @@ pub(crate) fn delete(key: String) -> KvOp {
     KvOp { is_required: false, ..operation(KvAction::Delete { key, expect: None }) }
 }
 
-impl<A: Api> Rows<'_, A> {
+impl Rows<'_> {
     /// A row and its version. One that cannot be read is a retriable error, never a default.
     pub(crate) fn get<T: DeserializeOwned>(&self, key: &str) -> Result<Option<(T, u64)>, Failure> {
         let Some(row) = self.api.kafka_row(self.tenant, key) else { return Ok(None) };

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use queen_api::{Api, CommitRequest, PositionSet, Pushes, TransactionAnswer};
+use queen_api::{Api, CommitRequest, PositionSet, Pushes, Reads, TransactionAnswer};
 use queen_kafka_coordinator::Order;
 use queen_kafka_wire::batch::Sequence;
 use queen_kafka_wire::request::{Member, Producer, Topic};
@@ -52,9 +52,9 @@ impl Stage {
 
 impl Slot {
     /// The open transaction, which is begun if there is none.
-    pub(crate) async fn open<A: Api>(
+    pub(crate) async fn open(
         &mut self,
-        rows: &Rows<'_, A>,
+        rows: &Rows<'_>,
         (row, mut version): (Row, u64),
     ) -> Result<&mut Stage, Failure> {
         if row.state != State::Open {
@@ -92,12 +92,7 @@ impl Slot {
 }
 
 /// Counts an addition against the limits of the transaction and of the node.
-fn reserve<A: Api>(
-    call: &Call<'_, A>,
-    stage: &Stage,
-    bytes: usize,
-    memory: usize,
-) -> Result<Share, Failure> {
+fn reserve(call: &Call<'_>, stage: &Stage, bytes: usize, memory: usize) -> Result<Share, Failure> {
     if stage.bytes + bytes > BYTES_MAX {
         return Err(Failure::new(Code::MessageTooLarge, "a transaction holds at most 8 MiB"));
     }
@@ -105,8 +100,8 @@ fn reserve<A: Api>(
     call.server.budgets.staged.try_take(memory).ok_or_else(full)
 }
 
-pub(crate) fn add_partitions<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) fn add_partitions(
+    call: &Call<'_>,
     stage: &mut Stage,
     topics: &[Topic<i32>],
 ) -> Result<(), Failure> {
@@ -129,9 +124,9 @@ pub(crate) fn add_partitions<A: Api>(
 }
 
 /// Stages one batch. A repeated one is dropped.
-pub(crate) fn produce<A: Api>(
-    call: &Call<'_, A>,
-    lead: &Lead<A>,
+pub(crate) fn produce(
+    call: &Call<'_>,
+    lead: &Lead,
     slot: &mut Slot,
     (key, sequence): (StreamKey, Sequence),
     records: Records,
@@ -162,9 +157,9 @@ pub(crate) fn produce<A: Api>(
     Ok(())
 }
 
-pub(crate) fn commit_offsets<A: Api>(
-    call: &Call<'_, A>,
-    lead: &Lead<A>,
+pub(crate) fn commit_offsets(
+    call: &Call<'_>,
+    lead: &Lead,
     (slot, member): (&mut Slot, &Member),
     offsets: Vec<(i32, PositionSet)>,
 ) -> Result<(), Failure> {
@@ -186,9 +181,9 @@ pub(crate) fn commit_offsets<A: Api>(
 }
 
 /// Commits the transaction of a row that is open.
-pub(crate) async fn commit<A: Api>(
-    call: &Call<'_, A>,
-    lead: &Lead<A>,
+pub(crate) async fn commit(
+    call: &Call<'_>,
+    lead: &Lead,
     slot: &mut Slot,
     (producer, row, version): (&Producer, Row, u64),
 ) -> Result<(), Failure> {
@@ -212,9 +207,9 @@ pub(crate) async fn commit<A: Api>(
 }
 
 /// Returns the reason if the transaction was rolled back.
-async fn store<A: Api>(
-    call: &Call<'_, A>,
-    lead: &Lead<A>,
+async fn store(
+    call: &Call<'_>,
+    lead: &Lead,
     (producer, row, version): (&Producer, Row, u64),
     stage: &mut Stage,
 ) -> Result<Option<String>, Failure> {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::MetadataResponse;
 use parking_lot::Mutex;
-use queen_api::Api;
+use queen_api::Reads;
 use queen_kafka_wire::request::{Header, Incoming, InitProducerId, Metadata};
 use queen_model::Feature;
 use queen_record::hash::tx_hash;
@@ -48,8 +48,8 @@ enum Purpose {
 pub(crate) struct Writers(Mutex<BTreeMap<[u8; 16], (Instant, Purpose)>>);
 
 /// Fails with `REBOOTSTRAP_REQUIRED` for the Metadata request of a producer. Call it on the leader.
-pub(crate) async fn judge<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn judge(
+    call: &Call<'_>,
     Visit { client, purpose }: Visit,
 ) -> Result<(), Failure> {
     let lead = call.lead().await?;
@@ -72,8 +72,8 @@ pub(crate) async fn judge<A: Api>(
 }
 
 /// The response that sends a producer on; `None` for any other request. A client without that response is disconnected.
-pub(crate) async fn redirect<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn redirect(
+    call: &Call<'_>,
     header: &Header,
     request: &Incoming,
 ) -> Result<Option<Response>, Closed> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use queen_api::offload::offload;
-use queen_api::{Api, FetchEntry, FetchError, FetchRequest};
+use queen_api::{FetchEntry, FetchError, FetchRequest, Reads};
 use queen_kafka_wire::envelope::Record;
 use queen_kafka_wire::request::TopicId;
 use queen_record::ids::Tenant;
@@ -75,8 +75,8 @@ impl TimeIndexes {
 }
 
 /// A lookup among the offsets from `start` to before `end`, all of which are stable.
-pub(crate) struct Lookup<'a, A> {
-    pub(crate) call: &'a Call<'a, A>,
+pub(crate) struct Lookup<'a> {
+    pub(crate) call: &'a Call<'a>,
     pub(crate) topic: (&'a str, TopicId),
     pub(crate) index: i32,
     pub(crate) start: u64,
@@ -85,7 +85,7 @@ pub(crate) struct Lookup<'a, A> {
     pub(crate) deadline: Instant,
 }
 
-impl<A: Api> Lookup<'_, A> {
+impl Lookup<'_> {
     /// The first record at or after `time`; without a time, the first one with the highest timestamp.
     pub(crate) async fn find(&self, time: Option<i64>) -> Result<Found, Code> {
         let (indexes, key) =

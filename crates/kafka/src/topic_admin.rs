@@ -12,8 +12,8 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use queen_access::Need;
-use queen_api::Api;
 use queen_api::kafka::{segments_key, topic_key};
+use queen_api::{Api, Reads};
 use queen_kafka_wire::request::{CreatePartitions, CreateTopics, NewTopic, TopicId};
 use queen_model::Feature;
 use uuid::Uuid;
@@ -51,8 +51,8 @@ pub(crate) fn once_each<T, K: Ord>(
     })
 }
 
-pub(crate) async fn create<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn create(
+    call: &Call<'_>,
     request: CreateTopics,
     version: i16,
 ) -> CreateTopicsResponse {
@@ -89,8 +89,8 @@ pub(crate) async fn create<A: Api>(
     CreateTopicsResponse::default().with_topics(results)
 }
 
-async fn create_one<A: Api>(
-    call: &Call<'_, A>,
+async fn create_one(
+    call: &Call<'_>,
     new: &NewTopic,
     voters: usize,
     validate_only: bool,
@@ -142,8 +142,8 @@ async fn create_one<A: Api>(
     Ok((topic, topic_configs::describe(configs, voters)))
 }
 
-pub(crate) async fn delete<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn delete(
+    call: &Call<'_>,
     names: Vec<String>,
     ids: &[TopicId],
 ) -> DeleteTopicsResponse {
@@ -168,11 +168,7 @@ pub(crate) async fn delete<A: Api>(
     DeleteTopicsResponse::default().with_responses(results)
 }
 
-async fn delete_one<A: Api>(
-    call: &Call<'_, A>,
-    name: &str,
-    id: Option<TopicId>,
-) -> Result<(), Failure> {
+async fn delete_one(call: &Call<'_>, name: &str, id: Option<TopicId>) -> Result<(), Failure> {
     call.require(Need::DeleteQueue(name), Code::TopicAuthorizationFailed)?;
     let lead = call.lead().await?;
     let _changing = lead.topics.lock().await;
@@ -191,10 +187,7 @@ async fn delete_one<A: Api>(
         .map(drop)
 }
 
-pub(crate) async fn grow<A: Api>(
-    call: &Call<'_, A>,
-    request: CreatePartitions,
-) -> CreatePartitionsResponse {
+pub(crate) async fn grow(call: &Call<'_>, request: CreatePartitions) -> CreatePartitionsResponse {
     let mut results = Vec::with_capacity(request.topics.len());
     for ((name, count), mut grown) in once_each(request.topics, |(name, _)| name.clone()) {
         if grown.is_ok() {
@@ -209,8 +202,8 @@ pub(crate) async fn grow<A: Api>(
     CreatePartitionsResponse::default().with_results(results)
 }
 
-async fn grow_one<A: Api>(
-    call: &Call<'_, A>,
+async fn grow_one(
+    call: &Call<'_>,
     name: &str,
     count: i32,
     validate_only: bool,

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use queen_access::Need;
 pub(crate) use queen_api::kafka::is_topic_name as is_name;
 use queen_api::kafka::{DECLARED_PARTITIONS_MAX, check_new_topic_name, segments_key, topic_key};
-use queen_api::{Api, Expiry, QueueChange};
+use queen_api::{Api, Expiry, QueueChange, Reads};
 use queen_kafka_wire::request::TopicId;
 use queen_model::{CleanupOptions, Feature, Features, OptionChanges, QueueOptions};
 use queen_record::ids::{Tenant, Uuid};
@@ -105,7 +105,7 @@ pub(crate) fn check_partitions(count: i32) -> Result<i32, Failure> {
     (1..=DECLARED_PARTITIONS_MAX).contains(&count).then_some(count).ok_or_else(refused)
 }
 
-impl<A: Api> Call<'_, A> {
+impl Call<'_> {
     /// A topic in this node's state.
     pub(crate) fn topic(&self, name: &str) -> Result<Topic, Failure> {
         let queue = is_name(name).then(|| self.api.queue_definition(self.tenant, name)).flatten();
@@ -233,7 +233,7 @@ impl<A: Api> Call<'_, A> {
     }
 
     /// Creates a topic with the defaults, unless it exists by now.
-    pub(crate) async fn auto_create(&self, lead: &Lead<A>, name: &str) -> Result<Topic, Failure> {
+    pub(crate) async fn auto_create(&self, lead: &Lead, name: &str) -> Result<Topic, Failure> {
         let _changing = lead.topics.lock().await;
         if self.api.queue_options(self.tenant, name).is_none() {
             let has_segments = self.has(Feature::KafkaSegments);
@@ -249,7 +249,7 @@ impl<A: Api> Call<'_, A> {
     /// Like [`Call::adopt_topic`]. In a cluster it also creates the topic, because a follower may have promised that.
     pub(crate) async fn topic_to_produce(
         &self,
-        lead: &Lead<A>,
+        lead: &Lead,
         name: &str,
         is_idempotent: bool,
     ) -> Result<Topic, Failure> {
@@ -267,7 +267,7 @@ impl<A: Api> Call<'_, A> {
     /// idempotent producer needs a deduplication window.
     pub(crate) async fn adopt_topic(
         &self,
-        lead: &Lead<A>,
+        lead: &Lead,
         name: &str,
         is_idempotent: bool,
     ) -> Result<Topic, Failure> {

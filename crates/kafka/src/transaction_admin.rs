@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 };
 use queen_access::Need;
 use queen_api::kafka::{NAMESPACE, transaction_key};
-use queen_api::{Api, KvQuery, OpenTransactionQuery, OpenTransactionView};
+use queen_api::{KvQuery, OpenTransactionQuery, OpenTransactionView, Reads};
 use queen_kafka_wire::request::{ListTransactions, Topic};
 use queen_record::hash::queue_id;
 
@@ -38,7 +38,7 @@ const STATES: [&str; 8] = [
     "Dead",
 ];
 
-fn state<A: Api>(call: &Call<'_, A>, row: &Row) -> &'static str {
+fn state(call: &Call<'_>, row: &Row) -> &'static str {
     match row.state {
         State::Empty => "Empty",
         State::Open if !row.has_timed_out(&call.rows()) => "Ongoing",
@@ -47,7 +47,7 @@ fn state<A: Api>(call: &Call<'_, A>, row: &Row) -> &'static str {
     }
 }
 
-fn open<A: Api>(call: &Call<'_, A>, row: &Row) -> Option<OpenTransactionView> {
+fn open(call: &Call<'_>, row: &Row) -> Option<OpenTransactionView> {
     call.api.open_transactions(call.tenant, OpenTransactionQuery::Id(row.open_id()?)).pop()
 }
 
@@ -58,10 +58,7 @@ fn spend(room: &mut usize, count: usize) -> Result<(), Failure> {
 }
 
 /// Clients ask every broker and join the answers, so a follower lists nothing.
-pub(crate) async fn list<A: Api>(
-    call: &Call<'_, A>,
-    request: &ListTransactions,
-) -> ListTransactionsResponse {
+pub(crate) async fn list(call: &Call<'_>, request: &ListTransactions) -> ListTransactionsResponse {
     let listed = async {
         // While there is no leader, an empty answer from every node would hide the transactions.
         check_current(call).await?;
@@ -79,8 +76,8 @@ pub(crate) async fn list<A: Api>(
         .with_transaction_states(listed.unwrap_or_default())
 }
 
-async fn select<A: Api>(
-    call: &Call<'_, A>,
+async fn select(
+    call: &Call<'_>,
     request: &ListTransactions,
 ) -> Result<Vec<list_transactions_response::TransactionState>, Failure> {
     let states: BTreeSet<_> = request.states.iter().map(String::as_str).collect();
@@ -127,10 +124,7 @@ async fn select<A: Api>(
     }
 }
 
-pub(crate) async fn describe<A: Api>(
-    call: &Call<'_, A>,
-    ids: Vec<String>,
-) -> DescribeTransactionsResponse {
+pub(crate) async fn describe(call: &Call<'_>, ids: Vec<String>) -> DescribeTransactionsResponse {
     let (lead, mut room) = (call.lead().await.and(check_current(call).await), ITEMS_MAX);
     let mut describe = |id: &str| -> Result<TransactionState, Failure> {
         let key = transaction_key(id);
@@ -170,8 +164,8 @@ pub(crate) async fn describe<A: Api>(
     DescribeTransactionsResponse::default().with_transaction_states(states.collect())
 }
 
-pub(crate) async fn producers<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn producers(
+    call: &Call<'_>,
     topics: Vec<Topic<i32>>,
 ) -> DescribeProducersResponse {
     let (lead, mut room) = (call.lead().await, ITEMS_MAX);
@@ -199,9 +193,9 @@ pub(crate) async fn producers<A: Api>(
 }
 
 /// The producers that have written to this leader, and those with an open transaction.
-fn partition_producers<A: Api>(
-    call: &Call<'_, A>,
-    lead: &Lead<A>,
+fn partition_producers(
+    call: &Call<'_>,
+    lead: &Lead,
     (topic, index): (&str, i32),
 ) -> Result<Vec<ProducerState>, Failure> {
     let producer = |id, epoch: i16, sequence| {

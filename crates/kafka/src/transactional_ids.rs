@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use queen_api::kafka::transaction_key;
-use queen_api::{Api, Expiry, KvOp, PositionSet, Pushes, TransactionStep};
+use queen_api::{DynApi, Expiry, KvOp, PositionSet, Pushes, Reads, TransactionStep};
 use queen_kafka_wire::record_id;
 use queen_kafka_wire::request::Member;
 use queen_model::{Feature, OpenTransactionId};
@@ -53,13 +53,13 @@ pub(crate) struct Row {
 }
 
 /// A random producer ID. Any node can issue one, and no other client can guess it to suppress its records as duplicates.
-pub(crate) fn new_producer_id<A: Api>(api: &A) -> i64 {
+pub(crate) fn new_producer_id(api: &DynApi) -> i64 {
     record_id::producer_id(rand::random(), has(api, Feature::KafkaRecordIds))
 }
 
 impl Row {
     /// Fences the current producer.
-    pub(crate) fn next_epoch<A: Api>(self, api: &A, previous: Option<(i64, i16)>) -> Self {
+    pub(crate) fn next_epoch(self, api: &DynApi, previous: Option<(i64, i16)>) -> Self {
         let next = self.epoch.checked_add(1).filter(|epoch| *epoch < i16::MAX);
         let (producer_id, epoch) =
             next.map_or_else(|| (new_producer_id(api), 0), |epoch| (self.producer_id, epoch));
@@ -71,7 +71,7 @@ impl Row {
     }
 
     /// Whether the leader has aborted the transaction at its deadline. The row learns of that with the next request.
-    pub(crate) fn has_timed_out<A: Api>(&self, rows: &Rows<'_, A>) -> bool {
+    pub(crate) fn has_timed_out(&self, rows: &Rows<'_>) -> bool {
         self.open_id().is_some_and(|id| !rows.api.is_transaction_open(rows.tenant, id))
     }
 
@@ -95,9 +95,9 @@ pub(crate) struct Unstable {
 
 impl Unstable {
     /// Adds offsets if the member may commit them. Both happen under one lock, so that the next generation finds them unstable.
-    pub(crate) fn add<A>(
+    pub(crate) fn add(
         &mut self,
-        lead: &Lead<A>,
+        lead: &Lead,
         member: &Member,
         offsets: &[(i32, PositionSet)],
     ) -> Result<(), Code> {
@@ -134,16 +134,16 @@ pub(crate) struct Slot {
 
 impl Slot {
     /// Reads the row and its version, and drops a stage that no longer belongs to it.
-    fn row<A: Api>(&mut self, rows: &Rows<'_, A>) -> Result<Option<(Row, u64)>, Failure> {
+    fn row(&mut self, rows: &Rows<'_>) -> Result<Option<(Row, u64)>, Failure> {
         let row = rows.get(&transaction_key(&self.id.1))?;
         self.stage.take_if(|stage| row.is_none_or(|(_, version)| version != stage.version));
         Ok(row)
     }
 
     /// Replaces the row, which ends any stage.
-    pub(crate) async fn write<A: Api>(
+    pub(crate) async fn write(
         &mut self,
-        rows: &Rows<'_, A>,
+        rows: &Rows<'_>,
         row: Row,
         version: u64,
     ) -> Result<u64, Failure> {
@@ -153,9 +153,9 @@ impl Slot {
     }
 
     /// Replaces the row, and takes a step of its transaction in the same entry.
-    pub(crate) async fn step<A: Api>(
+    pub(crate) async fn step(
         &mut self,
-        rows: &Rows<'_, A>,
+        rows: &Rows<'_>,
         step: Option<(OpenTransactionId, TransactionStep)>,
         (row, version): (Row, u64),
     ) -> Result<(), Failure> {
@@ -173,9 +173,9 @@ impl Slot {
     }
 
     /// Like [`Slot::row`], after fencing the producer of a transaction that has timed out.
-    pub(crate) async fn current_row<A: Api>(
+    pub(crate) async fn current_row(
         &mut self,
-        rows: &Rows<'_, A>,
+        rows: &Rows<'_>,
     ) -> Result<Option<(Row, u64)>, Failure> {
         let Some((row, version)) = self.row(rows)? else { return Ok(None) };
         if self.is_stage_late() {
@@ -239,7 +239,7 @@ impl Transactions {
     }
 
     /// Applies the timeouts of stages.
-    pub(crate) async fn expire<A: Api>(&self, lead: &Lead<A>) {
+    pub(crate) async fn expire(&self, lead: &Lead) {
         self.slots.lock().retain(|_, slot| !is_idle(slot, IDLE_MAX));
         let slots: Vec<_> = self.slots.lock().values().cloned().collect();
         for slot in slots {

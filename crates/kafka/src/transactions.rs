@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 };
 use queen_access::Need;
 use queen_api::kafka::transaction_key;
-use queen_api::{Api, OpenTransactionQuery, Pushes, TransactionStep};
+use queen_api::{Api, OpenTransactionQuery, Pushes, Reads, TransactionStep};
 use queen_kafka_wire::batch::Sequence;
 use queen_kafka_wire::request::{Commit, InitProducerId, Producer, Topic};
 use queen_model::{Feature, OpenTransactionId};
@@ -44,11 +44,7 @@ fn code<T>(result: Result<T, Failure>, knows_fenced: bool) -> Result<T, Code> {
     })
 }
 
-async fn lock<A: Api>(
-    call: &Call<'_, A>,
-    lead: &Lead<A>,
-    id: &str,
-) -> Result<OwnedMutexGuard<Slot>, Failure> {
+async fn lock(call: &Call<'_>, lead: &Lead, id: &str) -> Result<OwnedMutexGuard<Slot>, Failure> {
     call.require(
         Need::WriteKafkaRow(&transaction_key(id)),
         Code::TransactionalIdAuthorizationFailed,
@@ -66,19 +62,19 @@ async fn lock<A: Api>(
     lead.transactions.lock(call.key(id)).await
 }
 
-fn last_truncation<A: Api>(call: &Call<'_, A>) -> Option<i64> {
+fn last_truncation(call: &Call<'_>) -> Option<i64> {
     call.api.history().truncations.last().map(|time| time.0)
 }
 
 /// Fails on a leader that was deposed. From its old rows it could confirm a commit that did not happen, or fence a sound producer.
-pub(crate) async fn check_current<A: Api>(call: &Call<'_, A>) -> Result<(), Failure> {
+pub(crate) async fn check_current(call: &Call<'_>) -> Result<(), Failure> {
     call.is_current().await.then_some(()).ok_or_else(|| Code::NotLeaderOrFollower.into())
 }
 
 /// Like [`producer_row`], on a leader that is known to be current.
-async fn current<A: Api>(
-    call: &Call<'_, A>,
-    lead: &Lead<A>,
+async fn current(
+    call: &Call<'_>,
+    lead: &Lead,
     producer: &Producer,
 ) -> Result<(OwnedMutexGuard<Slot>, (Row, u64)), Failure> {
     check_current(call).await?;
@@ -86,9 +82,9 @@ async fn current<A: Api>(
 }
 
 /// Locks the ID of the current producer, and returns its row.
-async fn producer_row<A: Api>(
-    call: &Call<'_, A>,
-    lead: &Lead<A>,
+async fn producer_row(
+    call: &Call<'_>,
+    lead: &Lead,
     producer: &Producer,
 ) -> Result<(OwnedMutexGuard<Slot>, (Row, u64)), Failure> {
     let mut slot = lock(call, lead, &producer.transactional_id).await?;
@@ -96,8 +92,8 @@ async fn producer_row<A: Api>(
     Ok((slot, check_producer(call, producer, found)?))
 }
 
-fn check_producer<A: Api>(
-    call: &Call<'_, A>,
+fn check_producer(
+    call: &Call<'_>,
     producer: &Producer,
     found: Option<(Row, u64)>,
 ) -> Result<(Row, u64), Failure> {
@@ -114,15 +110,15 @@ fn check_producer<A: Api>(
     Err(Failure::new(Code::InvalidProducerEpoch, reason))
 }
 
-pub(crate) async fn init<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn init(
+    call: &Call<'_>,
     request: InitProducerId,
     version: i16,
 ) -> InitProducerIdResponse {
     let issued = match &request.transactional_id {
         None => call
             .require(Need::ProduceToAny, Code::ClusterAuthorizationFailed)
-            .map(|()| (new_producer_id(&*call.api), 0)),
+            .map(|()| (new_producer_id(&call.api), 0)),
         Some(id) => code(next_epoch(call, id, &request).await, version >= 4),
     };
     let (id, epoch) = issued.unwrap_or((-1, -1));
@@ -132,8 +128,8 @@ pub(crate) async fn init<A: Api>(
         .with_producer_epoch(epoch)
 }
 
-async fn next_epoch<A: Api>(
-    call: &Call<'_, A>,
+async fn next_epoch(
+    call: &Call<'_>,
     id: &str,
     request: &InitProducerId,
 ) -> Result<(i64, i16), Failure> {
@@ -147,7 +143,7 @@ async fn next_epoch<A: Api>(
     let abort = found.and_then(|(row, _)| Some((row.open_id()?, TransactionStep::Abort)));
     let truncation = last_truncation(call);
     let new = || Row {
-        producer_id: new_producer_id(&*call.api),
+        producer_id: new_producer_id(&call.api),
         epoch: 0,
         previous: None,
         timeout_ms,
@@ -169,7 +165,7 @@ async fn next_epoch<A: Api>(
             return Err(Code::InvalidProducerEpoch.into());
         }
         (Some((row, version)), own) => {
-            (Row { timeout_ms, ..row.next_epoch(&*call.api, own) }, version)
+            (Row { timeout_ms, ..row.next_epoch(&call.api, own) }, version)
         }
     };
     slot.step(&call.rows(), abort, (row, version)).await?;
@@ -177,8 +173,8 @@ async fn next_epoch<A: Api>(
 }
 
 /// Opens a transaction unless one is open. Returns its stage if it has one.
-async fn open<'s, A: Api>(
-    call: &Call<'_, A>,
+async fn open<'s>(
+    call: &Call<'_>,
     slot: &'s mut Slot,
     (row, version): (Row, u64),
 ) -> Result<Option<&'s mut Stage>, Failure> {
@@ -189,8 +185,8 @@ async fn open<'s, A: Api>(
 }
 
 /// Opens a transaction in the log, unless one is open or it needs a stage. Returns the row.
-async fn open_in_log<A: Api>(
-    call: &Call<'_, A>,
+async fn open_in_log(
+    call: &Call<'_>,
     slot: &mut Slot,
     (row, version): (Row, u64),
 ) -> Result<Row, Failure> {
@@ -213,9 +209,9 @@ pub(crate) enum Destination {
 }
 
 /// The planner refuses records for a transaction that ends meanwhile, so the ID need not stay locked while they are written.
-pub(crate) async fn destination<A: Api>(
-    call: &Call<'_, A>,
-    lead: &Lead<A>,
+pub(crate) async fn destination(
+    call: &Call<'_>,
+    lead: &Lead,
     (id, sequence): (&str, Sequence),
     version: i16,
 ) -> Result<Destination, Failure> {
@@ -236,9 +232,9 @@ pub(crate) async fn destination<A: Api>(
 
 /// The topics and partitions for which an open transaction holds an offset of the group. Call it before the offsets are read, so
 /// that a commit in between is noticed.
-pub(crate) async fn unstable_offsets<A: Api>(
-    call: &Call<'_, A>,
-    lead: &Lead<A>,
+pub(crate) async fn unstable_offsets(
+    call: &Call<'_>,
+    lead: &Lead,
     group: &str,
 ) -> Result<Vec<(String, i32)>, Code> {
     // An offset leaves the memory only after it has reached the state.
@@ -251,8 +247,8 @@ pub(crate) async fn unstable_offsets<A: Api>(
     Ok(unstable)
 }
 
-pub(crate) async fn add_partitions<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn add_partitions(
+    call: &Call<'_>,
     producer: &Producer,
     topics: Vec<Topic<i32>>,
     version: i16,
@@ -300,8 +296,8 @@ pub(crate) async fn add_partitions<A: Api>(
     AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(topics.collect())
 }
 
-pub(crate) async fn add_offsets<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn add_offsets(
+    call: &Call<'_>,
     producer: &Producer,
     group: &str,
     version: i16,
@@ -315,8 +311,8 @@ pub(crate) async fn add_offsets<A: Api>(
     AddOffsetsToTxnResponse::default().with_error_code(number(&code(opened.await, version >= 2)))
 }
 
-pub(crate) async fn commit_offsets<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn commit_offsets(
+    call: &Call<'_>,
     producer: &Producer,
     (commit, epochs): (Commit, &[i32]),
     version: i16,
@@ -366,8 +362,8 @@ pub(crate) async fn commit_offsets<A: Api>(
     TxnOffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-pub(crate) async fn end<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) async fn end(
+    call: &Call<'_>,
     producer: &Producer,
     commits: bool,
     version: i16,
@@ -384,8 +380,8 @@ pub(crate) async fn end<A: Api>(
 }
 
 /// Ends a transaction, and returns the row. If that `raises` the epoch, no late request can reach the next transaction.
-async fn finish<A: Api>(
-    call: &Call<'_, A>,
+async fn finish(
+    call: &Call<'_>,
     producer: &Producer,
     commits: bool,
     raises: bool,
@@ -424,7 +420,7 @@ async fn finish<A: Api>(
     let ended = Row {
         state,
         transaction: None,
-        ..if raises { row.next_epoch(&*call.api, own) } else { row }
+        ..if raises { row.next_epoch(&call.api, own) } else { row }
     };
     slot.step(&call.rows(), row.open_id().map(|id| (id, step)), (ended, version)).await?;
     Ok(ended)

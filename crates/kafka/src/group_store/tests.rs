@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::NoopRecorder;
-use queen_api::Reads;
-use queen_broker::{Broker, BrokerOptions, ExtendedOptions, Node, NodeOptions, NodeParts};
+use queen_api::{DynApi, Reads};
+use queen_broker::{BrokerOptions, ExtendedOptions, Node, NodeOptions, NodeParts};
 use queen_io::{Disk, ManualClock, SimDisk};
 use queen_store::DiskStore;
 use serde_json::json;
@@ -63,21 +63,20 @@ fn group(writer: &str, size: usize) -> Snapshot {
     serde_json::from_value(group).unwrap()
 }
 
-fn version(rows: &Rows<'_, Broker>) -> u64 {
+fn version(rows: &Rows<'_>) -> u64 {
     rows.api.kafka_row(rows.tenant, &format!("qk:members:{GROUP}")).map_or(0, |row| row.version)
 }
 
 /// Writes the group over its current version.
-async fn put(rows: &Rows<'_, Broker>, group: Snapshot) {
+async fn put(rows: &Rows<'_>, group: Snapshot) {
     assert!(rows.put_group(GROUP, group, version(rows)).await.is_ok());
 }
 
 #[tokio::test]
 async fn a_late_write_leaves_the_group_of_the_successor() {
     let node = start();
-    let broker = node.api();
-    let rows =
-        Rows::<Broker> { api: &broker, tenant: Tenant::DEFAULT, timeout: Duration::from_mins(1) };
+    let broker = DynApi::new(node.api());
+    let rows = Rows { api: &broker, tenant: Tenant::DEFAULT, timeout: Duration::from_mins(1) };
     for before in [None, Some(SIZES[0]), Some(SIZES[1])] {
         for size in SIZES {
             if let Some(before) = before {

@@ -13,7 +13,7 @@ use crate::response::signed;
 use crate::rows;
 
 /// Pushes the batches of one transaction at a time. None overtakes one that has a retriable error.
-pub(super) async fn push_all<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Vec<Outcome> {
+pub(super) async fn push_all(call: &Call<'_>, accepted: &[Accepted]) -> Vec<Outcome> {
     let mut outcomes: Vec<Outcome> = Vec::with_capacity(accepted.len());
     for batches in accepted.chunk_by(|one, next| one.transaction == next.transaction) {
         if let Some(failed) =
@@ -32,7 +32,7 @@ pub(super) async fn push_all<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) 
 }
 
 /// Batches that are too large for one entry together are pushed again, one at a time.
-async fn push_splitting<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Vec<Outcome> {
+async fn push_splitting(call: &Call<'_>, accepted: &[Accepted]) -> Vec<Outcome> {
     let mut outcomes = push(call, accepted).await;
     let (mut broken, mut interrupted) = (BTreeSet::new(), None);
     for (batch, outcome) in accepted.iter().zip(&mut outcomes) {
@@ -58,7 +58,7 @@ async fn push_splitting<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Ve
     outcomes
 }
 
-async fn push<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Vec<Outcome> {
+async fn push(call: &Call<'_>, accepted: &[Accepted]) -> Vec<Outcome> {
     let items = items_of(call, accepted.iter().map(|batch| &batch.records));
     let pushed = async {
         let batch = Pushes::Items(&items);
@@ -92,7 +92,7 @@ async fn push<A: Api>(call: &Call<'_, A>, accepted: &[Accepted]) -> Vec<Outcome>
 
 /// Pushes the batches that a cap has refused again, each on its own: some may fit, and one may
 /// exceed the cap. A round has one batch of each partition, and a partition stops at a failure.
-async fn push_refused<A: Api>(call: &Call<'_, A>, accepted: &[Accepted], outcomes: &mut [Outcome]) {
+async fn push_refused(call: &Call<'_>, accepted: &[Accepted], outcomes: &mut [Outcome]) {
     let transaction = accepted.first().and_then(|batch| batch.transaction);
     let action = transaction.map_or(BatchAction::Store, BatchAction::AddTo);
     let mut partitions = BTreeMap::<_, VecDeque<_>>::new();
@@ -129,8 +129,8 @@ async fn push_refused<A: Api>(call: &Call<'_, A>, accepted: &[Accepted], outcome
 }
 
 /// Lets the caps decide on each batch alone. The batches must be for different partitions.
-pub(super) async fn push_each<A: Api>(
-    call: &Call<'_, A>,
+pub(super) async fn push_each(
+    call: &Call<'_>,
     batches: &[&Records],
     action: BatchAction,
 ) -> Vec<Outcome> {
@@ -159,8 +159,8 @@ pub(super) async fn push_each<A: Api>(
     (0..batches.len()).map(outcome).collect()
 }
 
-fn items_of<'a, A>(
-    call: &'a Call<'_, A>,
+fn items_of<'a>(
+    call: &'a Call<'_>,
     batches: impl Iterator<Item = &'a Records> + Clone,
 ) -> Vec<NewMessage<'a>> {
     let mut items = Vec::with_capacity(batches.clone().map(|it| it.count as usize).sum());
