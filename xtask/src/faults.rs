@@ -81,7 +81,7 @@ pub(crate) fn chaos(args: ChaosArgs) -> Result<()> {
 /// Test a rolling upgrade under load from each released commit
 #[derive(clap::Args)]
 pub(crate) struct UpgradeArgs {
-    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3 or 0d7ee4e2
+    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3, 0d7ee4e2 or cf84d292
     #[arg(long, value_name = "COMMIT")]
     release: Option<baseline::Release>,
     /// Use this binary of the release instead of building it

@@ -2,10 +2,12 @@
 //!
 //! A fixture is an archive in `tests/fixtures/<commit>/`. It holds data directories or a backup, and `checks.json`: requests
 //! with the responses that the data must produce ([`checks`]). [`content`] describes the data.
+//! The output of `queen init` has its own checks ([`installation`]).
 
 mod checks;
 mod content;
 mod generate;
+mod installation;
 mod refused;
 mod scheduled;
 mod standby;
@@ -31,10 +33,12 @@ use crate::test::Tally;
 const LIMIT: Duration = Duration::from_mins(2);
 const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 const BACKUP: &str = "backup.tar";
-const SETTINGS: [(&str, &str); 4] = [
+const SETTINGS: [(&str, &str); 5] = [
     ("QUEEN_ENCRYPTION_KEY", KEY),
     ("QUEEN_RAFT_SEGMENT_BYTES", "65536"),
     ("QUEEN_TIMERS_MAX_HORIZON_S", "3153600000"),
+    // Timelines expire with the traces.
+    ("QUEEN_RAFT_TRACE_RETENTION_S", "2000000000"),
     // Old history is pruned when a row is written, which must not happen before it is checked.
     ("METRICS_FLUSH_MS", "3600000"),
 ];
@@ -61,6 +65,7 @@ enum Fixture {
     ShrunkFreeList,
     FailedMetaWrite,
     ScheduledBackups,
+    Installation,
 }
 
 impl Fixture {
@@ -70,7 +75,7 @@ impl Fixture {
 }
 
 /// Each with its name, and the versions that can write it.
-const FIXTURES: [(Fixture, &str, RangeInclusive<u64>); 11] = [
+const FIXTURES: [(Fixture, &str, RangeInclusive<u64>); 12] = [
     (Fixture::Stopped, "stopped", 6..=u64::MAX),
     (Fixture::Killed, "killed", 6..=u64::MAX),
     (Fixture::SharedLogs, "shared-logs", 6..=u64::MAX),
@@ -82,6 +87,7 @@ const FIXTURES: [(Fixture, &str, RangeInclusive<u64>); 11] = [
     (Fixture::ShrunkFreeList, "shrunk-free-list", 8..=8),
     (Fixture::FailedMetaWrite, "failed-meta-write", 8..=8),
     (Fixture::ScheduledBackups, "scheduled-backups", 10..=u64::MAX),
+    (Fixture::Installation, "installation", 11..=u64::MAX),
 ];
 
 /// Open and check the data directories and the backups written by each released commit
@@ -93,7 +99,7 @@ pub(crate) struct Args {
     /// Regenerate the fixtures of --release
     #[arg(long, requires = "release")]
     generate: bool,
-    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3 or 0d7ee4e2
+    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3, 0d7ee4e2 or cf84d292
     #[arg(long, value_name = "COMMIT", requires = "generate")]
     release: Option<Release>,
     /// Use this binary of the release instead of building it
@@ -138,6 +144,9 @@ fn check(fixture: Fixture, binary: &Path, archive: &Path) -> anyhow::Result<()> 
     let scratch = Scratch::new("fixture")?;
     let base = scratch.path();
     shell::must(Command::new("tar").arg("-xzf").arg(archive).current_dir(base), LIMIT)?;
+    if fixture == Fixture::Installation {
+        return installation::check(base, binary);
+    }
     let checks = Checks::load(base)?;
     let unfinished = Unfinished::load(base)?;
     if fixture == Fixture::Standby {
