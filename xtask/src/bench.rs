@@ -32,7 +32,7 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     }
     let has = |word: &str| args.iter().any(|arg| arg == word);
     let mut words: Vec<OsString> = args.iter().map(Into::into).collect();
-    if has("--help") || has("-h") || has("table") || has("plots") {
+    if has("--help") || has("-h") || has("table") {
         return drive(&node::tested("queen-bench")?, words);
     }
     match args {

@@ -12,7 +12,7 @@ use zstd::bulk::Decompressor;
 
 use crate::http::Client;
 use crate::load::micros;
-use crate::wire::{self, Autopilot, FRAMED_MAGIC, Framed, Message, Popped, ack_body, now_us};
+use crate::wire::{self, FRAMED_MAGIC, Framed, Message, Popped, ack_body, now_us};
 
 /// What consumers do.
 pub(crate) struct Drain {
@@ -30,28 +30,18 @@ pub(crate) struct Drain {
 pub(crate) struct Ask {
     /// A group that starts at the oldest message; queue mode without.
     pub(crate) group: Option<String>,
-    pub(crate) sizes: Sizes,
+    /// The most messages of one pop.
+    pub(crate) batch: u32,
+    /// The most partitions that it may claim.
+    pub(crate) partitions: u32,
     /// Answers in stored records.
     pub(crate) is_framed: bool,
-}
-
-/// How much one pop takes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Sizes {
-    /// What the broker does when it is not told: 200 messages of one partition.
-    Defaults,
-    /// Messages, and partitions that it may claim.
-    Fixed { batch: u32, partitions: u32 },
-    /// What the broker chooses.
-    Autopilot,
 }
 
 /// What a consumer does beside popping and acknowledging.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Work {
     None,
-    /// Handles each message for this long before the acknowledgment.
-    PerMessage(Duration),
     /// Pops no more often than this.
     Paced(Duration),
     /// Nothing, and each ack also pops the next batch.
@@ -61,8 +51,7 @@ pub(crate) enum Work {
 impl Ask {
     /// In queue mode, this many messages of so many partitions.
     pub(crate) fn fixed(batch: u32, partitions: u32) -> Self {
-        let sizes = Sizes::Fixed { batch, partitions };
-        Self { group: None, sizes, is_framed: false }
+        Self { group: None, batch, partitions, is_framed: false }
     }
 
     /// The query parameters, each with a leading `&`.
@@ -71,13 +60,7 @@ impl Ask {
         if let Some(group) = &self.group {
             write!(path, "&consumerGroup={group}&subscriptionMode=all").unwrap();
         }
-        match self.sizes {
-            Sizes::Defaults => {}
-            Sizes::Fixed { batch, partitions } => {
-                write!(path, "&batch={batch}&partitions={partitions}").unwrap();
-            }
-            Sizes::Autopilot => path.push_str("&autopilot=true"),
-        }
+        write!(path, "&batch={}&partitions={}", self.batch, self.partitions).unwrap();
         if self.is_framed {
             path.push_str("&frames=true");
         }
@@ -132,8 +115,6 @@ pub(crate) struct Drained {
     pub(crate) pops: u64,
     /// Those of `pops` that were answered in stored records.
     pub(crate) framed: u64,
-    /// Sums of what the broker chose.
-    pub(crate) chosen: Autopilot,
     pub(crate) pop: Vec<u32>,
     pub(crate) ack: Vec<u32>,
     /// From the making of a message to its receipt.
@@ -147,7 +128,6 @@ struct Own {
     ack: Vec<u32>,
     e2e: Vec<u32>,
     framed: u64,
-    chosen: Autopilot,
 }
 
 struct Common {
@@ -222,7 +202,6 @@ impl Drain {
             all.ack.extend(own.ack);
             all.e2e.extend(own.e2e);
             all.framed += own.framed;
-            all.chosen.add(own.chosen);
         }
         let common = Arc::into_inner(common).context("a consumer is left")?;
         Ok(Drained {
@@ -230,7 +209,6 @@ impl Drain {
             seconds: common.last_us.into_inner() as f64 / 1e6,
             pops: all.pop.len() as u64,
             framed: all.framed,
-            chosen: all.chosen,
             pop: all.pop,
             ack: all.ack,
             e2e: all.e2e,
@@ -259,9 +237,6 @@ impl Consumer {
                     break;
                 }
                 continue;
-            }
-            if let Work::PerMessage(each) = common.work {
-                tokio::time::sleep(each * count).await;
             }
             if matches!(common.work, Work::AckAndPop) {
                 next = self.ack_and_pop(&common, count as usize).await?;
@@ -296,7 +271,6 @@ impl Consumer {
             200 => {
                 let popped = serde_json::from_slice::<Popped<'_>>(answer.body)
                     .with_context(|| answer.excerpt())?;
-                own.chosen.add(popped.autopilot.unwrap_or_default());
                 popped.messages
             }
             204 => Vec::new(),

@@ -24,8 +24,6 @@ pub(crate) struct Flood {
     pub(crate) batch: u32,
     /// Requests a second over all connections.
     pub(crate) rate: f64,
-    /// No producer waits for `Retry-After`.
-    pub(crate) ignores_retry_after: bool,
     pub(crate) time: Duration,
     pub(crate) pad: Arc<Pad>,
 }
@@ -132,9 +130,7 @@ impl Producer {
                     next += u64::from(batch);
                     body.clear();
                 }
-                Verdict::Refused(wait)
-                    if self.lane.is_multiple_of(2) && !self.flood.ignores_retry_after =>
-                {
+                Verdict::Refused(wait) if self.lane.is_multiple_of(2) => {
                     not_before = Instant::now() + wait;
                 }
                 Verdict::Refused(_) => {}

@@ -26,7 +26,6 @@ mod load;
 mod measure;
 mod node;
 mod options;
-mod plot;
 mod profile;
 mod redis;
 mod scenarios;
@@ -62,11 +61,6 @@ enum Task {
     Table {
         file: PathBuf,
     },
-    /// Plot the curves in FILE, which has the lines of an earlier run
-    Plots {
-        file: PathBuf,
-        dir: PathBuf,
-    },
     #[command(bin_name = "cargo xtask soak")]
     Soak(soak::Plan),
     #[command(bin_name = "cargo xtask profile")]
@@ -98,7 +92,6 @@ async fn run(Cli { task, options }: Cli) -> anyhow::Result<bool> {
         Some(Task::Budget(args)) => return budget::run(args).await,
         Some(Task::Profile(args)) => profile::run(args).await?,
         Some(Task::Table { file }) => print!("{}", table::of_file(&file)?),
-        Some(Task::Plots { file, dir }) => plot::draw_again(&file, &dir)?,
         Some(Task::Floor { port, file }) => floor::serve(port, &file).await?,
     }
     Ok(true)
@@ -112,9 +105,6 @@ async fn run_scenarios(options: &Options) -> anyhow::Result<bool> {
     for run in 1..=options.runs {
         for scenario in &options.scenarios {
             let lines = scenarios::run(scenario, options).await?;
-            if let Some(dir) = &options.plots {
-                plot::draw(scenario, &lines, dir)?;
-            }
             for (at, mut line) in lines.into_iter().enumerate() {
                 line.add("run", run);
                 line.add("line", at);

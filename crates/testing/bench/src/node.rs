@@ -1,12 +1,11 @@
 //! A server process on a fresh directory: the broker, or the floor in its place.
 
-use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use queen_testkit::http::metric;
 use queen_testkit::node::{self, Health, NodeOptions};
 pub(crate) use queen_testkit::scratch::Scratch;
@@ -14,9 +13,6 @@ use queen_testkit::wait::LIMIT;
 use rustix::process::Signal;
 
 use crate::http::{Client, Credentials};
-
-/// Mounts a tmpfs of the size `$0` and runs `$1`. A mount namespace needs no privileges and leaves no mount behind.
-const ON_VOLUME: &str = r#"mkdir -p "$QUEEN_RAFT_DIR" && mount -t tmpfs -o "size=$0" tmpfs "$QUEEN_RAFT_DIR" && exec "$1""#;
 
 /// A directory in `base`, which is kept if `QUEEN_BENCH_KEEP` is set.
 pub(crate) fn scratch(base: &Path) -> Result<Scratch> {
@@ -31,8 +27,6 @@ pub(crate) fn scratch(base: &Path) -> Result<Scratch> {
 pub(crate) enum Program<'a> {
     /// The broker with settings.
     Broker { binary: &'a Path, settings: &'a [(String, String)] },
-    /// The broker with its data directory on a tmpfs of `mib` MiB, which disappears with the process.
-    OnVolume { binary: &'a Path, settings: &'a [(String, String)], mib: u32 },
     /// This program's own floor.
     Floor,
     /// `redis-server`, with an fsync before every response.
@@ -42,9 +36,7 @@ pub(crate) enum Program<'a> {
 impl Program<'_> {
     pub(crate) fn binary(&self) -> &Path {
         match self {
-            Self::Broker { binary, .. }
-            | Self::OnVolume { binary, .. }
-            | Self::Redis { binary } => binary,
+            Self::Broker { binary, .. } | Self::Redis { binary } => binary,
             Self::Floor => Path::new("floor"),
         }
     }
@@ -95,20 +87,8 @@ impl Node {
     /// The same with the address and settings of a cluster member.
     pub(crate) fn launch_as(program: &Program<'_>, mut options: NodeOptions) -> Result<Self> {
         let (port, scratch) = (options.address.port(), options.log.with_file_name(""));
-        if let Program::OnVolume { mib, .. } = program {
-            let wrapper = [
-                "unshare",
-                "--map-root-user",
-                "--mount",
-                "sh",
-                "-c",
-                ON_VOLUME,
-                &format!("{mib}m"),
-            ];
-            options.wrapper = wrapper.map(Into::into).into();
-        }
         let mut command = match program {
-            Program::Broker { settings, .. } | Program::OnVolume { settings, .. } => {
+            Program::Broker { settings, .. } => {
                 options.settings.extend_from_slice(settings);
                 options.command()
             }
@@ -174,16 +154,6 @@ impl Node {
 
     pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
         self.process.signal(signal)
-    }
-
-    /// How full the volume of the data directory is, seen from the mount namespace of the process.
-    pub(crate) fn volume_used_pct(&self) -> Result<f64> {
-        let options = self.process.options();
-        let data = fs::canonicalize(&options.directory)?;
-        let volume = rustix::fs::statvfs(format!("/proc/{}/root{}", self.pid(), data.display()));
-        let volume =
-            volume.with_context(|| format!("cannot inspect the volume\n{}", options.log_tail()))?;
-        Ok(100.0 * (1.0 - volume.f_bavail as f64 / volume.f_blocks as f64))
     }
 
     /// Counters of the metrics page, by name; labelled series are left out.

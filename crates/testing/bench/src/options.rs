@@ -9,7 +9,6 @@ use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser
 
 use crate::link::Link;
 use crate::scenarios::compare::RATES;
-use crate::scenarios::network::ROWS;
 use crate::scenarios::peers::works::WORKS;
 
 /// All scenarios, in the order in which they run.
@@ -35,17 +34,11 @@ pub(crate) const SCENARIOS: &[&str] = &[
     "fanout-5g",
     "parked-10k",
     "overload",
-    "memory-limit",
-    "autopilot",
-    "checkpoint-1m",
     "restart-1m",
     "reads-1m",
     "cold-read",
-    "reclaim-load",
     "deep-backlog",
-    "aging-cluster",
     "kv-put",
-    "kv-incr-hot",
     "locks",
     "timers-1m",
     "ephemeral",
@@ -53,12 +46,7 @@ pub(crate) const SCENARIOS: &[&str] = &[
     "limits",
     "limits-1m",
     "filters",
-    "groups-idle",
     "groups-neighbor",
-    "push-p99",
-    "ladder",
-    "memory",
-    "starts",
 ];
 
 /// Scenarios that run with three nodes too, and those that need them.
@@ -71,7 +59,6 @@ const CLUSTERED: &[&str] = &[
     "txn-and-pop",
     "kv-put",
     "failover",
-    "network",
 ];
 
 /// The comparison with other servers. It needs Redis, so it runs only when it is named.
@@ -82,11 +69,8 @@ Scenarios:
   ack-and-pop, txn-and-pop  push-pop-ack and txn-3q with requests that also pop the next batch
   push-100-tls              push-100 with TLS and a token against plain HTTP, in alternating pairs
   kafka                     Kafka produce and fetch against HTTP push and fetch, and the cost of an idle consumer
-  groups-idle               memory of an idle Raft group
   groups-neighbor           a quiet tenant beside a busy one
-  push-p99                  p99 latency at 80% of the peak throughput, relative to that at 30%
-  ladder, memory, starts    curves, with a line for each point
-  failover, network         with --nodes 3: lost leaders, slow links and full volumes
+  failover                  with --nodes 3: the time without writes after the leader is lost
   peers                     this build against the released one, the floor and Redis, interleaved
 
 `cargo xtask bench java` compares the Kafka listener with Apache Kafka, and takes only --bin.";
@@ -114,9 +98,6 @@ pub(crate) struct Options {
     /// Time that a new connection between nodes takes [default: one round trip]
     #[arg(long, value_name = "MS", value_parser = number(0.0..=10_000.0))]
     pub(crate) connect_ms: Option<f64>,
-    /// Rows of the network scenario [default: all]
-    #[arg(long, value_name = "ROW", value_delimiter = ',', value_parser = PossibleValuesParser::new(ROWS.iter().copied()))]
-    pub(crate) rows: Vec<String>,
     /// Compare the throughput with that of this broker binary
     #[arg(long, value_name = "PATH")]
     pub(crate) baseline: Option<PathBuf>,
@@ -138,12 +119,9 @@ pub(crate) struct Options {
     /// Duration of one timed load
     #[arg(long = "seconds", value_name = "S", default_value = "4", value_parser = seconds(0.0))]
     pub(crate) time: Duration,
-    /// Partitions of checkpoint-1m, restart-1m and reads-1m [default: 1000000]
+    /// Partitions of restart-1m and reads-1m [default: 1000000]
     #[arg(long, value_name = "N")]
     pub(crate) partitions: Option<u32>,
-    /// Write plots of the curves to this directory
-    #[arg(long, value_name = "DIR")]
-    pub(crate) plots: Option<PathBuf>,
     /// The broker [default: next to this program]
     #[arg(long = "bin", value_name = "PATH", default_value_os_t = beside("queen"), hide_default_value = true)]
     pub(crate) binary: PathBuf,
@@ -168,7 +146,7 @@ impl Options {
         self.rtt_ms.or(self.bandwidth_mbit).or(self.connect_ms).map(|_| link)
     }
 
-    /// Checks the options against each other, and fills in the scenarios and rows.
+    /// Checks the options against each other, and fills in the scenarios.
     pub(crate) fn resolve(mut self) -> anyhow::Result<Self> {
         ensure!(
             self.has_three || self.link().is_none(),
@@ -179,7 +157,6 @@ impl Options {
             return Ok(self);
         }
         ensure!(self.works.is_empty(), "--works needs the scenario peers");
-        self.select_rows();
         self.select_compared()?;
         let allowed = if self.has_three { CLUSTERED } else { SCENARIOS };
         if self.scenarios.is_empty() {
@@ -189,15 +166,6 @@ impl Options {
             bail!("{other} does not run with {} nodes", if self.has_three { 3 } else { 1 });
         }
         Ok(self)
-    }
-
-    /// `--rows` implies the `network` scenario.
-    fn select_rows(&mut self) {
-        if self.rows.is_empty() {
-            self.rows = ROWS.iter().map(ToString::to_string).collect();
-        } else if !self.scenarios.iter().any(|name| name == "network") {
-            self.scenarios.push("network".to_owned());
-        }
     }
 
     /// Restricts a run with `--baseline` to the scenarios that measure a throughput.
@@ -250,11 +218,11 @@ mod tests {
     }
 
     #[test]
-    fn link_and_row_options_are_read() {
-        let options = parse("--nodes 3 --rtt-ms 20 --bandwidth-mbit 100 --rows kill").unwrap();
-        let link = Link { mbit_s: Some(100.0), ..Link::with_round_trip_ms(20) };
+    fn link_options_are_read() {
+        let options = parse("--nodes 3 --rtt-ms 20 --bandwidth-mbit 100").unwrap();
+        let link =
+            Link { mbit_s: Some(100.0), round_trip: Duration::from_millis(20), connect: None };
         assert_eq!(options.link(), Some(link));
-        assert_eq!([options.scenarios, options.rows], [["network"], ["kill"]]);
     }
 
     #[test]
@@ -263,7 +231,6 @@ mod tests {
             ("--rtt-ms 20", "need --nodes 3"),
             ("--nodes 3 --rtt-ms NaN", "'NaN' for '--rtt-ms"),
             ("--nodes 3 --bandwidth-mbit 0", "'0' for '--bandwidth-mbit"),
-            ("--nodes 3 --rows kil", "'kil' for '--rows"),
             ("--baseline old restart", "cannot compare restart"),
         ] {
             let error = parse(args).err().unwrap().to_string();

@@ -1,15 +1,12 @@
 //! The scenarios: a server on a fresh directory, a load, a line.
 
-mod aging;
-mod autopilot;
+mod backlog;
 mod backoff;
 mod binary;
-mod checkpoint;
 mod client;
 mod cold;
 pub(crate) mod compare;
 mod consume;
-mod curves;
 mod ephemeral;
 mod failover;
 mod fanout;
@@ -18,17 +15,14 @@ mod groups;
 mod kafka;
 pub(crate) mod lanes;
 mod limits;
-pub(crate) mod network;
 mod overload;
 mod parked;
 pub(crate) mod peers;
 mod push;
 mod queues;
 mod reads;
-mod reclaim;
 mod restart;
 mod state;
-mod tail;
 mod tls;
 pub(crate) mod transactions;
 
@@ -68,10 +62,8 @@ pub(crate) async fn run(scenario: &str, options: &Options) -> Result<Vec<Line>> 
         }
         line
     };
-    match scenario {
-        "failover" => return Ok(vec![with_link(failover::failover(&bed).await?)]),
-        "network" => return Ok(network::network(&bed).await),
-        _ => {}
+    if scenario == "failover" {
+        return Ok(vec![with_link(failover::failover(&bed).await?)]);
     }
     let mut lines = on(&bed, scenario).await?;
     if options.has_three {
@@ -101,13 +93,8 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> Result<Vec<Line>> {
         "filters" => filters::filters(bed, bed.partitions(1_000_000)).await?,
         "limits" => return limits::limits(bed).await,
         "limits-1m" => limits::many_keys(bed, bed.partitions(1_000_000)).await?,
-        "push-p99" => tail::p99(bed).await?,
         "paced" => consume::paced(bed).await?,
-        "groups-idle" => return groups::idle(bed).await,
         "groups-neighbor" => return groups::neighbor(bed).await,
-        "ladder" => return curves::ladder(bed).await,
-        "memory" => return curves::memory(bed).await,
-        "starts" => return curves::starts(bed).await,
         "lanes" if options.is_full => {
             let small = lanes::lanes(bed, 100_000).await?;
             return Ok(vec![small, lanes::lanes(bed, 1_000_000).await?]);
@@ -132,10 +119,7 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> Result<Vec<Line>> {
         "ephemeral" => ephemeral::turns(bed).await?,
         "fanout-5g" => fanout::five_groups(bed).await?,
         "parked-10k" => parked::parked(bed).await?,
-        "memory-limit" => overload::memory_limit(bed).await?,
         "overload" => overload::overload(bed).await?,
-        "autopilot" => autopilot::autopilot(bed, bed.sized(100_000, 500_000)).await?,
-        "checkpoint-1m" => checkpoint::checkpoint(bed, bed.partitions(1_000_000)).await?,
         "reads-1m" => reads::reads(bed, bed.partitions(1_000_000)).await?,
         "restart-1m" => cold::restart(bed, bed.partitions(1_000_000)).await?,
         "cold-read" => cold::read(bed, bed.sized(500_000, 4_000_000)).await?,
@@ -147,12 +131,9 @@ async fn on(bed: &Bed<'_>, scenario: &str) -> Result<Vec<Line>> {
             }
             line
         }
-        "kv-incr-hot" => state::incr(bed).await?,
         "locks" => state::locks(bed).await?,
         "timers-1m" => state::timers(bed, bed.sized(100_000, 1_000_000)).await?,
-        "deep-backlog" => aging::backlog(bed).await?,
-        "aging-cluster" => aging::cluster(bed).await?,
-        "reclaim-load" => reclaim::reclaim(bed).await?,
+        "deep-backlog" => backlog::backlog(bed).await?,
         other => bail!("no scenario {other}"),
     };
     Ok(vec![line])

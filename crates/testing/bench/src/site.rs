@@ -79,7 +79,7 @@ impl Site {
     }
 
     /// Waits until all serve and have the same entries; who leads.
-    pub(crate) async fn equal(&mut self) -> Result<usize> {
+    async fn equal(&mut self) -> Result<usize> {
         let until = Instant::now() + LIMIT;
         loop {
             let mut healths = Vec::new();
@@ -108,34 +108,6 @@ impl Site {
 
     pub(crate) fn nodes(&self) -> &[Node] {
         &self.nodes
-    }
-
-    /// The highest term of any member.
-    pub(crate) async fn term(&self) -> Result<u64> {
-        let mut term = 0;
-        for node in &self.nodes {
-            term = term.max(node.health().await?.term);
-        }
-        Ok(term)
-    }
-
-    /// Waits until one of the members serves as the leader.
-    pub(crate) async fn wait_for_leader(&self) -> Result<()> {
-        let until = Instant::now() + LIMIT;
-        while Instant::now() < until {
-            for node in &self.nodes {
-                if node.health().await?.leads() {
-                    return Ok(());
-                }
-            }
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
-        bail!("no leader after {LIMIT:?}")
-    }
-
-    /// Bytes that the proxies have carried to all members.
-    pub(crate) fn proxied_bytes(&self) -> u64 {
-        self.proxies.iter().map(Proxy::inbound_bytes).sum()
     }
 
     /// Bytes that the other members have sent to one member.

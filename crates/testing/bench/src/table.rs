@@ -83,35 +83,11 @@ const SHOWN: &[Shown] = &[
         &["offered_share", "goodput_share", "recovered_share", "flood_rss_max_mib"],
         &[],
     ),
-    shown("memory-limit", &["offered_share", "anon_max_mib"], &[]),
-    shown(
-        "autopilot",
-        &["autopilot_over_defaults", "autopilot_over_fixed", "work_autopilot_over_fixed"],
-        &[],
-    ),
-    shown(
-        "checkpoint-1m",
-        &[
-            "create_changed_s",
-            "spread_changed_s",
-            "spread_device_bytes_per_changed_row",
-            "spread_push_between_p99_ms",
-            "spread_push_during_p99_ms",
-        ],
-        &[],
-    ),
     shown("restart-1m", &["first_push_s", "over_floor"], &[]),
     shown("reads-1m", &["read_p50_ms", "read_p99_ms", "cpu_over_alone"], &[]),
     shown("cold-read", &["msg_s", "read_bytes_per_msg", "server_cpu_us_per_msg"], &[""]),
-    shown(
-        "reclaim-load",
-        &["with_push_msg_s", "without_push_msg_s", "with_push_p99_ms", "without_push_p99_ms"],
-        &["with_"],
-    ),
     shown("deep-backlog", &["deep_msg_s", "deep_over_shallow", "files_over_deep"], &[]),
-    shown("aging-cluster", &["cpu_growth", "memory_growth", "disk_growth"], &[]),
     shown("kv-put", CALLS, &[""]),
-    shown("kv-incr-hot", CALLS, &[""]),
     shown("locks", CALLS, &[""]),
     shown("timers-1m", &["set_s", "all_pushed_after_s", "spread_late_max_s"], &[]),
     shown("ephemeral", &["msg_s", "push_p50_ms", "pop_p50_ms"], &[]),
@@ -119,33 +95,16 @@ const SHOWN: &[Shown] = &[
     shown("limits", &["over_without"], &[]),
     shown("limits-1m", &["many_pop_p50_ms", "many_change_p50_ms"], &[]),
     shown("filters", &["over_client", "new_group_over_client"], &[]),
-    shown("groups-idle", &["idle_group_rss_mib"], &[]),
     shown(
         "groups-neighbor",
         &["alone_p99_ms", "beside_p50_ms", "beside_p99_ms", "busy_msg_s"],
         &[],
     ),
-    shown(
-        "push-p99",
-        &["quiet_p99_ms", "busy_p99_ms", "busy_over_quiet", "floor_busy_over_quiet"],
-        &[],
-    ),
-    shown("ladder", &["offered_msg_s", "push_p50_ms", "push_p99_ms", "p99_over_quiet"], &[]),
-    shown("memory", &["push_msg_s", "anon_mib"], &[]),
-    shown("starts", &["first_push_s"], &[]),
 ];
 
 /// Fields that tell the lines of one scenario apart.
-const APART: [&str; 8] = [
-    "batch",
-    "workers",
-    "partitions",
-    "messages",
-    "share_of_ceiling",
-    "rows",
-    "groups",
-    "new_queues",
-];
+const APART: [&str; 7] =
+    ["batch", "workers", "partitions", "messages", "rows", "groups", "new_queues"];
 
 /// The table of what one or more runs printed.
 ///
@@ -197,7 +156,7 @@ fn of_lines(lines: &[Line]) -> anyhow::Result<String> {
             for field in *fields {
                 let values = sorted(runs, field);
                 let (Some(least), Some(most)) = (values.first(), values.last()) else {
-                    // A curve's first points may lack what later ones are compared with.
+                    // Only some lines of a scenario may have the figure.
                     if places.values().any(|runs| !sorted(runs, field).is_empty()) {
                         continue;
                     }
@@ -335,14 +294,12 @@ mod tests {
                 "| | limit | the processors: 1.5 of 2 broker, 0.4 driver | |",
             ]
         );
-        let point = |place: f64, ratio: &[(&str, f64)]| {
-            let figures = [("line", place), ("offered_msg_s", 1.0)];
-            let latencies = [("push_p50_ms", 1.0), ("push_p99_ms", 2.0)];
-            line("ladder", &[&figures, &latencies, ratio].concat())
+        let kafka_line = |place: f64, idle: &[(&str, f64)]| {
+            line("kafka", &[&[("line", place), ("over_baseline", 1.0)], idle].concat())
         };
-        let curve = [point(0.0, &[]), point(1.0, &[("p99_over_quiet", 4.0)])];
-        assert_eq!(of_lines(&curve).unwrap().matches("p99_over_quiet").count(), 1);
-        assert!(of_lines(&curve[..1]).is_err(), "a figure that no point has");
+        let kafka = [kafka_line(0.0, &[]), kafka_line(1.0, &[("idle_cpu_percent", 4.0)])];
+        assert_eq!(of_lines(&kafka).unwrap().matches("idle_cpu_percent").count(), 1);
+        assert!(of_lines(&kafka[..1]).is_err(), "a figure that no line has");
         assert!(of_lines(&[line("push-1", &[])]).unwrap_err().to_string().contains("push_msg_s"));
     }
 

@@ -62,11 +62,6 @@ pub(crate) fn sleeps(pid: u32) -> u64 {
     status.map(|text| field(&text, "voluntary_ctxt_switches")).sum()
 }
 
-/// Bytes that one thread of a process sent to the block layer; the system keeps 15 letters of a thread's name.
-pub(crate) fn thread_write_bytes(pid: u32, name: &str) -> u64 {
-    field(&read_of_thread(pid, name, "io"), "write_bytes")
-}
-
 /// CPU time of one thread of a process; 0 if it has none of that name.
 pub(crate) fn thread_cpu_s(pid: u32, name: &str) -> f64 {
     let text = read_of_thread(pid, name, "schedstat");
@@ -106,11 +101,6 @@ pub(crate) fn memory(pid: u32) -> Memory {
 pub(crate) fn memory_now(pid: u32) -> Memory {
     let text = read(&format!("/proc/{pid}/status"));
     Memory { rss_bytes: field(&text, "VmRSS") << 10, anon_bytes: field(&text, "RssAnon") << 10 }
-}
-
-/// The highest resident memory that a process has had, including mapped files.
-pub(crate) fn peak_rss_bytes(pid: u32) -> u64 {
-    field(&read(&format!("/proc/{pid}/status")), "VmHWM") << 10
 }
 
 /// Open files and threads of a process.

@@ -12,7 +12,7 @@ use std::io::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 pub(crate) use self::framed::{Framed, MAGIC as FRAMED_MAGIC};
-pub(crate) use self::pop::{Autopilot, Data, Message, Popped, ack_body, acks, with_next};
+pub(crate) use self::pop::{Data, Message, Popped, ack_body, acks, with_next};
 pub(crate) use self::push::{Form, Pusher};
 
 /// Length of a payload.

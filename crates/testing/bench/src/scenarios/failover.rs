@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use queen_testkit::proxy::Proxy;
-use rustix::process::Signal;
 
 use crate::drain::{Ask, Drain, Goal};
 use crate::http::Client;
@@ -35,7 +34,7 @@ pub(super) async fn failover(bed: &Bed<'_>) -> anyhow::Result<Line> {
     for (name, fault) in [("kill", Fault::Kill), ("term", Fault::Terminate)] {
         let mut took = Vec::new();
         for _ in 0..ROUNDS {
-            took.push(round(bed, fault, &mut line).await?.write_us);
+            took.push(round(bed, fault, &mut line).await?);
         }
         took.sort_unstable();
         line.number(&format!("{name}_p50_ms"), f64::from(took[took.len() / 2]) / 1e3);
@@ -46,27 +45,16 @@ pub(super) async fn failover(bed: &Bed<'_>) -> anyhow::Result<Line> {
 
 /// How the leader is lost.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fault {
+enum Fault {
     /// SIGKILL. Its proxy closes too, so that connections are refused.
     Kill,
-    /// SIGKILL. Its proxy still accepts connections and then closes them, like a load balancer.
-    KillBehindProxy,
     /// SIGTERM.
     Terminate,
-    /// SIGSTOP: connections stay open and nothing responds.
-    Freeze,
-}
-
-/// The effect of one lost leader.
-pub(super) struct Outage {
-    /// The longest wait for a confirmed push.
-    pub(super) write_us: u32,
-    /// From the signal until another node serves as the leader.
-    pub(super) leader_us: u32,
 }
 
 /// Starts a cluster, loses its leader under load, and checks every confirmed message.
-pub(super) async fn round(bed: &Bed<'_>, fault: Fault, line: &mut Line) -> anyhow::Result<Outage> {
+/// Returns the longest wait for a confirmed push, in microseconds.
+async fn round(bed: &Bed<'_>, fault: Fault, line: &mut Line) -> anyhow::Result<u32> {
     let scratch = bed.scratch()?;
     let mut site = Site::three(&bed.broker(), scratch.path(), Through::Follower, bed.link).await?;
     site.configure("work").await?;
@@ -84,38 +72,30 @@ pub(super) async fn round(bed: &Bed<'_>, fault: Fault, line: &mut Line) -> anyho
             told.store(true, Ordering::SeqCst);
             ended
         });
-        let elected = async { site.wait_for_leader().await.map(|()| micros(sent.elapsed())) };
-        (tokio::try_join!(longest_gap(bed, site.port, sent, &is_ended), elected), ended)
+        (longest_gap(bed, site.port, sent, &is_ended).await, ended)
     };
-    let (pushed, (times, ended)) = tokio::join!(pushing, ending);
+    let (pushed, (gap_us, ended)) = tokio::join!(pushing, ending);
     ended.await??;
-    let (pushed, (write_us, leader_us)) = (pushed?, times?);
+    let pushed = pushed?;
+    let gap_us = gap_us?;
     ensure!(pushed.messages > 0, "nothing was pushed before the leader went");
     let drain = Drain::new(&load.queue, CONNECTIONS, load.lanes, Ask::fixed(100, 10), LIMIT);
     let drained = drain.run(site.port, Goal::of(pushed.confirmed.iter().sum())).await?;
     line.verdict(drained.check.verdict(&pushed.confirmed));
     ensure!(!line.is_wrong, "what was confirmed is missing, doubled or out of order");
     site.stop()?;
-    Ok(Outage { write_us, leader_us })
+    Ok(gap_us)
 }
 
-/// Applies the fault. Returns the process and the proxy if they must stay until the round is over.
-fn end(
-    mut leader: Node,
-    proxy: Option<Proxy>,
-    fault: Fault,
-) -> anyhow::Result<Option<(Node, Option<Proxy>)>> {
+fn end(mut leader: Node, proxy: Option<Proxy>, fault: Fault) -> anyhow::Result<()> {
     match fault {
         Fault::Kill => {
             drop(proxy);
             leader.kill();
-            return Ok(None);
+            Ok(())
         }
-        Fault::Terminate => return leader.stop().map(|()| None),
-        Fault::KillBehindProxy => leader.kill(),
-        Fault::Freeze => leader.signal(Signal::STOP)?,
+        Fault::Terminate => leader.stop(),
     }
-    Ok(Some((leader, proxy)))
 }
 
 /// Sends one push after the other, also for a while after the leader has ended; the longest wait for a confirmed one.

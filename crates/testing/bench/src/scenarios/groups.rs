@@ -1,4 +1,4 @@
-//! `groups-idle` and `groups-neighbor`: what a Raft group costs, and how well it isolates tenants.
+//! `groups-neighbor`: how well a Raft group isolates tenants.
 
 use std::time::{Duration, Instant};
 
@@ -6,46 +6,15 @@ use anyhow::ensure;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::{Bed, REST};
+use super::Bed;
 use crate::http::Client;
 use crate::measure::Line;
-use crate::usage;
 
-const IDLE_GROUPS: u32 = 64;
-const IDLE_MIB_MAX: f64 = 10.0;
 const QUIET: &str = "aaaaaaaa-0000-4000-8000-000000000000";
 const BUSY: &str = "bbbbbbbb-0000-4000-8000-000000000000";
 const BUSY_CONNECTIONS: usize = 32;
 const BUSY_BATCH: u64 = 1000;
 const QUIET_PAUSE: Duration = Duration::from_millis(5);
-
-/// Resident memory with 1 group and with 64, for each replicator.
-pub(super) async fn idle(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {
-    let mut lines = Vec::new();
-    for replicator in ["local", "openraft"] {
-        let mut resident = Vec::new();
-        for groups in [1, IDLE_GROUPS] {
-            let (scratch, groups) = (bed.scratch()?, groups.to_string());
-            let own = [
-                ("QUEEN_RAFT_GROUPS", &*groups),
-                ("QUEEN_RAFT_REPLICATOR", replicator),
-                ("QUEEN_RAFT_NODE_ID", "1"),
-            ];
-            let node = bed.start_with(&own, &scratch).await?;
-            tokio::time::sleep(REST.max(bed.options.time)).await;
-            resident.push(usage::memory(node.pid()).rss_bytes as f64 / f64::from(1 << 20));
-            node.stop()?;
-        }
-        let per_group = (resident[1] - resident[0]) / f64::from(IDLE_GROUPS - 1);
-        let mut line = Line::default();
-        line.case(replicator, &format!("{per_group:.1} MiB per idle group"));
-        line.number("one_group_rss_mib", resident[0]);
-        line.number("idle_group_rss_mib", per_group);
-        line.require("at most 10 MiB per idle group", per_group <= IDLE_MIB_MAX);
-        lines.push(line);
-    }
-    Ok(lines)
-}
 
 /// The push latency of a quiet tenant or queue, alone and beside a tenant that saturates its group.
 pub(super) async fn neighbor(bed: &Bed<'_>) -> anyhow::Result<Vec<Line>> {

@@ -68,47 +68,6 @@ pub(super) async fn overload(bed: &Bed<'_>) -> anyhow::Result<Line> {
     Ok(line)
 }
 
-/// The same flood against a node that is limited to 256 MiB. The node is then killed and restarted, and every confirmed message
-/// must be delivered. Only anonymous memory counts against the limit, because the kernel can reclaim mapped files.
-pub(super) async fn memory_limit(bed: &Bed<'_>) -> anyhow::Result<Line> {
-    const LIMIT_BYTES: u64 = 256 << 20;
-    usage::raise_open_files(u64::from(*CONNECTIONS.end()) + OTHER_FILES)?;
-    let settings = bed.settings(&[
-        ("QUEEN_MEMORY_LIMIT_BYTES", &LIMIT_BYTES.to_string()),
-        // A longer hold would slow the producers down.
-        ("QUEEN_RAFT_ADMIT_HOLD_MS", "20"),
-    ]);
-    let program = Program::Broker { binary: &bed.options.binary, settings: &settings };
-    let scratch = bed.scratch()?;
-    let mut node = Node::start(&program, scratch.path()).await?;
-    let before = peak(bed, &node, "before").await?;
-    let peak_req_s = before.value("push_req_s");
-    // The node keeps 1,024 connections open at this limit. So few reach the rate only if none of them backs off.
-    let flood =
-        Flood { connections: 1000, ignores_retry_after: true, ..flood_of(bed, 2.0 * peak_req_s) };
-    node.configure(&flood.queue).await?;
-    let (done, consumed, memory) =
-        beside(&node, &flood.queue, flood.connections, flood.run(node.port)).await?;
-
-    let mut line = Line::default();
-    line.add("connections", flood.connections);
-    line.add("confirmed", done.confirmed.iter().sum::<u64>());
-    line.add("responses_429", done.refused);
-    line.add("responses_503", done.unknown);
-    line.number("offered_share", done.requests as f64 / flood.time.as_secs_f64() / peak_req_s);
-    line.number("rss_high_water_mib", mib(usage::peak_rss_bytes(node.pid())));
-    report_beside(&mut line, &consumed, memory);
-    line.adopt("peak_", before);
-    node.check_running()?;
-    node.kill();
-    let node = Node::start(&program, scratch.path()).await?;
-    verify(&node, &flood.queue, &done.confirmed, consumed, &mut line).await?;
-    let is_met = memory.anon_bytes < LIMIT_BYTES && line.value("offered_share") >= FACTOR;
-    line.require("anonymous memory below 256 MiB at three times the peak rate", is_met);
-    node.stop()?;
-    Ok(line)
-}
-
 fn flood_of(bed: &Bed<'_>, peak_req_s: f64) -> Flood {
     let offered = peak_req_s * FACTOR;
     // A refused request holds its connection for the hold, and half of them for the second after it.
@@ -120,7 +79,6 @@ fn flood_of(bed: &Bed<'_>, peak_req_s: f64) -> Flood {
         connections: (connections.ceil() as u32).clamp(*CONNECTIONS.start(), *CONNECTIONS.end()),
         batch: BATCH,
         rate: offered,
-        ignores_retry_after: false,
         time: if bed.options.is_full { FLOOD_TIME_FULL } else { FLOOD_TIME },
         pad: bed.pad.clone(),
     }

@@ -107,16 +107,6 @@ fn one_put(out: &mut Vec<u8>, key: &str) {
     out.extend_from_slice(text.as_bytes());
 }
 
-/// Every worker adds to the same key.
-pub(super) async fn incr(bed: &Bed<'_>) -> Result<Line> {
-    let ask: Body = |out, _, _| {
-        out.extend_from_slice(
-            b"[{\"op\":\"incr\",\"ns\":\"bench\",\"key\":\"hot\",\"delta\":1,\"forever\":true}]",
-        );
-    };
-    timed(bed, "/api/v1/kv", (ask, b"\"applied\":true")).await
-}
-
 /// Every worker acquires a lock of its own and, with the next call, renews it as its owner.
 pub(super) async fn locks(bed: &Bed<'_>) -> Result<Line> {
     let ask: Body = |out, worker, number| {

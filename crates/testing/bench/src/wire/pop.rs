@@ -13,8 +13,6 @@ use crate::http::Answer;
 pub(crate) struct Popped<'a> {
     #[serde(borrow)]
     pub(crate) messages: Vec<Message<'a>>,
-    #[serde(default)]
-    pub(crate) autopilot: Option<Autopilot>,
 }
 
 /// Splits the response of an ack or transaction that also pops into its result and the next messages.
@@ -29,20 +27,6 @@ pub(crate) fn with_next<'a>(answer: &Answer<'a>) -> anyhow::Result<(&'a [u8], Ve
     let Combined { result, next } =
         serde_json::from_slice(answer.body).with_context(|| answer.excerpt())?;
     Ok((result.get().as_bytes(), next.unwrap_or_default().messages))
-}
-
-/// What the broker chose for a pop.
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-pub(crate) struct Autopilot {
-    pub(crate) partitions: u32,
-    pub(crate) batch: u32,
-}
-
-impl Autopilot {
-    pub(crate) fn add(&mut self, other: Self) {
-        self.partitions += other.partitions;
-        self.batch += other.batch;
-    }
 }
 
 /// A delivered message.
@@ -102,9 +86,8 @@ mod tests {
     fn an_acknowledgment_names_what_was_popped() {
         let text =
             br#"{"success":true,"messages":[{"transactionId":"t","partitionId":"4","leaseId":"L",
-            "data":{"l":1,"s":2,"t":3,"p":"x"}}],"autopilot":{"partitions":3,"batch":100}}"#;
+            "data":{"l":1,"s":2,"t":3,"p":"x"}}]}"#;
         let popped: Popped<'_> = serde_json::from_slice(text).unwrap();
-        assert_eq!(popped.autopilot.unwrap().batch, 100);
         let mut out = Vec::new();
         ack_body(&mut out, &popped.messages, Some("g"));
         let body: serde_json::Value = serde_json::from_slice(&out).unwrap();
