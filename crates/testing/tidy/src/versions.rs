@@ -8,12 +8,16 @@ use super::Finding;
 use super::files::SourceFile;
 
 /// The end of a file's name, and the text before a version in such a file. The first is the workspace's own.
-const PLACES: [(&str, &str); 8] = [
+const PLACES: [(&str, &str); 12] = [
     ("Cargo.toml", "[workspace.package]\nversion = \""),
     ("", "name = \"queen-operator\"\nversion = \""),
     ("operator/Cargo.lock", "name = \"queen-rollout\"\nversion = \""),
     ("deploy/operator/example.yaml", "  version: "),
     ("deploy/operator/production.yaml", "  version: "),
+    ("clients/python/pyproject.toml", "name = \"queen-client\"\nversion = \""),
+    (".json", "\"name\": \"queen-client\",\n  \"version\": \""),
+    ("package-lock.json", "\"name\": \"queen-client\",\n      \"version\": \""),
+    (".md", "queen-client-"),
     ("", "queen:"),
     ("", "queen-operator:"),
     ("", "\"engine\": \"raft\", \"version\": \""),
@@ -86,6 +90,8 @@ mod tests {
         let lock = files.iter().find(|file| file.name == "operator/Cargo.lock").unwrap();
         // Dependencies that happen to have the same version keep it.
         assert_eq!(lock.text.matches("98.7.6").count(), 2);
+        let libraries = files.iter().filter(|file| file.name.starts_with("clients/"));
+        assert_eq!(libraries.map(|file| file.text.matches("98.7.6").count()).sum::<usize>(), 5);
         let text = "http://queen:6632\nimage: queen:0.1.0\n".to_owned();
         files.push(SourceFile { name: "deploy/new.yaml".to_owned(), text });
         let findings = check(&files).unwrap();
