@@ -1,28 +1,31 @@
-//! `cargo xtask dist`: what is published, made the same by everybody: an archive, its checksum, and a list of what is in the program.
-//! `cargo xtask release`: a version with its name in the changelog, a commit and a tag.
+//! `cargo xtask dist`: the files of a release. The same binary and commit give the same files.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod libraries;
+mod release;
+mod sbom;
+pub(crate) mod wheels;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
-use serde_json::{Value, json};
+use anyhow::{Context, ensure};
 
 use crate::cross::{GLIBC, Linux};
-use crate::json::{items, text};
 use crate::{pgo, readme, shell};
-use queen_tidy::{files, versions};
+pub(crate) use release::{ReleaseArgs, release};
 
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 const LIMIT: Duration = Duration::from_mins(5);
 /// Files and directories beside the program.
-const BESIDE: [&str; 13] = [
+const BESIDE: [&str; 14] = [
     "LICENSE",
     "README.md",
     "CHANGELOG.md",
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
+    "SECURITY.md",
     "docs",
     "examples",
     "clients",
@@ -35,10 +38,8 @@ const BESIDE: [&str; 13] = [
 ];
 const SHELLS: [(&str, &str); 3] =
     [("bash", "queen.bash"), ("zsh", "_queen"), ("fish", "queen.fish")];
-/// The heading of what no version has yet.
-const UNRELEASED: &str = "## Unreleased";
 
-/// Build the release archive with the shipped binary, manual pages, completions, docs, checksum and SBOM
+/// Build the release archive and the Python wheels, with checksums and an SBOM
 #[derive(clap::Args, Default)]
 pub(crate) struct Args {
     /// Use this profile instead of recording one from the benchmarks
@@ -50,21 +51,35 @@ pub(crate) struct Args {
     /// Build for this system and glibc 2.28, without profile-guided optimization, and check the archive under emulation
     #[arg(long, value_name = "TRIPLE", conflicts_with = "profile_data")]
     target: Option<Linux>,
+    /// Pack this binary, under its own version, instead of building one
+    #[arg(long, value_name = "PATH", value_parser = shell::existing_path)]
+    #[arg(conflicts_with_all = ["profile_data", "no_pgo"])]
+    binary: Option<PathBuf>,
+    /// Pack only the Python, TypeScript and Rust libraries
+    #[arg(long, exclusive = true)]
+    libraries: bool,
 }
 
 /// The command.
 pub(crate) fn dist(args: Args) -> anyhow::Result<()> {
-    for file in make(args)? {
+    let out = shell::target()?.join("packages");
+    fs::create_dir_all(&out)?;
+    let files = if args.libraries { libraries::pack(&out)? } else { pack_broker(args, &out)? };
+    for file in files {
         println!("{} {}", fs::metadata(&file)?.len(), file.display());
     }
     Ok(())
 }
 
-/// Makes all files; where they are.
-fn make(args: Args) -> anyhow::Result<Vec<PathBuf>> {
-    let (version, target) = (version()?, args.target);
+/// Writes the files of one platform into `out`, checks them, and returns them.
+fn pack_broker(args: Args, out: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    // Before the long build, so that a missing Python is reported at once.
+    let library_wheel = wheels::pack_library(out)?;
+    let target = args.target;
     let triple = target.map_or_else(|| pgo::rustc_field("host"), |target| Ok(target.triple()))?;
-    let (program, profile) = if let Some(target) = target {
+    let (program, profile) = if let Some(binary) = args.binary {
+        (binary, None)
+    } else if let Some(target) = target {
         (target.build()?, None)
     } else if args.no_pgo {
         (pgo::build_package("queen", "dist")?, None)
@@ -72,37 +87,31 @@ fn make(args: Args) -> anyhow::Result<Vec<PathBuf>> {
         let built = pgo::build(args.profile_data)?;
         (built.binary, Some(fs::read(built.profile)?))
     };
-    let name = format!("queen-{version}-{triple}");
-    let out = shell::target()?.join("packages");
-    let stage = out.join(&name);
-    drop(fs::remove_dir_all(&stage));
-    fs::create_dir_all(stage.join("completions"))?;
-    fs::copy(&program, stage.join("queen"))?;
-    // Only tracked files: running the examples leaves others behind.
-    let tracked = git(&[&["ls-files", "-z", "--"], &BESIDE[..]].concat())?;
-    let mut copy = Command::new("cp");
-    copy.current_dir(shell::root()).arg("--parents").args(tracked.split_terminator('\0'));
-    shell::must(copy.arg(&stage), LIMIT)?;
     let scratch = shell::Scratch::new("dist")?;
-    let program = runnable(program, target, scratch.path())?;
-    for (shell, file) in SHELLS {
-        let text = shell::must(Command::new(&program).args(["completions", shell]), LIMIT)?;
-        fs::write(stage.join("completions").join(file), text)?;
-    }
-    shell::must(Command::new(&program).arg("man").arg(stage.join("man")), LIMIT)?;
-    let bill = out.join(format!("{name}.cdx.json"));
-    fs::write(&bill, format!("{:#}\n", bill_of_materials(&version, &triple)?))?;
+    let launcher = runnable(program.clone(), target, scratch.path())?;
+    let version = version_of(&launcher)?;
+    let name = format!("queen-{version}-{triple}");
+
+    let stage = scratch.path().join(&name);
+    write_documents(&stage, &launcher)?;
+    fs::copy(&program, stage.join("queen"))?;
     let archive = out.join(format!("{name}.tar.gz"));
-    pack(&out, &name, &archive)?;
-    check(&archive, (&name, &version), target)
-        .with_context(|| format!("{} is broken", archive.display()))?;
-    let mut sum = Command::new("sha256sum");
-    sum.current_dir(&out).arg(format!("{name}.tar.gz")).arg(format!("{name}.cdx.json"));
-    let sums = out.join(format!("{name}.sha256"));
-    fs::write(&sums, shell::must(&mut sum, LIMIT)?)?;
+    pack(scratch.path(), &name, &archive)?;
+    check(&archive, &name, target).with_context(|| format!("{} is broken", archive.display()))?;
+
+    let wheel = wheels::pack_broker(&program, &version, out)?;
+    if target.is_none_or(Linux::is_native) {
+        wheels::check(&wheel, &library_wheel).context("the wheels are broken")?;
+        println!("the README's Python example and the pytest fixture work from the two wheels");
+    }
+
+    let bill = out.join(format!("{name}.cdx.json"));
+    fs::write(&bill, format!("{:#}\n", sbom::bill_of_materials(&version, &triple)?))?;
+    let mut made = vec![archive, wheel, bill];
+    made.push(write_checksums(out, &name, &made)?);
+    made.push(library_wheel);
     // Two training runs give different profiles, so only this file lets others build the same binary.
     let kept = out.join(format!("{name}.profdata"));
-    let mut made = vec![archive, bill, sums];
     if let Some(profile) = profile {
         fs::write(&kept, profile)?;
         made.push(kept);
@@ -110,6 +119,30 @@ fn make(args: Args) -> anyhow::Result<Vec<PathBuf>> {
         fs::remove_file(kept)?;
     }
     Ok(made)
+}
+
+/// Writes all of an archive's files except the program.
+fn write_documents(stage: &Path, program: &Path) -> anyhow::Result<()> {
+    fs::create_dir_all(stage.join("completions"))?;
+    // Only tracked files: running the examples leaves others behind.
+    let tracked = git(&[&["ls-files", "-z", "--"], &BESIDE[..]].concat())?;
+    let mut copy = Command::new("cp");
+    copy.current_dir(shell::root()).arg("--parents").args(tracked.split_terminator('\0'));
+    shell::must(copy.arg(stage), LIMIT)?;
+    for (shell, file) in SHELLS {
+        let text = shell::must(Command::new(program).args(["completions", shell]), LIMIT)?;
+        fs::write(stage.join("completions").join(file), text)?;
+    }
+    shell::must(Command::new(program).arg("man").arg(stage.join("man")), LIMIT).map(drop)
+}
+
+/// Writes `<name>.sha256` for `files`, which are in `out`, and returns its path.
+fn write_checksums(out: &Path, name: &str, files: &[PathBuf]) -> anyhow::Result<PathBuf> {
+    let mut sum = Command::new("sha256sum");
+    sum.current_dir(out).args(files.iter().filter_map(|file| file.file_name()));
+    let path = out.join(format!("{name}.sha256"));
+    fs::write(&path, shell::must(&mut sum, LIMIT)?)?;
+    Ok(path)
 }
 
 fn runnable(program: PathBuf, target: Option<Linux>, dir: &Path) -> anyhow::Result<PathBuf> {
@@ -120,17 +153,11 @@ fn runnable(program: PathBuf, target: Option<Linux>, dir: &Path) -> anyhow::Resu
 }
 
 /// Unpacks the archive, and runs the examples of its README with its binary.
-fn check(
-    archive: &Path,
-    (name, version): (&str, &str),
-    target: Option<Linux>,
-) -> anyhow::Result<()> {
+fn check(archive: &Path, name: &str, target: Option<Linux>) -> anyhow::Result<()> {
     let scratch = shell::Scratch::new("dist")?;
     shell::must(Command::new("tar").current_dir(scratch.path()).arg("-xzf").arg(archive), LIMIT)?;
     let unpacked = scratch.path().join(name);
     let program = runnable(unpacked.join("queen"), target, scratch.path())?;
-    let told = shell::must(Command::new(&program).arg("--version"), LIMIT)?;
-    ensure!(told.trim() == format!("queen {version}"), "the program is {told}, not {version}");
     let can_work = target.is_none_or(Linux::is_native);
     let tally = readme::run_page(&program, &unpacked.join("README.md"), can_work)?;
     ensure!(tally.failed == 0, "the examples of its README failed");
@@ -141,150 +168,25 @@ fn check(
 }
 
 /// The same files in the same order, at the time of the commit and of nobody: so the same bytes.
-fn pack(out: &Path, name: &str, archive: &Path) -> anyhow::Result<()> {
-    let time = git(&["log", "-1", "--format=%ct"])?;
+fn pack(parent: &Path, name: &str, archive: &Path) -> anyhow::Result<()> {
     let mut tar = Command::new("tar");
-    tar.current_dir(out).args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
-    tar.arg(format!("--mtime=@{}", time.trim())).args(["--use-compress-program", "gzip -n9"]);
+    tar.current_dir(parent).args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
+    tar.arg(format!("--mtime=@{}", commit_time()?)).args(["--use-compress-program", "gzip -n9"]);
     shell::must(tar.arg("-cf").arg(archive).arg(name), LIMIT).map(drop)
 }
 
-fn version() -> anyhow::Result<String> {
-    Ok(versions::current(&files::read(&shell::root())?)?.to_owned())
+fn version_of(program: &Path) -> anyhow::Result<String> {
+    let text = shell::must(Command::new(program).arg("--version"), LIMIT)?;
+    let version = text.trim().strip_prefix("queen ").map(str::to_owned);
+    version
+        .with_context(|| format!("{} is not queen: --version prints {text:?}", program.display()))
 }
 
-/// Every crate that the program is made of, in the words of `CycloneDX`.
-fn bill_of_materials(version: &str, platform: &str) -> anyhow::Result<Value> {
-    let mut asked = shell::cargo();
-    // The output includes standard error, where cargo would report its downloads.
-    asked.args(["metadata", "--quiet", "--format-version", "1", "--locked"]);
-    asked.args(["--filter-platform", platform]);
-    let told: Value = serde_json::from_str(&shell::must(&mut asked, LIMIT)?)?;
-    let by_id = |list: &str| -> BTreeMap<&str, &Value> {
-        items(&told, list).iter().map(|item| (text(item, "/id"), item)).collect()
-    };
-    let (packages, nodes) = (by_id("/packages"), by_id("/resolve/nodes"));
-    let program = packages.values().find(|package| text(package, "/name") == "queen");
-    let program = text(program.context("no package queen")?, "/id");
-    let (mut open, mut found) = (vec![program], BTreeSet::new());
-    while let Some(id) = open.pop() {
-        if !found.insert(id) {
-            continue;
-        }
-        for dependency in nodes.get(id).into_iter().flat_map(|node| items(node, "/deps")) {
-            // What only tests need is in no program.
-            if items(dependency, "/dep_kinds").iter().any(|kind| text(kind, "/kind") != "dev") {
-                open.push(text(dependency, "/pkg"));
-            }
-        }
-    }
-    let components: Vec<Value> = found
-        .iter()
-        .filter_map(|id| packages.get(id))
-        .filter(|package| package.get("source").is_some_and(Value::is_string))
-        .map(|package| {
-            let (name, version) = (text(package, "/name"), text(package, "/version"));
-            json!({
-                "type": "library", "name": name, "version": version,
-                "purl": format!("pkg:cargo/{name}@{version}"),
-                "licenses": [{"expression": text(package, "/license")}],
-            })
-        })
-        .collect();
-    ensure!(!components.is_empty(), "the program is made of nothing");
-    Ok(json!({
-        "bomFormat": "CycloneDX", "specVersion": "1.5", "version": 1,
-        "metadata": {"component": {"type": "application", "name": "queen", "version": version}},
-        "components": components,
-    }))
-}
-
-/// Update the changelog and the versions of the broker and operator, then commit and tag
-#[derive(clap::Args)]
-pub(crate) struct ReleaseArgs {
-    /// The new version, such as 1.4.0
-    version: String,
-    /// Build the packages and change nothing
-    #[arg(long)]
-    dry_run: bool,
-}
-
-/// Gives what is unreleased a version: changelog, manifests, image tags, commit and tag. With `--dry-run` it makes the packages and says the rest.
-pub(crate) fn release(args: ReleaseArgs) -> anyhow::Result<()> {
-    let ReleaseArgs { version, dry_run: is_dry } = args;
-    let numbers: Vec<&str> = version.split('.').collect();
-    ensure!(
-        numbers.len() == 3 && numbers.iter().all(|number| number.parse::<u32>().is_ok()),
-        "{version} is no version, such as 1.4.0"
-    );
-    let tag = format!("v{version}");
-    if !git(&["tag", "--list", &tag])?.trim().is_empty() {
-        bail!("{tag} is there already");
-    }
-    let path = shell::root().join("CHANGELOG.md");
-    let changes = fs::read_to_string(&path)?;
-    let date = git(&["log", "-1", "--format=%cs"])?;
-    let heading = format!("## {version}, {}", date.trim());
-    let released = named(&changes, &heading)?;
-    if is_dry {
-        dist(Args::default())?;
-        println!(
-            "{tag} would be the commit after {}",
-            git(&["log", "-1", "--format=%h %s"])?.trim()
-        );
-        println!("CHANGELOG.md would say: {heading}");
-        return Ok(());
-    }
-    ensure!(
-        git(&["status", "--porcelain"])?.trim().is_empty(),
-        "there are changes without a commit"
-    );
-    fs::write(&path, released)?;
-    for file in versions::set(files::read(&shell::root())?, &version) {
-        fs::write(shell::root().join(file.name), file.text)?;
-    }
-    shell::must(shell::cargo().args(["update", "--workspace", "--quiet"]), LIMIT)?;
-    git(&["commit", "--all", "--message", &format!("Version {version}")])?;
-    git(&["tag", "--annotate", &tag, "--message", &heading])?;
-    println!(
-        "{tag} is made. `git push --follow-tags` publishes it, `cargo xtask dist` makes its packages"
-    );
-    Ok(())
-}
-
-/// The changelog with a name for what is unreleased, and room above it.
-fn named(changes: &str, heading: &str) -> anyhow::Result<String> {
-    let (before, after) =
-        changes.split_once(UNRELEASED).context("the changelog has nothing unreleased")?;
-    let next = after.find("\n## ").unwrap_or(after.len());
-    let is_empty = after.get(..next).unwrap_or_default().trim().is_empty();
-    ensure!(!is_empty, "the changelog says nothing of what is unreleased");
-    Ok(format!("{before}{UNRELEASED}\n\n{heading}{after}"))
+/// In seconds since 1970.
+fn commit_time() -> anyhow::Result<String> {
+    Ok(git(&["log", "-1", "--format=%ct"])?.trim().to_owned())
 }
 
 fn git(arguments: &[&str]) -> anyhow::Result<String> {
     shell::must(Command::new("git").current_dir(shell::root()).args(arguments), LIMIT)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_version_is_that_of_the_program() {
-        let packages = shell::metadata().unwrap()["packages"].as_array().unwrap();
-        let program = packages.iter().find(|package| package["name"] == "queen").unwrap();
-        assert_eq!(program["version"], version().unwrap());
-    }
-
-    #[test]
-    fn what_is_unreleased_gets_a_name() {
-        let named = |text: &str| named(text, "## 1.0.0, 2026-12-21").ok();
-        assert_eq!(
-            named("# C\n\n## Unreleased\n\n- a\n\n## 0.9.0\n- b\n").as_deref(),
-            Some("# C\n\n## Unreleased\n\n## 1.0.0, 2026-12-21\n\n- a\n\n## 0.9.0\n- b\n")
-        );
-        assert_eq!(named("## Unreleased\n\n## 0.9.0\n- b\n"), None);
-        assert_eq!(named("# C\n"), None);
-    }
 }

@@ -33,7 +33,7 @@ pub(crate) fn environment(list: &str, place: &str) -> Result<Python> {
     Python::from_list(&directory().join("tests").join(list).to_string_lossy(), place)
 }
 
-fn test_environment() -> Result<Python> {
+pub(crate) fn test_environment() -> Result<Python> {
     environment("requirements.txt", "library-venv")
 }
 
@@ -137,7 +137,7 @@ fn test_application(
     Ok(())
 }
 
-fn python_blocks(page: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn python_blocks(page: &str) -> impl Iterator<Item = &str> {
     page.split("```python\n").skip(1).filter_map(|rest| rest.split("```").next())
 }
 
