@@ -27,6 +27,20 @@ pub(crate) fn format() -> anyhow::Result<()> {
     must(operator::cargo()?.args(["fmt", "--check"]))
 }
 
+/// Lints the GitHub Actions workflows, and the scripts in `.ci` that they call.
+pub(crate) fn workflows() -> anyhow::Result<()> {
+    let packages = ["actionlint=1.7.12", "shellcheck=0.11.0"];
+    let place = packages.join("-").replace('=', "-");
+    let bin = shell::from_conda(&place, &packages, &["actionlint", "shellcheck"])?;
+    let mut actionlint = Command::new(bin.join("actionlint"));
+    must(actionlint.arg("-shellcheck").arg(bin.join("shellcheck")).current_dir(shell::root()))?;
+    let mut shellcheck = Command::new(bin.join("shellcheck"));
+    for script in std::fs::read_dir(shell::root().join(".ci"))? {
+        shellcheck.arg(script?.path());
+    }
+    must(&mut shellcheck)
+}
+
 /// In the profile of the tests, it shares their macros and build scripts.
 pub(crate) fn clippy(profile: &str) -> anyhow::Result<()> {
     let mut command = shell::cargo();

@@ -14,6 +14,7 @@ mod cross;
 mod dashboard;
 mod decode;
 mod demo;
+mod deny;
 mod deploy;
 mod dist;
 mod docs;
@@ -77,6 +78,8 @@ enum Command {
         #[command(flatten)]
         run: test::Run,
     },
+    /// Check the Rust dependencies for known vulnerabilities and yanked versions
+    Advisories,
     Api(api::Args),
     Docs(docs::Args),
     /// Compile the program for macOS and the client library for Windows, without linking
@@ -153,6 +156,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Tidy(args) => tidy::tidy(&args),
         Command::Test(args) => test::test(args),
         Command::RunCheck { name, run } => run.execute(&name),
+        Command::Advisories => deny::advisories(),
         Command::Api(args) => api::api(&args),
         Command::Docs(args) => docs::docs(&args),
         Command::Platforms => cross::check_platforms().map(drop),

@@ -4,6 +4,7 @@ mod checks;
 mod long;
 mod process;
 mod schedule;
+mod shard;
 mod workspace;
 
 use std::path::PathBuf;
@@ -19,10 +20,13 @@ use checks::Check;
 pub(crate) use checks::Suite;
 use process::Outcome;
 pub(crate) use process::Run;
+use shard::Shard;
 pub(crate) use workspace::libtest;
 
 /// Lines of a failed check's output that are repeated at the end.
 const ERROR_LINES: usize = 15;
+const CI_SUITES: [Suite; 5] =
+    [Suite::Lints, Suite::Standard, Suite::Extended, Suite::Budget, Suite::Faults];
 
 /// Run the tests that need only Rust, a C compiler and Python
 #[derive(clap::Args, Default)]
@@ -50,6 +54,12 @@ pub(crate) struct Args {
     /// Run only the checks whose name contains WORD; can be repeated
     #[arg(long, value_name = "WORD")]
     only: Vec<String>,
+    /// Run only the selected checks that are in this suite
+    #[arg(long)]
+    suite: Option<Suite>,
+    /// Divide the selected checks into N parts, and run part K
+    #[arg(long, value_name = "K/N")]
+    shard: Option<Shard>,
     /// List the selected checks with their CPU weights and needs, and run nothing
     #[arg(long)]
     list: bool,
@@ -60,12 +70,12 @@ pub(crate) struct Args {
 
 /// The command.
 pub(crate) fn test(args: Args) -> anyhow::Result<()> {
-    use Suite::{Budget, Extended, Faults, Lints, Slow, Standard};
+    use Suite::{Extended, Faults, Slow, Standard};
     let suites: &[Suite] = match args {
         Args { all: true, .. } => &[Standard, Extended],
         Args { extended: true, .. } => &[Extended],
         Args { faults: true, .. } => &[Faults],
-        Args { ci: true, .. } => &[Lints, Standard, Extended, Budget, Faults],
+        Args { ci: true, .. } => &CI_SUITES,
         Args { slow: true, .. } => &[Standard, Extended, Faults, Slow],
         _ => &[Standard],
     };
@@ -74,14 +84,19 @@ pub(crate) fn test(args: Args) -> anyhow::Result<()> {
 
 /// Runs all checks of these suites, also after one has failed.
 pub(crate) fn run_suites(suites: &[Suite], args: Args) -> anyhow::Result<()> {
-    let Args { slow: is_slow, seed, only, list, binary, .. } = args;
-    let checks = checks::select(checks::table(is_slow)?, |check| {
+    let Args { slow: is_slow, seed, only, suite, shard, list, binary, .. } = args;
+    let table = checks::table(is_slow)?;
+    let matching = table.iter().filter(|check| {
         suites.contains(&check.suite)
+            && suite.is_none_or(|suite| suite == check.suite)
             && (only.is_empty() || only.iter().any(|word| check.name.contains(word)))
     });
+    let names: Vec<_> =
+        shard.unwrap_or_default().take(matching).map(|check| check.name.clone()).collect();
+    let checks = checks::select(table, |check| names.contains(&check.name));
     ensure!(
         !checks.is_empty(),
-        "no check of {suites:?} matches {only:?}: choose another suite, such as --all, or use --list"
+        "no check of {suites:?} matches these options: choose another suite, such as --all, or use --list"
     );
     if list {
         println!("{:<44} {:<24} NEEDS", "CHECK", "SUITE, LOAD");
@@ -154,4 +169,17 @@ fn run_check(check: &Check, run: &Run) -> Outcome {
     let took = shell::seconds(started);
     println!("{output}{:<44} {passed:>5} ok {failed:>3} not ok {took:>9}{cpu}", check.name);
     outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_workflow_has_a_job_for_every_suite_of_ci() {
+        let workflow =
+            std::fs::read_to_string(shell::root().join(".github/workflows/ci.yml")).unwrap();
+        let matrix = format!("suite: {CI_SUITES:?}").to_lowercase();
+        assert!(workflow.contains(&matrix), "ci.yml must have `{matrix}`");
+    }
 }

@@ -12,16 +12,17 @@ use crate::dashboard::{self, Browser};
 use crate::device::FileSystem;
 use crate::python::Python;
 use crate::{
-    api, bench, ci, cross, decode, demo, docs, examples, faults, fixtures, fuzz, generated,
-    healthcheck, kafka, libraries, monitoring, node, operator, outbox, panics, procedures, readme,
-    restart, schema, scripts, shell, sim, standby, suite, tidy, tutorial,
+    api, bench, ci, cross, decode, demo, deny, dist, docs, examples, faults, fixtures, fuzz,
+    generated, healthcheck, kafka, libraries, monitoring, node, operator, outbox, panics,
+    procedures, readme, restart, schema, scripts, shell, sim, standby, suite, tidy, tutorial,
 };
 use Suite::{Budget, Extended, Faults, Lints, SetUp, Slow, Standard};
 
 /// The flags of `cargo xtask test` select checks by this.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Suite {
     /// Runs if a selected check needs it, and does not count as a test.
+    #[value(skip)]
     SetUp,
     Lints,
     /// Needs only Rust, a C compiler and Python, and passes without optimization.
@@ -83,6 +84,8 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Lints, "format", Build, [], |_| ci::format());
     row!(Lints, "tidy", Build, [], |_| tidy::check());
     row!(Lints, "scripts", Deadlines(100), [], |_| scripts::check());
+    row!(Lints, "workflows", Deadlines(20), [], |_| ci::workflows());
+    row!(Lints, "licenses and sources", Build, [], |_| deny::licenses_and_sources());
     row!(Lints, "clippy", Build, [], |run| ci::clippy(&run.profile));
 
     row!(SetUp, PYTHON, Deadlines(50), [], move |_| python()?.client_tests().map(drop));
@@ -159,6 +162,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Extended, "tutorial", Deadlines(20), [BROKER], |run| tutorial::run("tutorial", &run.binary, None));
     row!(Extended, "webhook guide", Deadlines(20), [BROKER], |run| tutorial::run("webhooks", &run.binary, None));
     row!(Extended, "README", Deadlines(20), [BROKER, TOOLS], |run| readme::run(&run.binary));
+    row!(Extended, "wheels", Deadlines(90), [BROKER], |run| dist::wheels::run(&run.binary));
     row!(Extended, "health check of the image", Deadlines(20), [BROKER, TOOLS], |run| healthcheck::run(&run.binary));
     row!(Extended, "client, through a follower", Deadlines(60), [BROKER, PYTHON], |run| suite::Suite::new(&run.binary)?.followed());
 
