@@ -61,7 +61,7 @@ impl Default for GroupStore {
 
 impl GroupStore {
     #[expect(clippy::indexing_slicing, reason = "the index is a remainder of the length")]
-    async fn lock(&self, key: &Key) -> tokio::sync::MutexGuard<'_, ()> {
+    pub(crate) async fn lock(&self, key: &Key) -> tokio::sync::MutexGuard<'_, ()> {
         let [hash, ..] = self.hasher.hash_one(key).to_le_bytes();
         self.writing[usize::from(hash) % LOCKS].lock().await
     }
@@ -82,7 +82,8 @@ impl Drop for Saving<'_> {
 }
 
 /// Why a write has failed.
-enum Unwritten {
+#[derive(Debug)]
+pub(crate) enum Unwritten {
     /// The disk or the memory is full. Rows can still be deleted.
     NoRoom,
     Failed(Failure),
@@ -139,7 +140,7 @@ impl Rows<'_> {
             .collect()
     }
 
-    async fn write_members(&self, operations: Vec<KvOp>) -> Result<(), Unwritten> {
+    pub(crate) async fn write_members(&self, operations: Vec<KvOp>) -> Result<(), Unwritten> {
         match self.api.kv(self.tenant, operations, rows::request_id(), self.timeout).await {
             Ok(KvOutcome::Done(_)) => Ok(()),
             Ok(KvOutcome::Refused(_)) => Err(Failure::from(Code::RequestTimedOut).into()),
@@ -203,7 +204,7 @@ impl Lead {
         self.api.health().features().has(Feature::KafkaState) && !self.api.is_standby_cluster()
     }
 
-    fn check_term(&self) -> Result<(), Failure> {
+    pub(crate) fn check_term(&self) -> Result<(), Failure> {
         self.is_current().then_some(()).ok_or_else(|| Code::NotLeaderOrFollower.into())
     }
 
@@ -231,6 +232,7 @@ impl Lead {
             }
             tokio::task::coop::consume_budget().await;
         }
+        self.load_holds(tenant).await?;
         self.check_term()?;
         self.store.loaded.lock().insert(tenant);
         Ok(())
@@ -284,7 +286,11 @@ impl Lead {
         if let Some(snapshot) = unsaved {
             let mut saving = Saving { lead: self, key: Some(key) };
             let (rows, version) = (self.rows(key.0), self.header_version(key)?);
-            match rows.put_group(&key.1, snapshot, version).await {
+            let written = async {
+                self.write_holds(key).await?;
+                rows.put_group(&key.1, snapshot, version).await
+            };
+            match written.await {
                 Ok(()) => saving.key = None,
                 // Consumers must be able to drain a full node. Without the rows, the next leader makes them join again.
                 Err(Unwritten::NoRoom) => rows.delete_group(&key.1, version).await?,

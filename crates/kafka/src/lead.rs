@@ -14,6 +14,7 @@ use queen_record::ids::{Micros, QueueId, Tenant};
 use tokio::time::sleep;
 
 use crate::Options;
+use crate::group_retention::HeldTopics;
 use crate::group_store::GroupStore;
 use crate::rows::{self, Rows};
 use crate::standby::Writers;
@@ -40,6 +41,7 @@ pub(crate) struct Lead {
     limits: GroupLimits,
     pub(crate) groups: Mutex<Groups<Key>>,
     pub(crate) store: GroupStore,
+    pub(crate) held_topics: HeldTopics,
     /// Groups that have committed since their rows were last checked.
     committers: Mutex<BTreeSet<Key>>,
     pub(crate) sequences: Mutex<Sequences<StreamKey>>,
@@ -83,6 +85,7 @@ impl Leads {
             limits,
             groups: Mutex::new(Groups::new(limits)),
             store: GroupStore::default(),
+            held_topics: HeldTopics::default(),
             committers: Mutex::default(),
             sequences: Mutex::new(Sequences::new(STREAMS_MAX)),
             transactions: Transactions::default(),
@@ -111,9 +114,16 @@ impl Lead {
                 self.publish_groups().await;
             }
         };
+        let holds = async {
+            loop {
+                sleep(GROUP_REFRESH).await;
+                self.refresh_holds().await;
+            }
+        };
         tokio::select! {
             () = ticks => {}
             () = upkeep => {}
+            () = holds => {}
         }
         *self.groups.lock() = Groups::new(self.limits);
     }

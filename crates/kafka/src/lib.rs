@@ -32,6 +32,7 @@ mod forward;
 mod frames;
 mod group_access;
 mod group_admin;
+mod group_retention;
 mod group_start;
 mod group_store;
 mod headers;

@@ -116,6 +116,14 @@ pub fn start_key(group: &str, topic: &str) -> String {
     format!("qk:start:{group}/{topic}")
 }
 
+/// What the keys of [`hold_key`] start with.
+pub const HOLD_PREFIX: &str = "qk:hold:";
+
+/// The row that holds back a queue's default retention while a group's members subscribe to it.
+pub fn hold_key(topic: &str, group: &str) -> String {
+    format!("{HOLD_PREFIX}{topic}/{group}")
+}
+
 /// The row with the producer and the state of a transactional ID.
 pub fn transaction_key(id: &str) -> String {
     format!("qk:txn:{id}")
