@@ -117,4 +117,12 @@ pub enum HeldBy {
     Reclaim,
     /// The backlog behind a pause of a key or a prefix.
     PrefixPause(queen_model::PauseScope),
+    /// Consumed messages that are younger than a default retention of so many seconds.
+    DefaultRetention(i32),
+    /// Messages for a Kafka group that has members, and has not committed yet.
+    KafkaGroup(String),
+    /// The events of job timelines.
+    JobEvents,
+    /// The traces of applications.
+    Traces,
 }

@@ -208,6 +208,9 @@ pub(super) fn delete_queue(
         encryption::remember_encrypted(cx, state, draft, (*tenant, queue));
     }
     throttle::delete_limits(cx, state, draft, (*tenant, queue));
+    if let Some(stored) = state.queue(*tenant, queue) {
+        super::consumption::forget(cx, state, draft, stored);
+    }
     let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
     let existed = catalog.delete_queue(draft, *tenant, queue);
     if existed {

@@ -18,6 +18,7 @@ pub mod codec;
 mod command;
 #[deprecated(note = "each item names its replacement")]
 pub mod compat;
+mod consumption;
 mod context;
 mod control;
 mod dispatch;
@@ -31,6 +32,7 @@ mod groups;
 mod hashes;
 mod idempotency;
 mod import;
+mod key_conflict;
 mod kv;
 mod last;
 mod limits;
@@ -105,7 +107,7 @@ pub use streams::RegisterCommand;
 pub use tallies::{Tallies, TimersFired};
 pub use timers::TimerChanges;
 pub use transaction_outcome::{Missing, TransactionOutcome};
-pub use transactions::PreparedTransaction;
+pub use transactions::{PreparedTransaction, Writes};
 pub use upkeep::RetentionDone;
 
 /// A map without iteration order.
@@ -252,13 +254,15 @@ impl Cycle {
         if self.cx.plans.is_barred() {
             return Planned::default();
         }
-        if self.restore.plan(&mut self.cx, (state, reader), &mut draft) {
+        self.retries.apply_defaults(&mut self.cx, state);
+        if self.timeline.record_doubt(&mut self.cx, &mut self.pops, state, &mut draft)
+            || self.restore.plan(&mut self.cx, (state, reader), &mut draft)
+        {
             return Planned { entry: self.cx.plans.finish(draft), ..Planned::default() };
         }
         self.timeline.compensate_clock(&mut self.cx, &mut self.pops, state, &mut draft);
         self.cx.engine.fire_due(now);
         self.cx.hashes.expire(state, now);
-        self.retries.apply_defaults(&mut self.cx, state);
         self.starts.count_backlogs(&mut self.cx, state);
         self.pops.revoke_undelivered(&mut self.cx, state);
         self.upkeep.collect_groups(&mut self.cx, &self.pops, now);
@@ -292,10 +296,13 @@ impl Cycle {
         if self.cx.engine.has_events() {
             events::buffer_when_applied(&mut self.cx, state, &draft);
         }
-        self.cx.tallies.add_flows(self.cx.engine.take_flows());
+        let flows = self.cx.engine.take_flows();
+        consumption::record_completions(&mut self.cx, state, &mut draft, &flows);
+        self.cx.tallies.add_flows(flows);
         let is_held = self.restore.holds_retention(self.cx.plans.applied());
         let retention = self.upkeep.judge_retention(&mut self.cx, state, &mut draft, is_held);
         self.upkeep.judge_cleanups(&mut self.cx, state, &mut draft);
+        consumption::record_deletions(&mut self.cx, state, &mut draft);
         Planned { entry: self.finish(state, draft), lookups: self.cx.lookups.take(), retention }
     }
 
@@ -378,6 +385,7 @@ impl Cycle {
             || self.cx.overlay.caps().has_work()
             || self.cx.scans.next_group(self.cx.plans.applied()).is_some()
             || self.timeline.is_due()
+            || clock::must_record_doubt(&self.cx, state)
             || timers::must_realign(&self.cx)
             || self.pops.has_work(&self.cx)
             || self.cx.plans.may_sweep(state)

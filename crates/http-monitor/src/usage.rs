@@ -171,18 +171,21 @@ fn describe(holder: &HeldBy) -> (&'static str, Option<String>) {
     match holder {
         HeldBy::NoRetention => ("noRetention", None),
         HeldBy::NoGroup => ("noGroup", None),
-        HeldBy::Retention(_) | HeldBy::CompletedRetention(_) | HeldBy::SizeLimit(_) => {
-            ("retention", None)
-        }
+        HeldBy::Retention(_)
+        | HeldBy::CompletedRetention(_)
+        | HeldBy::DefaultRetention(_)
+        | HeldBy::SizeLimit(_) => ("retention", None),
         HeldBy::SinkHold => ("sinkHold", None),
         HeldBy::SuspendedExpiry => ("suspendedExpiry", None),
-        HeldBy::Group(group) => ("group", Some(group.clone())),
+        HeldBy::Group(group) | HeldBy::KafkaGroup(group) => ("group", Some(group.clone())),
         HeldBy::Pause(group, partition) => ("pause", partition.clone().or_else(|| group.clone())),
         HeldBy::PrefixPause(scope) => {
             ("pause", scope.partition.clone().or_else(|| scope.prefix.clone()))
         }
         HeldBy::Deduplication(_) => ("deduplication", None),
         HeldBy::DeadLetters => ("deadLetters", None),
+        HeldBy::JobEvents => ("jobEvents", None),
+        HeldBy::Traces => ("traces", None),
         HeldBy::Partitions => ("partitions", None),
         HeldBy::Member(id) => ("member", Some(id.to_string())),
         HeldBy::Standby(name) => ("standby", Some(name.clone())),

@@ -108,6 +108,13 @@ pub enum Feature {
     Timeline,
     /// The queue option `declaredGroupsOnly`.
     DeclaredGroups,
+
+    /// Failures that record that a full disk has kept their message from being given up.
+    DiskRetries,
+    /// The rows that start a queue's default retention, and those that hold it for a Kafka group.
+    RetentionHolds,
+    /// The record of a doubted clock and of its steps, and the timers that move with them.
+    ClockSteps,
 }
 
 impl Feature {
@@ -163,6 +170,7 @@ impl Feature {
             | Self::CopiesWithoutOffset
             | Self::Timeline
             | Self::DeclaredGroups => 11,
+            Self::DiskRetries | Self::RetentionHolds | Self::ClockSteps => 12,
         }
     }
 }

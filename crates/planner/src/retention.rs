@@ -10,12 +10,15 @@
 //!     acknowledged and filed.
 //! T5. One effect of retention per partition is in flight; a partition goes only when nothing that touches it is.
 
+mod default;
+
 use queen_model::{
     CleanupOptions, Effect, Feature, QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT, Watermark,
 };
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Partition, Queue, State};
 
+pub use self::default::DefaultHold;
 use crate::consume::Engine;
 use crate::draft::{Draft, Route};
 use crate::filter::window_s;
@@ -82,6 +85,17 @@ impl Cutoffs {
     #[must_use]
     pub fn unless_suspended(self, state: &State, queue: &Queue) -> Self {
         Self { any: self.any.filter(|_| !state.is_expiry_suspended(queue)), ..self }
+    }
+
+    /// The same as timestamps, which differ for messages from a time when a clock was doubted.
+    #[must_use]
+    pub fn to_timestamps(self, state: &State) -> Self {
+        let convert = |time| state.timestamp_at(time);
+        Self {
+            any: self.any.map(convert),
+            completed: self.completed.map(convert),
+            rows: convert(self.rows),
+        }
     }
 
     /// The latest time before which a message may be too old; `None` when none ever is.
@@ -268,7 +282,10 @@ impl<'a> RetentionContext<'a> {
         let (queue, row, options) = self.live(id)?;
         let cleanup = self.overlay.retry_options(self.state, queue.tenant, &queue.name).cleanup;
         let cutoffs = Cutoffs::with_cleanup(&options, cleanup, draft.now(), self.terms)
-            .unless_suspended(self.state, queue);
+            .unless_suspended(self.state, queue)
+            .to_timestamps(self.state);
+        let is_held = || DefaultHold::of(self.state, (queue, id), &options, draft.now()).is_some();
+        let cutoffs = Cutoffs { completed: cutoffs.completed.filter(|_| !is_held()), ..cutoffs };
         let start = row.log_start();
         let chosen = self.choose(queue, row, expiry, &cutoffs)?;
         let log_start = chosen.map_or(start, |boundary| boundary.at);
@@ -356,7 +373,7 @@ impl<'a> RetentionContext<'a> {
     fn remove(&mut self, draft: &mut Draft<'_>, id: PartitionId) -> Result<Judged, Dropped> {
         let (queue, row, _) = self.live(id)?;
         let cutoff = self.terms.cleanup_before(draft.now()).ok_or(Dropped::NotDue)?;
-        if !is_disused(self.state, (queue, id), row, cutoff) {
+        if !is_disused(self.state, (queue, id), row, self.state.timestamp_at(cutoff)) {
             return Err(Dropped::NotDue);
         }
         if self.engine.may_be_asked_for(self.state, self.overlay, (queue, id), draft.now()) {

@@ -316,6 +316,8 @@ impl State {
         if let Some(queue) = self.queue_mut(queue) {
             let consumed = before.as_ref().map_or(0, |before| before.consumed);
             queue.tally.consumed += set.consumed.saturating_sub(consumed);
+            queue.consuming_cursors += u64::from(set.consumed > 0);
+            queue.consuming_cursors -= u64::from(consumed > 0);
             if before.is_none()
                 && let Some(group) = queue.groups.get_mut(&group)
             {
@@ -335,6 +337,10 @@ impl State {
 
     /// Removes a group's cursor from a partition, wherever it lies; whether there was one.
     fn drop_cursor(&mut self, id: PartitionId, group: GroupNumber) -> bool {
+        let stored = self.partitions.get(id).and_then(|row| {
+            row.cursor.as_ref().filter(|it| it.group == group).or_else(|| row.other_cursor(group))
+        });
+        let has_consumed = stored.is_some_and(|cursor| cursor.consumed > 0);
         self.drop_passed_above(id, group, -1);
         self.drop_ahead(id, group);
         self.unindex_cursor(id, group);
@@ -357,11 +363,11 @@ impl State {
             return false;
         }
         let queue = self.partitions.get(id).map(|row| row.queue);
-        if let Some(group) = queue
-            .and_then(|queue| self.queue_mut(queue))
-            .and_then(|queue| queue.groups.get_mut(&group))
-        {
-            group.cursor_count -= 1;
+        if let Some(queue) = queue.and_then(|queue| self.queue_mut(queue)) {
+            queue.consuming_cursors -= u64::from(has_consumed);
+            if let Some(group) = queue.groups.get_mut(&group) {
+                group.cursor_count -= 1;
+            }
         }
         true
     }

@@ -11,8 +11,10 @@ mod addressed;
 mod ahead;
 mod apply;
 mod cancelled;
+mod clock;
 mod compaction;
 mod compat;
+mod consumption;
 mod copies;
 mod counts;
 mod cursor;
@@ -59,6 +61,7 @@ mod transactions;
 mod truncations;
 
 pub use apply::ApplyError;
+pub use consumption::CONSUMED_QUEUES_NAMESPACE;
 pub use counts::{GroupBacklog, PartitionCounts, QUEUE_MODE};
 pub use cursor::{Cursor, GroupNumber};
 pub use cut::StoredRow;

@@ -206,6 +206,7 @@ impl State {
         let queue = self.queues.get_mut(number.0.get() as usize)?.as_deref_mut()?;
         row.name = name.into();
         queue.retained_bytes += row.retained_bytes;
+        queue.consuming_cursors += u64::from(row.cursor.as_ref().is_some_and(|it| it.consumed > 0));
         queue.members.insert(id.0);
         self.partitions.insert(id, row);
         if let Some(group) = cursor.and_then(|group| queue.groups.get_mut(&group)) {
@@ -219,10 +220,11 @@ impl State {
         let cursor = rows::cursor_from_row(value)?;
         let row = self.partitions.get(id).ok_or_else(|| missing("partition", id.0))?;
         let (queue, start) = (row.queue, row.log_start());
-        if let Some(group) =
-            self.queue_mut(queue).and_then(|queue| queue.groups.get_mut(&cursor.group))
-        {
-            group.cursor_count += 1;
+        if let Some(queue) = self.queue_mut(queue) {
+            queue.consuming_cursors += u64::from(cursor.consumed > 0);
+            if let Some(group) = queue.groups.get_mut(&cursor.group) {
+                group.cursor_count += 1;
+            }
         }
         self.index_cursor((queue, id), start, &cursor);
         self.partitions

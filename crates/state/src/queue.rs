@@ -81,6 +81,8 @@ pub struct Queue {
     /// Set once it was deleted: its rows are still to be removed.
     pub(crate) deleted: bool,
     pub(crate) next_group: u32,
+    /// Its cursors whose count of consumed messages is not 0.
+    pub(crate) consuming_cursors: u64,
     pub(crate) names: Names,
     pub(crate) members: RoaringTreemap,
     pub(crate) groups: BTreeMap<GroupNumber, Group>,
@@ -115,6 +117,7 @@ impl Queue {
             tally: Tally::default(),
             deleted: false,
             next_group: 1,
+            consuming_cursors: 0,
             names: Names::default(),
             members: RoaringTreemap::new(),
             groups: BTreeMap::new(),

@@ -2,16 +2,18 @@
 //!
 //! The bytes of log files are exact. They are divided by message counts, from a sample of the partitions of a large queue.
 
+mod traces;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::CallError;
 use queen_api::usage::{HeldBy, QueueUsage, Usage, UsagePart};
+use queen_planner::retention::DefaultHold;
 use queen_record::ids::{LogId, Micros, Offset, PartitionId};
 use queen_state::Queue;
 
 use crate::Views;
 use crate::backlog::{self, Backlogs};
-use crate::lag_report::reported_queues;
 use crate::oldest::seconds_since;
 use crate::sampled::Extent;
 use crate::walk::{At, Target};
@@ -73,8 +75,11 @@ pub fn usage(views: &Views, node: &NodeUsage) -> Result<Usage, CallError> {
             hashes: share(queue.tally.appended, window_s.min(uptime_s), uptime_s),
         }
     };
-    let queues: Vec<Totals> =
-        reported_queues(&views.state.read()).into_iter().map(totals_of).collect();
+    let (queues, traces) = {
+        let state = views.state.read();
+        let traces = traces::TraceQueues::of(&state);
+        (traces.with_others(&state).map(totals_of).collect::<Vec<Totals>>(), traces)
+    };
     // Queues that share a log divide it by their retained bytes.
     let mut logs: BTreeMap<LogId, ((u64, u64), u64)> = BTreeMap::new();
     for queue in &queues {
@@ -106,7 +111,11 @@ pub fn usage(views: &Views, node: &NodeUsage) -> Result<Usage, CallError> {
         let rest = bytes - ids - live;
         let held = if node.laggard.is_some() { held.min(rest) } else { 0 };
         let mut parts = Parts::default();
-        let (messages, oldest) = message_holders(views, &totals.target, visits)?;
+        let traces = traces.get(totals.target.tenant);
+        let (messages, oldest) = match traces {
+            Some(traces) => (traces.holders.clone(), Micros(i64::MAX)),
+            None => message_holders(views, &totals.target, visits)?,
+        };
         let sampled = messages.values().sum();
         for (holder, part) in messages {
             parts.add(holder, share(live, part, sampled), 0);
@@ -123,13 +132,17 @@ pub fn usage(views: &Views, node: &NodeUsage) -> Result<Usage, CallError> {
         parts.add_rows(queue);
         let mut row = QueueUsage::default();
         (row.tenant, row.queue) = (queue.tenant, queue.name.to_string());
+        if let Some(traces) = traces {
+            row.tenant = traces.owner;
+            traces::NAME.clone_into(&mut row.queue);
+        }
         row.has_dormant_limit =
             !queue.options.retention_enabled && queue.options.retention_seconds > 0;
         row.oldest_seconds = seconds_since(oldest, views.clock.now());
         if node.is_leader {
             row.abandoned_groups = abandoned_groups(views, &state, queue);
         }
-        row.is_expiry_suspended = state.is_expiry_suspended(queue);
+        row.is_expiry_suspended = traces.is_none() && state.is_expiry_suspended(queue);
         row.parts = parts
             .0
             .into_iter()
@@ -203,6 +216,7 @@ fn message_holders(
         (0..visits).filter_map(|turn| queue.partition_at(share(count, turn, visits))).collect()
     });
     let (mut holders, mut oldest) = (BTreeMap::new(), Micros(i64::MAX));
+    let now = views.clock.now();
     for ids in ids.chunks(256) {
         backlog::some(views, target, ids, |backlogs| {
             let row = backlogs.at.row;
@@ -210,13 +224,13 @@ fn message_holders(
                 .time_of(row.log_start())
                 .filter(|_| row.retained_count() > 0)
                 .map_or(oldest, |time| time.min(oldest));
-            add_partition(backlogs, &mut holders);
+            add_partition(backlogs, now, &mut holders);
         })?;
     }
     Ok((holders, oldest))
 }
 
-fn add_partition(backlogs: Backlogs<'_>, holders: &mut BTreeMap<HeldBy, u64>) {
+fn add_partition(backlogs: Backlogs<'_>, now: Micros, holders: &mut BTreeMap<HeldBy, u64>) {
     let at @ At { state, queue, id, row } = backlogs.at;
     let (bytes, count) = (u64::try_from(row.retained_bytes).unwrap_or(0), row.retained_count());
     let first_of = |group: &queen_state::Group| -> Option<Offset> {
@@ -245,24 +259,25 @@ fn add_partition(backlogs: Backlogs<'_>, holders: &mut BTreeMap<HeldBy, u64>) {
         options.max_wait_time_seconds,
     ];
     let age_limit = ages.into_iter().filter(|seconds| *seconds > 0).min();
-    let completed_s = if options.retention_enabled && options.completed_retention_seconds > 0 {
-        options.completed_retention_seconds
-    } else {
-        queue.retry.cleanup.consumed_retention_seconds
-    };
-    let when_consumed = completed_s > 0 && slowest.is_some();
+    let completed_s = options.completed_retention_seconds;
+    let default_s = queue.retry.cleanup.consumed_retention_seconds;
+    let hold = (default_s > 0).then(|| DefaultHold::of(state, (queue, id), options, now)).flatten();
     let holder = match slowest {
         _ if options.retention_enabled && !options.retention_sink_hold.is_empty() => {
             HeldBy::SinkHold
         }
-        _ if when_consumed => HeldBy::CompletedRetention(completed_s),
+        Some(_) if options.retention_enabled && completed_s > 0 => {
+            HeldBy::CompletedRetention(completed_s)
+        }
+        _ if let Some(DefaultHold::KafkaGroup(group)) = &hold => HeldBy::KafkaGroup(group.clone()),
+        Some(_) if default_s > 0 && hold.is_none() => HeldBy::DefaultRetention(default_s),
         _ if queue.retry.cleanup.retention_bytes > 0 => {
             HeldBy::SizeLimit(queue.retry.cleanup.retention_bytes)
         }
         _ if age_limit.is_some() && state.is_expiry_suspended(queue) => HeldBy::SuspendedExpiry,
         _ if let Some(seconds) = age_limit => HeldBy::Retention(seconds),
-        Some(_) => HeldBy::NoRetention,
-        None => HeldBy::NoGroup,
+        Some(_) if hold.is_none() => HeldBy::NoRetention,
+        _ => HeldBy::NoGroup,
     };
     *holders.entry(holder).or_default() += bytes - unconsumed;
 }

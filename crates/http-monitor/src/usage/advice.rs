@@ -27,10 +27,11 @@ impl Advice {
         };
         let configure =
             |option, value: &str| command("queue configure", &[(option, Some(value))], queue);
-        let age = |seconds: i64| {
+        let age_s = |seconds: i64| {
             let oldest = i64::try_from(usage.oldest_seconds).unwrap_or(i64::MAX);
-            duration(if self.is_full { seconds.min(oldest / 2) } else { seconds })
+            if self.is_full { seconds.min(oldest / 2) } else { seconds }
         };
+        let age = |seconds| duration(age_s(seconds));
         let completed = |seconds| {
             // The option enables retention, and that must not start to delete unconsumed messages.
             let off = usage.has_dormant_limit.then_some("0");
@@ -45,6 +46,11 @@ impl Advice {
             HeldBy::NoGroup => configure("retention", &age(7 * DAY_S)),
             HeldBy::Retention(seconds) => configure("retention", &age(i64::from(*seconds) / 2)),
             HeldBy::CompletedRetention(seconds) => completed(i64::from(*seconds) / 2),
+            // Completed retention would replace it, and does not wait for new Kafka groups.
+            HeldBy::DefaultRetention(seconds) => {
+                let seconds = age_s(i64::from(*seconds) / 2).max(1);
+                configure("set", &format!("consumedRetentionSeconds={seconds}"))
+            }
             HeldBy::SizeLimit(bytes) => {
                 configure("retention-bytes", &(bytes / 2).max(1).to_string())
             }

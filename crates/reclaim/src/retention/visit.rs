@@ -2,7 +2,7 @@
 
 use queen_model::Feature;
 use queen_planner::overlay::Overlay;
-use queen_planner::retention::{Cutoffs, Holds, RetentionTerms, holds, is_disused};
+use queen_planner::retention::{Cutoffs, DefaultHold, Holds, RetentionTerms, holds, is_disused};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId};
 use queen_state::{Partition, Queue, State};
 
@@ -47,7 +47,8 @@ pub(super) fn visit(
         |cutoff: Option<Micros>| log_start < next && cutoff.is_some_and(|cutoff| oldest < cutoff);
     let holds = may_go(cutoffs.completed)
         .then(|| holds(state, &Overlay::default(), None, (queue, id)))
-        .filter(|holds| holds.release(Offset(log_start.0 + 1), oldest));
+        .filter(|holds| holds.release(Offset(log_start.0 + 1), oldest))
+        .filter(|_| DefaultHold::of(state, (queue, id), &queue.options, now).is_none());
     let messages = may_go(cutoffs.any) || holds.is_some();
     let rows = hashes_start < log_start && row_made.is_none_or(|made| made < cutoffs.rows);
     let payloads = row.txns_start() < log_start && state.features().has(Feature::StrippedRecords);
@@ -67,7 +68,7 @@ pub(super) fn visit(
             payloads,
         }));
     }
-    let cutoff = terms.cleanup_before(now)?;
+    let cutoff = state.timestamp_at(terms.cleanup_before(now)?);
     is_disused(state, (queue, id), row, cutoff).then_some(Visit::Disused(id))
 }
 
