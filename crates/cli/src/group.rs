@@ -45,7 +45,7 @@ enum Action {
     Filter(Filter),
     /// Move a group to the start, to the end or to a time.
     Seek(Seek),
-    /// Delete a group's subscription and cursors. Messages and dead letters are kept.
+    /// Delete a group's subscription and cursors. Retention no longer waits for its backlog.
     Delete(Delete),
 }
 
@@ -287,7 +287,9 @@ fn delete(args: &Delete, node: &Node) -> Result<(), Failure> {
     if !args.confirmation.yes {
         let effect = match &rows {
             Some(rows) => deletion_effect(node, group, rows)?,
-            None => format!("a backlog that the node is too busy to count; {ANY_REPEATS}"),
+            None => format!(
+                "a backlog that the node is too busy to count, and that retention may then remove; {ANY_REPEATS}"
+            ),
         };
         args.confirmation
             .ask(&format!("group {group} would be deleted from {from}, where it has {effect}"))?;
@@ -313,6 +315,16 @@ fn deletion_effect(node: &Node, group: &str, rows: &[Subscription]) -> Result<St
         "it is polling, so its next pop creates it again"
     } else {
         "if a consumer creates it again"
+    };
+    let mut released = 0;
+    for row in rows.iter().filter(|row| row.total_lag > 0) {
+        if crate::queue::removes_consumed(node, &row.queue_name)? != Some(false) {
+            released += row.total_lag;
+        }
+    }
+    let backlog = match released {
+        0 => backlog,
+        count => format!("{backlog}, of which retention could then permanently remove {count}"),
     };
     Ok(format!("{backlog}; {cause}{} {repeats}", if polls { ", and" } else { "," }))
 }

@@ -151,6 +151,18 @@ fn detail_if_served(node: &Node, queue: &str) -> Result<Option<Detail>, Failure>
     }
 }
 
+/// Whether retention removes what every group has consumed; `None` if the node does not tell.
+pub(crate) fn removes_consumed(node: &Node, queue: &str) -> Result<Option<bool>, Failure> {
+    let reply = names::if_permitted(node.call(&detail_call(queue)));
+    let Some(reply) = names::if_served(reply)?.flatten() else { return Ok(None) };
+    let options = reply.read::<Detail>()?.config.settings();
+    let is_set = |name: &str| options.get(name).and_then(Value::as_i64) > Some(0);
+    let is_enabled = options.get("retentionEnabled") == Some(&Value::Bool(true));
+    Ok(Some(
+        is_set("consumedRetentionSeconds") || is_enabled && is_set("completedRetentionSeconds"),
+    ))
+}
+
 fn detail_call(queue: &str) -> Call {
     Call::get(&["api", "v1", "resources", "queues", queue]).query("limit", 1)
 }

@@ -124,7 +124,8 @@ function remove({ name, queueName }, changed) {
   confirm({
     title: `Delete consumer group ${named(name)} from ${queueName}?`,
     about: [
-      "This deletes the group's cursors and cancels its leases. Messages are not deleted.",
+      "This deletes the group's cursors and cancels its leases.",
+      "If the queue has a retention for consumed messages, that can then remove the group's backlog.",
       "A consumer that polls with this name again starts a new group, which may begin at the oldest message.",
     ],
     fields: [repeats],

@@ -41,7 +41,8 @@ routes! {
 
 /// Delete a group.
 ///
-/// Deletes the group's cursors and its subscription.
+/// Deletes the group's cursors and its subscription. A `Queen-Warning` header names each queue whose
+/// retention can now remove the group's backlog.
 #[utoipa::path(
     delete, path = "/api/v1/consumer-groups/{group}", tag = "consumer groups", operation_id = "DeleteGroup",
     params(("deleteMetadata" = Option<bool>, Query, description = "Set to `false` to keep the subscription")),
@@ -50,7 +51,17 @@ routes! {
 async fn delete<A: Api>(call: &Call<'_, A>, group: String, queue: Option<String>) -> Handled {
     let metadata = call.query.boolean("deleteMetadata")?.unwrap_or(true);
     let (name, on) = (group.clone(), queue.clone());
-    let done = call.api()?.delete_group(call.tenant, name, on, metadata, call.deadline()).await?;
+    let api = call.api()?;
+    let done = api.delete_group(call.tenant, name, on, metadata, call.deadline()).await?;
+    for queue in &done.queues {
+        if let Some(seconds) = api.retention_without(call.tenant, queue, &group) {
+            warning::warn(format!(
+                "any backlog of the group in queue {} is released: retention removes the messages \
+                 that are older than {seconds} s and that the other groups have passed",
+                warning::quoted(queue)
+            ));
+        }
+    }
     wire::ok(&DeleteGroupResponse {
         success: true,
         consumer_group: group,

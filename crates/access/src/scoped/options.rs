@@ -39,6 +39,17 @@ impl<A: Api> Scoped<'_, A> {
         is_immediate.then_some(queue)
     }
 
+    /// The seconds for which a queue keeps consumed messages, if it has such a limit and no longer
+    /// waits for the group. Needs no grant: call it only for a group that the caller has deleted.
+    pub fn retention_without(self, tenant: Tenant, queue: &str, group: &str) -> Option<i32> {
+        let stored = self.api.queue_definition(tenant, queue)?;
+        let seconds = match stored.options.completed_retention_seconds {
+            own @ 1.. if stored.options.retention_enabled => own,
+            _ => stored.retry.cleanup.consumed_retention_seconds,
+        };
+        (seconds > 0 && !self.api.is_consumer(tenant, queue, group)).then_some(seconds)
+    }
+
     fn uses(self, queue: &str) -> bool {
         let resource = Resource { partition: Names::Irrelevant, ..Resource::queue(queue) };
         [Produce, Consume, Read].into_iter().any(|action| self.allows(action, resource))
