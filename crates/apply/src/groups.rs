@@ -10,11 +10,12 @@ use serde_json::{Map, Value, json};
 use crate::{Change, Get, Request, limits};
 
 const QUEUE_MODE: &str = "__QUEUE_MODE__";
+const NAMES_SHOWN: usize = 5;
 
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Group {
-    /// `all`, `new` or a time. Like `conflation`, it applies only when the group is created.
+    /// `all`, `new` or a time. Like `conflation`, it does not change an existing subscription.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) start: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -37,6 +38,7 @@ pub(crate) struct Stored {
     #[serde(rename = "where")]
     filter: Option<Box<RawValue>>,
     kind: Option<String>,
+    state: Option<String>,
     subscription_mode: Option<String>,
     subscription_timestamp: Option<String>,
     subscription_created_at: Option<String>,
@@ -85,6 +87,7 @@ impl Listing {
         queue: &str,
         groups: &BTreeMap<String, Group>,
     ) -> Result<Vec<Change>, String> {
+        let rename = self.rename_caution(queue, groups);
         let mut groups = Vec::from_iter(groups);
         // Retention may remove the messages before a new group's start, so early starts go first.
         groups.sort_by_key(|(_, group)| {
@@ -93,9 +96,31 @@ impl Listing {
         });
         let mut changes = Vec::new();
         for (name, group) in groups {
-            changes.extend(group.plan(queue, name, self.get(queue, name))?);
+            let stored = self.get(queue, name);
+            let Some(mut change) = group.plan(queue, name, stored)? else { continue };
+            if stored.is_none() && group.start.as_deref().is_some_and(|start| start != "new") {
+                change.cautions.extend(rename.clone());
+            }
+            changes.push(change);
         }
         Ok(changes)
+    }
+
+    /// A new group may be another name for one that has been at work, and that the file lacks.
+    fn rename_caution(&self, queue: &str, groups: &BTreeMap<String, Group>) -> Option<String> {
+        let is_replaced = |stored: &&Stored| {
+            let is_unused = stored.state.as_deref() == Some("Dead");
+            !groups.contains_key(&stored.name) && stored.start().is_some() && !is_unused
+        };
+        let replaced = self.0.get(queue)?.values().filter(is_replaced);
+        let names: Vec<_> = replaced.take(NAMES_SHOWN).map(|stored| &*stored.name).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "if it replaces {}, which the file lacks, the retained jobs from its start on run \
+                 again, and the old group holds back retention until it is deleted",
+                names.join(" or ")
+            )
+        })
     }
 }
 
@@ -167,6 +192,16 @@ impl Group {
             );
             return Ok(Change::between(&subject, (None, &body), request));
         }
+        let pops_by_name = stored.is_some_and(|stored| stored.start().is_none());
+        if pops_by_name && self.start.is_some() && filter.is_none() {
+            let body = json!({"start": self.start});
+            let route = ["consumer-groups", name, "queues", queue];
+            let request = Request::new("PUT", &route, Some(body.clone()));
+            let caution = "so far it exists only in the partitions that it has used: it begins at \
+                           this start in all others, and holds back their retention";
+            let change = Change::between(&subject, (Some(&json!({"start": null})), &body), request);
+            return Ok(change.map(|change| Change { cautions: vec![caution.to_owned()], ..change }));
+        }
         let Some(filter) = filter else { return Ok(None) };
         let before = match stored.map(Stored::filter).transpose()? {
             Some(None) => {
@@ -198,10 +233,6 @@ impl Group {
             None if !self.is_declared() => {
                 "does not exist until its first pop, so it can miss messages, and retention does \
                  not wait for it: to create it now, add start = \"all\" or start = \"new\""
-            }
-            Some(stored) if self.start.is_some() && stored.start().is_none() => {
-                "exists only in the partitions that it has used, and stays so: it can miss messages \
-                 of the others"
             }
             Some(stored) if self.conflation.is_some_and(|it| it != stored.conflation) => {
                 "exists with another value of conflation, and keeps it"

@@ -1,6 +1,8 @@
 //! The production checklist of `queen check`. It evaluates a broker's responses, and sends nothing.
 #![forbid(unsafe_code)]
 
+mod encryption;
+mod groups;
 mod members;
 mod queues;
 mod report;
@@ -26,6 +28,8 @@ pub struct Observed {
     pub settings: Response,
     /// The response of `GET /api/v1/resources/queues`.
     pub queues: Response,
+    /// The response of `GET /api/v1/consumer-groups`.
+    pub groups: Response,
     /// The other URLs that the user gave, each with its settings.
     pub other_urls: Vec<(String, Response)>,
     /// Whether a request without a token has succeeded.
@@ -44,6 +48,7 @@ impl Observed {
         Self {
             settings,
             queues,
+            groups: Ok(b"[]".to_vec()),
             other_urls: Vec::new(),
             serves_without_token: false,
             is_https: false,
@@ -59,6 +64,7 @@ impl Observed {
             Ok(members) => {
                 security::check(self, &members, &mut report);
                 members::check(self, &members, &mut report);
+                encryption::check(&members, &mut report);
             }
             Err(reason) => {
                 security::check_from_outside(self, &mut report);

@@ -100,6 +100,8 @@ pub(crate) fn check(observed: &Observed, report: &mut Report) {
             finding.run(command);
         }
     }
+    let removing = queues.iter().filter(|it| it.options.removes_consumed());
+    crate::groups::check(observed, &removing.map(|it| &*it.name).collect(), report);
     // Only their owner knows how far behind a Kafka consumer may be, so there is no safe command.
     for topic in queues.iter().filter(|it| it.kafka_topic && !it.options.removes_messages()) {
         let problem =
@@ -111,10 +113,14 @@ pub(crate) fn check(observed: &Observed, report: &mut Report) {
 }
 
 impl Options {
-    fn removes_messages(&self) -> bool {
-        let has_age = self.retention_seconds > 0 || self.completed_retention_seconds > 0;
-        self.retention_enabled && has_age
+    fn removes_consumed(&self) -> bool {
+        self.retention_enabled && self.completed_retention_seconds > 0
             || self.consumed_retention_seconds.is_some_and(|seconds| seconds > 0)
+    }
+
+    fn removes_messages(&self) -> bool {
+        self.retention_enabled && self.retention_seconds > 0
+            || self.removes_consumed()
             || self.max_wait_time_seconds > 0
             || self.retention_bytes > 0
             || self.compaction

@@ -70,6 +70,7 @@ fn observe(connection: &Connection) -> Result<Observed, Failure> {
     observed.serves_without_token =
         node.anonymous()?.call(&listing.query("stats", "lanes")).is_ok();
     observed.is_https = node.is_https();
+    observed.groups = response(node.call(&Call::get(&["api", "v1", "consumer-groups"])));
     observed.flags = connection.flags();
     Ok(observed)
 }

@@ -41,7 +41,10 @@ fn plan(
     let terms = GroupTerms { start: start_of(start), since: draft.now(), conflation: *conflation };
     if let Some(wanted) = filter {
         require_filter(cx, state, draft, ((*tenant, queue), group), wanted, Some(terms))?;
-    } else if is_new {
+    } else {
+        // A group that has only popped by name gets its subscription now. Its consumers expect
+        // every message, so it does not begin to conflate.
+        let terms = GroupTerms { conflation: *conflation && is_new, ..terms };
         let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan: cx.plans.current() };
         catalog.register(draft, (*tenant, queue), group, terms)?;
     }

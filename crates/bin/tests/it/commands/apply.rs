@@ -1,6 +1,7 @@
 //! `queen apply`.
 
 mod random;
+mod retention;
 
 use serde_json::json;
 
@@ -209,11 +210,9 @@ fn a_group_is_created_only_with_a_start_and_never_changed() {
     let declare = |group, queue, body| {
         rig.node.call("PUT", &format!("/api/v1/consumer-groups/{group}/queues/{queue}"), body)
     };
-    for (group, warning) in [("billing", "keeps it"), ("named", "only in the partitions")] {
-        let file = format!("queues.q.groups.{group} = {{ start = 'all', conflation = true }}");
-        assert_eq!(rig.apply(&[], &file).warned(warning), "nothing differs\n");
-        assert_eq!(declare(group, "q", r#"{"start":"all"}"#).1, r#"{"created":false}"#);
-    }
+    let file = "queues.q.groups.billing = { start = 'all', conflation = true }";
+    assert_eq!(rig.apply(&[], file).warned("keeps it"), "nothing differs\n");
+    assert_eq!(declare("billing", "q", r#"{"start":"all"}"#).1, r#"{"created":false}"#);
     assert_eq!(declare("g", "typo", r#"{"start":"all"}"#).0, 404);
     for body in ["{}", r#"{"start":"al"}"#, r#"{"start":"all","where":"data = 1"}"#] {
         assert_eq!(declare("billing", "q", body).0, 400, "{body}");

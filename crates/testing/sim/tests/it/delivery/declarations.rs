@@ -11,7 +11,7 @@ use super::script::Start;
 use super::world::{QUEUE, World};
 
 impl World {
-    /// A missing group starts as with a pop. An existing one does not change.
+    /// A group without a subscription gets one, as with a pop. Its cursors do not move.
     pub(super) fn declare(&mut self, group: usize, start: Start) -> Result<(), String> {
         let kind = &GROUPS[group];
         let now = self.model.now;
@@ -28,7 +28,7 @@ impl World {
         request.filter = kind.is_filtered.then(|| wanted(color));
         let created = self.node.ask(|reply| Command::DeclareGroup(request.into(), reply))?;
         check!(created == Some(is_new), "the declaration of {} gave {created:?}", kind.name);
-        if is_new {
+        if self.model.groups[group].start.is_none() {
             let group = &mut self.model.groups[group];
             group.start = Some(start);
             group.filters.extend(kind.is_filtered.then_some((now, color)));
