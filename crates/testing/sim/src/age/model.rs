@@ -84,16 +84,24 @@ impl Model {
         });
     }
 
-    /// A group is done with everything below an offset. The queue whose messages live until they are done has two.
+    /// A group is done with everything below an offset.
     pub(super) fn taken(&mut self, id: PartitionId, group: &'static str, next: u64, now: i64) {
-        const GROUPS: usize = 2;
         let Some(part) = self.parts.get_mut(&id) else { return };
         part.done.insert(group, next);
-        if part.done.len() < GROUPS {
+        let groups = if part.queue == "devices" { 1 } else { 2 };
+        if part.done.len() < groups {
             return;
         }
         let all = part.done.values().min().copied().unwrap_or(0);
         for made in part.messages.iter_mut().filter(|made| made.offset < all) {
+            made.done.get_or_insert(now);
+        }
+    }
+
+    /// Every group of a queue has consumed or skipped all of its messages.
+    pub(super) fn all_taken(&mut self, queue: &str, now: i64) {
+        let parts = self.parts.values_mut().filter(|part| part.queue == queue);
+        for made in parts.flat_map(|part| &mut part.messages) {
             made.done.get_or_insert(now);
         }
     }

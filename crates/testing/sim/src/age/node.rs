@@ -3,8 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use queen_broker::api::{PauseChange, PopRequest, QueueChange};
+use queen_broker::api::{
+    Filter, FilterLimits, GroupDeclaration, PauseChange, PopRequest, PopTarget, QueueChange,
+    Subscribe, WantedFilter,
+};
 use queen_broker::cycle::{Command, CycleLimits, DeleteQueueCommand, PushCommand, Reply};
 use queen_broker::machine::Machine;
 use queen_broker::prepare::Prepared;
@@ -195,6 +199,9 @@ impl Aging {
             if let Some(damage) = round.damage {
                 return Err(format!("damage met while serving: {damage}"));
             }
+            for read in self.machine.take_filter_reads() {
+                self.inputs.push(Command::FilterAnswer(self.machine.reader().read_filtered(read)));
+            }
             for lookup in round.lookups {
                 let found = self.machine.reader().look_up(lookup);
                 self.inputs.push(Command::Answer(found));
@@ -219,6 +226,15 @@ impl Aging {
     pub(super) fn delete_queue(&mut self, queue: &str) -> Result<(), String> {
         let name = (Tenant::DEFAULT, queue.to_owned());
         self.ask(|reply| Command::DeleteQueue(DeleteQueueCommand(name, reply))).map(drop)
+    }
+
+    /// Creates a filtered group.
+    pub(super) fn declare(&mut self, queue: &str, group: &str, filter: &str) -> Result<(), String> {
+        let filter = Filter::parse(filter, FilterLimits::NONE).map_err(text)?;
+        let mut request =
+            GroupDeclaration::new(Tenant::DEFAULT, queue.into(), group.into(), Subscribe::All);
+        request.filter = Some(WantedFilter::new(filter));
+        self.ask(|reply| Command::DeclareGroup(request.into(), reply)).map(drop)
     }
 
     /// Pushes, and tells the model.
@@ -253,9 +269,30 @@ impl Aging {
         batch: u32,
         model: &mut Model,
     ) -> Result<(), String> {
+        self.consume(calls::pop(queue, group, batch, 64), group, model)
+    }
+
+    /// A group takes the messages of the partition that has its name.
+    pub(super) fn take_own(
+        &mut self,
+        queue: &str,
+        group: &'static str,
+        model: &mut Model,
+    ) -> Result<(), String> {
+        let target = PopTarget::Partition { queue: queue.to_owned(), partition: group.to_owned() };
+        self.consume(PopRequest { target, ..calls::pop(queue, group, 1000, 1) }, group, model)
+    }
+
+    fn consume(
+        &mut self,
+        request: PopRequest,
+        group: &'static str,
+        model: &mut Model,
+    ) -> Result<(), String> {
         self.tokens += 1;
-        let request =
-            PopRequest { commit_on_delivery: true, ..calls::pop(queue, group, batch, 64) };
+        // A filtered group's pop waits for the scan.
+        let timeout = Duration::from_secs(10);
+        let request = PopRequest { commit_on_delivery: true, timeout, ..request };
         let token = self.tokens;
         let granted = self.ask(|reply| Command::Consume(token, request.into(), reply))?;
         for claim in granted.claims {

@@ -12,6 +12,14 @@ use crate::rng::Rng;
 const DAY_S: i32 = 86_400;
 /// The last steps of each day have no pushes.
 const NIGHT_STEPS: u32 = 7;
+/// The groups of `filtered`.
+const FILTERS: [(&str, &str); 3] = [
+    ("half", "partition in ('p0', 'p1', 'p2')"),
+    ("some", "partition = 'p3' and transactionId !prefix 't-1'"),
+    ("none", "headers.kind exists"),
+];
+/// The partitions of `devices`, and their groups.
+const DEVICES: [&str; 6] = ["p0", "p1", "p2", "p3", "p4", "p5"];
 
 /// How long a queue's messages live.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +61,7 @@ const fn queue(name: &'static str, life: Life, messages: u32, every: u32) -> Que
 }
 
 /// All of them.
-pub(super) const QUEUES: [QueueSpec; 11] = [
+pub(super) const QUEUES: [QueueSpec; 13] = [
     queue("hour", Life::Age(3_600), 24, 1),
     queue("day", Life::Age(DAY_S), 16, 1),
     queue("week", Life::Age(7 * DAY_S), 16, 1),
@@ -68,6 +76,10 @@ pub(super) const QUEUES: [QueueSpec; 11] = [
     // One of its groups stops for half of each period.
     queue("stopped", Life::Done(3_600), 10, 1),
     QueueSpec { dedup_window_s: 3 * DAY_S, ..queue("retried", Life::Age(3_600), 10, 1) },
+    // All of its groups have filters, and none of them matches two of its partitions.
+    queue("filtered", Life::Done(3_600), 10, 1),
+    // Each partition has a group of its own. One of them is offline for half of each period.
+    queue("devices", Life::Done(3_600), 10, 1),
 ];
 
 impl QueueSpec {
@@ -78,7 +90,7 @@ impl QueueSpec {
         match self.life {
             Life::Age(seconds) => base.retention_seconds(seconds),
             // As the node's default leaves a queue.
-            Life::Done(seconds) if self.names == Names::Unique => {
+            Life::Done(seconds) if matches!(self.name, "orders" | "filtered" | "devices") => {
                 base.retention_enabled(false).consumed_retention_seconds(seconds)
             }
             Life::Done(seconds) => base.completed_retention_seconds(seconds),
@@ -105,6 +117,11 @@ impl Traffic {
 
     pub(super) fn step(&mut self, node: &mut Aging, model: &mut Model) -> Result<(), String> {
         self.step += 1;
+        if self.step == 1 {
+            for (group, filter) in FILTERS {
+                node.declare("filtered", group, filter)?;
+            }
+        }
         let day = self.step / STEPS_PER_DAY;
         let mut items = Vec::new();
         for spec in &QUEUES {
@@ -161,7 +178,15 @@ impl Traffic {
             node.take(queue, "fast", 1000, model)?;
         }
         node.take("orders", "second", 1000, model)?;
-        if self.step / STEPS_PER_DAY % PERIOD_DAYS < PERIOD_DAYS / 2 {
+        for (group, _) in FILTERS {
+            node.take("filtered", group, 1000, model)?;
+        }
+        model.all_taken("filtered", node.now());
+        let is_first_half = self.step / STEPS_PER_DAY % PERIOD_DAYS < PERIOD_DAYS / 2;
+        for device in DEVICES.into_iter().skip(usize::from(!is_first_half)) {
+            node.take_own("devices", device, model)?;
+        }
+        if is_first_half {
             node.take("stopped", "second", 1000, model)?;
         }
         // The slow group is registered from the first step on, and takes nothing for a day.
