@@ -101,7 +101,7 @@ enable_at_boot() {
 # Written by Queen's install.sh. To change it, use "systemctl edit".
 [Unit]
 Description=Container %i
-After=network-online.target remote-fs.target
+After=network-online.target time-sync.target remote-fs.target
 Wants=network-online.target
 StartLimitIntervalSec=0
 

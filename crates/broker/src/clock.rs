@@ -9,6 +9,8 @@ use queen_members::{MajorityTime, Members};
 use queen_raft::Cluster;
 use queen_record::ids::Micros;
 
+use crate::machine::Machine;
+
 /// How often the members' view is read once the time is no longer in doubt.
 const LOOK_EVERY_US: i64 = 100_000;
 /// How long a member waits for another voter when the first clocks disagree.
@@ -56,6 +58,8 @@ enum Trust {
 pub(crate) struct ClockCheck {
     trust: Trust,
     evidence: Evidence,
+    /// The last [`Evidence::Majority`], which stays while reports are missing.
+    compared: Option<MajorityTime>,
     next_look_us: i64,
     /// Since when a leader is known. Members ask for reports only then.
     asking_since_us: Option<i64>,
@@ -82,12 +86,17 @@ impl ClockCheck {
             }
     }
 
+    /// The latest clock that may yet be adopted (T12). `None` if that is the node's own.
+    pub(crate) fn doubted(&self, monotonic_us: i64) -> Option<Micros> {
+        self.compared.map(|time| Micros(time.after(monotonic_us).latest_reported_us()))
+    }
+
     /// Corrects the trusted time, and reads the clock.
     pub(crate) fn read(
         &mut self,
         clock: &LeaderClock,
         cluster: &Cluster,
-        is_leading: bool,
+        machine: &Machine,
     ) -> ClockReading {
         let before_us = clock.monotonic_us();
         if self.is_in_doubt() || before_us >= self.next_look_us {
@@ -100,13 +109,14 @@ impl ClockCheck {
             }
         }
         if self.is_in_doubt() {
-            let is_asking = is_leading || cluster.leader().is_some();
+            let is_asking = machine.is_leading() || cluster.leader().is_some();
             let is_reported = matches!(self.evidence, Evidence::Majority(_));
             self.asking_since_us = is_asking.then(|| self.asking_since_us.unwrap_or(before_us));
             self.reported_since_us =
                 is_reported.then(|| self.reported_since_us.unwrap_or(before_us));
         }
-        let is_in_use = is_leading && !self.is_in_doubt();
+        // The leader of a standby proposes entries with its source's time.
+        let is_in_use = machine.is_planning() && !self.is_in_doubt();
         let reading = clock.follow(is_in_use, |times| self.choose(times, is_in_use));
         clock.set_in_doubt(self.is_in_doubt());
         reading
@@ -121,12 +131,16 @@ impl ClockCheck {
             self.trust = Trust::Assumed;
         }
         match self.evidence {
-            Evidence::Unsupported | Evidence::SoleVoter => None,
+            Evidence::Unsupported | Evidence::SoleVoter => {
+                self.compared = None;
+                None
+            }
             Evidence::Missing => Some(times.trusted),
             Evidence::Majority(time) => {
                 let is_proven = is_in_use || self.trust == Trust::Compared;
                 let running = if is_proven { times.trusted } else { times.logged };
                 self.trust = Trust::Compared;
+                self.compared = Some(time);
                 Some(Micros(time.after(times.monotonic_us).choose(times.system.0, running.0)))
             }
         }

@@ -281,7 +281,7 @@ impl Core {
         #[expect(clippy::cast_precision_loss, reason = "a histogram sample")]
         self.shared.metrics.drain_commands.record(inputs.len() as f64);
         self.machine.set_budgets(self.shared.node.memory.budgets());
-        self.machine.hold_growth(self.shared.node.is_full());
+        self.machine.set_disk_room(self.shared.node.disk_room());
         let round = self.timed_round(now, inputs)?;
         let metrics = &self.shared.metrics;
         metrics.plan_seconds.record(round.took.plan.as_secs_f64());
@@ -378,7 +378,7 @@ impl Core {
         let lifecycle = &self.shared.node.lifecycle;
         let reading = match self.clock_check.as_mut().zip(lifecycle.cluster.get()) {
             Some((check, cluster)) => {
-                let reading = check.read(clock, cluster, self.machine.is_leading());
+                let reading = check.read(clock, cluster, &self.machine);
                 let holds_reads =
                     check.holds_reads(self.machine.is_leading(), reading.monotonic_us);
                 lifecycle.reads_await_time.store(holds_reads, Ordering::Release);
@@ -386,8 +386,10 @@ impl Core {
             }
             None => clock.follow_wall(),
         };
-        let calendar = (!self.is_time_in_doubt()).then(|| clock.calendar(reading.monotonic_us));
-        self.machine.observe_calendar(calendar);
+        let mut calendar = clock.calendar(reading.monotonic_us);
+        let compared = self.clock_check.as_ref().and_then(|it| it.doubted(reading.monotonic_us));
+        calendar.doubted = compared.unwrap_or_else(|| clock.system(reading.monotonic_us));
+        self.machine.observe_calendar((!self.is_time_in_doubt()).then_some(calendar));
         self.machine.observe_clock(reading);
         let ahead_us =
             if self.machine.is_planning() { 0 } else { self.machine.cycle().ahead_of_log_us() };

@@ -10,7 +10,7 @@ use metrics::{Counter, Recorder};
 use queen_cycle::{Command, DeleteLettersCommand};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_service::Data;
-use queen_state::{LetterEntry, Queue};
+use queen_state::{LetterEntry, Queue, State};
 use tokio::time::Instant;
 
 use crate::jobs::{Awaited, Job, UNTIL_WOKEN};
@@ -75,7 +75,7 @@ impl LetterLimits {
         let state = self.data.state.read();
         let excess = |queue: &Queue| {
             let ages = queue.dead_letter_count() > 0 && !state.is_expiry_suspended(queue);
-            let ids = self.excess(queue, ages.then_some(now));
+            let ids = self.excess(&state, queue, ages.then(|| state.recorded_time(now)));
             (!ids.is_empty()).then(|| (queue.tenant, queue.name.to_string(), ids))
         };
         self.due = state.all_queues().filter_map(excess).collect();
@@ -90,10 +90,10 @@ impl LetterLimits {
     }
 
     /// Without `now`, no dead letter is too old.
-    fn excess(&self, queue: &Queue, now: Option<Micros>) -> Vec<Uuid> {
+    fn excess(&self, state: &State, queue: &Queue, now: Option<Micros>) -> Vec<Uuid> {
         let (mut rows, mut bytes) = (queue.dead_letter_count(), queue.dead_letter_bytes());
         let is_excess = |entry: &&LetterEntry| {
-            let age_us = now.map_or(0, |now| now.0 - entry.header().failed.0);
+            let age_us = now.map_or(0, |now| now.0 - state.real_time(entry.header().failed).0);
             let age_s = u64::try_from(age_us / 1_000_000).unwrap_or(0);
             let is_excess = rows > self.rows || bytes > self.bytes || age_s >= self.age_s;
             (rows, bytes) = (rows - 1, bytes - entry.payload_bytes() as u64);

@@ -14,6 +14,7 @@ use queen_cycle::Budgets;
 use queen_cycle::{Command, Cycle, RetentionDone, wants_digest};
 use queen_lookup::{Lookup, Reader};
 use queen_model::Entry;
+use queen_planner::consume::DiskRoom;
 use queen_planner::draft::{Route, Stamp};
 use queen_qlog::{Damage, Fault};
 use queen_raft::{Committed, Proposal, Refused, Replicator, Step, TooNew};
@@ -195,15 +196,18 @@ impl Machine {
         self.cycle.set_default_timeline(defaults.timeline);
     }
 
-    /// Timers that are due wait while the disk is full, as pushes do.
-    pub(crate) fn hold_growth(&mut self, is_full: bool) {
-        self.is_full = is_full;
-        self.cycle.hold_growth(is_full);
+    /// Call before each round. Timers wait while the disk is full, and dead letters need room.
+    pub fn set_disk_room(&mut self, room: DiskRoom) {
+        self.is_full = room.is_full;
+        self.cycle.set_disk_room(room);
     }
 
     /// Call before each round, with the reading whose time that round gets. Without it, a jump of the time ends leases.
     pub fn observe_clock(&mut self, reading: ClockReading) {
         self.cycle.observe_clock(reading);
+        if let Some(mirror) = &mut self.mirror {
+            mirror.observe_time(reading.now);
+        }
     }
 
     /// `None` keeps this node from planning, because its time is in doubt.

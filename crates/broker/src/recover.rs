@@ -236,10 +236,12 @@ pub fn fill_filter(
     }
     // On a member, a log may belong to a queue that is not applied yet.
     let longest = windows.values().copied().max().unwrap_or(least_s);
-    let since = |log| now.plus_seconds(-windows.get(&log).copied().unwrap_or(longest));
+    let now = state.recorded_time(now);
+    let since =
+        |log| state.timestamp_at(now.plus_seconds(-windows.get(&log).copied().unwrap_or(longest)));
     qlog.recent_hashes(&since, &mut |_, range, partition, hashes, created| {
-        let Some(owner) =
-            Owner::of(state, partition, least_s).filter(|owner| owner.keeps(created, now))
+        let Some(owner) = Owner::of(state, partition, least_s)
+            .filter(|owner| owner.keeps(state.real_time(created), now))
         else {
             return;
         };

@@ -15,12 +15,14 @@ pub struct Calendar {
     pub now: Micros,
     /// Trusted time.
     pub trusted: Micros,
+    /// The time of a clock that is not trusted and may yet be adopted, or else the trusted time.
+    pub doubted: Micros,
 }
 
 impl Calendar {
     /// The arguments are the fields of the same names.
     pub fn new(now: Micros, trusted: Micros) -> Self {
-        Self { now, trusted }
+        Self { now, trusted, doubted: trusted }
     }
 
     /// When trusted time will have caught up. `None` if entry time is not ahead of it.

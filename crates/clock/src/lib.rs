@@ -16,6 +16,8 @@
 //! - T10: a node with no clock to compare trusts its own at its start and across a suspend. Forward
 //!   steps that add up to more than 5 s must last for ten minutes (`guard.rs`).
 //! - T11: a wrong time that no plan has used leaves no trace: the node returns to the log's time.
+//! - T12: while a clock that T9 or T10 may yet adopt is ahead of entry time, the log records that it
+//!   is *doubted*. Data that is written meanwhile keeps its real age (`cycle/src/clock/doubt.rs`).
 #![forbid(unsafe_code)]
 
 mod calendar;
@@ -194,6 +196,11 @@ impl LeaderClock {
     pub fn calendar(&self, monotonic_us: i64) -> Calendar {
         let trusted = Micros(monotonic_us + self.ahead_us.load(Ordering::Acquire));
         Calendar::new(self.at(monotonic_us), trusted)
+    }
+
+    /// The system clock at this monotonic time, as of the last [`LeaderClock::follow`].
+    pub fn system(&self, monotonic_us: i64) -> Micros {
+        Micros(monotonic_us + self.observed.lock().system_offset_us)
     }
 
     /// The system clock minus the trusted time.

@@ -3,9 +3,11 @@
 //! The *offset* is entry time minus this node's monotonic time. It is constant while entry time runs at the real rate, so a
 //! change between two plans is the amount to compensate.
 
+mod doubt;
+
 use queen_clock::Calendar;
 use queen_model::Effect;
-use queen_model::{ClockReading, Feature};
+use queen_model::{ClockReading, ExtensionEffect, Feature, Features};
 use queen_planner::consume::LeaseSet;
 use queen_planner::draft::{Draft, Route};
 use queen_record::ids::Micros;
@@ -13,6 +15,7 @@ use queen_state::State;
 
 use super::pops::Pops;
 use super::{Context, Cycle};
+use doubt::LeadChange;
 
 /// A smaller increase of the offset is not a jump.
 const JUMP_MIN_US: i64 = 10_000;
@@ -27,6 +30,8 @@ pub(super) struct Timeline {
     reading: Option<ClockReading>,
     /// The offset of the last plan.
     planned_us: Option<i64>,
+    /// Whether that is from a plan of this leader.
+    has_planned: bool,
     /// The offset of the last applied entry.
     applied_us: Option<i64>,
     /// Monotonic time and offset of the first of the recent entries whose offsets agree.
@@ -57,6 +62,17 @@ impl Cycle {
         let timeline = &self.timeline;
         timeline.change_since(timeline.applied_us.filter(|_| timeline.is_current)).max(0)
     }
+}
+
+fn lead_change(cx: &Context, state: &State) -> Option<LeadChange> {
+    let calendar = cx.calendar.filter(|_| !cx.plans.is_barred())?;
+    LeadChange::between(state.doubted_lead_us(), calendar.doubted.0.saturating_sub(calendar.now.0))
+        .filter(|_| Features::of(cx.plans.cluster_version(state)).has(Feature::ClockSteps))
+}
+
+/// Whether a plan is needed for [`Timeline::record_doubt`].
+pub(super) fn must_record_doubt(cx: &Context, state: &State) -> bool {
+    lead_change(cx, state).is_some()
 }
 
 impl Timeline {
@@ -90,6 +106,36 @@ impl Timeline {
         Self { reading, applied_us, planned_us: applied_us, ..Self::default() }
     }
 
+    /// Records a change of the doubted clock, and returns whether there was one. The draft must
+    /// then get nothing more, because ages are wrong until its entry is applied.
+    pub(super) fn record_doubt(
+        &mut self,
+        cx: &mut Context,
+        pops: &mut Pops,
+        state: &State,
+        draft: &mut Draft<'_>,
+    ) -> bool {
+        let Some(change) = lead_change(cx, state) else { return false };
+        let now = draft.now();
+        let gap_us = now.0 - cx.plans.last_time(state).0 - 1;
+        let measured_us = self.change_since(self.planned_us);
+        // After a start, the whole time since the last entry may be a jump (T7).
+        let is_measured = self.has_planned || self.applied_us.is_some();
+        let step_us = change.step_us(if is_measured { measured_us.min(gap_us) } else { gap_us });
+        if step_us > 0 {
+            tracing::warn!(seconds = step_us / 1_000_000, "a doubted clock is adopted");
+            // Leases and locks move by the step, also if this node did not see it happen.
+            self.planned_us = self.planned_us.map(|it| it - (step_us - measured_us).max(0));
+        }
+        cx.plans.raise_version(state, draft, Route::Anywhere);
+        self.compensate_clock(cx, pops, state, draft);
+        cx.engine.flush(cx.plans.current(), draft);
+        let effect = ExtensionEffect::ClockDoubt { now, step_us, lead_us: change.lead_us };
+        draft.add(effect.into(), Route::System, 40);
+        cx.plans.bar_next();
+        true
+    }
+
     /// The first step of a plan.
     pub(super) fn compensate_clock(
         &mut self,
@@ -101,6 +147,7 @@ impl Timeline {
         let now = draft.now();
         let Some(reading) = &mut self.reading else { return };
         reading.now = now;
+        self.has_planned = true;
         let offset_us = now.0 - reading.monotonic_us;
         let change_us = offset_us - self.planned_us.replace(offset_us).unwrap_or(offset_us);
         if change_us >= JUMP_MIN_US {

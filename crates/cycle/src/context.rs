@@ -12,7 +12,7 @@ use queen_planner::kv::KvOverlay;
 use queen_planner::overlay::{Overlay, QueueView};
 use queen_planner::push::{IdOrder, PushContext};
 use queen_planner::stream::QueryOverlay;
-use queen_record::ids::{PartitionId, Tenant};
+use queen_record::ids::{EntryIndex, PartitionId, Tenant};
 use queen_state::State;
 
 use super::filters::Scans;
@@ -34,8 +34,6 @@ pub(super) struct Context {
     pub(super) features: Features,
     /// The switches as this plan leaves them.
     pub(super) flags: Flags,
-    /// Whether the disk is full. No timer fires then, and no dead letter is filed.
-    pub(super) is_full: bool,
     /// `None` if the node does not tell its trusted time. Schedules then follow entry time.
     pub(super) calendar: Option<Calendar>,
 
@@ -66,7 +64,6 @@ impl Context {
             budgets: Budgets::default(),
             features: Features::default(),
             flags: state.flags(),
-            is_full: false,
             calendar: None,
             plans: Plans::new(state, false),
             lookups: Lookups::default(),
@@ -92,10 +89,9 @@ impl Context {
     pub(super) fn after_role_change(&mut self, state: &State) -> Self {
         let hashes = self.hashes.after_role_change(state, &mut self.overlay, self.plans.applied());
         self.requests.begin_anew();
-        Self {
+        let mut next = Self {
             budgets: self.budgets,
             calendar: self.calendar,
-            is_full: self.is_full,
             plans: Plans::new(state, self.plans.confirms_leadership()),
             lookups: self.lookups.after_role_change(),
             requests: std::mem::take(&mut self.requests),
@@ -103,12 +99,15 @@ impl Context {
             events: self.events.clone(),
             scans: self.scans.begin(state),
             ..Self::new(state, hashes, self.limits)
-        }
+        };
+        std::mem::swap(next.engine.disk_mut(), self.engine.disk_mut());
+        next
     }
 
     /// Later plans do not deliver the messages that the last proposed entry removes.
     pub(super) fn proposed(&mut self, entry: &Entry) {
         let plan = self.plans.proposed();
+        self.engine.disk_mut().proposed(EntryIndex(plan));
         for effect in &entry.effects {
             match effect {
                 Effect::Delivery(DeliveryEffect::Extension(ExtensionEffect::Compaction(step))) => {
@@ -153,6 +152,9 @@ impl Context {
                     ExtensionEffect::Cancelled { id, .. } => {
                         self.engine.messages_removed(state, *id);
                         self.engine.appended(state, *id);
+                    }
+                    ExtensionEffect::ClockDoubt { step_us: 1.., .. } => {
+                        self.engine.reload_waits(state);
                     }
                     ExtensionEffect::Evaluated(result) => self.engine.appended(state, result.id),
                     ExtensionEffect::Transaction(_, TransactionEffect::End { partitions, .. }) => {

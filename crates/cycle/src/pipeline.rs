@@ -7,6 +7,7 @@
 //! - C6: in a cluster, a write that changes nothing (a failed condition, a duplicate, a lost lease) is answered only after an
 //!   entry planned with it has committed. A deposed leader therefore cannot answer it from stale state.
 //! - C7: no plan is made while one that erases partitions is in flight, so no command has to expect their removal.
+//!   The same holds for one that records a doubted clock.
 
 use std::collections::VecDeque;
 
@@ -41,7 +42,7 @@ pub(super) struct Plans {
     confirms_leadership: bool,
     /// The last plan with such a write.
     confirming_plan: u64,
-    /// The last plan that erases partitions (C7).
+    /// The last plan that must be applied before the next one (C7).
     barrier: u64,
     after: VecDeque<(u64, Vec<Ready>)>,
 }

@@ -31,12 +31,12 @@ pub fn overdue<'s>(
     let terms = RetentionTerms { hash_window_min_s: 0, cleanup_s: None };
     let is_overdue = |failed: Micros| {
         letter_age_s > 0
-            && u64::try_from((now.0 - failed.0) / 1_000_000)
+            && u64::try_from((now.0 - state.real_time(failed).0) / 1_000_000)
                 .is_ok_and(|age_s| age_s >= letter_age_s)
     };
     let mut found = Vec::new();
     for queue in state.all_queues() {
-        let cutoff = Cutoffs::of(&queue.options, now, &terms).any;
+        let cutoff = Cutoffs::of(&queue.options, now, &terms).to_timestamps(state).any;
         let messages =
             cutoff.map_or(Ok(0), |cutoff| unconsumed_before(state, qlog, queue, cutoff))?;
         let letters = queue

@@ -13,9 +13,11 @@ const DRIFT_MAX_US: i64 = 2_000_000;
 
 /// The bounds of the real time, in microseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_field_names, reason = "the postfix is the unit")]
 pub struct MajorityTime {
     earliest_us: i64,
     latest_us: i64,
+    latest_reported_us: i64,
 }
 
 impl MajorityTime {
@@ -25,10 +27,13 @@ impl MajorityTime {
             |time: &i64| members.is_majority(|it| it.wall_us().is_some_and(|us| us >= *time));
         let has_not_passed =
             |time: &i64| members.is_majority(|it| wall_max_us(it).is_some_and(|us| us <= *time));
+        let has_not_reported =
+            |time: &i64| members.is_majority(|it| it.wall_us().is_some_and(|us| us <= *time));
         let all = || members.members.iter();
         Some(Self {
             earliest_us: all().filter_map(Member::wall_us).filter(has_reached).max()?,
             latest_us: all().filter_map(wall_max_us).filter(has_not_passed).min()?,
+            latest_reported_us: all().filter_map(Member::wall_us).filter(has_not_reported).min()?,
         })
     }
 
@@ -38,7 +43,13 @@ impl MajorityTime {
         Self {
             earliest_us: self.earliest_us.saturating_add(elapsed_us),
             latest_us: self.latest_us.saturating_add(elapsed_us),
+            latest_reported_us: self.latest_reported_us.saturating_add(elapsed_us),
         }
+    }
+
+    /// The latest clock that no majority contradicts, without a margin for slow reports.
+    pub fn latest_reported_us(self) -> i64 {
+        self.latest_reported_us
     }
 
     /// Whether the clocks determine the time. Two that differ do not, while the third is down.

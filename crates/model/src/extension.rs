@@ -12,13 +12,14 @@
 //! | 0x8120 to 0x8123 | see `open_transaction.rs` |
 //! | 0x8130 | see `cleanup.rs` |
 //! | 0x8170, 0x8171 | see `filter.rs` |
-//! | 0x8150, 0x8151 | see `timer.rs` |
+//! | 0x8150 to 0x8152 | see `timer.rs` |
 //! | 0x8180 | partition u64, group, settled messages (first u64, last u64, reason u8), end of the window u64; version 9 |
 //! | 0x8181 | partition u64, offset u64; version 9 |
 //! | 0x8182 | partition u64, group, offset u64; version 9 |
 //! | 0x8183 | partition u64, offset u64, groups; version 9 |
 //! | 0x8190 | partition u64; version 10 |
 //! | 0x8191 | as 0x8102, then the prefix; version 10 |
+//! | 0x81c0 | time i64, step i64, lead i64; version 12 |
 
 use std::sync::Arc;
 
@@ -52,6 +53,7 @@ const MATCHES_DROPPED: u16 = 0x8182;
 const CANCELLED: u16 = 0x8183;
 const PURGED: u16 = 0x8190;
 const PREFIX_PAUSE: u16 = 0x8191;
+const CLOCK_DOUBT: u16 = 0x81c0;
 
 /// The encoded size of a [`crate::FailedRange`].
 const RANGE_LEN: usize = 20;
@@ -177,6 +179,16 @@ pub enum ExtensionEffect {
         /// The partition.
         id: PartitionId,
     },
+    /// Begins, changes or ends a period in which entry time may be behind the real time. Needs
+    /// [`crate::Feature::ClockSteps`].
+    ClockDoubt {
+        /// The time of its entry.
+        now: Micros,
+        /// How far the times that were stored in the period have turned out to be behind.
+        step_us: i64,
+        /// How far the doubted clock is still ahead. 0 ends the period.
+        lead_us: i64,
+    },
 }
 
 /// Decides in which log an effect is stored.
@@ -238,7 +250,9 @@ impl ExtensionEffect {
             Self::FilterSet(set) => EffectOwner::of_queue(set.tenant, &set.queue),
             Self::Evaluated(result) => EffectOwner::of_partition(result.id),
             // No partition has this number, so these are stored in the system log.
-            Self::Transaction(..) | Self::Timer { .. } => EffectOwner::of_partition(PartitionId(0)),
+            Self::Transaction(..) | Self::Timer { .. } | Self::ClockDoubt { .. } => {
+                EffectOwner::of_partition(PartitionId(0))
+            }
             Self::Pause { tenant, queue, .. } => EffectOwner::of_queue(*tenant, queue),
         }
     }
@@ -261,6 +275,7 @@ impl ExtensionEffect {
             Self::MatchesDropped { .. } => "dropped filter matches",
             Self::Cancelled { .. } => "cancelled message",
             Self::Purged { .. } => "purge",
+            Self::ClockDoubt { .. } => "doubted clock",
         }
     }
 
@@ -283,6 +298,7 @@ impl ExtensionEffect {
             Self::MatchesDropped { .. } => MATCHES_DROPPED,
             Self::Cancelled { .. } => CANCELLED,
             Self::Purged { .. } => PURGED,
+            Self::ClockDoubt { .. } => CLOCK_DOUBT,
         }
     }
 
@@ -338,6 +354,11 @@ impl ExtensionEffect {
                 }
             }
             Self::Purged { id } => out.put_u64(id.0),
+            Self::ClockDoubt { now, step_us, lead_us } => {
+                out.put_i64(now.0);
+                out.put_i64(*step_us);
+                out.put_i64(*lead_us);
+            }
             Self::LetterMetadata { id, letter, metadata } => {
                 out.put_u64(id.0);
                 out.put_uuid(*letter);
@@ -409,6 +430,11 @@ impl ExtensionEffect {
                 settled_by: body.list("groups", 1, |body| body.text("group").map(Arc::from))?,
             },
             PURGED => Self::Purged { id: PartitionId(body.u64("partition id")?) },
+            CLOCK_DOUBT => Self::ClockDoubt {
+                now: Micros(body.i64("time")?),
+                step_us: body.i64("step")?,
+                lead_us: body.i64("lead")?,
+            },
             LETTER_METADATA => Self::LetterMetadata {
                 id: PartitionId(body.u64("partition id")?),
                 letter: body.uuid("dead letter id")?,
@@ -423,7 +449,7 @@ impl ExtensionEffect {
                 original: Offset(body.u64("original offset")?),
                 copy: SharedCopy::new(Offset(body.u64("copy offset")?), body.uuid("message id")?),
             },
-            timer::OPTIONS | timer::ADVANCE => Self::Timer {
+            timer::OPTIONS..=timer::RELATIVE => Self::Timer {
                 tenant: body.tenant()?,
                 queue: name(body)?,
                 key: name(body)?,
@@ -444,6 +470,7 @@ impl ExtensionEffect {
 const FAILURE_PLAIN: u8 = 0;
 const FAILURE_HELD: u8 = 1;
 const FAILURE_WAITS_FOR_ROOM: u8 = 2;
+const FAILURE_WAITS_FOR_DISK: u8 = 3;
 
 /// Appends the encoding that the log and the checkpoint share.
 pub fn failures_to_bytes(failures: &Failures, out: &mut Vec<u8>) {
@@ -462,6 +489,7 @@ pub fn failures_to_bytes(failures: &Failures, out: &mut Vec<u8>) {
         out.put_u8(match (last.is_held, last.waits_for_room) {
             (true, _) => FAILURE_HELD,
             (false, true) => FAILURE_WAITS_FOR_ROOM,
+            (false, false) if last.waits_for_disk => FAILURE_WAITS_FOR_DISK,
             (false, false) => FAILURE_PLAIN,
         });
     }
@@ -501,6 +529,7 @@ fn take_failures(body: &mut Take<'_>) -> Result<Failures, DecodeError> {
             FAILURE_PLAIN => {}
             FAILURE_HELD => failure.is_held = true,
             FAILURE_WAITS_FOR_ROOM => failure.waits_for_room = true,
+            FAILURE_WAITS_FOR_DISK => failure.waits_for_disk = true,
             found => {
                 return Err(DecodeError::Unknown {
                     what: "kind of a failure",

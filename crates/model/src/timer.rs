@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | 0x8150 | options: opt (cron, timezone), header block (empty for none) |
 //! | 0x8151 | due i64, message id, transactionId |
+//! | 0x8152 | nothing; version 12 |
 
 use queen_record::headers::{HeaderBlock, Headers};
 use queen_record::ids::{Micros, Uuid};
@@ -12,6 +13,7 @@ use crate::codec::{DecodeError, Put, Take};
 
 pub(crate) const OPTIONS: u16 = 0x8150;
 pub(crate) const ADVANCE: u16 = 0x8151;
+pub(crate) const RELATIVE: u16 = 0x8152;
 
 /// When a recurring timer fires. Only the leader evaluates it, and writes each due time to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,6 +105,9 @@ pub enum TimerEffect {
         /// The transactionId of its message.
         transaction_id: String,
     },
+    /// Records that it was set with a delay while a clock was doubted. It follows the timer's
+    /// other effects, which clear that. Needs [`crate::Feature::ClockSteps`].
+    Relative,
 }
 
 impl TimerEffect {
@@ -110,6 +115,7 @@ impl TimerEffect {
         match self {
             Self::Options(_) => "timer options",
             Self::Advance { .. } => "timer advance",
+            Self::Relative => "relative timer",
         }
     }
 
@@ -117,12 +123,14 @@ impl TimerEffect {
         match self {
             Self::Options(_) => OPTIONS,
             Self::Advance { .. } => ADVANCE,
+            Self::Relative => RELATIVE,
         }
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Options(options) => options.encode(out),
+            Self::Relative => {}
             Self::Advance { due, id, transaction_id } => {
                 out.put_i64(due.0);
                 out.put_uuid(*id);
@@ -134,6 +142,9 @@ impl TimerEffect {
     pub(crate) fn decode(kind: u16, body: &mut Take<'_>) -> Result<Self, DecodeError> {
         if kind == OPTIONS {
             return TimerOptions::take(body).map(Self::Options);
+        }
+        if kind == RELATIVE {
+            return Ok(Self::Relative);
         }
         Ok(Self::Advance {
             due: Micros(body.i64("due")?),

@@ -307,7 +307,7 @@ impl DuplicateFilter {
                 Some(number) => window_s(&state.queue_by_number(number)?.options, least),
                 None => longest_window_s(state, least),
             };
-            Some((now.plus_seconds(-window_s), now.plus_seconds(-window_s / 4)))
+            Some((state.timestamp_at(now.plus_seconds(-window_s)), now.plus_seconds(-window_s / 4)))
         });
     }
 

@@ -304,7 +304,7 @@ impl PushContext<'_> {
         let window_us = queue.map_or(0, |queue| queue.dedup_window_us);
         match partition {
             Some(id) if window_us > 0 => {
-                let since = Micros(now.0 - window_us);
+                let since = self.state.timestamp_at(Micros(now.0 - window_us));
                 match self.originals(part, id, since, facts) {
                     Ok(stored) => PushJudged::Decided(stored),
                     Err(questions) => PushJudged::NeedLog(id, questions),

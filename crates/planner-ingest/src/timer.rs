@@ -119,6 +119,13 @@ pub fn apply(
                         change((tenant, &queue, &key), TimerEffect::Options(options)),
                     )
                 });
+                let is_relative = at.is_none() && state.doubted_lead_us() > 0;
+                let mark = is_relative.then(|| {
+                    (
+                        64 + queue.len() + key.len(),
+                        change((tenant, &queue, &key), TimerEffect::Relative),
+                    )
+                });
                 let timer = TimerSet {
                     tenant,
                     queue,
@@ -135,7 +142,7 @@ pub fn apply(
                     updated: now,
                 };
                 draft.add(Effect::TimerSet(timer), Route::Anywhere, bytes);
-                if let Some((bytes, effect)) = extra {
+                for (bytes, effect) in extra.into_iter().chain(mark) {
                     draft.add(effect, Route::Anywhere, bytes);
                 }
                 TimerResult::Set { is_new: before.is_none(), id, due }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use queen_cluster_types::LinkError;
 use queen_model::{
-    CommandSpan, Effect, Entry, Feature, Features, LINK_VERSION, LinkEffect, LinkRole, LogPosition,
+    CommandSpan, Effect, Entry, ExtensionEffect, Feature, Features, LINK_VERSION, LinkEffect,
+    LinkRole, LogPosition,
 };
 use queen_record::ids::{Micros, PartitionId, Uuid};
 use queen_state::{LINK_NOTE_VERSION, LinkNote, State};
@@ -157,6 +158,11 @@ impl Mirror {
 
     fn has_entries(&self) -> bool {
         self.frontier.is_some() && self.standby.queue.has_entries()
+    }
+
+    /// Call before [`Mirror::next_due`]. A standby's time goes back when its clock is corrected.
+    pub fn observe_time(&mut self, now: Micros) {
+        self.follow_at = self.follow_at.map(|at| at.min(Micros(now.0 + RETRY_US)));
     }
 
     /// When a round is due.
@@ -379,6 +385,11 @@ fn own_with(state: &State, now: Micros, effects: Vec<LinkEffect>, extras: Extras
     if state.catalogue() < version {
         append(&mut entry, Effect::CatalogueSet { version });
     }
+    if effects.iter().any(|it| matches!(it, LinkEffect::Promote { .. }))
+        && let Some(step) = doubted_step(state, now)
+    {
+        append(&mut entry, step);
+    }
     if truncates {
         state.truncation_effects(now).into_iter().for_each(|effect| append(&mut entry, effect));
     }
@@ -396,6 +407,14 @@ fn own_with(state: &State, now: Micros, effects: Vec<LinkEffect>, extras: Extras
         }
     }
     entry
+}
+
+/// A promotion continues with this cluster's time, which may be the one that the source doubted.
+fn doubted_step(state: &State, now: Micros) -> Option<Effect> {
+    let lead_us = state.doubted_lead_us();
+    let step_us = lead_us.min(now.0 - state.last_time().0 - 1);
+    (step_us > 0)
+        .then(|| ExtensionEffect::ClockDoubt { now, step_us, lead_us: lead_us - step_us }.into())
 }
 
 fn append(entry: &mut Entry, effect: Effect) {

@@ -58,6 +58,9 @@ impl State {
                 self.cancel(*id, *offset, settled_by)
             }
             ExtensionEffect::Purged { id } => self.mark_purged(*id),
+            ExtensionEffect::ClockDoubt { now, step_us, lead_us } => {
+                self.apply_doubt(*now, *step_us, *lead_us)
+            }
             _ => Err("this build cannot apply the effect".to_owned()),
         }
     }
@@ -137,6 +140,9 @@ pub(crate) fn describe(effect: &ExtensionEffect) -> Vec<Field> {
             vec![("partition", number(id.0)), ("group", text(group)), ("offset", number(from.0))]
         }
         ExtensionEffect::Purged { id } => vec![("partition", number(id.0))],
+        ExtensionEffect::ClockDoubt { step_us, lead_us, .. } => {
+            vec![("stepUs", number(*step_us)), ("leadUs", number(*lead_us))]
+        }
         _ => Vec::new(),
     }
 }

@@ -12,6 +12,7 @@ use queen_record::ids::{Micros, Tenant};
 use triomphe::ThinArc;
 
 use crate::Keyspace;
+use crate::clock::Step;
 use crate::cut::RowKey;
 use crate::tables::State;
 
@@ -166,6 +167,21 @@ pub(crate) struct KvName {
 }
 
 impl KvName {
+    /// The write that made the row from which this name was taken.
+    pub(crate) fn to_put(&self) -> KvPut {
+        let row = KvView { row: &self.row };
+        KvPut {
+            tenant: self.space.tenant,
+            namespace: self.space.namespace.to_string(),
+            key: row.key().to_owned(),
+            value: row.value().to_vec().into(),
+            version: row.version(),
+            expires: row.expires(),
+            created: row.created(),
+            updated: row.updated(),
+        }
+    }
+
     pub(crate) fn key(&self) -> &[u8] {
         self.row.key()
     }
@@ -352,6 +368,20 @@ impl KvTable {
         now: Micros,
     ) -> impl Iterator<Item = (Tenant, &str, KvView<'_>)> + '_ {
         self.expired_after(now, None)
+    }
+
+    /// The rows whose expiry a step moves, each with its new one. `may_move` gets the namespace.
+    pub(crate) fn moved_by(
+        &self,
+        step: Step,
+        may_move: impl Fn(&str, KvView<'_>) -> bool,
+    ) -> Vec<(KvName, Micros)> {
+        let rows = self.expired(Micros(NEVER)).filter(|(_, space, row)| may_move(space, *row));
+        let moved = rows.filter_map(|(tenant, namespace, row)| {
+            let expires = step.moved(row.updated(), row.expires()?)?;
+            Some((self.name(tenant, namespace, row.key())?, expires))
+        });
+        moved.collect()
     }
 
     pub(crate) fn namespace_of(&self, row: KvView<'_>) -> Option<&str> {

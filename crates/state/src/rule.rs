@@ -201,6 +201,7 @@ impl<'s> GroupLog<'s> {
             return Next::Deliver { end, is_due: true };
         }
         let (earliest, latest) = self.appended(first, terms);
+        let [earliest, latest] = [earliest, latest].map(|time| state.real_time(time));
         if earliest.0 + wait_us > terms.now.0 {
             Next::Delayed(Micros(earliest.0 + wait_us))
         } else if window_us > 0 && latest.0 + window_us > terms.now.0 {

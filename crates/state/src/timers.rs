@@ -4,7 +4,7 @@
 //! of it in that of the value:
 //!
 //! ```text
-//! flags u8 (1 encrypted, 2 raw, 4 producer, 8 options) | id 16 | partition | transactionId | producer, each behind its length u16
+//! flags u8 (1 encrypted, 2 raw, 4 producer, 8 options, 16 relative) | id 16 | partition | transactionId | producer, each behind its length u16
 //! | options, if flagged (cluster version 8) | payload
 //! ```
 
@@ -14,6 +14,7 @@ use bytes::Bytes;
 use queen_model::{KvPut, TimerEffect, TimerOptions, TimerSet};
 use queen_record::ids::{Micros, Tenant, Uuid};
 
+use crate::clock::Step;
 use crate::cut::RowKey;
 use crate::kv::{Keyed, KvView, Row};
 use crate::tables::State;
@@ -22,6 +23,8 @@ const ENCRYPTED: u8 = 1;
 const RAW: u8 = 2;
 const PRODUCER: u8 = 4;
 const OPTIONS: u8 = 8;
+/// See [`TimerEffect::Relative`].
+const RELATIVE: u8 = 16;
 
 /// A timer as it is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -259,9 +262,23 @@ impl State {
                 let view = TimerView { due: *due, id: *id, transaction_id, ..timer.view };
                 row_of(tenant, queue, &view, &timer.options)?
             }
+            TimerEffect::Relative => {
+                let row = row_of(tenant, queue, &timer.view, &timer.options)?;
+                let (flags, rest) = row.value.split_first().ok_or("the timer has no flags")?;
+                KvPut { value: [&[flags | RELATIVE], rest].concat().into(), ..row }
+            }
             _ => return Err("this build cannot apply the effect".to_owned()),
         };
         self.put_timer(&row)
+    }
+
+    pub(crate) fn move_timers(&mut self, step: Step) -> Result<(), String> {
+        let is_relative =
+            |row: KvView<'_>| row.value().first().is_some_and(|it| it & RELATIVE != 0);
+        for (name, due) in self.timers.moved_by(step, |_, row| is_relative(row)) {
+            self.put_timer(&KvPut { expires: Some(due), ..name.to_put() })?;
+        }
+        Ok(())
     }
 
     fn put_timer(&mut self, row: &KvPut) -> Result<(), String> {

@@ -12,6 +12,7 @@ use queen_model::{
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 
 use crate::addressed;
+use crate::clock::Step;
 use crate::cut::RowKey;
 use crate::partition::Partition;
 use crate::rows::{PutRow, RowError, TakeRow, VERSION};
@@ -161,6 +162,17 @@ pub(crate) fn run_from_row(
 }
 
 impl State {
+    pub(crate) fn move_transaction_deadlines(&mut self, step: Step) -> Result<(), String> {
+        let all = self.transactions.open.iter();
+        let moved = all.filter_map(|(id, it)| Some((*id, step.moved(it.started, it.deadline)?)));
+        for (id, deadline) in moved.collect::<Vec<_>>() {
+            self.touch(&RowKey::Transaction(id));
+            let open = self.transactions.remove(id)?;
+            self.transactions.insert(id, OpenTransaction { deadline, ..open });
+        }
+        Ok(())
+    }
+
     /// A transaction, if it is open.
     pub fn open_transaction(&self, id: OpenTransactionId) -> Option<&OpenTransaction> {
         self.transactions.open.get(&id)

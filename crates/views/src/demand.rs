@@ -137,7 +137,8 @@ impl DemandSum {
         let is_keyed =
             self.limits.separator.is_some() && self.limits.of_key(key).limit != Limit::default();
         if wait_us > 0 && self.unsure.len() < LOOKUPS_MAX {
-            let (message, appended_by) = ((at.id, verdict.first), Micros(now.0 - wait_us));
+            let message = (at.id, verdict.first);
+            let appended_by = at.state.timestamp_at(Micros(now.0 - wait_us));
             self.unsure.push(Unsure {
                 message,
                 appended_by,
@@ -251,7 +252,8 @@ pub fn demands(views: &Arc<Views>) -> Result<Vec<GroupDemand>, CallError> {
         let Some(row) = queue.target.queue(&state) else { continue };
         let terms = Terms::of(now, &row.options);
         let due = Micros(now.0 - terms.delay_us.max(terms.window_us));
-        let overdue = |oldest: Option<Micros>| oldest.map_or(0, |it| seconds_since(it, due));
+        let overdue =
+            |oldest: Option<Micros>| oldest.map_or(0, |it| seconds_since(state.real_time(it), due));
         for group in row.groups().filter(|group| group.is_consumer()) {
             let all = &queue.figures.groups;
             let at = all.binary_search_by_key(&group.number, |figures| figures.number).ok();

@@ -56,8 +56,9 @@ pub fn state_partitions(views: &Views, request: StatePartitionsQuery) -> Option<
                 .max(1);
         last = Some(id);
         let state = views.state.read();
+        let age_us = |time| (state.recorded_time(now).0 - state.real_time(time).0).max(0);
         if let Some(updated) =
-            newest.filter(|updated| (now.0 - updated.0).max(0) / 1000 >= request.untouched_for_ms)
+            newest.filter(|updated| age_us(*updated) / 1000 >= request.untouched_for_ms)
             && let Some(row) = state.partition(id)
             && let Some(queue) = state.queue_by_number(row.queue)
         {

@@ -1,5 +1,7 @@
 //! Clock steps while the node runs, and while it is down.
 
+mod doubted;
+
 use queen_broker::api::{Api, Expiry, KvAction, KvOp, KvOutcome, KvResult, PopRequest};
 use queen_io::Clock;
 use queen_model::{LOCK_NAMESPACE, TimerSchedule};

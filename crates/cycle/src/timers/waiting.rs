@@ -1,4 +1,6 @@
 //! Due timers whose messages a cap would refuse. They are set aside by partition, so that no plan reads them all again.
+//!
+//! So are those that have yet to be encrypted, while members have different keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -52,6 +54,13 @@ impl Waiting {
                     key,
                     ..
                 })) => (*tenant, queue, key),
+                // The times in the lines may have moved.
+                Effect::Delivery(DeliveryEffect::Extension(ExtensionEffect::ClockDoubt {
+                    ..
+                })) => {
+                    *self = Self::default();
+                    return;
+                }
                 _ => continue,
             };
             if let Some(timer) = state.timer(tenant, queue, key).filter(|it| it.due <= end) {
@@ -78,6 +87,12 @@ impl<'s> Admitted<'s, '_> {
         {
             return true;
         }
+        if self.vault.keys_differ()
+            && !timer.encrypted
+            && self.vault.sealing_of(state.queue(tenant, queue)).is_due()
+        {
+            return false;
+        }
         let place = (tenant, queue, timer.partition);
         let texts = timer.transaction_id.len() + timer.producer_sub.map_or(0, str::len);
         // With too low an estimate, every plan would admit the timer and then refuse its push.
@@ -101,7 +116,7 @@ pub(super) fn admit<'s>(
     vault: &Vault,
     now: Micros,
 ) -> (Option<Vec<Due<'s>>>, bool) {
-    if cx.overlay.caps().is_empty() {
+    if cx.overlay.caps().is_empty() && !vault.keys_differ() {
         cx.timers.waiting = Waiting::default();
         return (None, false);
     }

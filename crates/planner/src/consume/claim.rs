@@ -267,7 +267,7 @@ impl Engine {
             from,
             start: state.next_stored(key.0, view.start),
             messages_max,
-            deliver_until: (age_us > 0).then_some(Micros(request.now.0 - age_us)),
+            deliver_until: (age_us > 0).then(|| state.timestamp_at(Micros(request.now.0 - age_us))),
         })
     }
 

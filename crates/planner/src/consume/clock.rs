@@ -1,8 +1,9 @@
 //! Moves lease expiries when entry time departs from real time, so that leases keep their real duration.
 //!
-//! Delays and retry waits are absolute times and are not moved.
+//! Delays and retry waits move only with the step of a doubted clock, which the state applies.
 
 use queen_record::ids::Micros;
+use queen_state::State;
 
 use super::{Engine, PartKey};
 
@@ -26,6 +27,25 @@ impl Engine {
     pub fn clock_stepped(&mut self, now: Micros, by_us: i64) {
         self.polls.skip(by_us);
         self.move_leases(&self.live_leases(Micros(now.0 - by_us)), by_us);
+    }
+
+    /// Reads the retry times and the delays of keys again, after the state has moved them. No entry
+    /// may be in flight.
+    pub fn reload_waits(&mut self, state: &State) {
+        for (queue, name, id, cursor) in state.retrying_cursors() {
+            let group = self.group(queue.tenant, &queue.name, name);
+            if let Some(part) = self.parts.get_mut((id, group)) {
+                part.retry.not_before = cursor.retry_state().not_before;
+            }
+        }
+        for queue in state.all_queues() {
+            for stored in queue.groups() {
+                for (key, until) in state.key_delays(queue, &stored.name) {
+                    let group = self.group(queue.tenant, &queue.name, &stored.name);
+                    self.throttles.move_key_delay(group, key, until);
+                }
+            }
+        }
     }
 
     /// Moves these leases, except those that have since been extended or ended.

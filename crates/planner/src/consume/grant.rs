@@ -101,7 +101,7 @@ impl Engine {
             return self.deliver(&view, delivered, now, terms);
         }
         let age_us = reservation.probe_us.unwrap_or(delay_us);
-        let due = delivered.too_young.map(|created| Micros(created.0 + age_us));
+        let due = delivered.too_young.map(|created| Micros(state.real_time(created).0 + age_us));
         match due {
             _ if is_replaced => {
                 self.claim_again(key, |found| found.newest_below = due.map(|until| (first, until)));

@@ -272,6 +272,13 @@ impl Throttles {
         }
     }
 
+    /// A group without a scheduler reads its stored delays when it gets one.
+    pub(super) fn move_key_delay(&mut self, group: EngineGroup, key: TxHash, until: Micros) {
+        if let Some((scheduler, now)) = self.scheduler_mut(group) {
+            scheduler.delay(key, until, now);
+        }
+    }
+
     /// Ends the delay of the key that a partition of this name has. Returns whether it had one.
     pub(super) fn end_key_delay(&mut self, group: EngineGroup, partition: &str) -> bool {
         let Some((scheduler, now)) = self.scheduler_mut(group) else { return false };

@@ -188,6 +188,10 @@ impl Compactor {
         let (expired, mut gaps) = (expired(&state, queue, id, now), unreleased(&state, id));
         let has_gaps = state.gap_count(id, gaps.clone()) > 0;
         let tail = Segments::of(&state, queue).map(|it| Tail::new(it, &state, (id, row)));
+        let recorded = state.recorded_time(now);
+        let cutoff =
+            state.timestamp_at(Cutoffs::of(&step.options.base, recorded, &self.terms).rows);
+        let lag_start = state.timestamp_at(recorded.plus_seconds(-lag_s));
         drop(state);
 
         if let Some(tail) = tail.filter(|_| !dirty.is_empty()) {
@@ -196,14 +200,13 @@ impl Compactor {
             dirty.end = dirty.end.min(open_from);
         }
         if has_gaps {
-            let cutoff = Cutoffs::of(&step.options.base, now, &self.terms).rows;
             gaps.end = source.end_before(id, cutoff, gaps.end)?.max(gaps.start);
             if source.state.read().gap_count(id, gaps.clone()) > 0 {
                 step.marks.released = gaps.end;
             }
         }
         if lag_s > 0 && !dirty.is_empty() {
-            dirty.end = source.end_before(id, now.plus_seconds(-lag_s), dirty.end)?;
+            dirty.end = source.end_before(id, lag_start, dirty.end)?;
         }
         dirty.end = dirty.end.max(dirty.start);
         let is_rested = self.is_rested(&source.state.read(), id, step.from..dirty.end, now);
@@ -229,7 +232,8 @@ impl Compactor {
 /// The tombstone mark, if its retention has passed.
 fn expired(state: &State, queue: &Queue, id: PartitionId, now: Micros) -> Option<(Offset, Micros)> {
     let kept_s = held_seconds(queue).max(queue.retry.cleanup.tombstone_retention_seconds.into());
-    state.compaction(id).tombstones.filter(|(_, since)| since.plus_seconds(kept_s) <= now)
+    let cutoff = || state.timestamp_at(state.recorded_time(now).plus_seconds(-kept_s));
+    state.compaction(id).tombstones.filter(|(_, since)| *since <= cutoff())
 }
 
 /// The offsets whose gaps can be released next.

@@ -87,7 +87,12 @@ fn down_to_limit(
         let excess = u64::try_from(excess).unwrap_or(0);
         (options, row.log_start(), state.stable_end(id, row), excess, held_seconds(queue))
     };
-    let until = if held_s > 0 { now.plus_seconds(-held_s) } else { Micros(i64::MAX) };
+    let until = if held_s > 0 {
+        let state = source.state.read();
+        state.timestamp_at(state.recorded_time(now).plus_seconds(-held_s))
+    } else {
+        Micros(i64::MAX)
+    };
     let mut appends =
         source.qlog.appends(source.log_of(id)?, id, end, until, 2 * APPENDS_STRIDE)?;
     // The last one is the newest, is held, or is one too many.

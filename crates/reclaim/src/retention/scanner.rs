@@ -147,7 +147,8 @@ impl Scanner {
                     .insert((
                         row.queue,
                         Cutoffs::with_cleanup(&queue.options, queue.retry.cleanup, now, terms)
-                            .unless_suspended(state, queue),
+                            .unless_suspended(state, queue)
+                            .to_timestamps(state),
                     ))
                     .1
             }

@@ -18,7 +18,7 @@ const TOLERANCE_S: i64 = 5;
 
 type Scenario = fn(&Path, &Path) -> Result<()>;
 
-const SCENARIOS: [(&str, Scenario); 7] = [
+const SCENARIOS: [(&str, Scenario); 11] = [
     ("a follower's clock is corrected", corrected_follower),
     ("the leader's clock steps", stepped_leader),
     ("members start with wrong clocks", wrong_at_start),
@@ -26,6 +26,10 @@ const SCENARIOS: [(&str, Scenario); 7] = [
     ("a single node's clock steps", single_node),
     ("cron while stored time is ahead", cron),
     ("a standby returns after its source's downtime", standby),
+    ("a single node adopts a doubted clock", adopted_by_single_node),
+    ("two members return, and one clock is behind", adopted_by_majority),
+    ("a standby's clock is corrected before its promotion", corrected_standby),
+    ("a standby has the time that its source doubted", adopted_by_standby),
 ];
 
 /// Runs every scenario. libfaketime must be installed.
@@ -125,18 +129,91 @@ fn cron(base: &Path, binary: &Path) -> Result<()> {
     Ok(())
 }
 
-fn standby(base: &Path, binary: &Path) -> Result<()> {
+fn adopted_by_single_node(base: &Path, binary: &Path) -> Result<()> {
+    let options = with_clock(NodeOptions::below(base, binary)?, -8 * HOUR_S)?;
+    let node = Node::start(&options)?;
+    step(&options, 0)?;
+    store_deadlines(&options)?;
+    check_deadlines(&options, -8 * HOUR_S)?;
+    // A restart adopts the clock without the wait of ten minutes.
+    node.stop()?;
+    let _node = Node::start(&options)?;
+    check_deadlines(&options, 0)
+}
+
+fn adopted_by_majority(base: &Path, binary: &Path) -> Result<()> {
+    const BEHIND_S: i64 = -48 * HOUR_S;
+    let mut cluster = start(base, binary, [BEHIND_S; 3])?;
+    let right = cluster.options(0)?.clone();
+    // The preset waits for the cluster version.
+    let preset = json!({"queue": "time", "options": {"preset": "recommended"}});
+    retry(|| call(&right, "/api/v1/configure", &preset))?;
+    cluster.wait_equal()?;
+    cluster.kill_all();
+    set_clock(&right, 0)?;
+    set_clock(cluster.options(2)?, 0)?;
+    (0..2).try_for_each(|at| cluster.launch(at))?;
+    cluster.leader()?;
+    cluster.transfer_leader(0)?;
+    store_deadlines(&right)?;
+    check_deadlines(&right, BEHIND_S)?;
+    cluster.launch(2)?;
+    retry(|| check_time(&right, 0))?;
+    check_deadlines(&right, 0)?;
+    cluster.wait_equal()?;
+    cluster.transfer_leader(2)?;
+    check_deadlines(&right, 0)?;
+    cluster.check_digests()
+}
+
+fn corrected_standby(base: &Path, binary: &Path) -> Result<()> {
+    let (source, standby) = linked(base, binary, YEAR_S)?;
+    store_deadlines(source.options(0)?)?;
+    step(standby.options(0)?, 0)?;
+    fail_over(source, standby.options(0)?)?;
+    check_deadlines(standby.options(0)?, 0)
+}
+
+fn adopted_by_standby(base: &Path, binary: &Path) -> Result<()> {
+    let (source, standby) = linked(base, binary, 8 * HOUR_S)?;
+    check_time(source.options(0)?, 0)?;
+    step(source.options(0)?, 8 * HOUR_S)?;
+    store_deadlines(source.options(0)?)?;
+    fail_over(source, standby.options(0)?)?;
+    check_deadlines(standby.options(0)?, 8 * HOUR_S)
+}
+
+/// Promotes the standby once it has the message of [`store_deadlines`].
+fn fail_over(mut source: Cluster, standby: &NodeOptions) -> Result<()> {
+    retry(|| {
+        let queue = call(standby, "/api/v1/resources/queues/q", &Value::Null)?;
+        ensure!(queue.pointer("/totals/total") == Some(&json!(1)), "the standby has {queue}");
+        Ok(())
+    })?;
+    source.kill_all();
+    call(standby, "/api/v1/system/link/promote", &json!({})).map(drop)
+}
+
+/// A source and its standby, of one node each. The standby's clock has this offset.
+fn linked(base: &Path, binary: &Path, offset_s: i64) -> Result<(Cluster, Cluster)> {
     let mut source = stopped(&base.join("source"), binary, &[0])?;
-    let mut standby = stopped(&base.join("standby"), binary, &[0])?;
+    let mut standby = stopped(&base.join("standby"), binary, &[offset_s])?;
     source.link_to(standby.raft_addresses(), false);
     standby.link_to(source.raft_addresses(), true);
-    source.set_all(&[("QUEEN_LINK_HOLD_DISK_PCT", "100"), ("QUEEN_RAFT_LOG_KEEP", "0")]);
+    source.set("QUEEN_LINK_HOLD_DISK_PCT", "100");
     source.start_all()?;
     standby.start_all()?;
+    Ok((source, standby))
+}
+
+fn standby(base: &Path, binary: &Path) -> Result<()> {
+    let (mut source, mut standby) = linked(base, binary, 0)?;
     store_deadlines(source.options(0)?)?;
     wait_following(standby.options(0)?)?;
     standby.kill_all();
     source.stop_all()?;
+    // Any earlier, the log could be purged before the standby first asks for it.
+    source.set("QUEEN_RAFT_LOG_KEEP", "0");
     set_clock(source.options(0)?, 2 * HOUR_S)?;
     source.start_all()?;
     // Each checkpoint is a chance to purge the log.

@@ -96,6 +96,7 @@ impl Step<'_> {
             if window_s > 0 {
                 let fires = timer.due.max(self.views.clock.now());
                 let since = Micros(fires.0.saturating_sub(i64::from(window_s) * 1_000_000));
+                let since = self.views.state.read().timestamp_at(since);
                 let place = (job.partition.clone(), timer.transaction_id.clone());
                 timer.duplicate_of = match (pushes.get(&place), partition) {
                     (Some(&earlier), _) if earlier >= since => Some(DuplicateOf::Timer(earlier)),

@@ -3,7 +3,8 @@
 //! - U4: while a majority's clocks are right, no timer fires and no key, message or deduplication
 //!   window expires early by more than the tolerance. Stored time is no further ahead either.
 //! - U5: meanwhile requests are served, and timers fire.
-//! - U6: stored time follows a step of all clocks.
+//! - U6: stored time follows a step of all clocks. Data that is written while two members disagree
+//!   about that step keeps its lifetime.
 
 use std::time::Duration;
 
@@ -30,6 +31,8 @@ const YEAR_US: i64 = 365 * 86_400 * 1_000_000;
 const AGREED_STEP_US: i64 = 600_000_000;
 /// The first ends during a run, and the second never does.
 const LIFETIMES_S: [u16; 2] = [10, 3600];
+/// Shorter than the agreed step.
+const DOUBTED_LIFETIME_S: u16 = 500;
 const FIRED: &str = "operated reminders";
 
 /// Whose clock is wrong, and when.
@@ -90,25 +93,39 @@ impl Client {
         self.watch_probes(&probes, world.draw(3)).await?;
         self.make_leader(follower).await?;
         self.watch_probes(&probes, 4).await?;
+        probes.push(self.step_all_clocks().await?);
         for Probe { name, .. } in &probes {
             let mut cancel = timer(name, 0, message(FIRED, "lane", name, b"1"));
             cancel.op.action = TimerAction::Cancel;
             eventually("U5 a cancel", async || self.change_timers(vec![cancel.clone()]).await)
                 .await?;
         }
-        self.step_all_clocks().await
+        Ok(())
     }
 
-    async fn step_all_clocks(&self) -> Result<(), String> {
+    async fn step_all_clocks(&self) -> Result<Probe, String> {
+        let (leader, follower) = self.leader_and_follower().await?;
+        self.world.end(follower, &End::Kill);
+        self.world.misset_clock(leader, AGREED_STEP_US);
+        let doubts = async || self.on_leader(|state| state.doubted_lead_us() > 0)?.then_some(());
+        eventually("U6 the record of a doubted clock", doubts).await?;
+        let probe = self.store_probe(DOUBTED_LIFETIME_S).await?;
+        if self.world.draw(2) == 0 {
+            self.world.end(leader, &End::Kill);
+        }
         let goal_us = self.real_time_us() + AGREED_STEP_US;
         for node in self.world.nodes() {
             self.world.misset_clock(node, AGREED_STEP_US);
         }
+        sleep(Duration::from_millis(10 + self.world.draw(1000))).await;
+        self.world.begin_all();
         let attempt = async || {
             self.key_version(keys::incr("stepped")).await?.ok()?;
             (self.on_leader(|state| state.last_time().0)? >= goal_us).then_some(())
         };
-        eventually("U6 a write with the time of all clocks", attempt).await
+        eventually("U6 a write with the time of all clocks", attempt).await?;
+        let ended = eventually("U5 a request", async || self.ended(&probe).await).await?;
+        if ended.is_empty() { Ok(probe) } else { Err(format!("U6 {ended:?} ended with the step")) }
     }
 
     fn real_time_us(&self) -> i64 {

@@ -1,0 +1,204 @@
+//! Keeps the real age of data that was written while a clock was doubted (T12 of `queen_clock`).
+//!
+//! If that clock is adopted, the times that were stored meanwhile are too early by the step.
+//! Deadlines in the state move once. Timestamps stay, and are converted whenever an age is needed.
+//!
+//! Two KV rows of the internal tenant record this, in the namespace `clock`. They use no key
+//! version, and their values are little-endian `i64` microseconds.
+//!
+//! | key | value |
+//! | --- | --- |
+//! | `doubt` | the time after which the current doubt began, and the lead of the doubted clock |
+//! | `steps` | the fields of each [`Step`], the oldest first |
+
+use queen_model::{INTERNAL_TENANT, KvPut, LOCK_NAMESPACE};
+use queen_record::ids::{Micros, PartitionId};
+
+use crate::{Cursor, KEY_DELAYS_NAMESPACE, Queue, State};
+
+const NAMESPACE: &str = "clock";
+const DOUBT: &str = "doubt";
+const STEPS: &str = "steps";
+/// Bounds the work of a conversion. Older steps are forgotten.
+const STEPS_MAX: usize = 64;
+
+/// The times above `after` and up to `until` were too early by `by_us`.
+///
+/// The next entry is above `until + by_us`, so a correction keeps the order of all timestamps.
+#[derive(Clone, Copy)]
+pub(crate) struct Step {
+    after: Micros,
+    until: Micros,
+    by_us: i64,
+}
+
+impl Step {
+    fn covers(self, time: Micros) -> bool {
+        self.after < time && time <= self.until
+    }
+
+    fn added_to(self, time: Micros) -> Micros {
+        Micros(time.0.saturating_add(self.by_us))
+    }
+
+    /// The new value of a deadline that was set at `set`. `None` if it is older, or had passed.
+    pub(crate) fn moved(self, set: Micros, deadline: Micros) -> Option<Micros> {
+        (self.covers(set) && deadline > self.until).then(|| self.added_to(deadline))
+    }
+
+    fn moved_retry(self, cursor: &Cursor) -> Option<Micros> {
+        let busy = cursor.busy.as_deref()?;
+        // Only a failure of the last delivery tells when the wait began. Any other wait may be new.
+        let failure = cursor.failures().and_then(|it| it.last.as_ref());
+        let failure = failure.filter(|it| it.attempt >= busy.attempts);
+        self.moved(failure.map_or(self.until, |it| it.at), cursor.retry_state().not_before?)
+    }
+}
+
+impl State {
+    /// How far a doubted clock is ahead of entry time; 0 if none is doubted.
+    pub fn doubted_lead_us(&self) -> i64 {
+        self.clock_row(DOUBT).next().map_or(0, |[_, lead_us]| lead_us)
+    }
+
+    /// `now` without a step that no entry has recorded yet. Ages that are judged outside a plan
+    /// count up to this time.
+    pub fn recorded_time(&self, now: Micros) -> Micros {
+        Micros(now.0.saturating_sub(self.doubted_lead_us())).max(self.last_time()).min(now)
+    }
+
+    /// When data with this timestamp was written.
+    pub fn real_time(&self, timestamp: Micros) -> Micros {
+        let correct = |time, step: Step| if step.covers(time) { step.added_to(time) } else { time };
+        self.clock_steps().fold(timestamp, correct)
+    }
+
+    /// The timestamp that separates the data written before `time` from that written after it.
+    pub fn timestamp_at(&self, time: Micros) -> Micros {
+        self.clock_steps().rfold(time, |time, step| {
+            let earlier = Micros(time.0.saturating_sub(step.by_us));
+            if earlier > step.until { time } else { earlier.max(step.after).min(time) }
+        })
+    }
+
+    /// The cursors that have a retry time, with their queues and groups. Visits every partition.
+    pub fn retrying_cursors(&self) -> impl Iterator<Item = (&Queue, &str, PartitionId, &Cursor)> {
+        let all = self.partitions().flat_map(|(id, row)| row.cursors().map(move |it| (id, it)));
+        all.filter_map(|(id, cursor)| {
+            cursor.retry_state().not_before?;
+            let queue = self.queue_by_number(self.partition(id)?.queue).filter(|it| !it.deleted)?;
+            let group = queue.group(&queue.group_by_number(cursor.group)?.name)?;
+            (group.number == cursor.group).then_some((queue, &*group.name, id, cursor))
+        })
+    }
+
+    pub(crate) fn apply_doubt(
+        &mut self,
+        now: Micros,
+        step_us: i64,
+        lead_us: i64,
+    ) -> Result<(), String> {
+        let began = self.clock_row(DOUBT).next().map(|[after, _]| after);
+        if step_us > 0 {
+            let after = Micros(began.ok_or("no clock is doubted")?);
+            let step = Step { after, until: self.last_time(), by_us: step_us };
+            let mut steps: Vec<[i64; 3]> = self.clock_row(STEPS).collect();
+            steps.push([step.after.0, step.until.0, step.by_us]);
+            steps.drain(..steps.len().saturating_sub(STEPS_MAX));
+            self.put_clock_row(STEPS, steps.as_flattened(), now)?;
+            self.move_expiries(step)?;
+            self.move_timers(step)?;
+            self.move_retries(step)?;
+            self.move_transaction_deadlines(step)?;
+        }
+        if lead_us > 0 {
+            self.put_clock_row(DOUBT, &[began.unwrap_or(now.0), lead_us], now)
+        } else {
+            self.delete_kv(INTERNAL_TENANT, NAMESPACE, DOUBT)
+        }
+    }
+
+    fn clock_steps(&self) -> impl DoubleEndedIterator<Item = Step> {
+        let step = |[after, until, by_us]: [i64; 3]| Step {
+            after: Micros(after),
+            until: Micros(until),
+            by_us,
+        };
+        self.clock_row(STEPS).map(step)
+    }
+
+    fn clock_row<const N: usize>(
+        &self,
+        key: &'static str,
+    ) -> impl DoubleEndedIterator<Item = [i64; N]> {
+        let value = self.kv(INTERNAL_TENANT, NAMESPACE, key).map_or(&[][..], |row| row.value());
+        let (records, _) = value.as_chunks::<8>().0.as_chunks::<N>();
+        records.iter().map(|record| record.map(i64::from_le_bytes))
+    }
+
+    fn put_clock_row(&mut self, key: &str, numbers: &[i64], now: Micros) -> Result<(), String> {
+        self.put_kv(&KvPut {
+            tenant: INTERNAL_TENANT,
+            namespace: NAMESPACE.to_owned(),
+            key: key.to_owned(),
+            value: numbers.iter().flat_map(|number| number.to_le_bytes()).collect(),
+            version: 0,
+            expires: None,
+            created: now,
+            updated: now,
+        })
+    }
+
+    fn move_expiries(&mut self, step: Step) -> Result<(), String> {
+        // Locks have their own effect.
+        for (name, expires) in self.kv.moved_by(step, |namespace, _| namespace != LOCK_NAMESPACE) {
+            let mut put = KvPut { expires: Some(expires), ..name.to_put() };
+            if put.tenant == INTERNAL_TENANT && put.namespace == KEY_DELAYS_NAMESPACE {
+                let end = put.value.first_chunk().ok_or("the delay of a key has no end")?;
+                let end = step.added_to(Micros(i64::from_le_bytes(*end)));
+                put.value = end.0.to_le_bytes().to_vec().into();
+            }
+            self.put_kv(&put)?;
+        }
+        Ok(())
+    }
+
+    fn move_retries(&mut self, step: Step) -> Result<(), String> {
+        let moved = self.retrying_cursors().filter_map(|(_, group, id, cursor)| {
+            Some((id, step.moved_retry(cursor)?, group.to_owned()))
+        });
+        for (id, until, group) in moved.collect::<Vec<_>>() {
+            let retry = self.cursor_mut(id, &group).and_then(|it| it.busy.as_mut()?.retry.as_mut());
+            retry.ok_or("a cursor has lost its retry state")?.not_before = Some(until);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_steps_of_one_doubt_add_up_and_cutoffs_agree_with_them() {
+        let mut state = State::new();
+        for (last, now, step_us, lead_us) in
+            [(5, 10, 0, 300), (20, 121, 100, 200), (130, 340, 200, 0)]
+        {
+            state.scalars.last_now = Micros(last);
+            assert_eq!(
+                state.recorded_time(Micros(now)),
+                Micros(if step_us == 100 { last } else { now - step_us })
+            );
+            state.apply_doubt(Micros(now), step_us, lead_us).unwrap();
+        }
+        assert_eq!(state.doubted_lead_us(), 0);
+        for (timestamp, real) in [(5, 5), (11, 311), (20, 320), (130, 330), (340, 340)] {
+            assert_eq!(state.real_time(Micros(timestamp)), Micros(real));
+            for time in 0..400 {
+                let cutoff = state.timestamp_at(Micros(time));
+                assert_eq!(timestamp.cmp(&cutoff.0), real.cmp(&time), "{timestamp} at {time}");
+            }
+        }
+    }
+}
