@@ -220,6 +220,7 @@ forward! {
         fn last_backup() -> Option<Micros>;
         fn count_fetched(tenant: Tenant, queue: &str, records: u64);
         fn queue_counters() -> Vec<QueueCounters>;
+        fn is_version_refusal_temporary() -> bool;
         fn is_standby_cluster() -> bool;
         fn queue_options(tenant: Tenant, queue: &str) -> Option<QueueOptions>;
         fn queue_definition(tenant: Tenant, queue: &str) -> Option<QueueDefinition>;

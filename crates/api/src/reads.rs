@@ -166,6 +166,12 @@ pub trait Reads: Send + Sync + 'static {
         super::History::default()
     }
 
+    /// Whether a request that was just refused for the cluster version needs no upgrade: a new
+    /// cluster has yet to set its version, or has set it since.
+    fn is_version_refusal_temporary(&self) -> bool {
+        false
+    }
+
     /// Whether this cluster is a standby, which rejects writes.
     fn is_standby_cluster(&self) -> bool {
         false

@@ -3,6 +3,7 @@
 mod access;
 mod ephemeral;
 mod pop;
+mod version;
 
 use bytes::Bytes;
 use hyper::header::{
@@ -554,6 +555,9 @@ impl From<CallError> for ApiError {
                 // Random, so that refused clients do not all return at once.
                 let seconds = 1 + u32::from(crate::attempt::new_id().0[15]) % 5;
                 Self::unavailable("memory_pressure", text).retry_after(seconds)
+            }
+            CallError::NotServing(ref reason) if error.kind() == CallErrorKind::KeysDiffer => {
+                Self::unavailable("retry", reason.clone())
             }
             // A client behind a load balancer reaches another node only on a new connection.
             CallError::NotServing(_) => Self::unavailable("retry", text).closing(),

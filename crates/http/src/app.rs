@@ -199,6 +199,7 @@ impl<A: Api> App<A> {
         // A long poll would keep its connection through the whole drain.
         let from = if is_poll { Phase::Draining } else { Phase::Finishing };
         let answer = self.answer(parts, (matched, caller), body, taker, link.reached(from)).await;
+        let answer = answer.map_err(|error| crate::mixed_versions::unless_starting(self, error));
         if let Some(audit) = &caller.audit {
             audit
                 .set_status(answer.as_ref().map_or_else(ApiError::status, |ok| ok.status().into()));

@@ -145,7 +145,8 @@ fn decide<A: Api>(
     }
     let tenant = claimed.or(header).unwrap_or(Tenant::DEFAULT);
     if claimed.is_none() && tenant != Tenant::DEFAULT && !app.options.tenancy_header {
-        check_leader_obeys(app, route)?;
+        check_leader_obeys(app, route)
+            .map_err(|error| crate::mixed_versions::unless_starting(app, error))?;
     }
     Ok((tenant, grants.map(Arc::new)))
 }

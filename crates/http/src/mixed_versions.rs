@@ -17,6 +17,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
+use crate::app::App;
 use crate::binary::BinaryTransaction;
 
 /// How long a follower may take to learn the cluster version.
@@ -60,6 +61,13 @@ pub(crate) async fn require_feature(
         return Err(CallError::NoLeader.into());
     }
     Ok(api.health().features().require(feature, field)?)
+}
+
+/// Lets a client retry a request that was refused only because the cluster is starting.
+pub(crate) fn unless_starting<A: Api>(app: &App<A>, error: ApiError) -> ApiError {
+    error.or_version_pending(|| {
+        app.gate.all().is_ok_and(|all| all.iter().any(|api| api.is_version_refusal_temporary()))
+    })
 }
 
 /// Whether [`check`] can refuse a request to this route.

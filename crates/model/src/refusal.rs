@@ -96,6 +96,12 @@ impl RefusalKind {
         }
     }
 
+    /// Whether such a text asks for an upgrade. Unlike [`Self::ClusterVersion`], this includes the
+    /// features of version 7, which were released with the code `bad_request`.
+    pub fn asks_for_upgrade(text: &str) -> bool {
+        text.ends_with(NEEDS_UPGRADE)
+    }
+
     /// Its stable code string.
     pub fn code(self) -> &'static str {
         match self {

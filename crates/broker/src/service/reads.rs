@@ -324,6 +324,13 @@ impl Reads for Broker {
         })
     }
 
+    fn is_version_refusal_temporary(&self) -> bool {
+        let Some(cluster) = self.shared.node.lifecycle.cluster.get() else { return false };
+        let version = self.shared.data.state.read().catalogue();
+        let is_unset = version == queen_state::State::new().catalogue();
+        version == queen_model::KINDS_VERSION || is_unset && cluster.is_new_and_upgraded()
+    }
+
     fn is_standby_cluster(&self) -> bool {
         self.shared.node.lifecycle.is_standby()
     }

@@ -86,6 +86,7 @@ impl Reads for Fake {
         [async] find_job(queen_api::JobQuery) -> Called<queen_api::JobPage> = Ok(queen_api::JobPage::default());
         [async] outcomes(Tenant, Vec<OutcomeQuery>) -> Called<Vec<Option<Uncompleted>>> = Ok(Vec::new());
         [] foreign_backups() -> u64 = 0;
+        [] is_version_refusal_temporary() -> bool = false;
         [] last_backup() -> Option<Micros> = None;
         [] count_fetched(Tenant, &str, u64) -> () = ();
         [] queue_counters() -> Vec<QueueCounters> = Vec::new();

@@ -124,6 +124,8 @@ pub(crate) struct Shared {
     /// The newest catalogue of effects that this build reads, and those that directories have said to read.
     pub(crate) catalogue: u32,
     pub(crate) catalogues: Mutex<BTreeMap<DiskId, u32>>,
+    /// Whether this member started without a log.
+    pub(crate) began_empty: bool,
     /// The directory's own name, and this start of it.
     pub(crate) disk: DiskId,
     pub(crate) boot: Boot,
@@ -337,6 +339,7 @@ impl Store {
             qlog: qlog.clone(),
             catalogue,
             catalogues: Mutex::default(),
+            began_empty: next == 0,
             disk,
             boot: state.boot,
         });

@@ -1,0 +1,38 @@
+//! Requests to a new cluster that has not set its version yet.
+
+use serde_json::json;
+
+use super::trio::{Trio, until_taken};
+
+#[test]
+fn newer_features_get_503_until_a_new_cluster_has_set_its_version() {
+    let item = json!({"queue": "q", "payload": 1});
+    let keyed = json!({"idempotencyKey": "k", "operations": [{"type": "push", "items": [item]}]});
+    let cron = json!([{"op": "schedule", "queue": "q", "timerKey": "k", "payload": "MQ==",
+        "cron": "@daily"}]);
+    let requests = [
+        ("configure", json!({"queue": "q", "options": {"preset": "recommended"}})),
+        ("configure", json!({"queue": "q", "options": {"maxDeliveries": 3}})),
+        ("push", json!({"items": [{"queue": "q", "payload": 1, "headers": {"a": "b"}}]})),
+        ("timers", cron),
+        ("transaction/batch", json!({"transactions": [keyed]})),
+        ("transaction", keyed),
+        ("pause", json!({"queue": "q"})),
+    ]
+    .map(|(name, body)| (format!("/api/v1/{name}"), body.to_string()));
+    let mut trio = Trio::new(&[]);
+    trio.restart(0);
+    trio.restart(1);
+    std::thread::scope(|scope| {
+        // The requests wait for the first leader, so they reach it before it has set the version.
+        for (path, body) in &requests {
+            for address in [trio.http(0), trio.http(1)] {
+                scope.spawn(move || {
+                    let response = until_taken(&address, "POST", path, body);
+                    assert!(!response.contains("upgrade"), "{path}: {response}");
+                });
+            }
+        }
+        trio.restart(2);
+    });
+}
