@@ -11,6 +11,10 @@ const REFUSAL: &str = "memory use is close to the limit: retry later";
 const STANDBY: &str =
     "this cluster is a standby and accepts no writes: use the primary, or promote this one";
 
+/// The reason with which a cluster refuses to store encrypted payloads.
+const KEYS_DIFFER: &str = "the members of this cluster have different encryption keys, so it \
+    accepts no encrypted payloads: `queen check` names the members";
+
 /// Why a call has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
@@ -82,6 +86,8 @@ pub enum CallErrorKind {
     MemoryPressure,
     /// Match it with `_` and look at the variant: a later release may give the error a kind.
     Other,
+    /// [`CallError::keys_differ`].
+    KeysDiffer,
 }
 
 impl CallError {
@@ -95,12 +101,18 @@ impl CallError {
         Self::NotServing(STANDBY.to_owned())
     }
 
+    /// The refusal of an encrypted payload while members have different keys. Nothing was done.
+    pub fn keys_differ() -> Self {
+        Self::NotServing(KEYS_DIFFER.to_owned())
+    }
+
     /// Its cause. Match on this, never on the text.
     pub fn kind(&self) -> CallErrorKind {
         match self {
             Self::Refused(refusal) => CallErrorKind::Refused(refusal.kind()),
             Self::NotServing(reason) if reason == STANDBY => CallErrorKind::Standby,
             Self::NotServing(reason) if reason == REFUSAL => CallErrorKind::MemoryPressure,
+            Self::NotServing(reason) if reason == KEYS_DIFFER => CallErrorKind::KeysDiffer,
             _ => CallErrorKind::Other,
         }
     }

@@ -147,6 +147,7 @@ impl Node<'_> {
     ) -> anyhow::Result<ExitCode> {
         let mut stats = HttpStats::new();
         stats.settings = self.settings.reported();
+        stats.key_fingerprint = self.settings.encryption_key()?.map(|key| key.fingerprint_text());
         let stats = Arc::new(stats);
         let metrics = Arc::new(NodeMetrics::new(Arc::clone(&stats), &self.settings.server_id.0));
         let tls =

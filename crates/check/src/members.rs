@@ -27,6 +27,7 @@ pub(crate) struct Member {
     last_backup_seconds: Option<f64>,
     backups_of_other_histories: u64,
     settings: BTreeMap<String, String>,
+    pub(crate) encryption_key_fingerprint: Option<String>,
     metrics: BTreeMap<String, f64>,
 }
 
@@ -52,7 +53,7 @@ impl Members {
     }
 
     /// Each value with its nodes, unless all agree.
-    fn differences(&self, value: impl Fn(&Member) -> Option<&String>) -> Option<String> {
+    pub(crate) fn differences(&self, value: impl Fn(&Member) -> Option<&String>) -> Option<String> {
         let values: BTreeSet<_> = self.reporting().filter_map(&value).collect();
         let parts = values.iter().filter_map(|one| {
             Some(format!("{one:?} on {}", self.that(|member| value(member) == Some(one))?))

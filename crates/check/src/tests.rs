@@ -46,6 +46,7 @@ fn each_fault_of_one_member_is_found_worst_first() {
         ("", "error", json!("down"), "4 unchecked:members"),
         ("", "metrics", json!({}), "4 unchecked:certificate unchecked:resources"),
         ("/settings", "JWT_ENABLED", json!("false"), "3 critical:authentication warning:settings"),
+        ("/settings", "QUEEN_ENCRYPTION_KEY", json!("set"), "3 warning:encryption-key"),
         ("/settings", "JWT_SKIP_PATHS", json!("/,/api/"), "3 critical:authentication"),
         ("/settings", "JWT_JWKS_URL", json!("set"), "3 warning:token-audience"),
         ("/settings", "QUEEN_TLS_ALLOW_PLAINTEXT", json!("true"), "3 warning:tls"),

@@ -15,6 +15,7 @@ pub struct Vault {
     cipher: Option<PayloadCipher>,
     counters: VaultCounters,
     warned: AtomicBool,
+    keys_differ: AtomicBool,
 }
 
 /// What a vault counts.
@@ -31,7 +32,12 @@ impl Vault {
     /// The vault of a node with this key, or with none.
     pub fn new(key: Option<&EncryptionKey>, counters: VaultCounters) -> Self {
         let cipher = key.map(PayloadCipher::new);
-        Self { cipher, counters, warned: AtomicBool::new(false) }
+        Self {
+            cipher,
+            counters,
+            warned: AtomicBool::new(false),
+            keys_differ: AtomicBool::new(false),
+        }
     }
 
     /// Counts the IVs up from `first`, so that a simulation repeats. A real node could then use one twice.
@@ -54,6 +60,16 @@ impl Vault {
     /// Whether payloads can be sealed, so that any record may hold an envelope.
     pub fn has_key(&self) -> bool {
         self.cipher.is_some()
+    }
+
+    /// Whether two members of the cluster have different keys, so that no envelope may be stored.
+    pub fn keys_differ(&self) -> bool {
+        self.keys_differ.load(Ordering::Acquire)
+    }
+
+    /// Sets [`Vault::keys_differ`].
+    pub fn set_keys_differ(&self, differ: bool) {
+        self.keys_differ.store(differ, Ordering::Release);
     }
 
     /// The door in: decides by the options in `state`.

@@ -22,6 +22,7 @@ impl Cycle {
         draft: &mut Draft<'_>,
         command: Command,
     ) {
+        let Some(command) = crate::key_conflict::admit(reader.vault(), command) else { return };
         let cx = &mut self.cx;
         match command {
             Command::Push(PushCommand { parts, reply }) => {

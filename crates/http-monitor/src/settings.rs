@@ -88,6 +88,7 @@ fn own<A: Api>(call: &Call<'_, A>) -> Result<SettingsRow, ApiError> {
         last_backup_seconds: last_backup.map(|time| time.0 / 1_000_000),
         backups_of_other_histories: foreign,
         settings: call.options.stats.settings.clone(),
+        encryption_key_fingerprint: call.options.stats.key_fingerprint.clone(),
         metrics: metrics.collect(),
         ..SettingsRow::default()
     })
@@ -125,6 +126,9 @@ pub(crate) struct SettingsRow {
     backups_of_other_histories: u64,
     /// Effective values, by the name of the environment variable.
     settings: BTreeMap<String, String>,
+    /// Identifies the encryption key without revealing it. Absent if the member has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encryption_key_fingerprint: Option<String>,
     /// Values by Prometheus series.
     metrics: BTreeMap<String, f64>,
 }

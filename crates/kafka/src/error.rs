@@ -73,6 +73,7 @@ impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
         let code = match &error {
             _ if error.kind() == CallErrorKind::MemoryPressure => Code::RequestTimedOut,
+            _ if error.kind() == CallErrorKind::KeysDiffer => Code::KafkaStorageError,
             CallError::NoLeader | CallError::LeadLost | CallError::NotServing(_) => {
                 Code::NotLeaderOrFollower
             }

@@ -21,6 +21,7 @@ mod failover;
 mod files;
 mod hint;
 mod identity;
+mod keys;
 mod machine;
 mod member;
 mod monitor;

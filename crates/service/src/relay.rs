@@ -53,6 +53,15 @@ pub(crate) enum Relayed {
 impl<N: Node> Service<N> {
     /// Has the leader plan what was prepared here.
     pub(crate) async fn relay(&self, parts: &[PushPart], limit: Duration) -> Relayed {
+        // The leader may not know yet which key a node has that has just started.
+        if parts.iter().any(is_encrypted) {
+            if self.node.awaits_key_comparison() {
+                return Relayed::NotPlanned;
+            }
+            if self.data.reader.vault().keys_differ() {
+                return Relayed::Planned(Err(CallError::keys_differ()));
+            }
+        }
         let mut request = Vec::new();
         put_list(&mut request, parts, put_part);
         match tokio::time::timeout(limit, self.node.ask_leader(request.into())).await {
@@ -98,16 +107,18 @@ impl<N: Node> Service<N> {
             return Relayed::Planned(Err(CallError::Internal(text.to_owned())));
         };
         let sealing = self.data.reader.vault().sealing(&self.data.state);
-        let is_sealed = |part: &PushPart| {
-            let first = FrameReader::new(&part.frames).next();
-            let encrypted = first.is_some_and(|frame| frame.is_ok_and(|frame| frame.encrypted));
-            encrypted || !sealing.of(part.tenant, &part.queue).is_due()
-        };
+        let is_sealed =
+            |part: &PushPart| is_encrypted(part) || !sealing.of(part.tenant, &part.queue).is_due();
         if !parts.iter().all(is_sealed) {
             return Relayed::Unsealed;
         }
         Relayed::Planned(self.call(PLANNED_WITHIN, |reply| Command::Produce(parts, reply)).await)
     }
+}
+
+fn is_encrypted(part: &PushPart) -> bool {
+    let first = FrameReader::new(&part.frames).next();
+    first.is_some_and(|frame| frame.is_ok_and(|frame| frame.encrypted))
 }
 
 /// All parts of an errand. How much they unpack to is known before there is room for it.

@@ -16,6 +16,8 @@ pub struct HttpStats {
     started: Instant,
     /// The settings that the node was started with, as far as operators may read them.
     pub settings: BTreeMap<String, String>,
+    /// The fingerprint of the node's encryption key, if it has one.
+    pub key_fingerprint: Option<String>,
     /// Push requests received.
     pub push_requests: AtomicU64,
     /// Items of pushes that the broker answered.
@@ -56,6 +58,7 @@ impl HttpStats {
     pub fn new() -> Self {
         Self {
             started: Instant::now(),
+            key_fingerprint: None,
             settings: BTreeMap::new(),
             push_requests: AtomicU64::new(0),
             push_messages: AtomicU64::new(0),

@@ -293,7 +293,8 @@ impl Assembly {
 
     /// Makes the node a member of the cluster that was started with its parts.
     pub(crate) fn join(&self, cluster: Cluster) {
-        cluster.set_host(Arc::new(NodeHost::new(&self.shared, self.clock.clone())));
+        let key = self.options.encryption_key.as_ref();
+        cluster.set_host(Arc::new(NodeHost::new(&self.shared, self.clock.clone(), key)));
         let is_first = self.shared.node.lifecycle.cluster.set(Arc::new(cluster)).is_ok();
         assert!(is_first, "a node joins once");
     }

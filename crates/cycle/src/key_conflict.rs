@@ -1,0 +1,52 @@
+//! Refuses encrypted payloads while members have different keys, because some could not read them.
+//!
+//! The check is made when a command is planned. A request can be prepared earlier, or on another
+//! node, while the members' reports are still due.
+
+use queen_api::CallError;
+use queen_cipher::Vault;
+use queen_planner::push::PushPart;
+use queen_planner::timer::{TimerAction, TimerChange};
+use queen_record::frame::FrameReader;
+
+use crate::{Command, Reply};
+
+/// Returns the command, unless it has been refused.
+pub(super) fn admit(vault: &Vault, command: Command) -> Option<Command> {
+    if !vault.keys_differ() {
+        return Some(command);
+    }
+    match command {
+        Command::Push(push) if has_envelopes(&push.parts) => refuse(push.reply),
+        Command::Produce(parts, reply) if has_envelopes(&parts) => refuse(reply),
+        Command::ProduceBatches(parts, _, reply) if has_envelopes(&parts) => refuse(reply),
+        Command::StoreEvents(_, reply) if vault.has_key() => refuse(reply),
+        Command::Timers(timers, reply) if timers.changes.iter().any(is_encrypted) => refuse(reply),
+        Command::Commit(commit, reply)
+            if has_envelopes(&commit.parts) || commit.timers.iter().any(is_encrypted) =>
+        {
+            refuse(reply)
+        }
+        Command::Import(step, reply)
+            if has_envelopes(&step.parts) || step.letters.iter().any(|it| it.0.encrypted) =>
+        {
+            refuse(reply)
+        }
+        other => Some(other),
+    }
+}
+
+fn refuse<T>(reply: Reply<T>) -> Option<Command> {
+    drop(reply.send(Err(CallError::keys_differ())));
+    None
+}
+
+/// A part's frames are all encrypted, or none is.
+fn has_envelopes(parts: &[PushPart]) -> bool {
+    let mut firsts = parts.iter().filter_map(|part| FrameReader::new(&part.frames).next());
+    firsts.any(|frame| frame.is_ok_and(|frame| frame.encrypted))
+}
+
+fn is_encrypted(change: &TimerChange) -> bool {
+    matches!(change.op.action, TimerAction::Set { encrypted: true, .. })
+}

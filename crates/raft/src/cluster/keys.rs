@@ -1,0 +1,83 @@
+//! Compares the fingerprints of the members' encryption keys.
+//!
+//! Only two fingerprints that differ are a conflict. A member that is absent, has no key or runs an
+//! older release has none, and causes a warning.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use queen_members::Report;
+
+use super::member::Cluster;
+use super::reports::Host;
+use super::store::Shared;
+
+#[derive(Default)]
+pub(crate) struct Keys {
+    /// The fingerprints of the other members that have been asked.
+    peers: BTreeMap<u64, Option<String>>,
+    /// Whether any member has reported since the start.
+    has_report: bool,
+    differ: bool,
+}
+
+impl Keys {
+    fn record(&mut self, host: &dyn Host, node: u64, report: Option<&Report>) {
+        self.has_report |= report.is_some();
+        let fingerprint = report.and_then(|it| it.key_fingerprint.clone());
+        if self.peers.get(&node) == Some(&fingerprint) {
+            return;
+        }
+        if fingerprint.is_none() && host.key_fingerprint().is_some() {
+            let reason = match report {
+                Some(_) => "it has no key, or runs an older release",
+                None => "it does not respond",
+            };
+            tracing::warn!("cannot compare the encryption key of node {node}: {reason}");
+        }
+        self.peers.insert(node, fingerprint);
+        self.compare(host);
+    }
+
+    fn compare(&mut self, host: &dyn Host) {
+        let others = self.peers.values().filter_map(Option::as_deref);
+        let differ = others.chain(host.key_fingerprint()).collect::<BTreeSet<_>>().len() > 1;
+        if std::mem::replace(&mut self.differ, differ) == differ {
+            return;
+        }
+        host.set_keys_differ(differ);
+        if differ {
+            tracing::error!(
+                "members have different encryption keys: encrypted payloads are refused (503); \
+                 `queen check` names the members"
+            );
+        } else {
+            tracing::info!("no encryption keys differ now: encrypted payloads are accepted again");
+        }
+    }
+}
+
+impl Shared {
+    /// Records the key of a member. An absent one has no report.
+    pub(crate) fn record_key(&self, node: u64, report: Option<&Report>) {
+        if let Some(host) = self.reports.host.get() {
+            self.reports.keys.lock().record(&**host, node, report);
+        }
+    }
+
+    /// Forgets the keys of the nodes that have left.
+    pub(crate) fn retain_keys(&self, is_member: impl Fn(u64) -> bool) {
+        if let Some(host) = self.reports.host.get() {
+            let mut keys = self.reports.keys.lock();
+            keys.peers.retain(|node, _| is_member(*node));
+            keys.compare(&**host);
+        }
+    }
+}
+
+impl Cluster {
+    /// Whether members report their keys, and none has done so to this node since its start.
+    pub fn awaits_first_key(&self) -> bool {
+        let reports = &self.caller.store.reports;
+        reports.is_enabled() && !reports.keys.lock().has_report
+    }
+}
