@@ -193,6 +193,12 @@ fn usage(args: &UsageArgs) -> Result<(), Failure> {
             "what a command frees is deleted for good: --retention and --retention-bytes also delete unconsumed messages",
         );
     }
+    let mut parts = report.queues.iter().flat_map(|queue| &queue.parts);
+    if parts.any(|part| matches!(&*part.held_by, "jobEvents" | "traces")) {
+        note(
+            "traces and job events expire after QUEEN_RAFT_TRACE_RETENTION_S; the oldest events go earlier as the disk fills",
+        );
+    }
     for queue in report.queues.iter().filter(|queue| queue.expiry_suspended) {
         note(&format!(
             "expiry of {} is suspended after a restore; consume its backlog before `queen resume-expiry` lets it expire",

@@ -1,5 +1,7 @@
 //! Stores the events of jobs. It uses no timer, so a background job can poll it outside a runtime.
 
+mod limit;
+
 use std::collections::BTreeMap;
 
 use queen_api::{CallError, NewMessage, Pushes};

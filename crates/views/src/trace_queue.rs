@@ -10,6 +10,7 @@ use queen_api::TracesOf;
 use queen_model::OptionChanges;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{PartitionId, Tenant, TxHash, Uuid};
+use queen_state::{Partition, Queue, State};
 use serde_json::value::RawValue;
 
 #[expect(deprecated, reason = "released paths")]
@@ -23,6 +24,33 @@ const LANES: u8 = 16;
 /// The tenant in whose place a tenant's traces are kept.
 pub fn keeper(tenant: Tenant) -> Tenant {
     Tenant(Uuid(tx_hash(&format!("traces of {tenant}")).0))
+}
+
+/// The trace queues of all tenants.
+///
+/// A keeper's ID is a hash, and its tenant may have no data left. So a trace queue is recognized by
+/// its form: it is its tenant's only queue, has the options and lanes of one, and has no group.
+pub fn all(state: &State) -> impl Iterator<Item = &Queue> {
+    let is_lane = |id| {
+        let name = state.partition(id).map(|row| state.partition_name(row).as_bytes());
+        matches!(name, Some([b'e' | b'm' | b'n', b'0' | b'1', b'0'..=b'9']))
+    };
+    state.all_queues().filter(|queue| &*queue.name == QUEUE).filter(move |queue| {
+        let is_alone = queue.tenant != Tenant::DEFAULT && state.queues(queue.tenant).count() == 1;
+        let has_options =
+            queue.options.retention_enabled && queue.options.dedup_window_seconds == 0;
+        let has_lanes = queue.partition_count() > 0 && queue.partitions().all(is_lane);
+        is_alone && has_options && has_lanes && queue.groups().next().is_none()
+    })
+}
+
+/// The partitions of a trace queue that hold the events of jobs.
+pub fn event_lanes<'s>(
+    state: &'s State,
+    queue: &'s Queue,
+) -> impl Iterator<Item = (PartitionId, &'s Partition)> {
+    let rows = queue.partitions().filter_map(|id| Some((id, state.partition(id)?)));
+    rows.filter(|(_, row)| state.partition_name(row).starts_with('e'))
 }
 
 /// What a trace is stored under: partition and transactionId.

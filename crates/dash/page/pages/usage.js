@@ -29,6 +29,8 @@ const HOLDERS = {
   deduplication: "Deduplication",
   deadLetters: "Dead letters",
   partitions: "Partitions",
+  jobEvents: "Job events",
+  traces: "Traces",
   member: "Offline member",
   standby: "Standby",
   reclaim: "Being reclaimed",
@@ -39,7 +41,7 @@ const COLUMNS = [
   {
     title: "Queue",
     cell: ({ queue, tenant, expirySuspended }) => [
-      tenant ? [queue, h("small", null, tenant)] : link(queue, "queues", queue),
+      tenant || queue === "(traces)" ? [queue, tenant && h("small", null, tenant)] : link(queue, "queues", queue),
       expirySuspended && [" ", badge("expiry suspended", "fair")],
     ],
   },

@@ -166,6 +166,36 @@ fn events_that_find_no_room_are_counted() {
     assert_eq!(outline(&rig, 0, "completed"), "gap 1, completed 2");
 }
 
+/// A node with one event and one trace.
+fn with_event_and_trace() -> Rig {
+    let mut rig = rig(&json!({}), 1);
+    let message = attempt(&mut rig, "ack", "failed", None);
+    let trace = json!({"transactionId": "p-0", "data": {}, "partitionId": message["partitionId"]});
+    rig.client.post("/api/v1/traces", &trace);
+    eventually(|| timeline(&rig, 0).len() == 2);
+    rig
+}
+
+#[test]
+fn a_full_disk_removes_events_and_keeps_traces() {
+    let rig = with_event_and_trace().restarted(&[("QUEEN_RAFT_DISK_HIGH_PCT", "1")]);
+    eventually(|| outline(&rig, 0, "trace") == "trace");
+}
+
+#[test]
+fn usage_lists_events_and_traces_until_a_shorter_retention_removes_them() {
+    let listed = |rig: &Rig| {
+        let usage = rig.node.get("/api/v1/resources/usage").to_string();
+        ["jobEvents", "traces"].map(|holder| usage.contains(&format!(r#""heldBy":"{holder}""#)))
+    };
+    let rig = with_event_and_trace();
+    rig.node.ask("DELETE", "/api/v1/resources/queues/q", "");
+    assert_eq!(listed(&rig), [true; 2]);
+    let rig =
+        rig.restarted(&[("QUEEN_RAFT_TRACE_RETENTION_S", "1"), ("RETENTION_INTERVAL", "100")]);
+    eventually(|| listed(&rig) == [false; 2]);
+}
+
 #[test]
 fn the_default_is_for_new_queues_that_do_not_name_the_option() {
     let mut rig = Rig::with_messages("old", 0..1).restarted(ON);
