@@ -20,7 +20,7 @@ const LINKED_SECONDS: &str = "15";
 const ALONE_SEEDS: u64 = 4;
 const ALONE_SECONDS: &str = "10";
 /// One for each situation of the volumes. They also reach each kind of clock step.
-const UNEVEN_SEEDS: u64 = 5;
+const UNEVEN_SEEDS: u64 = 9;
 /// Seeds of a single node, and the power cuts of each.
 const SINGLE_SEEDS: u64 = 20;
 const SINGLE_CUTS: &str = "5";

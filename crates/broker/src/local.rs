@@ -9,8 +9,10 @@ use metrics::Counter;
 use queen_api::panic::fatal_future;
 use queen_api::{CallError, Place};
 use queen_cycle::Command;
+use queen_members::MeasuredAllowance;
+use queen_planner::consume::DiskRoom;
 use queen_raft::NotRun;
-use queen_record::ids::Uuid;
+use queen_record::ids::{EntryIndex, Uuid};
 use queen_service::{Growth, NoResponse};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -74,6 +76,19 @@ impl LocalNode {
             || self.lifecycle.cluster.get().is_some_and(|cluster| cluster.is_majority_full())
     }
 
+    /// What consumers may add on this node and on a majority of the voters.
+    pub(crate) fn disk_room(&self) -> DiskRoom {
+        let own = MeasuredAllowance::of(self.disk_gate.report());
+        let all =
+            self.lifecycle.cluster.get().map_or(own, |cluster| own.least(cluster.allowance()));
+        queen_api::build!(DiskRoom {
+            is_full: self.is_full(),
+            letter_bytes: all.room.letter_bytes,
+            commit_bytes: all.room.commit_bytes,
+            measured: EntryIndex(all.index),
+        })
+    }
+
     async fn passes_on(&self) -> bool {
         match self.lifecycle.cluster.get() {
             Some(cluster) => cluster.pass_on().await,
@@ -134,6 +149,14 @@ impl queen_service::Node for LocalNode {
         // Free space would not help a node that has failed.
         let has_failed = self.lifecycle.has_failed();
         Err(if has_failed { self.lifecycle.gone() } else { CallError::StorageFull })
+    }
+
+    fn has_allowance(&self, bytes: usize) -> bool {
+        (bytes as u64) < self.disk_room().commit_bytes
+    }
+
+    fn awaits_key_comparison(&self) -> bool {
+        self.lifecycle.cluster.get().is_some_and(|cluster| cluster.awaits_first_key())
     }
 
     fn mint_ids(&self, count: usize) -> Vec<Uuid> {

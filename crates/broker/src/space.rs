@@ -22,7 +22,7 @@ use metrics::Gauge;
 use parking_lot::{Mutex, RwLock};
 use queen_api::usage::Volume;
 use queen_io::{Disk, OpenMode, Space};
-use queen_members::DiskSpace;
+use queen_members::{Allowance, DiskSpace};
 use queen_space::{Account, CheckpointReserve, Marks, Purpose, Usage};
 use queen_state::State;
 use tokio::time::Instant;
@@ -145,6 +145,11 @@ impl DiskGate {
             push_bytes: usage.push_bytes,
             is_full: self.is_closed(),
             is_nearly_full: usage.percent >= self.limits.low_percent,
+            allowance: Some(queen_api::build!(Allowance {
+                below_limit_bytes: usage.below_limit_bytes,
+                letter_bytes: usage.letter_bytes,
+                commit_bytes: usage.commit_bytes,
+            })),
         }));
     }
 
@@ -277,6 +282,10 @@ pub(crate) struct SpaceWatch {
 impl SpaceWatch {
     pub(crate) fn new(handles: Handles, ballast: Option<Ballast>) -> Self {
         let reserve = handles.gate.account.reserve_for_checkpoints();
+        // Without a report, the first requests would have no limit. The first step logs an error.
+        if let Ok(Some(usage)) = handles.gate.account.measure() {
+            handles.gate.set_report(usage, handles.state.read().applied().0);
+        }
         Self {
             handles,
             reserve,
@@ -311,8 +320,9 @@ impl Job for SpaceWatch {
     fn step(&mut self, _: Instant, _: &mut Context<'_>) -> Option<Duration> {
         let Handles { state, gate, progress, .. } = &self.handles;
         let overhead = point_overhead_bytes(progress.store_bytes.load(Ordering::Relaxed));
-        self.reserve.set(pending_row_bytes(state, &gate.account), overhead);
+        // First, so that the pending rows include those of this entry.
         let applied = progress.applied.load(Ordering::Acquire);
+        self.reserve.set(pending_row_bytes(state, &gate.account), overhead);
         match gate.account.measure() {
             // A volume without a known size needs no watch.
             Ok(usage) => self.measured(usage?, applied),

@@ -111,7 +111,7 @@ impl PendingAcks {
         let ticket = cx.lookups.ticket();
         let mut results = vec![None; command.items.len()];
         let items = command.items.into_iter().map(|item| (None, item));
-        let (groups, strays) = group_items(command.tenant, cx.is_full, items);
+        let (groups, strays) = group_items(command.tenant, items);
         for at in strays {
             if let Some(slot) = results.get_mut(at) {
                 *slot = Some(Err(NO_PARTITION_ID.to_owned()));
@@ -275,11 +275,9 @@ pub(super) fn wrong_group(
     })
 }
 
-/// Groups items by partition, lease and group, and names those without a partition. While the disk is full nothing is filed: a
-/// dead letter is a copy of its message, so what failed is delivered again, uncharged.
+/// Groups items by partition, lease and group, and names those without a partition.
 pub(super) fn group_items(
     tenant: Tenant,
-    is_full: bool,
     items: impl Iterator<Item = (Option<String>, Ack)>,
 ) -> (Vec<AckGroup>, Vec<usize>) {
     let (mut groups, mut strays) = (Vec::new(), Vec::new());
@@ -307,7 +305,7 @@ pub(super) fn group_items(
         };
         if let Some(group) = groups.get_mut(place) {
             group.items.push(at);
-            let (hash, verdict) = (tx_hash(&item.transaction_id), verdict(item.status, is_full));
+            let (hash, verdict) = (tx_hash(&item.transaction_id), verdict(item.status));
             let mut ack = MessageAck::new(hash, verdict, item.error);
             (ack.delay_ms, ack.delays_key) = (item.delay_ms, item.delays_key);
             ack.waits_for_room = item.waits_for_room;
@@ -317,9 +315,8 @@ pub(super) fn group_items(
     (groups, strays)
 }
 
-fn verdict(status: AckStatus, is_full: bool) -> Verdict {
+fn verdict(status: AckStatus) -> Verdict {
     match status {
-        AckStatus::Failed | AckStatus::DeadLetter if is_full => Verdict::Retry,
         AckStatus::Completed => Verdict::Completed,
         AckStatus::Failed => Verdict::Failed,
         AckStatus::Retry => Verdict::Retry,

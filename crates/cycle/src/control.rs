@@ -55,7 +55,9 @@ impl Unblocks {
             {
                 Err(refusal.into())
             }
-            (Ok(_), _) if cx.is_full => Err(CallError::StorageFull),
+            (Ok(_), Some((_, message))) if !cx.engine.disk().fits_letter(&message) => {
+                Err(CallError::StorageFull)
+            }
             (Ok((key, _, offset)), Some(read)) if read.0 == offset => {
                 cx.engine.dead_letter_now(state, draft, key, read);
                 Ok(Ok(offset))

@@ -88,10 +88,9 @@ impl Retries {
         });
     }
 
-    /// Starts to read exhausted messages. While the disk is full they wait, because a dead letter is a copy.
+    /// Starts to read exhausted messages.
     pub(super) fn read_exhausted(&mut self, cx: &mut Context, state: &State) {
-        while !cx.is_full
-            && self.reading.len() < FILED_FROM_AT_ONCE
+        while self.reading.len() < FILED_FROM_AT_ONCE
             && let Some(exhausted) = cx.engine.take_exhausted()
         {
             let Exhausted { partition, offset, .. } = exhausted;

@@ -15,6 +15,7 @@ mod waiting;
 use queen_api::{CallError, RequestId};
 use queen_cipher::{QueueSealing, Vault, sealed_len_max};
 use queen_model::{Entry, Flag, Refusal};
+use queen_planner::consume::DiskRoom;
 use queen_planner::draft::Draft;
 use queen_planner::push::{IdsOf, PushPart, PushPartItem};
 use queen_planner::timer::{self, TimerAction, TimerChange, TimerOverlay, TimerResult};
@@ -107,7 +108,12 @@ pub(super) struct Fired {
 impl Cycle {
     /// Timers wait while the disk has no room for what they push, and no dead letter is filed.
     pub fn hold_growth(&mut self, is_full: bool) {
-        self.cx.is_full = is_full;
+        self.set_disk_room(DiskRoom::new(is_full));
+    }
+
+    /// Like [`Cycle::hold_growth`], with the room that dead letters and commits still have.
+    pub fn set_disk_room(&mut self, room: DiskRoom) {
+        self.cx.engine.disk_mut().set_room(room);
     }
 }
 
@@ -184,7 +190,7 @@ pub(super) fn fire_timers(
     if timers_due(cx).is_none_or(|at| at > now) {
         return;
     }
-    if cx.is_full {
+    if cx.engine.disk().is_full() {
         cx.timers.not_before = Micros(now.0 + FAILED_PAUSE_US);
         return;
     }

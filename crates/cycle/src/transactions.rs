@@ -4,10 +4,12 @@
 //! start, since other commands were planned in between.
 
 mod order;
+mod prepared;
 mod pushes;
+mod room;
 
 use queen_api::{
-    AckDone, CallError, GroupAck, IdempotencyKey, PositionSet, QueryCycle, RequestMember, Rollback,
+    AckDone, CallError, IdempotencyKey, PositionSet, QueryCycle, RequestMember, Rollback,
     RollbackReason, TransactionStep,
 };
 use queen_lookup::{Known, Lookup, LookupError};
@@ -33,79 +35,9 @@ use super::{
     Context, Ready, ReplayedLetter, Reply, Table, flags, idempotency, open_transactions, outcome,
     replay, streams, timers,
 };
-
-/// A transaction whose pushes are ready to be planned.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct PreparedTransaction {
-    /// Whether it stores the broker's own data, which no switch refuses.
-    pub is_own: bool,
-    /// The caller's tenant.
-    pub tenant: Tenant,
-    /// In order.
-    pub acks: Vec<GroupAck>,
-    /// One per (queue, partition).
-    pub parts: Vec<PushPart>,
-    /// In order.
-    pub positions: Vec<PositionSet>,
-    /// In order; checked.
-    pub kv: Vec<KvOp>,
-    /// Carried out last.
-    pub timers: Vec<TimerChange>,
-    /// What it does for a query of a stream processor.
-    pub cycle: Option<QueryCycle>,
-    /// The dead letters whose copies it pushes.
-    pub letters: Vec<ReplayedLetter>,
-    /// The part and item of each letter's copy. If they are given, the copies may have transactionIds that are stored already.
-    pub copies: Vec<(u32, u32)>,
-    /// The request's identity, if it may arrive twice.
-    pub request: Option<RequestId>,
-    /// Its idempotency key, and the bytes that the keys of that owner may take.
-    pub idempotency: Option<(IdempotencyKey, u64)>,
-    /// What it does to a transaction that stays open over several entries.
-    pub step: Option<(OpenTransactionId, TransactionStep)>,
-    /// Whether a position may be beyond the end of its partition.
-    pub positions_may_pass_end: bool,
-    /// The part and item of each link, ascending. A link that is a duplicate is left out, and the rest commits.
-    pub links: Vec<(u32, u32)>,
-    /// The group of a `cycle` without a lease. The default is that of the query.
-    pub flush_group: Option<String>,
-    /// When the state was read for such a cycle. It must delete no row that was written later.
-    pub flush_read_at: Option<Micros>,
-    /// Its outcome, unless it repeats a transaction that has committed.
-    pub rollback: Option<Rollback>,
-    /// Its place among the transactions of a shared request.
-    pub member: Option<RequestMember>,
-}
-
-impl PreparedTransaction {
-    /// A transaction that only pushes.
-    pub fn new(tenant: Tenant, parts: Vec<PushPart>) -> Self {
-        let (is_own, acks, positions, kv, timers, cycle, letters, copies, request, idempotency) =
-            Default::default();
-        Self {
-            is_own,
-            tenant,
-            acks,
-            parts,
-            positions,
-            kv,
-            timers,
-            cycle,
-            letters,
-            copies,
-            request,
-            idempotency,
-            step: None,
-            positions_may_pass_end: false,
-            links: Vec::new(),
-            flush_group: None,
-            flush_read_at: None,
-            rollback: None,
-            member: None,
-        }
-    }
-}
+pub use prepared::PreparedTransaction;
+pub use room::Writes;
+use room::{Admission, Room};
 
 /// What the log says about one call or one part of a transaction.
 pub(super) enum Fact {
@@ -140,6 +72,7 @@ struct PendingTransaction {
     flush_group: Option<String>,
     flush_read_at: Option<Micros>,
     member: Option<RequestMember>,
+    admission: Admission,
     /// Answers of the log that are still to come.
     open: usize,
     asked_at: Option<u64>,
@@ -163,6 +96,7 @@ enum Judged {
     Holds(Vec<(GroupAcks, AckFacts)>, Vec<BundleStep>, Duplicates),
     Ends(TransactionOutcome),
     NeedLog(Vec<Lookup>),
+    NoRoom,
 }
 
 impl Transactions {
@@ -206,6 +140,7 @@ impl Transactions {
             flush_read_at,
             rollback,
             member,
+            writes,
         } = transaction;
         // A key is remembered for longer than a request, and by every leader.
         let request = request.filter(|_| idempotency.is_none());
@@ -220,7 +155,7 @@ impl Transactions {
         }
         let ack_count = acks.len();
         let acks = acks.into_iter().map(|ack| (Some(ack.group), ack.item));
-        let (groups, strays) = acks::group_items(tenant, cx.is_full, acks);
+        let (groups, strays) = acks::group_items(tenant, acks);
         let stray = || rolled_back(RollbackReason::BadRequest, acks::NO_PARTITION_ID);
         if let Some(outcome) = rollback
             .map(TransactionOutcome::RolledBack)
@@ -256,6 +191,7 @@ impl Transactions {
             flush_group,
             flush_read_at,
             member,
+            admission: Admission::new(writes),
             open: 0,
             asked_at: None,
             failed: None,
@@ -293,7 +229,7 @@ impl Transactions {
             cx.decided(pending.asked_at);
             return answer_transaction(cx, draft, pending.reply, Err(disabled));
         }
-        let judged = judge_transaction(cx, state, draft, ticket, &pending);
+        let judged = judge_transaction(cx, state, draft, ticket, &mut pending);
         let outcome = match judged {
             Judged::NeedLog(lookups) => {
                 pending.open = lookups.len();
@@ -304,6 +240,11 @@ impl Transactions {
                 cx.lookups.extend(lookups);
                 self.0.insert(ticket, pending);
                 return;
+            }
+            Judged::NoRoom => {
+                cx.requests.ended(pending.request);
+                cx.decided(pending.asked_at);
+                return answer_transaction(cx, draft, pending.reply, Err(CallError::StorageFull));
             }
             Judged::Ends(outcome) => outcome,
             Judged::Holds(acks, steps, duplicates) => {
@@ -335,6 +276,9 @@ impl Transactions {
     ) {
         let Some(mut pending) = self.0.remove(&ticket) else { return };
         let added = match fact {
+            Fact::Ack(AckFact::Messages(found)) if at >= room::FIRST_READ => {
+                Some(pending.admission.add_read(at, found))
+            }
             Fact::Ack(fact) => Some(fact.add_to(match pending.groups.get_mut(at) {
                 Some((_, facts)) => facts,
                 None => pending.position_facts.entry(at).or_default(),
@@ -375,13 +319,14 @@ fn answer_transaction(
     }
 }
 
-/// Judges everything in the order acks, pushes, positions, keys; changes nothing.
+/// Judges everything in the order acks, pushes, positions, keys, disk space. It changes nothing but
+/// the room that a transaction which holds has taken.
 fn judge_transaction(
     cx: &mut Context,
     state: &State,
     draft: &Draft<'_>,
     ticket: u64,
-    pending: &PendingTransaction,
+    pending: &mut PendingTransaction,
 ) -> Judged {
     if let Err(outcome) = replay::judge_letters(
         cx,
@@ -422,7 +367,7 @@ fn judge_transaction(
         BundleVerdict::Holds(found) => {
             steps = found;
             if let Some(member) = &pending.member {
-                let own = (ticket, pending, member);
+                let own = (ticket, &*pending, member);
                 match order::judge(cx, (state, draft.now()), own, (&acks, &steps)) {
                     Ok(needed) => lookups = needed,
                     Err(rollback) => return Judged::Ends(TransactionOutcome::RolledBack(rollback)),
@@ -452,10 +397,11 @@ fn judge_transaction(
     let mut duplicates = Duplicates::new();
     let moves = || {
         let cursors = acks.iter().map(|(ack, _)| (ack.call.partition, ack.group));
-        cursors.zip(steps.iter().map(BundleStep::next_offset)).chain(counted).collect()
+        cursors.zip(steps.iter().map(BundleStep::next_offset)).chain(counted)
     };
     let found = (&mut lookups, &mut duplicates);
-    let pushes = pushes::judge(cx, (state, draft), (ticket, pending), moves, found);
+    let pushes =
+        pushes::judge(cx, (state, draft), (ticket, &*pending), || moves().collect(), found);
     if let Err(rejection) = pushes.and_then(|()| {
         judge_positions(cx, state, pending).map_err(|it| TransactionOutcome::RolledBack(it).into())
     }) && !are_acks_open
@@ -466,9 +412,16 @@ fn judge_transaction(
     if !lookups.is_empty() {
         return Judged::NeedLog(lookups);
     }
-    match kv::judge(state, &cx.kv, draft, pending.tenant, &pending.kv) {
-        Ok(_) => Judged::Holds(acks, steps, duplicates),
-        Err(refused) => Judged::Ends(TransactionOutcome::KeyRefused(refused)),
+    if let Err(refused) = kv::judge(state, &cx.kv, draft, pending.tenant, &pending.kv) {
+        return Judged::Ends(TransactionOutcome::KeyRefused(refused));
+    }
+    if pending.admission.repeats_writes(&steps) {
+        return Judged::NoRoom;
+    }
+    match pending.admission.take_room(cx, state, pending.tenant, ticket, moves()) {
+        Room::Taken => Judged::Holds(acks, steps, duplicates),
+        Room::Lacking => Judged::NoRoom,
+        Room::NeedLog(reads) => Judged::NeedLog(reads),
     }
 }
 

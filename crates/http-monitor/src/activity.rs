@@ -181,7 +181,7 @@ pub(crate) fn cause<A: Api>(
     let is_hidden = members.is_some()
         && api.hidden_from_kafka(name.tenant, &name.queue, &name.partition).is_some();
     let has_kafka_members = members.is_some_and(|members| members > 0);
-    let (reason, until, explanation) = match reason {
+    let (reason, until, mut explanation) = match reason {
         LagReason::Leased(at) => {
             (Reason::Leased, Some(at), format!("Leased by a consumer until {}.", time(at)))
         }
@@ -233,6 +233,9 @@ pub(crate) fn cause<A: Api>(
         }
         _ => (Reason::Ready, None, "Ready for the group's next pop.".to_owned()),
     };
+    if status.failure.as_ref().is_some_and(|failure| failure.waits_for_disk) {
+        explanation += " It is retried beyond its limits, because the disk was too full to give it up: see queen usage.";
+    }
     Cause { reason, until, explanation, has_kafka_members }
 }
 

@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-use crate::{Member, Members};
+use crate::{Allowance, DiskSpace, Member, Members};
 
 /// A minute of constant writes at the default heartbeat interval.
 const SAMPLES_MAX: usize = 600;
@@ -16,7 +16,7 @@ impl Members {
     /// The bytes that a majority of every voter set has room for, provided that this node has.
     /// Its own space account decides that.
     pub fn push_room(&self) -> u64 {
-        self.voters.iter().map(|set| self.push_room_in(set)).min().unwrap_or(u64::MAX)
+        self.best_majority(Member::room).map(Member::room).min().unwrap_or(u64::MAX)
     }
 
     /// The same without the voters whose reports are due, for writes that can wait for them.
@@ -25,18 +25,84 @@ impl Members {
         self.push_room()
     }
 
-    fn push_room_in(&self, set: &[u64]) -> u64 {
-        let room = |it: &Member| if it.node == self.own { u64::MAX } else { it.room() };
-        // A member that is far behind may fill up as it catches up, so it counts only if the
-        // majority needs it.
-        let mut live: Vec<&Member> = self.live_in(set).filter(|it| !it.needs_snapshot()).collect();
-        live.sort_unstable_by_key(|it| (it.unmeasured_bytes.is_none(), Reverse(room(it))));
-        // Too few live voters are a lost quorum, which has its own error.
-        live.into_iter().take(set.len() / 2 + 1).map(room).min().unwrap_or(u64::MAX)
+    /// The least allowance in the best majority, without this node's own. Voters whose reports are
+    /// due do not count.
+    pub fn allowance(mut self) -> MeasuredAllowance {
+        self.members.retain(|member| member.report.is_some());
+        let majority = self.best_majority(|member| member.allowance().room.commit_bytes);
+        majority.map(Member::allowance).fold(MeasuredAllowance::UNLIMITED, MeasuredAllowance::least)
+    }
+
+    /// The bytes after which pushes have reached the disk limit of the best majority.
+    pub fn room_below_limit(&self) -> u64 {
+        let room = |member: &Member| member.allowance().room.below_limit_bytes;
+        self.best_majority(room).map(room).min().unwrap_or(u64::MAX)
+    }
+
+    /// The other voters with the most room that make a majority of every voter set.
+    fn best_majority(&self, room: fn(&Member) -> u64) -> impl Iterator<Item = &Member> {
+        let room = move |it: &Member| if it.node == self.own { u64::MAX } else { room(it) };
+        self.voters.iter().flat_map(move |set| {
+            // A member that is far behind may fill up as it catches up, so it counts only if the
+            // majority needs it.
+            let mut live: Vec<&Member> =
+                self.live_in(set).filter(|it| !it.needs_snapshot()).collect();
+            live.sort_unstable_by_key(|it| (it.unmeasured_bytes.is_none(), Reverse(room(it))));
+            // Too few live voters are a lost quorum, which has its own error.
+            live.into_iter().take(set.len() / 2 + 1).filter(|it| it.node != self.own)
+        })
+    }
+}
+
+/// The allowance that all of some volumes have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MeasuredAllowance {
+    /// The least of each kind.
+    pub room: Allowance,
+    /// Every measurement includes the entries up to this one.
+    pub index: u64,
+}
+
+impl MeasuredAllowance {
+    const UNLIMITED: Self = Self { room: Allowance::uniform(u64::MAX), index: u64::MAX };
+
+    /// That of one volume. Without a measurement there is no limit.
+    pub fn of(space: Option<DiskSpace>) -> Self {
+        let Some(space) = space else { return Self::UNLIMITED };
+        // An earlier release reports only the room for pushes.
+        let for_pushes = Allowance::uniform(if space.is_full { 0 } else { space.push_bytes });
+        Self { room: space.allowance.unwrap_or(for_pushes), index: space.index }
+    }
+
+    /// What both have.
+    #[must_use]
+    pub fn least(self, other: Self) -> Self {
+        Self { room: self.room.combine(other.room, u64::min), index: self.index.min(other.index) }
+    }
+}
+
+impl Allowance {
+    const fn uniform(bytes: u64) -> Self {
+        Self { below_limit_bytes: bytes, letter_bytes: bytes, commit_bytes: bytes }
+    }
+
+    fn combine(self, other: Self, with: fn(u64, u64) -> u64) -> Self {
+        Self {
+            below_limit_bytes: with(self.below_limit_bytes, other.below_limit_bytes),
+            letter_bytes: with(self.letter_bytes, other.letter_bytes),
+            commit_bytes: with(self.commit_bytes, other.commit_bytes),
+        }
     }
 }
 
 impl Member {
+    fn allowance(&self) -> MeasuredAllowance {
+        let MeasuredAllowance { room, index } = MeasuredAllowance::of(self.space());
+        let unmeasured = Allowance::uniform(self.unmeasured_bytes.unwrap_or(0));
+        MeasuredAllowance { room: room.combine(unmeasured, u64::saturating_sub), index }
+    }
+
     /// The bytes that it can still store. There is no limit while its report is due.
     pub(crate) fn room(&self) -> u64 {
         match self.space() {
@@ -84,6 +150,21 @@ mod tests {
         assert_eq!(Members::with_room(&[90, 0, 0]).push_room(), 0);
         assert_eq!(Members::with_room(&[90, 0, 30]).push_room(), 30);
         assert_eq!(Members::with_room(&[90, 10, 20, 30, 0]).push_room(), 20);
+    }
+
+    #[test]
+    fn full_members_have_an_allowance_unless_they_are_of_an_earlier_release() {
+        let mut view = Members::with_room(&[90, 0, 0]);
+        assert_eq!(view.clone().allowance().room.commit_bytes, 0);
+        let space = view.members[2].report.as_mut().unwrap().space.as_mut().unwrap();
+        space.allowance =
+            Some(Allowance { below_limit_bytes: 0, letter_bytes: 20, commit_bytes: 30 });
+        space.index = 7;
+        view.members[2].unmeasured_bytes = Some(5);
+        let MeasuredAllowance { room, index } = view.clone().allowance();
+        assert_eq!([room.letter_bytes, room.commit_bytes, index], [15, 25, 7]);
+        view.members[2].is_live = false;
+        assert_eq!(view.allowance().room.commit_bytes, 0);
     }
 
     #[test]

@@ -13,11 +13,11 @@ mod report;
 mod snapshot;
 mod view;
 
-pub use admission::LogGrowth;
+pub use admission::{LogGrowth, MeasuredAllowance};
 pub use clock::MajorityTime;
 pub use hand_over::HandOver;
 pub use hold::{Hold, HoldConditions, Release, Replica};
 pub use promotion::PromotionRules;
-pub use report::{DiskSpace, Report};
+pub use report::{Allowance, DiskSpace, Report};
 pub use snapshot::{SnapshotPhase, SnapshotProgress};
 pub use view::{Member, Members};

@@ -23,6 +23,9 @@ pub struct Report {
     pub snapshot: Option<SnapshotProgress>,
     /// An estimate of the space that the member lacks to send a snapshot.
     pub copy_missing_bytes: u64,
+    /// A truncated HMAC of its encryption key. `None` without a key, and before release 0.6.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_fingerprint: Option<String>,
 }
 
 /// The last measurement of a member's volume.
@@ -42,4 +45,19 @@ pub struct DiskSpace {
     pub is_full: bool,
     /// Whether the usage is at or above the low mark.
     pub is_nearly_full: bool,
+    /// `None` from a member of a release before 0.6.0.
+    pub allowance: Option<Allowance>,
+}
+
+/// The room around the disk limit. Pushes stop at the limit, and consumers may go beyond it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Allowance {
+    /// The bytes that are left below the limit.
+    pub below_limit_bytes: u64,
+    /// The bytes that the dead letters of one Raft group may add.
+    pub letter_bytes: u64,
+    /// The same for the commits of its jobs and the renewals of its locks.
+    pub commit_bytes: u64,
 }

@@ -51,12 +51,23 @@ pub struct Failure {
     /// Whether a cap or quota refused the job's writes. Never set with `is_held`. Needs
     /// [`crate::Feature::RoomWaits`].
     pub waits_for_room: bool,
+    /// Whether the message is retried only because a full disk has kept it from being given up.
+    /// Never set with the other two flags. Needs [`crate::Feature::DiskRetries`].
+    pub waits_for_disk: bool,
 }
 
 impl Failure {
     /// A failure that does not hold its partition.
     pub fn new(offset: Offset, attempt: u32, at: Micros, error: Arc<str>) -> Self {
-        Self { offset, attempt, at, error, is_held: false, waits_for_room: false }
+        Self {
+            offset,
+            attempt,
+            at,
+            error,
+            is_held: false,
+            waits_for_room: false,
+            waits_for_disk: false,
+        }
     }
 }
 

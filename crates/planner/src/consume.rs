@@ -20,6 +20,7 @@ mod clock;
 mod compaction;
 mod control;
 mod cursor;
+mod disk;
 mod events;
 mod failures;
 mod flow;
@@ -65,6 +66,9 @@ pub use batch::BatchDecision;
 pub use bundle::{BundleStep, BundleVerdict, FILED_FROM_AT_ONCE, GroupAcks};
 pub use claim::ClaimRequest;
 pub use clock::LeaseSet;
+#[doc(hidden)]
+pub use disk::DiskLedger;
+pub use disk::DiskRoom;
 pub use events::DeliveryEvent;
 pub use grant::{Delivered, Grant, LeaseTerms, Taken};
 pub use groups::EngineGroup;
@@ -103,6 +107,7 @@ pub struct Engine {
     waits: Waits,
     log: LogChanges,
     letters: Letters,
+    disk: DiskLedger,
     events: events::Events,
     polls: Polls,
     throttles: Throttles,

@@ -23,6 +23,16 @@ impl<N: Node> Service<N> {
         ids: &MintIds<'_>,
     ) -> Result<Prepared, CallError> {
         self.check_growth((!batch.is_empty()).then(|| batch.bytes()))?;
+        self.frame(tenant, batch, ids)
+    }
+
+    /// Like [`Service::prepare_with`], for a caller that has checked the room.
+    pub(crate) fn frame(
+        &self,
+        tenant: Tenant,
+        batch: Pushes<'_>,
+        ids: &MintIds<'_>,
+    ) -> Result<Prepared, CallError> {
         let sealing = self.data.reader.vault().sealing(&self.data.state);
         offload(batch.bytes(), || {
             prepare_pushes(tenant, batch, ids, self.settings.zstd_level, sealing)

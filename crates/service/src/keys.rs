@@ -6,13 +6,14 @@ use queen_api::{CallError, KvAction, KvOp, KvOutcome, RequestId};
 use queen_cycle::{Command, KvCommand};
 use queen_record::ids::Tenant;
 
+use crate::room::is_renewal;
 use crate::{Growth, Node, Service};
 
 /// How often a row is written: to the log, to the store, and once more when the store merges.
 pub(crate) const ROW_COPIES: usize = 3;
 
 /// By how much an operation on a key may make storage grow; `None` when it does not.
-pub(crate) fn growth(op: &KvOp) -> Option<usize> {
+fn growth(op: &KvOp) -> Option<usize> {
     match &op.action {
         KvAction::Put { value, .. } => Some(ROW_COPIES * value.len()),
         KvAction::Incr { .. } => Some(0),
@@ -36,7 +37,9 @@ impl<N: Node> Service<N> {
         deadline: Duration,
     ) -> Result<KvOutcome, CallError> {
         let is_lock = ops.iter().all(|op| op.namespace == queen_model::LOCK_NAMESPACE);
+        let only_renews = ops.iter().all(|op| growth(op).is_none() || is_renewal(op));
         match sum_of(ops.iter().map(growth)) {
+            Some(bytes) if only_renews && self.node.has_allowance(bytes) => {}
             Some(bytes) if is_lock => self.node.check_room(Growth::Locks(bytes))?,
             bytes => self.check_growth(bytes)?,
         }

@@ -22,6 +22,7 @@ mod queues;
 mod relay;
 mod removal;
 mod retries;
+mod room;
 mod seeks;
 mod streams;
 #[cfg(test)]

@@ -17,6 +17,7 @@ use queen_record::headers::{Headers, HeadersBuilder};
 use queen_record::ids::Tenant;
 
 use crate::handed::{Handed, hand_over};
+use crate::room::RoomCheck;
 use crate::{Node, Service};
 pub(crate) use sources::LinkRoom;
 use sources::{Source, source_of};
@@ -62,14 +63,16 @@ impl<N: Node> Service<N> {
         &self,
         tenant: Tenant,
         pushes: Pushes<'_>,
+        room: RoomCheck,
         deadline: Duration,
     ) -> Result<(PreparedTransaction, Handed, Admission), CallError> {
         match pushes {
             Pushes::Items(items) if items.iter().any(|item| item.link.is_some()) => {
-                Box::pin(self.prepare_links(tenant, items, deadline)).await
+                Box::pin(self.prepare_links(tenant, items, room, deadline)).await
             }
             _ => {
-                let (transaction, handed) = self.prepare_plain(tenant, pushes, deadline).await?;
+                let (transaction, handed) =
+                    self.prepare_plain(tenant, pushes, room, deadline).await?;
                 Ok((transaction, handed, Admission::unlimited()))
             }
         }
@@ -79,19 +82,24 @@ impl<N: Node> Service<N> {
         &self,
         tenant: Tenant,
         pushes: Pushes<'_>,
+        room: RoomCheck,
         deadline: Duration,
     ) -> Result<(PreparedTransaction, Handed), CallError> {
         if pushes.has_headers() {
             Box::pin(self.require_headers(deadline)).await?;
         }
-        let mut handed = hand_over(self.prepare(tenant, pushes)?);
-        Ok((PreparedTransaction::new(tenant, std::mem::take(&mut handed.parts)), handed))
+        let writes = room.finish(&*self.node, pushes)?;
+        let mut handed = hand_over(self.frame(tenant, pushes, &|count| self.node.mint_ids(count))?);
+        let mut transaction = PreparedTransaction::new(tenant, std::mem::take(&mut handed.parts));
+        transaction.writes = writes;
+        Ok((transaction, handed))
     }
 
     async fn prepare_links<'a>(
         &self,
         tenant: Tenant,
         items: &[NewMessage<'a>],
+        room: RoomCheck,
         deadline: Duration,
     ) -> Result<(PreparedTransaction, Handed, Admission), CallError> {
         let (sources, admission) = self.link_room.read(self, tenant, items).await?;
@@ -121,7 +129,7 @@ impl<N: Node> Service<N> {
             }
         }
         let (mut transaction, handed) =
-            self.prepare_plain(tenant, Pushes::Items(&resolved), deadline).await?;
+            self.prepare_plain(tenant, Pushes::Items(&resolved), room, deadline).await?;
         let links = items.iter().zip(&handed.places).filter(|(item, _)| item.link.is_some());
         transaction.links = links.map(|(_, place)| *place).collect();
         transaction.links.sort_unstable();

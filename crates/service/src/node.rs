@@ -39,6 +39,16 @@ pub trait Node: Send + Sync + 'static {
     /// Its memory or its disk is full.
     fn check_room(&self, growth: Growth) -> Result<(), CallError>;
 
+    /// Whether consumers may add so many bytes, even if [`Node::check_room`] refuses them.
+    fn has_allowance(&self, _bytes: usize) -> bool {
+        false
+    }
+
+    /// Whether the node has an encryption key, and has yet to compare it with another member's.
+    fn awaits_key_comparison(&self) -> bool {
+        false
+    }
+
     /// Exactly `count` message IDs that ascend, above every one minted before on this node.
     fn mint_ids(&self, count: usize) -> Vec<Uuid>;
 }

@@ -12,6 +12,7 @@ use queen_record::ids::{Micros, Tenant};
 use queen_state::QUERY_KEY_BYTES_MAX;
 
 use crate::handed::{Handed, push_answer};
+use crate::room::RoomCheck;
 use crate::{Node, Service};
 
 #[expect(clippy::missing_errors_doc, reason = "as `Api`")]
@@ -41,8 +42,12 @@ impl<N: Node> Service<N> {
         deadline: Duration,
     ) -> Result<CycleAnswer, CallError> {
         let request = self.shared_request(request);
-        let puts = cycle.ops.iter().any(|op| matches!(op, StateOp::Put { .. }));
-        self.check_growth(puts.then_some(0))?;
+        let mut room = RoomCheck::new(cycle.settle.is_some());
+        for op in &cycle.ops {
+            if let StateOp::Put { value, .. } = op {
+                room.add_row(value.len());
+            }
+        }
         for StateOp::Put { key, .. } | StateOp::Delete { key } in &cycle.ops {
             if key.len() > QUERY_KEY_BYTES_MAX {
                 let (bytes, max) = (key.len(), QUERY_KEY_BYTES_MAX);
@@ -50,7 +55,7 @@ impl<N: Node> Service<N> {
             }
         }
         let (mut transaction, Handed { minted, places, .. }, _admission) =
-            self.prepare_transaction(tenant, pushes, deadline).await?;
+            self.prepare_transaction(tenant, pushes, room, deadline).await?;
         let outcome = self.call(deadline, |reply| {
             (transaction.cycle, transaction.flush_group) = (Some(cycle), group);
             (transaction.request, transaction.flush_read_at) = (request, read_at);

@@ -14,6 +14,14 @@ use crate::{Node, Service};
 /// Bytes that a timer's queue and key may have together: a store key of 511 less tenant and length.
 const TIMER_NAMES_BYTES_MAX: usize = 511 - 18;
 
+/// The bytes that a change stores; `None` for a cancel.
+pub(crate) fn value_bytes(change: &TimerChange) -> Option<usize> {
+    match &change.op.action {
+        TimerAction::Set { payload, .. } => Some(payload.len() + change.options.bytes()),
+        TimerAction::Cancel => None,
+    }
+}
+
 #[expect(clippy::missing_errors_doc, reason = "as `Api`")]
 impl<N: Node> Service<N> {
     /// Sets and cancels timers.
@@ -25,6 +33,7 @@ impl<N: Node> Service<N> {
         deadline: Duration,
     ) -> Result<Vec<TimerResult>, CallError> {
         let request = self.shared_request(request);
+        self.check_growth(sum_of(ops.iter().map(value_bytes)).map(|bytes| ROW_COPIES * bytes))?;
         self.prepare_timers(tenant, &mut ops)?;
         let command = |reply| Command::Timers(TimerChanges::new(tenant, ops, request), reply);
         self.call(deadline, command).await
@@ -36,12 +45,6 @@ impl<N: Node> Service<N> {
         tenant: Tenant,
         ops: &mut [TimerChange],
     ) -> Result<(), CallError> {
-        self.check_growth(sum_of(ops.iter().map(|it| match &it.op.action {
-            TimerAction::Set { payload, .. } => {
-                Some(ROW_COPIES * (payload.len() + it.options.bytes()))
-            }
-            TimerAction::Cancel => None,
-        })))?;
         let sealing = self.data.reader.vault().sealing(&self.data.state);
         for TimerChange { op: TimerOp { queue, key, action }, .. } in ops {
             let TimerAction::Set { partition, payload, encrypted, .. } = action else { continue };

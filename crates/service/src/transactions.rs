@@ -6,8 +6,8 @@ use queen_api::{CallError, CommitRequest, TransactionAnswer};
 use queen_cycle::{Command, PartAnswer, TransactionOutcome};
 
 use crate::handed::{Handed, push_answer};
-use crate::keys::{ROW_COPIES, growth, sum_of};
-use crate::{Node, Service};
+use crate::room::RoomCheck;
+use crate::{Node, Service, timers};
 
 #[expect(clippy::missing_errors_doc, reason = "as `Api`")]
 impl<N: Node> Service<N> {
@@ -34,15 +34,20 @@ impl<N: Node> Service<N> {
         } = request;
         self.throttle_failures(&acks, |ack| ack.item.status).await;
         let request = self.shared_request(request);
-        self.check_growth(sum_of(kv.iter().map(growth)))?;
-        self.check_growth(sum_of(
-            positions
-                .iter()
-                .map(|set| Some(ROW_COPIES * set.note.as_ref()?.len()).filter(|n| *n > 0)),
-        ))?;
+        let mut room = RoomCheck::new(!acks.is_empty());
+        for op in &kv {
+            room.add_key(op);
+        }
+        let notes = positions
+            .iter()
+            .filter_map(|set| set.note.as_ref().map(String::len))
+            .filter(|bytes| *bytes > 0);
+        for bytes in notes.chain(timers.iter().filter_map(timers::value_bytes)) {
+            room.add_row(bytes);
+        }
         self.prepare_timers(tenant, &mut timers)?;
         let (mut transaction, Handed { minted, places, .. }, _admission) =
-            self.prepare_transaction(tenant, pushes, deadline).await?;
+            self.prepare_transaction(tenant, pushes, room, deadline).await?;
         (transaction.acks, transaction.positions) = (acks, positions);
         (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
         (transaction.idempotency, transaction.step) = (idempotency, step);

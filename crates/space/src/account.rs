@@ -32,6 +32,8 @@ struct Shared {
     is_tight: AtomicBool,
     /// The bytes that pushes may add until the next measurement.
     push_room: AtomicU64,
+    /// Once that has fallen to this, pushes have reached the disk limit.
+    push_room_at_limit: AtomicU64,
     snapshot_room: AtomicU64,
     is_reserve_threatened: AtomicBool,
 }
@@ -94,6 +96,12 @@ pub struct Usage {
     pub percent: u32,
     /// The bytes that pushes may add while the gate is open.
     pub push_bytes: u64,
+    /// The bytes that are left below the disk limit.
+    pub below_limit_bytes: u64,
+    /// The bytes that the dead letters of one Raft group may add, also while the gate is closed.
+    pub letter_bytes: u64,
+    /// The same for the commits of its jobs and the renewals of its locks.
+    pub commit_bytes: u64,
 }
 
 impl Account {
@@ -107,6 +115,7 @@ impl Account {
             is_full: AtomicBool::new(false),
             is_tight: AtomicBool::new(false),
             push_room: AtomicU64::new(u64::MAX),
+            push_room_at_limit: AtomicU64::new(0),
             snapshot_room: AtomicU64::new(u64::MAX),
             is_reserve_threatened: AtomicBool::new(false),
         }))
@@ -120,10 +129,14 @@ impl Account {
         let books = self.0.books.lock();
         let balance = self.read(&books)?;
         self.publish(balance, &books);
+        let groups = books.checkpoints.len().max(1) as u64;
         Ok(balance.map(|balance| Usage {
             space: balance.space,
             percent: balance.percent(),
             push_bytes: balance.push_room(),
+            below_limit_bytes: balance.room_below_limit(),
+            letter_bytes: balance.letter_room() / groups,
+            commit_bytes: balance.commit_room() / groups,
         }))
     }
 
@@ -134,7 +147,10 @@ impl Account {
 
     /// Takes room for a request that adds `bytes`, and returns whether there was any. No I/O.
     pub fn admit(&self, bytes: u64) -> bool {
-        let take = |room: u64| room.checked_sub(bytes);
+        // One request may cross the limit, so that the gate closes. A burst would use up the
+        // consumers' allowance before the next measurement.
+        let at_limit = self.0.push_room_at_limit.load(Ordering::Relaxed);
+        let take = |room: u64| room.checked_sub(bytes).filter(|_| room >= at_limit);
         !self.is_full()
             && self.0.push_room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
@@ -242,6 +258,9 @@ impl Account {
         let Some(balance) = balance else { return };
         let balance = Balance { totals: books.totals(), ..balance };
         let room = balance.push_room();
+        self.0
+            .push_room_at_limit
+            .store(room.saturating_sub(balance.room_below_limit()), Ordering::Relaxed);
         self.0.push_room.store(room, Ordering::Relaxed);
         self.0.snapshot_room.store(balance.snapshot_room(), Ordering::Relaxed);
         self.0.is_reserve_threatened.store(balance.is_reserve_threatened(), Ordering::Relaxed);

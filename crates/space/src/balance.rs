@@ -15,6 +15,13 @@ const COPY_MARGIN_DIVISOR: u64 = 8;
 /// Copies that together take at most this share of the volume need not take turns. Each turn waits
 /// for a checkpoint, which would take hours with thousands of small logs.
 const SMALL_COPIES_DIVISOR: u64 = 64;
+/// Consumers may use this share of the space above the disk limit: the *allowance*.
+const ALLOWANCE_DIVISOR: u64 = 4;
+/// Dead letters leave this share of the allowance, so that jobs can commit after an outage.
+const COMMITS_DIVISOR: u64 = 4;
+/// Reclaim needs room to copy a log file. By default that has this share of the volume, up to a size.
+const LOG_FILE_DIVISOR: u64 = 32;
+const LOG_FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// The disk limit, in percent of the volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,6 +182,37 @@ impl Balance {
         self.space.available.saturating_sub(kept).saturating_sub(unwritten - unwritten_store)
     }
 
+    /// The bytes that are left below the disk limit.
+    pub(crate) fn room_below_limit(&self) -> u64 {
+        (self.size() - self.above_limit()).saturating_sub(self.promised())
+    }
+
+    /// The bytes that the commits of jobs and the renewals of locks may add.
+    pub(crate) fn commit_room(&self) -> u64 {
+        self.room_within(self.above_limit() / ALLOWANCE_DIVISOR)
+    }
+
+    /// The bytes that dead letters may add.
+    pub(crate) fn letter_room(&self) -> u64 {
+        let allowance = self.above_limit() / ALLOWANCE_DIVISOR;
+        // The rows of a running checkpoint are neither pending nor on the volume.
+        self.room_within(allowance - allowance / COMMITS_DIVISOR)
+            .saturating_sub(self.totals.unwritten_store)
+    }
+
+    /// The bytes that may be added if usage may exceed the disk limit by `allowance`.
+    fn room_within(&self, allowance: u64) -> u64 {
+        let ceiling = self.size() - self.above_limit() + allowance;
+        // The inodes have the same ceiling, as a share.
+        if self.size() / 100 * u64::from(self.space.files_percent) >= ceiling {
+            return 0;
+        }
+        let log_file = LOG_FILE_BYTES_MAX.min(self.size() / LOG_FILE_DIVISOR);
+        let for_reclaim = self.kept() + log_file + log_file / COPY_MARGIN_DIVISOR;
+        let beside_reclaim = self.settled().available.saturating_sub(for_reclaim);
+        ceiling.saturating_sub(self.promised()).min(beside_reclaim).min(self.push_room())
+    }
+
     /// The largest claim for [`Purpose::Snapshot`] that fits once the other copies are done.
     pub(crate) fn snapshot_room(&self) -> u64 {
         self.settled().available.saturating_sub(self.needed(Purpose::Snapshot, 0))
@@ -265,12 +303,16 @@ impl Balance {
 
     /// The free space at which pushes are refused, whatever the gate says.
     fn push_floor(&self) -> u64 {
-        let above_limit = self.size() / 100 * u64::from(100 - self.marks.high_percent.min(100));
+        let above_limit = self.above_limit();
         let reserve = PUSH_RESERVE_BYTES_MAX.min(above_limit / 2);
         // A large copy of the store takes the space above the limit. Pushes must not take the rest,
         // or the acks during the transfer would end it.
         let for_transfer = if self.totals.is_sending { above_limit / 4 } else { 0 };
         (self.totals.pending_rows + reserve).max(self.kept() + for_transfer)
+    }
+
+    fn above_limit(&self) -> u64 {
+        self.size() / 100 * u64::from(100 - self.marks.high_percent.min(100))
     }
 
     fn ack_bytes(&self) -> u64 {

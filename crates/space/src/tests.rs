@@ -64,7 +64,7 @@ fn the_pending_rows_of_all_groups_count_as_used() {
 fn pushes_leave_the_reserve_and_what_is_claimed() {
     let volume = Volume::at(600);
     let account = &volume.account;
-    assert!(account.admit(380 * MIB) && !account.admit(5 * MIB) && account.admit(4 * MIB));
+    assert!(account.admit(200 * MIB) && !account.admit(185 * MIB) && account.admit(184 * MIB));
     let claim = account.claim(Purpose::Rewrite, 100 * MIB).unwrap();
     assert!(!account.admit(285 * MIB));
     // What the copy has written is not subtracted twice.
@@ -183,4 +183,37 @@ fn pushes_and_rewrites_leave_room_for_the_acks_during_a_transfer() {
     assert!(volume.account.check(Purpose::Rewrite, MIB).unwrap_err().is_busy());
     drop(claim);
     volume.account.check(Purpose::Rewrite, MIB).unwrap();
+}
+
+#[test]
+fn only_one_push_of_a_burst_crosses_the_limit() {
+    let volume = Volume::at(835);
+    assert_eq!([(); 3].map(|()| volume.account.admit(10 * MIB)), [true, true, false]);
+}
+
+fn allowance_mib(volume: &Volume) -> [u64; 2] {
+    let usage = volume.account.measure().unwrap().unwrap();
+    [usage.letter_bytes / MIB, usage.commit_bytes / MIB]
+}
+
+#[test]
+fn consumers_may_use_a_quarter_of_the_space_above_the_limit() {
+    for (used, expected) in [(500, [378, 387]), (850, [28, 37]), (880, [0, 7]), (888, [0, 0])] {
+        assert_eq!(allowance_mib(&Volume::at(used)), expected, "{used}");
+    }
+    let volume = Volume::at(850);
+    let _groups = [(); 2].map(|()| volume.account.reserve_for_checkpoints());
+    assert_eq!(allowance_mib(&volume), [14, 18]);
+    volume.disk.set_space(Space { used: MIB, available: 999 * MIB, files_percent: 89 });
+    assert_eq!(allowance_mib(&volume), [0, 0], "inodes count too");
+}
+
+#[test]
+fn the_allowance_leaves_the_reserves_and_room_to_copy_a_log_file() {
+    let volume = Volume::at(850);
+    let reserve = volume.account.reserve_for_checkpoints();
+    reserve.set(0, 90 * MIB);
+    assert_eq!(allowance_mib(&volume), [9, 9]);
+    volume.set(859);
+    assert!(volume.account.claim(Purpose::Rewrite, 1000 * MIB / 32).is_ok());
 }

@@ -7,6 +7,7 @@ use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, TxHash, Uu
 use queen_state::{GroupLog, Skip, State};
 use smallvec::SmallVec;
 
+use super::disk::as_failures;
 use super::failures::{FailureRules, Settlement};
 use super::letter::{DeadMessage, check_letters, no_room};
 use super::named::Named;
@@ -432,7 +433,7 @@ pub(super) fn judge(
         batch_end: live.map(|lease| lease.batch_end),
         retries: part.retries,
         conflated: conflated && !is_withdrawn,
-        retry_limit: if rules.holds { u32::MAX } else { part.retry_limit(view, queue) },
+        retry_limit: if rules.gives_up() { part.retry_limit(view, queue) } else { u32::MAX },
         files_exhausted: queue.files_dead_letters,
     };
     let verdict = |(place, item): (&Place, &MessageAck)| match (*place, item.verdict) {
@@ -460,8 +461,19 @@ pub(super) fn judge(
         return Judged::Unchanged(vec![ItemResult::Unresolved; call.items.len()]);
     }
     drop_removed(&mut decided.decision, &places, row.txns_start());
+    if rules.room.refuses(&decided, call, facts) && !rules.is_without_room() {
+        let rules = rules.without_room();
+        return judge(
+            (view, part),
+            (&as_failures(call), facts),
+            (queue, rules),
+            (now, letters_max),
+        );
+    }
     // Before more is read.
-    if let Err(refusal) = check_letters(std::iter::once(facts), letters_max) {
+    if !rules.is_without_room()
+        && let Err(refusal) = check_letters(std::iter::once(facts), letters_max)
+    {
         return Judged::Refused(refusal);
     }
     let missing = |(offset, _): &&(Offset, usize)| !facts.messages.contains_key(offset);

@@ -6,6 +6,7 @@
 use queen_model::{Feature, Features, RetryPolicy};
 use queen_record::ids::Micros;
 
+use super::disk::retry_delay_min_us;
 use super::failures::Settlement;
 use super::view::View;
 use super::{Engine, PartitionAcks};
@@ -27,17 +28,26 @@ impl Engine {
         settlement: &Settlement,
     ) -> Option<Micros> {
         let delay_us = match (settlement.delay_ms, settlement.failures) {
-            _ if settlement.held().is_some() => 0,
+            _ if settlement.held().is_some() => return None,
             (Some(delay_ms), _) => i64::from(delay_ms) * 1000,
-            (None, Some(failures)) => {
-                let queue = view.queue()?;
-                let policy =
-                    RetryPolicy::new(&queue.options, queue.retry, self.default_retry_delay_ms);
-                policy.delay_us(failures, || draft.random())
-            }
+            (None, Some(failures)) => self.policy_delay_us(view, draft, failures),
             (None, None) => 0,
         };
+        let without_room = settlement.failures.filter(|_| settlement.waits_for_disk);
+        let delay_us = delay_us.max(without_room.map_or(0, retry_delay_min_us));
         (delay_us > 0).then(|| Micros(draft.now().0.saturating_add(delay_us)))
+    }
+
+    /// The queue's delay before retry number `retry`.
+    pub(super) fn policy_delay_us(
+        &self,
+        view: &View<'_>,
+        draft: &mut Draft<'_>,
+        retry: u32,
+    ) -> i64 {
+        let Some(queue) = view.queue() else { return 0 };
+        RetryPolicy::new(&queue.options, queue.retry, self.default_retry_delay_ms)
+            .delay_us(retry, || draft.random())
     }
 
     /// Delays the partition's key if an accepted negative ack asks for it, also one that dead-letters its message.

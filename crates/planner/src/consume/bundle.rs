@@ -73,6 +73,11 @@ impl BundleStep {
         self.settlement.next_offset()
     }
 
+    /// Whether it retries a message because the disk has no room to give it up.
+    pub fn waits_for_disk(&self) -> bool {
+        self.settlement.waits_for_disk
+    }
+
     /// Whether it moves the cursor beyond an offset.
     pub fn passes(&self, offset: Offset) -> bool {
         offset < self.next_offset()
@@ -107,13 +112,14 @@ impl Engine {
         // Parts with a question open.
         let mut open: Table<PartKey, ()> = Table::default();
         let (mut refused, mut too_large) = (None, None);
+        let mut letter_bytes = 0;
         for (at, (ack, facts)) in acks.iter().enumerate() {
             let key = key_of(ack);
             if open.contains_key(&key) {
                 // What it stands on is not known yet.
                 continue;
             }
-            match self.judge_one(state, now, (ack, facts), &shadows) {
+            match self.judge_one(state, now, (ack, facts), &shadows, letter_bytes) {
                 Judged::NeedLog(question) => {
                     open.insert(key, ());
                     // What is filed is read a few partitions at a time, so that it is known early when it is too much.
@@ -145,6 +151,8 @@ impl Engine {
                     if last.get(&key).is_some_and(|last| *last > at) {
                         self.shadow(state, key, &settlement, &mut shadows);
                     }
+                    letter_bytes +=
+                        facts.stored_letter_bytes(&ack.call, &settlement.decided.decision);
                     steps.push(BundleStep { key, settlement });
                 }
             }
@@ -168,12 +176,14 @@ impl Engine {
         now: Micros,
         (ack, facts): (&GroupAcks, &AckFacts),
         shadows: &Table<PartKey, Part>,
+        earlier_letter_bytes: u64,
     ) -> Judged {
         let (call, max) = (&ack.call, self.limits.command_bytes_max);
         let key = (call.partition, ack.group);
         let unresolved = || Judged::Unchanged(vec![ItemResult::Unresolved; call.items.len()]);
         let Some(view) = self.view(state, key) else { return unresolved() };
-        let rules = self.failure_rules(&view);
+        let mut rules = self.failure_rules(&view);
+        rules.room.bytes = rules.room.bytes.saturating_sub(earlier_letter_bytes);
         let part = match shadows.get(&key) {
             Some(part) => part,
             None => match self.load_current(state, key, Start::Stored, now) {

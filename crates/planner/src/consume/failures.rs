@@ -9,11 +9,13 @@ use std::sync::{Arc, LazyLock};
 use queen_model::{Failure, FailureCounts, Feature, Features, OnRetriesExhausted};
 use queen_record::ids::{Micros, Offset};
 
+use super::disk::{LetterRoom, retry_delay_min_us};
 use super::events::Rejections;
 use super::part::Part;
 use super::view::View;
 use super::{Engine, MessageAck, PartitionAcks};
 use crate::ack::{AckDecision, Decided, Place, Verdict, earlier_failures};
+use crate::draft::Draft;
 use crate::limits::shorten;
 use crate::overlay::QueueView;
 
@@ -33,9 +35,41 @@ pub(super) struct FailureRules {
     /// Whether a message can be settled alone.
     pub(super) has_lookahead: bool,
     features: Features,
-    /// Whether an exhausted message holds the partition.
-    pub(super) holds: bool,
+    on_exhausted: OnExhausted,
+    pub(super) room: LetterRoom,
     error_bytes_max: usize,
+}
+
+/// What becomes of a message that is out of retries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OnExhausted {
+    GiveUp,
+    Hold,
+    /// The disk has no room to give it up.
+    Retry,
+}
+
+impl FailureRules {
+    pub(super) fn gives_up(self) -> bool {
+        self.on_exhausted == OnExhausted::GiveUp
+    }
+
+    pub(super) fn holds(self) -> bool {
+        self.on_exhausted == OnExhausted::Hold
+    }
+
+    /// The rules for a call that has no room to give its messages up.
+    pub(super) fn without_room(self) -> Self {
+        Self { on_exhausted: OnExhausted::Retry, ..self }
+    }
+
+    pub(super) fn is_without_room(self) -> bool {
+        self.on_exhausted == OnExhausted::Retry
+    }
+
+    fn marks_disk_wait(self) -> bool {
+        self.is_without_room() && self.features.has(Feature::DiskRetries)
+    }
 }
 
 /// A decision, with what follows from it for the messages that remain.
@@ -55,6 +89,8 @@ pub(super) struct Settlement {
     pub(super) deferral: Option<bool>,
     /// Whether the call rejects a message that a purge or retention has removed.
     rejects_removed: bool,
+    /// Whether it retries messages because the disk has no room to give them up.
+    pub(super) waits_for_disk: bool,
     pub(super) rejections: Rejections,
 }
 
@@ -68,6 +104,7 @@ impl From<Decided> for Settlement {
             failures: None,
             deferral: None,
             rejects_removed: false,
+            waits_for_disk: false,
             rejections: Rejections::default(),
         }
     }
@@ -82,6 +119,7 @@ impl Settlement {
         now: Micros,
     ) -> Self {
         let mut settlement = Self::from(decided);
+        settlement.waits_for_disk = rules.is_without_room();
         settlement.rejections = Rejections::of(view, &call.items, places);
         let (decided, decision) = (&settlement.decided, &settlement.decided.decision);
         // The strongest verdict on each message that is delivered again.
@@ -132,12 +170,14 @@ impl Settlement {
             let error = shorten(error.unwrap_or_default(), rules.error_bytes_max);
             let mut failure =
                 Failure::new(offset, attempts.max(earlier.saturating_add(1)), now, error.into());
-            failure.is_held = rules.holds && is_failed && earlier >= part.retry_limit(view, queue)
-                || part.held(view).is_some_and(|held| decided.leaves(held));
+            failure.is_held =
+                rules.holds() && is_failed && earlier >= part.retry_limit(view, queue)
+                    || part.held(view).is_some_and(|held| decided.leaves(held));
             failure.waits_for_room = is_deferral
                 && blocker.waits_for_room
                 && !failure.is_held
                 && rules.features.has(Feature::RoomWaits);
+            failure.waits_for_disk = rules.marks_disk_wait() && !failure.is_held;
             settlement.last = Some(failure);
         }
         settlement
@@ -155,6 +195,9 @@ impl Settlement {
 
     /// Stores the failures on a part whose cursor has moved. Returns whether there are any.
     pub(super) fn record_failures(&self, view: &View<'_>, part: &mut Part) -> bool {
+        if self.waits_for_disk {
+            part.retry.final_delivery = None;
+        }
         if self.counts.is_empty() && self.last.is_none() {
             // Without counts, the cursor's own would pass on to the next message.
             if self.rejects_removed && part.failure_counts().is_empty() {
@@ -299,7 +342,8 @@ impl Engine {
             are_stored: self.features.has(Feature::DeliveryDetails),
             has_lookahead: self.features.has(Feature::Lookahead),
             features: self.features,
-            holds: holds(view),
+            on_exhausted: if holds(view) { OnExhausted::Hold } else { OnExhausted::GiveUp },
+            room: self.disk.letter_room(),
             error_bytes_max: if is_large { SHORT_ERROR_BYTES_MAX } else { ERROR_BYTES_MAX },
         }
     }
@@ -315,6 +359,33 @@ impl Engine {
         part.retry.final_delivery = None;
         self.mark_dirty(key);
         self.letters.note_held(key, offset);
+    }
+
+    /// Retries a message that has reached `maxDeliveries`, because there is no room to give it up.
+    pub(super) fn retry_exhausted(
+        &mut self,
+        view: &View<'_>,
+        draft: &mut Draft<'_>,
+        offset: Offset,
+        error: &str,
+    ) {
+        let rules = self.failure_rules(view).without_room();
+        let Some(attempts) = self.parts.get(view.key).map(|part| part.attempts) else { return };
+        let delay_us =
+            self.policy_delay_us(view, draft, attempts).max(retry_delay_min_us(attempts));
+        let Some(part) = self.parts.get_mut(view.key) else { return };
+        if rules.are_stored {
+            let error = shorten(error, rules.error_bytes_max).into();
+            let mut failure = Failure::new(offset, attempts, draft.now(), error);
+            failure.waits_for_disk = rules.marks_disk_wait();
+            part.set_last_failure(failure);
+        }
+        // The consumer may have asked for a longer wait.
+        let until = Micros(draft.now().0 + delay_us).max(part.retry.not_before.unwrap_or_default());
+        part.retry.not_before = Some(until);
+        part.retry.final_delivery = None;
+        self.waits.insert(view.key, until);
+        self.mark_dirty(view.key);
     }
 }
 

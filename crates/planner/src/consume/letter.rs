@@ -81,11 +81,42 @@ pub(super) fn no_room(rules: FailureRules) -> Refusal {
 impl AckFacts {
     /// About how many bytes the dead letters of these messages take, but for their reasons.
     fn letters_bytes(&self) -> usize {
-        let bytes = |message: &DeadMessage| {
-            LETTER_BYTES + message.payload.len() + message.transaction_id.len()
-        };
-        self.messages.values().map(bytes).sum()
+        self.messages.values().map(DeadMessage::letter_bytes).sum()
     }
+
+    /// The disk space for the dead letters of a decision. Unread messages count as empty.
+    pub(super) fn stored_letter_bytes(&self, call: &PartitionAcks, decision: &AckDecision) -> u64 {
+        if decision.dead.is_empty() {
+            return 0;
+        }
+        let shared = shared_error(call, decision);
+        let bytes = |(offset, item): &(Offset, usize)| {
+            let error =
+                call.items.get(*item).and_then(|item| item.error.as_ref()).or(shared.as_ref());
+            self.messages.get(offset).map_or(LETTER_BYTES, DeadMessage::letter_bytes)
+                + error.map_or(0, String::len)
+        };
+        stored_bytes(decision.dead.iter().map(bytes).sum())
+    }
+}
+
+impl DeadMessage {
+    /// About how many bytes its dead letter has, without the error.
+    pub(super) fn letter_bytes(&self) -> usize {
+        LETTER_BYTES + self.payload.len() + self.transaction_id.len()
+    }
+}
+
+/// A dead letter is written uncompressed to the log, to the store, and again when the store merges.
+pub(super) fn stored_bytes(letter_bytes: usize) -> u64 {
+    3 * letter_bytes as u64
+}
+
+/// The error for the dead letters of items that have none.
+fn shared_error(call: &PartitionAcks, decision: &AckDecision) -> Option<String> {
+    let error = call.items.iter().find_map(|item| item.error.as_deref())?;
+    // Otherwise one long error would be multiplied by the size of the batch.
+    Some(shorten(error, (SHARED_ERROR_BYTES_MAX / decision.dead.len().max(1)).max(LETTER_BYTES)))
 }
 
 /// Refuses to file more at once than one command may write. One message is always filed: it was pushed with one command too.
@@ -152,17 +183,14 @@ impl Engine {
 
     /// Adds the dead letters of a decision to the draft.
     pub(super) fn file(
-        &self,
+        &mut self,
         draft: &mut Draft<'_>,
         key: PartKey,
         (call, facts, decision): (&PartitionAcks, &AckFacts, &AckDecision),
     ) {
         let Some(part) = decision.dead.first().and_then(|_| self.parts.get(key)) else { return };
         let group = self.groups.get(key.1);
-        let any_error = call.items.iter().find_map(|item| item.error.as_deref());
-        // Otherwise one long error would be multiplied by the size of the batch.
-        let share = (SHARED_ERROR_BYTES_MAX / decision.dead.len().max(1)).max(LETTER_BYTES);
-        let any_error = any_error.map(|error| shorten(error, share));
+        let any_error = shared_error(call, decision);
         let failed = draft.now();
         for (offset, item) in &decision.dead {
             let Some(message) = facts.messages.get(offset) else { continue };
@@ -187,6 +215,7 @@ impl Engine {
             let bytes = LETTER_BYTES + letter.payload.len() + texts;
             let id = letter.id;
             draft.add(Effect::DlqInsert(letter), Route::Queue(part.route), bytes);
+            self.disk.spend(stored_bytes(bytes));
             if self.features.has(Feature::DeliveryDetails)
                 && let Some(metadata) =
                     self.letters.metadata.values().find_map(|read| read.get(&(key.0, *offset)))
@@ -200,6 +229,7 @@ impl Engine {
                     metadata: metadata.clone(),
                 };
                 draft.add(effect.into(), Route::Partition(part.route, key.0), bytes);
+                self.disk.spend(stored_bytes(bytes));
             }
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! - D1: the rest of a batch that was not completed is redelivered one message at a time, each alone in its pop.
 //! - D2: a message is exhausted when a delivery of it alone, at or above the limit, ended without completing it.
-//! - D3: an exhausted message is not delivered again. Its dead letter and the cursor move are in one entry.
+//! - D3: an exhausted message is not delivered again, unless the disk has no room to give it up.
+//!   Its dead letter and the cursor move are in one entry.
 
 use std::sync::Arc;
 
@@ -88,11 +89,15 @@ impl Engine {
             return false;
         }
         let error = part.exhaustion_error(offset);
-        if self.failure_rules(&view).holds {
+        let keeps = queue.options.files_dead_letters();
+        let has_room = if keeps { self.disk.fits_letter(&message) } else { !self.disk.is_full() };
+        if self.failure_rules(&view).holds() {
             self.hold_at(&view, offset, &error, now);
-        } else {
-            let keeps = queue.options.files_dead_letters();
+        } else if has_room {
             self.give_up(&view, draft, (offset, keeps.then_some(message)), error);
+        } else {
+            self.retry_exhausted(&view, draft, offset, &error);
+            return false;
         }
         true
     }

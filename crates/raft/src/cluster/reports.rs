@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use queen_members::{DiskSpace, LogGrowth, Member, Members, Report};
+use queen_members::{DiskSpace, LogGrowth, MeasuredAllowance, Member, Members, Report};
 use queen_model::{Effect, Entry, Feature, Features};
 use tokio::time::Instant;
 
+use super::keys::Keys;
 use super::member::{Cluster, LIVE_ELECTIONS, MemberView, View};
 use super::monitor::PING_EVERY;
 use super::network::{CallFailed, Caller, Peer, kind};
@@ -32,6 +33,14 @@ pub trait Host: Send + Sync {
     fn copy_missing_bytes(&self) -> u64 {
         0
     }
+
+    /// The fingerprint of the node's encryption key, if it has one.
+    fn key_fingerprint(&self) -> Option<&str> {
+        None
+    }
+
+    /// Receives whether two members have different keys, whenever that changes.
+    fn set_keys_differ(&self, _differ: bool) {}
 
     /// Receives the duration of each sync of the log.
     fn synced(&self, took: Duration);
@@ -52,6 +61,7 @@ impl Wire for Report {
 
 pub(crate) struct Reports {
     pub(crate) host: OnceLock<Arc<dyn Host>>,
+    pub(crate) keys: Mutex<Keys>,
     /// Whether the cluster version has reports.
     has_version: AtomicBool,
     /// Whether every member could use that version. A new cluster needs reports to plan its first
@@ -60,6 +70,9 @@ pub(crate) struct Reports {
     /// The bytes that this leader may accept until the next refresh, and those that it has.
     allowed: AtomicU64,
     accepted: AtomicU64,
+    /// The accepted bytes at which a majority reaches its disk limit. One request may cross it.
+    below_limit: AtomicU64,
+    allowance: Mutex<MeasuredAllowance>,
     /// The total of bytes written to the log at which that room is used up. This also limits what
     /// no request has announced, such as the messages of timers.
     written_max: AtomicU64,
@@ -94,10 +107,13 @@ impl Reports {
     pub(crate) fn new(cluster_version: u32) -> Self {
         Self {
             host: OnceLock::new(),
+            keys: Mutex::default(),
             has_version: has_reports(cluster_version).into(),
             is_supported: false.into(),
             allowed: u64::MAX.into(),
             accepted: 0.into(),
+            below_limit: u64::MAX.into(),
+            allowance: MeasuredAllowance::of(None).into(),
             written_max: u64::MAX.into(),
             collected: Mutex::default(),
         }
@@ -152,6 +168,7 @@ impl Shared {
         report.snapshot = self.transfers.incoming();
         report.copy_missing_bytes = host.copy_missing_bytes();
         report.wall_us = host.wall_us();
+        report.key_fingerprint = host.key_fingerprint().map(str::to_owned);
         report.sync_us = u64::try_from(self.disk_watch.sync_time().as_micros()).unwrap_or(u64::MAX);
         Some(report)
     }
@@ -194,6 +211,8 @@ impl Caller {
         };
         let result = result.await;
         exchange.has_failed = exchange.report.is_none();
+        // First, because the report may let a new leader begin to plan.
+        self.store.record_key(node, exchange.report.as_ref().map(|(report, _)| report));
         collected.lock().peers.insert(node, exchange);
         // A leader that has just started plans as soon as the first reports are in.
         self.set_limits();
@@ -218,6 +237,7 @@ impl Caller {
         let unwritten = reports.accepted.swap(0, Ordering::Relaxed).saturating_sub(grown);
         reports.collected.lock().unwritten = unwritten;
         self.set_limits();
+        self.store.retain_keys(|node| view.members.iter().any(|it| it.node == node));
         self.store.members()
     }
 
@@ -229,6 +249,9 @@ impl Caller {
         let groups = u64::from(self.group.count().max(1));
         let allowed = (members.push_room() / groups).saturating_sub(unwritten);
         reports.allowed.store(allowed, Ordering::Relaxed);
+        let below_limit = (members.room_below_limit() / groups).saturating_sub(unwritten);
+        reports.below_limit.store(below_limit, Ordering::Relaxed);
+        *reports.allowance.lock() = members.clone().allowance();
         let written_max = written.saturating_add(members.reported_room() / groups);
         reports.written_max.store(written_max, Ordering::Relaxed);
     }
@@ -248,10 +271,18 @@ impl Cluster {
     /// Takes room on a majority of the voters for a request that adds `bytes`, and returns whether
     /// there was any. Call it on the leader.
     pub fn admit(&self, bytes: u64) -> bool {
-        let Reports { allowed, accepted, .. } = &self.caller.store.reports;
+        let Reports { allowed, accepted, below_limit, .. } = &self.caller.store.reports;
         let allowed = allowed.load(Ordering::Relaxed);
-        let take = |sum: u64| sum.checked_add(bytes).filter(|sum| *sum < allowed);
+        let below_limit = below_limit.load(Ordering::Relaxed);
+        let take = |before: u64| {
+            before.checked_add(bytes).filter(|sum| *sum < allowed && before < below_limit)
+        };
         accepted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+    }
+
+    /// What consumers may add on a majority of the voters, provided that this node has room.
+    pub fn allowance(&self) -> MeasuredAllowance {
+        *self.caller.store.reports.allowance.lock()
     }
 
     /// Whether the live voters with room are no majority.

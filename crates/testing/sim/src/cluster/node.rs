@@ -256,7 +256,8 @@ pub(crate) async fn start(
     let network = Arc::new(watchers.net.of(node, life.clone()));
     let mut extended = ExtendedOptions::default();
     extended.link = birth.link.prepare(network.clone(), &disk, node).await?;
-    extended.storage.dlq_max_rows = DEAD_LETTERS_MAX;
+    // Uneven runs count their dead letters, and need them to fill the volumes.
+    extended.storage.dlq_max_rows = if birth.sizes.is_uneven { 0 } else { DEAD_LETTERS_MAX };
     // It takes a hundredth of the volume, which is much more than the data of other runs.
     extended.storage.has_ballast = birth.sizes.filling_bytes > 0;
     // The scrub verifies the rest.

@@ -115,7 +115,7 @@ impl Sizes {
             }),
             broker: BrokerOptions {
                 // The messages that fill a volume would compress to nothing.
-                zstd_level: i32::from(self.filling_bytes == 0),
+                zstd_level: i32::from(self.filling_bytes == 0 || self.is_uneven),
                 admit_bytes_max: 1 << 20,
                 admit_hold: Duration::from_secs(1),
                 traces_kept_s: 86_400,

@@ -174,7 +174,7 @@ impl Client {
         let acks = Acks::new(Tenant::DEFAULT, group.to_owned(), items);
         let answers =
             self.call("an ack", |api| async move { api.acknowledge(acks, CALL_MAX).await }).await?;
-        // A full disk records no failure: the message is only released.
+        // On a full disk, a failure may not have the effect that the client expects.
         if has_failure && self.judge().counted(FULL_ROUNDS) > full_rounds {
             return None;
         }

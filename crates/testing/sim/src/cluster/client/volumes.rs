@@ -5,6 +5,8 @@
 //! - U3: a member with enough room and bandwidth catches up within two snapshots, and needs none
 //!   after its promotion.
 
+mod outage;
+
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -22,6 +24,7 @@ use crate::cluster::nemesis::{admit, change};
 use crate::cluster::world::End;
 use crate::cluster::{SERVES_WITHIN, live, within};
 use crate::rng::Rng;
+use outage::Outage;
 
 /// Its messages stay until it is deleted.
 const BACKLOG: &str = "operated backlog";
@@ -32,6 +35,7 @@ const TRAFFIC_EVERY: Duration = Duration::from_millis(250);
 const REFUSED_FOR: Duration = Duration::from_secs(10);
 /// A volume with less in use is well below the disk limit.
 const ROOMY_PERCENT: u64 = 75;
+const LANES: u32 = 4;
 const SNAPSHOTS_MAX: u32 = 2;
 const LOADED: &str = "snapshot loaded";
 
@@ -43,15 +47,20 @@ pub(crate) enum Situation {
     ReplacedAtLimit,
     SlowSnapshot,
     NoRoomForSnapshot,
+    Failing(Outage),
 }
 
 /// Every situation, with the name under which it is counted.
-pub(crate) const SITUATIONS: [(Situation, &str); 5] = [
+pub(crate) const SITUATIONS: [(Situation, &str); 9] = [
     (Situation::LargeLeader, "fault volumes: large leader"),
     (Situation::SmallLeader, "fault volumes: small leader"),
     (Situation::ReplacedAtLimit, "fault volumes: replaced at the limit"),
     (Situation::SlowSnapshot, "fault volumes: slow snapshot"),
     (Situation::NoRoomForSnapshot, "fault volumes: no room for a snapshot"),
+    (Situation::Failing(Outage::Short), "fault volumes: short outage"),
+    (Situation::Failing(Outage::Long), "fault volumes: long outage"),
+    (Situation::Failing(Outage::Dropping), "fault volumes: outage without dead letters"),
+    (Situation::Failing(Outage::GivingUp), "fault volumes: outage with large dead letters"),
 ];
 
 impl Client {
@@ -81,6 +90,10 @@ impl Client {
             Situation::ReplacedAtLimit => {
                 self.fill_to_limit().await?;
                 self.replace(follower, large, Duration::from_secs(1 + world.draw(10))).await?;
+            }
+            Situation::Failing(outage) => {
+                world.set_capacity(if world.draw(2) == 0 { leader } else { follower }, large);
+                self.go_through_outage(outage).await?;
             }
             Situation::SlowSnapshot => {
                 self.fill(percent(66 + world.draw(6))).await?;
@@ -117,14 +130,19 @@ impl Client {
 
     /// Pushes one message to the leader. `Some(false)` is a refusal for lack of space.
     async fn push_bytes(&self, queue: &str, bytes: usize) -> Option<bool> {
+        // A snapshot is compressed on its way.
+        let payload = Rng::new(self.world.draw(u64::MAX)).bytes(bytes);
+        self.push_payload(queue, &payload).await
+    }
+
+    async fn push_payload(&self, queue: &str, payload: &[u8]) -> Option<bool> {
         let node = self.leader().await?;
         let used = self.world.used_percents();
         self.world.watchers.trace.note(format_args!("the volumes are {used:?} percent full"));
         let request = new_request(&node);
         let id = request.id.to_string();
-        // A snapshot is compressed on its way.
-        let payload = Rng::new(self.world.draw(u64::MAX)).bytes(bytes);
-        let items = [message(queue, "lane", &id, &payload)];
+        let lane = format!("lane {}", self.world.draw(LANES.into()));
+        let items = [message(queue, &lane, &id, payload)];
         let push = node.api.produce(Tenant::DEFAULT, Pushes::Items(&items), request, CALL_MAX);
         let push = async {
             match push.await {

@@ -19,6 +19,9 @@ use super::world::{World, choose};
 /// What a call says about each message.
 type Verdicts = BTreeMap<usize, Item>;
 
+/// The retry limit of a call for which the disk has no room.
+const WITHOUT_ROOM: u32 = u32::MAX;
+
 impl World {
     pub(super) fn ack(&mut self, key: Key, route: Route, items: &[Item]) -> Result<(), String> {
         let Some(id) = self.usable(key) else { return Ok(()) };
@@ -157,9 +160,23 @@ impl Model {
 
     /// Returns whether the call is accepted.
     pub(super) fn acknowledge(&mut self, key: Key, verdicts: &Verdicts, is_holder: bool) -> bool {
+        self.settle(key, verdicts, is_holder, self.limit_of(key))
+    }
+
+    /// Fails the messages that a call would give up.
+    fn settle_without_room(&mut self, key: Key, verdicts: &Verdicts, is_holder: bool) -> bool {
+        self.disk_cases.push(Case::FailedOnFullDisk);
+        self.progress(key).last_chance = None;
+        let mut verdicts = verdicts.clone();
+        for item in verdicts.values_mut().filter(|item| item.status == AckStatus::DeadLetter) {
+            *item = Item::plain(AckStatus::Failed);
+        }
+        self.settle(key, &verdicts, is_holder, WITHOUT_ROOM)
+    }
+
+    fn settle(&mut self, key: Key, verdicts: &Verdicts, is_holder: bool, limit: u32) -> bool {
         use AckStatus::{Completed, DeadLetter, Failed};
         let (lease, conflates) = (self.progress(key).lease.clone(), GROUPS[key.0].conflates);
-        let limit = self.limit_of(key);
         let failures: Vec<_> = self.reader(key).slots.iter().map(|slot| slot.failures).collect();
         let (holds, keeps) = (self.holds(), self.options.base.files_dead_letters());
         let is_given_up = |offset: &usize| match verdicts.get(offset).map(|item| item.status) {
@@ -180,6 +197,14 @@ impl Model {
             let stop = left.into_iter().find(|offset| !is_given_up(offset)).unwrap_or(usize::MAX);
             if named(DeadLetter).any(|offset| offset > stop) {
                 return false;
+            }
+        }
+        if self.is_disk_full
+            && let Some(head) = given_up
+        {
+            let is_first = !self.pending(key).iter().any(|at| Some(*at) > done && *at < head);
+            if is_first || is_cumulative || self.version >= 9 {
+                return self.settle_without_room(key, verdicts, is_holder);
             }
         }
         self.reader_mut(key).has_cursor = true;
@@ -281,6 +306,10 @@ impl Model {
             .filter_map(|it| it.1.delay_ms);
         let delay = asked.max().map(|millis| i64::from(millis) * 1000);
         let delay = delay.or(failed.map(|(at, _)| policy.delay_us(slots[*at].failures, || 0)));
+        let least = failed
+            .filter(|_| limit == WITHOUT_ROOM)
+            .map(|(at, _)| i64::from(slots[*at].failures.min(30)) * 1_000_000);
+        let delay = delay.max(least);
         let waits_for_room = item.waits_for_room && only_delays(rejected) && self.version >= 10;
         let now = self.now;
         let progress = self.progress(key);

@@ -31,6 +31,9 @@ pub(super) enum Case {
     LongWait,
     CommitAfterLongWait,
     LagShowsWait,
+    /// A message is retried because the disk has no room to give it up.
+    FailedOnFullDisk,
+    ExhaustedOnFullDisk,
     /// A limit keeps one partition of a group back, while another is leased or can be popped.
     LimitBesideUnexcused,
     UndeclaredGroup,
@@ -80,6 +83,8 @@ impl Cases {
             Case::LongWait,
             Case::CommitAfterLongWait,
             Case::LagShowsWait,
+            Case::FailedOnFullDisk,
+            Case::ExhaustedOnFullDisk,
             Case::LimitBesideUnexcused,
             Case::UndeclaredGroup,
             Case::PopAtQuota,

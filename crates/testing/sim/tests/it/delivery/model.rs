@@ -6,6 +6,7 @@ use queen_model::{OnRetriesExhausted, StoredOptions};
 use queen_record::ids::Uuid;
 use queen_state::{DeliveryStatus as Status, QUEUE_MODE, SkipReason};
 
+use super::cases::Case;
 use super::limits::Limits;
 
 pub(super) const SECOND: i64 = 1_000_000;
@@ -202,6 +203,9 @@ pub(super) struct Model {
     pub(super) now: i64,
     pub(super) version: u32,
     pub(super) is_expiry_suspended: bool,
+    pub(super) is_disk_full: bool,
+    /// The cases that have occurred while the disk was full.
+    pub(super) disk_cases: Vec<Case>,
     pub(super) options: StoredOptions,
     pub(super) partitions: [Partition; 3],
     pub(super) groups: [Group; GROUPS.len()],
@@ -484,6 +488,15 @@ impl Model {
         {
             if self.holds() {
                 self.progress(key).blocker = Some((offset, true));
+            } else if self.is_disk_full {
+                self.disk_cases.push(Case::ExhaustedOnFullDisk);
+                let policy =
+                    queen_model::RetryPolicy::new(&self.options.base, self.options.retry, 0);
+                let delay = policy.delay_us(attempt, || 0).max(i64::from(attempt.min(30)) * SECOND);
+                let progress = self.progress(key);
+                progress.blocker = Some((offset, false));
+                progress.waits_for_room = false;
+                progress.not_before = progress.not_before.max(now + delay);
             } else {
                 self.give_up(key, offset, self.options.base.files_dead_letters());
             }

@@ -207,6 +207,10 @@ impl Node {
         self.send(Command::Progress);
     }
 
+    pub(super) fn set_disk_full(&mut self, is_full: bool) {
+        self.machine.set_disk_room(queen_planner::consume::DiskRoom::new(is_full));
+    }
+
     pub(super) fn state(&self) -> RwLockReadGuard<'_, State> {
         self.machine.state().read()
     }

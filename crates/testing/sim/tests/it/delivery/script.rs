@@ -147,6 +147,8 @@ pub(super) enum Writes {
 pub(super) enum Step {
     /// The following steps are this tenant's.
     Tenant(usize),
+    /// The disk has no room at all during this step.
+    OnFullDisk(Box<Step>),
     Configure(Vec<(&'static str, &'static str)>),
     /// `bits` chooses the header, the key and the form of each message.
     Push {
@@ -288,7 +290,7 @@ impl Script {
                 .collect(),
             rng,
         };
-        let (version, has_key) = (dice.pick(&[8, 9, 10, 11, 11]), dice.chance(4));
+        let (version, has_key) = (dice.pick(&[8, 9, 10, 11, 12]), dice.chance(4));
         let mut steps = vec![dice.configure_all()];
         let has_two_tenants = dice.chance(3);
         if has_two_tenants {
@@ -312,6 +314,13 @@ impl Script {
             let at = at.max(if has_two_tenants { 3 } else { 1 });
             steps.splice(at..at, dice.letters_beside_removals());
             steps.truncate(count);
+        }
+        if dice.chance(4) {
+            for step in &mut steps {
+                if matches!(step, Step::Ack(..) | Step::Advance(_)) && dice.chance(2) {
+                    *step = Step::OnFullDisk(Box::new(step.clone()));
+                }
+            }
         }
         Self { version, has_key, steps }
     }

@@ -82,6 +82,11 @@ impl World {
     }
 
     pub(super) fn step(&mut self, step: &Step) -> Result<(), String> {
+        if let Step::OnFullDisk(step) = step {
+            self.set_disk_full(true)?;
+            self.step(step)?;
+            return self.set_disk_full(false);
+        }
         self.pass_time(match step {
             Step::Advance(tenths) => *tenths,
             // A timer that waits for room is looked at a hundred times in a second.
@@ -99,6 +104,17 @@ impl World {
             world.compare(&lags)?;
             world.look_up_one()?;
             world.check_reasons(&lags)
+        })
+    }
+
+    fn set_disk_full(&mut self, is_full: bool) -> Result<(), String> {
+        self.node.set_disk_full(is_full);
+        self.for_each_tenant(|world| {
+            world.model.is_disk_full = is_full;
+            for case in std::mem::take(&mut world.model.disk_cases) {
+                world.cases.note(case);
+            }
+            Ok(())
         })
     }
 
@@ -163,7 +179,7 @@ impl World {
             Step::Extend(target) => self.extend(self.choose(target)),
             Step::Release(target) => self.release(self.choose(target)),
             Step::ClaimQuiet(target) => self.claim_quiet((target.group, target.partition)),
-            Step::Advance(_) => Ok(()),
+            Step::Advance(_) | Step::OnFullDisk(_) => Ok(()),
             Step::Pause(group, scope) => self.pause((group, scope), true),
             Step::Retry(target, scope) => self.retry(self.choose(target).0, scope),
             Step::Resume(pick) => {
