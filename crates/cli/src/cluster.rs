@@ -174,6 +174,9 @@ fn status(node: &Node, json: bool) -> Result<(), Failure> {
     if let Some(shortage) = view.disk_shortage() {
         note(&shortage);
     }
+    for member in view.members.iter().filter(|member| member.has_overflowed()) {
+        note(&membership::overflow_advice(node, &view, member));
+    }
     if view.change_in_flight {
         note("a membership change is in progress; if it was interrupted, run its command again");
     }

@@ -208,12 +208,36 @@ pub(super) fn replace(args: &Replace, node: &Node) -> Result<(), Failure> {
     }
     if !is_joining {
         let start = start_instructions(id, &addresses);
-        note(&format!("on node {id}: stop queen, move its data directory aside, and {start}"));
+        let clear = if member.is_some_and(Member::has_overflowed) {
+            "empty its data directory or move it to another volume"
+        } else {
+            "move its data directory aside"
+        };
+        note(&format!("on node {id}: stop queen, {clear}, and {start}"));
         add_learner(&procedure, id, &addresses, &args.join)?;
     } else if view.is_missing_in_a_group(id) {
         procedure.add_learner(id, &addresses)?;
     }
     promote(&procedure, id)
+}
+
+/// How to bring back a member whose volume has overflowed.
+pub(super) fn overflow_advice(node: &Node, view: &View, member: &Member) -> String {
+    let id = member.id;
+    let grow = format!(
+        "node {id} has run out of space: grow its volume, and restart it if it has stopped"
+    );
+    // Its data may be needed unless the other voters are sound.
+    let is_spare =
+        member.voter && view.has_leader() && view.problems(|it| it.voter && it.id != id).is_none();
+    let Some(other) = view.best_voter(Some(id)).filter(|_| is_spare) else { return grow };
+    format!(
+        "{grow}. Or, if the data that `queen usage` shows fits that volume, rebuild the node:\n  \
+         1. run `queen cluster replace {id} --url {}`\n  \
+         2. once that has removed node {id}, stop the node and empty its data directory\n  \
+         3. start it with QUEEN_RAFT_JOIN=true, and again if it exits with code 75",
+        node.url_of(&other.http)
+    )
 }
 
 /// Why a replacement of node `id` would get no snapshot, and the remedy.

@@ -20,7 +20,7 @@ pub(super) struct Snapshot {
     pub(super) phase: String,
     done_bytes: u64,
     total_bytes: u64,
-    missing_bytes: u64,
+    pub(super) missing_bytes: u64,
     pub(super) description: String,
 }
 

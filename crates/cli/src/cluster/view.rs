@@ -240,6 +240,22 @@ impl View {
         })
     }
 
+    /// A warning if the voters with room are a majority now, and are none without one of them.
+    pub(super) fn stop_warning(&self) -> Option<String> {
+        let voters = self.members.iter().filter(|member| member.voter);
+        let (full, roomy): (Vec<_>, Vec<_>) = voters.partition(|member| member.report.disk_full);
+        let names = |members: &[&Member], separator| {
+            members.iter().map(|it| format!("node {}", it.id)).collect::<Vec<_>>().join(separator)
+        };
+        (!full.is_empty() && roomy.len() == self.voters.len() / 2 + 1).then(|| {
+            format!(
+                "over the disk limit: {}. While {} is stopped, every node refuses pushes: free space or grow the volume first",
+                names(&full, ", "),
+                names(&roomy, " or ")
+            )
+        })
+    }
+
     /// Each Raft group's own view.
     fn of_groups(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(self.groups.iter().skip(1).map(|group| &group.view))
@@ -272,6 +288,12 @@ impl View {
 }
 
 impl Member {
+    /// Whether it has stopped on a full volume, or has no room for the snapshot that it needs.
+    pub(super) fn has_overflowed(&self) -> bool {
+        self.report.snapshot.as_ref().is_some_and(|snapshot| snapshot.missing_bytes > 0)
+            || self.refusal.as_ref().is_some_and(|it| it.contains("No space left on device"))
+    }
+
     /// `lag_max` is absent if there is no leader to measure the lag.
     fn diagnose(&self, state: Option<&str>, lag_max: Option<u64>) -> Option<String> {
         if let Some(snapshot) = &self.report.snapshot

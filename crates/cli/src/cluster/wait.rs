@@ -57,6 +57,9 @@ pub(super) fn run(&Wait { healthy_for, timeout }: &Wait, node: &Node) -> Result<
     if view.voters.len() < 3 {
         note("warning: with fewer than three voters, writes fail while one of them is stopped");
     }
+    if let Some(warning) = view.stop_warning().or_else(|| view.disk_shortage()) {
+        note(&format!("warning: {warning}"));
+    }
     print_line(&format!(
         "all {} members are healthy: the next node may be stopped",
         view.members.len()

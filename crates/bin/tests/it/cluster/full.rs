@@ -1,6 +1,7 @@
 //! Disks that are full on some of three nodes.
 
 use super::trio::{self, Trio};
+use crate::commands::run;
 
 /// A node with these takes its disk for full as soon as there is anything on it.
 const FULL: [(&str, &str); 2] =
@@ -53,4 +54,26 @@ fn a_new_leader_fires_no_timer_while_no_majority_has_room() {
     trio.cluster.transfer_leader(0).unwrap();
     trio::eventually(|| push(&trio, 0).0 == 507);
     assert_eq!(timer(&trio), due);
+}
+
+#[test]
+fn a_stop_beside_a_full_member_gets_a_warning_and_makes_no_dead_letter() {
+    let mut trio = Trio::start(&[]);
+    let [leader, full, stopped] = trio.leader_first();
+    let options = r#"{"queue":"q","options":{"preset":"recommended","retryDelay":200000}}"#;
+    trio.json(leader, "POST", "/api/v1/configure", options);
+    assert_eq!(push(&trio, leader).0, 201);
+    trio.crash_and_restart(full, &FULL);
+    trio::eventually(|| {
+        let done = run(&trio.url(leader), &["cluster", "wait", "--healthy-for", "0s"], b"");
+        assert_eq!(done.code, Some(0), "{done:?}");
+        format!("{done:?}").contains("is stopped, every node refuses pushes")
+    });
+    trio.kill(stopped);
+    trio::eventually(|| push(&trio, leader).0 == 507);
+    let mut ack = trio.json(leader, "GET", "/api/v1/pop/queue/q", "")["messages"][0].take();
+    ack["status"] = "failed".into();
+    assert_eq!(trio.json(leader, "POST", "/api/v1/ack", &ack.to_string())[0]["success"], true);
+    let lag = run(&trio.url(leader), &["lag", "q"], b"");
+    assert!(format!("{lag:?}").contains("backoff"), "{lag:?}");
 }

@@ -163,6 +163,15 @@ impl Intake {
         let until = Instant::now() + SIZE_AGE_MIN.max(asked.elapsed() * SIZE_AGE_TIMES);
         let room = self.check_room(session, bytes).await;
         turn.too_large = room.is_err().then_some((bytes, until));
+        if room.is_err() {
+            let id = self.store.members().own;
+            tracing::warn!(
+                "snapshot: no room beside the old data: grow this node's volume. If it is a voter and the volume can hold \
+                 {} MiB, you can rebuild it instead: run `queen cluster replace {id}` with the --url of another node. Once that \
+                 has removed node {id}, stop it, empty its data directory, and start it with QUEEN_RAFT_JOIN=true",
+                bytes.div_ceil(1 << 20)
+            );
+        }
         room?;
         session.attempt.start(bytes);
         tracing::info!(index = index.0, bytes, "snapshot: receiving");

@@ -17,10 +17,11 @@ use super::rig::{Kind, MIB, Volume};
 /// Takes a scratch directory and the broker.
 pub(super) type Case = fn(&Path, &Path) -> Result<String>;
 
-pub(super) const SNAPSHOT_CASES: [(&str, Case); 3] = [
+pub(super) const SNAPSHOT_CASES: [(&str, Case); 4] = [
     ("slow snapshot", slow_snapshot),
     ("snapshot given up", snapshot_given_up),
     ("member without room", member_without_room),
+    ("overflowed member", overflowed_member),
 ];
 
 const SMALL_BYTES: u64 = 32 * MIB;
@@ -251,5 +252,50 @@ fn member_without_room(base: &Path, binary: &Path) -> Result<String> {
         Ok(())
     })?;
     site.small_volume(node)?.resize(LARGE_BYTES)?;
+    site.finish(ledger, 1)
+}
+
+/// The smallest member runs out of space, the queue is deleted, and the printed advice is followed.
+fn overflowed_member(base: &Path, binary: &Path) -> Result<String> {
+    let (mut site, mut ledger) =
+        Site::start(base, binary, Kind::Tmpfs, &[SHORT_LOG, ("QUEEN_RAFT_MEMBER_HOLD_S", "5")])?;
+    let leader = site.cluster.leader()?;
+    let node = (leader + 1) % 3;
+    for other in site.cluster.all().filter(|other| *other != node) {
+        site.small_volume(other)?.resize(LARGE_BYTES)?;
+    }
+    let options = site.cluster.options(leader)?.clone();
+    let mut filler = Ledger::new(vec![options.address]);
+    while site.small_volume(leader)?.percent()? < 30 {
+        ensure!(filler.push()? || filler.refused < 100, "507 although a majority has room");
+    }
+    let advised = |site: &mut Site| {
+        retry(|| {
+            let shown = site.run(&format!("queen cluster status --url {}", options.url()))?.text;
+            let command = shown.split('`').find(|it| it.starts_with("queen cluster replace"));
+            command.map(str::to_owned).with_context(|| format!("no advice\n{shown}"))
+        })
+    };
+    advised(&mut site)?;
+    site.cluster.kill(node);
+    let applied = options.health()?.applied;
+    site.must(&format!("queen queue delete q --yes --url {}", options.url()))?;
+    for _ in 0..20 {
+        ensure!(ledger.push()?, "507 after the deletion");
+    }
+    until("the leader frees the space", || {
+        Ok(options.purged()? > applied && site.small_volume(leader)?.percent()? < 15)
+    })?;
+    site.cluster.launch(node)?;
+    let logged = format!("run `queen cluster replace {}`", node + 1);
+    until("the member logs the advice", || Ok(site.cluster.node(node)?.log().contains(&logged)))?;
+    let replace = advised(&mut site)?;
+    let said = site.run(&format!("{replace} --yes --timeout 5s"))?.text;
+    ensure!(said.contains("removed node") && said.contains("empty its data"), "{said}");
+    site.cluster.kill(node);
+    fs::remove_dir_all(site.small_volume(node)?.data())?;
+    site.cluster.launch_with(node, &[("QUEEN_RAFT_JOIN", "true")])?;
+    let resume = said.split('`').nth(1).context("no command to continue with")?;
+    site.must(&format!("{resume} --yes --url {}", options.url()))?;
     site.finish(ledger, 1)
 }
