@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use queen_api::{CallError, KvAction, KvOp, KvOutcome, RequestId};
+use queen_api::{CallError, KvAction, KvOp, KvOutcome, RequestId, kafka};
 use queen_cycle::{Command, KvCommand};
 use queen_record::ids::Tenant;
 
@@ -21,6 +21,11 @@ fn growth(op: &KvOp) -> Option<usize> {
     }
 }
 
+/// Whether it holds back retention for a Kafka group, whose messages a refusal would release.
+fn is_kafka_hold(op: &KvOp) -> bool {
+    op.namespace == kafka::NAMESPACE && op.key().starts_with(kafka::HOLD_PREFIX)
+}
+
 /// The sum of those that there are; `None` when there is none.
 pub(crate) fn sum_of(bytes: impl Iterator<Item = Option<usize>>) -> Option<usize> {
     bytes.flatten().reduce(usize::saturating_add)
@@ -37,9 +42,10 @@ impl<N: Node> Service<N> {
         deadline: Duration,
     ) -> Result<KvOutcome, CallError> {
         let is_lock = ops.iter().all(|op| op.namespace == queen_model::LOCK_NAMESPACE);
-        let only_renews = ops.iter().all(|op| growth(op).is_none() || is_renewal(op));
+        let only_holds =
+            ops.iter().all(|op| growth(op).is_none() || is_renewal(op) || is_kafka_hold(op));
         match sum_of(ops.iter().map(growth)) {
-            Some(bytes) if only_renews && self.node.has_allowance(bytes) => {}
+            Some(bytes) if only_holds && self.node.has_allowance(bytes) => {}
             Some(bytes) if is_lock => self.node.check_room(Growth::Locks(bytes))?,
             bytes => self.check_growth(bytes)?,
         }

@@ -1,6 +1,9 @@
 //! A disk that fills: what would be pushed to it waits until there is room.
 
-use queen_broker::api::{AckStatus, Api, CallError, Pushes, Reads};
+mod consuming;
+mod events;
+
+use queen_broker::api::{Api, CallError, Pushes, Reads};
 use queen_io::Space;
 
 use crate::support::{DEADLINE, REQUEST, Rig, T, ids, item, pop, timer};
@@ -20,30 +23,6 @@ async fn looked(rig: &Rig, is_full: bool) {
 /// Says that so many GiB of a volume of a hundred are used.
 fn fill(disk: &queen_io::SimDisk, used: u64) {
     disk.set_space(Space { used: used << 30, available: (100 - used) << 30, files_percent: 0 });
-}
-
-/// A dead letter is a copy of its message.
-#[tokio::test]
-async fn what_fails_while_the_disk_is_full_is_delivered_again() {
-    let mut rig = Rig::new();
-    fill(&rig.disk, 50);
-    rig.restart();
-    rig.push("q", "p", &["poison"]).await;
-    let give_up = async |rig: &Rig| {
-        let popped = rig.pop("q", "g", 1).await;
-        assert_eq!(ids(&popped), ["poison"]);
-        let acks = [("poison", AckStatus::DeadLetter)];
-        rig.ack("g", &popped, &acks).await[0].result.clone().unwrap()
-    };
-    fill(&rig.disk, 90);
-    looked(&rig, true).await;
-    for _ in 0..3 {
-        let done = give_up(&rig).await;
-        assert_eq!((done.lease_released, done.dead_lettered), (true, false));
-    }
-    fill(&rig.disk, 50);
-    looked(&rig, false).await;
-    assert!(give_up(&rig).await.dead_lettered);
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use queen_broker::api::{
     Ack, AckStatus, Api, CallError, CommitRequest, Consumed, CursorName, Expiry, GroupAck,
-    KvAction, KvOp, KvOutcome, KvResult, Pushes, Reads, TransactionAnswer,
+    KvAction, KvOp, KvOutcome, KvResult, Pushes, Reads, TransactionAnswer, kafka,
 };
 use queen_io::Space;
 use queen_model::{Failure, LOCK_NAMESPACE, OptionChanges};
@@ -170,4 +170,15 @@ async fn a_held_lock_is_renewed_and_a_new_one_is_refused() {
     let token = write(&rig, "held#0", token).await.unwrap();
     restart_at(&mut rig, NO_ROOM).await;
     assert_eq!(write(&rig, "held#0", token).await, Err(CallError::StorageFull));
+}
+
+#[tokio::test]
+async fn a_kafka_group_can_hold_retention_back() {
+    let rig = with_job(OptionChanges::default(), OVER_LIMIT).await;
+    for (key, is_stored) in [(kafka::hold_key("q", "g"), true), (kafka::topic_key("q"), false)] {
+        let action =
+            KvAction::Put { key, value: "{}".into(), expires: Expiry::Never, expect: None };
+        let op = KvOp { namespace: kafka::NAMESPACE.to_owned(), action, is_required: true };
+        assert_eq!(rig.api().kv(T, vec![op], REQUEST, DEADLINE).await.is_ok(), is_stored);
+    }
 }

@@ -78,11 +78,8 @@ impl Client {
             return Err("U1 a majority has stopped while the handlers failed".to_owned());
         }
         let allows_letters = matches!(outage, Outage::Long | Outage::GivingUp);
-        let is_drained = || {
-            self.count_jobs().is_some_and(|it| {
-                it.pushed == it.completed + if allows_letters { it.dead_letters } else { 0 }
-            })
-        };
+        let ended = |it: &Counts| it.completed + if allows_letters { it.dead_letters } else { 0 };
+        let is_drained = || self.count_jobs().is_some_and(|it| it.pushed == ended(&it));
         if self.beside_handlers(AckStatus::Completed, within(DRAINS_WITHIN, is_drained)).await {
             return Ok(());
         }
