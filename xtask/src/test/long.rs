@@ -27,7 +27,7 @@ const LONG: &[(&str, &[&str])] = &[
         "power_cut", "flipped", "every_sync", "dirty_pages", "follow::", "many_files::", "many_records",
         "ten_thousand", "a_failing_call", "could_not_be_removed", "during_a_roll",
     ]),
-    ("raft (lib)", &["power_loss_during_a_delta"]),
+    ("raft-snapshot (lib)", &["power_loss_during_a_delta"]),
     ("reclaim (lib)", &["once_the_floor_allows"]),
     ("state (it)", &["cut::", "its_last_reset"]),
     ("store (lib)", &[
