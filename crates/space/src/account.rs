@@ -133,7 +133,7 @@ impl Account {
         Ok(balance.map(|balance| Usage {
             space: balance.space,
             percent: balance.percent(),
-            push_bytes: balance.push_room(),
+            push_bytes: balance.request_room(),
             below_limit_bytes: balance.room_below_limit(),
             letter_bytes: balance.letter_room() / groups,
             commit_bytes: balance.commit_room() / groups,
@@ -209,7 +209,11 @@ impl Account {
 
     /// Starts to keep room for the checkpoints of one store.
     pub fn reserve_for_checkpoints(&self) -> CheckpointReserve {
-        CheckpointReserve { account: self.clone(), id: self.0.books.lock().new_id() }
+        let id = self.0.books.lock().new_id();
+        let reserve = CheckpointReserve { account: self.clone(), id };
+        // From here on, its group has a share of the allowance.
+        reserve.set(0, 0);
+        reserve
     }
 
     pub(crate) fn grow(&self, id: u64, more: u64) -> Result<(), NoRoom> {
@@ -257,7 +261,7 @@ impl Account {
     fn publish(&self, balance: Option<Balance>, books: &Books) {
         let Some(balance) = balance else { return };
         let balance = Balance { totals: books.totals(), ..balance };
-        let room = balance.push_room();
+        let room = balance.request_room();
         self.0
             .push_room_at_limit
             .store(room.saturating_sub(balance.room_below_limit()), Ordering::Relaxed);
@@ -265,7 +269,8 @@ impl Account {
         self.0.snapshot_room.store(balance.snapshot_room(), Ordering::Relaxed);
         self.0.is_reserve_threatened.store(balance.is_reserve_threatened(), Ordering::Relaxed);
         self.0.is_full.store(balance.is_full, Ordering::Relaxed);
-        self.0.is_tight.store(room < TIGHT_BYTES && balance.is_above_low_mark(), Ordering::Relaxed);
+        let is_tight = balance.push_room() < TIGHT_BYTES && balance.is_above_low_mark();
+        self.0.is_tight.store(is_tight, Ordering::Relaxed);
     }
 }
 

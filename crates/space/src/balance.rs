@@ -174,7 +174,12 @@ impl Balance {
         self.percent() >= self.marks.low_percent
     }
 
-    /// The bytes that pushes may add.
+    /// The bytes that pushes may add. The one that crosses the limit leaves half of the allowance.
+    pub(crate) fn request_room(&self) -> u64 {
+        self.push_room().min(self.room_below_limit() + self.above_limit() / ALLOWANCE_DIVISOR / 2)
+    }
+
+    /// The bytes that the reserves and the claims leave to pushes.
     pub(crate) fn push_room(&self) -> u64 {
         let Totals { unwritten, unwritten_store, .. } = self.totals;
         // The push reserve exists for the store's writes, so their claims come out of it.

@@ -64,13 +64,12 @@ fn the_pending_rows_of_all_groups_count_as_used() {
 fn pushes_leave_the_reserve_and_what_is_claimed() {
     let volume = Volume::at(600);
     let account = &volume.account;
-    assert!(account.admit(200 * MIB) && !account.admit(185 * MIB) && account.admit(184 * MIB));
-    let claim = account.claim(Purpose::Rewrite, 100 * MIB).unwrap();
-    assert!(!account.admit(285 * MIB));
+    let claim = account.claim(Purpose::Rewrite, 200 * MIB).unwrap();
+    assert!(account.admit(180 * MIB) && !account.admit(5 * MIB) && account.admit(4 * MIB));
     // What the copy has written is not subtracted twice.
     claim.wrote(60 * MIB);
     volume.set(660);
-    assert!(!account.admit(285 * MIB) && account.admit(284 * MIB));
+    assert!(!account.admit(185 * MIB) && account.admit(184 * MIB));
 }
 
 #[test]
@@ -189,6 +188,13 @@ fn pushes_and_rewrites_leave_room_for_the_acks_during_a_transfer() {
 fn only_one_push_of_a_burst_crosses_the_limit() {
     let volume = Volume::at(835);
     assert_eq!([(); 3].map(|()| volume.account.admit(10 * MIB)), [true, true, false]);
+}
+
+#[test]
+fn a_large_push_leaves_half_of_the_allowance() {
+    let volume = Volume::at(840);
+    assert_eq!(volume.account.measure().unwrap().unwrap().push_bytes / MIB, 28);
+    assert!(!volume.account.admit(29 * MIB) && volume.account.admit(28 * MIB));
 }
 
 fn allowance_mib(volume: &Volume) -> [u64; 2] {
