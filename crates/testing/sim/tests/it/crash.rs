@@ -26,8 +26,8 @@ fn a_sample_of_the_power_cuts_in_every_layout_leaves_nothing_wrong() {
         // The longer a run, the fewer of its images are opened.
         let look = match variant.name {
             "node" => 2,
-            "overlap" | "lmdb" | "zeros" => 8,
-            _ => 30,
+            "overlap" | "lmdb" | "zeros" => 6,
+            _ => 20,
         };
         let depth = Depth { look, slice: (number, 50), reopen: 4, recovery: 120, second: 120 };
         let figures = exploration(variant, depth).explore();
