@@ -10,6 +10,7 @@ use queen_api::{
 };
 use queen_lookup::{Found, Reader};
 use queen_model::{OptionsPatch, RetryPatch};
+use queen_planner::consume::DiskRoom;
 use queen_planner::draft::Stamp;
 use queen_planner::push::PushPart;
 use queen_planner::retention::Proposal;
@@ -204,6 +205,12 @@ impl From<Input> for Command {
 }
 
 impl Cycle {
+    /// While the disk is full, timers wait and no dead letter is stored.
+    #[deprecated(note = "use `set_disk_room`")]
+    pub fn hold_growth(&mut self, is_full: bool) {
+        self.set_disk_room(DiskRoom::new(is_full));
+    }
+
     /// Plans what arrived.
     #[deprecated(note = "use `plan_commands`")]
     pub fn plan(

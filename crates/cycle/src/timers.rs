@@ -106,12 +106,7 @@ pub(super) struct Fired {
 }
 
 impl Cycle {
-    /// Timers wait while the disk has no room for what they push, and no dead letter is filed.
-    pub fn hold_growth(&mut self, is_full: bool) {
-        self.set_disk_room(DiskRoom::new(is_full));
-    }
-
-    /// Like [`Cycle::hold_growth`], with the room that dead letters and commits still have.
+    /// Sets the disk space for dead letters and commits. Timers wait while the disk is full.
     pub fn set_disk_room(&mut self, room: DiskRoom) {
         self.cx.engine.disk_mut().set_room(room);
     }
