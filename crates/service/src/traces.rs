@@ -98,7 +98,8 @@ impl<N: Node> Service<N> {
     /// The change that creates a tenant's trace queue or updates its options, if one is needed.
     pub(crate) fn trace_queue_change(&self, tenant: Tenant) -> Option<QueueChange> {
         let keeper = keeper(tenant);
-        let changes = changes(self.settings.traces_kept_s, self.data.reader.vault().has_key());
+        let changes = changes(self.settings.traces_kept_s, self.data.reader.vault().has_key())
+            .task(tenant.to_string());
         let is_open = {
             let state = self.data.state.read();
             state.queue(keeper, QUEUE).is_some_and(|queue| {

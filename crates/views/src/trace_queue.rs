@@ -4,6 +4,7 @@
 //! place of the transactionId, and the queue takes equal ones. So traces are replicated, encrypted, backed up, kept for their time
 //! and removed as messages are, and cost no memory. Only their names are rows, which expire with the last trace that has them.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use queen_api::TracesOf;
@@ -26,21 +27,19 @@ pub fn keeper(tenant: Tenant) -> Tenant {
     Tenant(Uuid(tx_hash(&format!("traces of {tenant}")).0))
 }
 
-/// The trace queues of all tenants.
+/// The trace queues, each with the tenant whose traces it has.
 ///
-/// A keeper's ID is a hash, and its tenant may have no data left. So a trace queue is recognized by
-/// its form: it is its tenant's only queue, has the options and lanes of one, and has no group.
-pub fn all(state: &State) -> impl Iterator<Item = &Queue> {
-    let is_lane = |id| {
-        let name = state.partition(id).map(|row| state.partition_name(row).as_bytes());
-        matches!(name, Some([b'e' | b'm' | b'n', b'0' | b'1', b'0'..=b'9']))
-    };
-    state.all_queues().filter(|queue| &*queue.name == QUEUE).filter(move |queue| {
-        let is_alone = queue.tenant != Tenant::DEFAULT && state.queues(queue.tenant).count() == 1;
-        let has_options =
-            queue.options.retention_enabled && queue.options.dedup_window_seconds == 0;
-        let has_lanes = queue.partition_count() > 0 && queue.partitions().all(is_lane);
-        is_alone && has_options && has_lanes && queue.groups().next().is_none()
+/// A keeper's ID is a hash, so the queue's `task` label names that tenant. Earlier releases set no
+/// label, and their queues are found only while the tenant has other data.
+pub fn all(state: &State) -> impl Iterator<Item = (Tenant, &Queue)> {
+    let owners = LazyCell::new(|| {
+        let tenants = state.tenants().into_iter().chain([Tenant::DEFAULT]);
+        tenants.map(|tenant| (keeper(tenant), tenant)).collect::<BTreeMap<_, _>>()
+    });
+    state.all_queues().filter(|queue| &*queue.name == QUEUE).filter_map(move |queue| {
+        let named = Uuid::parse(&queue.options.task).map(Tenant);
+        let named = named.filter(|owner| keeper(*owner) == queue.tenant);
+        Some((named.or_else(|| owners.get(&queue.tenant).copied())?, queue))
     })
 }
 

@@ -28,7 +28,7 @@ struct Lane {
 }
 
 impl<N: Node> Service<N> {
-    /// Updates the retention of the trace queues, and removes some of the oldest events if all of
+    /// Updates the options of the trace queues, and removes some of the oldest events if all of
     /// them exceed `bytes_max`. Returns whether it has asked for a removal. Call it on the leader.
     ///
     /// # Errors
@@ -41,11 +41,12 @@ impl<N: Node> Service<N> {
         }
         let kept_s = self.settings.traces_kept_s;
         let outdated: Vec<_> = trace_queue::all(&self.data.state.read())
-            .filter(|queue| queue.options.retention_seconds != kept_s)
-            .map(|queue| queue.tenant)
+            .filter(|(_, it)| it.options.retention_seconds != kept_s || it.options.task.is_empty())
+            .map(|(owner, queue)| (owner, queue.tenant))
             .collect();
-        for keeper in outdated {
-            let changes = OptionChanges::default().retention_seconds(kept_s);
+        for (owner, keeper) in outdated {
+            let changes =
+                OptionChanges::default().retention_seconds(kept_s).task(owner.to_string());
             let change = QueueChange::new(keeper, QUEUE.to_owned(), changes);
             self.call_own(|reply| Command::ConfigureQueue(change, reply)).await?;
         }
@@ -56,7 +57,7 @@ impl<N: Node> Service<N> {
 fn lanes(data: &Data) -> Vec<Lane> {
     let state = data.state.read();
     let mut lanes = Vec::new();
-    for queue in trace_queue::all(&state) {
+    for (_, queue) in trace_queue::all(&state) {
         lanes.extend(event_lanes(&state, queue).map(|(id, row)| Lane {
             id,
             log: data.reader.qlog().log_of(queue.route, Some(id)),

@@ -7,7 +7,7 @@ use queen_record::ids::Tenant;
 use queen_state::{Queue, State};
 
 use crate::lag_report::reported_queues;
-use crate::trace_queue::{self, event_lanes, keeper};
+use crate::trace_queue::{self, event_lanes};
 
 /// What the report shows in place of a queue's name.
 pub(super) const NAME: &str = "(traces)";
@@ -16,7 +16,7 @@ pub(super) const NAME: &str = "(traces)";
 pub(super) struct TraceQueues(BTreeMap<Tenant, TraceUsage>);
 
 pub(super) struct TraceUsage {
-    /// The tenant whose traces they are, or its keeper if that tenant has no other data.
+    /// The tenant whose traces they are.
     pub(super) owner: Tenant,
     /// The retained bytes.
     pub(super) holders: BTreeMap<HeldBy, u64>,
@@ -24,14 +24,11 @@ pub(super) struct TraceUsage {
 
 impl TraceQueues {
     pub(super) fn of(state: &State) -> Self {
-        let tenants = state.tenants().into_iter().chain([Tenant::DEFAULT]);
-        let owners: BTreeMap<_, _> = tenants.map(|tenant| (keeper(tenant), tenant)).collect();
-        let usage = |queue: &Queue| {
+        let usage = |(owner, queue): (Tenant, &Queue)| {
             let events: i64 = event_lanes(state, queue).map(|(_, row)| row.retained_bytes).sum();
             let parts =
                 [(HeldBy::JobEvents, events), (HeldBy::Traces, queue.retained_bytes - events)];
             let holders = parts.map(|(holder, bytes)| (holder, u64::try_from(bytes).unwrap_or(0)));
-            let owner = owners.get(&queue.tenant).copied().unwrap_or(queue.tenant);
             (queue.tenant, TraceUsage { owner, holders: holders.into() })
         };
         Self(trace_queue::all(state).map(usage).collect())
@@ -44,6 +41,7 @@ impl TraceQueues {
     /// The ordinary queues, and then these.
     pub(super) fn with_others<'s>(&self, state: &'s State) -> impl Iterator<Item = &'s Queue> {
         let others = reported_queues(state).into_iter();
-        others.filter(|queue| !self.0.contains_key(&queue.tenant)).chain(trace_queue::all(state))
+        let own = trace_queue::all(state).map(|(_, queue)| queue);
+        others.filter(|queue| !self.0.contains_key(&queue.tenant)).chain(own)
     }
 }

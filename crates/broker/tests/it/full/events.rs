@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use queen_broker::api::usage::HeldBy;
-use queen_broker::api::{AckStatus, Api};
+use queen_broker::api::{AckStatus, Api, CommitRequest, Pushes, QueueChange};
 use queen_io::Space;
 use queen_model::OptionChanges;
+use queen_record::ids::{Tenant, Uuid};
 
-use crate::support::{DEADLINE, Rig};
+use crate::support::{DEADLINE, REQUEST, Rig, item};
 
 /// Returns the bytes of the events once they meet the condition.
 async fn event_bytes(rig: &Rig, condition: impl Fn(u64) -> bool) -> u64 {
@@ -41,4 +42,19 @@ async fn events_are_gone_before_a_push_is_refused() {
     rig.disk.set_space(Space { used, available: (100 << 30) - used, files_percent: 0 });
     event_bytes(&rig, |bytes| bytes == 0).await;
     rig.push("q", "p", &["accepted"]).await;
+}
+
+#[tokio::test]
+async fn a_queue_that_resembles_the_trace_queue_is_an_ordinary_one() {
+    let (rig, tenant) = (Rig::new(), Tenant(Uuid([7; 16])));
+    let options = OptionChanges::default().retention_enabled(true).dedup_window_seconds(0);
+    let change = QueueChange::new(tenant, "traces".to_owned(), options.task(tenant.to_string()));
+    rig.api().configure_queue(change, DEADLINE).await.unwrap();
+    let items = [item("traces", "e01", None)];
+    rig.api()
+        .commit(CommitRequest::new(tenant, Pushes::Items(&items), REQUEST), DEADLINE)
+        .await
+        .unwrap();
+    let queues = rig.api().usage().await.unwrap().queues;
+    assert_eq!(queues.iter().map(|it| &*it.queue).collect::<Vec<_>>(), ["traces"]);
 }
