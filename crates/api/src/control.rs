@@ -51,6 +51,8 @@ pub struct CursorStatus {
     pub key_delays: u32,
     /// The widest pause that covers it, and its time.
     pub pause: Option<(PauseScope, Micros)>,
+    /// Whether the disk has no room even for the writes of a job's commit.
+    pub is_allowance_used: bool,
 }
 
 /// A request to end what blocks a partition.

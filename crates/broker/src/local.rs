@@ -89,6 +89,11 @@ impl LocalNode {
         })
     }
 
+    /// Whether less than a block is left for the commits of jobs.
+    pub(crate) fn is_allowance_used(&self) -> bool {
+        self.is_full() && self.disk_room().commit_bytes < 4096
+    }
+
     async fn passes_on(&self) -> bool {
         match self.lifecycle.cluster.get() {
             Some(cluster) => cluster.pass_on().await,

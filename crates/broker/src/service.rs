@@ -468,7 +468,9 @@ impl Api for Broker {
     }
 
     fn cursor_status(&self, cursor: &CursorName) -> Option<CursorStatus> {
-        queen_views::cursor_status(&self.shared.data.views, cursor)
+        let mut status = queen_views::cursor_status(&self.shared.data.views, cursor)?;
+        status.is_allowance_used = self.shared.node.is_allowance_used();
+        Some(status)
     }
 
     fn held_partitions(&self, query: &StopQuery) -> Vec<HeldGroup> {

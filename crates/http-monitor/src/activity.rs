@@ -234,7 +234,10 @@ pub(crate) fn cause<A: Api>(
         _ => (Reason::Ready, None, "Ready for the group's next pop.".to_owned()),
     };
     if status.failure.as_ref().is_some_and(|failure| failure.waits_for_disk) {
-        explanation += " It is retried beyond its limits, because the disk was too full to give it up: see queen usage.";
+        explanation += " It is retried beyond its limits, because the disk had no room to give it up: see queen usage.";
+    } else if status.is_allowance_used {
+        explanation +=
+            " The disk is full, so a job's commit gets 507 if it writes: see queen usage.";
     }
     Cause { reason, until, explanation, has_kafka_members }
 }

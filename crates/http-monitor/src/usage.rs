@@ -14,7 +14,7 @@ use queen_record::ids::Tenant;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use advice::Advice;
+use advice::{Advice, disk_bytes};
 
 const QUEUES_DEFAULT: usize = 100;
 /// The largest parts of a queue that are listed.
@@ -58,6 +58,7 @@ async fn usage<A: Api>(call: &Call<'_, A>) -> Handled {
         let node = Advice {
             is_full: usage.volume.is_some_and(|it| it.is_full),
             window_min_s: usage.window_min_s,
+            largest_bytes: usage.queues.iter().map(disk_bytes).max().unwrap_or(0),
         };
         response.queues.extend(usage.queues.into_iter().map(|queue| UsageRow::of(queue, node)));
     }
@@ -143,7 +144,7 @@ impl UsageRow {
             }
         };
         Self {
-            disk_bytes: usage.parts.iter().map(|part| part.disk_bytes).sum(),
+            disk_bytes: disk_bytes(&usage),
             memory_bytes: usage.parts.iter().map(|part| part.memory_bytes).sum(),
             expiry_suspended: usage.is_expiry_suspended,
             parts: usage.parts.iter().take(PARTS_MAX).map(row).collect(),

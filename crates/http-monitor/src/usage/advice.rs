@@ -8,6 +8,8 @@ use queen_api::usage::{HeldBy, QueueUsage};
 use queen_record::ids::Tenant;
 
 const DAY_S: i64 = 86_400;
+/// On a full disk, unread messages are not worth deleting below this share of the largest queue.
+const SMALL_DIVISOR: u64 = 100;
 
 /// What a suggestion depends on, besides the queue.
 #[derive(Clone, Copy)]
@@ -15,6 +17,8 @@ pub(super) struct Advice {
     /// Whether pushes are refused. A suggested age is then short enough to remove something now.
     pub(super) is_full: bool,
     pub(super) window_min_s: i64,
+    /// The disk space of the largest queue.
+    pub(super) largest_bytes: u64,
 }
 
 impl Advice {
@@ -43,6 +47,11 @@ impl Advice {
         };
         Some(match holder {
             HeldBy::NoRetention => completed(DAY_S),
+            HeldBy::NoGroup
+                if disk_bytes(usage) < self.largest_bytes / SMALL_DIVISOR && self.is_full =>
+            {
+                return None;
+            }
             HeldBy::NoGroup => configure("retention", &age(7 * DAY_S)),
             HeldBy::Retention(seconds) => configure("retention", &age(i64::from(*seconds) / 2)),
             HeldBy::CompletedRetention(seconds) => completed(i64::from(*seconds) / 2),
@@ -85,6 +94,10 @@ impl Advice {
             _ => return None,
         })
     }
+}
+
+pub(super) fn disk_bytes(usage: &QueueUsage) -> u64 {
+    usage.parts.iter().map(|part| part.disk_bytes).sum()
 }
 
 /// Rounded down to its largest unit. Never 0, which would disable a limit.
@@ -133,7 +146,9 @@ mod tests {
     fn a_suggestion_frees_something_and_no_more_than_its_part() {
         let mut usage = QueueUsage::default();
         (usage.queue, usage.oldest_seconds, usage.has_dormant_limit) = ("a\nb".into(), 50, true);
-        let ask = |is_full, holder| Advice { is_full, window_min_s: 900 }.command(&holder, &usage);
+        let ask = |is_full, holder| {
+            Advice { is_full, window_min_s: 900, largest_bytes: 1 << 20 }.command(&holder, &usage)
+        };
         let configure = |options| Some(format!(r"queen queue configure {options} $'a\012b'"));
         assert_eq!(
             ask(false, HeldBy::NoRetention),
@@ -145,13 +160,16 @@ mod tests {
         );
         assert_eq!(ask(true, HeldBy::Deduplication(1000)), configure("--dedup-window=15m"));
         assert_eq!(ask(true, HeldBy::Deduplication(600)), None);
+        assert_eq!(ask(true, HeldBy::NoGroup), None);
     }
 
     #[test]
     fn a_suggestion_for_a_tenants_queue_names_the_tenant() {
         let mut usage = QueueUsage::default();
         (usage.queue, usage.tenant) = ("orders".into(), Tenant(queen_record::ids::Uuid([1; 16])));
-        let ask = |holder| Advice { is_full: false, window_min_s: 0 }.command(&holder, &usage);
+        let ask = |holder| {
+            Advice { is_full: false, window_min_s: 0, largest_bytes: 0 }.command(&holder, &usage)
+        };
         let tenant = "--tenant=01010101-0101-0101-0101-010101010101";
         assert_eq!(ask(HeldBy::DeadLetters), Some(format!("queen dlq purge {tenant} orders")));
         for holder in [HeldBy::NoGroup, HeldBy::SuspendedExpiry, HeldBy::Group("g".into())] {
@@ -163,7 +181,7 @@ mod tests {
     fn nothing_that_may_be_alive_is_to_be_removed() {
         let mut usage = QueueUsage::default();
         (usage.queue, usage.abandoned_groups) = ("q".into(), vec!["old".into()]);
-        let advice = Advice { is_full: true, window_min_s: 0 };
+        let advice = Advice { is_full: true, window_min_s: 0, largest_bytes: 0 };
         let ask = |holder| advice.command(&holder, &usage).unwrap();
         assert_eq!(ask(HeldBy::Group("old".into())), "queen group delete --queue=q old");
         assert_eq!(ask(HeldBy::Group("mail".into())), "queen group info --queue=q mail");

@@ -134,10 +134,13 @@ async fn a_commit_may_write_as_much_as_it_acknowledges() {
     rig.push_payloads("q", "p", &[("a", "111"), ("b", "22"), ("later", "3333333")]).await;
     let popped = [rig.pop("q", "g", 2).await];
     let refused = Err(CallError::StorageFull);
+    let status = |rig: &Rig| rig.api().cursor_status(&CursorName::new(T, "q", "p", "g")).unwrap();
     restart_at(&mut rig, NO_ROOM).await;
     assert_eq!(commit(&rig, &popped, Completed, Some("1")).await, refused);
+    assert!(status(&rig).is_allowance_used);
     // Commits have room here, and dead letters have none.
     restart_at(&mut rig, 88).await;
+    assert!(!status(&rig).is_allowance_used);
     assert_eq!(commit(&rig, &[], Completed, Some("1")).await, refused);
     assert_eq!(commit(&rig, &popped, Failed, Some("1")).await, refused);
     assert_eq!(commit(&rig, &popped, DeadLetter, Some("1")).await, refused);
