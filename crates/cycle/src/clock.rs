@@ -23,6 +23,8 @@ const JUMP_MIN_US: i64 = 10_000;
 const LOSS_MIN_US: i64 = 500_000;
 /// Entries whose offsets differ by less than this come from the same clock.
 const JITTER_US: i64 = 1_000_000;
+/// For this long, a new leader may have reports of clocks that are older than the stored doubt.
+const OLD_REPORTS_US: i64 = 5_000_000;
 
 /// Offsets of past plans and entries.
 #[derive(Default)]
@@ -32,6 +34,8 @@ pub(super) struct Timeline {
     planned_us: Option<i64>,
     /// Whether that is from a plan of this leader.
     has_planned: bool,
+    /// Monotonic time of the last change of role.
+    role_since_us: Option<i64>,
     /// The offset of the last applied entry.
     applied_us: Option<i64>,
     /// Monotonic time and offset of the first of the recent entries whose offsets agree.
@@ -70,11 +74,6 @@ fn lead_change(cx: &Context, state: &State) -> Option<LeadChange> {
         .filter(|_| Features::of(cx.plans.cluster_version(state)).has(Feature::ClockSteps))
 }
 
-/// Whether a plan is needed for [`Timeline::record_doubt`].
-pub(super) fn must_record_doubt(cx: &Context, state: &State) -> bool {
-    lead_change(cx, state).is_some()
-}
-
 impl Timeline {
     pub(super) fn monotonic(&self) -> Option<Micros> {
         self.reading.map(|reading| Micros(reading.monotonic_us))
@@ -103,7 +102,35 @@ impl Timeline {
     /// Forgets this node's own plans, which may not have committed (T6).
     pub(super) fn after_role_change(self) -> Self {
         let Self { reading, applied_us, .. } = self;
-        Self { reading, applied_us, planned_us: applied_us, ..Self::default() }
+        let role_since_us = reading.map(|reading| reading.monotonic_us);
+        Self { reading, role_since_us, applied_us, planned_us: applied_us, ..Self::default() }
+    }
+
+    /// The change of the doubted clock that a plan at `now` must record, and its step.
+    fn due_change(&self, cx: &Context, state: &State, now: Micros) -> Option<(LeadChange, i64)> {
+        let change = lead_change(cx, state)?;
+        let gap_us = now.0 - cx.plans.last_time(state).0 - 1;
+        let measured_us = self.change_since(self.planned_us);
+        // After a start, the whole time since the last entry may be a jump (T7).
+        let is_measured = self.has_planned || self.applied_us.is_some();
+        let step_us = if is_measured {
+            change.step_us(measured_us.min(gap_us))
+        } else {
+            change.step_after_start_us(gap_us)
+        };
+        let led_us = self.monotonic().zip(self.role_since_us).map(|(now, since)| now.0 - since);
+        if led_us.is_some_and(|it| it < OLD_REPORTS_US) {
+            // Only a step lowers the lead.
+            let stored_us = state.doubted_lead_us();
+            let lead_us = change.lead_us.max(stored_us - step_us);
+            return Some((LeadChange::between(stored_us, lead_us)?, step_us));
+        }
+        Some((change, step_us))
+    }
+
+    /// Whether a plan is needed for [`Timeline::record_doubt`].
+    pub(super) fn must_record_doubt(&self, cx: &Context, state: &State) -> bool {
+        cx.calendar.is_some_and(|calendar| self.due_change(cx, state, calendar.now).is_some())
     }
 
     /// Records a change of the doubted clock, and returns whether there was one. The draft must
@@ -115,13 +142,9 @@ impl Timeline {
         state: &State,
         draft: &mut Draft<'_>,
     ) -> bool {
-        let Some(change) = lead_change(cx, state) else { return false };
         let now = draft.now();
-        let gap_us = now.0 - cx.plans.last_time(state).0 - 1;
+        let Some((change, step_us)) = self.due_change(cx, state, now) else { return false };
         let measured_us = self.change_since(self.planned_us);
-        // After a start, the whole time since the last entry may be a jump (T7).
-        let is_measured = self.has_planned || self.applied_us.is_some();
-        let step_us = change.step_us(if is_measured { measured_us.min(gap_us) } else { gap_us });
         if step_us > 0 {
             tracing::warn!(seconds = step_us / 1_000_000, "a doubted clock is adopted");
             // Leases and locks move by the step, also if this node did not see it happen.

@@ -385,7 +385,7 @@ impl Cycle {
             || self.cx.overlay.caps().has_work()
             || self.cx.scans.next_group(self.cx.plans.applied()).is_some()
             || self.timeline.is_due()
-            || clock::must_record_doubt(&self.cx, state)
+            || self.timeline.must_record_doubt(&self.cx, state)
             || timers::must_realign(&self.cx)
             || self.pops.has_work(&self.cx)
             || self.cx.plans.may_sweep(state)

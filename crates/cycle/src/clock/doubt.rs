@@ -31,6 +31,12 @@ impl LeadChange {
         let step_us = self.fall_us.min(jump_us);
         if step_us >= CHANGE_MIN_US { step_us } else { 0 }
     }
+
+    /// The same if the jump cannot be told from downtime. A clock that has been set back by most of
+    /// its lead was wrong, and is not adopted.
+    pub(super) fn step_after_start_us(self, gap_us: i64) -> i64 {
+        if gap_us < self.fall_us / 2 { 0 } else { self.step_us(gap_us) }
+    }
 }
 
 #[cfg(test)]

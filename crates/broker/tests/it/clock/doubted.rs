@@ -73,7 +73,7 @@ async fn assert_ended(rig: &Rig, sample: &str, has_ended: bool) {
 
 #[tokio::test]
 async fn only_data_from_the_doubted_period_moves_and_only_once() {
-    for (is_adopted, downtime_s) in [(true, 0), (true, 3600), (false, 0)] {
+    for (is_adopted, downtime_s) in [(true, 0), (true, 3600), (false, 0), (false, 3600)] {
         let mut rig = Rig::with_retention(3, CycleLimits::default());
         store(&rig, "old").await;
         let mut dated = timer("dated", 0, "1");

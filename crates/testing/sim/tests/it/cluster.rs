@@ -1,6 +1,6 @@
 //! Whole clusters under faults, a few seeds of them; `cargo xtask simulate` runs as many as one likes.
 
-use queen_sim::cluster::{Faults, Plan, Report, run, run_alone, run_linked};
+use queen_sim::cluster::{Faults, Plan, Report, run, run_alone, run_linked, run_uneven};
 
 fn plan(seed: u64) -> Plan {
     let (faults, dropped) = (Faults::Drawn, Vec::new());
@@ -115,4 +115,11 @@ fn a_whole_node_on_lmdb_erases_on_a_nearly_full_volume() {
     let report = run_alone(&Plan { seconds: 3, ..plan(4) });
     check(&report);
     assert_eq!((report.count("volumes filled"), report.count("erasures")), (1, 1));
+}
+
+/// A new leader has reports from before the step of a clock, which must not end the stored doubt.
+#[test]
+fn a_doubted_clock_stays_doubted_across_an_election() {
+    let report = run_uneven(&plan(98));
+    assert!(report.violations.is_empty(), "{report:?}");
 }
