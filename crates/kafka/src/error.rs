@@ -73,7 +73,10 @@ impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
         let code = match &error {
             _ if error.kind() == CallErrorKind::MemoryPressure => Code::RequestTimedOut,
-            _ if error.kind() == CallErrorKind::KeysDiffer => Code::KafkaStorageError,
+            // Like a cap, it concerns only some topics of a request.
+            CallError::NotServing(reason) if error.kind() == CallErrorKind::KeysDiffer => {
+                return Self::of_cap(reason);
+            }
             CallError::NoLeader | CallError::LeadLost | CallError::NotServing(_) => {
                 Code::NotLeaderOrFollower
             }

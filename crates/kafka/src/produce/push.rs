@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use queen_api::{Api, BatchAction, CallError, NewMessage, PushStatus, Pushes, TransactionStep};
+use queen_api::{
+    Api, BatchAction, CallError, CallErrorKind, NewMessage, PushStatus, Pushes, TransactionStep,
+};
 use queen_model::Refusal;
 
 use super::{Accepted, Outcome};
@@ -140,7 +142,19 @@ pub(super) async fn push_each(
         let _admitted = call.api.admit_for(call.tenant, pushes.bytes()).await?;
         call.api.produce_batches(call.tenant, pushes, action, timeout).await
     };
-    let answers = answers.await.map_err(|error| match (error, action) {
+    let answers = answers.await;
+    let topics = || batches.chunk_by(|one, next| one.topic == next.topic);
+    if answers.as_ref().is_err_and(|it| it.kind() == CallErrorKind::KeysDiffer)
+        && topics().count() > 1
+    {
+        // Only the encrypted topics are to be refused.
+        let mut outcomes = Vec::with_capacity(batches.len());
+        for topic in topics() {
+            outcomes.extend(Box::pin(push_each(call, topic, action)).await);
+        }
+        return outcomes;
+    }
+    let answers = answers.map_err(|error| match (error, action) {
         // The transaction has ended. The retry finds the reason in its row.
         (CallError::Refused(Refusal::BadRequest(text)), BatchAction::AddTo(_)) => {
             Failure::new(Code::RequestTimedOut, text)
