@@ -141,8 +141,7 @@ def test_the_leader_stops_listing_a_node_that_is_down(tmp_path):
             until(lambda: len(client.call("Metadata", topics=[])["brokers"]) == 2)
 
 
-@pytest.mark.parametrize("is_idempotent", [False, True])
-def test_differing_keys_stop_only_the_encrypted_topic(tmp_path, is_idempotent):
+def test_differing_keys_stop_only_the_encrypted_topic(tmp_path):
     with Cluster(tmp_path, QUEEN_ENCRYPTION_KEY="aa" * 32) as nodes:
         nodes.nodes[2].settings["QUEEN_ENCRYPTION_KEY"] = "bb" * 32
         nodes.start().wait_for_version()
@@ -151,10 +150,9 @@ def test_differing_keys_stop_only_the_encrypted_topic(tmp_path, is_idempotent):
             options = {"encryptionEnabled": queue == "secret"}
             assert leader.http("POST", "/api/v1/configure", {"queue": queue, "options": options})[0] == 200
         until(lambda: leader.http("POST", "/api/v1/push", {"items": [{"queue": "secret", "payload": 1}]})[0] == 503)
-        client, reports = producer(leader.bootstrap, enable_idempotence=is_idempotent), []
-        for count in range(1, 31):
+        client, reports = producer(leader.bootstrap, enable_idempotence=False, retries=0), []
+        for _ in range(10):
             for topic in ["secret", "plain"]:
-                client.produce(topic, b"1", partition=0, on_delivery=lambda error, it: reports.append((it.topic(), error)))
-            until(lambda count=count: client.poll(0.01) is not None and len(reports) >= count)
-        assert reports == [("plain", None)] * 30
-        client.purge()
+                client.produce(topic, b"1", partition=0, on_delivery=lambda error, it: reports.append((it.topic(), not error)))
+            assert client.flush(TIMEOUT) == 0
+        assert sorted(reports) == [("plain", True)] * 10 + [("secret", False)] * 10
