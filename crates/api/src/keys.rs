@@ -1,6 +1,7 @@
 //! The list of keys, and the counters of queues.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use queen_model::{Failure, KeyLimits, Partitions};
 use queen_ops::consume::Flow;
@@ -22,6 +23,8 @@ pub enum KeyOrder {
     Wait,
     /// By key and queue.
     Name,
+    /// The largest share of the workers first.
+    Share,
 }
 
 /// Selects a page of keys. Only queues whose limits have a separator have keys.
@@ -84,6 +87,10 @@ pub struct KeyRow {
     pub refused_at: Option<Micros>,
     /// The key that fills the queue's cap, if it is this one or this one had a push refused.
     pub queue_filled_by: Option<String>,
+    /// Its recent part of the queue's leases, from 0 to 1.
+    pub worker_share: Option<f64>,
+    /// How long one of its messages is usually leased.
+    pub job_time: Option<Duration>,
 }
 
 /// A page of keys.
@@ -98,6 +105,8 @@ pub struct KeyPage {
     pub age_seconds: u64,
     /// Whether a queue has more keys than are counted.
     pub is_incomplete: bool,
+    /// The queues in which `spread` jobs without a key compete with real keys.
+    pub keyless_spread_queues: Vec<Arc<str>>,
 }
 
 /// What this node has done for one queue as the leader, since it started.

@@ -148,6 +148,7 @@ fn open_group(
     node.api().set_default_preset(settings.default_preset.0);
     node.api().set_default_retention(settings.default_consumed_retention_s);
     node.api().set_default_timeline(settings.default_timeline);
+    node.api().set_raft_groups(usize::try_from(settings.raft_groups).unwrap_or(usize::MAX));
     node.api().set_default_retry_delay(u32::try_from(settings.retry_delay_ms).unwrap_or(u32::MAX));
     node.api().set_lag_cursors_max(settings.lag_cursors_max);
     node.set_fetch_topic_wake(settings.fetch_wake_ms);

@@ -191,6 +191,7 @@ impl Machine {
 
     pub(crate) fn set_queue_defaults(&mut self, defaults: crate::shared::QueueDefaults) {
         self.cycle.set_default_retry_delay(defaults.retry_delay_ms);
+        self.cycle.set_raft_groups(defaults.raft_groups);
         self.cycle.set_default_preset(defaults.preset);
         self.cycle.set_default_retention(defaults.retention_s);
         self.cycle.set_default_timeline(defaults.timeline);

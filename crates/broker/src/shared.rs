@@ -78,6 +78,7 @@ pub(crate) struct HealthSigns {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct QueueDefaults {
     pub(crate) retry_delay_ms: u32,
+    pub(crate) raft_groups: usize,
     pub(crate) preset: Preset,
     pub(crate) retention_s: i32,
     pub(crate) timeline: bool,

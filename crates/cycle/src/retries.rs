@@ -20,6 +20,7 @@ struct Defaults {
     preset: Preset,
     retention_s: i32,
     timeline: bool,
+    raft_groups: usize,
 }
 
 #[derive(Default)]
@@ -49,6 +50,12 @@ impl Cycle {
         self.retries.defaults.delay_ms = delay_ms;
     }
 
+    /// Sets the number of Raft groups that share this node's memory.
+    #[doc(hidden)]
+    pub fn set_raft_groups(&mut self, count: usize) {
+        self.retries.defaults.raft_groups = count;
+    }
+
     /// Sets the preset of queues that are created from now on. It has no effect below cluster version 8.
     pub fn set_default_preset(&mut self, preset: Preset) {
         self.retries.defaults.preset = preset;
@@ -76,7 +83,8 @@ impl Retries {
 
     /// Passes the node's settings and the cluster version on to this plan.
     pub(super) fn apply_defaults(&mut self, cx: &mut Context, state: &State) {
-        let Defaults { delay_ms, preset, retention_s, timeline } = self.defaults;
+        let Defaults { delay_ms, preset, retention_s, timeline, raft_groups } = self.defaults;
+        cx.engine.set_raft_groups(raft_groups);
         cx.overlay.set_default_timeline(timeline && cx.features.has(Feature::Timeline));
         let has_retention = cx.features.has(Feature::ConsumedRetention);
         cx.overlay.set_default_retention(if has_retention { retention_s } else { 0 });

@@ -1,7 +1,7 @@
 //! Delivery limits in the cycle: stores them and the delays of keys.
 
 use queen_api::{CallError, CursorName, LimitScope, LimitsChanged, LimitsPatched};
-use queen_model::{DeliveryLimits, Feature, INTERNAL_TENANT, LimitsPatch, Refusal};
+use queen_model::{DeliveryLimits, Feature, INTERNAL_TENANT, LimitsPatch, Refusal, Share};
 use queen_planner::catalog::Catalog;
 use queen_planner::consume::{KeyDelay, Throttle};
 use queen_planner::draft::Draft;
@@ -111,6 +111,9 @@ fn plan_limits(
         (None, Some(view)) => KvAction::Delete { key: limits_row(view.id, group), expect: None },
         (Some(limits), _) => {
             limits.check().map_err(Refusal::BadRequest)?;
+            if limits.share == Share::Time {
+                cx.features.require(Feature::TimeShare, "perKey.share")?;
+            }
             if limits.has_caps() {
                 cx.features.require(Feature::Caps, "maxBacklog")?;
                 if !group.is_empty() {

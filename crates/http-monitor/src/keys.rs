@@ -39,7 +39,7 @@ routes! {
         ("consumerGroup" = Option<String>, Query, description = "Count only this group's backlogs"),
         ScopeParameters,
         ("search" = Option<String>, Query, description = "Text that the key contains, in any case"),
-        ("sort" = Option<String>, Query, description = "`attention` (the default), `backlog`, `wait` or `key`"),
+        ("sort" = Option<String>, Query, description = "`attention` (the default), `backlog`, `wait`, `share` or `key`"),
         ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 100"),
         ("offset" = Option<i64>, Query, description = "Number of rows to skip"),
     ),
@@ -83,6 +83,7 @@ async fn keys<A: Api>(call: &Call<'_, A>) -> Handled {
         truncated: offset.saturating_add(page.rows.len()) < page.total,
         incomplete: page.is_incomplete,
         stats_age: page.age_seconds,
+        keyless_spread_queues: page.keyless_spread_queues.iter().map(|name| &**name).collect(),
     })
     .await
 }
@@ -92,9 +93,10 @@ fn order(name: Option<&str>) -> Result<KeyOrder, ApiError> {
         None | Some("attention") => Ok(KeyOrder::Attention),
         Some("backlog") => Ok(KeyOrder::Backlog),
         Some("wait") => Ok(KeyOrder::Wait),
+        Some("share") => Ok(KeyOrder::Share),
         Some("key") => Ok(KeyOrder::Name),
         Some(other) => Err(ApiError::bad_request(format!(
-            "sort must be attention, backlog, wait or key, got {}",
+            "sort must be attention, backlog, wait, share or key, got {}",
             quoted(other)
         ))),
     }
@@ -111,6 +113,10 @@ pub(crate) struct QueueKeys<'a> {
     incomplete: bool,
     /// The age of the figures, in seconds. Those of a large queue come from a count in the background.
     stats_age: u64,
+    /// The queues that have recent `spread` jobs without a key, beside other keys. Each partition
+    /// of such jobs counts as a key, so give them one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    keyless_spread_queues: Vec<&'a str>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -158,6 +164,13 @@ pub(crate) struct QueueKey<'a> {
     /// in the rows of refused keys. Null for a token that sees only a part of the queue.
     #[schema(required)]
     queue_filled_by: Option<&'a str>,
+    /// Its part of the time for which workers held leases of the queue, from 0 to 1, as a moving
+    /// average over a minute. Null without leases, or for a token that sees only a part of the queue.
+    #[schema(required)]
+    worker_share: Option<f64>,
+    /// How long one of its messages is usually leased. Null unless this leader has measured it recently.
+    #[schema(required)]
+    job_seconds: Option<f64>,
 }
 
 impl<'a> QueueKey<'a> {
@@ -209,6 +222,8 @@ impl<'a> QueueKey<'a> {
             max_backlog: row.limits.limit.max_backlog,
             last_refused_at: row.refused_at.map(TimeMicros),
             queue_filled_by: row.queue_filled_by.as_deref(),
+            worker_share: row.worker_share.map(|share| (share * 1e4).round() / 1e4),
+            job_seconds: row.job_time.map(|time| (time.as_secs_f64() * 1e6).round() / 1e6),
         }
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! version u8 | limit | opt separator | limit | keys: name, limit, opt u32 weight, opt i32 priority
-//! limit: opt f64 rate, opt u32 burst, opt u32 maxInFlight; in version 2 also opt u64 maxBacklog
+//! limit: opt f64 rate, opt u32 burst, opt u32 maxInFlight; from version 2 also opt u64 maxBacklog
+//! version 3 ends with share u8, which is 1 for time
 //! ```
 
 use std::collections::BTreeMap;
@@ -13,6 +14,9 @@ use crate::codec::{DecodeError, Put, Take, length};
 const VERSION: u8 = 1;
 /// Of limits with a `maxBacklog`, which need cluster version 9.
 const VERSION_CAPPED: u8 = 2;
+/// Of limits that share time, which need cluster version 12.
+const VERSION_SHARED: u8 = 3;
+const SHARE_TIME: u8 = 1;
 const RATES: RangeInclusive<f64> = 1e-6..=1e9;
 const WEIGHTS: RangeInclusive<u32> = 1..=10_000;
 const SEPARATOR_BYTES_MAX: usize = 16;
@@ -78,7 +82,7 @@ impl Limit {
         out.put_opt_u64(self.rate_per_second.map(f64::to_bits));
         put_opt_u32(out, self.burst);
         put_opt_u32(out, self.max_in_flight);
-        if version == VERSION_CAPPED {
+        if version >= VERSION_CAPPED {
             out.put_opt_u64(self.max_backlog);
         }
     }
@@ -89,7 +93,7 @@ impl Limit {
             burst: body.option("burst", |body| body.u32("burst"))?,
             max_in_flight: body.option("maxInFlight", |body| body.u32("maxInFlight"))?,
             max_backlog: match version {
-                VERSION_CAPPED => body.option("maxBacklog", |body| body.u64("maxBacklog"))?,
+                VERSION_CAPPED.. => body.option("maxBacklog", |body| body.u64("maxBacklog"))?,
                 _ => None,
             },
         })
@@ -102,7 +106,7 @@ impl Limit {
 pub struct KeyLimits {
     /// Replaces the fields of [`DeliveryLimits::per_key`] that it sets.
     pub limit: Limit,
-    /// Its share of the messages among keys of its priority. The default is 1.
+    /// Its share among keys of its priority. The default is 1.
     pub weight: Option<u32>,
     /// A higher one goes first. The default is 0.
     pub priority: Option<i32>,
@@ -113,6 +117,17 @@ impl KeyLimits {
     pub fn new(limit: Limit, weight: Option<u32>, priority: Option<i32>) -> Self {
         Self { limit, weight, priority }
     }
+}
+
+/// What the keys of one priority share by weight.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Share {
+    /// The delivered messages.
+    #[default]
+    Messages,
+    /// The time for which workers hold leases.
+    Time,
 }
 
 /// The limits of one consumer group on one queue.
@@ -127,6 +142,8 @@ pub struct DeliveryLimits {
     pub per_key: Limit,
     /// Keys with settings of their own.
     pub keys: BTreeMap<String, KeyLimits>,
+    /// What the keys share.
+    pub share: Share,
 }
 
 impl DeliveryLimits {
@@ -202,7 +219,11 @@ impl DeliveryLimits {
 
     /// The stored form, which also names the group. An empty name stands for every group.
     pub fn to_bytes(&self, group: &str) -> Vec<u8> {
-        let version = if self.has_caps() { VERSION_CAPPED } else { VERSION };
+        let version = match self.share {
+            Share::Time => VERSION_SHARED,
+            Share::Messages if self.has_caps() => VERSION_CAPPED,
+            Share::Messages => VERSION,
+        };
         let mut out = vec![version];
         out.put_text(group);
         self.total.put(&mut out, version);
@@ -215,6 +236,7 @@ impl DeliveryLimits {
             put_opt_u32(&mut out, key.weight);
             put_opt_u32(&mut out, key.priority.map(i32::cast_unsigned));
         }
+        out.extend((self.share == Share::Time).then_some(SHARE_TIME));
         out
     }
 
@@ -225,7 +247,7 @@ impl DeliveryLimits {
     pub fn from_bytes(bytes: &[u8]) -> Result<(&str, Self), DecodeError> {
         let mut body = Take::new(bytes);
         let version = body.u8("version")?;
-        if !(VERSION..=VERSION_CAPPED).contains(&version) {
+        if !(VERSION..=VERSION_SHARED).contains(&version) {
             return Err(DecodeError::Unknown { what: "version of limits", found: version.into() });
         }
         let (group, total) = (body.text("group")?, Limit::take(&mut body, version)?);
@@ -238,8 +260,13 @@ impl DeliveryLimits {
             let priority = body.option("priority", |body| body.i32("priority"))?;
             Ok((name, KeyLimits { limit, weight, priority }))
         })?;
+        let share = match (version == VERSION_SHARED).then(|| body.u8("share")).transpose()? {
+            None => Share::Messages,
+            Some(SHARE_TIME) => Share::Time,
+            Some(found) => return Err(DecodeError::Unknown { what: "share", found: found.into() }),
+        };
         body.end("limits")?;
-        Ok((group, Self { total, separator, per_key, keys: keys.into_iter().collect() }))
+        Ok((group, Self { total, separator, per_key, keys: keys.into_iter().collect(), share }))
     }
 }
 
@@ -262,14 +289,17 @@ mod tests {
             separator: Some("::".to_owned()),
             per_key: Limit::new(Some(5.0), Some(9), Some(2)),
             keys: [("a".to_owned(), own_rate), ("b".to_owned(), own_burst)].into(),
+            share: Share::Messages,
         }
     }
 
     #[test]
     fn limits_survive_their_encoding_and_a_prefix_is_refused() {
-        let bytes = sample().to_bytes("g");
-        assert_eq!(DeliveryLimits::from_bytes(&bytes), Ok(("g", sample())));
-        assert!((0..bytes.len()).all(|end| DeliveryLimits::from_bytes(&bytes[..end]).is_err()));
+        for limits in [sample(), DeliveryLimits { share: Share::Time, ..sample() }] {
+            let bytes = limits.to_bytes("g");
+            assert_eq!(DeliveryLimits::from_bytes(&bytes), Ok(("g", limits)));
+            assert!((0..bytes.len()).all(|end| DeliveryLimits::from_bytes(&bytes[..end]).is_err()));
+        }
     }
 
     #[test]

@@ -115,6 +115,8 @@ pub enum Feature {
     RetentionHolds,
     /// The record of a doubted clock and of its steps, and the timers that move with them.
     ClockSteps,
+    /// Limits whose keys share the workers' time.
+    TimeShare,
 }
 
 impl Feature {
@@ -170,7 +172,7 @@ impl Feature {
             | Self::CopiesWithoutOffset
             | Self::Timeline
             | Self::DeclaredGroups => 11,
-            Self::DiskRetries | Self::RetentionHolds | Self::ClockSteps => 12,
+            Self::DiskRetries | Self::RetentionHolds | Self::ClockSteps | Self::TimeShare => 12,
         }
     }
 }

@@ -32,6 +32,7 @@ mod refusal;
 mod retry;
 mod runs;
 mod scope;
+mod spread;
 mod timeline;
 mod timer;
 
@@ -42,7 +43,7 @@ pub use codec::DecodeError;
 #[expect(deprecated, reason = "released paths")]
 pub use compat::{OptionsPatch, RetryPatch};
 pub use delivery::{DELIVERY_VERSION, DeliveryEffect};
-pub use delivery_limits::{DeliveryLimits, KeyLimits, Limit};
+pub use delivery_limits::{DeliveryLimits, KeyLimits, Limit, Share};
 pub use effect::{
     Append, AppendPayload, CursorSet, DlqInsert, Effect, GroupUpsert, KvPut, Lease,
     PartitionCreate, QuerySet, QueryStatePut, Released, SubscriptionMode, TimerSet, Watermark,
@@ -80,6 +81,7 @@ pub use quota::Quota;
 pub use refusal::{NAMES_BYTES_MAX, Refusal, RefusalKind, TRANSACTION_ID_BYTES_MAX};
 pub use retry::{DelaySource, RETRY_DELAY_DEFAULT_MS, RetryOptions, RetryPolicy, RetryState};
 pub use scope::{Partitions, PauseScope};
+pub use spread::spread_prefix;
 pub use timeline::JobEventKind;
 pub use timer::{TimerEffect, TimerOptions, TimerSchedule};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{DeliveryLimits, KeyLimits, Limit};
+use crate::{DeliveryLimits, KeyLimits, Limit, Share};
 
 /// The new value of a field. `None` removes the field.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -50,6 +50,8 @@ pub struct LimitsPatch {
     pub keys: BTreeMap<String, Option<Vec<LimitField>>>,
     /// Whether a group without limits of its own starts from the queue's, instead of from none.
     pub inherits: bool,
+    /// What the keys share.
+    pub share: Option<Share>,
 }
 
 impl LimitsPatch {
@@ -60,6 +62,7 @@ impl LimitsPatch {
         if let Some(separator) = &self.separator {
             limits.separator.clone_from(separator);
         }
+        limits.share = self.share.unwrap_or(limits.share);
         if self.clears_keys {
             limits.keys.clear();
         }

@@ -88,7 +88,7 @@ pub use queen_ops::consume::{
 pub use queen_planner_ingest::consume::{Claim, ClaimFrom, Start};
 pub use queen_state::QUEUE_MODE;
 use throttle::Throttles;
-pub use throttle::{KeyDelay, LimitScan, NextPop, ReachedLimits};
+pub use throttle::{KeyDelay, KeyUsage, LimitScan, NextPop, ReachedLimits, WorkerUsage};
 use view::{LogChanges, View};
 use waits::Waits;
 

@@ -93,14 +93,24 @@ impl crate::Fetch {
 }
 
 /// A page of keys. `refused` has the queue, the partition and the time of recent refusals.
-#[deprecated(note = "use `list_keys`")]
+#[deprecated(note = "use `key_page`")]
 pub fn keys(
     views: &Arc<Views>,
     query: &KeyQuery,
     refused: &[(Arc<str>, String, Micros)],
 ) -> Result<KeyPage, CallError> {
     let refused = crate::RefusedPushes { partitions: refused.to_vec(), queues: Vec::new() };
-    crate::list_keys(views, query, &refused)
+    list_keys(views, query, &refused)
+}
+
+/// A page of keys, without their use of the workers.
+#[deprecated(note = "use `key_page`")]
+pub fn list_keys(
+    views: &Arc<Views>,
+    query: &KeyQuery,
+    refused: &crate::RefusedPushes,
+) -> Result<KeyPage, CallError> {
+    crate::key_page(views, query, refused, &[])
 }
 
 /// A wait that `unexplained_seconds` does not include. There is none any more.

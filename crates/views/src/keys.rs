@@ -2,6 +2,7 @@
 
 mod cache;
 mod count;
+mod workers;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,9 +11,11 @@ use std::sync::Arc;
 pub(crate) use cache::KeyCache;
 use count::{KeyCount, KeySum, Worst};
 use queen_api::{CallError, KeyOrder, KeyPage, KeyQuery, KeyRow, LaggingCursor};
-use queen_model::{DeliveryLimits, Partitions};
+use queen_model::{DeliveryLimits, Partitions, spread_prefix};
+use queen_planner::consume::WorkerUsage;
 use queen_record::ids::Micros;
 use queen_state::{QUEUE_MODE, Queue, State};
+use workers::Workers;
 
 use crate::oldest::seconds_since;
 use crate::reasons::{Reasons, Urgency};
@@ -43,6 +46,7 @@ struct KeyedQueue {
     named: BTreeMap<String, Option<Micros>>,
     /// The key that is most to blame, while the queue's own cap refuses pushes.
     filled_by: Option<String>,
+    workers: Workers,
 }
 
 /// One key that matches the query.
@@ -52,17 +56,25 @@ struct Entry<'a> {
     sum: &'a KeySum,
     /// `None` if nothing is pending or wrong.
     urgency: Option<Urgency>,
+    /// Its share of the workers, if the list is sorted by that.
+    share: Option<f64>,
 }
 
 /// A page of keys.
-pub fn list_keys(
+pub fn key_page(
     views: &Arc<Views>,
     query: &KeyQuery,
     refused: &RefusedPushes,
+    usage: &[WorkerUsage],
 ) -> Result<KeyPage, CallError> {
+    let mut by_queue = BTreeMap::<_, Vec<_>>::new();
+    for part in usage {
+        by_queue.entry(&*part.group.1).or_default().push(part);
+    }
     let mut queues = Vec::new();
     for target in walk::selected(views, query.tenant, query.queue.as_deref()).unwrap_or_default() {
-        queues.extend(KeyedQueue::count(views, target, query, refused)?);
+        let usage = by_queue.remove(&*target.name).unwrap_or_default();
+        queues.extend(KeyedQueue::count(views, target, query, refused, &usage)?);
     }
     let now = views.clock.now();
     let search = query.search.as_deref().map(str::to_lowercase);
@@ -75,7 +87,14 @@ pub fn list_keys(
         let all = counted.chain(others.map(|key| (key.as_str(), &empty)));
         entries.extend(all.filter(|(key, _)| matches(key)).map(|it| Entry::new(queue, it, now)));
     }
+    if query.order == KeyOrder::Share {
+        for entry in &mut entries {
+            entry.share = entry.queue.share_of(entry.key, query);
+        }
+    }
     let mut page = KeyPage::default();
+    let mixed = queues.iter().filter(|queue| queue.mixes_keyless_jobs());
+    page.keyless_spread_queues = mixed.map(|queue| queue.target.name.clone()).collect();
     page.total = entries.len();
     page.is_incomplete = queues.iter().any(|queue| queue.count.is_incomplete);
     let started = queues.iter().map(|queue| queue.count.started).min();
@@ -101,6 +120,7 @@ impl KeyedQueue {
         target: Target,
         query: &KeyQuery,
         refused: &RefusedPushes,
+        usage: &[&WorkerUsage],
     ) -> Result<Option<Self>, CallError> {
         let found = {
             let state = views.state.read();
@@ -149,7 +169,21 @@ impl KeyedQueue {
             let last = named.entry(limits.key_of(name).to_owned()).or_default();
             *last = Some(*time).max(*last);
         }
-        Ok(Some(Self { target, limits, count, named, filled_by }))
+        let workers = Workers::of(usage, separator, query);
+        Ok(Some(Self { target, limits, count, named, filled_by, workers }))
+    }
+
+    /// A share would tell a narrow token how busy the other keys are.
+    fn share_of(&self, key: &str, query: &KeyQuery) -> Option<f64> {
+        self.workers.share(key).filter(|_| query.filter.is_none())
+    }
+
+    /// Whether `spread` jobs without a key are in use beside real keys.
+    fn mixes_keyless_jobs(&self) -> bool {
+        let is_keyless = |key: &str| spread_prefix(key) == Some("");
+        let mut keyless = self.count.keys.iter().filter(|(key, _)| is_keyless(key));
+        keyless.any(|(key, sum)| sum.backlog > 0 || self.workers.has_served(key))
+            && self.count.keys.keys().any(|key| !is_keyless(key))
     }
 
     fn refused_at(&self, key: &str) -> Option<Micros> {
@@ -176,7 +210,7 @@ impl<'a> Entry<'a> {
             (queue.filled_by.as_deref() == Some(key)).then_some(Urgency::FillsQueue),
             lacks_room.then_some(Urgency::Failing),
         ];
-        Self { queue, key, sum, urgency: urgencies.into_iter().flatten().min() }
+        Self { queue, key, sum, urgency: urgencies.into_iter().flatten().min(), share: None }
     }
 
     /// The least comes first.
@@ -187,6 +221,7 @@ impl<'a> Entry<'a> {
             urgency.filter(|_| order == KeyOrder::Attention),
             matches!(order, KeyOrder::Attention | KeyOrder::Wait).then_some(oldest),
             (order == KeyOrder::Backlog).then_some(Reverse(self.sum.backlog)),
+            Reverse(self.share.map(f64::to_bits)),
             self.key,
             &*self.queue.target.name,
         )
@@ -200,7 +235,8 @@ impl<'a> Entry<'a> {
         reasons: &mut Reasons,
         group_limits: &mut BTreeMap<(Arc<str>, String), Option<DeliveryLimits>>,
     ) -> Result<KeyRow, CallError> {
-        let Self { queue: keyed @ KeyedQueue { target, limits, .. }, key, sum, urgency } = *self;
+        let Self { queue: keyed @ KeyedQueue { target, limits, .. }, key, sum, urgency, .. } =
+            *self;
         let now = views.clock.now();
         let mut row = queen_api::build!(KeyRow {
             queue: target.name.clone(),
@@ -221,14 +257,20 @@ impl<'a> Entry<'a> {
                 .clone()
                 .filter(|it| it == key || keyed.is_refusing(key, now)),
         });
+        row.worker_share = keyed.share_of(key, query);
+        let prefix = format!("{key}{}", row.separator);
+        row.job_time = keyed.workers.job_time(key, |group| {
+            query
+                .filter
+                .as_ref()
+                .is_none_or(|it| it.may_consume(&target.name, Some(&prefix), group))
+        });
         let cursor = {
             let state = views.state.read();
             let Some(queue) = target.queue(&state) else { return Ok(row) };
             let cursor = sum.worst.and_then(|worst| cursor_of(&state, queue, worst, now));
             let group = cursor.as_ref().map(|it| &*it.group).or(query.group.as_deref());
-            let pause = queue
-                .pauses
-                .covering(group.unwrap_or_default(), Some(&format!("{key}{}", row.separator)));
+            let pause = queue.pauses.covering(group.unwrap_or_default(), Some(&prefix));
             row.is_paused =
                 pause.is_some_and(|(it, _)| it.partition.is_none() || it.prefix.is_some());
             if let Some(group) = group

@@ -62,7 +62,8 @@ pub use browse::{list_messages, list_messages_in};
 pub use changed::changed;
 #[expect(deprecated, reason = "exported at their old paths")]
 pub use compat::{
-    LimitedWait, dead_letters, demands_with_waits, keys, message, messages, search, timer, timers,
+    LimitedWait, dead_letters, demands_with_waits, keys, list_keys, message, messages, search,
+    timer, timers,
 };
 pub use context::{Storage, Views};
 pub use control::{cursor_status, held_partitions, is_suspect, pauses};
@@ -77,7 +78,7 @@ pub use fetch::{Fetch, numbered_bounds, numbered_readable, offsets};
 pub use filters::{excluded_partitions, group_filter, unread, unread_by_queue};
 pub use groups::{group, groups, positions, positions_in};
 pub use job::find_job;
-pub use keys::{RefusedPushes, list_keys};
+pub use keys::{RefusedPushes, key_page};
 pub use kv::{kv_namespaces, kv_page};
 pub use lag_report::{lag_report, recent_lag_report};
 pub use lagging::lagging;

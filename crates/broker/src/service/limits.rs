@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use queen_api::{CallError, CallErrorKind, GroupDemand};
 use queen_cycle::Command;
+use queen_planner::consume::WorkerUsage;
 use queen_record::ids::Tenant;
 
 use super::Broker;
@@ -14,6 +15,12 @@ const DEADLINE: Duration = Duration::from_secs(5);
 const METRICS_DEADLINE: Duration = Duration::from_millis(200);
 
 impl Broker {
+    /// Sets the number of Raft groups that share this node's memory.
+    #[doc(hidden)]
+    pub fn set_raft_groups(&self, count: usize) {
+        self.shared.defaults.lock().raft_groups = count;
+    }
+
     /// The demand of every group.
     pub(super) async fn explained_demands(&self) -> Result<Vec<GroupDemand>, CallError> {
         // It has its own task, so that a scan of very many keys still serves the next scrape.
@@ -37,11 +44,22 @@ impl Shared {
         tenant: Option<Tenant>,
         queue: Option<String>,
     ) -> Result<(), CallError> {
+        self.scan_limits(tenant, queue, false).await.map(drop)
+    }
+
+    /// The same. With `wants_usage`, it also returns how much each key uses the workers.
+    pub(super) async fn scan_limits(
+        &self,
+        tenant: Option<Tenant>,
+        queue: Option<String>,
+        wants_usage: bool,
+    ) -> Result<Vec<WorkerUsage>, CallError> {
         let service = &self.service;
         let selected = queue.clone();
         let mut scan = service
             .read(move |data| Ok(data.views.limit_scan(tenant, selected.as_deref())))
             .await?;
+        scan.usage = wants_usage.then(Vec::new);
         let mut result = Ok(());
         // A standby grants no leases, so no limit applies there.
         while !scan.groups.is_empty() && !self.node.lifecycle.is_standby() {
@@ -55,7 +73,7 @@ impl Shared {
         service
             .read(move |data| {
                 data.views.set_reached_limits(tenant, queue.as_deref(), scan.found);
-                result
+                result.map(|()| scan.usage.unwrap_or_default())
             })
             .await
     }

@@ -79,11 +79,12 @@ impl Reads for Broker {
     }
 
     async fn keys(&self, query: KeyQuery) -> Result<KeyPage, CallError> {
-        self.shared.renew_reached_limits(Some(query.tenant), query.queue.clone()).await?;
+        let usage = self.shared.scan_limits(Some(query.tenant), query.queue.clone(), true).await?;
         let mut refused = views::RefusedPushes::default();
         refused.partitions = self.shared.tallies.full_partitions(query.tenant);
         refused.queues = self.shared.tallies.full_queues(query.tenant);
-        self.shared.service.read(move |data| views::list_keys(&data.views, &query, &refused)).await
+        let service = &self.shared.service;
+        service.read(move |data| views::key_page(&data.views, &query, &refused, &usage)).await
     }
 
     async fn keys_in(&self, selection: Selection) -> Result<Limited<Vec<String>>, CallError> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use queen_http_core::error::ApiError;
 use queen_http_core::read;
 use queen_http_core::warning::{quoted, with_suggestion};
-use queen_model::{DeliveryLimits, KeyLimits, Limit, LimitField, LimitsPatch};
+use queen_model::{DeliveryLimits, KeyLimits, Limit, LimitField, LimitsPatch, Share};
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -49,12 +49,23 @@ impl RateAndConcurrency {
     }
 }
 
+#[derive(Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum ShareName {
+    Messages,
+    Time,
+}
+
 /// The limits of each key.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct PerKeyLimits {
     /// A partition's key is its name up to the first separator. Default: the whole name.
     #[serde(skip_serializing_if = "Option::is_none")]
     separator: Option<String>,
+    /// What keys share by weight: `messages`, or the workers' `time`. Responses omit the default, `messages`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(inline)]
+    share: Option<ShareName>,
     #[serde(flatten)]
     limit: RateAndConcurrency,
 }
@@ -62,7 +73,7 @@ pub(crate) struct PerKeyLimits {
 /// The limits of one key. They replace those of `perKey`, field by field.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct NamedKeyLimits {
-    /// Its share of the messages among keys of the same priority, 1 to 10,000. Default: 1.
+    /// Its share among keys of the same priority, 1 to 10,000. Default: 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     weight: Option<u32>,
     /// A higher one goes first. Default: 0.
@@ -92,11 +103,14 @@ impl LimitsDocument {
             priority: key.priority,
             limit: RateAndConcurrency::of(&key.limit),
         };
-        let has_per_key = limits.separator.is_some() || limits.per_key != Limit::default();
+        let share = (limits.share == Share::Time).then_some(ShareName::Time);
+        let has_per_key =
+            share.is_some() || limits.separator.is_some() || limits.per_key != Limit::default();
         Self {
             limit: RateAndConcurrency::of(&limits.total),
             per_key: has_per_key.then(|| PerKeyLimits {
                 separator: limits.separator.clone(),
+                share,
                 limit: RateAndConcurrency::of(&limits.per_key),
             }),
             keys: limits.keys.iter().map(|(name, key)| (name.clone(), named(key))).collect(),
@@ -208,12 +222,18 @@ fn patch_of(top: Section<'_>) -> Result<LimitsPatch, String> {
     patch.total = top.limit_fields()?;
     match top.field("perKey", "an object")? {
         Some(Some(raw)) => {
-            let per_key = Section::new("perKey", raw)?.with_only(&["separator"])?;
+            let per_key = Section::new("perKey", raw)?.with_only(&["separator", "share"])?;
             patch.separator = per_key.field("separator", "a string")?;
+            patch.share =
+                per_key.field("share", r#""messages" or "time""#)?.map(|name| match name {
+                    Some(ShareName::Time) => Share::Time,
+                    Some(ShareName::Messages) | None => Share::Messages,
+                });
             patch.per_key = per_key.limit_fields()?;
         }
         Some(None) => {
             patch.separator = Some(None);
+            patch.share = Some(Share::Messages);
             patch.per_key = LimitField::all_of(&Limit::default());
         }
         None => {}

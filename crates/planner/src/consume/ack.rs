@@ -13,6 +13,7 @@ use super::letter::{DeadMessage, check_letters, no_room};
 use super::named::Named;
 use super::part::Part;
 use super::removal::{is_withdrawn, without_cancelled_verdicts};
+use super::throttle::Ended;
 use super::view::View;
 use super::{Engine, EngineGroup, PartKey, Start, queue_of};
 use crate::ack::{
@@ -287,8 +288,10 @@ impl Engine {
             part.attempt_offset = part.attempt_offset.or(Some(part.wanted()));
             (part.retry.not_before, part.reserved) = (Some(until), None);
         }
+        let ended = part.lease.filter(|_| moved == Moved::LeaseEnds);
         self.flow_of(view).completed += completed;
-        if moved == Moved::LeaseEnds {
+        if let Some(lease) = ended {
+            self.throttles.release(key, Ended::After { lease_us: now.0 - lease.acquired.0 });
             self.end_lease(key);
             if !is_settled {
                 self.queue_if_final(key);

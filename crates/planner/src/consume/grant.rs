@@ -7,6 +7,7 @@ use queen_record::ids::{Micros, Offset, PartitionId, TxHash, Uuid};
 use queen_state::State;
 
 use super::group::Finding;
+use super::throttle::Ended;
 use super::view::View;
 use super::{Claim, ClaimFrom, Engine, EngineGroup, PartKey, Start};
 use crate::ack::{Reason, Step};
@@ -165,6 +166,9 @@ impl Engine {
         };
         self.groups.get_mut(key.1).forget_finding(key.0);
         self.throttles.count_delivered(key, count);
+        if terms == LeaseTerms::Commit {
+            self.throttles.release(key, Ended::WithoutLease);
+        }
         let flow = self.flow_of(view);
         flow.delivered += count as u64;
         flow.completed += if terms == LeaseTerms::Commit { count as u64 } else { 0 };

@@ -34,6 +34,10 @@ impl<T: Default> PerGroup<T> {
         self.0.get(group.0 as usize)
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = (EngineGroup, &T)> {
+        (0..).map(EngineGroup).zip(&self.0)
+    }
+
     #[expect(clippy::indexing_slicing, reason = "the element has just been added")]
     pub(super) fn get_mut(&mut self, group: EngineGroup) -> &mut T {
         let at = group.0 as usize;

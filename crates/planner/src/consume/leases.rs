@@ -8,6 +8,7 @@ use queen_state::State;
 use smallvec::SmallVec;
 
 use super::groups::PerGroup;
+use super::throttle::Ended;
 use super::{Engine, EngineGroup, PartKey, Table};
 
 /// The first moment at which a lease is not live any more.
@@ -167,6 +168,11 @@ impl Engine {
         {
             part.retry.expired_leases = part.retry.expired_leases.saturating_add(1);
             self.events.lease_expired(key.0, &self.groups.get(key.1).name, part);
+            // One expiry may be a worker's crash, which says nothing about the key.
+            if let Some(lease) = part.lease.filter(|_| part.retry.expired_leases > 1) {
+                let lease_us = lease.expires.0 - lease.acquired.0;
+                self.throttles.release(key, Ended::After { lease_us });
+            }
         }
         self.end_lease(key);
         self.queue_if_final(key);

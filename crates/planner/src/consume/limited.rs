@@ -1,9 +1,10 @@
 //! Connects the delivery limits of `throttle.rs` with the ready lists and the parts.
 
-use queen_record::ids::{Micros, PartitionId, Tenant};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::State;
 
 use super::groups::ANY;
+use super::throttle::Ended;
 use super::{Engine, EngineGroup, KeyDelay, NextPop, PartKey, Throttle};
 
 /// The cost of moving a ready partition to its key, in visited partitions.
@@ -31,8 +32,12 @@ impl Engine {
         let mut taken: Vec<_> = self.parts.taken(group).collect();
         taken.sort_unstable();
         for key in taken {
+            let leased = self.view(state, key).zip(self.parts.get(key)).and_then(|(view, part)| {
+                Some(view.log(part).count(part.lease_low..Offset(part.lease?.batch_end.0 + 1)))
+            });
+            let messages = u32::try_from(leased.unwrap_or(0)).unwrap_or(u32::MAX);
             if let Some(name) = self.log.name(state, key.0) {
-                self.throttles.count_lease(key, name);
+                self.throttles.count_lease(key, name, messages);
             }
         }
         for partition in unsorted {
@@ -105,7 +110,7 @@ impl Engine {
     /// Stops counting a partition that nobody holds. Every change of a part ends with this.
     pub(super) fn release_if_free(&mut self, key: PartKey) {
         if self.is_limited(key.1) && !self.parts.is_taken(key) {
-            self.throttles.release(key);
+            self.throttles.release(key, Ended::Unmeasured);
         }
     }
 
@@ -139,6 +144,12 @@ impl Engine {
     /// The keys that the schedulers of all groups have in memory.
     pub fn limit_keys(&self) -> usize {
         self.throttles.key_count()
+    }
+
+    /// Sets the number of engines that share this node's memory.
+    #[doc(hidden)]
+    pub fn set_raft_groups(&mut self, count: usize) {
+        self.throttles.raft_groups = count;
     }
 
     /// Wakes the groups that can be served again.

@@ -5,12 +5,15 @@
 //! leader starts with full ones.
 
 mod gate;
+mod key;
 mod lines;
 mod reached;
 mod scheduler;
 mod sharded;
 #[cfg(test)]
 mod tests;
+mod time_share;
+mod usage;
 
 use std::collections::BTreeSet;
 use std::hash::Hash;
@@ -22,8 +25,10 @@ use queen_state::State;
 
 use super::groups::PerGroup;
 use super::{EngineGroup, PartKey, Table};
-pub use reached::{LimitScan, ReachedLimits};
-use scheduler::{KeyId, Lane, Scheduler};
+use key::{KeyId, Lane};
+pub use reached::{KeyUsage, LimitScan, ReachedLimits, WorkerUsage};
+use scheduler::Scheduler;
+use usage::IDLE_KEYS_MAX;
 
 /// Which waiting pop of a limited group goes next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +52,17 @@ pub struct KeyDelay {
     pub until: Option<Micros>,
 }
 
+/// What the end of a claim says about the time that it took.
+#[derive(Clone, Copy)]
+pub(super) enum Ended {
+    /// Nothing: it was given back, or its worker may have crashed.
+    Unmeasured,
+    /// Its messages were completed on delivery.
+    WithoutLease,
+    /// A worker has spent this long on it.
+    After { lease_us: i64 },
+}
+
 /// A group's share of the throttle.
 #[derive(Default)]
 struct GroupThrottle {
@@ -59,6 +75,7 @@ struct GroupThrottle {
     is_changed: bool,
     /// Its share of [`Throttles::keys`].
     keys: usize,
+    idle_keys: usize,
 }
 
 /// The limits of all groups.
@@ -73,6 +90,9 @@ pub(super) struct Throttles {
     changing: Vec<(u64, Tenant, Arc<str>)>,
     delays: Vec<KeyDelay>,
     keys: usize,
+    idle_keys: usize,
+    /// The Raft groups of this node, which share [`IDLE_KEYS_MAX`].
+    pub(super) raft_groups: usize,
 }
 
 /// Returns the memory of a table that has lost most of its entries.
@@ -159,6 +179,7 @@ impl Throttles {
         for (key, until) in delays.take_while(|_| is_new) {
             scheduler.delay(key, until, now);
         }
+        self.count_idle_keys(group);
         unsorted.or(is_new.then(Vec::new))
     }
 
@@ -170,6 +191,7 @@ impl Throttles {
     fn take_scheduler(&mut self, group: EngineGroup) -> Option<Box<Scheduler>> {
         let throttle = self.groups.get_mut(group);
         self.keys -= std::mem::take(&mut throttle.keys);
+        self.idle_keys -= std::mem::take(&mut throttle.idle_keys);
         throttle.due.take().map(|at| self.due.remove(&(at, group)));
         throttle.scheduler.take()
     }
@@ -180,9 +202,10 @@ impl Throttles {
         self.groups.get_mut(group).is_loaded = false;
     }
 
-    pub(super) fn count_lease(&mut self, key: PartKey, name: &str) {
+    pub(super) fn count_lease(&mut self, key: PartKey, name: &str, messages: u32) {
         if let Some((scheduler, now)) = self.scheduler_mut(key.1) {
             scheduler.charge((scheduler.key_of(name), key.0), 0, now);
+            scheduler.delivered(key.0, messages, now);
         }
     }
 
@@ -220,7 +243,7 @@ impl Throttles {
         let Some((scheduler, now)) = self.scheduler_mut(part.1) else { return Some(messages) };
         let key = (scheduler.key_of(name), part.0);
         // Its lease may just have expired.
-        scheduler.release(key.1, now);
+        scheduler.release(key.1, Ended::Unmeasured, now);
         let messages = Some(scheduler.allowance(key.0, now)).filter(|it| *it > 0)?.min(messages);
         scheduler.charge(key, messages, now);
         Some(messages)
@@ -246,9 +269,9 @@ impl Throttles {
     }
 
     /// Stops counting a partition that nobody holds.
-    pub(super) fn release(&mut self, (partition, group): PartKey) {
+    pub(super) fn release(&mut self, (partition, group): PartKey, ended: Ended) {
         if let Some((scheduler, now)) = self.scheduler_mut(group) {
-            scheduler.release(partition, now);
+            scheduler.release(partition, ended, now);
         }
     }
 
@@ -315,8 +338,40 @@ impl Throttles {
         {
             self.due.pop_first();
             self.groups.get_mut(group).due = None;
+            let young_max = self.idle_keys_max() / 2;
             if let Some((scheduler, _)) = self.scheduler_mut(group) {
                 scheduler.fire(now);
+                if scheduler.idle.young_len() >= young_max {
+                    scheduler.idle.age(now);
+                }
+                self.count_idle_keys(group);
+            }
+        }
+        self.limit_idle_keys();
+    }
+
+    fn idle_keys_max(&self) -> usize {
+        IDLE_KEYS_MAX / self.raft_groups.max(1)
+    }
+
+    fn count_idle_keys(&mut self, group: EngineGroup) {
+        let count = self.scheduler(group).map_or(0, |scheduler| scheduler.idle.len());
+        let before = std::mem::replace(&mut self.groups.get_mut(group).idle_keys, count);
+        self.idle_keys = self.idle_keys + count - before;
+    }
+
+    /// Ages the groups that have many idle keys, until the bound holds. The others keep theirs.
+    fn limit_idle_keys(&mut self) {
+        while self.idle_keys > self.idle_keys_max() {
+            let counts = self.groups.iter().map(|(group, throttle)| (group, throttle.idle_keys));
+            let counts: Vec<_> = counts.filter(|(_, count)| *count > 0).collect();
+            // These have at least half of all, so that the next search is far off.
+            let many = self.idle_keys / counts.len() / 2;
+            for (group, _) in counts.into_iter().filter(|(_, count)| *count >= many) {
+                if let Some((scheduler, now)) = self.scheduler_mut(group) {
+                    scheduler.idle.age(now);
+                }
+                self.count_idle_keys(group);
             }
         }
     }

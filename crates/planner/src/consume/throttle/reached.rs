@@ -1,11 +1,12 @@
-//! Copies out which rates and `maxInFlight` limits are reached, for reads that explain a wait.
+//! Copies out which rates and `maxInFlight` limits are reached, and which keys use the workers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use queen_record::ids::{Tenant, TxHash};
+use queen_record::ids::{Micros, Tenant, TxHash};
 use queen_state::State;
 
-use super::Throttle;
+use super::{Scheduler, Throttle};
 use crate::consume::Engine;
 
 /// Groups and keys after which a step ends, so that it does not delay a plan.
@@ -23,6 +24,30 @@ pub struct ReachedLimits {
     pub keys: Vec<(TxHash, Throttle)>,
 }
 
+/// How much one key has recently used the workers of a group.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct KeyUsage {
+    /// The moving average of its leases.
+    pub leases: f64,
+    /// The usual time of a message, if a lease has been measured.
+    pub job_time: Option<Duration>,
+}
+
+/// The usage of some keys of one group.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct WorkerUsage {
+    /// Its tenant, queue and name.
+    pub group: (Tenant, Arc<str>, Arc<str>),
+    /// The separator of its limits.
+    pub separator: String,
+    /// The moving average of all its leases.
+    pub leases: f64,
+    /// By the hash of the key.
+    pub keys: Vec<(TxHash, KeyUsage)>,
+}
+
 /// A search for reached limits. [`Engine::scan_limits`] takes one step of it.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -31,6 +56,8 @@ pub struct LimitScan {
     pub groups: Vec<(Tenant, Arc<str>, Arc<str>)>,
     /// The results. A group with many keys has several.
     pub found: Vec<ReachedLimits>,
+    /// If it is set at the start, the scan also collects the usage of keys.
+    pub usage: Option<Vec<WorkerUsage>>,
     /// The next shard of the last group's keys.
     shard: usize,
 }
@@ -49,19 +76,44 @@ impl Engine {
                 // A new leader may not have counted its leases yet.
                 self.load_throttle(state, group);
             }
-            let now = self.throttles.now;
-            if let Some(scheduler) = group.and_then(|group| self.throttles.scheduler(group))
-                && let Some(shard) = scheduler.reached_in(scan.shard, now)
-            {
-                let total = scheduler.reached(None, now);
-                let own = shard.inspect(|_| visited += 1).filter(|(_, limit)| *limit != total);
-                let keys = own.filter_map(|(key, limit)| Some((key, limit?))).collect();
-                scan.found.push(ReachedLimits { group: names.clone(), total, keys });
+            let scheduler = group.and_then(|group| self.throttles.scheduler(group));
+            if let Some(keys) = scheduler.and_then(|it| scan.copy_shard(it, self.throttles.now)) {
+                visited += keys;
                 scan.shard += 1;
             } else {
                 scan.groups.pop();
                 scan.shard = 0;
             }
         }
+    }
+}
+
+impl LimitScan {
+    /// Returns the number of visited keys; `None` after the last shard.
+    fn copy_shard(&mut self, scheduler: &Scheduler, now: Micros) -> Option<usize> {
+        let (group, mut visited) = (self.groups.last()?, None);
+        if let Some(shard) = scheduler.reached_in(self.shard, now) {
+            let (total, visited) = (scheduler.reached(None, now), visited.insert(0));
+            let own = shard.inspect(|_| *visited += 1).filter(|(_, limit)| *limit != total);
+            let keys = own.filter_map(|(key, limit)| Some((key, limit?))).collect();
+            self.found.push(ReachedLimits { group: group.clone(), total, keys });
+        }
+        if let Some((found, separator)) = self.usage.as_mut().zip(scheduler.separator())
+            && let Some(shard) = scheduler.usage_in(self.shard)
+        {
+            let visited = visited.get_or_insert(0);
+            let known = shard.inspect(|_| *visited += 1).filter(|(_, usage, _)| usage.is_known());
+            let keys = known.map(|(key, usage, leases)| {
+                let job_time = usage.job_us().map(|us| Duration::from_secs_f32(us / 1e6));
+                (key, KeyUsage { leases: usage.load.average(leases, now), job_time })
+            });
+            found.push(WorkerUsage {
+                group: group.clone(),
+                separator: separator.to_owned(),
+                leases: scheduler.load(now),
+                keys: keys.collect(),
+            });
+        }
+        visited
     }
 }

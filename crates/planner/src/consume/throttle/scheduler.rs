@@ -4,109 +4,36 @@
 //! key's tag by n / weight, and the lowest tag goes first. The clock is the tag that was served last. A key that has waited for
 //! a limit or for messages continues at the clock, so it saves up no credit.
 //!
+//! With [`Share::Time`], tags count the durations of leases instead (`charges.rs`).
+//!
 //! - S1: a key is in `turns` only while its own limits allow a delivery. Other keys therefore never wait for it.
-//! - S2: a key is forgotten once it has no partitions, no leases, no delay and a full bucket.
+//! - S2: a key leaves `keys` once it has no partitions, no leases, no delay and a full bucket.
 //! - S3: each call takes logarithmic time, or handles a bounded number of keys. Only a change of the limits visits them all.
+
+mod charges;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use queen_model::{DeliveryLimits, KeyLimits, Limit};
+use queen_model::{DeliveryLimits, KeyLimits, Limit, Share};
 use queen_record::hash::tx_hash;
-use queen_record::ids::{Micros, PartitionId, TxHash};
+use queen_record::ids::{Micros, PartitionId};
 
+use super::Throttle;
 use super::gate::Gate;
+use super::key::{ByLane, Key, KeyId, LANES, Lane, Place, Turn};
 use super::lines::{Line, Lines};
 use super::sharded::Sharded;
-use super::{Throttle, shrink};
+use super::time_share::{Clock, Durations, cost};
+use super::usage::{IdleKey, IdleKeys, Load, Usage};
 use crate::consume::Table;
-
-/// The hash of a key's name.
-pub(super) type KeyId = TxHash;
+use charges::Taken;
 
 /// What one message adds to the tag of a key with weight 1.
 const STRIDE: u64 = 1 << 20;
 /// Keys of each kind that one call of [`Scheduler::fire`] handles.
 const FIRED_MAX: usize = 4096;
 const SECOND_US: i64 = 1_000_000;
-
-/// Which pops a partition is queued for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lane {
-    /// Those that take any partition.
-    Any,
-    /// Those that name it, and that a limit has refused.
-    Named,
-}
-
-const LANES: [Lane; 2] = [Lane::Any, Lane::Named];
-
-/// One value for each lane.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct ByLane<T> {
-    any: T,
-    named: T,
-}
-
-impl<T> std::ops::Index<Lane> for ByLane<T> {
-    type Output = T;
-
-    fn index(&self, lane: Lane) -> &T {
-        if lane == Lane::Any { &self.any } else { &self.named }
-    }
-}
-
-impl<T> std::ops::IndexMut<Lane> for ByLane<T> {
-    fn index_mut(&mut self, lane: Lane) -> &mut T {
-        if lane == Lane::Any { &mut self.any } else { &mut self.named }
-    }
-}
-
-/// The order of service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Turn {
-    priority: Reverse<i32>,
-    tag: u64,
-    arrival: u64,
-}
-
-/// In which index a key is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
-    /// It has no partitions, or waits for a lease to end.
-    Nowhere,
-    /// It may be served in these lanes.
-    Turn(Turn, ByLane<bool>),
-    /// It waits for tokens or for the end of its delay.
-    Wake(Micros),
-}
-
-struct Key {
-    lines: ByLane<Line>,
-    gate: Gate,
-    not_before: Micros,
-    tag: u64,
-    place: Place,
-    /// Whether it is in `expiring`.
-    is_expiring: bool,
-}
-
-impl Key {
-    fn waiting(&self) -> ByLane<bool> {
-        ByLane { any: !self.lines.any.is_empty(), named: !self.lines.named.is_empty() }
-    }
-
-    fn is_idle(&self) -> bool {
-        self.waiting() == ByLane::default() && self.gate.in_flight == 0
-    }
-}
-
-/// A partition that is leased or reserved.
-struct Taken {
-    key: KeyId,
-    /// Tokens that were taken for messages that have not been granted yet.
-    advance: u32,
-}
 
 #[derive(Default)]
 pub(super) struct Scheduler {
@@ -121,7 +48,10 @@ pub(super) struct Scheduler {
     taken: Table<PartitionId, Taken>,
     turns: ByLane<BTreeSet<(Turn, KeyId)>>,
     /// By priority.
-    clocks: Table<i32, u64>,
+    clocks: Table<i32, Clock>,
+    durations: Durations,
+    load: Load,
+    pub(super) idle: IdleKeys,
     arrivals: u64,
     wakes: BTreeSet<(Micros, KeyId)>,
     /// Wakes that were computed from earlier limits. No set is empty.
@@ -142,6 +72,10 @@ impl Scheduler {
         self.named.get(&id).copied().unwrap_or(self.unnamed)
     }
 
+    fn shares_time(&self) -> bool {
+        self.limits.share == Share::Time
+    }
+
     /// Replaces the limits. Buckets keep their contents, so that a change grants no extra burst.
     ///
     /// With another separator, returns the queued partitions. The caller must queue them again, and count the leases again.
@@ -158,6 +92,7 @@ impl Scheduler {
         for (id, key) in self.keys.iter_mut() {
             key.gate.refill(&self.named.get(id).unwrap_or(&self.unnamed).limit, now);
         }
+        let changes_share = limits.share != self.limits.share;
         let regroups = limits.separator != self.limits.separator;
         let named = limits.keys.keys().map(|name| (tx_hash(name), limits.of_key(name))).collect();
         let before = std::mem::replace(&mut self.named, named);
@@ -171,19 +106,35 @@ impl Scheduler {
             .max(self.total.refill_time(&self.limits.total));
         let mut changed: Vec<KeyId> = before.keys().chain(self.named.keys()).copied().collect();
         for id in &changed {
-            let is_moved = before.get(id).and_then(|it| it.priority) != self.terms(*id).priority;
-            if let Some(key) = self.keys.get_mut(id).filter(|_| is_moved) {
-                // Each priority has its own clock.
-                key.tag = 0;
+            let old = before.get(id).copied().unwrap_or_default();
+            // Each priority has its own clock.
+            let is_moved = priority(&old) != priority(&self.terms(*id));
+            if let Some(key) = self.keys.get_mut(id) {
+                set_active(&mut self.clocks, key, &old, false);
+                key.tag = if is_moved { 0 } else { key.tag };
+            } else if let Some(idle) = self.idle.get_mut(*id).filter(|_| is_moved) {
+                idle.tag = 0;
+            }
+        }
+        if changes_share {
+            // Tags have another unit now.
+            self.clocks.clear();
+            self.idle = IdleKeys::default();
+            self.taken.values_mut().for_each(|taken| taken.charged = 0);
+            for (id, key) in self.keys.iter_mut() {
+                (key.tag, key.is_active) = (0, false);
+                changed.push(*id);
             }
         }
         changed.extend(self.taken.values().map(|taken| taken.key));
         let unsorted = regroups.then(|| self.take_partitions());
         if regroups {
             (self.taken, self.total.in_flight) = (Table::default(), 0);
+            (self.idle, self.load) = (IdleKeys::default(), Load::default());
             for (id, key) in self.keys.iter_mut() {
                 key.lines = ByLane { any: Line::EMPTY, named: Line::EMPTY };
                 key.gate.in_flight = 0;
+                key.usage = Usage::default();
                 changed.push(*id);
             }
         }
@@ -210,28 +161,37 @@ impl Scheduler {
         now: Micros,
         change: impl FnOnce(&mut Key, &mut ByLane<Lines>),
     ) {
-        let terms = self.terms(id);
-        let (key, _) = self.keys.get_or_insert_with(id, || Key {
-            lines: ByLane { any: Line::EMPTY, named: Line::EMPTY },
-            gate: Gate::default(),
-            not_before: Micros(0),
-            // After the clock, or an endless supply of new keys would stop it.
-            tag: self
-                .clocks
-                .get(&priority(&terms))
-                .map_or(0, |it| *it)
-                .saturating_add(stride(&terms)),
-            place: Place::Nowhere,
-            is_expiring: false,
+        let (terms, shares_time) = (self.terms(id), self.shares_time());
+        let (key, _) = self.keys.get_or_insert_with(id, || {
+            let clock = clock_of(&self.clocks, &terms);
+            let idle = self.idle.get_mut(id).copied();
+            let mut usage = idle.map(|idle| idle.usage).unwrap_or_default();
+            if usage.job_us().is_none() {
+                usage.lease_us = self.durations.first_us;
+            }
+            if shares_time {
+                Key::new(idle.map_or(clock, |idle| idle.tag.max(clock)), usage)
+            } else {
+                // After the clock, or an endless supply of new keys would stop it.
+                Key::new(clock.saturating_add(stride(&terms)), usage)
+            }
         });
         change(key, &mut self.lines);
         self.place(id, now);
     }
 
     fn place(&mut self, id: KeyId, now: Micros) {
-        let terms = self.terms(id);
+        let (terms, shares_time) = (self.terms(id), self.shares_time());
         let Some(key) = self.keys.get_mut(&id) else { return };
         let (waiting, priority) = (key.waiting(), Reverse(priority(&terms)));
+        let turn_of = |key: &Key, arrival| {
+            let mut turn = Turn { priority, leases: 0, tag: key.tag, arrival };
+            if shares_time {
+                turn.leases = key.gate.in_flight / weight(&terms);
+                turn.tag = key.tag.saturating_add(cost(key.usage.lease_us, weight(&terms)));
+            }
+            turn
+        };
         let place = if waiting == ByLane::default() || key.gate.is_full(&terms.limit) {
             Place::Nowhere
         } else if key.not_before > now {
@@ -239,14 +199,19 @@ impl Scheduler {
         } else if key.gate.tokens(&terms.limit, now) == 0 {
             Place::Wake(key.gate.wake_time(&terms.limit).max(Micros(now.0 + 1)))
         } else if let Place::Turn(turn, _) = key.place
-            && (turn.priority, turn.tag) == (priority, key.tag)
+            && turn == turn_of(key, turn.arrival)
         {
             Place::Turn(turn, waiting)
         } else {
-            key.tag = key.tag.max(self.clocks.get(&priority.0).map_or(0, |clock| *clock));
+            let was_ready = matches!(key.place, Place::Turn(turn, _) if turn.priority == priority);
+            if !(shares_time && was_ready) {
+                key.tag = key.tag.max(clock_of(&self.clocks, &terms));
+            }
             self.arrivals += 1;
-            Place::Turn(Turn { priority, tag: key.tag, arrival: self.arrivals }, waiting)
+            Place::Turn(turn_of(key, self.arrivals), waiting)
         };
+        let is_active = key.gate.in_flight > 0 || matches!(place, Place::Turn(..));
+        set_active(&mut self.clocks, key, &terms, shares_time && is_active);
         if key.is_idle() && !std::mem::replace(&mut key.is_expiring, true) {
             // At the next full second, so that busy keys stay and expiries share a wake-up.
             let at = key.gate.refill_time(&terms.limit).max(key.not_before).max(now).0;
@@ -287,10 +252,11 @@ impl Scheduler {
 
     /// Returns the partition that was taken last, so that it is also taken next.
     pub(super) fn put_back(&mut self, (id, partition): (KeyId, PartitionId), now: Micros) {
-        let tag = self.clocks.get(&priority(&self.terms(id))).map_or(0, |clock| *clock);
+        // With shared time, the refund of its reservation restores the tag.
+        let tag = (!self.shares_time()).then(|| clock_of(&self.clocks, &self.terms(id)));
         self.change(id, now, |key, lines| {
             lines.any.push_front(&mut key.lines.any, partition);
-            key.tag = tag;
+            key.tag = tag.unwrap_or(key.tag);
         });
         if let Some(Place::Turn(turn, lanes)) = self.keys.get(&id).map(|key| key.place) {
             self.move_to(id, Place::Turn(Turn { arrival: 0, ..turn }, lanes));
@@ -344,56 +310,6 @@ impl Scheduler {
         gate.tokens(&limit, now).min(self.total.tokens(&self.limits.total, now))
     }
 
-    /// Counts a partition as in flight, and takes the tokens for the messages that it may deliver.
-    pub(super) fn charge(
-        &mut self,
-        (id, partition): (KeyId, PartitionId),
-        messages: u32,
-        now: Micros,
-    ) {
-        self.release(partition, now);
-        self.taken.insert(partition, Taken { key: id, advance: messages });
-        let (terms, mut served, mut refilled) = (self.terms(id), 0, Micros(0));
-        self.total.in_flight += 1;
-        self.total.spend(&self.limits.total, now, messages.into());
-        self.change(id, now, |key, _| {
-            key.gate.in_flight += 1;
-            key.gate.spend(&terms.limit, now, messages.into());
-            (served, refilled) = (key.tag, key.gate.refill_time(&terms.limit));
-            key.tag = served.saturating_add(stride(&terms) * u64::from(messages));
-        });
-        if messages > 0 {
-            let clock = self.clocks.entry(priority(&terms)).or_default();
-            *clock = served.max(*clock);
-        }
-        let total = self.total.refill_time(&self.limits.total);
-        self.remembers_until = self.remembers_until.max(refilled).max(total);
-    }
-
-    /// A reserved partition has delivered so many messages. The other tokens are returned.
-    pub(super) fn delivered(&mut self, partition: PartitionId, messages: u32, now: Micros) {
-        let Some(taken) = self.taken.get_mut(&partition) else { return };
-        let (id, unused) = (taken.key, std::mem::take(&mut taken.advance).saturating_sub(messages));
-        if unused > 0 {
-            let (terms, tokens) = (self.terms(id), -f64::from(unused));
-            self.total.spend(&self.limits.total, now, tokens);
-            self.change(id, now, |key, _| {
-                key.gate.spend(&terms.limit, now, tokens);
-                key.tag = key.tag.saturating_sub(stride(&terms) * u64::from(unused));
-            });
-        }
-    }
-
-    /// A partition is no longer in flight. Returns whether it was.
-    pub(super) fn release(&mut self, partition: PartitionId, now: Micros) -> bool {
-        self.delivered(partition, 0, now);
-        let Some(taken) = self.taken.remove(&partition) else { return false };
-        shrink(&mut self.taken);
-        self.total.in_flight -= 1;
-        self.change(taken.key, now, |key, _| key.gate.in_flight -= 1);
-        true
-    }
-
     /// Sets the end of a key's delay.
     pub(super) fn delay(&mut self, id: KeyId, until: Micros, now: Micros) {
         self.remembers_until = self.remembers_until.max(until);
@@ -411,6 +327,9 @@ impl Scheduler {
             set.first().filter(|(at, _)| *at <= until)?;
             set.pop_first()
         };
+        if self.idle.due().is_some_and(|at| at <= now) {
+            self.idle.age(now);
+        }
         for _ in 0..FIRED_MAX {
             let stale = self.stale.last_mut().and_then(BTreeSet::pop_first);
             self.stale.pop_if(|set| set.is_empty());
@@ -436,7 +355,11 @@ impl Scheduler {
         let Some(key) = self.keys.get_mut(&id) else { return };
         key.is_expiring = false;
         if key.is_idle() && key.gate.refill_time(&limit).max(key.not_before) <= now {
+            let idle = IdleKey { tag: key.tag, usage: key.usage };
             self.keys.remove(&id);
+            if idle.usage.is_known() && (self.shares_time() || self.limits.separator.is_some()) {
+                self.idle.insert(id, idle, now);
+            }
         } else {
             self.place(id, now);
         }
@@ -449,7 +372,8 @@ impl Scheduler {
         let refill = (has_turns && self.total.tokens(limit, now) == 0)
             .then(|| self.total.wake_time(limit).max(Micros(now.0 + 1)));
         let keys = [self.wakes.first(), self.expiring.first()].map(|it| it.map(|(at, _)| *at));
-        keys.into_iter().chain([refill, (!self.stale.is_empty()).then_some(now)]).flatten().min()
+        let stale = (!self.stale.is_empty()).then_some(now);
+        keys.into_iter().chain([refill, stale, self.idle.due()]).flatten().min()
     }
 
     /// Whether a lane can be served that could not at the last call, or that has refused a pop since.
@@ -496,6 +420,27 @@ impl Scheduler {
         }))
     }
 
+    /// The usage of the keys of one shard, each with its leases; `None` after the last shard.
+    pub(super) fn usage_in(
+        &self,
+        shard: usize,
+    ) -> Option<impl Iterator<Item = (KeyId, Usage, u32)>> {
+        let (keys, idle) = (self.keys.shard(shard), self.idle.shard(shard));
+        let has_shard = keys.is_some() || idle.is_some();
+        let keys = keys.into_iter().flatten().map(|(id, key)| (*id, key.usage, key.gate.in_flight));
+        let idle = idle.into_iter().flatten().filter(|(id, _)| self.keys.get(id).is_none());
+        has_shard.then(|| keys.chain(idle.map(|(id, key)| (*id, key.usage, 0))))
+    }
+
+    /// The recent average of the group's leases.
+    pub(super) fn load(&self, now: Micros) -> f64 {
+        self.load.average(self.total.in_flight, now)
+    }
+
+    pub(super) fn separator(&self) -> Option<&str> {
+        self.limits.separator.as_deref()
+    }
+
     /// Whether forgetting this scheduler would lift a limit.
     pub(super) fn remembers(&self, now: Micros) -> bool {
         self.remembers_until > now
@@ -521,6 +466,22 @@ fn priority(terms: &KeyLimits) -> i32 {
     terms.priority.unwrap_or(0)
 }
 
+fn weight(terms: &KeyLimits) -> u32 {
+    terms.weight.unwrap_or(1).max(1)
+}
+
 fn stride(terms: &KeyLimits) -> u64 {
-    STRIDE / u64::from(terms.weight.unwrap_or(1).max(1))
+    STRIDE / u64::from(weight(terms))
+}
+
+fn clock_of(clocks: &Table<i32, Clock>, terms: &KeyLimits) -> u64 {
+    clocks.get(&priority(terms)).map_or(0, |clock| clock.tag)
+}
+
+fn set_active(clocks: &mut Table<i32, Clock>, key: &mut Key, terms: &KeyLimits, is_active: bool) {
+    if std::mem::replace(&mut key.is_active, is_active) != is_active {
+        let total = &mut clocks.entry(priority(terms)).or_default().active_weight;
+        let weight = u64::from(weight(terms));
+        *total = if is_active { *total + weight } else { *total - weight };
+    }
 }

@@ -1,10 +1,13 @@
 //! The scheduler alone, with a clock that the tests move.
 
+mod loads;
+mod time_share;
+
 use queen_model::{DeliveryLimits, KeyLimits, Limit};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, PartitionId};
 
-use super::scheduler::{Lane, Scheduler};
+use super::{Ended, Lane, Scheduler};
 
 const SECOND: i64 = 1_000_000;
 
@@ -56,7 +59,7 @@ impl Rig {
 
     /// Completes a lease on a partition that has more messages.
     fn complete(&mut self, partition: u64) {
-        assert!(self.scheduler.release(PartitionId(partition), self.now));
+        assert!(self.scheduler.release(PartitionId(partition), Ended::Unmeasured, self.now));
         self.offer(partition);
     }
 
@@ -154,7 +157,7 @@ fn changed_limits_apply_at_once_and_grant_no_burst() {
     let none = Limit::default();
     let mut rig = Rig::new(limits(none, rate(0.001), &[]), [1000, 1001]);
     assert_eq!((rig.lease(9), rig.lease(9)), (Some((1000, 1)), None));
-    rig.scheduler.release(PartitionId(1000), rig.now);
+    rig.scheduler.release(PartitionId(1000), Ended::Unmeasured, rig.now);
     rig.scheduler.set_limits(limits(none, rate(0.002), &[]), rig.now);
     rig.sleep();
     assert_eq!(rig.lease(9), None);
@@ -168,7 +171,7 @@ fn idle_keys_are_forgotten_in_bounded_steps_once_their_buckets_are_full() {
     let mut rig =
         Rig::new(limits(Limit::default(), rate(0.1), &[]), (1..=10_000).map(|it| it * 1000));
     while let Some((partition, _)) = rig.lease(1) {
-        rig.scheduler.release(PartitionId(partition), rig.now);
+        rig.scheduler.release(PartitionId(partition), Ended::Unmeasured, rig.now);
     }
     let mut counts = vec![rig.scheduler.key_count()];
     while rig.scheduler.next_due(rig.now).is_some() {

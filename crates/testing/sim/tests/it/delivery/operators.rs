@@ -1,13 +1,14 @@
 //! What an operator does: pauses, limits, filters, seeks, unblocks and replays.
 
 use queen_broker::api::{
-    CursorName, FilterChange, NotUnblocked, PauseChange, PositionSet, Unblock, UnblockAction,
+    CursorName, FilterChange, LimitScope, NotUnblocked, PauseChange, PositionSet, Unblock,
+    UnblockAction,
 };
 use queen_broker::cycle::{
     Command, DeleteGroupCommand, DeleteLettersCommand, PreparedTransaction, ReplayedLetter,
     ResubscribeCommand, RetryCommand, SeekCommand, TransactionOutcome,
 };
-use queen_model::{DeliveryLimits, Partitions, PauseScope};
+use queen_model::{DeliveryLimits, Partitions, PauseScope, Share};
 use queen_planner::consume::Place;
 use queen_record::ids::{Micros, Offset, Uuid};
 use queen_state::{DeliveryStatus as Status, SkipReason};
@@ -47,17 +48,25 @@ impl World {
 
     pub(super) fn set_limits(
         &mut self,
-        limits: Option<(Limit, Limit, bool)>,
+        limits: Option<(Limit, Limit, bool, Share)>,
     ) -> Result<(), String> {
         let limit = |(rate, leases): Limit| {
             queen_model::Limit::new(rate.map(|it| it.0.into()), rate.and_then(|it| it.1), leases)
         };
-        let limits = limits.map(|(total, per_key, has_separator)| {
+        let limits = limits.map(|(total, per_key, has_separator, share)| {
             let mut limits = DeliveryLimits::default();
             (limits.total, limits.per_key) = (limit(total), limit(per_key));
             limits.separator = has_separator.then(|| "/".into());
+            limits.share = share;
             limits
         });
+        if self.model.version < 12 && limits.as_ref().is_some_and(|it| it.share == Share::Time) {
+            let scope = LimitScope::new(self.tenant, QUEUE.into(), None);
+            let limits = limits.map(Box::new);
+            let result = self.node.try_ask(|reply| Command::SetLimits(scope, limits, reply))?;
+            check!(result.is_err(), "time is shared below cluster version 12");
+            return Ok(());
+        }
         self.model.limits.set = limits.unwrap_or_default();
         self.cap(self.model.caps)
     }

@@ -1,6 +1,7 @@
 //! The options and operations of one seed. A step names its targets by numbers that stay valid when other steps are removed.
 
 use queen_broker::api::{AckStatus, UnblockAction};
+use queen_model::Share;
 use queen_sim::rng::Rng;
 
 use super::model::{GROUPS, PARTITIONS, SCOPES};
@@ -187,7 +188,7 @@ pub(super) enum Step {
     /// Retries all that waits for a group in one of [`SCOPES`].
     Retry(Target, usize),
     Resume(u64),
-    Limits(Option<(Limit, Limit, bool)>),
+    Limits(Option<(Limit, Limit, bool, Share)>),
     ChangeFilter(usize),
     Declare(usize, Start),
     /// `place` is an offset; without it, the end.
@@ -570,9 +571,10 @@ impl Dice {
                 let (group, scope) = (self.target().group, self.scope());
                 Step::Pause(self.chance(2).then_some(group), if self.chance(4) { 0 } else { scope })
             }
-            12 => Step::Limits(
-                (!self.chance(5)).then(|| (self.limit(), self.limit(), self.chance(2))),
-            ),
+            12 => Step::Limits((!self.chance(5)).then(|| {
+                let share = if self.chance(2) { Share::Time } else { Share::Messages };
+                (self.limit(), self.limit(), self.chance(2), share)
+            })),
             13 => Step::ChangeFilter(self.group()),
             14 => Step::Seek { target: self.target(), is_whole_queue: self.chance(2), place },
             15 => Step::Position(self.target(), place),

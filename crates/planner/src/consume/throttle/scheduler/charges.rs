@@ -1,0 +1,118 @@
+//! What a claim takes of its key's tokens and share, and what its end gives back.
+//!
+//! With shared time, a claim is charged the key's estimate, and its end corrects that.
+
+use queen_record::ids::{Micros, PartitionId};
+
+use super::{KeyId, Scheduler, priority, stride, weight};
+use crate::consume::throttle::time_share::{CHARGE_MIN_US, cost};
+use crate::consume::throttle::{Ended, shrink};
+
+/// A partition that is leased or reserved.
+pub(super) struct Taken {
+    pub(super) key: KeyId,
+    /// Tokens that were taken for messages that have not been granted yet.
+    advance: u32,
+    /// The messages that were granted.
+    messages: u32,
+    /// What the estimate has added to the key's tag.
+    pub(super) charged: u64,
+}
+
+impl Scheduler {
+    /// Counts a partition as in flight, and takes the tokens for the messages that it may deliver.
+    pub(in super::super) fn charge(
+        &mut self,
+        (id, partition): (KeyId, PartitionId),
+        messages: u32,
+        now: Micros,
+    ) {
+        self.release(partition, Ended::Unmeasured, now);
+        let (terms, shares_time) = (self.terms(id), self.shares_time());
+        let (mut served, mut charged, mut refilled) = (0, 0, Micros(0));
+        self.load.update(self.total.in_flight, now);
+        self.total.in_flight += 1;
+        self.total.spend(&self.limits.total, now, messages.into());
+        self.change(id, now, |key, _| {
+            key.usage.load.update(key.gate.in_flight, now);
+            key.gate.in_flight += 1;
+            key.gate.spend(&terms.limit, now, messages.into());
+            (served, refilled) = (key.tag, key.gate.refill_time(&terms.limit));
+            charged = if shares_time {
+                cost(key.usage.lease_us, weight(&terms))
+            } else {
+                stride(&terms) * u64::from(messages)
+            };
+            key.tag = served.saturating_add(charged);
+        });
+        self.taken.insert(partition, Taken { key: id, advance: messages, messages: 0, charged });
+        if messages > 0 {
+            let lag = if shares_time { self.durations.lag_max(now) } else { 0 };
+            let clock = self.clocks.entry(priority(&terms)).or_default();
+            clock.tag = served.saturating_sub(lag).max(clock.tag);
+        }
+        let total = self.total.refill_time(&self.limits.total);
+        self.remembers_until = self.remembers_until.max(refilled).max(total);
+    }
+
+    /// A reserved partition has delivered so many messages. The other tokens are returned.
+    pub(in super::super) fn delivered(
+        &mut self,
+        partition: PartitionId,
+        messages: u32,
+        now: Micros,
+    ) {
+        let Some(taken) = self.taken.get_mut(&partition) else { return };
+        taken.messages = taken.messages.max(messages);
+        let (id, unused) = (taken.key, std::mem::take(&mut taken.advance).saturating_sub(messages));
+        if unused > 0 {
+            let (terms, tokens) = (self.terms(id), -f64::from(unused));
+            let refund = if self.shares_time() { 0 } else { stride(&terms) * u64::from(unused) };
+            self.total.spend(&self.limits.total, now, tokens);
+            self.change(id, now, |key, _| {
+                key.gate.spend(&terms.limit, now, tokens);
+                key.tag = key.tag.saturating_sub(refund);
+            });
+        }
+    }
+
+    /// A partition is no longer in flight. Returns whether it was.
+    pub(in super::super) fn release(
+        &mut self,
+        partition: PartitionId,
+        ended: Ended,
+        now: Micros,
+    ) -> bool {
+        self.delivered(partition, 0, now);
+        let Some(taken) = self.taken.remove(&partition) else { return false };
+        shrink(&mut self.taken);
+        self.load.update(self.total.in_flight, now);
+        self.total.in_flight -= 1;
+        let (terms, shares_time) = (self.terms(taken.key), self.shares_time());
+        let Some(key) = self.keys.get_mut(&taken.key) else {
+            unreachable!("a key stays while it has a partition in flight")
+        };
+        key.usage.load.update(key.gate.in_flight, now);
+        key.gate.in_flight -= 1;
+        let used_us = (taken.messages > 0).then(|| match ended {
+            Ended::Unmeasured => key.usage.lease_us,
+            Ended::WithoutLease => CHARGE_MIN_US,
+            Ended::After { lease_us } => {
+                #[expect(clippy::cast_precision_loss, reason = "seven digits are enough")]
+                let lease_us = lease_us.max(0) as f32;
+                self.durations.add(lease_us, key.usage.job_us().is_none(), now);
+                key.usage.learn(lease_us, taken.messages);
+                lease_us
+            }
+        });
+        if shares_time {
+            key.tag = key.tag.saturating_sub(taken.charged);
+            if let Some(used_us) = used_us {
+                key.tag = key.tag.saturating_add(cost(used_us, weight(&terms)));
+                self.clocks.entry(priority(&terms)).or_default().advance(used_us);
+            }
+        }
+        self.place(taken.key, now);
+        true
+    }
+}
