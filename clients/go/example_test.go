@@ -170,8 +170,8 @@ func ExampleClient_LimitKey() {
 	client, err := queen.FromEnv(queen.Options{})
 	check(err)
 	defer client.Close(ctx)
-	check(client.Do(ctx, "PATCH", "/api/v1/limits/calls", map[string]any{"perKey": map[string]any{"separator": "/"}}, nil))
 
+	check(client.ConfigureKeys(ctx, "calls", queen.KeySettings{Separator: queen.LimitTo("/"), Share: queen.ShareTime}))
 	_, err = client.Push(ctx, queen.Message{Queue: "calls", Key: "acme", Spread: true, Data: 17})
 	check(err)
 	acme := queen.KeyScope{Queue: "calls", Key: "acme"}

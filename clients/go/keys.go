@@ -38,17 +38,19 @@ func (s KeyScope) withGroup(query url.Values) string {
 	return query.Encode()
 }
 
-// A Limit is a change of one field of [KeyLimits]. The zero value leaves the field as it is.
-type Limit[T int | float64] struct {
+// A Limit is a change of one field of [KeyLimits] or [KeySettings].
+// The zero value leaves the field as it is.
+type Limit[T int | float64 | string] struct {
 	value   *T
 	isGiven bool
 }
 
 // LimitTo sets a field.
-func LimitTo[T int | float64](value T) Limit[T] { return Limit[T]{&value, true} }
+func LimitTo[T int | float64 | string](value T) Limit[T] { return Limit[T]{&value, true} }
 
-// DefaultLimit removes a field, so that the queue's setting for each key applies again.
-func DefaultLimit[T int | float64]() Limit[T] { return Limit[T]{isGiven: true} }
+// DefaultLimit removes a field, so that its default applies again.
+// The defaults of [KeyLimits] are the queue's [KeySettings].
+func DefaultLimit[T int | float64 | string]() Limit[T] { return Limit[T]{isGiven: true} }
 
 // MarshalJSON returns the value, or null.
 func (l Limit[T]) MarshalJSON() ([]byte, error) { return json.Marshal(l.value) }
@@ -62,14 +64,55 @@ type KeyLimits struct {
 	MaxInFlight Limit[int] `json:"maxInFlight,omitzero"`
 	// MaxBacklog is the number of unconsumed messages beyond which pushes are refused.
 	MaxBacklog Limit[int] `json:"maxBacklog,omitzero"`
-	// A higher Priority goes first. Keys of one priority share the deliveries by Weight.
+	// A higher Priority goes first. Keys of one priority share by Weight.
 	Priority Limit[int] `json:"priority,omitzero"`
 	Weight   Limit[int] `json:"weight,omitzero"`
 }
 
+// A Share is what the keys of one priority share by weight.
+type Share string
+
+const (
+	// ShareMessages shares the delivered messages. It is the default.
+	ShareMessages Share = "messages"
+	// ShareTime shares the workers' time. It needs cluster version 12.
+	ShareTime Share = "time"
+)
+
+// KeySettings are the changes for [Client.ConfigureKeys]. A zero field keeps its value.
+type KeySettings struct {
+	// A partition's key is its name up to the first Separator. Spread jobs need "/".
+	Separator Limit[string] `json:"separator,omitzero"`
+	Share     Share         `json:"share,omitzero"`
+	// Each of these applies to every key that does not set it in its [KeyLimits].
+	RatePerSecond Limit[float64] `json:"ratePerSecond,omitzero"`
+	Burst         Limit[int]     `json:"burst,omitzero"`
+	MaxInFlight   Limit[int]     `json:"maxInFlight,omitzero"`
+	MaxBacklog    Limit[int]     `json:"maxBacklog,omitzero"`
+	// Group restricts the changes to one consumer group. It is optional.
+	Group string `json:"-"`
+}
+
+// ConfigureKeys changes the given settings of all keys of a queue in one step.
+func (c *Client) ConfigureKeys(ctx context.Context, queue string, settings KeySettings) error {
+	names := []string{queue}
+	if settings.Group != "" {
+		names = append(names, settings.Group)
+	}
+	if err := checkNames(names...); err != nil {
+		return err
+	}
+	scope := KeyScope{Queue: queue, Group: settings.Group}
+	if err := c.patchLimits(ctx, scope, map[string]any{"perKey": settings}); err != nil {
+		return err
+	}
+	c.checkSeparator(ctx, queue)
+	return nil
+}
+
 // LimitKey changes the given limits of a key in one step, and keeps all others.
 func (c *Client) LimitKey(ctx context.Context, scope KeyScope, limits KeyLimits) error {
-	if err := c.patchLimits(ctx, scope, &limits); err != nil {
+	if err := c.patchKey(ctx, scope, &limits); err != nil {
 		return err
 	}
 	c.checkSeparator(ctx, scope.Queue)
@@ -78,14 +121,18 @@ func (c *Client) LimitKey(ctx context.Context, scope KeyScope, limits KeyLimits)
 
 // UnlimitKey removes a key's own limits. The queue's limits for each key then apply.
 func (c *Client) UnlimitKey(ctx context.Context, scope KeyScope) error {
-	return c.patchLimits(ctx, scope, nil)
+	return c.patchKey(ctx, scope, nil)
 }
 
-func (c *Client) patchLimits(ctx context.Context, scope KeyScope, limits *KeyLimits) error {
+func (c *Client) patchKey(ctx context.Context, scope KeyScope, limits *KeyLimits) error {
 	if err := scope.check(); err != nil {
 		return err
 	}
-	body, err := encode(map[string]any{"keys": map[string]any{scope.Key: limits}})
+	return c.patchLimits(ctx, scope, map[string]any{"keys": map[string]any{scope.Key: limits}})
+}
+
+func (c *Client) patchLimits(ctx context.Context, scope KeyScope, patch map[string]any) error {
+	body, err := encode(patch)
 	if err != nil {
 		return err
 	}
@@ -161,6 +208,9 @@ type KeyBacklog struct {
 	// A limit is nil if the key has none.
 	RatePerSecond           *float64
 	MaxInFlight, MaxBacklog *int64
+	// WorkerShare is its recent part of the workers' time, from 0 to 1. JobSeconds is how long one
+	// of its messages is usually leased. Each is nil if the broker has not measured it.
+	WorkerShare, JobSeconds *float64
 }
 
 // KeyBacklog returns the state of a key, or the zero value if the broker does not list the key.

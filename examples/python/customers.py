@@ -6,8 +6,8 @@ QUEUE = "example-mail"
 
 with Client.from_env() as client:
     client.configure(QUEUE, {"preset": "recommended"})
-    client.request("PATCH", f"/api/v1/limits/{QUEUE}", json={"perKey": {"separator": "/"}})
 
+    client.configure_keys(QUEUE, separator="/", share="time", max_in_flight=16)
     client.push(QUEUE, {"to": "ada"}, key="acme", spread=True)
     client.limit_key(QUEUE, "acme", rate_per_second=50, max_in_flight=4)
     print(client.key_backlog(QUEUE, "acme").backlog)

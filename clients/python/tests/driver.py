@@ -258,6 +258,10 @@ async def call(client, command):
         case "result":
             awaited = dataclasses.replace(pushed[command["of"]], **given(command, message_id="messageId"))
             return {"value": await use(client.result, awaited, GROUP)}
+        case "configureKeys":
+            names = {"maxInFlight": "max_in_flight", "ratePerSecond": "rate_per_second", "maxBacklog": "max_backlog"}
+            settings = {names.get(field, field): value for field, value in command["settings"].items()}
+            await use(client.configure_keys, QUEUE, **settings)
         case "limitKey":
             names = {"max_in_flight": "maxInFlight", "rate_per_second": "ratePerSecond", "max_backlog": "maxBacklog"}
             limits = {ours: command[theirs] for ours, theirs in names.items() if theirs in command}
@@ -268,7 +272,8 @@ async def call(client, command):
             return {"messages": (await use(client.purge_key, QUEUE, command["key"])).messages}
         case "keyBacklog":
             found = await use(client.key_backlog, QUEUE, command["key"])
-            return {"backlog": found.backlog, "paused": found.paused, "maxInFlight": found.max_in_flight}
+            usage = {"workerShare": found.worker_share, "jobSeconds": found.job_seconds}
+            return {"backlog": found.backlog, "paused": found.paused, "maxInFlight": found.max_in_flight} | usage
         case "incr":
             add(writes := client.transaction(), command | {"delta": 1})
             await use(client.commit, writes)

@@ -41,6 +41,14 @@ async def test_only_the_given_limits_change(connect, queue, limits):
             await client.limit_key(queue, "acme", **wrong)
 
 
+async def test_invalid_settings_change_nothing(client, queue, limits):
+    nan = float("nan")
+    for wrong in {}, {"weight": 1}, {"share": "cpu"}, {"rate_per_second": nan}, {"share": "time", "group": ""}:
+        with pytest.raises(Invalid):
+            await client.configure_keys(queue, **wrong)
+    assert await limits() == {"perKey": {"separator": "/"}}
+
+
 async def test_a_repeated_purge_spares_newer_messages_and_other_keys(client, admin, proxy, queue, limits):
     async def lose(seen, forward):
         await drop_response(seen, forward)

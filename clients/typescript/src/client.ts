@@ -6,7 +6,8 @@ import { InvalidError, NotFoundError } from "./errors.js";
 import type { BatchHandler, Handler } from "./handler.js";
 import { integer, json, type PushOptions, type Query, text, withQuery } from "./input.js";
 import type { Job } from "./job.js";
-import { changeLimits, keyBacklog, type KeyBacklog, type KeyLimits, type KeyOptions, type Purged, purgeKey, scopeOf, switchKey } from "./keys.js";
+import type { KeyBacklog, KeyLimits, KeyOptions, KeySettings, Purged } from "./keys.js";
+import { changeLimits, configureKeys, keyBacklog, purgeKey, scopeOf, switchKey } from "./keys.js";
 import { Kv } from "./kv.js";
 import { Locks } from "./locks.js";
 import { type ClientOptions, type QueueOptions, settingsOf } from "./options.js";
@@ -150,6 +151,11 @@ export class Client {
   async commit(transaction: Transaction, options: CommitOptions = {}): Promise<void> {
     if (this.#isClosed) throw new InvalidError("the client is closed");
     return this.#track(Transaction.commit(this.#transport, transaction, options));
+  }
+
+  /** Changes the separator, the share, or the limits of each key that does not set its own. */
+  async configureKeys(queue: string, changes: KeySettings & KeyOptions): Promise<void> {
+    return configureKeys(this.#transport, queue, { ...changes });
   }
 
   /** Changes the given limits of a key. The queue's limits need a separator. */

@@ -10,7 +10,9 @@ import { having, isObject, type Transport } from "./transport.js";
 const KEYS_VERSION = 10;
 /** How long the check of the separator may delay a call that has succeeded. */
 const CHECK_MS = 5000;
-const LIMITS = ["ratePerSecond", "burst", "maxInFlight", "maxBacklog", "priority", "weight"];
+const DEFAULT_LIMITS = ["ratePerSecond", "burst", "maxInFlight", "maxBacklog"];
+const TEXT_SETTINGS = ["separator", "share"];
+const LIMITS = [...DEFAULT_LIMITS, "priority", "weight"];
 
 export interface KeyOptions {
   /** Default: every consumer group. */
@@ -33,6 +35,14 @@ export interface KeyLimits {
   weight?: number | null;
 }
 
+/** The settings of all keys. An omitted field keeps its value, and `null` removes it. */
+export interface KeySettings extends Omit<KeyLimits, "priority" | "weight"> {
+  /** A partition's key is its name up to the first separator. Spread jobs need `/`. */
+  separator?: string | null;
+  /** What keys share by weight: the delivered messages (the default), or the workers' time. */
+  share?: "messages" | "time" | null;
+}
+
 /** A key's unconsumed messages, and why its most urgent partition waits. */
 export interface KeyBacklog {
   backlog: number;
@@ -47,6 +57,10 @@ export interface KeyBacklog {
   ratePerSecond: number | null;
   maxInFlight: number | null;
   maxBacklog: number | null;
+  /** Its recent part of the workers' time, from 0 to 1. */
+  workerShare: number | null;
+  /** How long one of its messages is usually leased. */
+  jobSeconds: number | null;
 }
 
 /** The counts of a purge. `pending` of the `messages` were not consumed yet. */
@@ -70,6 +84,8 @@ const NO_BACKLOG: KeyBacklog = {
   ratePerSecond: null,
   maxInFlight: null,
   maxBacklog: null,
+  workerShare: null,
+  jobSeconds: null,
 };
 
 type Scope = { queue: string; key: string; consumerGroup: string | undefined };
@@ -86,14 +102,35 @@ export function scopeOf(queue: string, key: string, options: KeyOptions): Scope 
 /** @internal */
 export async function changeLimits(transport: Transport, { queue, key, consumerGroup }: Scope, limits: KeyLimits | null): Promise<void> {
   const given = Object.entries(limits ?? {}).filter(([, value]) => value !== undefined);
-  // JSON would turn NaN into null, which removes the limit.
-  const isValid = given.every(([name, value]) => LIMITS.includes(name) && (value === null || Number.isFinite(value)));
+  const isValid = given.every(([name, value]) => LIMITS.includes(name) && isLimit(value));
   if (limits !== null && (given.length === 0 || !isValid)) {
     throw new InvalidError(`invalid limits: give a finite number or null for one or more of ${LIMITS.join(", ")}`);
   }
-  const path = withQuery(`/api/v1/limits/${segment("queue", queue)}`, { consumerGroup });
-  await transport.send({ method: "PATCH", path, body: JSON.stringify({ keys: { [key]: limits } }), accepts: isObject });
+  await patchLimits(transport, queue, consumerGroup, { keys: { [key]: limits } });
   if (limits !== null) await checkSeparator(transport, queue);
+}
+
+/** @internal */
+export async function configureKeys(transport: Transport, queue: string, { group, ...perKey }: KeySettings & KeyOptions): Promise<void> {
+  const given = Object.entries<unknown>(perKey).filter(([, value]) => value !== undefined);
+  const isValid = given.every(([name, value]) =>
+    TEXT_SETTINGS.includes(name) ? value === null || typeof value === "string" : DEFAULT_LIMITS.includes(name) && isLimit(value),
+  );
+  if (given.length === 0 || !isValid) {
+    throw new InvalidError(`invalid settings: give a string or null for ${TEXT_SETTINGS.join(", ")}, or a finite number or null for ${DEFAULT_LIMITS.join(", ")}`);
+  }
+  await patchLimits(transport, queue, group === undefined ? undefined : text("group", group), { perKey });
+  await checkSeparator(transport, queue);
+}
+
+/** JSON would turn NaN into null, which removes the limit. */
+function isLimit(value: unknown): boolean {
+  return value === null || Number.isFinite(value);
+}
+
+async function patchLimits(transport: Transport, queue: string, consumerGroup: string | undefined, patch: object): Promise<void> {
+  const path = withQuery(`/api/v1/limits/${segment("queue", queue)}`, { consumerGroup });
+  await transport.send({ method: "PATCH", path, body: JSON.stringify(patch), accepts: isObject });
 }
 
 /** @internal */

@@ -138,6 +138,7 @@ const commands = {
   replayAll: async () => ({ count: await client.deadLetters.replayAll(queue, { group }) }),
   cancel: ({ partition, id }) => client.cancel(queue, partition, id),
   result: async ({ of, messageId }) => ({ value: await client.result({ ...pushed.get(of), ...(messageId && { messageId }) }, group) }),
+  configureKeys: ({ settings }) => client.configureKeys(queue, settings),
   limitKey: ({ key, maxInFlight, ratePerSecond, maxBacklog }) => client.limitKey(queue, key, { maxInFlight, ratePerSecond, maxBacklog }),
   unlimitKey: ({ key }) => client.unlimitKey(queue, key),
   pauseKey: ({ key }) => client.pauseKey(queue, key),

@@ -32,6 +32,16 @@ describe("a key", limits, () => {
     assert.deepEqual((await client.request("GET", path)).keys, { acme: { ratePerSecond: 5, maxInFlight: 2 } });
   });
 
+  it("keeps its settings after an invalid change", async (t) => {
+    const { client, queue } = setup(t);
+    const perKey = { separator: "/", ratePerSecond: 5 };
+    await client.configureKeys(queue, perKey);
+    for (const wrong of [null, {}, { weight: 1 }, { share: "cpu" }, { separator: NaN }, { ratePerSecond: NaN }, { share: "time", group: "" }]) {
+      await assert.rejects(client.configureKeys(queue, wrong), InvalidError);
+    }
+    assert.deepEqual(await client.request("GET", `/api/v1/limits/${queue}`), { perKey });
+  });
+
   it("is never paused or purged with a wider scope", async (t) => {
     const { client, queue, requests } = setup(t, { intercept: () => Response.json({ raft: { clusterVersion: 9 } }) });
     await assert.rejects(client.pauseKey(queue, ""), /invalid key/);

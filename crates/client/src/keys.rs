@@ -65,7 +65,7 @@ impl KeyLimits {
         self.with("priority", priority.into())
     }
 
-    /// The share of the deliveries among the keys of one priority.
+    /// The share among the keys of one priority.
     pub fn weight(self, weight: impl Into<Option<u32>>) -> Self {
         self.with("weight", weight.into())
     }
@@ -73,6 +73,74 @@ impl KeyLimits {
     fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.fields.insert(name.to_owned(), value.into());
         self
+    }
+
+    fn into_json(self) -> Result<Value, Error> {
+        if self.has_non_finite_rate {
+            return Err(Error::invalid("the rate must be a finite number"));
+        }
+        Ok(self.fields.into())
+    }
+}
+
+/// What the keys of one priority share by weight.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Share {
+    /// The delivered messages.
+    #[default]
+    Messages,
+    /// The workers' time. It needs cluster version 12.
+    Time,
+}
+
+/// Changes for [`Client::configure_keys`]. `None` removes a field. Each limit applies to every key
+/// that does not set its own.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct KeySettings {
+    changes: KeyLimits,
+    group: Option<String>,
+}
+
+impl KeySettings {
+    /// A partition's key is its name up to the first separator. Spread jobs need `/`.
+    pub fn separator<'a>(self, separator: impl Into<Option<&'a str>>) -> Self {
+        Self { changes: self.changes.with("separator", separator.into()), ..self }
+    }
+
+    /// What the keys share.
+    pub fn share(self, share: Share) -> Self {
+        let name = match share {
+            Share::Messages => "messages",
+            Share::Time => "time",
+        };
+        Self { changes: self.changes.with("share", name), ..self }
+    }
+
+    /// Delivered messages per second.
+    pub fn rate_per_second(self, rate: impl Into<Option<f64>>) -> Self {
+        Self { changes: self.changes.rate_per_second(rate), ..self }
+    }
+
+    /// Messages that may be delivered at once after an idle period.
+    pub fn burst(self, messages: impl Into<Option<u32>>) -> Self {
+        Self { changes: self.changes.burst(messages), ..self }
+    }
+
+    /// Leased partitions.
+    pub fn max_in_flight(self, partitions: impl Into<Option<u32>>) -> Self {
+        Self { changes: self.changes.max_in_flight(partitions), ..self }
+    }
+
+    /// Unconsumed messages beyond which pushes are refused.
+    pub fn max_backlog(self, messages: impl Into<Option<u64>>) -> Self {
+        Self { changes: self.changes.max_backlog(messages), ..self }
+    }
+
+    /// Restricts the changes to one consumer group.
+    pub fn group(self, group: impl Into<String>) -> Self {
+        Self { group: Some(group.into()), ..self }
     }
 }
 
@@ -119,12 +187,72 @@ pub struct KeyBacklog {
     pub max_in_flight: Option<u64>,
     /// Its cap.
     pub max_backlog: Option<u64>,
+    /// Its recent part of the workers' time, from 0 to 1.
+    pub worker_share: Option<f64>,
+    /// How long one of its messages is usually leased.
+    pub job_seconds: Option<f64>,
 }
 
 impl Client {
     /// One customer's partitions. For the key/value store, see [`Client::kv`].
     pub fn key<'a>(&'a self, queue: &'a str, key: &'a str) -> KeyScope<'a> {
         KeyScope { client: self, queue, key, group: None }
+    }
+
+    /// Changes the given settings of all keys of a queue in one step, and keeps all others.
+    pub async fn configure_keys(&self, queue: &str, settings: KeySettings) -> Result<(), Error> {
+        let group = settings.group.as_deref();
+        if queue.is_empty() || group == Some("") {
+            return Err(Error::invalid("the queue and group must not be empty"));
+        }
+        self.patch_limits(queue, group, json!({"perKey": settings.changes.into_json()?})).await?;
+        self.check_separator(queue).await;
+        Ok(())
+    }
+
+    async fn patch_limits(
+        &self,
+        queue: &str,
+        group: Option<&str>,
+        patch: Value,
+    ) -> Result<(), Error> {
+        let request = Request::new("PATCH", &["limits", queue])
+            .repeatable()
+            .with_some("consumerGroup", group)
+            .json(&patch);
+        let connection = &self.connection;
+        connection.call_until(connection.deadline(), &request, Value::is_object).await.map(drop)
+    }
+
+    /// Warns if the queue's separator leaves spread jobs outside their keys (rule K2).
+    async fn check_separator(&self, queue: &str) {
+        match self.has_uncovered_jobs(queue).await {
+            Ok(true) => tracing::warn!(
+                "the separator of queue {queue:?} is not \"/\", so its keys do not cover the jobs \
+                 that were pushed with key and spread"
+            ),
+            // A token for some partitions or groups may not read the limits.
+            Err(error) if error.status != Some(403) => {
+                tracing::warn!("cannot check the separator of queue {queue:?}: {error}");
+            }
+            _ => {}
+        }
+    }
+
+    async fn has_uncovered_jobs(&self, queue: &str) -> Result<bool, Error> {
+        let connection = &self.connection;
+        let deadline = Moment::now().plus(CHECK_TIME);
+        let request = Request::get(&["limits", queue]);
+        let limits = connection.call_until(deadline, &request, Value::is_object).await?;
+        if matches!(limits.pointer("/perKey/separator").and_then(Value::as_str), None | Some("/")) {
+            return Ok(false);
+        }
+        let request = Request::get(&["resources", "keys"])
+            .with("queue", queue)
+            .with("search", "/spread")
+            .with("limit", "1");
+        let page = connection.call_until(deadline, &request, Value::is_object).await?;
+        Ok(page.pointer("/keys/0").is_some())
     }
 }
 
@@ -136,11 +264,8 @@ impl<'a> KeyScope<'a> {
 
     /// Changes the given limits in one step, and keeps all others.
     pub async fn limit(self, limits: KeyLimits) -> Result<(), Error> {
-        if limits.has_non_finite_rate {
-            return Err(Error::invalid("the rate must be a finite number"));
-        }
-        self.patch_limits(limits.fields.into()).await?;
-        self.check_separator().await;
+        self.patch_limits(limits.into_json()?).await?;
+        self.client.check_separator(self.queue).await;
         Ok(())
     }
 
@@ -152,7 +277,7 @@ impl<'a> KeyScope<'a> {
     /// Stops the key's deliveries. Pushes and running jobs continue.
     pub async fn pause(self) -> Result<(), Error> {
         self.set_pause("pause").await?;
-        self.check_separator().await;
+        self.client.check_separator(self.queue).await;
         Ok(())
     }
 
@@ -170,7 +295,7 @@ impl<'a> KeyScope<'a> {
         }
         let body = json!({"queue": self.queue, "key": self.key, "idempotencyKey": new_id()});
         let purged = self.client.connection.call(&Request::post(&["purge"]).json(&body)).await?;
-        self.check_separator().await;
+        self.client.check_separator(self.queue).await;
         Ok(purged)
     }
 
@@ -188,41 +313,9 @@ impl<'a> KeyScope<'a> {
         let Page { mut keys } = self.client.connection.call(&request).await?;
         let backlog = keys.pop().unwrap_or_default();
         if backlog.partitions == 0 {
-            self.check_separator().await;
+            self.client.check_separator(self.queue).await;
         }
         Ok(backlog)
-    }
-
-    /// Warns if the queue's separator leaves spread jobs outside their keys (rule K2).
-    async fn check_separator(self) {
-        let queue = self.queue;
-        match self.has_uncovered_jobs().await {
-            Ok(true) => tracing::warn!(
-                "the separator of queue {queue:?} is not \"/\", so its keys do not cover the jobs \
-                 that were pushed with key and spread"
-            ),
-            // A token for some partitions or groups may not read the limits.
-            Err(error) if error.status != Some(403) => {
-                tracing::warn!("cannot check the separator of queue {queue:?}: {error}");
-            }
-            _ => {}
-        }
-    }
-
-    async fn has_uncovered_jobs(self) -> Result<bool, Error> {
-        let connection = &self.client.connection;
-        let deadline = Moment::now().plus(CHECK_TIME);
-        let request = Request::get(&["limits", self.queue]);
-        let limits = connection.call_until(deadline, &request, Value::is_object).await?;
-        if matches!(limits.pointer("/perKey/separator").and_then(Value::as_str), None | Some("/")) {
-            return Ok(false);
-        }
-        let request = Request::get(&["resources", "keys"])
-            .with("queue", self.queue)
-            .with("search", "/spread")
-            .with("limit", "1");
-        let page = connection.call_until(deadline, &request, Value::is_object).await?;
-        Ok(page.pointer("/keys/0").is_some())
     }
 
     /// The broker can read an empty name as an absent one, which would widen the scope.
@@ -235,12 +328,7 @@ impl<'a> KeyScope<'a> {
 
     async fn patch_limits(self, limits: Value) -> Result<(), Error> {
         self.check()?;
-        let request = Request::new("PATCH", &["limits", self.queue])
-            .repeatable()
-            .with_some("consumerGroup", self.group)
-            .json(&json!({"keys": {self.key: limits}}));
-        let connection = &self.client.connection;
-        connection.call_until(connection.deadline(), &request, Value::is_object).await.map(drop)
+        self.client.patch_limits(self.queue, self.group, json!({"keys": {self.key: limits}})).await
     }
 
     async fn set_pause(self, route: &str) -> Result<(), Error> {

@@ -49,7 +49,7 @@ pub use dead_letters::{DeadLetter, DeadLetterListing, DeadLetters};
 pub use error::{Error, ErrorKind};
 #[cfg(feature = "reqwest")]
 pub use http::HttpTransport;
-pub use keys::{KeyBacklog, KeyLimits, KeyScope, Purged};
+pub use keys::{KeyBacklog, KeyLimits, KeyScope, KeySettings, Purged, Share};
 pub use kv::{Entry, Expiry, Kv, Written};
 pub use locks::{Lock, Locks};
 pub use middleware::Middleware;

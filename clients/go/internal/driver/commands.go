@@ -26,6 +26,7 @@ type command struct {
 	Partitions, PadBytes                    int
 	MaxInFlight, MaxBacklog                 *int
 	RatePerSecond                           *float64
+	Settings                                map[string]json.RawMessage
 }
 
 // pushed has the results of pushes, by the numbers of their commands.
@@ -59,11 +60,37 @@ func (c command) message() queen.Message {
 	return message
 }
 
-func limit[T int | float64](value *T) (unchanged queen.Limit[T]) {
+func limit[T int | float64 | string](value *T) (unchanged queen.Limit[T]) {
 	if value == nil {
 		return unchanged
 	}
 	return queen.LimitTo(*value)
+}
+
+func (c command) keySettings() queen.KeySettings {
+	return queen.KeySettings{
+		Group:         decoded[string](c.Settings["group"]),
+		Share:         decoded[queen.Share](c.Settings["share"]),
+		Separator:     change[string](c.Settings["separator"]),
+		RatePerSecond: change[float64](c.Settings["ratePerSecond"]),
+		Burst:         change[int](c.Settings["burst"]),
+		MaxInFlight:   change[int](c.Settings["maxInFlight"]),
+		MaxBacklog:    change[int](c.Settings["maxBacklog"]),
+	}
+}
+
+func decoded[T any](raw json.RawMessage) (value T) {
+	if raw != nil {
+		must(json.Unmarshal(raw, &value))
+	}
+	return value
+}
+
+func change[T int | float64 | string](raw json.RawMessage) queen.Limit[T] {
+	if string(raw) == "null" {
+		return queen.DefaultLimit[T]()
+	}
+	return limit(decoded[*T](raw))
 }
 
 func (c command) stored(it queen.Pushed, err error) (fields, error) {
@@ -115,6 +142,8 @@ func (c command) call() (fields, error) {
 		message.MessageID = cmp.Or(c.MessageID, message.MessageID)
 		value, err := queen.Result[any](ctx, client, message, given.Group)
 		return fields{"value": value}, err
+	case "configureKeys":
+		return fields{}, client.ConfigureKeys(ctx, given.Queue, c.keySettings())
 	case "limitKey":
 		limits := queen.KeyLimits{RatePerSecond: limit(c.RatePerSecond), MaxInFlight: limit(c.MaxInFlight), MaxBacklog: limit(c.MaxBacklog)}
 		return fields{}, client.LimitKey(ctx, scope, limits)
@@ -129,7 +158,8 @@ func (c command) call() (fields, error) {
 		return fields{"messages": purged.Messages}, err
 	case "keyBacklog":
 		it, err := client.KeyBacklog(ctx, scope)
-		return fields{"backlog": it.Backlog, "paused": it.Paused, "maxInFlight": it.MaxInFlight}, err
+		return fields{"backlog": it.Backlog, "paused": it.Paused, "maxInFlight": it.MaxInFlight,
+			"workerShare": it.WorkerShare, "jobSeconds": it.JobSeconds}, err
 	case "incr":
 		tx := client.Begin()
 		must(write{Op: "incr", Key: c.Key, Delta: 1, Guarded: c.Guarded}.addTo(ctx, tx))

@@ -18,7 +18,7 @@ from ._errors import (
     Unavailable,
 )
 from ._job import Cancelled, DeadLetter, Job, Retry, TimeLimitExceeded
-from ._keys import KeyBacklog, KeyLimits, Purged
+from ._keys import KeyBacklog, KeyLimits, KeySettings, Purged
 from ._message import Json, Message, Middleware
 from ._options import ClientOptions, WorkerOptions
 from ._pushes import Pushed
@@ -57,6 +57,7 @@ __all__ = [
     "Json",
     "KeyBacklog",
     "KeyLimits",
+    "KeySettings",
     "Kv",
     "LastError",
     "Lock",

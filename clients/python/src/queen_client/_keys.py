@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 from time import monotonic
-from typing import Any, TypedDict, Unpack
+from typing import Any, Literal, TypedDict, Unpack
 
 from ._encoding import encode, name, present, route, with_query
 from ._errors import Forbidden, Invalid, QueenError
@@ -16,19 +16,17 @@ from ._transport import Request
 _KEYS_VERSION = 10
 # How long the check of the separator may delay a call that has succeeded.
 _CHECK_SECONDS = 5
-_LIMITS = {
+_COMMON = {
     "rate_per_second": "ratePerSecond",
     "burst": "burst",
     "max_in_flight": "maxInFlight",
     "max_backlog": "maxBacklog",
-    "priority": "priority",
-    "weight": "weight",
 }
+_LIMITS = _COMMON | {"priority": "priority", "weight": "weight"}
+_SETTINGS = {"separator": "separator", "share": "share"} | _COMMON
 
 
-class KeyLimits(TypedDict, total=False):
-    """The limits of one key. An omitted field keeps its value, and None removes it."""
-
+class _Limits(TypedDict, total=False):
     rate_per_second: float | None
     """Delivered messages per second."""
     burst: int | None
@@ -37,6 +35,20 @@ class KeyLimits(TypedDict, total=False):
     """Leased partitions."""
     max_backlog: int | None
     """Unconsumed messages beyond which pushes are refused."""
+
+
+class KeySettings(_Limits, total=False):
+    """The settings of all keys. An omitted field keeps its value, and None removes it."""
+
+    separator: str | None
+    """A partition's key is its name up to the first separator. Spread jobs need "/"."""
+    share: Literal["messages", "time"] | None
+    """What keys share by weight: the delivered messages (the default), or the workers' time."""
+
+
+class KeyLimits(_Limits, total=False):
+    """The limits of one key. An omitted field keeps its value, and None removes it."""
+
     priority: int | None
     """A higher one goes first."""
     weight: int | None
@@ -59,6 +71,10 @@ class KeyBacklog:
     rate_per_second: float | None = None
     max_in_flight: int | None = None
     max_backlog: int | None = None
+    worker_share: float | None = None
+    """Its recent part of the workers' time, from 0 to 1."""
+    job_seconds: float | None = None
+    """How long one of its messages is usually leased."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,16 +88,19 @@ class Purged:
 
 
 class KeyCalls(_Api):
+    async def configure_keys(self, queue: str, *, group: str | None = None, **settings: Unpack[KeySettings]) -> None:
+        """Changes the separator, the share, or the limits of each key that does not set its own."""
+        await self._patch_limits(queue, group, {"perKey": _renamed("settings", settings, _SETTINGS)})
+        await self._check_separator(queue)
+
     async def limit_key(self, queue: str, key: str, *, group: str | None = None, **limits: Unpack[KeyLimits]) -> None:
         """Changes the given limits of a key. The queue's limits need a separator."""
-        if not limits or limits.keys() - _LIMITS.keys():
-            raise Invalid(f"invalid limits {limits!r}: give one or more of {', '.join(_LIMITS)}")
-        await self._change_limits(queue, key, group, {_LIMITS[field]: value for field, value in limits.items()})
+        await self._patch_limits(queue, group, {"keys": {name("key", key): _renamed("limits", limits, _LIMITS)}})
         await self._check_separator(queue)
 
     async def unlimit_key(self, queue: str, key: str, *, group: str | None = None) -> None:
         """Removes a key's own limits. Those for every key then apply to it."""
-        await self._change_limits(queue, key, group, None)
+        await self._patch_limits(queue, group, {"keys": {name("key", key): None}})
 
     async def pause_key(self, queue: str, key: str, *, group: str | None = None) -> None:
         """Stops the deliveries of a key, to one group or to all. Pushes and running jobs continue."""
@@ -130,16 +149,20 @@ class KeyCalls(_Api):
             effect = "its keys do not cover the jobs that were pushed with key and spread"
             warn(transport.runtime, 'the separator of queue %r is not "/", so %s', queue, effect)
 
-    async def _change_limits(
-        self, queue: str, key: str, group: str | None, limits: Mapping[str, object] | None
-    ) -> None:
-        query = {"consumerGroup": _scope(queue, key, group).get("consumerGroup")}
-        path = with_query(route("limits", queue), query)
-        await self._transport.call(Request("PATCH", path, encode({"keys": {key: limits}}), dict))
+    async def _patch_limits(self, queue: str, group: str | None, patch: Mapping[str, object]) -> None:
+        query = {"consumerGroup": None if group is None else name("group", group)}
+        path = with_query(route("limits", name("queue", queue)), query)
+        await self._transport.call(Request("PATCH", path, encode(patch), dict))
 
     async def _switch(self, action: str, scope: dict[str, str]) -> None:
         await self._transport.require_version(_KEYS_VERSION)
         await self._transport.call(Request("POST", route(action), encode(scope), lambda body: body["paused"]))
+
+
+def _renamed(subject: str, given: Mapping[str, object], names: Mapping[str, str]) -> dict[str, object]:
+    if not given or given.keys() - names.keys():
+        raise Invalid(f"invalid {subject} {given!r}: give one or more of {', '.join(names)}")
+    return {names[field]: value for field, value in given.items()}
 
 
 def _scope(queue: str, key: str, group: str | None) -> dict[str, str]:
@@ -168,4 +191,6 @@ def _backlog(body: Any) -> KeyBacklog:
         rate_per_second=row["ratePerSecond"],
         max_in_flight=row["maxInFlight"],
         max_backlog=row["maxBacklog"],
+        worker_share=row.get("workerShare"),
+        job_seconds=row.get("jobSeconds"),
     )

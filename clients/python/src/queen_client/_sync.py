@@ -147,6 +147,7 @@ class Client(_Blocking[Calls]):
     cancel = _blocking(Calls.cancel)
     commit = _blocking(Calls.commit)
     configure = _blocking(Calls.configure)
+    configure_keys = _blocking(Calls.configure_keys)
     limit_key = _blocking(Calls.limit_key)
     unlimit_key = _blocking(Calls.unlimit_key)
     pause_key = _blocking(Calls.pause_key)

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use queen_client::{
-    Client, Error, ErrorKind, Expiry, JobReport, KeyLimits, Push, Pushed, Transaction, When,
+    Client, Error, ErrorKind, Expiry, JobReport, KeyLimits, KeySettings, Push, Pushed, Share,
+    Transaction, When,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -44,6 +45,7 @@ struct Command {
     rate_per_second: Option<f64>,
     max_in_flight: Option<u32>,
     max_backlog: Option<u64>,
+    settings: BTreeMap<String, Value>,
 }
 
 impl Command {
@@ -79,6 +81,23 @@ impl Command {
             limits = limits.max_backlog(messages);
         }
         limits
+    }
+
+    fn key_settings(&self) -> KeySettings {
+        self.settings.iter().fold(KeySettings::default(), |settings, (name, value)| {
+            let count = value.as_u64().and_then(|it| u32::try_from(it).ok());
+            match &**name {
+                "group" => settings.group(value.as_str().unwrap_or_default()),
+                "separator" => settings.separator(value.as_str()),
+                "share" if value == "time" => settings.share(Share::Time),
+                "share" => settings.share(Share::Messages),
+                "ratePerSecond" => settings.rate_per_second(value.as_f64()),
+                "burst" => settings.burst(count),
+                "maxInFlight" => settings.max_in_flight(count),
+                "maxBacklog" => settings.max_backlog(value.as_u64()),
+                _ => settings,
+            }
+        })
     }
 
     fn pushed(&self, pushed: Pushed) -> Value {
@@ -190,6 +209,9 @@ async fn call(driver: &Arc<Driver>, command: &Command) -> Result<Value, Error> {
 async fn call_for_key(driver: &Driver, command: &Command) -> Result<Value, Error> {
     let key = driver.client.key(&driver.queue, &command.key);
     match &*command.op {
+        "configureKeys" => {
+            driver.client.configure_keys(&driver.queue, command.key_settings()).await?;
+        }
         "limitKey" => key.limit(command.limits()).await?,
         "unlimitKey" => key.unlimit().await?,
         "pauseKey" => key.pause().await?,
@@ -198,7 +220,8 @@ async fn call_for_key(driver: &Driver, command: &Command) -> Result<Value, Error
         "keyBacklog" => {
             let it = key.backlog().await?;
             return Ok(
-                json!({"backlog": it.backlog, "paused": it.paused, "maxInFlight": it.max_in_flight}),
+                json!({"backlog": it.backlog, "paused": it.paused, "maxInFlight": it.max_in_flight,
+                    "workerShare": it.worker_share, "jobSeconds": it.job_seconds}),
             );
         }
         _ => {}

@@ -1,4 +1,4 @@
-//! Rules P8 and K1: the partitions of one customer.
+//! Rules P8 and K1 to K3: the partitions of one customer.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -11,6 +11,8 @@ use crate::relay::{Action, EVERY};
 pub(super) const CASES: &[(&str, Check)] = &[
     ("spread key", spread_key),
     ("key calls", key_calls),
+    ("key settings", key_settings),
+    ("key usage", key_usage),
     ("other separator", other_separator),
     ("pause on an old node", pause_on_an_old_node),
 ];
@@ -77,6 +79,52 @@ fn key_calls(case: &mut Case<'_>) -> Result<()> {
     call(driver, json!({"op": "unlimitKey"}))?;
     has(&backlog(driver, KEY)?, &json!({"backlog": 0, "paused": false, "maxInFlight": null}))?;
     same(case.broker.get(&path)?.json(), before)
+}
+
+fn key_settings(case: &mut Case<'_>) -> Result<()> {
+    let path = format!("/api/v1/limits/{}", case.queue);
+    case.relay.on("/limits", 1..=1, Action::Drop);
+    let driver = &mut case.producer(json!({}))?;
+    let change = |settings: Value| json!({"op": "configureKeys", "settings": settings});
+    let sharing = json!({"separator": "/", "share": "time"});
+    let limits = json!({"ratePerSecond": 0.5, "burst": 3, "maxInFlight": 2, "maxBacklog": 9});
+    call(driver, change(sharing.clone()))?;
+    call(driver, json!({"op": "limitKey", "maxInFlight": 5}))?;
+    call(driver, change(limits.clone()))?;
+    let expected = json!({"perKey": with(sharing, limits), "keys": {KEY: {"maxInFlight": 5}}});
+    same(case.broker.get(&path)?.json(), expected.clone())?;
+
+    call(driver, change(json!({"group": "g", "maxInFlight": 7})))?;
+    let of_group = case.broker.get(&format!("{path}?consumerGroup=g"))?.json();
+    has(&of_group["perKey"], &json!({"maxInFlight": 7}))?;
+    for wrong in [json!({"separator": ""}), json!({"maxInFlight": 0})] {
+        has(&driver.call(change(wrong))?, &json!({"type": "invalid"}))?;
+    }
+    same(case.broker.get(&path)?.json(), expected)?;
+
+    call(driver, change(json!({"share": "messages", "ratePerSecond": null, "burst": null})))?;
+    call(driver, change(json!({"separator": null, "maxBacklog": null})))?;
+    same(&case.broker.get(&path)?.json()["perKey"], json!({"maxInFlight": 2}))
+}
+
+fn key_usage(case: &mut Case<'_>) -> Result<()> {
+    let measured = Action::Reshape(|page| {
+        page["keys"][0]["workerShare"] = json!(0.25);
+        page["keys"][0]["jobSeconds"] = json!(1.5);
+    });
+    let of_an_old_node = Action::Reshape(|page| {
+        if let Some(row) = page["keys"][0].as_object_mut() {
+            row.retain(|name, _| name != "workerShare" && name != "jobSeconds");
+        }
+    });
+    case.relay.on("/resources/keys", 1..=1, measured);
+    case.relay.on("/resources/keys", 2..=2, of_an_old_node);
+    let driver = &mut case.producer(json!({}))?;
+    call(driver, json!({"op": "configureKeys", "settings": {"separator": "/"}}))?;
+    call(driver, json!({"op": "push", "spread": true}))?;
+    let mut backlog = || call(driver, json!({"op": "keyBacklog"}));
+    has(&backlog()?, &json!({"workerShare": 0.25, "jobSeconds": 1.5}))?;
+    has(&backlog()?, &json!({"backlog": 1, "workerShare": null, "jobSeconds": null}))
 }
 
 fn other_separator(case: &mut Case<'_>) -> Result<()> {
