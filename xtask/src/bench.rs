@@ -2,6 +2,7 @@
 
 mod apps;
 mod fleet;
+mod isolation;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -27,6 +28,7 @@ pub(crate) fn budget(args: Vec<String>) -> anyhow::Result<()> {
 pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     match args {
         [name, ..] if name == "apps" => return apps::run(args),
+        [name, ..] if name == "isolation" => return isolation::run(args),
         [name, options @ ..] if name == "fleet" => return fleet::run(options),
         _ => {}
     }

@@ -184,10 +184,7 @@ impl Bench {
     fn install(args: Args) -> Result<Self> {
         let broker = args.bin.clone().map_or_else(node::build, Ok)?;
         let redis = args.redis.clone().map_or_else(super::redis, Ok)?;
-        let home = npm::install("apps")?;
-        let mut install = Command::new("npm");
-        install.args(["install", "--no-save", "--no-audit", "--no-fund"]).current_dir(&home);
-        shell::must(install.arg(libraries::built_typescript()?), SLACK * 10)?;
+        let home = install_node_programs()?;
         let python = Python::from_list("../apps/requirements.txt", "apps-venv")?;
         let (slow_disk, mut cc) = (home.join("slow_sync.so"), Command::new("cc"));
         cc.args(["-shared", "-fPIC"]).args(SLOW_DISK).arg("-o").arg(&slow_disk);
@@ -269,7 +266,16 @@ impl Bench {
     }
 }
 
-fn start_redis(
+/// Returns a copy of `tests/apps` that has its locked packages and our library.
+pub(super) fn install_node_programs() -> Result<PathBuf> {
+    let home = npm::install("apps")?;
+    let mut install = Command::new("npm");
+    install.args(["install", "--no-save", "--no-audit", "--no-fund"]).current_dir(&home);
+    shell::must(install.arg(libraries::built_typescript()?), SLACK * 10)?;
+    Ok(home)
+}
+
+pub(super) fn start_redis(
     command: &mut Command,
     address: SocketAddr,
     sync: &str,

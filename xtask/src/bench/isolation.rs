@@ -1,0 +1,180 @@
+//! `cargo xtask bench isolation`: how long healthy jobs wait beside failing, long or other
+//! customers' jobs. The loads are in `tests/apps/isolation.mjs`.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use clap::Parser;
+use queen_testkit::ports::Ports;
+use serde_json::{Map, Value, json};
+
+use super::apps::{install_node_programs, start_redis};
+use crate::node::{self, Node, NodeOptions};
+use crate::shell::{self, Scratch};
+
+/// For the start of a program and its backlog, beside its run.
+const SLACK: Duration = Duration::from_mins(2);
+
+/// Measure the waits of healthy jobs beside other jobs' trouble, and fail if a goal is missed
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask bench isolation")]
+struct Args {
+    /// Measure this broker instead of a release build
+    #[arg(long, value_name = "PATH", value_parser = shell::existing_path)]
+    bin: Option<PathBuf>,
+    /// Use this Redis server instead of conda-forge's
+    #[arg(long, value_name = "PATH", value_parser = shell::existing_path)]
+    redis: Option<PathBuf>,
+    /// Leave out the job queues on Redis
+    #[arg(long, conflicts_with = "redis")]
+    no_peers: bool,
+    /// Run only these cases
+    #[arg(long, value_delimiter = ',', value_parser = CASES.map(|case| case.name))]
+    cases: Vec<String>,
+    /// The time during which jobs arrive
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(1..))]
+    seconds: u16,
+    /// What the keys of our queue share
+    #[arg(long, default_value = "time", value_parser = ["time", "messages"])]
+    share: String,
+    /// Options of our queue, beside the recommended preset
+    #[arg(long, value_name = "JSON", default_value = "{}", value_parser = object)]
+    options: Map<String, Value>,
+}
+
+fn object(text: &str) -> serde_json::Result<Map<String, Value>> {
+    serde_json::from_str(text)
+}
+
+#[derive(Clone, Copy)]
+struct Case {
+    name: &'static str,
+    peer: &'static str,
+    goal: Goal,
+}
+
+/// The longest wait, in milliseconds.
+#[derive(Clone, Copy)]
+enum Goal {
+    Median(f64),
+    P99(f64),
+}
+
+const CASES: [Case; 5] = [
+    Case { name: "failing", peer: "bullmq", goal: Goal::P99(250.0) },
+    Case { name: "long", peer: "bullmq", goal: Goal::P99(250.0) },
+    Case { name: "flood", peer: "bullmq", goal: Goal::P99(250.0) },
+    Case { name: "slow", peer: "bullmq", goal: Goal::Median(500.0) },
+    Case { name: "dead", peer: "groupmq", goal: Goal::Median(1500.0) },
+];
+
+/// The waits of a run's healthy jobs.
+struct Waits {
+    median_ms: f64,
+    p99_ms: f64,
+    late_percent: f64,
+    unstarted_percent: f64,
+}
+
+impl Waits {
+    fn parse(line: &str) -> Option<Self> {
+        let result = object(line).ok()?;
+        let number = |name: &str| result.get(name)?.as_f64();
+        Some(Self {
+            median_ms: number("median")?,
+            p99_ms: number("p99")?,
+            late_percent: number("late")? * 100.0,
+            unstarted_percent: number("unstarted")? * 100.0,
+        })
+    }
+
+    fn meet(&self, goal: Goal) -> bool {
+        match goal {
+            Goal::Median(most) => self.median_ms <= most,
+            Goal::P99(most) => self.p99_ms <= most,
+        }
+    }
+
+    fn print(&self, case: Case, system: &str) {
+        println!(
+            "| {} | {system} | {:.0} ms | {:.0} ms | {:.1}% | {:.1}% |",
+            case.name, self.median_ms, self.p99_ms, self.late_percent, self.unstarted_percent
+        );
+    }
+}
+
+/// `words` begins with the name of the command.
+pub(super) fn run(words: &[String]) -> Result<()> {
+    let args = Args::parse_from(words);
+    let broker = args.bin.clone().map_or_else(node::build, Ok)?;
+    let redis = (!args.no_peers).then(|| args.redis.clone().map_or_else(super::redis, Ok));
+    let redis = redis.transpose()?;
+    let bench = Bench { args: &args, home: install_node_programs()? };
+    let is_wanted =
+        |case: &Case| args.cases.is_empty() || args.cases.iter().any(|name| name == case.name);
+    let mut missed = Vec::new();
+    println!("| case | system | median | p99 | over 1 s | not started |");
+    for case in CASES.into_iter().filter(is_wanted) {
+        let waits = bench.on_queen(case, &broker)?;
+        waits.print(case, "queen");
+        if !waits.meet(case.goal) {
+            missed.push(case.name);
+        }
+        if let Some(redis) = &redis {
+            bench.on_redis(case, redis)?.print(case, case.peer);
+        }
+    }
+    ensure!(missed.is_empty(), "these cases missed their goals: {}", missed.join(", "));
+    Ok(())
+}
+
+struct Bench<'a> {
+    args: &'a Args,
+    /// Has the program and the npm packages.
+    home: PathBuf,
+}
+
+impl Bench<'_> {
+    fn on_queen(&self, case: Case, broker: &Path) -> Result<Waits> {
+        let scratch = Scratch::new("isolation")?;
+        let node = Node::start(&NodeOptions::below(scratch.path(), broker)?)?;
+        self.application(case, "queen", &[node.options().address])
+    }
+
+    fn on_redis(&self, case: Case, redis: &Path) -> Result<Waits> {
+        let scratch = Scratch::new("isolation")?;
+        let ports = Ports::reserve()?;
+        let _server =
+            start_redis(&mut Command::new(redis), ports.http(), "always", scratch.path())?;
+        self.application(case, case.peer, &[ports.http()])
+    }
+
+    fn application(&self, case: Case, library: &str, servers: &[SocketAddr]) -> Result<Waits> {
+        let Args { seconds, share, options, .. } = self.args;
+        let servers: Vec<_> =
+            servers.iter().map(|it| json!({"host": it.ip(), "port": it.port()})).collect();
+        let given = json!({"library": library, "servers": servers, "load": case.name,
+            "seconds": seconds, "share": share, "options": options});
+        let mut command = Command::new("node");
+        command.arg("isolation.mjs").arg(given.to_string()).current_dir(&self.home);
+        let output = shell::must(&mut command, SLACK + Duration::from_secs(u64::from(*seconds)))?;
+        let waits = output.lines().rev().find_map(Waits::parse);
+        waits.with_context(|| format!("{library} printed no result:\n{output}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_goal_is_compared_with_its_own_figure() {
+        let waits = Waits::parse(r#"{"median":500,"p99":900.5,"late":0,"unstarted":0}"#).unwrap();
+        assert!(waits.meet(Goal::Median(500.0)) && waits.meet(Goal::P99(901.0)));
+        assert!(!waits.meet(Goal::Median(499.0)) && !waits.meet(Goal::P99(900.0)));
+        assert!(Waits::parse(r#"{"late":null,"unstarted":null}"#).is_none());
+    }
+}
