@@ -11,7 +11,7 @@ const KEY = "<b>acme";
 const ERROR = "card <i>declined</i>";
 const LIMITS = {
   maxBacklog: 9000,
-  perKey: { separator: "/", ratePerSecond: 500, burst: 900, maxInFlight: 5, maxBacklog: 100 },
+  perKey: { separator: "/", share: "time", ratePerSecond: 500, burst: 900, maxInFlight: 5, maxBacklog: 100 },
   keys: { [KEY]: { ratePerSecond: 700, weight: 3 }, closed: { maxBacklog: 0 } },
 };
 
@@ -243,6 +243,31 @@ test("a key's error is found behind more than 1,000 older backlogs", async () =>
   await table("Lagging partitions").getByText(ERROR).waitFor();
   await dash.go("key", "wide", "big");
   await shows("Backlog", "1,100");
+});
+
+test("the editor sets and removes the sharing of time", async () => {
+  await dash.go("queues", "wide");
+  for (const [share, text] of [["time", "Keys share the workers' time."], [undefined, "Keys share the messages."]]) {
+    await press("Edit", table("Limits"));
+    await dialog().getByLabel("Limits as JSON").fill(JSON.stringify({ perKey: { separator: "/", share } }));
+    await press("Save", dialog());
+    await table("Limits").getByText(text).waitFor();
+  }
+});
+
+test("the list shows who uses the workers, and warns of spread jobs without a key", async () => {
+  await api("PUT", "api/v1/limits/shared", { perKey: { separator: "/" } });
+  await fill("shared", ["idle/1", "spread-7", "working/1"]);
+  await fail("shared", "working/1", "completed");
+  await dash.go("queue-keys", "shared");
+  await page.getByText("Queue shared has spread jobs without a key.").waitFor();
+  await page.getByLabel("Sort by").selectOption("share");
+  await press("Search");
+  await table("Keys").locator("tbody tr").first().getByText("100.0%").waitFor();
+  assert.match(await cell(page, "Keys", "working", "Job time"), /^\d.*s$/);
+  assert.equal(await cell(page, "Keys", "idle", "Job time"), "–");
+  await table("Keys").getByRole("link", { name: "working" }).click();
+  await shows("Share of workers", "100.0%");
 });
 
 test("a key of a missing queue has no actions", async () => {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use queen_model::{DeliveryLimits, KeyLimits, Limit};
+use queen_model::{DeliveryLimits, KeyLimits, Limit, Share};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{Change, Get, Request};
 
@@ -46,8 +46,15 @@ macro_rules! table {
 }
 
 table!(Limits { per_key: PerKey, keys: BTreeMap<String, Key> });
-table!(PerKey { separator: String });
+table!(PerKey { separator: String, share: ShareName });
 table!(Key { weight: u32, priority: i32 });
+
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum ShareName {
+    Messages,
+    Time,
+}
 
 pub(crate) fn fetch(get: Get<'_>, queue: &str) -> Result<Stored, String> {
     #[derive(Deserialize)]
@@ -71,8 +78,11 @@ pub(crate) fn fetch(get: Get<'_>, queue: &str) -> Result<Stored, String> {
 
 impl Limits {
     pub(crate) fn of(limits: &DeliveryLimits) -> Self {
-        let has_per_key = limits.separator.is_some() || limits.per_key != Limit::default();
-        let per_key = has_per_key.then(|| PerKey::new(limits.per_key, limits.separator.clone()));
+        let share = (limits.share == Share::Time).then_some(ShareName::Time);
+        let has_per_key =
+            share.is_some() || limits.separator.is_some() || limits.per_key != Limit::default();
+        let per_key =
+            has_per_key.then(|| PerKey::new(limits.per_key, limits.separator.clone(), share));
         let key = |key: &KeyLimits| Key::new(key.limit, key.weight, key.priority);
         let keys = limits.keys.iter().map(|(name, limits)| (name.clone(), key(limits)));
         Self::new(limits.total, per_key, (!limits.keys.is_empty()).then(|| keys.collect()))
@@ -84,6 +94,11 @@ impl Limits {
         if let Some(per_key) = &self.per_key {
             per_key.overwrite(&mut limits.per_key);
             limits.separator = per_key.separator.clone().or(limits.separator);
+            limits.share = match per_key.share {
+                Some(ShareName::Messages) => Share::Messages,
+                Some(ShareName::Time) => Share::Time,
+                None => limits.share,
+            };
         }
         for (name, wanted) in self.keys.iter().flatten() {
             let key = limits.keys.entry(name.clone()).or_default();
@@ -106,6 +121,15 @@ impl Limits {
         self.over(start.clone()) != self.over(DeliveryLimits::default())
     }
 
+    /// The merge patch. It names the share only where that matters: earlier releases refuse it.
+    fn patch(&self, names_share: bool) -> Value {
+        let mut patch = json!(self);
+        if !names_share && let Some(Value::Object(per_key)) = patch.get_mut("perKey") {
+            per_key.remove("share");
+        }
+        patch
+    }
+
     /// A scope without limits of its own starts from `start`.
     pub(crate) fn plan(
         &self,
@@ -121,6 +145,12 @@ impl Limits {
         if group.is_some() && after.has_caps() {
             return Err(format!("{subject}: only the queue's limits can have a maxBacklog"));
         }
+        // The broker deletes a queue's document when its last field returns to the default.
+        let names_share = self.per_key.as_ref().is_some_and(|it| it.share.is_some());
+        let only_resets_share = names_share && after == DeliveryLimits::default();
+        if only_resets_share && group.is_none() && own.is_none() {
+            return Ok(None);
+        }
         let has_keys =
             |it: &&DeliveryLimits| it.separator.is_some() || it.per_key != Limit::default();
         let regroups = own.filter(has_keys).is_some_and(|it| it.separator != after.separator);
@@ -129,10 +159,17 @@ impl Limits {
              present keys stop applying to them"
                 .to_owned()
         }));
-        let (before, after) = (own.map(|own| json!(Self::of(own))), json!(Self::of(&after)));
+        let shared_time = own.or(start).is_some_and(|it| it.share == Share::Time);
+        let shares_time = after.share == Share::Time;
+        let (before, mut after) = (own.map(|own| json!(Self::of(own))), json!(Self::of(&after)));
         let request = Request::new("PUT", &["limits", queue], Some(after.clone()));
         let request = request.with("consumerGroup", group);
-        let patch = Request::new("PATCH", &["limits", queue], Some(json!(self)))
+        // Documents omit the default, and only the fields of `after` are compared.
+        if shared_time && !shares_time {
+            after["perKey"]["share"] = json!(ShareName::Messages);
+        }
+        let patch = self.patch(shared_time || shares_time);
+        let patch = Request::new("PATCH", &["limits", queue], Some(patch))
             .with("consumerGroup", group)
             .with("inherit", (group.is_some() && start.is_none()).then_some("false"));
         let change = Change::between(&subject, (before.as_ref(), &after), request);

@@ -3,6 +3,7 @@
 
 mod encryption;
 mod groups;
+mod keys;
 mod members;
 mod queues;
 mod report;
@@ -30,6 +31,10 @@ pub struct Observed {
     pub queues: Response,
     /// The response of `GET /api/v1/consumer-groups`.
     pub groups: Response,
+    /// The response of `GET /api/v1/limits`.
+    pub limits: Response,
+    /// The response of `GET /api/v1/resources/keys`. Its rows are not used.
+    pub keys: Response,
     /// The other URLs that the user gave, each with its settings.
     pub other_urls: Vec<(String, Response)>,
     /// Whether a request without a token has succeeded.
@@ -49,6 +54,8 @@ impl Observed {
             settings,
             queues,
             groups: Ok(b"[]".to_vec()),
+            limits: Ok(br#"{"limits":[],"truncated":false}"#.to_vec()),
+            keys: Ok(b"{}".to_vec()),
             other_urls: Vec::new(),
             serves_without_token: false,
             is_https: false,
@@ -79,6 +86,7 @@ impl Observed {
             }
         }
         queues::check(self, &mut report);
+        keys::check(self, &mut report);
         report.sort();
         report
     }

@@ -106,3 +106,23 @@ fn one_voter_with_learners_does_not_pass() {
     });
     assert_eq!(summary(&observed(&members)), "3 warning:voters warning:learners");
 }
+
+#[test]
+fn advice_about_keys_never_fails_the_check() {
+    let mut seen = observed(&[member(1)]);
+    for (limits, truncated, expected) in [
+        (json!({}), true, "0 note:key-share"),
+        (json!({"perKey": {"separator": "/"}}), false, "0 note:key-share"),
+        (json!({"perKey": {"separator": "/", "share": "time"}}), false, "0"),
+        (json!({"perKey": {"ratePerSecond": 1}}), false, "0"),
+    ] {
+        let list = json!({"limits": [{"queue": "q", "limits": limits}], "truncated": truncated});
+        seen.limits = Ok(list.to_string().into());
+        assert_eq!(summary(&seen), expected, "{list}");
+    }
+    seen.keys = Ok(br#"{"keylessSpreadQueues":["q"]}"#.into());
+    assert_eq!(summary(&seen), "0 note:keyless-spread");
+    seen.limits = Err("no such route".into());
+    seen.keys = seen.limits.clone();
+    assert_eq!(summary(&seen), "0 note:key-share note:keyless-spread");
+}

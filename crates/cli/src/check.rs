@@ -71,6 +71,9 @@ fn observe(connection: &Connection) -> Result<Observed, Failure> {
         node.anonymous()?.call(&listing.query("stats", "lanes")).is_ok();
     observed.is_https = node.is_https();
     observed.groups = response(node.call(&Call::get(&["api", "v1", "consumer-groups"])));
+    observed.limits = response(node.call(&Call::get(&["api", "v1", "limits"])));
+    let keys = Call::get(&["api", "v1", "resources", "keys"]).query("limit", 1);
+    observed.keys = response(node.call(&keys));
     observed.flags = connection.flags();
     Ok(observed)
 }

@@ -17,11 +17,13 @@ use crate::{names, note, time};
 #[command(after_help = "Examples:
   queen keys
   queen keys orders --sort backlog
+  queen keys orders --sort share      # who is using the workers?
   queen keys orders --search acme --json
 
 A queue has keys once its limits have a separator: `queen limits set orders --separator /`.
 A ! marks the keys that need a person, which are listed first. Keys that wait for a pause or a limit follow the other backlogs.
 WAIT is the age of the oldest unacknowledged message.
+WORKERS is the key's share of its queue's busy workers over about a minute, and JOB is its usual time for one message.
 `queen lag QUEUE --key KEY` explains each partition of a key.")]
 pub struct Args {
     /// Only this queue.
@@ -36,7 +38,7 @@ pub struct Args {
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     search: Option<String>,
     /// The order of the rows.
-    #[arg(long, value_parser = ["attention", "backlog", "wait", "key"], default_value = "attention")]
+    #[arg(long, value_parser = ["attention", "backlog", "wait", "share", "key"], default_value = "attention")]
     sort: String,
     /// Maximum number of rows.
     #[arg(long, value_name = "N", default_value_t = 100,
@@ -61,6 +63,8 @@ struct Page<'a> {
     truncated: bool,
     incomplete: bool,
     stats_age: u64,
+    #[serde(default)]
+    keyless_spread_queues: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -81,6 +85,8 @@ struct Row {
     max_in_flight: Option<u32>,
     max_backlog: Option<u64>,
     last_refused_at: Option<String>,
+    worker_share: Option<f64>,
+    job_seconds: Option<f64>,
 }
 
 #[derive(Deserialize)]
@@ -127,6 +133,12 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
         output.table(&table(&reply.part::<Vec<Row>>(page.keys)?), "no keys")?;
     }
     output.flush()?;
+    for queue in &page.keyless_spread_queues {
+        note(&format!(
+            "warning: queue {queue} has spread jobs without a key. Each of their partitions counts \
+             as a key, so they crowd out the real keys: push them with a key"
+        ));
+    }
     if page.truncated {
         let next = args.offset.saturating_add(args.limit);
         note(&format!("there are {} keys: continue with --offset {next}", page.total));
@@ -143,6 +155,14 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
+fn job_time(seconds: f64) -> String {
+    match seconds {
+        ..0.001 => "<1ms".to_owned(),
+        ..1.0 => format!("{:.0}ms", seconds * 1e3),
+        _ => format!("{seconds:.1}s"),
+    }
+}
+
 fn table(rows: &[Row]) -> Table {
     Table::of(rows, |row| {
         let reason = row.reason.as_deref().or_else(|| row.paused.then_some("paused"));
@@ -154,6 +174,8 @@ fn table(rows: &[Row]) -> Table {
             Number("BACKLOG").with(row.backlog),
             Number("WAIT")
                 .with(or_dash((row.backlog > 0).then(|| time::span(row.oldest_wait_seconds)))),
+            Number("WORKERS").with(or_dash(row.worker_share.map(|it| format!("{:.1}%", it * 1e2)))),
+            Number("JOB").with(or_dash(row.job_seconds.map(job_time))),
             Text("LIMIT").with(row.limit()),
             Number("CAP").with(or_dash(row.max_backlog)),
             Text("REASON").with(or_dash(reason)),

@@ -90,6 +90,7 @@ enum Field {
     MaxInFlight,
     MaxBacklog,
     Separator,
+    Share,
     Weight,
     Priority,
 }
@@ -98,6 +99,7 @@ enum Field {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   queen limits set calls --rate 100 --max-in-flight 50
+  queen limits set calls --separator / --share time
   queen limits set calls --per-key --separator / --rate 5 --max-in-flight 2
   queen limits set calls --key acme --rate 50 --weight 3 --priority 1
   queen limits set calls --per-key --max-backlog 10000
@@ -132,6 +134,9 @@ pub struct Set {
     /// A partition's key is its name up to this text.
     #[arg(long, value_name = "TEXT", group = "value")]
     separator: Option<String>,
+    /// What keys share by weight: the workers' time, or by default the messages.
+    #[arg(long, group = "value", value_parser = ["time", "messages"], conflicts_with = "key")]
+    share: Option<String>,
     /// The key's share among keys of its priority.
     #[arg(long, value_name = "N", group = "value", requires = "key")]
     weight: Option<NonZeroU32>,
@@ -252,6 +257,7 @@ fn set(args: &Set) -> Result<(), Failure> {
         (Field::MaxInFlight, "maxInFlight", json!(args.max_in_flight)),
         (Field::MaxBacklog, "maxBacklog", json!(args.max_backlog)),
         (Field::Separator, "separator", json!(args.separator)),
+        (Field::Share, "share", json!(args.share)),
         (Field::Weight, "weight", json!(args.weight)),
         (Field::Priority, "priority", json!(args.priority)),
     ] {
@@ -267,7 +273,12 @@ fn set(args: &Set) -> Result<(), Failure> {
             None if matches!(field, Field::Weight | Field::Priority) => {
                 return Err(Failure::said(format!("--unset {name} needs --key")));
             }
-            _ if args.per_key || field == Field::Separator => section(&mut patch, "perKey")?,
+            Some(_) if field == Field::Share => {
+                return Err(Failure::said("--unset share applies to all keys: omit --key"));
+            }
+            _ if args.per_key || matches!(field, Field::Separator | Field::Share) => {
+                section(&mut patch, "perKey")?
+            }
             Some(key) => section(section(&mut patch, "keys")?, key)?,
             None => &mut patch,
         };
@@ -368,6 +379,7 @@ fn list(args: &Listing) -> Result<(), Failure> {
             Text("WEIGHT").with(field("weight")),
             Text("PRIORITY").with(field("priority")),
             Text("BACKLOG").with(field("maxBacklog")),
+            Text("SHARE").with(limits["share"].as_str().unwrap_or("-")),
         ]
     });
     let mut output = Output::new();

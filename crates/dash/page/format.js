@@ -15,6 +15,9 @@ export const short = (value) => (isKnown(value) ? compact.format(value) : UNKNOW
 /** A number with its noun: `1 message`, `2 messages`. */
 export const of = (value, one, many = `${one}s`) => `${count(value)} ${value === 1 ? one : many}`;
 
+/** A part from 0 to 1. */
+export const percent = (part) => (isKnown(part) ? `${(part * 100).toFixed(1)}%` : UNKNOWN);
+
 /** Things a second. */
 export function rate(value) {
   if (!isKnown(value)) return UNKNOWN;

@@ -10,14 +10,14 @@ import { watch } from "./watch.js";
 
 /**
  * @typedef {{ ratePerSecond?: number, burst?: number, maxInFlight?: number, maxBacklog?: number, weight?: number, priority?: number }} Limit
- * @typedef {Limit & { perKey?: Limit & { separator?: string }, keys?: Record<string, Limit> }} Limits
+ * @typedef {Limit & { perKey?: Limit & { separator?: string, share?: string }, keys?: Record<string, Limit> }} Limits
  * @typedef {{ consumerGroup: string | null, limits: Limits }} Row
  * @typedef {import("./key.js").Key} Key
  */
 
 /** Named keys that a row lists. */
 const KEYS_MAX = 10;
-const EXAMPLE = '{"ratePerSecond": 100, "perKey": {"separator": "/", "ratePerSecond": 5, "maxInFlight": 2, "maxBacklog": 10000}}';
+const EXAMPLE = '{"ratePerSecond": 100, "perKey": {"separator": "/", "share": "time", "ratePerSecond": 5, "maxInFlight": 2, "maxBacklog": 10000}}';
 
 /** @param {Limit} limit */
 function described({ ratePerSecond, burst, maxInFlight, maxBacklog, weight, priority }) {
@@ -53,6 +53,7 @@ function perKey({ perKey = {}, keys = {} }, shown) {
   return [
     described(perKey),
     perKey.separator && h("small", null, `A key ends at "${perKey.separator}".`),
+    (perKey.share || perKey.separator) && h("small", null, perKey.share === "time" ? "Keys share the workers' time." : "Keys share the messages."),
     named.slice(0, KEYS_MAX).map(([name, limit]) => h("small", null, shown(name), `: ${described(limit)}`)),
     named.length > KEYS_MAX && h("small", null, `and ${count(named.length - KEYS_MAX)} more keys`),
   ];
@@ -133,6 +134,7 @@ export async function editLimits(queue, row, changed) {
     title: `Limits of ${queue}${scope}`,
     about: [
       "Saving changes only the fields that you edit. A group with limits of its own ignores those of the queue.",
+      'Set perKey.share to "time", so that a key with slow jobs cannot take most of the workers. The default is "messages".',
       "maxBacklog refuses pushes, so it applies to all groups. A group's own limits cannot have it.",
     ],
     action: "Save",

@@ -32,6 +32,9 @@ pub(crate) async fn check(api: &impl Api, path: &str, body: &Bytes) -> Result<()
     {
         require_feature(api, feature, name).await?;
     }
+    if path == "/api/v1/limits/{queue}" && share_of(body).as_deref() == Some("time") {
+        require_feature(api, Feature::TimeShare, "perKey.share").await?;
+    }
     let is_upgraded = || api.health().features().has(Feature::RequestFields);
     let Some(feature) = (!is_upgraded()).then(|| new_feature(path, body)).flatten() else {
         return Ok(());
@@ -129,6 +132,22 @@ fn new_timer_field(body: &Bytes, name: &str) -> Option<&'static str> {
     })
 }
 
+/// The `perKey.share` of limits. `None` also for a body that is invalid, which the leader reports.
+fn share_of(body: &Bytes) -> Option<String> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Limits {
+        per_key: PerKey,
+    }
+    #[derive(Deserialize)]
+    struct PerKey {
+        share: String,
+    }
+    let body = without_bom(body.clone()).ok()?;
+    let limits: Limits = offload(body.len(), || serde_json::from_slice(&body).ok())?;
+    Some(limits.per_key.share)
+}
+
 impl Fields {
     /// `None` for a body that is invalid, which the leader reports.
     fn of(body: &Bytes) -> Option<Self> {
@@ -207,6 +226,17 @@ mod tests {
         ] {
             assert_eq!(has_key(json.into()), expected, "{json}");
             assert_eq!(has_key(binary(json).into()), expected, "{json}");
+        }
+    }
+
+    #[test]
+    fn a_share_is_found_only_in_the_limits_of_each_key() {
+        for (body, expected) in [
+            (r#"{"burst":1,"perKey":{"separator":"/","share":"time"}}"#, Some("time")),
+            (r#"{"perKey":{"share":null}}"#, None),
+            (r#"{"keys":{"perKey":{"share":"time"}}}"#, None),
+        ] {
+            assert_eq!(share_of(&body.into()).as_deref(), expected, "{body}");
         }
     }
 

@@ -5,7 +5,7 @@ import { pages } from "../browse.js";
 import { pause, pauses, retryAll } from "../control.js";
 import { h, show } from "../dom.js";
 import { exportKey } from "../export.js";
-import { count, of } from "../format.js";
+import { count, of, percent, span } from "../format.js";
 import { covers, keyOf, keyText, onlyPartition, scopeOf } from "../key.js";
 import { lagging } from "../lag.js";
 import { capKey, keyLimits, limitOfKey } from "../limits.js";
@@ -159,6 +159,8 @@ function totals({ key, limits, partitions, isPartial, sums }) {
       figure("Pending", shown(backlog - leased)),
       figure("In flight", shown(leased)),
       figure("Partitions", shown(sums?.partitions ?? partitions.length)),
+      typeof sums?.workerShare === "number" ? figure("Share of workers", percent(sums.workerShare)) : null,
+      typeof sums?.jobSeconds === "number" ? figure("Job time", span(sums.jobSeconds)) : null,
       sums?.heldPartitions ? figure("Held", count(sums.heldPartitions)) : null,
     ),
     sums?.lastRefusedAt && h("p", { class: "fair" }, "A cap or quota last refused a push ", when(sums.lastRefusedAt), "."),

@@ -4,11 +4,11 @@ import { get, query } from "../api.js";
 import { pages, queueNames, share } from "../browse.js";
 import { blockerNotes } from "../control.js";
 import { h } from "../dom.js";
-import { UNKNOWN, about, count, group, of, span } from "../format.js";
+import { UNKNOWN, about, count, group, of, percent, span } from "../format.js";
 import { choice, known, label, text, values } from "../forms.js";
 import { keyLink } from "../key.js";
 import { reasonBadge } from "../lag.js";
-import { badge, head, table, when } from "../parts.js";
+import { badge, bar, head, table, when } from "../parts.js";
 import { watch } from "../watch.js";
 
 /**
@@ -32,8 +32,10 @@ import { watch } from "../watch.js";
  * @property {number | null} maxBacklog
  * @property {string | null} lastRefusedAt
  * @property {string | null} [queueFilledBy]
+ * @property {number | null} [workerShare]
+ * @property {number | null} [jobSeconds]
  *
- * @typedef {{ total: number, incomplete: boolean, statsAge: number }} Summary
+ * @typedef {{ total: number, incomplete: boolean, statsAge: number, keylessSpreadQueues?: string[] }} Summary
  */
 
 export const title = () => "Keys";
@@ -43,8 +45,10 @@ const ORDERS = [
   ["attention", "Needs attention"],
   ["backlog", "Largest backlog"],
   ["wait", "Longest wait"],
+  ["share", "Share of workers"],
   ["key", "Name"],
 ];
+const KEYLESS = "has spread jobs without a key. Each of their partitions counts as a key, so they crowd out the real keys. Push them with a key.";
 const EMPTY = "No keys found. A queue has keys once its limits have a perKey.separator.";
 
 /** @type {{ title: string, cell: (row: Row) => unknown, number?: boolean, more?: boolean }[]} */
@@ -52,6 +56,8 @@ const COLUMNS = [
   { title: "Key", cell: (row) => [keyLink(row.key || "(empty key)", row.queue, row.key), h("small", null, row.queue)] },
   { title: "Backlog", number: true, cell: (row) => count(row.backlog) },
   { title: "Oldest wait", number: true, more: true, cell: (row) => (row.backlog > 0 ? about(row.oldestWaitSeconds) : UNKNOWN) },
+  { title: "Workers", number: true, cell: (row) => bar(percent(row.workerShare), row.workerShare) },
+  { title: "Job time", number: true, more: true, cell: (row) => span(row.jobSeconds) },
   { title: "Limit", more: true, cell: limit },
   { title: "Cap", number: true, more: true, cell: (row) => count(row.maxBacklog) },
   { title: "Reason", cell: reason },
@@ -87,18 +93,19 @@ export function open(root, [queue = ""], life, given) {
     share("queue-keys", [asked.queue], { search: asked.search, sort: asked.sort });
     list.again();
   };
-  root.append(head("Keys", "Each customer's backlog. Keys that need a person come first."), filters, list.element);
+  root.append(head("Keys", "Each customer's backlog and share of the workers. Keys that need a person come first."), filters, list.element);
   queueNames(life, queues.fill);
   watch(life, list.look, () => {});
 }
 
 /** @type {(rows: Row[], summary: Summary) => unknown} */
-function draw(rows, { total, incomplete, statsAge }) {
+function draw(rows, { total, incomplete, statsAge, keylessSpreadQueues = [] }) {
   const key = (/** @type {Row} */ row) => JSON.stringify([row.queue, row.key]);
   const age = statsAge > 0 ? `, counted ${span(statsAge)} ago` : "";
   const more = incomplete ? " A queue has too many keys to list. All that are held or failing are included." : "";
   return [
-    h("div", { class: "lag" }, table({ label: "Keys", rows, key, empty: EMPTY, columns: COLUMNS })),
+    keylessSpreadQueues.map((queue) => h("p", { class: "fair" }, `Queue ${queue} ${KEYLESS}`)),
+    h("div", { class: "lag keys" }, table({ label: "Keys", rows, key, empty: EMPTY, columns: COLUMNS })),
     total > 0 && h("p", { class: "note" }, `${of(total, "key")}${age}.${more}`),
   ];
 }

@@ -265,3 +265,25 @@ fn another_separator_asks_a_terminal_and_warns_a_script() {
         assert_eq!(rig.cli("limits get q").json()["perKey"]["separator"], stored);
     }
 }
+
+#[test]
+fn each_share_converges_and_only_time_is_printed() {
+    let rig = Fresh::new(&[]);
+    for (scope, share, printed) in [
+        ("q", "messages", 0),
+        ("q", "time", 1),
+        ("q.groups.g", "messages", 1),
+        ("q.groups.g", "time", 2),
+        ("q.groups.g", "messages", 1),
+        ("q", "messages", 0),
+    ] {
+        let file = format!("queues.{scope}.limits.perKey.share = '{share}'");
+        rig.apply(&[], &file).warned("");
+        let state = rig.state();
+        assert_eq!(state.matches("share = ").count(), printed, "{file}: {state}");
+        for file in [file, state] {
+            assert_eq!(rig.apply(&["--check"], &file).out, "nothing differs\n", "{file}");
+        }
+    }
+    assert!(rig.apply(&[], "queues.q.limits.perKey.share = 'cpu'").failed().contains("time"));
+}

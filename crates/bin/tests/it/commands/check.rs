@@ -19,6 +19,8 @@ fn the_printed_commands_fix_the_queues_and_arm_nothing_else() {
     let fresh = Fresh::new(&[]);
     for queue in ["-it's $(exit) `x`", "a\u{202e}b"] {
         fresh.node.post("/api/v1/configure", &json!({"queue": queue, "options": {}}));
+        fresh.run(&["limits", "set", "--separator=/", "--", queue]).printed();
+        fresh.run(&["limits", "set", "--rate=1", "--group=-a b", "--", queue]).warned("");
     }
     let dormant = json!({"queue": "q", "options": {"retentionSeconds": 1}});
     fresh.node.post("/api/v1/configure", &dormant);
@@ -29,7 +31,9 @@ fn the_printed_commands_fix_the_queues_and_arm_nothing_else() {
     assert_eq!(findings(&done, "backup").len(), 1);
     let queues = findings(&done, "queue-");
     assert_eq!(queues.len(), 3);
-    for command in queues.iter().flat_map(|finding| rows(&finding["commands"])) {
+    let shares = findings(&done, "key-share");
+    assert_eq!(rows(&shares[0]["commands"]).len(), 4);
+    for command in queues.iter().chain(&shares).flat_map(|finding| rows(&finding["commands"])) {
         assert!(command.as_str().unwrap().contains(&fresh.url()), "{command}");
         let script = command.as_str().unwrap().replacen("queen", "\"$0\"", 1);
         let mut shell = Command::new("bash");
@@ -39,6 +43,7 @@ fn the_printed_commands_fix_the_queues_and_arm_nothing_else() {
     fresh.node.ask("POST", "/api/v1/backup/verified", "");
     let done = check();
     assert!(findings(&done, "queue").is_empty() && findings(&done, "backup").is_empty());
+    assert!(findings(&done, "key").is_empty());
     assert_eq!(fresh.node.get("/api/v1/resources/queues/q")["options"]["retentionSeconds"], 0);
 
     let older = fresh.node.relay("/api/v1/system/settings", &[Fate::Page(404)]);

@@ -307,3 +307,26 @@ fn the_paused_key_that_fills_the_cap_of_its_queue_is_named() {
     assert_eq!(marks.collect::<Value>(), expected);
     assert!(rig.cli("keys q --key globex").out.contains(r#"key "acme" fills the queue's cap"#));
 }
+
+#[test]
+fn the_key_with_the_largest_share_of_the_workers_comes_first() {
+    let rig = Fresh::with_keys();
+    rig.settle("globex/1", json!({}));
+    let listed = rig.cli("keys --sort share");
+    let first: Vec<_> = listed.printed().lines().nth(1).unwrap().split_whitespace().collect();
+    let has_figures = |cells: &[&str]| cells[0] == "100.0%" && cells[1].ends_with('s');
+    assert!(first[1] == "globex" && first.windows(2).any(has_figures), "{first:?}");
+}
+
+#[test]
+fn spread_jobs_without_a_key_get_a_warning_only_beside_real_keys() {
+    let rig = Fresh::with_keys();
+    rig.push("q", "acme/spread-1", &["1"]);
+    rig.push("keyless", "spread-1", &["1"]);
+    rig.cli("limits set keyless --separator /").printed();
+    rig.cli("keys").printed();
+    rig.push("q", "spread-1", &["1"]);
+    let warning = "queue q has spread jobs without a key";
+    rig.cli("keys").warned(warning);
+    assert!(rig.cli("check").out.contains(warning));
+}

@@ -110,3 +110,18 @@ fn a_key_without_a_separator_causes_a_warning() {
     rig.cli("limits set q --separator :").warned("cover other partitions");
     rig.cli("limits set q --unset separator").warned("acme");
 }
+
+#[test]
+fn the_share_outlasts_other_changes_until_it_is_reset() {
+    let rig = Fresh::new(&[]);
+    let whole = proxy(&rig, Refusal::Responds);
+    for (url, reset) in [(rig.url(), "--unset share"), (whole, "--share messages")] {
+        rig.cli("limits set q --separator / --share time").warned("");
+        run(&url, &["apply", "-"], b"queues.q.limits.perKey.maxInFlight = 2").warned("");
+        run(&url, &["limits", "set", "q", "--per-key", "--unset", "max-in-flight"], b"").warned("");
+        assert!(rig.cli("limits set q --key a --unset share").failed().contains("omit --key"));
+        assert!(rig.cli("limits list").printed().ends_with(" time\n"));
+        let left = rig.cli(&format!("limits set q {reset}")).json();
+        assert_eq!(left, json!({"perKey": {"separator": "/"}}));
+    }
+}

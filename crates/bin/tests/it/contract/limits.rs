@@ -1,6 +1,7 @@
 //! Delivery limits over HTTP. A rate that must not be reached again is so low that no test lasts long enough for a token.
 
 use std::thread;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
@@ -68,7 +69,7 @@ fn delay_key(message: &Value, ms: u64) -> Value {
 
 #[test]
 fn limits_are_set_read_and_removed_by_scope_and_go_with_their_queue() {
-    let document = json!({"ratePerSecond": 0.5, "maxInFlight": 50, "perKey": {"separator": "/", "ratePerSecond": 5, "burst": 9},
+    let document = json!({"ratePerSecond": 0.5, "maxInFlight": 50, "perKey": {"separator": "/", "share": "time", "ratePerSecond": 5, "burst": 9},
         "keys": {"acme": {"weight": 3, "priority": -1, "ratePerSecond": 50}}});
     let (mut rig, own) = (Rig::limited(&document, &[]), json!({"maxInFlight": 1}));
     rig.limit("?consumerGroup=g", &own);
@@ -112,6 +113,8 @@ fn an_invalid_limit_names_its_field_and_changes_nothing() {
         ("", r#"{"perKey":{"maxInFlight":0}}"#, "perKey.maxInFlight"),
         ("", r#"{"perKey":{"separator":""}}"#, "perKey.separator"),
         ("", r#"{"perKey":{"weight":2}}"#, "weight"),
+        ("", r#"{"perKey":{"share":"cpu"}}"#, "perKey.share"),
+        ("", r#"{"keys":{"a":{"share":"time"}}}"#, "share"),
         ("", r#"{"perKey":[]}"#, "perKey"),
         ("", r#"{"keys":{"a":{"weight":0}}}"#, r#"keys["a"].weight"#),
         ("", r#"{"keys":{"a":{"priority":"high"}}}"#, r#"keys["a"].priority"#),
@@ -307,4 +310,42 @@ fn a_new_leader_counts_the_leases_and_keeps_the_delays() {
     let ack = json!({"transactionId": held[0]["transactionId"], "partitionId": held[0]["partitionId"], "consumerGroup": "g"});
     client.post("/api/v1/ack", &ack);
     assert_eq!(partitions(&pop(&mut client, "q", ALL)), ["a/3"]);
+}
+
+#[test]
+fn responses_omit_the_default_share() {
+    let mut rig = Rig::new();
+    for reset in [json!({"share": "messages"}), json!({"share": null}), Value::Null] {
+        rig.limit("", &json!({"perKey": {"share": "time"}}));
+        let patch = json!({"perKey": reset}).to_string();
+        assert_eq!(rig.client.send("PATCH", "/api/v1/limits/q", &patch), (200, json!({})));
+    }
+}
+
+#[test]
+fn with_a_share_of_time_a_key_with_long_leases_yields_to_a_fast_one() {
+    let limits = json!({"perKey": {"separator": "/", "share": "time"}});
+    let mut rig = Rig::limited(&limits, &["slow/1"]);
+    let one = format!("{G}&batch=1&leaseSeconds=600");
+    let slow = rig.pop("q", &one);
+    rig.push("q", "fast/1", 0..30);
+    let run_fast_job = |rig: &mut Rig| {
+        let job = rig.pop("q", &one);
+        assert_eq!(partitions(&job), ["fast/1"]);
+        assert!(all_succeed(&rig.ack(Some("g"), &job, "completed")));
+    };
+    // The slow job lasts far longer than a fast one, also on a busy machine.
+    let started = Instant::now();
+    run_fast_job(&mut rig);
+    let job_time = (started.elapsed() * 50).clamp(Duration::from_secs(2), Duration::from_secs(15));
+    eventually(|| started.elapsed() > job_time);
+    assert!(all_succeed(&rig.ack(Some("g"), &slow, "completed")));
+    // Keys that share messages would alternate.
+    for _ in 0..4 {
+        run_fast_job(&mut rig);
+    }
+    let keys = rig.client.get("/api/v1/resources/keys?sort=share")["keys"].take();
+    assert_eq!(keys[0]["key"], "slow");
+    assert!(keys[0]["workerShare"].as_f64() > Some(0.5), "{keys}");
+    assert!(keys[0]["jobSeconds"].as_f64() > Some(1.9), "{keys}");
 }

@@ -29,6 +29,9 @@ fn it_lists_and_pauses_the_key_and_skips_the_partition_of_that_name() {
     }
     let keys = narrow.ok("GET /api/v1/resources/keys")["keys"].take();
     assert_eq!((names(&keys, "key"), &keys[0]["backlog"]), (vec!["acme"], &json!(1)));
+    // A share would reveal how busy the other keys are.
+    assert!(keys[0]["workerShare"].is_null() && keys[0]["jobSeconds"].is_number(), "{keys}");
+    assert!(admin.ok("GET /api/v1/resources/keys")["keys"][0]["workerShare"].is_number());
     for (route, list) in [
         ("resources/partition-lag?", "partitions"),
         ("dlq?", "messages"),
@@ -66,4 +69,17 @@ fn it_lists_and_pauses_the_key_and_skips_the_partition_of_that_name() {
         names(&admin.ok("GET /api/v1/resources/pauses")["pauses"], "key"),
         ["acme", "globex"]
     );
+}
+
+#[test]
+fn it_is_not_told_of_spread_jobs_without_a_key() {
+    let node = start(&[]);
+    let admin = Caller::admin(node.address());
+    let narrow = Caller::granted(node.address(), "manage queue=q partition=acme/*");
+    admin.ok(r#"PUT /api/v1/limits/q {"perKey":{"separator":"/"}}"#);
+    admin.ok(&push(&[("q", "acme/1"), ("q", "spread-1")]));
+    let list = "GET /api/v1/resources/keys?sort=share";
+    assert_eq!(admin.ok(list)["keylessSpreadQueues"], json!(["q"]));
+    assert_eq!(narrow.ok(list).get("keylessSpreadQueues"), None);
+    narrow.refused(r#"PATCH /api/v1/limits/q {"perKey":{"share":"time"}}"#);
 }

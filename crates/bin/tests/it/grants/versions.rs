@@ -1,4 +1,4 @@
-//! What a cluster refuses or leaves out while a member supports only cluster version 9 or 10.
+//! What a cluster refuses or leaves out while a member supports only cluster version 9, 10 or 11.
 
 use std::time::Duration;
 
@@ -111,5 +111,31 @@ fn named_tenants_kept_limits_and_the_mark_of_a_wait_for_room_need_version_10() {
     narrow.ok(erase);
     eventually(|| admin.ok("GET /api/v1/resources/queues/q")["totals"]["total"] == 0);
     assert_eq!(admin.ok("GET /api/v1/limits/q")["keys"]["acme"]["maxBacklog"], 5);
+    third.stop().unwrap();
+}
+
+#[test]
+fn a_share_of_time_needs_version_12() {
+    let mut trio = Trio::new(&AUTH);
+    trio.restart(0);
+    trio.restart(1);
+    let volume = Volume::new(256 * MIB);
+    let third = start_third(&trio, &volume, 11);
+    for node in [0, 1] {
+        eventually(|| trio.health(node).1["raft"]["clusterVersion"] == 11);
+        let address = trio.http(node);
+        let admin = Caller::admin(&address);
+        for method in ["PUT", "PATCH"] {
+            let request = |share| {
+                format!(
+                    "{method} /api/v1/limits/q {}",
+                    json!({"perKey": {"separator": "/", "share": share}})
+                )
+            };
+            admin.ok(&request("messages"));
+            let (status, body) = admin.send(&request("time"));
+            assert!(status >= 400 && body.contains("cluster version 12"), "{status} {body}");
+        }
+    }
     third.stop().unwrap();
 }

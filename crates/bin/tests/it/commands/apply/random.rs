@@ -100,7 +100,8 @@ impl Broker {
             let cap = (scope.is_empty() && rng.chance(50)).then_some(50);
             let limits = json!({
                 "ratePerSecond": pick(rng, &[None, Some(0.5), Some(9.0)]),
-                "perKey": {"separator": pick(rng, &[None, Some("/"), Some(":")]), "maxBacklog": cap},
+                "perKey": {"separator": pick(rng, &[None, Some("/"), Some(":")]), "maxBacklog": cap,
+                    "share": pick(rng, &["messages", "time"])},
                 "keys": {pick(rng, &["acme", "a.b"]): {"weight": pick(rng, &[None, Some(3)])}},
             });
             if rng.chance(50) {
