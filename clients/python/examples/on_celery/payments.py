@@ -7,6 +7,7 @@ from celery import Celery
 import queen_client.celery  # noqa: F401
 
 app = Celery("payments", broker="queen://", backend="rpc://")
+app.conf.worker_prefetch_multiplier = 1  # A prefetched task's wait would count as run time.
 
 
 @app.task(acks_late=True, reject_on_worker_lost=True)
