@@ -1,5 +1,6 @@
 //! What a push, a pop and an ack cost in each thread and layer, counted by callgrind, and the limits that CI checks.
 
+mod keys;
 mod syncs;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,8 @@ pub(crate) struct Args {
     /// Set a cap on the queue, a cap on each key and a quota, none of which is reached; check nothing
     #[arg(long = "limits")]
     has_limits: bool,
+    #[command(flatten)]
+    keyed: keys::KeyArgs,
 }
 
 /// The messages of a request, each for another partition, and the number of requests.
@@ -73,14 +76,22 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
     let (dir, broker) = (scratch.path(), args.binary.unwrap_or_else(|| beside("queen")));
     let dumps = dir.join("dumps");
     fs::create_dir(&dumps)?;
-    let binary = &wrapper(dir, &dumps.join("out"), &broker, FLAGS)?;
+    // Filling the keys is several times faster without instrumentation.
+    let at_start = if args.keyed.keys.is_some() { "no" } else { "yes" };
+    let flags = format!("{FLAGS} --instr-atstart={at_start}");
+    let binary = &wrapper(dir, &dumps.join("out"), &broker, &flags)?;
     let settings = &[("QUEEN_HTTP_THREADS", "1"), ("QUEEN_DEFAULT_TIMELINE", "true")]
         .map(|(name, value)| (name.to_owned(), value.to_owned()));
     let node = Node::start(&Program::Broker { binary, settings }, dir).await?;
-    let (pad, mut client) = (Pad::new(), node.connect().await?);
     let layers = LAYERS.map(|(name, _)| name).join(" | ");
     println!("| per message | thread | instructions | allocations | {layers} |");
     println!("{}|", "| --- ".repeat(4 + LAYERS.len()));
+    if let Some(count) = args.keyed.keys {
+        let backlog = keys::Backlog::fill(&node, count, &args.keyed).await?;
+        backlog.measure(&node, &dumps, args.functions).await?;
+        return node.stop().map(|()| true);
+    }
+    let (pad, mut client) = (Pad::new(), node.connect().await?);
     let mut is_within = true;
     for (width, requests) in SHAPES {
         let queue = format!("budget-{width}");
@@ -137,10 +148,7 @@ struct Work<'a> {
 impl Work<'_> {
     async fn run(&mut self, client: &mut Client, step: &str) -> anyhow::Result<()> {
         let (queue, width, count) = (self.queue, self.width, self.width as usize);
-        let pop = format!(
-            "/api/v1/pop/queue/{queue}?consumerGroup=g&subscriptionMode=all&wait=true&timeout=30000\
-             &batch={width}&partitions={width}"
-        );
+        let pop = pop_path(queue, width);
         for request in 0..self.requests {
             let mut body = Vec::new();
             match step {
@@ -164,11 +172,24 @@ impl Work<'_> {
     }
 }
 
+fn pop_path(queue: &str, width: u32) -> String {
+    format!(
+        "/api/v1/pop/queue/{queue}?consumerGroup=g&subscriptionMode=all&wait=true&timeout=30000\
+         &batch={width}&partitions={width}"
+    )
+}
+
+/// Sends a command to the node's callgrind.
+fn vgdb(node: &Node, command: &[&str]) -> anyhow::Result<()> {
+    let mut vgdb = Command::new("vgdb");
+    let done = vgdb.arg(format!("--pid={}", node.pid())).args(command).output().context("vgdb")?;
+    ensure!(done.status.success(), "vgdb: {}", String::from_utf8_lossy(&done.stderr));
+    Ok(())
+}
+
 /// The counts of each of [`THREADS`] since the last call.
 fn take_counts(node: &Node, dumps: &Path) -> anyhow::Result<[Counted; THREADS.len()]> {
-    let mut vgdb = Command::new("vgdb");
-    let dumped = vgdb.args([&format!("--pid={}", node.pid()), "dump"]).output().context("vgdb")?;
-    ensure!(dumped.status.success(), "vgdb: {}", String::from_utf8_lossy(&dumped.stderr));
+    vgdb(node, &["dump"])?;
     let mut threads = THREADS.map(|_| Counted::new());
     for file in fs::read_dir(dumps)? {
         let path = file?.path();
