@@ -168,10 +168,13 @@ impl Engine {
         {
             part.retry.expired_leases = part.retry.expired_leases.saturating_add(1);
             self.events.lease_expired(key.0, &self.groups.get(key.1).name, part);
-            // One expiry may be a worker's crash, which says nothing about the key.
-            if let Some(lease) = part.lease.filter(|_| part.retry.expired_leases > 1) {
+            if let Some(lease) = part.lease {
                 let lease_us = lease.expires.0 - lease.acquired.0;
-                self.throttles.release(key, Ended::After { lease_us });
+                let ended = match part.retry.expired_leases {
+                    1 => Ended::Expired { lease_us },
+                    _ => Ended::After { lease_us },
+                };
+                self.throttles.release(key, ended);
             }
         }
         self.end_lease(key);

@@ -55,12 +55,14 @@ pub struct KeyDelay {
 /// What the end of a claim says about the time that it took.
 #[derive(Clone, Copy)]
 pub(super) enum Ended {
-    /// Nothing: it was given back, or its worker may have crashed.
+    /// Nothing: it was given back or taken away.
     Unmeasured,
     /// Its messages were completed on delivery.
     WithoutLease,
     /// A worker has spent this long on it.
     After { lease_us: i64 },
+    /// It is its job's first expired lease, so its worker may have crashed.
+    Expired { lease_us: i64 },
 }
 
 /// A group's share of the throttle.

@@ -75,6 +75,8 @@ pub(super) struct Key {
     /// Whether its weight counts for its clock.
     pub(super) is_active: bool,
     pub(super) usage: Usage,
+    /// The first expiry since one of its leases was acknowledged; the latest time without one.
+    pub(super) first_expiry: Micros,
 }
 
 impl Key {
@@ -88,6 +90,7 @@ impl Key {
             is_expiring: false,
             is_active: false,
             usage,
+            first_expiry: Micros(i64::MAX),
         }
     }
 

@@ -170,7 +170,11 @@ impl Scheduler {
                 usage.lease_us = self.durations.first_us;
             }
             if shares_time {
-                Key::new(idle.map_or(clock, |idle| idle.tag.max(clock)), usage)
+                let credit = self.durations.credit_max(weight(&terms));
+                Key::new(
+                    idle.map_or(clock, |idle| idle.tag.max(clock.saturating_sub(credit))),
+                    usage,
+                )
             } else {
                 // After the clock, or an endless supply of new keys would stop it.
                 Key::new(clock.saturating_add(stride(&terms)), usage)
@@ -205,7 +209,9 @@ impl Scheduler {
         } else {
             let was_ready = matches!(key.place, Place::Turn(turn, _) if turn.priority == priority);
             if !(shares_time && was_ready) {
-                key.tag = key.tag.max(clock_of(&self.clocks, &terms));
+                let credit =
+                    if shares_time { self.durations.credit_max(weight(&terms)) } else { 0 };
+                key.tag = key.tag.max(clock_of(&self.clocks, &terms).saturating_sub(credit));
             }
             self.arrivals += 1;
             Place::Turn(turn_of(key, self.arrivals), waiting)

@@ -8,6 +8,8 @@ use super::usage::PERIOD_S;
 const TICKS_PER_US: f32 = 16.0;
 /// The least that a delivery is charged, and all that one without a lease is.
 pub(super) const CHARGE_MIN_US: f32 = 1000.0;
+/// The most that a key saves while it uses less than its share.
+const CREDIT_MAX_US: f32 = 60e6;
 /// The mean of first durations follows about so many of the latest.
 const FIRSTS_MAX: u8 = 64;
 
@@ -57,10 +59,16 @@ impl Durations {
         }
     }
 
-    /// How far the clock may be behind a tag that is served.
-    pub(super) fn lag_max(&mut self, now: Micros) -> u64 {
+    /// How far the clock may be behind the tag of a key that is served.
+    pub(super) fn lag_max(&mut self, weight: u32, now: Micros) -> u64 {
         self.turn(now);
-        cost(self.longest_us.0.max(self.longest_us.1), 1)
+        cost(self.longest_us.0.max(self.longest_us.1), weight)
+    }
+
+    /// How far a tag may be behind the clock: enough for one slow job, and the estimate after it.
+    pub(super) fn credit_max(&self, weight: u32) -> u64 {
+        let longest_us = self.longest_us.0.max(self.longest_us.1);
+        cost((longest_us * 1.5).min(CREDIT_MAX_US), weight)
     }
 
     fn turn(&mut self, now: Micros) {

@@ -47,7 +47,7 @@ impl Scheduler {
         });
         self.taken.insert(partition, Taken { key: id, advance: messages, messages: 0, charged });
         if messages > 0 {
-            let lag = if shares_time { self.durations.lag_max(now) } else { 0 };
+            let lag = if shares_time { self.durations.lag_max(weight(&terms), now) } else { 0 };
             let clock = self.clocks.entry(priority(&terms)).or_default();
             clock.tag = served.saturating_sub(lag).max(clock.tag);
         }
@@ -97,7 +97,15 @@ impl Scheduler {
         let used_us = (taken.messages > 0).then(|| match ended {
             Ended::Unmeasured => key.usage.lease_us,
             Ended::WithoutLease => CHARGE_MIN_US,
-            Ended::After { lease_us } => {
+            // The leases of a crashed worker were all granted before the first of them expired.
+            Ended::Expired { lease_us } if now.0 - lease_us < key.first_expiry.0 => {
+                key.first_expiry = key.first_expiry.min(now);
+                key.usage.lease_us
+            }
+            Ended::After { lease_us } | Ended::Expired { lease_us } => {
+                if matches!(ended, Ended::After { .. }) {
+                    key.first_expiry = Micros(i64::MAX);
+                }
                 #[expect(clippy::cast_precision_loss, reason = "seven digits are enough")]
                 let lease_us = lease_us.max(0) as f32;
                 self.durations.add(lease_us, key.usage.job_us().is_none(), now);

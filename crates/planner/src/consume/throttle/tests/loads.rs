@@ -262,3 +262,28 @@ fn a_new_leader_serves_every_key_and_learns_their_times_again() {
     pool.run(300);
     assert!(pool.waits_ms(HEALTHY)[0] < 2100);
 }
+
+#[test]
+fn one_timeout_does_not_put_a_healthy_key_behind_the_dead_ones() {
+    let mut pool = beside_dead(200, 1, 4000);
+    for _ in 0..4 {
+        pool.customers.get_mut(&HEALTHY).unwrap().job_us = DEAD;
+        while !pool.leases.contains_key(&(HEALTHY * 1000)) {
+            pool.run(4);
+        }
+        pool.customers.get_mut(&HEALTHY).unwrap().job_us = FAST;
+        pool.run(500);
+        assert!(pool.customers[&HEALTHY].longest_gap < DEAD + 10 * SECOND);
+    }
+}
+
+#[test]
+fn equal_weights_do_not_multiply_the_debt_for_idle_workers() {
+    let mut pool = Pool::new(&[1, 2, 3].map(|key| (key, weighted(100, 0))));
+    pool.backlog(1, 64, SECOND, 0);
+    pool.backlog(2, 1, 10 * SECOND, 0);
+    pool.run(100);
+    pool.backlog(3, 64, SECOND, 0);
+    pool.run(60);
+    assert!(pool.customers[&1].longest_gap < 3 * SECOND);
+}

@@ -43,6 +43,16 @@ fn only_a_measured_lease_changes_the_estimate() {
 }
 
 #[test]
+fn expired_leases_count_once_one_crash_cannot_explain_them() {
+    let (mut rig, expired) =
+        (Rig::new(timed(&[]), [1000, 2000]), Ended::Expired { lease_us: SECOND });
+    turns(&mut rig, 1, SHORT);
+    assert!(turns(&mut rig, 1, expired).abs_diff(75) <= 3);
+    rig.now.0 += SECOND;
+    assert_eq!(turns(&mut rig, 1, expired), 1);
+}
+
+#[test]
 fn a_key_brings_no_debt_from_other_limits() {
     let mut rig = Rig::new(DeliveryLimits::default(), [1000, 2000]);
     for (limits, expected) in [
