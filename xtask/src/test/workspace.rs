@@ -14,7 +14,7 @@ use crate::node;
 use crate::shell::{self, capture, tail};
 
 /// The crates that are not part of the program, or whose tests run on the simulator.
-pub(super) const EXTENDED: [&str; 13] = [
+pub(super) const EXTENDED: [&str; 14] = [
     "bench",
     "conformance",
     "deployment",
@@ -24,6 +24,7 @@ pub(super) const EXTENDED: [&str; 13] = [
     "relayout",
     "rollout",
     "sim",
+    "sim-age",
     "sim-env",
     "sim-judge",
     "tidy",

@@ -11,10 +11,14 @@ use queen_broker::prepare::{MintIds, Prepared, prepare_pushes};
 use queen_record::ids::Tenant;
 use tokio::sync::oneshot::Receiver;
 
-pub(crate) type Answer<T> = Receiver<Result<T, CallError>>;
+/// Receives the result of a call.
+pub type Answer<T> = Receiver<Result<T, CallError>>;
 
 /// The answer to a call that must have been answered.
-pub(crate) fn ready<T>(mut answer: Answer<T>) -> Result<T, String> {
+///
+/// # Errors
+/// The call has failed, or has no answer.
+pub fn ready<T>(mut answer: Answer<T>) -> Result<T, String> {
     match answer.try_recv() {
         Ok(Ok(answer)) => Ok(answer),
         Ok(Err(error)) => Err(format!("a call failed: {error}")),
@@ -23,7 +27,7 @@ pub(crate) fn ready<T>(mut answer: Answer<T>) -> Result<T, String> {
 }
 
 /// A pop that does not wait, and leases for as long as the queue says.
-pub(crate) fn pop(queue: &str, group: &str, batch: u32, partitions: u32) -> PopRequest {
+pub fn pop(queue: &str, group: &str, batch: u32, partitions: u32) -> PopRequest {
     PopRequest {
         tenant: Tenant::DEFAULT,
         target: PopTarget::Queue(queue.to_owned()),
@@ -41,7 +45,8 @@ pub(crate) fn pop(queue: &str, group: &str, batch: u32, partitions: u32) -> PopR
     }
 }
 
-pub(crate) fn message<'a>(
+/// A message with these fields, and no others.
+pub fn message<'a>(
     queue: &'a str,
     partition: &'a str,
     id: &'a str,
@@ -59,7 +64,10 @@ pub(crate) fn message<'a>(
 }
 
 /// Frames messages for a push.
-pub(crate) fn framed<'a>(
+///
+/// # Errors
+/// A message is invalid.
+pub fn framed<'a>(
     ids: &dyn MintIds,
     messages: impl Iterator<Item = NewMessage<'a>>,
 ) -> Result<Prepared, String> {

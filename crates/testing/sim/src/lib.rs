@@ -2,13 +2,12 @@
 //!
 //! `node` is the product's own code on one thread; `workload` works it, `client` notes in `history` what the answers
 //! promise; `oracle` judges a disk that a power cut left; `crash` walks over all of them; `grouped` writes several
-//! entries before one sync; `faults` makes each call fail once; `damage` changes bytes of a directory at rest; `age`
-//! lets a node on real files see months of traffic; `cluster` runs several nodes over a simulated network, and
+//! entries before one sync; `faults` makes each call fail once; `damage` changes bytes of a directory at rest;
+//! `cluster` runs several nodes over a simulated network, and
 //! `single` one busy node through a series of power cuts, with its real `log_thread` and LMDB store.
 #![forbid(unsafe_code)]
 
-pub mod age;
-mod calls;
+pub mod calls;
 pub mod client;
 pub mod cluster;
 mod compaction;

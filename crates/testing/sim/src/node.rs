@@ -45,11 +45,11 @@ pub const DATA: &str = queen_sim_env::DATA;
 /// When the first node starts, µs.
 pub const EPOCH: i64 = queen_sim_env::EPOCH;
 /// Walks after which retention must have come to rest.
-pub(crate) const WALKS_MAX: usize = 64;
+pub const WALKS_MAX: usize = 64;
 /// Time between two walks, µs: what was not done in one step is looked at again.
-pub(crate) const AGAIN_US: i64 = 50_000;
+pub const AGAIN_US: i64 = 50_000;
 /// Time between two rounds, µs.
-pub(crate) const ROUND_US: i64 = 1_000;
+pub const ROUND_US: i64 = 1_000;
 
 /// How the logs of a node are laid out.
 #[derive(Clone, Copy, Debug)]
@@ -115,10 +115,11 @@ pub fn open(disk: &SimDisk, setup: &Setup) -> Result<Bare, String> {
 }
 
 /// Ids that ascend from the start of the node.
-pub(crate) struct SimIds(AtomicU64);
+pub struct SimIds(AtomicU64);
 
 impl SimIds {
-    pub(crate) fn starting_at(now_us: i64) -> Self {
+    /// For a node that starts at this time.
+    pub fn starting_at(now_us: i64) -> Self {
         Self(AtomicU64::new(u64::try_from(now_us / 1000).unwrap_or(0) << 12))
     }
 }
@@ -164,7 +165,7 @@ fn limits() -> CycleLimits {
 }
 
 /// The machine of a node that starts at `now_us` over an opened directory.
-pub(crate) fn machine(
+pub fn machine(
     opened: Opened,
     limits: CycleLimits,
     now_us: i64,
@@ -184,7 +185,7 @@ pub(crate) fn machine(
 }
 
 /// One walk of retention over all partitions; the command, if it proposes something.
-pub(crate) fn walk(
+pub fn walk(
     scanner: &mut Scanner,
     machine: &Machine,
     now: Micros,

@@ -74,6 +74,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("sim-env", &["raft", "store"]),
     ("sim-judge", &["sim-env"]),
     ("sim", &["doctor", "sim-judge"]),
+    ("sim-age", &["sim"]),
     ("testkit", &[]),
     ("device", &["testkit"]),
     ("faults", &["device", "testkit"]),
