@@ -93,6 +93,8 @@ pub struct ConsumeRequest {
     pub per_partition: Option<u32>,
     /// Whether it was submitted right after a write, whose response waits for it. It sees that write, and waits for nothing else.
     pub follows_write: bool,
+    /// Whether it may take jobs of an unordered partition that other leases hold.
+    pub shares_partitions: bool,
 }
 
 impl From<PopRequest> for ConsumeRequest {
@@ -105,6 +107,7 @@ impl From<PopRequest> for ConsumeRequest {
             group_filter: None,
             per_partition: None,
             follows_write: false,
+            shares_partitions: false,
         }
     }
 }
@@ -207,6 +210,8 @@ pub struct Consumed {
     pub is_suspect: bool,
     /// The queues on which the pop has created a group that repeats the work of another.
     pub second_runs: Vec<SecondRun>,
+    /// The claimed partitions whose jobs are leased and settled independently of each other.
+    pub unordered: Vec<PartitionId>,
 }
 
 /// A new group starts on messages that other groups have completed.

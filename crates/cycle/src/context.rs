@@ -144,6 +144,9 @@ impl Context {
             match effect {
                 Effect::Append(append) => self.engine.appended(state, append.id),
                 Effect::Watermark(marks) => self.engine.messages_removed(state, marks.id),
+                Effect::Delivery(DeliveryEffect::QueueRetry { tenant, queue, options }) => {
+                    self.engine.order_applied(*tenant, queue, options.unordered_spread);
+                }
                 Effect::Delivery(DeliveryEffect::Extension(effect)) => match effect {
                     ExtensionEffect::Pause { tenant, queue, scope, since: None } => {
                         self.engine.pause_ended(*tenant, queue, scope);

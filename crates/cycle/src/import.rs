@@ -4,6 +4,7 @@
 
 mod groups;
 mod rows;
+mod settled;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,6 +53,8 @@ pub struct ImportStep {
     pub parts: Vec<PushPart>,
     /// The last message that a group has consumed, once for each part and group.
     pub consumed: Vec<(Item, String)>,
+    /// The unordered jobs that a group has settled before earlier ones.
+    pub settled: Vec<(Item, String)>,
     /// Partitions, each with a group that starts at its oldest message unless it reads it already.
     pub readers: Vec<(String, String)>,
     /// The messages that a filtered group receives, whatever its filter says.
@@ -75,6 +78,7 @@ impl ImportStep {
     pub(super) fn changes_groups(&self) -> bool {
         !(self.groups.is_empty()
             && self.consumed.is_empty()
+            && self.settled.is_empty()
             && self.readers.is_empty()
             && self.matched.is_empty())
             || self.has_letter_of_queue_mode()
@@ -127,6 +131,7 @@ fn plan(
     let (kept, replaced) = select_letters(cx, state, &mut step);
     report.known_letters = kept + replaced.len() as u64;
     check(cx, state, &step)?;
+    settled::check(cx, state, &step)?;
     let is_busy = |((part, _), group): &(Item, String)| {
         let part = step.parts.get(*part as usize);
         let id = part.and_then(|it| {
@@ -179,7 +184,8 @@ fn select_letters(cx: &Context, state: &State, step: &mut ImportStep) -> (u64, V
 
 /// Checks the names, the size and the tenant's quota. A backlog may be restored beyond its cap.
 fn check(cx: &mut Context, state: &State, step: &ImportStep) -> Result<(), Refusal> {
-    let groups = step.consumed.iter().chain(&step.addressed).map(|(_, group)| group);
+    let groups =
+        step.consumed.iter().chain(&step.settled).chain(&step.addressed).map(|(_, group)| group);
     let of_letters =
         step.letters.iter().flat_map(|(letter, _, (partition, _))| [&letter.group, partition]);
     let of_readers = step.readers.iter().flat_map(|(partition, group)| [partition, group]);
@@ -248,6 +254,7 @@ fn carry_out(
     let number =
         |(item, name): &(Item, String)| Some((*item, groups::filtered(cx, state, &step, name)?));
     let matched: Vec<_> = step.matched.iter().filter_map(number).collect();
+    let settled = settled::runs(&step);
     let ImportStep {
         tenant, queue, parts, consumed, readers, addressed, superseded, letters, ..
     } = step;
@@ -291,13 +298,16 @@ fn carry_out(
         consumed.into_iter().filter_map(|(item, group)| Some((place(item)?, group)))
     {
         let group = cx.engine.group(tenant, &queue, &group);
-        cx.engine.move_cursor(
-            state,
-            (id, group),
-            route,
-            (Place::Next(Offset(last.0 + 1)), None),
-            now,
-        );
+        let next = Place::Next(Offset(last.0 + 1));
+        cx.engine.move_cursor(state, (id, group), route, (next, None), now);
+    }
+    for ((part, group), runs) in settled {
+        let group = cx.engine.group(tenant, &queue, &group);
+        let places =
+            runs.into_iter().filter_map(|run| place((part, run.0)).zip(place((part, run.1))));
+        for ((id, first), (_, last)) in places {
+            cx.engine.complete_appended(state, (id, group), route, first..Offset(last.0 + 1));
+        }
     }
     let partition = |cx: &mut Context, draft: &mut Draft<'_>, name: &str| {
         let id = cx.overlay.partition(state, tenant, &queue, &view, name);

@@ -55,6 +55,7 @@ mod throttle;
 mod timers;
 mod transaction_outcome;
 mod transactions;
+mod unordered;
 mod upkeep;
 
 use std::collections::VecDeque;

@@ -25,7 +25,7 @@ use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_state::State;
 use smallvec::SmallVec;
 
-use super::{Context, Ready, Reply, Table};
+use super::{Context, Ready, Reply, Table, unordered};
 pub(super) use appended::record_of;
 use claims::{Attempt, PendingClaim};
 use filtered::enter_filtered;
@@ -112,6 +112,7 @@ struct PendingPop {
     request: PopRequest,
     /// The most messages that it takes of one partition.
     per_partition: u32,
+    shares_partitions: bool,
     holder: Option<Arc<str>>,
     reply: Reply<PopGranted>,
     /// Its group on each queue that it may take from; one but for a pop by labels.
@@ -247,6 +248,7 @@ impl Pops {
             group_filter,
             per_partition,
             follows_write,
+            shares_partitions,
             ..
         } = request;
         if reply.is_closed() {
@@ -287,6 +289,7 @@ impl Pops {
             wanted: group_filter,
             per_partition: per_partition.map_or(u32::MAX, |max| max.max(1)),
             passes_left: follows_write.then_some(0),
+            shares_partitions,
             request,
             holder,
             reply,
@@ -348,7 +351,7 @@ impl Pops {
             if let Some(group) = pop.groups.first() {
                 cx.engine.set_waiting(*group, true);
             }
-            self.waiters.park(place, token);
+            self.waiters.park(place, token, pop.shares_partitions);
             if first {
                 self.deadlines.insert((deadline, token));
             }
@@ -389,9 +392,22 @@ impl Pops {
             let name = state.partition(partition).map(|row| state.partition_name(row));
             let pinned = name.map(|name| Place::Partition(group, name.into()));
             let places = pinned.into_iter().chain([Place::Group(group)]);
+            let mut has_served = false;
             for place in places {
                 let Some(token) = self.first_waiter(cx, &place) else { continue };
-                self.retry_waiter(cx, state, reader, draft, token);
+                if self.retry_waiter(cx, state, reader, draft, token) {
+                    has_served = true;
+                } else if let Some(other) =
+                    self.waiters.first_sharing(&place).filter(|it| *it != token)
+                    && (cx.engine.has_shared_partitions(group)
+                        || cx.engine.has_spans(state, (partition, group)))
+                {
+                    has_served |= self.retry_waiter(cx, state, reader, draft, other);
+                }
+            }
+            // An unordered partition can have a job for each waiting pop.
+            if has_served && cx.engine.has_spans(state, (partition, group)) {
+                self.waiters.wake_again(group, partition);
             }
         }
     }
@@ -589,7 +605,11 @@ fn enter(
             let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
             catalog.register(draft, (tenant, queue), &request.group, terms)?;
         }
-        groups.push(cx.engine.group(tenant, queue, &request.group));
+        let group = cx.engine.group(tenant, queue, &request.group);
+        if is_confined && request.conflation == Some(true) {
+            unordered::check_own_conflation(cx, state, group, &request.target)?;
+        }
+        groups.push(group);
     }
     Ok(groups)
 }

@@ -174,7 +174,7 @@ pub(super) fn log_if_stuck(cx: &mut Context, claim: &ClaimData, now: Micros) {
     if claim.attempt <= RetryState::STUCK_AFTER {
         return;
     }
-    let expired_leases = cx.engine.expired_leases((claim.partition, claim.group));
+    let expired_leases = cx.engine.expired_leases_at((claim.partition, claim.group), claim.first);
     let is_due = expired_leases.is_multiple_of(RetryState::STUCK_AFTER)
         && (expired_leases / RetryState::STUCK_AFTER).is_power_of_two();
     if is_due && cx.log_rate.may_log(now) {

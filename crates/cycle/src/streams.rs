@@ -129,6 +129,8 @@ pub(super) fn judge_cycle(
         {
             group = cx.engine.group(tenant, queue, &holder);
         }
+        crate::unordered::check_ordered(cx, state, (partition, group), "a stream")
+            .map_err(|refusal| TransactionOutcome::RolledBack(of_refusal(&refusal)))?;
         let step = (settle.lease, settle.step);
         let decision = cx.engine.judge_batch(state, now, (partition, group), step);
         let decision = decision.ok_or_else(|| {

@@ -16,7 +16,7 @@ use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::OpenTransactionId;
 use queen_planner::catalog::{Catalog, GroupTerms};
 use queen_planner::consume::{
-    AckFacts, BundleStep, BundleVerdict, GroupAcks, ItemResult, Place, QUEUE_MODE,
+    AckFacts, BundleStep, BundleVerdict, GroupAcks, ItemResult, Passes, Place, QUEUE_MODE,
 };
 use queen_planner::draft::Draft;
 use queen_planner::kv::{self, KvOp};
@@ -24,7 +24,7 @@ use queen_planner::limits::{check_names, check_note};
 use queen_planner::overlay::Original;
 use queen_planner::push::{PushFacts, PushPart};
 use queen_planner::timer::TimerChange;
-use queen_record::ids::{Micros, PartitionId, Tenant};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::State;
 
 use super::acks::{self, AckFact, AckGroup};
@@ -395,13 +395,18 @@ fn judge_transaction(
     // While the log is asked about acks, these only ask too: whatever is wrong with the acks is said first.
     let are_acks_open = !lookups.is_empty();
     let mut duplicates = Duplicates::new();
-    let moves = || {
-        let cursors = acks.iter().map(|(ack, _)| (ack.call.partition, ack.group));
-        cursors.zip(steps.iter().map(BundleStep::next_offset)).chain(counted)
+    let passes = || {
+        let mut passes = Passes::new();
+        for ((ack, _), step) in acks.iter().zip(&steps) {
+            passes.entry((ack.call.partition, ack.group)).or_default().extend(step.passed());
+        }
+        if let Some((key, next)) = counted {
+            passes.entry(key).or_default().push(Offset(0)..next);
+        }
+        passes
     };
     let found = (&mut lookups, &mut duplicates);
-    let pushes =
-        pushes::judge(cx, (state, draft), (ticket, &*pending), || moves().collect(), found);
+    let pushes = pushes::judge(cx, (state, draft), (ticket, &*pending), passes, found);
     if let Err(rejection) = pushes.and_then(|()| {
         judge_positions(cx, state, pending).map_err(|it| TransactionOutcome::RolledBack(it).into())
     }) && !are_acks_open
@@ -418,7 +423,7 @@ fn judge_transaction(
     if pending.admission.repeats_writes(&steps) {
         return Judged::NoRoom;
     }
-    match pending.admission.take_room(cx, state, pending.tenant, ticket, moves()) {
+    match pending.admission.take_room(cx, state, pending.tenant, ticket, passes) {
         Room::Taken => Judged::Holds(acks, steps, duplicates),
         Room::Lacking => Judged::NoRoom,
         Room::NeedLog(reads) => Judged::NeedLog(reads),
@@ -454,7 +459,7 @@ fn bundle_acks(
 }
 
 fn judge_positions(
-    cx: &Context,
+    cx: &mut Context,
     state: &State,
     pending: &PendingTransaction,
 ) -> Result<(), Rollback> {
@@ -483,6 +488,11 @@ fn judge_positions(
             let (queue, partition) = (&position.queue, &position.partition);
             cx.overlay.partition(state, tenant, queue, &view, partition)
         });
+        if let Some(id) = id {
+            let key = (id, cx.engine.group(tenant, &position.queue, &position.group));
+            crate::unordered::check_ordered(cx, state, key, "a position")
+                .map_err(|it| of_refusal(&it))?;
+        }
         let tip = id.and_then(|id| cx.overlay.tip(state, id)).map_or(-1, |tip| tip.last_offset);
         let more = more.get(&(&*position.queue, &*position.partition)).copied().unwrap_or(0);
         let end = u64::try_from(tip + 1).unwrap_or(0) + more as u64;

@@ -99,6 +99,7 @@ struct Fields {
     consumed_retention_seconds: Option<u64>,
     timeline: Option<bool>,
     declared_groups_only: Option<bool>,
+    unordered_spread: Option<bool>,
     options: Option<Box<Fields>>,
     #[serde(rename = "where")]
     filter: Option<IgnoredAny>,
@@ -164,6 +165,8 @@ impl Fields {
             Some((Feature::Timeline, "timeline"))
         } else if self.declared_groups_only == Some(true) {
             Some((Feature::DeclaredGroups, "declaredGroupsOnly"))
+        } else if self.unordered_spread == Some(true) {
+            Some((Feature::UnorderedSpread, "unorderedSpread"))
         } else {
             self.options.as_deref()?.gated_option()
         }

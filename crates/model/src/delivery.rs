@@ -10,6 +10,7 @@
 //! | 0x8006 | as 0x8002, then delayed offset u64, delays u32; needs cluster version 10 |
 //! | 0x8007 | as 0x8005, then consumed retention i32; needs cluster version 11 |
 //! | 0x8008 | as 0x8007, then timeline bool, declared groups only bool; needs cluster version 11 |
+//! | 0x8009 | as 0x8008, for a queue with `unorderedSpread`; needs cluster version 12 |
 
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 
@@ -28,7 +29,8 @@ const QUEUE_RETRY_8: u16 = 0x8004;
 const QUEUE_CLEANUP: u16 = 0x8005;
 pub(crate) const CURSOR_DELAYS: u16 = 0x8006;
 const QUEUE_CONSUMED: u16 = 0x8007;
-pub(crate) const QUEUE_SWITCHES: u16 = 0x8008;
+const QUEUE_SWITCHES: u16 = 0x8008;
+pub(crate) const QUEUE_UNORDERED: u16 = 0x8009;
 
 /// A change to when, or to which group, messages are delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +78,7 @@ impl DeliveryEffect {
 
     pub(crate) fn kind(&self) -> u16 {
         match self {
+            Self::QueueRetry { options, .. } if options.unordered_spread => QUEUE_UNORDERED,
             Self::QueueRetry { options, .. }
                 if options.timeline || options.declared_groups_only =>
             {
@@ -109,13 +112,16 @@ impl DeliveryEffect {
                 if self.kind() != QUEUE_RETRY {
                     out.extend(options.choices());
                 }
-                if matches!(self.kind(), QUEUE_CLEANUP | QUEUE_CONSUMED | QUEUE_SWITCHES) {
+                if matches!(
+                    self.kind(),
+                    QUEUE_CLEANUP | QUEUE_CONSUMED | QUEUE_SWITCHES | QUEUE_UNORDERED
+                ) {
                     options.cleanup.encode(out);
                 }
-                if matches!(self.kind(), QUEUE_CONSUMED | QUEUE_SWITCHES) {
+                if matches!(self.kind(), QUEUE_CONSUMED | QUEUE_SWITCHES | QUEUE_UNORDERED) {
                     out.put_i32(options.cleanup.consumed_retention_seconds);
                 }
-                if self.kind() == QUEUE_SWITCHES {
+                if self.kind() >= QUEUE_SWITCHES {
                     out.put_bool(options.timeline);
                     out.put_bool(options.declared_groups_only);
                 }
@@ -123,14 +129,7 @@ impl DeliveryEffect {
             Self::CursorRetry { id, group, state } => {
                 out.put_u64(id.0);
                 out.put_text(group);
-                out.put_opt_i64(state.not_before.map(|time| time.0));
-                out.put_opt_u64(state.redeliver_until.map(|offset| offset.0));
-                out.put_opt_u64(state.final_delivery.map(|offset| offset.0));
-                out.put_u32(state.expired_leases);
-                if state.delays > 0 {
-                    out.put_u64(state.delayed.0);
-                    out.put_u32(state.delays);
-                }
+                put_retry_state(state, state.delays > 0, out);
             }
             Self::Address { id, offset, group } => {
                 out.put_u64(id.0);
@@ -144,24 +143,16 @@ impl DeliveryEffect {
     pub(crate) fn decode(kind: u16, body: &mut Take<'_>) -> Result<Self, DecodeError> {
         let offset = |body: &mut Take<'_>| body.u64("offset").map(Offset);
         Ok(match kind {
-            QUEUE_RETRY | QUEUE_RETRY_8 | QUEUE_CLEANUP | QUEUE_CONSUMED | QUEUE_SWITCHES => {
-                Self::QueueRetry {
-                    tenant: body.tenant()?,
-                    queue: body.text("queue")?.to_owned(),
-                    options: decode_options(kind, body)?,
-                }
-            }
+            QUEUE_RETRY | QUEUE_RETRY_8 | QUEUE_CLEANUP | QUEUE_CONSUMED | QUEUE_SWITCHES
+            | QUEUE_UNORDERED => Self::QueueRetry {
+                tenant: body.tenant()?,
+                queue: body.text("queue")?.to_owned(),
+                options: decode_options(kind, body)?,
+            },
             CURSOR_RETRY | CURSOR_DELAYS => Self::CursorRetry {
                 id: PartitionId(body.u64("partition id")?),
                 group: body.text("group")?.to_owned(),
-                state: RetryState {
-                    not_before: body.option("not before", |body| body.i64("time").map(Micros))?,
-                    redeliver_until: body.option("redeliver until", offset)?,
-                    final_delivery: body.option("final delivery", offset)?,
-                    expired_leases: body.u32("expired leases")?,
-                    delayed: if kind == CURSOR_DELAYS { offset(body)? } else { Offset(0) },
-                    delays: if kind == CURSOR_DELAYS { body.u32("delays")? } else { 0 },
-                },
+                state: take_retry_state(kind == CURSOR_DELAYS, body)?,
             },
             ADDRESS => Self::Address {
                 id: PartitionId(body.u64("partition id")?),
@@ -173,6 +164,32 @@ impl DeliveryEffect {
     }
 }
 
+pub(crate) fn put_retry_state(state: &RetryState, has_delays: bool, out: &mut Vec<u8>) {
+    out.put_opt_i64(state.not_before.map(|time| time.0));
+    out.put_opt_u64(state.redeliver_until.map(|offset| offset.0));
+    out.put_opt_u64(state.final_delivery.map(|offset| offset.0));
+    out.put_u32(state.expired_leases);
+    if has_delays {
+        out.put_u64(state.delayed.0);
+        out.put_u32(state.delays);
+    }
+}
+
+pub(crate) fn take_retry_state(
+    has_delays: bool,
+    body: &mut Take<'_>,
+) -> Result<RetryState, DecodeError> {
+    let offset = |body: &mut Take<'_>| body.u64("offset").map(Offset);
+    Ok(RetryState {
+        not_before: body.option("not before", |body| body.i64("time").map(Micros))?,
+        redeliver_until: body.option("redeliver until", offset)?,
+        final_delivery: body.option("final delivery", offset)?,
+        expired_leases: body.u32("expired leases")?,
+        delayed: if has_delays { offset(body)? } else { Offset(0) },
+        delays: if has_delays { body.u32("delays")? } else { 0 },
+    })
+}
+
 fn decode_options(kind: u16, body: &mut Take<'_>) -> Result<RetryOptions, DecodeError> {
     let mut options = RetryOptions {
         is_delay_explicit: body.bool("explicit delay")?,
@@ -180,19 +197,20 @@ fn decode_options(kind: u16, body: &mut Take<'_>) -> Result<RetryOptions, Decode
         delay_max_ms: body.u32("retryDelayMax")?,
         jitter: body.u32("retryJitter")?,
         max_deliveries: body.u32("maxDeliveries")?,
+        unordered_spread: kind == QUEUE_UNORDERED,
         ..RetryOptions::ZERO
     };
     if kind == QUEUE_RETRY {
         return Ok(options);
     }
     let choices = [body.u8("onRetriesExhausted")?, body.u8("preset")?];
-    if matches!(kind, QUEUE_CLEANUP | QUEUE_CONSUMED | QUEUE_SWITCHES) {
+    if matches!(kind, QUEUE_CLEANUP | QUEUE_CONSUMED | QUEUE_SWITCHES | QUEUE_UNORDERED) {
         options.cleanup = CleanupOptions::decode(body)?;
     }
-    if matches!(kind, QUEUE_CONSUMED | QUEUE_SWITCHES) {
+    if matches!(kind, QUEUE_CONSUMED | QUEUE_SWITCHES | QUEUE_UNORDERED) {
         options.cleanup.consumed_retention_seconds = body.i32("consumedRetentionSeconds")?;
     }
-    if kind == QUEUE_SWITCHES {
+    if kind >= QUEUE_SWITCHES {
         options.timeline = body.bool("timeline")?;
         options.declared_groups_only = body.bool("declaredGroupsOnly")?;
     }

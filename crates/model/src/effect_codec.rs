@@ -207,7 +207,7 @@ fn decode_body(kind: u16, version: u16, body: &mut Take<'_>) -> Result<Effect, D
         (7, 1) => Effect::Append(decode_append(body)?),
         (8, 1..=3) => Effect::CursorSet(decode_cursor(version, body)?),
         (
-            delivery::QUEUE_RETRY..=delivery::QUEUE_SWITCHES
+            delivery::QUEUE_RETRY..=delivery::QUEUE_UNORDERED
             | extension::FIRST_KIND..=extension::LAST_KIND,
             OWN,
         ) => Effect::Delivery(DeliveryEffect::decode(kind, body)?),

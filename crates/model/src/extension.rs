@@ -20,6 +20,7 @@
 //! | 0x8190 | partition u64; version 10 |
 //! | 0x8191 | as 0x8102, then the prefix; version 10 |
 //! | 0x81c0 | time i64, step i64, lead i64; version 12 |
+//! | 0x81c1 | partition u64, group, changes (see `span.rs`); version 12 |
 
 use std::sync::Arc;
 
@@ -31,7 +32,7 @@ use crate::filter::{EVALUATED, Evaluated, FILTER_SET, FilterSet};
 use crate::open_transaction::{self, OpenTransactionId, TransactionEffect};
 use crate::timer::{self, TimerEffect};
 use crate::{Ahead, DeliveryEffect, Effect, Failure, Failures};
-use crate::{MessageMetadata, PassReason, PassedRange, PauseScope, SharedCopy};
+use crate::{MessageMetadata, PassReason, PassedRange, PauseScope, SharedCopy, SpanChanges};
 
 /// The cluster version from which entries may hold an [`ExtensionEffect`].
 pub const EXTENSION_VERSION: u32 = 8;
@@ -54,6 +55,7 @@ const CANCELLED: u16 = 0x8183;
 const PURGED: u16 = 0x8190;
 const PREFIX_PAUSE: u16 = 0x8191;
 const CLOCK_DOUBT: u16 = 0x81c0;
+const CURSOR_SPANS: u16 = 0x81c1;
 
 /// The encoded size of a [`crate::FailedRange`].
 const RANGE_LEN: usize = 20;
@@ -189,6 +191,16 @@ pub enum ExtensionEffect {
         /// How far the doubted clock is still ahead. 0 ends the period.
         lead_us: i64,
     },
+    /// Changes the spans of a cursor. The cursor's `CursorSet` follows it, and has the last offset
+    /// before the frontier as its position. Needs [`crate::Feature::UnorderedSpread`].
+    CursorSpans {
+        /// The partition.
+        id: PartitionId,
+        /// Group name.
+        group: Arc<str>,
+        /// The changes.
+        changes: SpanChanges,
+    },
 }
 
 /// Decides in which log an effect is stored.
@@ -239,6 +251,7 @@ impl ExtensionEffect {
             | Self::CursorFailures { id, .. }
             | Self::LeaseHolder { id, .. }
             | Self::CursorAhead { id, .. }
+            | Self::CursorSpans { id, .. }
             | Self::Superseded { id, .. }
             | Self::MatchesDropped { id, .. }
             | Self::Cancelled { id, .. }
@@ -276,6 +289,7 @@ impl ExtensionEffect {
             Self::Cancelled { .. } => "cancelled message",
             Self::Purged { .. } => "purge",
             Self::ClockDoubt { .. } => "doubted clock",
+            Self::CursorSpans { .. } => "spans of a cursor",
         }
     }
 
@@ -299,6 +313,7 @@ impl ExtensionEffect {
             Self::Cancelled { .. } => CANCELLED,
             Self::Purged { .. } => PURGED,
             Self::ClockDoubt { .. } => CLOCK_DOUBT,
+            Self::CursorSpans { .. } => CURSOR_SPANS,
         }
     }
 
@@ -352,6 +367,11 @@ impl ExtensionEffect {
                 for group in settled_by {
                     out.put_text(group);
                 }
+            }
+            Self::CursorSpans { id, group, changes } => {
+                out.put_u64(id.0);
+                out.put_text(group);
+                changes.encode(out);
             }
             Self::Purged { id } => out.put_u64(id.0),
             Self::ClockDoubt { now, step_us, lead_us } => {
@@ -428,6 +448,11 @@ impl ExtensionEffect {
                 id: PartitionId(body.u64("partition id")?),
                 offset: Offset(body.u64("offset")?),
                 settled_by: body.list("groups", 1, |body| body.text("group").map(Arc::from))?,
+            },
+            CURSOR_SPANS => Self::CursorSpans {
+                id: PartitionId(body.u64("partition id")?),
+                group: body.text("group")?.into(),
+                changes: SpanChanges::decode(body)?,
             },
             PURGED => Self::Purged { id: PartitionId(body.u64("partition id")?) },
             CLOCK_DOUBT => Self::ClockDoubt {
@@ -514,7 +539,7 @@ fn take_pause(body: &mut Take<'_>, has_prefix: bool) -> Result<ExtensionEffect, 
     Ok(ExtensionEffect::Pause { tenant, queue, scope, since })
 }
 
-fn take_failures(body: &mut Take<'_>) -> Result<Failures, DecodeError> {
+pub(crate) fn take_failures(body: &mut Take<'_>) -> Result<Failures, DecodeError> {
     let mut failures = Failures::default();
     body.list("failed ranges", RANGE_LEN, |body| {
         let (first, last) = (Offset(body.u64("first offset")?), Offset(body.u64("last offset")?));

@@ -27,6 +27,14 @@ impl Failures {
             .filter(|rest| *rest != Self::default())
     }
 
+    /// Those of the messages below `end`; `None` if there are none.
+    pub fn before(&self, end: Offset) -> Option<Self> {
+        let mut counts = FailureCounts::default();
+        self.counts.copy_into(&mut counts, Offset(0), end);
+        let last = self.last.clone().filter(|failure| failure.offset < end);
+        Some(Self { counts, last }).filter(|front| *front != Self::default())
+    }
+
     /// About how much memory it takes.
     pub fn bytes(&self) -> usize {
         let error = self.last.as_ref().map_or(0, |failure| failure.error.len());

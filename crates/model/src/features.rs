@@ -117,6 +117,8 @@ pub enum Feature {
     ClockSteps,
     /// Limits whose keys share the workers' time.
     TimeShare,
+    /// The queue option `unorderedSpread`, and the spans of cursors.
+    UnorderedSpread,
 }
 
 impl Feature {
@@ -172,7 +174,11 @@ impl Feature {
             | Self::CopiesWithoutOffset
             | Self::Timeline
             | Self::DeclaredGroups => 11,
-            Self::DiskRetries | Self::RetentionHolds | Self::ClockSteps | Self::TimeShare => 12,
+            Self::DiskRetries
+            | Self::RetentionHolds
+            | Self::ClockSteps
+            | Self::TimeShare
+            | Self::UnorderedSpread => 12,
         }
     }
 }

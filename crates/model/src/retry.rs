@@ -14,6 +14,7 @@ const ONE: u32 = 1000;
 /// The stored options of a queue that [`QueueOptions`] does not have. This struct can grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "independent options")]
 pub struct RetryOptions {
     /// Whether `retryDelay` was explicitly set to its default value.
     pub is_delay_explicit: bool,
@@ -35,6 +36,8 @@ pub struct RetryOptions {
     pub timeline: bool,
     /// `declaredGroupsOnly`. Needs [`crate::Feature::DeclaredGroups`].
     pub declared_groups_only: bool,
+    /// `unorderedSpread`. Needs [`crate::Feature::UnorderedSpread`].
+    pub unordered_spread: bool,
 }
 
 impl RetryOptions {
@@ -49,6 +52,7 @@ impl RetryOptions {
         cleanup: CleanupOptions::DEFAULT,
         timeline: false,
         declared_groups_only: false,
+        unordered_spread: false,
     };
 
     /// The stored form of the options that need cluster version 8; zeros if none is set.

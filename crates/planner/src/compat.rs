@@ -1,8 +1,11 @@
 //! Items of earlier releases that have been superseded. They still work, and nothing else in the workspace uses them.
 #![expect(deprecated, reason = "this module implements the deprecated items")]
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 pub use queen_planner_ingest::compat::carry_out;
-use queen_record::ids::{Micros, PartitionId, Tenant, TxHash, Uuid};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_state::State;
 
 use crate::ack::Verdict;
@@ -76,6 +79,37 @@ fn group_acks<'d>(
 }
 
 impl Engine {
+    /// Whether a reserved partition must be the only one of its pop.
+    #[deprecated(note = "use `is_claim_isolated`")]
+    pub fn is_isolated(&self, state: &State, key: (PartitionId, EngineGroup)) -> bool {
+        self.reserving_pop(key).is_some_and(|token| self.is_claim_isolated(state, key, token))
+    }
+
+    /// The offsets of a reserved claim, if they are not a plain run.
+    #[deprecated(note = "use `offsets_claimed_by`")]
+    pub fn claimed_offsets(&self, key: (PartitionId, EngineGroup)) -> Option<Arc<[Offset]>> {
+        self.offsets_claimed_by(key, self.reserving_pop(key)?)
+    }
+
+    /// How many leases of a leased partition have expired since its cursor last moved.
+    #[deprecated(note = "use `expired_leases_at`")]
+    pub fn expired_leases(&self, key: (PartitionId, EngineGroup)) -> u32 {
+        self.expired_leases_at(key, Offset(0))
+    }
+
+    /// `moves` are the offsets to which cursors would move. Returns by how much the backlog of each
+    /// partition would fall, and the messages that they pass.
+    #[deprecated(note = "a cursor with spans does not move to one offset")]
+    pub fn relief(
+        &self,
+        state: (&State, &crate::caps::Caps),
+        moves: &BTreeMap<(PartitionId, EngineGroup), Offset>,
+    ) -> (BTreeMap<PartitionId, u64>, u64) {
+        let passes =
+            moves.iter().map(|(key, end)| (*key, std::iter::once(Offset(0)..*end).collect()));
+        self.relief_by(state, &passes.collect())
+    }
+
     /// A resume of a queue is applied: wakes the pops that wait for it.
     #[deprecated(note = "use `pause_ended`")]
     pub fn resumed(&mut self, tenant: Tenant, queue: &str) {
@@ -180,6 +214,6 @@ impl Engine {
         partition: PartitionId,
         lease: Uuid,
     ) {
-        self.revoke_part(state, (partition, group), lease);
+        self.revoke_cursor(state, (partition, group), lease);
     }
 }

@@ -9,6 +9,8 @@
 //! E2. A part that is leased or reserved is in nobody's hands but its holder's; it comes back to the list when the
 //!     lease ends, by whatever way.
 //! E3. A part lives until every row written from it is applied: until then it, not the state, is the truth.
+//! E4. In an unordered partition, a cursor has a part for each span besides its *head*. They are
+//!     loaded and written together, and ready lists hold the partition if any of them may be ready.
 
 mod ack;
 mod arrivals;
@@ -27,6 +29,7 @@ mod flow;
 mod grant;
 mod group;
 mod groups;
+mod judge;
 mod leases;
 mod letter;
 mod limited;
@@ -41,7 +44,10 @@ mod quiet;
 mod relief;
 mod removal;
 mod retention;
+mod span_acks;
+mod spans;
 mod throttle;
+mod unordered;
 mod view;
 mod waits;
 
@@ -51,7 +57,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_model::Features;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
-use queen_state::{Cursor, Partition, Queue, State};
+use queen_state::{Cursor, NO_END, Partition, Queue, State};
 
 use crate::draft::Draft;
 use crate::limits::Limits;
@@ -64,7 +70,7 @@ pub use ack::{
 };
 pub use batch::BatchDecision;
 pub use bundle::{BundleStep, BundleVerdict, FILED_FROM_AT_ONCE, GroupAcks};
-pub use claim::ClaimRequest;
+pub use claim::{ClaimRequest, Claimant};
 pub use clock::LeaseSet;
 #[doc(hidden)]
 pub use disk::DiskLedger;
@@ -87,13 +93,28 @@ pub use queen_ops::consume::{
 };
 pub use queen_planner_ingest::consume::{Claim, ClaimFrom, Start};
 pub use queen_state::QUEUE_MODE;
+#[doc(hidden)]
+pub use relief::Passes;
+use spans::CursorParts;
 use throttle::Throttles;
 pub use throttle::{KeyDelay, KeyUsage, LimitScan, NextPop, ReachedLimits, WorkerUsage};
 use view::{LogChanges, View};
 use waits::Waits;
 
 type Table<K, V> = HashMap<K, V, FixedState>;
-type PartKey = (PartitionId, EngineGroup);
+type CursorKey = (PartitionId, EngineGroup);
+/// A cursor, and the end of one of its parts.
+type PartKey = (PartitionId, EngineGroup, Offset);
+
+#[inline]
+fn head((partition, group): CursorKey) -> PartKey {
+    (partition, group, NO_END)
+}
+
+#[inline]
+fn cursor_key((partition, group, _): PartKey) -> CursorKey {
+    (partition, group)
+}
 
 /// The consumption engine. Each component owns its state; the engine's methods connect them.
 #[derive(Default)]
@@ -150,7 +171,7 @@ impl Engine {
             let live = group.and_then(|group| queue.group(&group.name));
             if let Some(live) = live.filter(|live| live.number == number) {
                 let group = engine.group(queue.tenant, &queue.name, &live.name);
-                engine.load_part(state, (id, group), Start::Stored);
+                engine.load_parts(state, (id, group), Start::Stored, None);
             }
         }
         engine
@@ -248,23 +269,27 @@ impl Engine {
     /// Puts a partition into a group's ready list and notes that its waiters have something to look at.
     fn offer(&mut self, key: PartKey) {
         if is_free(&self.waits, &self.parts, key) {
-            self.groups.get_mut(key.1).offer(key.0);
-            // Also when it was in the list: a pinned pop may wait for it that no wildcard pop knows of.
-            self.groups.wake(key);
+            self.list(cursor_key(key));
         }
+    }
+
+    fn list(&mut self, key: CursorKey) {
+        self.groups.get_mut(key.1).offer(key.0);
+        // Also when it was in the list: a pinned pop may wait for it that no wildcard pop knows of.
+        self.groups.wake(key);
     }
 
     /// Puts a partition behind the others when the group has more to read in it.
     fn offer_rest(&mut self, state: &State, key: PartKey) {
         let Some(row) = state.partition(key.0) else { return };
-        if self.parts.get(key).is_some_and(|part| part.wanted() >= row.next_offset()) {
-            return;
-        }
-        if self.groups.get(key.1).is_loaded() {
-            self.offer(key);
-        } else {
+        match self.parts.of(cursor_key(key)) {
+            Some(parts) if key.2 != NO_END || parts.has_spans() => {
+                self.offer_other_parts(cursor_key(key), row.next_offset());
+            }
+            Some(parts) if parts.head.wanted() >= row.next_offset() => {}
+            _ if self.groups.get(key.1).is_loaded() => self.offer(key),
             // The list is filled on its next use; a pop that waits for this partition by name does not look there.
-            self.groups.wake(key);
+            _ => self.groups.wake(cursor_key(key)),
         }
     }
 
@@ -272,7 +297,7 @@ impl Engine {
     pub fn appended(&mut self, state: &State, partition: PartitionId) {
         let Some(queue) = queue_of(state, partition) else { return };
         self.groups.note_arrival((queue.tenant, &queue.name), partition, |group, name| {
-            is_free(&self.waits, &self.parts, (partition, group))
+            is_free(&self.waits, &self.parts, head((partition, group)))
                 && may_have_matches(state, (queue, partition), name)
         });
     }
@@ -283,11 +308,13 @@ impl Engine {
             // The message that a group waited for may have been uncommitted, or not evaluated.
             self.appended(state, id);
         }
-        let Some(queue) = queue_of(state, id).filter(|_| !self.waits.is_empty()) else { return };
+        let may_wait = !self.waits.is_empty() || state.has_spans();
+        let Some(queue) = queue_of(state, id).filter(|_| may_wait) else { return };
         for group in self.groups.of_queue(queue.tenant, &queue.name).to_vec() {
-            if self.waits.remove((id, group)) {
-                self.offer((id, group));
+            if self.waits.remove(head((id, group))) {
+                self.offer(head((id, group)));
             }
+            self.offer_spans(state, (id, group));
         }
     }
 
@@ -326,15 +353,17 @@ impl Engine {
     }
 
     /// Returns the parts and the waits that were there.
-    fn drop_parts(&mut self, plan: u64, groups: &[EngineGroup]) -> Vec<PartKey> {
+    fn drop_parts(&mut self, plan: u64, groups: &[EngineGroup]) -> Vec<CursorKey> {
         let dropped: GroupSet = groups.iter().copied().collect();
         let mut keys = Vec::new();
-        for (key, part) in self.parts.delete_groups(plan, &dropped) {
-            part.lease.inspect(|lease| self.leases.remove(key, lease));
-            self.release_if_free(key);
+        for (key, parts) in self.parts.delete_groups(plan, &dropped) {
+            for part in parts.iter() {
+                part.lease.inspect(|lease| self.leases.remove((key.0, key.1, part.end), lease));
+                self.release_if_free((key.0, key.1, part.end));
+            }
             keys.push(key);
         }
-        keys.extend(self.waits.remove_groups(&dropped));
+        keys.extend(self.waits.remove_groups(&dropped).into_iter().map(cursor_key));
         for group in groups {
             self.groups.get_mut(*group).unload();
         }
@@ -387,30 +416,56 @@ impl Engine {
 
     /// The part of a partition and group, made from the stored row or from where the group starts.
     fn load_part(&mut self, state: &State, key: PartKey, start: Start) -> Option<&mut Part> {
-        self.load_part_or(state, key, start, None)
+        self.load_parts(state, cursor_key(key), start, None)?.get_mut(key.2)
     }
 
-    /// Uses the row `created` if the partition is not applied yet.
-    fn load_part_or(
+    /// All parts of a cursor. Uses the row `created` if the partition is not applied yet.
+    fn load_parts(
         &mut self,
         state: &State,
-        key: PartKey,
+        key: CursorKey,
         start: Start,
         created: Option<&Partition>,
-    ) -> Option<&mut Part> {
-        if self.parts.get(key).is_none() {
+    ) -> Option<&mut CursorParts> {
+        if self.parts.of(key).is_none() {
             let row = state.partition(key.0).or(created)?;
             let queue = state.queue_by_number(row.queue)?;
             let group =
                 queue.group(&self.groups.get(key.1).name).filter(|_| !self.parts.is_deleted(key));
-            let part = Part::load(state, (key.0, row, queue.route), group, start);
-            part.lease.inspect(|lease| self.leases.insert(key, lease));
-            self.parts.insert(key, part);
+            let mut parts =
+                CursorParts::new(Part::load(state, (key.0, row, queue.route), group, start));
+            parts.head.lease.inspect(|lease| self.leases.insert(head(key), lease));
+            if let Some(spans) = group.and_then(|group| state.spans(key.0, group.number)) {
+                parts.load_spans(spans);
+                for span in parts.spans() {
+                    span.lease.inspect(|lease| self.leases.insert((key.0, key.1, span.end), lease));
+                }
+            }
+            self.parts.insert(key, parts);
         }
-        self.parts.get_mut(key)
+        self.parts.of_mut(key)
     }
 
-    /// The same without a lease that has expired.
+    /// The same without the leases that have expired.
+    fn load_current_parts(
+        &mut self,
+        state: &State,
+        key: CursorKey,
+        start: Start,
+        now: Micros,
+    ) -> Option<&mut CursorParts> {
+        let has_expired = |part: &Part| part.lease.is_some_and(|lease| lease.expires < now);
+        if self.load_parts(state, key, start, None)?.find(has_expired).is_some() {
+            for key in self.parts.keys_of(key) {
+                if self.parts.get(key).is_some_and(has_expired) {
+                    self.expire_lease(key);
+                }
+            }
+        }
+        self.parts.of_mut(key)
+    }
+
+    /// One of these.
     fn load_current(
         &mut self,
         state: &State,
@@ -418,10 +473,7 @@ impl Engine {
         start: Start,
         now: Micros,
     ) -> Option<&mut Part> {
-        if self.load_part(state, key, start)?.lease.is_some_and(|lease| lease.expires < now) {
-            self.expire_lease(key);
-        }
-        self.parts.get_mut(key)
+        self.load_current_parts(state, cursor_key(key), start, now)?.get_mut(key.2)
     }
 
     fn mark_dirty(&mut self, key: PartKey) {
@@ -431,14 +483,14 @@ impl Engine {
 
     fn unload_if_idle(&mut self, key: PartKey) {
         self.release_if_free(key);
-        self.parts.unload_if_idle(key);
+        self.parts.unload_if_idle(cursor_key(key));
     }
 
     /// Brings a group's ready list up to date. Filling it from the state may take several plans.
     fn load_group(&mut self, state: &State, overlay: &Overlay, group: EngineGroup) {
         self.load_throttle(state, group);
         if self.groups.get(group).is_loaded() {
-            self.groups.catch_up(group, |key| is_free(&self.waits, &self.parts, key));
+            self.groups.catch_up(group, |key| is_free(&self.waits, &self.parts, head(key)));
         } else {
             self.groups.begin_list(group);
         }
@@ -447,6 +499,7 @@ impl Engine {
         let Some(queue) = state.queue(tenant, &queue) else { return };
         let subscription = overlay.subscription(state, tenant, &queue.name, &name);
         let number = queue.group(&name).map(|group| group.number);
+        self.groups.get_mut(group).is_unordered = queue.retry.unordered_spread;
         for id in queue.partitions_from(from) {
             if !self.groups.spend(1) {
                 self.groups.get_mut(group).filling = Some(id);
@@ -457,12 +510,16 @@ impl Engine {
             };
             let cursor = number.and_then(|number| state.cursor(id, number));
             let stored = cursor.filter(|_| !self.parts.is_deleted((id, group))).map(Cursor::wanted);
-            let behind = match self.parts.get((id, group)).map(Part::wanted).or(stored) {
+            let planned = self.parts.of((id, group)).map(|parts| parts.oldest().wanted());
+            let behind = match planned.or(stored) {
                 Some(wanted) => wanted < row.next_offset(),
                 None => part::may_have_messages(row, &name, subscription),
             };
-            if behind {
-                self.offer((id, group));
+            if behind && queue.retry.unordered_spread {
+                // Also if it is leased: its next claim makes that lease a span.
+                self.list((id, group));
+            } else if behind {
+                self.offer(head((id, group)));
             }
         }
     }

@@ -449,7 +449,7 @@ pub fn is_disused(
         && row.last_created < cutoff
         && row.hashes_start() >= row.next_offset()
         && queue.dead_letters_at(id, i64::MIN..=i64::MAX).next().is_none()
-        && queue.groups().filter_map(|group| state.cursor(id, group.number)).all(|cursor| {
+        && queue.groups().flat_map(|group| state.cursors_of(id, group.number)).all(|cursor| {
             cursor.created < cutoff && cursor.lease().is_none_or(|lease| lease.expires < cutoff)
         })
         && state.kv(queue.tenant, kafka::NAMESPACE, &kafka::topic_key(&queue.name)).is_none()

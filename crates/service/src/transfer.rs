@@ -193,6 +193,7 @@ impl<N: Node> Service<N> {
                 by_offset.extend(source.zip(Some(place)));
                 consumed.extend(item.consumed_by.iter().map(|group| ((place.0, group), place)));
                 readers.extend(item.pending_for.iter().map(|group| (&item.partition, group)));
+                step.settled.extend(item.settled_by.iter().map(|group| (place, group.clone())));
                 step.matched.extend(item.matched_by.iter().map(|group| (place, group.clone())));
                 step.addressed.extend(item.only_for.clone().map(|group| (place, group)));
                 step.superseded.extend(item.superseded.then_some(place));

@@ -294,9 +294,10 @@ impl State {
     fn set_cursor(&mut self, set: &CursorSet) -> Result<(), String> {
         let queue = self.partitions.get(set.id).ok_or("the partition does not exist")?.queue;
         let group = self.group_number(queue, &set.group)?;
-        let cursor = Cursor::from_effect(group, set);
+        let mut cursor = Cursor::from_effect(group, set);
         self.drop_passed_above(set.id, group, set.committed);
         self.unindex_cursor(set.id, group);
+        self.set_frontier(set.id, &mut cursor)?;
         let inline = self.partitions.get(set.id).is_some_and(|row| {
             row.cursor
                 .as_ref()
@@ -343,6 +344,7 @@ impl State {
         let has_consumed = stored.is_some_and(|cursor| cursor.consumed > 0);
         self.drop_passed_above(id, group, -1);
         self.drop_ahead(id, group);
+        self.drop_spans(id, group);
         self.unindex_cursor(id, group);
         let inline = self
             .partitions

@@ -14,7 +14,8 @@
 use queen_model::{INTERNAL_TENANT, KvPut, LOCK_NAMESPACE};
 use queen_record::ids::{Micros, PartitionId};
 
-use crate::{Cursor, KEY_DELAYS_NAMESPACE, Queue, State};
+use crate::cut::RowKey;
+use crate::{Cursor, KEY_DELAYS_NAMESPACE, Queue, Spans, State};
 
 const NAMESPACE: &str = "clock";
 const DOUBT: &str = "doubt";
@@ -83,8 +84,7 @@ impl State {
 
     /// The cursors that have a retry time, with their queues and groups. Visits every partition.
     pub fn retrying_cursors(&self) -> impl Iterator<Item = (&Queue, &str, PartitionId, &Cursor)> {
-        let all = self.partitions().flat_map(|(id, row)| row.cursors().map(move |it| (id, it)));
-        all.filter_map(|(id, cursor)| {
+        self.all_cursors().filter_map(|(id, cursor)| {
             cursor.retry_state().not_before?;
             let queue = self.queue_by_number(self.partition(id)?.queue).filter(|it| !it.deleted)?;
             let group = queue.group(&queue.group_by_number(cursor.group)?.name)?;
@@ -165,10 +165,21 @@ impl State {
 
     fn move_retries(&mut self, step: Step) -> Result<(), String> {
         let moved = self.retrying_cursors().filter_map(|(_, group, id, cursor)| {
-            Some((id, step.moved_retry(cursor)?, group.to_owned()))
+            let mut spans = self.spans(id, cursor.group).into_iter().flat_map(Spans::open);
+            let span = spans.position(|it| it.1 == *cursor);
+            Some((id, step.moved_retry(cursor)?, group.to_owned(), span.zip(Some(cursor.group))))
         });
-        for (id, until, group) in moved.collect::<Vec<_>>() {
-            let retry = self.cursor_mut(id, &group).and_then(|it| it.busy.as_mut()?.retry.as_mut());
+        for (id, until, group, span) in moved.collect::<Vec<_>>() {
+            let cursor = match span {
+                Some((at, group)) => {
+                    self.touch(&RowKey::Spans(id, group));
+                    self.spans
+                        .get_mut(&(id, group))
+                        .and_then(|it| Some(&mut it.open.get_mut(at)?.1))
+                }
+                None => self.cursor_mut(id, &group),
+            };
+            let retry = cursor.and_then(|it| it.busy.as_mut()?.retry.as_mut());
             retry.ok_or("a cursor has lost its retry state")?.not_before = Some(until);
         }
         Ok(())

@@ -140,6 +140,27 @@ impl State {
         GroupBacklog { pending, processing: leased.min(pending), first }
     }
 
+    /// The same with the leases that the group has at `now`.
+    pub fn backlog_at(
+        &self,
+        group: &Group,
+        (id, row): (PartitionId, &Partition),
+        done: i64,
+        now: Micros,
+    ) -> GroupBacklog {
+        let lease = self.cursor(id, group.number).and_then(|cursor| cursor.live_lease(now));
+        let mut backlog = self.group_backlog(&group.name, (id, row), done, lease);
+        if let Some(spans) = self.spans(id, group.number) {
+            let log = self.log_without_spans(&group.name, (id, row));
+            let leased = spans.open().iter().filter_map(|(_, span)| {
+                let end = Offset(span.live_lease(now)?.batch_end.0 + 1);
+                Some(log.count(span.wanted().max(backlog.first)..end))
+            });
+            backlog.processing += leased.sum::<u64>();
+        }
+        backlog
+    }
+
     /// Counts of one partition at `now`, from [`State::done_by`].
     pub fn counts(
         &self,
@@ -190,8 +211,7 @@ impl State {
         for group in groups {
             let Some(done) = done_by(group) else { continue };
             let cursor = self.cursor(id, group.number);
-            let lease = cursor.and_then(|cursor| cursor.live_lease(now));
-            let backlog = self.group_backlog(&group.name, (id, row), done, lease);
+            let backlog = self.backlog_at(group, (id, row), done, now);
             consumed += cursor.map_or(0, |cursor| cursor.consumed);
 
             if &*group.name == QUEUE_MODE {

@@ -28,6 +28,7 @@ pub(crate) enum RowKey {
     Addressed(PartitionId, Offset),
     Passed(PartitionId, GroupNumber),
     Ahead(PartitionId, GroupNumber),
+    Spans(PartitionId, GroupNumber),
     Superseded(PartitionId, Offset),
     Cancelled(PartitionId, Offset),
     Copy(PartitionId, Offset),
@@ -54,6 +55,7 @@ impl RowKey {
             Self::Addressed(id, offset) => (Keyspace::Cursors, addressed::key(id, offset)),
             Self::Passed(id, group) => (Keyspace::Cursors, passed::key(id, group)),
             Self::Ahead(id, group) => (Keyspace::Cursors, ahead::key(id, group)),
+            Self::Spans(id, group) => (Keyspace::Cursors, crate::spans::key(id, group)),
             Self::Superseded(id, offset) => {
                 (Keyspace::Cursors, addressed::key_with(id, offset, ahead::SUPERSEDED_SUFFIX))
             }

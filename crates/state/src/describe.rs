@@ -79,6 +79,11 @@ fn of_cursors(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
             let (id, offset, group) = crate::addressed::from_row(key, row)?;
             Ok(vec![partition_of(id), ("offset", number(offset.0)), ("onlyGroup", text(group))])
         }
+        _ if crate::spans::is_key(key) => {
+            let (id, group) = crate::passed::split_key(key)?;
+            let spans = text(format_args!("{:?}", crate::spans::from_row(row)?));
+            Ok(vec![partition_of(id), ("group", number(group.0.get())), ("spans", spans)])
+        }
         _ if crate::ahead::is_key(key) => {
             let ((id, group), ahead) = crate::ahead::from_row(key, row)?;
             let ahead = text(format_args!("{ahead:?}"));

@@ -57,6 +57,9 @@ impl State {
             ExtensionEffect::Cancelled { id, offset, settled_by } => {
                 self.cancel(*id, *offset, settled_by)
             }
+            ExtensionEffect::CursorSpans { id, group, changes } => {
+                self.change_spans(*id, group, changes)
+            }
             ExtensionEffect::Purged { id } => self.mark_purged(*id),
             ExtensionEffect::ClockDoubt { now, step_us, lead_us } => {
                 self.apply_doubt(*now, *step_us, *lead_us)
@@ -139,6 +142,11 @@ pub(crate) fn describe(effect: &ExtensionEffect) -> Vec<Field> {
         ExtensionEffect::MatchesDropped { id, group, from } => {
             vec![("partition", number(id.0)), ("group", text(group)), ("offset", number(from.0))]
         }
+        ExtensionEffect::CursorSpans { id, group, changes } => vec![
+            ("partition", number(id.0)),
+            ("group", text(group)),
+            ("spans", text(format_args!("{changes:?}"))),
+        ],
         ExtensionEffect::Purged { id } => vec![("partition", number(id.0))],
         ExtensionEffect::ClockDoubt { step_us, lead_us, .. } => {
             vec![("stepUs", number(*step_us)), ("leadUs", number(*lead_us))]

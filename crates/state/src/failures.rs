@@ -20,7 +20,7 @@ pub(crate) struct FailureIndex {
     /// No set is empty.
     held: BTreeMap<(QueueNumber, GroupNumber), BTreeSet<PartitionId>>,
     /// The sum of [`Failures::bytes`].
-    bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 impl FailureIndex {
@@ -31,12 +31,21 @@ impl FailureIndex {
         cursor: &Cursor,
     ) {
         self.bytes += cursor.failures().map_or(0, |failures| failures.bytes());
+        self.add_if_held((queue, id), start, cursor);
+    }
+
+    pub(crate) fn add_if_held(
+        &mut self,
+        (queue, id): (QueueNumber, PartitionId),
+        start: Offset,
+        cursor: &Cursor,
+    ) {
         if cursor.last_failure(start).is_some_and(|failure| failure.is_held) {
             self.held.entry((queue, cursor.group)).or_default().insert(id);
         }
     }
 
-    fn release(&mut self, pair: (QueueNumber, GroupNumber), id: PartitionId) {
+    pub(crate) fn release(&mut self, pair: (QueueNumber, GroupNumber), id: PartitionId) {
         if self.held.get_mut(&pair).is_some_and(|held| held.remove(&id) && held.is_empty()) {
             self.held.remove(&pair);
         }
@@ -110,9 +119,8 @@ impl State {
         let pairs = self.failing.held.range((row.queue, GroupNumber(std::num::NonZeroU32::MIN))..);
         let pairs = pairs.map(|(pair, _)| *pair).take_while(|(queue, _)| *queue == row.queue);
         let is_removed = |(_, group): &(QueueNumber, GroupNumber)| {
-            self.cursor(id, *group)
-                .and_then(|cursor| cursor.last_failure(row.log_start()))
-                .is_none()
+            let cursors = self.cursors_of(id, *group);
+            !cursors.filter_map(|it| it.last_failure(row.log_start())).any(|it| it.is_held)
         };
         for pair in pairs.filter(is_removed).collect::<Vec<_>>() {
             self.failing.release(pair, id);

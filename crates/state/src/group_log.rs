@@ -7,6 +7,7 @@ use queen_record::ids::{Micros, Offset, PartitionId};
 
 use crate::matches::Selection;
 use crate::partition::Partition;
+use crate::spans::{NO_END, Spans};
 use crate::tables::State;
 
 /// Why a group does not receive an offset, wherever its cursor is.
@@ -53,12 +54,31 @@ pub struct GroupLog<'s> {
     pub(crate) start: Offset,
     skips_superseded: bool,
     settled: &'s [PassedRange],
+    pub(crate) spans: Option<&'s Spans>,
+    /// The end of the span to which it is confined.
+    pub(crate) end: Offset,
 }
 
 impl State {
     /// The group need not exist.
     #[inline]
     pub fn group_log<'s>(
+        &'s self,
+        group: &'s str,
+        (id, row): (PartitionId, &'s Partition),
+    ) -> GroupLog<'s> {
+        let mut log = self.log_without_spans(group, (id, row));
+        if !self.spans.is_empty() {
+            let known = self.queue_by_number(row.queue).and_then(|it| it.group(group));
+            log.spans = known.and_then(|known| self.spans(id, known.number));
+        }
+        log
+    }
+
+    /// The same, but it does not skip the jobs that are settled between the stored spans.
+    #[doc(hidden)]
+    #[inline]
+    pub fn log_without_spans<'s>(
         &'s self,
         group: &'s str,
         (id, row): (PartitionId, &'s Partition),
@@ -82,6 +102,8 @@ impl State {
             // The matches of a filter leave them out already.
             skips_superseded: selection.is_none() && known.is_some_and(crate::Group::conflates),
             settled: ahead.map_or(&[], |ahead| &ahead.settled),
+            spans: None,
+            end: NO_END,
         }
     }
 }
@@ -95,6 +117,20 @@ impl<'s> GroupLog<'s> {
     #[must_use]
     pub fn planned(self, start: Offset, settled: &'s [PassedRange]) -> Self {
         Self { start, settled, ..self }
+    }
+
+    /// For the span with this end, or for the head.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn until(self, end: Offset) -> Self {
+        Self { end, spans: None, ..self }
+    }
+
+    /// The end of its span, or of the partition.
+    #[doc(hidden)]
+    pub fn end(&self) -> Offset {
+        self.end.min(self.row.next_offset())
     }
 
     /// For a group that conflates, whether or not its subscription is applied.
@@ -126,6 +162,20 @@ impl<'s> GroupLog<'s> {
     /// Why the group skips the offset `from`, and the next offset that this reason does not cover. `None` if it receives it.
     #[inline]
     pub fn skip(&self, from: Offset) -> Option<(Offset, Skip)> {
+        let own = self.skip_without_spans(from);
+        let Some(next) = self.spans.and_then(|spans| spans.skip(from)) else { return own };
+        // A message that the group never received keeps its own reason.
+        own.or(Some((next, Skip::Settled)))
+    }
+
+    /// Whether an offset lies between the group's spans, so that the group has passed it.
+    #[doc(hidden)]
+    pub fn is_between_spans(&self, offset: Offset) -> bool {
+        self.spans.is_some_and(|spans| spans.skip(offset).is_some())
+    }
+
+    #[inline]
+    fn skip_without_spans(&self, from: Offset) -> Option<(Offset, Skip)> {
         let (state, key) = (self.state, (self.id, from));
         if from < self.start {
             return Some((self.start, Skip::Removed));
@@ -151,7 +201,9 @@ impl<'s> GroupLog<'s> {
     /// The first offset from `from` on that the group receives, or that its filter has not evaluated.
     #[inline]
     pub fn first(&self, mut from: Offset) -> Offset {
-        while let Some((next, _)) = self.skip(from) {
+        while from < self.end
+            && let Some((next, _)) = self.skip(from)
+        {
             from = next;
         }
         from
@@ -162,6 +214,7 @@ impl<'s> GroupLog<'s> {
         let (Some(selection), end) = (self.selection, self.row.next_offset()) else {
             return self.first(from);
         };
+        let from = if self.spans.is_some() { self.first(from) } else { from };
         selection.matches(from..end).find(|offset| self.skip(*offset).is_none()).unwrap_or(end)
     }
 
@@ -169,6 +222,11 @@ impl<'s> GroupLog<'s> {
     pub fn count(&self, offsets: Range<Offset>) -> u64 {
         if offsets.is_empty() {
             return 0;
+        }
+        if let Some(spans) = self.spans {
+            let whole = self.until(NO_END);
+            let settled: u64 = spans.settled_in(offsets.clone()).map(|it| whole.count(it)).sum();
+            return whole.count(offsets).saturating_sub(settled);
         }
         let (state, settled) = (self.state, self.settled_in(&offsets));
         if let Some(selection) = self.selection {

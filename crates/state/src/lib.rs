@@ -31,6 +31,7 @@ pub mod fixtures;
 mod flags;
 mod gaps;
 mod group_log;
+mod intake;
 mod keyspace;
 mod kv;
 mod letters;
@@ -50,6 +51,7 @@ mod removal;
 mod retry;
 mod rows;
 mod rule;
+mod spans;
 mod status;
 mod stored;
 mod streams;
@@ -72,6 +74,8 @@ pub use describe::{
 pub use digest::{DIGEST_FORMAT, Digest};
 pub use filters::GroupFilter;
 pub use group_log::{GroupLog, Skip, Successor};
+#[doc(hidden)]
+pub use intake::{Intake, Stop};
 pub use keyspace::Keyspace;
 pub use kv::{KvTotals, KvView};
 pub use letters::LetterEntry;
@@ -87,6 +91,8 @@ pub use removal::{
 pub use retry::describe_delivery;
 pub use rows::RowError;
 pub use rule::{Next, Progress, Terms, Verdict};
+#[doc(hidden)]
+pub use spans::{NO_END, Spans};
 pub use status::{DeliveryStatus, SkipReason};
 pub use stored::{RowPlace, stored_again};
 pub use streams::{QUERY_KEY_BYTES_MAX, QueryView};

@@ -41,6 +41,7 @@ impl State {
                 self.passed.insert(key, ranges.into());
                 Ok(())
             }
+            Keyspace::Cursors if crate::spans::is_key(key) => self.load_spans(key, value),
             Keyspace::Cursors if ahead::is_key(key) => {
                 self.ahead.extend([ahead::from_row(key, value)?]);
                 Ok(())

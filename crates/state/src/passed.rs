@@ -1,7 +1,8 @@
 //! The messages that a cursor has passed although its group did not complete them, as ranges of offsets.
 //!
 //! A cursor that has any has a row in the `cursors` table under `partition u64 | group u32 | 1`. The ranges ascend, do not
-//! overlap, and lie between the oldest retained message and the cursor. Beyond a limit, the oldest merge into one of unknown reason.
+//! overlap, and lie between the oldest retained message and the cursor, or its frontier if it has spans.
+//! Beyond a limit, the oldest merge into one of unknown reason.
 
 use std::num::NonZeroU32;
 
@@ -121,7 +122,8 @@ impl State {
         let row = self.partitions.get(id)?;
         let group = self.queue_by_number(row.queue)?.group(group)?.number;
         let committed = self.cursor(id, group)?.committed;
-        let range = clip(range, row.log_start().0.cast_signed() - 1, committed)?;
+        let last = self.spans(id, group).map_or(committed, |it| it.frontier().0.cast_signed() - 1);
+        let range = clip(range, row.log_start().0.cast_signed() - 1, last)?;
         self.set_passed((id, group), insert(self.passed(id, group), range));
         Some(())
     }

@@ -35,6 +35,8 @@ pub struct Group {
     pub subscription: Option<GroupUpsert>,
     /// Cursor rows it has.
     pub cursor_count: u64,
+    /// The spans of these cursors.
+    pub(crate) span_count: usize,
     /// Set once it was deleted: the partition from which its rows are still to be removed.
     pub(crate) sweep_from: Option<u64>,
     /// Only a live group with a subscription has one.
@@ -302,6 +304,7 @@ impl Queue {
             name,
             subscription: None,
             cursor_count: 0,
+            span_count: 0,
             sweep_from: None,
             filter: None,
         };

@@ -18,11 +18,13 @@ impl State {
     /// The cursors whose leases keep expiring without progress, by partition.
     pub fn stuck_cursors(&self) -> impl Iterator<Item = (&Queue, &Group, PartitionId, &Cursor)> {
         self.stuck.iter().filter_map(|(id, number)| {
-            let (row, cursor) = (self.partition(*id)?, self.cursor(*id, *number)?);
+            let row = self.partition(*id)?;
             let queue = self.queue_by_number(row.queue)?;
             let group =
                 queue.group_by_number(*number).filter(|group| group.sweep_from.is_none())?;
-            (cursor.wanted() >= row.log_start()).then_some((queue, group, *id, cursor))
+            let is_stuck =
+                |it: &&Cursor| it.retry_state().is_stuck() && it.wanted() >= row.log_start();
+            Some((queue, group, *id, self.cursors_of(*id, *number).find(is_stuck)?))
         })
     }
 

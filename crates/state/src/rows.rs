@@ -271,7 +271,7 @@ pub(crate) fn queue_row(queue: &Queue) -> Vec<u8> {
     // Each part is written if it or a later one has anything to say.
     let consumed_s = queue.retry.cleanup.consumed_retention_seconds;
     let switches = [queue.retry.timeline, queue.retry.declared_groups_only];
-    let has_switches = switches.contains(&true);
+    let has_switches = switches.contains(&true) || queue.retry.unordered_spread;
     let has_consumed = has_switches || consumed_s != 0;
     let has_prefixes = has_consumed || queue.pauses.has_prefixes();
     let has_cleanup = has_prefixes || queue.retry.cleanup != queen_model::CleanupOptions::DEFAULT;
@@ -292,6 +292,7 @@ pub(crate) fn queue_row(queue: &Queue) -> Vec<u8> {
     if has_switches {
         row.extend(switches.map(u8::from));
     }
+    row.extend(queue.retry.unordered_spread.then_some(1));
     row
 }
 
@@ -317,6 +318,7 @@ pub(crate) fn queue_from_row(number: NonZeroU32, row: &[u8]) -> Result<Queue, Ro
         queue.retry.timeline = take.byte()? != 0;
         queue.retry.declared_groups_only = take.byte()? != 0;
     }
+    queue.retry.unordered_spread = !take.is_empty() && take.byte()? != 0;
     take.end()?;
     Ok(queue)
 }
@@ -353,7 +355,7 @@ pub(crate) fn group_from_row(number: GroupNumber, row: &[u8]) -> Result<Group, R
         }
         _ => Some(group_from_bytes(take.rest())?),
     };
-    Ok(Group { number, name, subscription, cursor_count: 0, sweep_from, filter })
+    Ok(Group { number, name, subscription, cursor_count: 0, span_count: 0, sweep_from, filter })
 }
 
 pub(crate) fn partition_row(partition: &Partition, name: &str) -> Vec<u8> {

@@ -9,6 +9,7 @@ use queen_record::ids::{Micros, Offset};
 
 use crate::cursor::Cursor;
 use crate::group_log::GroupLog;
+use crate::{Intake, NO_END, Spans};
 
 /// Where a group stands in a partition: as stored, or as planned.
 #[derive(Clone, Copy, Debug, Default)]
@@ -152,6 +153,42 @@ impl<'s> GroupLog<'s> {
         }
     }
 
+    /// What the rule applies to: each stored span, and then the head. An ordered partition has only
+    /// the head. The arguments are those of [`GroupLog::progress`].
+    #[doc(hidden)]
+    pub fn parts(
+        self,
+        cursor: Option<&'s Cursor>,
+        done: i64,
+    ) -> impl Iterator<Item = (Self, Progress<'s>)> {
+        let spans = self.spans.map_or(&[][..], Spans::open).iter().map(move |(end, span)| {
+            (self.until(*end), Progress { window_end: *end, ..self.progress(Some(span), done) })
+        });
+        let mut head = self.progress(cursor, done);
+        head.wanted = self.spans.map_or(head.wanted, Spans::frontier);
+        spans.chain([(self.until(NO_END), head)])
+    }
+
+    /// The count of the stored spans.
+    #[doc(hidden)]
+    pub fn intake(&self, now: Micros) -> Intake {
+        let group = self.state.queue_by_number(self.row.queue).and_then(|it| it.group(self.group));
+        let spans = self.spans.map_or(&[][..], Spans::open);
+        let breaker = self.spans.map(Spans::breaker).unwrap_or_default();
+        // The next pop ends a span whose jobs have been removed.
+        let spans = spans.iter().filter(|(end, span)| {
+            span.live_lease(now).is_some() || self.until(*end).first(span.wanted()) < *end
+        });
+        let mut intake = Intake::new(breaker, spans.clone().count(), group);
+        for (end, span) in spans {
+            if intake.counts(*end) {
+                let is_failing = self.progress(Some(span), -1).is_failing(self.start, now);
+                intake.add(is_failing, span.live_lease(now).is_some());
+            }
+        }
+        intake
+    }
+
     /// Applies the rule. It reads nothing but its arguments.
     #[inline]
     pub fn next(&self, progress: &Progress<'_>, terms: &Terms) -> Verdict {
@@ -161,7 +198,7 @@ impl<'s> GroupLog<'s> {
 
     fn decide(&self, first: Offset, progress: &Progress<'_>, terms: &Terms) -> Next {
         let Self { state, id, row, .. } = *self;
-        let end = Offset(row.next_offset().0 + terms.appending);
+        let end = Offset(row.next_offset().0 + terms.appending).min(self.end);
         if let Some(lease) = progress.lease.filter(|lease| lease.expires >= terms.now) {
             return Next::Leased(lease.expires);
         }
@@ -225,7 +262,7 @@ impl<'s> GroupLog<'s> {
     /// The message that keeps the group from going on, if it has one left: the one that failed last, or else the next.
     /// For a conflating group it is the newest that was delivered.
     pub fn blocker(&self, progress: &Progress<'_>, conflates: bool) -> Option<Offset> {
-        let first = Some(self.first(progress.wanted)).filter(|it| *it < self.row.next_offset())?;
+        let first = Some(self.first(progress.wanted)).filter(|it| *it < self.end())?;
         let failure = progress.failure(first);
         let is_held = failure.is_some_and(|failure| failure.is_held);
         let delivered = progress

@@ -77,7 +77,9 @@ impl State {
         let is_superseded = group.conflates() && self.superseded.contains(&(id, offset));
         let is_addressed = self.addressed.get(&(id, offset)).is_some_and(|to| *to != group.name);
         let skip = log.and_then(|log| log.skip(offset)).map(|(_, skip)| skip);
-        let is_settled = position <= done || skip == Some(Skip::Settled);
+        let is_settled = position <= done
+            || skip == Some(Skip::Settled)
+            || log.is_some_and(|log| log.is_between_spans(offset));
         let is_cancelled = self.cancelled.get(&(id, offset));
         let is_cancelled =
             is_cancelled.is_some_and(|by| !(is_settled && by.contains(&group.number)));
@@ -91,7 +93,8 @@ impl State {
             _ => {}
         }
         if !is_settled {
-            let lease = cursor.and_then(|cursor| cursor.live_lease(now));
+            let lease =
+                self.cursor_at(id, group.number, offset).and_then(|cursor| cursor.live_lease(now));
             let is_leased = lease.is_some_and(|lease| {
                 offset == lease.batch_end || (offset < lease.batch_end && !lease.conflated)
             });
@@ -105,7 +108,9 @@ impl State {
             return (DeliveryStatus::DeadLetter, None);
         }
         let Some(cursor) = cursor else { return skipped(SkipReason::BeforeStart) };
-        let ranges = match self.ahead(id, group.number).filter(|_| position > done) {
+        let frontier = self.spans(id, group.number).map_or(Offset(0), crate::Spans::frontier);
+        let is_ahead = position > done && offset >= frontier;
+        let ranges = match self.ahead(id, group.number).filter(|_| is_ahead) {
             Some(ahead) => &ahead.settled,
             None => self.passed(id, group.number),
         };

@@ -16,7 +16,7 @@ use crate::partition::QueueNumber;
 use crate::rows::{self, RowError};
 use crate::tables::State;
 use crate::transactions::{self, RUN_SUFFIX, TRANSACTION_SUFFIX};
-use crate::{ahead, compaction, copies, gaps, letters, matches, passed};
+use crate::{ahead, compaction, copies, gaps, letters, matches, passed, spans};
 
 /// A stored row as this build would store it: rows of an older version differ from it in their bytes only.
 ///
@@ -45,6 +45,7 @@ pub fn stored_again(keyspace: Keyspace, key: &[u8], value: &[u8]) -> Result<Vec<
             addressed::row(addressed::from_row(key, value)?.2)
         }
         Keyspace::Cursors if passed::is_key(key) => passed::row(&passed::from_row(key, value)?.1),
+        Keyspace::Cursors if spans::is_key(key) => spans::row(&spans::from_row(value)?),
         Keyspace::Cursors if ahead::is_key(key) => ahead::row(&ahead::from_row(key, value)?.1),
         Keyspace::Cursors if addressed::has_suffix(key, ahead::SUPERSEDED_SUFFIX) => {
             rows::TakeRow::versioned(value)?.end()?;
@@ -116,6 +117,7 @@ impl RowPlace {
             | RowKey::Addressed(id, _)
             | RowKey::Passed(id, _)
             | RowKey::Ahead(id, _)
+            | RowKey::Spans(id, _)
             | RowKey::Superseded(id, _)
             | RowKey::Cancelled(id, _)
             | RowKey::Copy(id, _)
@@ -278,6 +280,9 @@ impl State {
             }
             if self.ahead.contains_key(&(id, *group)) {
                 shown = show(RowKey::Ahead(id, *group));
+            }
+            if self.spans(id, *group).is_some() {
+                shown = show(RowKey::Spans(id, *group));
             }
         }
         for letter in queue.dead_letters_at(id, i64::MIN..=i64::MAX) {

@@ -51,6 +51,7 @@ pub struct State {
     pub(crate) passed: BTreeMap<(PartitionId, GroupNumber), Box<[PassedRange]>>,
     /// What cursors know about the messages ahead of them. None is empty.
     pub(crate) ahead: BTreeMap<(PartitionId, GroupNumber), Arc<Ahead>>,
+    pub(crate) spans: BTreeMap<(PartitionId, GroupNumber), crate::Spans>,
     /// The replayed copies that conflating groups skip.
     pub(crate) superseded: BTreeSet<(PartitionId, Offset)>,
     /// The cancelled messages, each with the groups that had settled it.
@@ -114,6 +115,7 @@ impl State {
             addressed: BTreeMap::new(),
             passed: BTreeMap::new(),
             ahead: BTreeMap::new(),
+            spans: BTreeMap::new(),
             superseded: BTreeSet::new(),
             cancelled: BTreeMap::new(),
             copies: BTreeMap::new(),
@@ -294,11 +296,10 @@ impl State {
 
     /// The cursors that hold a lease, by partition and group.
     pub fn leased_cursors(&self) -> Vec<(PartitionId, GroupNumber)> {
-        let all =
-            self.partitions().flat_map(|(id, row)| row.cursors().map(move |cursor| (id, cursor)));
-        let leased = all.filter(|(_, cursor)| cursor.lease().is_some());
+        let leased = self.all_cursors().filter(|(_, cursor)| cursor.lease().is_some());
         let mut leased: Vec<_> = leased.map(|(id, cursor)| (id, cursor.group)).collect();
         leased.sort_unstable();
+        leased.dedup();
         leased
     }
 
@@ -434,6 +435,7 @@ impl State {
             RowKey::Passed(id, group) => {
                 self.passed.get(&(id, group)).map(|ranges| passed::row(ranges))
             }
+            RowKey::Spans(id, group) => self.spans(id, group).map(crate::spans::row),
             RowKey::Ahead(id, group) => self.ahead.get(&(id, group)).map(|it| ahead::row(it)),
             RowKey::Superseded(id, offset) => {
                 self.superseded.contains(&(id, offset)).then(|| vec![rows::VERSION])

@@ -42,6 +42,9 @@ pub struct Item {
     /// The groups whose position is behind this message.
     #[serde(default, deserialize_with = "group_names", skip_serializing_if = "Vec::is_empty")]
     pub consumed_by: Vec<String>,
+    /// The groups that have settled this unordered job, although an earlier one is open.
+    #[serde(default, deserialize_with = "group_names", skip_serializing_if = "Vec::is_empty")]
+    pub settled_by: Vec<String>,
     /// The groups without a subscription that have still to receive this message, unless an
     /// earlier line shows their position.
     #[serde(default, deserialize_with = "group_names", skip_serializing_if = "Vec::is_empty")]
@@ -110,7 +113,9 @@ fn uuid(name: &str, text: Option<&str>) -> Result<Option<Uuid>, String> {
 impl Item {
     /// The groups whose positions or matches it shows.
     pub fn readers(&self) -> impl Iterator<Item = &String> + Clone {
-        [&self.consumed_by, &self.pending_for, &self.matched_by].into_iter().flatten()
+        [&self.consumed_by, &self.settled_by, &self.pending_for, &self.matched_by]
+            .into_iter()
+            .flatten()
     }
 
     /// Sets the payload, whose bytes an import will store unchanged.

@@ -52,6 +52,9 @@ struct Within {
     end: u64,
     /// The last offset that each group had consumed when the partition's turn came.
     done: BTreeMap<String, i64>,
+    /// The frontier of each group that had spans then.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    frontiers: BTreeMap<String, u64>,
     /// The groups without a subscription whose position no line has shown by `consumedBy`.
     #[serde(default)]
     pinned: Vec<String>,
@@ -212,6 +215,7 @@ impl Source {
                     next: 0,
                     end: end.0,
                     done: done.collect(),
+                    frontiers: groups::frontiers(&state, queue, id),
                     pinned: groups::pinned_in(&state, queue, id).map(str::to_owned).collect(),
                     letter: None,
                 }
@@ -368,18 +372,20 @@ impl Page<'_> {
     ) -> Result<(), CallError> {
         let (offset, text) =
             (message.offset, |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned());
-        let (only_for, superseded) = {
+        let (only_for, superseded, mut settled_by) = {
             let state = self.views.state.read();
             let addressed =
                 state.addressed_from(source.id, offset).next().filter(|(at, _)| *at == offset);
             (
                 addressed.map(|(_, group)| group.to_string()),
                 state.is_superseded_copy(source.id, offset),
+                groups::settled_by(&state, source, offset),
             )
         };
         let past = source.at.done.iter().filter(|(_, done)| **done >= offset.0.cast_signed());
         let consumed_by: Vec<_> = past.map(|(group, _)| group.clone()).collect();
-        source.at.pinned.retain(|group| !consumed_by.contains(group));
+        settled_by.retain(|group| !consumed_by.contains(group));
+        source.at.pinned.retain(|it| !consumed_by.contains(it) && !settled_by.contains(it));
         let item = queen_api::build!(Item {
             partition: source.name.clone(),
             offset: Some(offset.0),
@@ -387,6 +393,7 @@ impl Page<'_> {
             message_id: Some(message.id.to_string()),
             created_at: Some(queen_transfer::time(message.created)),
             consumed_by,
+            settled_by,
             pending_for: source.at.pinned.clone(),
             matched_by: exceptions.groups_at(offset),
             only_for,

@@ -86,7 +86,7 @@ pub(super) fn select_positions(
     terms: Option<&Terms>,
     report: &mut ImportReport,
 ) {
-    let consumers = step.consumed.iter().map(|(_, group)| group);
+    let consumers = step.consumed.iter().chain(&step.settled).map(|(_, group)| group);
     let named: BTreeSet<_> = consumers.chain(step.readers.iter().map(|(_, group)| group)).collect();
     let mut subscribed = BTreeSet::new();
     for name in named {
@@ -107,6 +107,7 @@ pub(super) fn select_positions(
     }
     let is_kept = |group: &String| !report.skipped_groups.contains(group);
     step.consumed.retain(|(_, group)| is_kept(group));
+    step.settled.retain(|(_, group)| is_kept(group));
     // These read every partition, with or without a cursor.
     step.readers
         .retain(|(_, group)| is_kept(group) && !subscribed.contains(group) && group != QUEUE_MODE);
@@ -129,7 +130,7 @@ pub(super) fn removal_of_queue_mode(
     let is_unwanted = step.has_letter_of_queue_mode()
         && applied(cx, state, step, QUEUE_MODE).is_none()
         && !is_subscribed(cx, state, step, QUEUE_MODE)
-        && step.consumed.iter().all(|(_, group)| group != QUEUE_MODE);
+        && step.consumed.iter().chain(&step.settled).all(|(_, group)| group != QUEUE_MODE);
     is_unwanted.then(|| {
         let (queue, group) = (step.queue.clone(), QUEUE_MODE.to_owned());
         let effect = Effect::GroupDelete { tenant: step.tenant, queue, group, metadata: true };

@@ -181,7 +181,7 @@ impl Pops {
         let Some(mut pop) = self.pending.remove(&token) else { return (0, 0) };
         let sizes = self.sizes(cx, state, group, &mut pop);
         let is_framed = pop.request.frames;
-        let per_partition = pop.per_partition;
+        let (per_partition, shares_partitions) = (pop.per_partition, pop.shares_partitions);
         let pinned_start = pop.pinned_start();
         self.pending.insert(token, pop);
         let partitions_max = sizes.partitions as usize;
@@ -201,9 +201,9 @@ impl Pops {
                 pinned_start,
                 conflates: sizes.conflates,
             };
+            let asked = asked.sharing_partitions(shares_partitions);
             let (key, what) = ((next.partition, group), (next.first(), next.count()));
-            let Some(claim) = cx.engine.claim_appended(state, &cx.overlay, key, what, &asked)
-            else {
+            let Some(claim) = cx.engine.claim_appended(state, &cx.overlay, key, what, asked) else {
                 seen += 1;
                 continue;
             };

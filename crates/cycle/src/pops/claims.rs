@@ -155,6 +155,9 @@ impl Pops {
         self.unpark(token);
         let held = read_or_ask(cx, (state, reader), (token, takes_frames), claims);
         let is_complete = held.last().is_some_and(|last| matches!(last.read, Read::Done(_)));
+        for held in held.iter().take_while(|_| !is_complete) {
+            cx.engine.offer_beside(state, (held.claim.partition, held.group));
+        }
         if let Some(pop) = self.pending.get_mut(&token) {
             pop.claims = held;
         }
@@ -199,21 +202,23 @@ impl Pops {
             };
             let found = match &request.target {
                 PopTarget::Queue(_) | PopTarget::Labels { .. } => {
-                    cx.engine.claim_any(state, &cx.overlay, group, &asked, pop.per_partition)
+                    let asked = asked.sharing_partitions(pop.shares_partitions);
+                    cx.engine.claim_any(state, &cx.overlay, group, asked, pop.per_partition)
                 }
                 PopTarget::Partition { queue, partition } => {
                     let queue = state.queue(request.tenant, queue);
                     let id = queue.and_then(|queue| state.partition_named(queue, partition));
                     let messages_max = asked.messages_max.min(pop.per_partition);
                     let asked = ClaimRequest { messages_max, ..asked };
+                    let asked = asked.sharing_partitions(pop.shares_partitions);
                     let claim = id.and_then(|id| {
-                        cx.engine.claim_pinned(state, &cx.overlay, group, id, &asked)
+                        cx.engine.claim_pinned(state, &cx.overlay, group, id, asked)
                     });
                     claim.into_iter().collect()
                 }
             };
             if let [claim] = &found[..]
-                && cx.engine.is_isolated(state, (claim.partition, group))
+                && cx.engine.is_claim_isolated(state, (claim.partition, group), token)
             {
                 if !claims.is_empty() {
                     cx.engine.give_back(state, group, token, claim);
@@ -434,7 +439,7 @@ fn read_or_ask(
     claims: Vec<(EngineGroup, Claim)>,
 ) -> Vec<PendingClaim> {
     let offsets_of = |(group, claim): &(EngineGroup, Claim)| {
-        cx.engine.claimed_offsets((claim.partition, *group))
+        cx.engine.offsets_claimed_by((claim.partition, *group), token)
     };
     // The records of a filtered group hold other messages too, so its matches are always copied out of them.
     let is_filtered = state.has_filters() && claims.iter().any(|it| offsets_of(it).is_some());

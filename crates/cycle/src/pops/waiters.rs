@@ -27,6 +27,8 @@ impl Place {
 #[derive(Default)]
 pub(super) struct Waiters {
     places: Table<Place, BTreeSet<u64>>,
+    /// Those among them that take partitions which other leases hold.
+    sharing: Table<Place, BTreeSet<u64>>,
     count: usize,
     /// Of these, those that wait for one partition.
     pinned: usize,
@@ -44,7 +46,10 @@ impl Waiters {
         self.pinned > 0
     }
 
-    pub(super) fn park(&mut self, place: Place, token: u64) {
+    pub(super) fn park(&mut self, place: Place, token: u64, shares_partitions: bool) {
+        if shares_partitions {
+            self.sharing.entry(place.clone()).or_default().insert(token);
+        }
         let is_pinned = place.is_pinned();
         if self.places.entry(place).or_default().insert(token) {
             self.count += 1;
@@ -53,6 +58,9 @@ impl Waiters {
     }
 
     pub(super) fn remove(&mut self, place: &Place, token: u64) {
+        if self.sharing.get_mut(place).is_some_and(|it| it.remove(&token) && it.is_empty()) {
+            self.sharing.remove(place);
+        }
         if let Some(tokens) = self.places.get_mut(place) {
             if tokens.remove(&token) {
                 self.count -= 1;
@@ -67,6 +75,11 @@ impl Waiters {
     /// The pop that has waited longest at a place.
     pub(super) fn first(&self, place: &Place) -> Option<u64> {
         self.places.get(place)?.first().copied()
+    }
+
+    /// The same among those that share partitions.
+    pub(super) fn first_sharing(&self, place: &Place) -> Option<u64> {
+        self.sharing.get(place)?.first().copied()
     }
 
     /// Takes over what the engine says became ready.

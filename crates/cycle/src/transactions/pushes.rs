@@ -2,18 +2,17 @@
 
 mod links;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use queen_api::{Rollback, RollbackReason};
 use queen_lookup::{Known, Lookup};
 use queen_model::{Refusal, RefusalKind};
 use queen_planner::caps::Earlier;
-use queen_planner::consume::EngineGroup;
+use queen_planner::consume::Passes;
 use queen_planner::draft::Draft;
 use queen_planner::overlay::Original;
 use queen_planner::push::{PushContext, PushJudged, PushPart};
 use queen_record::hash::queue_id;
-use queen_record::ids::{Offset, PartitionId};
 use queen_state::State;
 
 use super::{Duplicates, PendingTransaction};
@@ -43,12 +42,12 @@ impl Rejection {
     }
 }
 
-/// `moves` returns where its acks move cursors. They are measured only if a cap would refuse it.
+/// `passes` returns the offsets that its acks pass. They are measured only if a cap would refuse it.
 pub(super) fn judge(
     cx: &mut Context,
     (state, draft): (&State, &Draft<'_>),
     (ticket, pending): (u64, &PendingTransaction),
-    moves: impl FnOnce() -> BTreeMap<(PartitionId, EngineGroup), Offset>,
+    passes: impl FnOnce() -> Passes,
     (lookups, duplicates): (&mut Vec<Lookup>, &mut Duplicates),
 ) -> Result<(), Rejection> {
     let own = (ticket, pending);
@@ -56,7 +55,7 @@ pub(super) fn judge(
     if first.as_ref().err().and_then(Rejection::cap).is_none() {
         return first;
     }
-    let (freed, passed) = cx.engine.relief((state, cx.overlay.caps()), &moves());
+    let (freed, passed) = cx.engine.relief_by((state, cx.overlay.caps()), &passes());
     if passed == 0 {
         return first;
     }

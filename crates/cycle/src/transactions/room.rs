@@ -3,12 +3,8 @@
 //! It must write no more payload than it acknowledges, and fit the consumers' allowance. Only the
 //! log has the sizes of the acknowledged messages, so they are read until they suffice.
 
-use std::collections::BTreeMap;
-
 use queen_lookup::{Known, Lookup, LookupError};
-use queen_planner::consume::{
-    AckQuestion, BundleStep, DeadMessage, EngineGroup, FILED_FROM_AT_ONCE,
-};
+use queen_planner::consume::{AckQuestion, BundleStep, DeadMessage, FILED_FROM_AT_ONCE, Passes};
 use queen_record::ids::{Offset, PartitionId, Tenant};
 use queen_state::State;
 
@@ -28,9 +24,6 @@ pub struct Writes {
     /// Whether there is no room for that below the disk limit.
     pub is_over_limit: bool,
 }
-
-/// The offset to which a transaction moves a cursor.
-pub(super) type Move = ((PartitionId, EngineGroup), Offset);
 
 /// The admission of one transaction.
 pub(super) struct Admission {
@@ -64,7 +57,7 @@ impl Admission {
         state: &State,
         tenant: Tenant,
         ticket: u64,
-        moves: impl Iterator<Item = Move>,
+        passes: impl FnOnce() -> Passes,
     ) -> Room {
         let Writes { payload_bytes, stored_bytes, is_over_limit } = self.writes;
         if !is_over_limit {
@@ -78,9 +71,8 @@ impl Admission {
             return Room::Taken;
         }
         let unread = self.unread.get_or_insert_with(|| {
-            // A cursor can move several times, and its last move includes the others.
-            let last = moves.collect::<BTreeMap<_, _>>().into_iter();
-            last.map(|(key, end)| (key.0, cx.engine.unsettled_below(state, key, end))).collect()
+            let all = passes().into_iter();
+            all.map(|(key, passed)| (key.0, cx.engine.unsettled_in(state, key, &passed))).collect()
         });
         let open = (FIRST_READ..).zip(&*unread).filter(|(_, (_, offsets))| !offsets.is_empty());
         let reads = open.filter_map(|(at, (partition, offsets))| {

@@ -99,6 +99,11 @@ impl OptionChanges {
                 return Err(needs_version(option.cluster_version));
             }
         }
+        if options.retry.unordered_spread && options.retry.cleanup.compaction {
+            let problem =
+                "unorderedSpread cannot be combined with compaction, which relies on order";
+            return Err(Refusal::BadRequest(problem.to_owned()));
+        }
         Ok(options)
     }
 

@@ -164,6 +164,12 @@ queue_options! {
         name: "declaredGroupsOnly", title: "Declared groups only", section: Some(DELIVERY),
         flag: Some("declared-groups-only"), cluster_version: Feature::DeclaredGroups.version(),
     }
+    /// Lease, retry and settle the jobs of the partitions `spread-N` and `KEY/spread-N`
+    /// independently of each other. Not with `compaction`.
+    unordered_spread: Boolean = false => retry.unordered_spread {
+        name: "unorderedSpread", title: "Unordered spread jobs", section: Some(DELIVERY),
+        flag: Some("unordered-spread"), cluster_version: Feature::UnorderedSpread.version(),
+    }
     /// Enables the next two options.
     retention_enabled: Boolean = false => base.retention_enabled {
         name: "retentionEnabled", title: "Enable retention", section: Some(RETENTION),

@@ -6,7 +6,7 @@ use queen_state::State;
 
 use super::failures::Settlement;
 use super::removal::is_withdrawn;
-use super::{Engine, EngineGroup, Part, Start, View};
+use super::{Engine, EngineGroup, Part, Start, View, head};
 use crate::ack::{AckCursor, Place, Surroundings, Verdict, decide_among};
 
 /// A decision about a batch.
@@ -30,6 +30,7 @@ impl Engine {
         key: (PartitionId, EngineGroup),
         (lease, step): (Option<Uuid>, BatchStep),
     ) -> Option<BatchDecision> {
+        let key = head(key);
         let view = self.view(state, key)?;
         let part = self.load_current(state, key, Start::Stored, now)?;
         let decision = part.lease.filter(|live| Some(live.worker) == lease).and_then(|live| {
@@ -75,6 +76,7 @@ impl Engine {
         key: (PartitionId, EngineGroup),
         decision: &BatchDecision,
     ) -> BatchSettled {
+        let key = head(key);
         let BatchDecision(settlement) = decision;
         let decision = &settlement.decided.decision;
         let (Some(view), Some(part)) =
@@ -90,7 +92,7 @@ impl Engine {
 
     /// Whether a group has a live lease on a partition.
     pub fn is_leased(&self, key: (PartitionId, EngineGroup), now: Micros) -> bool {
-        self.parts.get(key).is_some_and(|part| part.live_lease(now).is_some())
+        self.parts.of(key).and_then(|it| it.find(|part| part.live_lease(now).is_some())).is_some()
     }
 }
 

@@ -3,19 +3,22 @@
 //! The calls are judged on shadows of their parts, so that nothing has to be undone when one of them is refused, or when
 //! something else in the transaction is.
 
+use std::ops::Range;
+
 use queen_model::Refusal;
 use queen_record::ids::{Micros, Offset};
-use queen_state::State;
+use queen_state::{NO_END, State};
 
-use super::ack::{Judged, Moved, advance, judge, results};
+use super::ack::{Judged, Moved, advance, results};
 use super::failures::Settlement;
+use super::judge::judge;
 use super::letter::check_letters;
-use super::part::Part;
+use super::span_acks::SpanAcks;
+use super::spans::CursorParts;
 use super::{
-    AckFacts, AckQuestion, AckResult, Engine, EngineGroup, ItemResult, PartKey, PartitionAcks,
-    Start, Table,
+    AckFacts, AckQuestion, AckResult, CursorKey, Engine, EngineGroup, ItemResult, PartitionAcks,
+    Start, Table, head,
 };
-use crate::ack::{AckDecision, ItemVerdict};
 use crate::draft::Draft;
 use crate::overlay::QueueView;
 
@@ -63,31 +66,52 @@ pub enum BundleVerdict {
 /// One decision of a bundle.
 #[derive(Debug)]
 pub struct BundleStep {
-    key: PartKey,
-    settlement: Settlement,
+    key: CursorKey,
+    change: Change,
+}
+
+#[derive(Debug)]
+enum Change {
+    Ordered(Settlement),
+    Spans(SpanAcks),
 }
 
 impl BundleStep {
-    /// The first offset that the cursor has not passed afterwards.
+    /// Each with the offsets of its part.
+    fn settlements(&self) -> impl Iterator<Item = (Range<Offset>, &Settlement)> {
+        let (ordered, pieces) = match &self.change {
+            Change::Ordered(settlement) => (Some((Offset(0)..NO_END, settlement)), &[][..]),
+            Change::Spans(acks) => (None, &*acks.pieces),
+        };
+        pieces.iter().map(|piece| (piece.offsets.clone(), &piece.settlement)).chain(ordered)
+    }
+
+    /// The offsets that are behind a cursor afterwards, because of it.
+    pub fn passed(&self) -> impl Iterator<Item = Range<Offset>> {
+        self.settlements().map(|(part, settlement)| part.start..settlement.next_offset())
+    }
+
+    /// The offset after the last of them.
     pub fn next_offset(&self) -> Offset {
-        self.settlement.next_offset()
+        self.passed().last().map_or(Offset(0), |range| range.end)
     }
 
     /// Whether it retries a message because the disk has no room to give it up.
     pub fn waits_for_disk(&self) -> bool {
-        self.settlement.waits_for_disk
+        self.settlements().any(|(_, settlement)| settlement.waits_for_disk)
     }
 
-    /// Whether it moves the cursor beyond an offset.
+    /// Whether it moves a cursor beyond an offset.
     pub fn passes(&self, offset: Offset) -> bool {
-        offset < self.next_offset()
+        self.passed().any(|range| range.contains(&offset))
     }
 }
 
 /// Whether every message of the call was done before it. Such a call in a transaction is the sign of one that committed
 /// and is sent again while the lease still lives: what it pushes would be stored twice.
-fn settles_nothing(decision: &AckDecision) -> bool {
-    !decision.items.is_empty() && decision.items.iter().all(|item| *item == ItemVerdict::Noop)
+fn settles_nothing(result: &AckResult) -> bool {
+    !result.is_empty()
+        && result.iter().all(|item| matches!(item, ItemResult::Done { noop: true, .. }))
 }
 
 impl Engine {
@@ -104,13 +128,13 @@ impl Engine {
         }
         let key_of = |ack: &GroupAcks| (ack.call.partition, ack.group);
         // The last call on each part.
-        let last: Table<PartKey, usize> =
+        let last: Table<CursorKey, usize> =
             acks.iter().enumerate().map(|(at, (ack, _))| (key_of(ack), at)).collect();
-        let mut shadows: Table<PartKey, Part> = Table::default();
+        let mut shadows: Table<CursorKey, CursorParts> = Table::default();
         let mut steps = Vec::with_capacity(acks.len());
         let (mut questions, mut large) = (Vec::new(), 0);
         // Parts with a question open.
-        let mut open: Table<PartKey, ()> = Table::default();
+        let mut open: Table<CursorKey, ()> = Table::default();
         let (mut refused, mut too_large) = (None, None);
         let mut letter_bytes = 0;
         for (at, (ack, facts)) in acks.iter().enumerate() {
@@ -119,46 +143,52 @@ impl Engine {
                 // What it stands on is not known yet.
                 continue;
             }
-            match self.judge_one(state, now, (ack, facts), &shadows, letter_bytes) {
-                Judged::NeedLog(question) => {
-                    open.insert(key, ());
-                    // What is filed is read a few partitions at a time, so that it is known early when it is too much.
-                    let is_large = matches!(question, AckQuestion::Messages { .. });
-                    if !is_large || large < FILED_FROM_AT_ONCE {
-                        large += usize::from(is_large);
-                        questions.push((at, question));
+            let (mut result, bytes, change) =
+                match self.judge_one(state, now, (ack, facts), &shadows, letter_bytes) {
+                    Judged::NeedLog(question) => {
+                        open.insert(key, ());
+                        // What is filed is read a few partitions at a time, so that it is known early when it is too much.
+                        let is_large = matches!(question, AckQuestion::Messages { .. });
+                        if !is_large || large < FILED_FROM_AT_ONCE {
+                            large += usize::from(is_large);
+                            questions.push((at, question));
+                        }
+                        continue;
                     }
-                }
-                Judged::Refused(refusal) => {
-                    too_large = Some(refusal);
-                    break;
-                }
-                Judged::Unchanged(result) => {
-                    refused = Some((at, result));
-                    break;
-                }
-                Judged::Decided(settlement) => {
-                    let mut result = results(&settlement.decided.decision, false);
-                    if settles_nothing(&settlement.decided.decision) && !shadows.contains_key(&key)
-                    {
-                        result.fill(ItemResult::Unresolved);
+                    Judged::Refused(refusal) => {
+                        too_large = Some(refusal);
+                        break;
                     }
-                    if result.contains(&ItemResult::Unresolved) {
+                    Judged::Unchanged(result) => {
                         refused = Some((at, result));
                         break;
                     }
-                    // A later call on the same part must see what this one does.
-                    if last.get(&key).is_some_and(|last| *last > at) {
-                        self.shadow(state, key, &settlement, &mut shadows);
+                    Judged::Decided(settlement) => {
+                        let decision = &settlement.decided.decision;
+                        let bytes = facts.stored_letter_bytes(&ack.call, decision);
+                        (results(decision, false), bytes, Change::Ordered(settlement))
                     }
-                    letter_bytes +=
-                        facts.stored_letter_bytes(&ack.call, &settlement.decided.decision);
-                    steps.push(BundleStep { key, settlement });
-                }
+                    Judged::Spans(acks) => {
+                        (acks.results.clone(), acks.letter_bytes, Change::Spans(acks))
+                    }
+                };
+            if settles_nothing(&result) && !shadows.contains_key(&key) {
+                result.fill(ItemResult::Unresolved);
             }
+            if result.contains(&ItemResult::Unresolved) {
+                refused = Some((at, result));
+                break;
+            }
+            let step = BundleStep { key, change };
+            // A later call on the same cursor must see what this one does.
+            if last.get(&key).is_some_and(|last| *last > at) {
+                self.shadow(state, &step, &mut shadows);
+            }
+            letter_bytes += bytes;
+            steps.push(step);
         }
         for (ack, _) in acks {
-            self.unload_if_idle(key_of(ack));
+            self.unload_if_idle(head(key_of(ack)));
         }
         if let Some(refusal) = too_large {
             return BundleVerdict::TooLarge(refusal);
@@ -175,44 +205,50 @@ impl Engine {
         state: &State,
         now: Micros,
         (ack, facts): (&GroupAcks, &AckFacts),
-        shadows: &Table<PartKey, Part>,
+        shadows: &Table<CursorKey, CursorParts>,
         earlier_letter_bytes: u64,
     ) -> Judged {
         let (call, max) = (&ack.call, self.limits.command_bytes_max);
         let key = (call.partition, ack.group);
         let unresolved = || Judged::Unchanged(vec![ItemResult::Unresolved; call.items.len()]);
-        let Some(view) = self.view(state, key) else { return unresolved() };
+        let Some(view) = self.view(state, head(key)) else { return unresolved() };
         let mut rules = self.failure_rules(&view);
         rules.room.bytes = rules.room.bytes.saturating_sub(earlier_letter_bytes);
-        let part = match shadows.get(&key) {
-            Some(part) => part,
-            None => match self.load_current(state, key, Start::Stored, now) {
-                Some(part) => part,
+        let parts = match shadows.get(&key) {
+            Some(parts) => parts,
+            None => match self.load_converted(&view, Start::Stored, now) {
+                Some(parts) => parts,
                 None => return unresolved(),
             },
         };
-        if let Some(presented) = call.lease
-            && part.live_lease(now).is_none_or(|lease| Some(lease.worker) != presented)
-        {
+        if call.lease.is_some_and(|presented| parts.leased_by(presented).is_none()) {
             // A settled lease is not answered again here: a transaction that repeats is a new one.
             return Judged::Unchanged(vec![ItemResult::LeaseLost; call.items.len()]);
         }
-        judge((&view, part), (call, facts), (&ack.queue, rules), (now, max))
+        judge((&view, parts), (call, facts), (&ack.queue, rules), (now, max))
     }
 
     fn shadow(
         &self,
         state: &State,
-        key: PartKey,
-        settlement: &Settlement,
-        shadows: &mut Table<PartKey, Part>,
+        step: &BundleStep,
+        shadows: &mut Table<CursorKey, CursorParts>,
     ) {
-        let before = shadows.get(&key).or_else(|| self.parts.get(key));
-        let (Some(view), Some(mut part)) = (self.view(state, key), before.cloned()) else { return };
-        if advance((&view, &mut part), settlement, &mut 0) == Moved::LeaseEnds {
-            (part.lease, part.keys) = (None, None);
+        let found = self.view(state, head(step.key)).zip(self.parts.of(step.key));
+        let Some((view, parts)) = found else { return };
+        let parts = shadows.entry(step.key).or_insert_with(|| parts.clone());
+        if let Change::Spans(acks) = &step.change {
+            for cut in &acks.cuts {
+                parts.split(&view, *cut);
+            }
         }
-        shadows.insert(key, part);
+        for (offsets, settlement) in step.settlements() {
+            if let Some(part) = parts.get_mut(offsets.end)
+                && advance((&view, part), settlement, &mut 0) == Moved::LeaseEnds
+            {
+                (part.lease, part.keys) = (None, None);
+            }
+        }
     }
 
     /// Carries out what was judged to hold; returns the results of each call.
@@ -225,14 +261,20 @@ impl Engine {
     ) -> Vec<AckResult> {
         let now = draft.now();
         let mut answers = Vec::with_capacity(steps.len());
-        for ((ack, facts), BundleStep { key, settlement }) in acks.iter().zip(steps) {
-            let leased = self
-                .load_current(state, key, Start::Stored, now)
-                .is_some_and(|it| it.lease.is_some());
-            if let Some(view) = self.view(state, key) {
-                self.carry_out(&view, draft, (&ack.call, facts), &settlement);
-            }
-            answers.push(results(&settlement.decided.decision, leased));
+        for ((ack, facts), BundleStep { key, change }) in acks.iter().zip(steps) {
+            let parts = self.load_current_parts(state, key, Start::Stored, now);
+            let leased = parts.is_some_and(|it| it.head.lease.is_some());
+            let call = (&ack.call, facts);
+            answers.push(match (change, self.view(state, head(key))) {
+                (Change::Ordered(settlement), view) => {
+                    view.inspect(|view| self.carry_out(view, draft, call, &settlement));
+                    results(&settlement.decided.decision, leased)
+                }
+                (Change::Spans(acks), Some(mut view)) => {
+                    self.settle_spans(&mut view, draft, call, acks)
+                }
+                (Change::Spans(acks), None) => acks.results,
+            });
         }
         answers
     }

@@ -8,12 +8,14 @@ use std::sync::Arc;
 
 use queen_model::Feature;
 use queen_record::ids::{Micros, Offset, PartitionId};
-use queen_state::{Next, State, Terms, Verdict};
+use queen_state::{NO_END, Next, State, Terms, Verdict};
 
 use super::groups::ANY;
 use super::part::Reservation;
+use super::spans::CursorParts;
+use super::unordered::messages_max;
 use super::view::View;
-use super::{Claim, ClaimFrom, Engine, EngineGroup, PartKey, QUEUE_MODE, Start};
+use super::{Claim, ClaimFrom, CursorKey, Engine, EngineGroup, PartKey, QUEUE_MODE, Start, head};
 use crate::ack::{Reason, Step};
 use crate::overlay::{Overlay, QueueView};
 
@@ -43,28 +45,74 @@ pub struct ClaimRequest {
     pub conflates: bool,
 }
 
+/// A [`ClaimRequest`] with its optional parts.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Claimant<'r> {
+    request: &'r ClaimRequest,
+    shares_partitions: bool,
+}
+
+impl ClaimRequest {
+    /// Says whether the pop may take an unordered partition that other leases hold.
+    pub fn sharing_partitions(&self, shares: bool) -> Claimant<'_> {
+        Claimant { request: self, shares_partitions: shares && !self.conflates }
+    }
+}
+
+impl<'r> From<&'r ClaimRequest> for Claimant<'r> {
+    fn from(request: &'r ClaimRequest) -> Self {
+        request.sharing_partitions(false)
+    }
+}
+
+impl std::ops::Deref for Claimant<'_> {
+    type Target = ClaimRequest;
+
+    fn deref(&self) -> &ClaimRequest {
+        self.request
+    }
+}
+
+impl Claimant<'_> {
+    /// A lease has at most one span of a partition.
+    pub(super) fn may_take(&self, parts: &CursorParts) -> bool {
+        if self.shares_partitions {
+            parts.reserved_by(self.token).is_none()
+        } else {
+            !parts.is_taken()
+        }
+    }
+}
+
 /// What the rule allows a pop to read.
-struct Readable {
+pub(super) struct Readable {
     from: ClaimFrom,
     /// Only messages below this offset.
     end: Offset,
     probe_us: Option<i64>,
+    /// Whether the first message is known to be old enough.
+    is_due: bool,
 }
 
 impl Engine {
     /// Reserves partitions of a queue for a pop, those that waited longest first, with up to `per_partition` messages of each.
-    pub fn claim_any(
+    pub fn claim_any<'r>(
         &mut self,
         state: &State,
         overlay: &Overlay,
         group: EngineGroup,
-        request: &ClaimRequest,
+        request: impl Into<Claimant<'r>>,
         per_partition: u32,
     ) -> Vec<Claim> {
+        let request = &request.into();
         self.load_group(state, overlay, group);
         let mut claims = Vec::new();
         let known = self.groups.get_mut(group);
         known.is_cut_short = false;
+        if request.shares_partitions {
+            known.offer_shared();
+        }
         if state
             .queue(known.tenant, &known.queue)
             .is_some_and(|it| it.pauses.covers(&known.name, None))
@@ -79,6 +127,9 @@ impl Engine {
         {
             let (key, wanted) = ((partition, group), (start, left.min(per_partition)));
             let Some(claim) = self.reserve(state, overlay, key, request, wanted) else {
+                if !request.shares_partitions {
+                    self.set_aside_if_shared(key);
+                }
                 visited += 1;
                 if visited == VISITED_MAX {
                     self.cut_short(group);
@@ -86,12 +137,13 @@ impl Engine {
                 }
                 continue;
             };
-            if self.is_isolated(state, key) {
+            if self.is_claim_isolated(state, key, request.token) {
                 if claims.is_empty() {
-                    return vec![claim];
+                    claims.push(claim);
+                    break;
                 }
                 // The next pop takes it alone.
-                self.return_ready(state, key);
+                self.return_ready(state, head(key));
                 self.give_back(state, group, request.token, &claim);
                 break;
             }
@@ -99,6 +151,13 @@ impl Engine {
             claims.push(claim);
         }
         claims
+    }
+
+    /// Lets other pops take the rest of a claim's partition while the claim is being read.
+    pub fn offer_beside(&mut self, state: &State, key: (PartitionId, EngineGroup)) {
+        if self.parts.of(key).is_some_and(CursorParts::has_spans) {
+            self.offer_rest(state, head(key));
+        }
     }
 
     pub(super) fn cut_short(&mut self, group: EngineGroup) {
@@ -112,15 +171,17 @@ impl Engine {
     }
 
     /// Reserves one named partition for a pop.
-    pub fn claim_pinned(
+    pub fn claim_pinned<'r>(
         &mut self,
         state: &State,
         overlay: &Overlay,
         group: EngineGroup,
         partition: PartitionId,
-        request: &ClaimRequest,
+        request: impl Into<Claimant<'r>>,
     ) -> Option<Claim> {
+        let request = &request.into();
         self.load_group(state, overlay, group);
+        self.groups.get_mut(group).has_sharing_pops |= request.shares_partitions;
         let start @ (_, is_unregistered) = self.start(state, overlay, group, request.pinned_start);
         if is_unregistered {
             self.polls.note(partition);
@@ -131,14 +192,16 @@ impl Engine {
     /// Reserves messages that this same plan appends behind everything that is applied, for a pop that waits for them.
     ///
     /// The group must have passed all earlier messages, or start after them.
-    pub fn claim_appended(
+    pub fn claim_appended<'r>(
         &mut self,
         state: &State,
         overlay: &Overlay,
         key: (PartitionId, EngineGroup),
         (first, count): (Offset, u64),
-        request: &ClaimRequest,
+        request: impl Into<Claimant<'r>>,
     ) -> Option<Claim> {
+        let request = &request.into();
+        let key = head(key);
         let created = self.log.created(key.0).cloned();
         let view = self.view_or(state, key, created.as_deref())?;
         self.load_throttle(state, key.1);
@@ -162,15 +225,23 @@ impl Engine {
             Start::From(time) => time <= request.now,
             Start::Stored | Start::End => false,
         };
-        let part = self.load_part_or(state, key, start, created.as_deref())?;
-        let is_next = (part.is_written() || has_started)
+        let parts = self.load_parts(state, (key.0, key.1), start, created.as_deref())?;
+        let mut wanted = u32::try_from(count).unwrap_or(u32::MAX).min(request.messages_max);
+        let mut may_start = true;
+        if parts.uses_spans(&view) {
+            let intake = parts.intake(&view, request.now);
+            may_start = request.may_take(parts) && intake.stop(view.is_unordered()).is_none();
+            wanted = messages_max(&intake, wanted);
+        }
+        let part = &parts.head;
+        let is_next = may_start
+            && (part.is_written() || has_started)
             && part.wanted() == first
             && !part.is_taken()
             && matches!(
                 view.log(part).next(&part.progress(), &terms).next,
                 Next::Deliver { is_due: true, .. }
             );
-        let wanted = u32::try_from(count).unwrap_or(u32::MAX).min(request.messages_max);
         let Some(messages_max) = is_next.then(|| self.admit(state, key, wanted)).flatten() else {
             self.unload_if_idle(key);
             return None;
@@ -188,8 +259,12 @@ impl Engine {
     }
 
     /// The offsets of a reserved claim, if they are not a plain run. They replace [`Claim::from`].
-    pub fn claimed_offsets(&self, key: (PartitionId, EngineGroup)) -> Option<Arc<[Offset]>> {
-        self.parts.get(key)?.offsets.clone()
+    pub fn offsets_claimed_by(
+        &self,
+        key: (PartitionId, EngineGroup),
+        token: u64,
+    ) -> Option<Arc<[Offset]>> {
+        self.parts.of(key)?.reserved_by(token)?.offsets.clone()
     }
 
     fn terms(&self, key: PartKey, request: &ClaimRequest) -> Terms {
@@ -202,32 +277,36 @@ impl Engine {
         &mut self,
         state: &State,
         overlay: &Overlay,
-        key: PartKey,
-        request: &ClaimRequest,
+        key: CursorKey,
+        request: &Claimant<'_>,
         (start, left): ((Start, bool), u32),
     ) -> Option<Claim> {
-        let mut view = self.view(state, key).filter(|_| !overlay.is_partition_gone(key.0))?;
+        let mut view = self.view(state, head(key)).filter(|_| !overlay.is_partition_gone(key.0))?;
         view.is_conflating_pop = request.conflates;
-        let claim = self
-            .readable(&view, request, start)
-            .and_then(|it| self.take(&view, request, &it, left));
+        let claim = if self.load_converted(&view, start.0, request.now)?.uses_spans(&view) {
+            self.reserve_among_parts(&mut view, request, (start, left))
+        } else {
+            self.readable(&view, request, start)
+                .and_then(|it| self.take(&mut view, request, &it, left))
+        };
         if claim.is_none() {
-            self.unload_if_idle(key);
+            self.unload_if_idle(view.key);
         }
         claim
     }
 
     /// Reserves as much of what is readable as the pop and the limits allow.
-    fn take(
+    pub(super) fn take(
         &mut self,
-        view: &View<'_>,
+        view: &mut View<'_>,
         request: &ClaimRequest,
         readable: &Readable,
         left: u32,
     ) -> Option<Claim> {
-        let (state, key, &Readable { from, end, probe_us }) = (view.state, view.key, readable);
-        let is_single = probe_us.is_some() || request.conflates || self.is_isolated(state, key);
+        let (state, key, &Readable { from, end, probe_us, is_due }) =
+            (view.state, view.key, readable);
         let part = self.parts.get(key)?;
+        let is_single = probe_us.is_some() || request.conflates || part.is_isolated(state, key.0);
         let (first, log) = (part.wanted(), view.log(part));
         let mut offsets = None;
         let available = if is_single {
@@ -247,7 +326,7 @@ impl Engine {
             offsets = Some(vec![first]);
         }
         let opens_window = request.queue.window_us > 0
-            && first >= part.cursor().window_end()
+            && first >= part.window_end()
             && self.features.has(Feature::Lookahead);
         let wanted = u32::try_from(available).unwrap_or(u32::MAX);
         let Some(messages_max) = probe_us.map(|_| 1).or_else(|| self.admit(state, key, wanted))
@@ -260,6 +339,12 @@ impl Engine {
         part.reserved = Some(Reservation { token: request.token, probe_us, window_end });
         part.offsets =
             offsets.map(|offsets| offsets.into_iter().take(messages_max as usize).collect());
+        // Where the read decides what is delivered, the grant splits.
+        if is_due && !opens_window && !request.conflates && (key.2 != NO_END || view.is_unordered())
+        {
+            let last = part.offset_at(first, (messages_max as usize).saturating_sub(1));
+            self.split_claim(view, Offset(last.0 + 1), request.now);
+        }
         let age_us = probe_us.unwrap_or(request.queue.delay_us);
         Some(Claim {
             partition: key.0,
@@ -290,8 +375,8 @@ impl Engine {
         }
     }
 
-    /// Asks the delivery rule. If nothing may be read, arranges for the partition to be offered again when that changes.
-    fn readable(
+    /// Asks the delivery rule for a loaded part. If nothing may be read, arranges for the partition to be offered again when that changes.
+    pub(super) fn readable(
         &mut self,
         view: &View<'_>,
         request: &ClaimRequest,
@@ -302,22 +387,29 @@ impl Engine {
         let is_waiting = self.waits.end_of(key).is_some_and(|until| until > now);
         let finding = self.groups.get(key.1).findings.get(&key.0).copied().unwrap_or_default();
         terms.appended = finding.appended_by.map(|(offset, time)| (offset, Micros(0)..=time));
-        let part =
-            self.load_current(view.state, key, start, now).filter(|part| !part.is_taken())?;
+        let part = self.parts.get_mut(key).filter(|part| !part.is_taken())?;
         let Verdict { first, next, .. } = view.log(part).next(&part.progress(), &terms);
         if let Next::NeedsStart(time) = next {
             // One read can find the start and deliver from it, unless the end of the batch depends on its start.
             let (log, mut progress) = (view.log(part), part.progress());
             progress.since = None;
-            let is_one_read =
-                !(is_limited || request.conflates || terms.window_us > 0 || view.is_interrupted())
-                    && log.selection().is_none()
-                    && matches!(log.next(&progress, &terms).next, Next::Deliver { .. });
+            let is_one_read = !(is_limited
+                || request.conflates
+                || terms.window_us > 0
+                || view.is_interrupted()
+                || view.is_unordered())
+                && log.selection().is_none()
+                && matches!(log.next(&progress, &terms).next, Next::Deliver { .. });
             let (from, end) = (ClaimFrom::Time(time), view.row.next_offset());
-            return Some(Readable { from, end, probe_us: (!is_one_read).then_some(0) });
+            return Some(Readable {
+                from,
+                end,
+                probe_us: (!is_one_read).then_some(0),
+                is_due: false,
+            });
         }
         // Whatever keeps a pinned group from taking something now: the next time it must not begin later.
-        let mut is_changed = is_own && start != Start::All && !part.is_written();
+        let mut is_changed = is_own && start != Start::All && key.2 == NO_END && !part.is_written();
         is_changed |= part.step(view, Step::Skip(first));
         if part.cursor().since().is_some() {
             part.step(view, Step::Pass(first, Reason::BeforeStart));
@@ -333,11 +425,13 @@ impl Engine {
         let (mut from, mut wait) = (ClaimFrom::Offset(first), None);
         let readable = match next {
             _ if is_waiting => None,
-            Next::Deliver { end, .. } => {
+            Next::Deliver { end, is_due } => {
                 from = if request.conflates { newest(end) } else { from };
-                Some(Readable { from, end, probe_us: None })
+                Some(Readable { from, end, probe_us: None, is_due })
             }
-            Next::NeedsTime => Some(Readable { from, end: first, probe_us: Some(terms.window_us) }),
+            Next::NeedsTime => {
+                Some(Readable { from, end: first, probe_us: Some(terms.window_us), is_due: false })
+            }
             _ => {
                 wait = wait_for(next, now);
                 None
@@ -349,7 +443,7 @@ impl Engine {
         if next == Next::Exhausted {
             self.queue_if_final(key);
         }
-        if readable.is_none() {
+        if readable.is_none() && key.2 == NO_END {
             self.groups.get_mut(key.1).forget_finding(key.0);
         }
         if let Some(until) = wait {

@@ -34,7 +34,8 @@ impl Engine {
     pub fn reload_waits(&mut self, state: &State) {
         for (queue, name, id, cursor) in state.retrying_cursors() {
             let group = self.group(queue.tenant, &queue.name, name);
-            if let Some(part) = self.parts.get_mut((id, group)) {
+            let end = self.parts.of((id, group)).map(|parts| parts.at(cursor.wanted()).end);
+            if let Some(part) = end.and_then(|end| self.parts.get_mut((id, group, end))) {
                 part.retry.not_before = cursor.retry_state().not_before;
             }
         }

@@ -17,12 +17,12 @@ impl Engine {
         now: Micros,
     ) -> Vec<Range<Offset>> {
         let mut used = Vec::new();
-        for cursor in queue.groups().filter_map(|group| state.cursor(id, group.number)) {
+        for cursor in queue.groups().flat_map(|group| state.cursors_of(id, group.number)) {
             let failures = cursor.failures().map(|failures| &**failures);
             let lease = cursor.live_lease(now);
             add_used(&mut used, cursor.wanted(), lease, cursor.retry_state(), failures);
         }
-        for part in self.groups_of(queue).filter_map(|group| self.parts.get((id, group))) {
+        for part in self.parts_in(queue, id) {
             let failures = part.failures.as_deref();
             add_used(&mut used, part.wanted(), part.live_lease(now), part.retry, failures);
             // Only the read tells where a claim ends.

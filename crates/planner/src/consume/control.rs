@@ -5,12 +5,14 @@
 use queen_model::{Partitions, PauseScope, Refusal};
 use queen_ops::consume::{NotUnblocked, UnblockAction};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
-use queen_state::State;
+use queen_state::{NO_END, State};
 
 use super::groups::ANY;
 use super::leases::over;
 use super::letter::no_room;
-use super::{DeadMessage, Engine, EngineGroup, Start, Throttle};
+use super::{
+    DeadMessage, Engine, EngineGroup, Part, PartKey, Start, Throttle, View, cursor_key, head,
+};
 use crate::draft::Draft;
 
 /// Waiting pops of one group that a resume wakes at most. Each later ack or push wakes another.
@@ -34,9 +36,9 @@ impl Engine {
                     self.groups.wake((partition, group));
                 }
             }
-            for partition in self.waits.paused_in(group, &partitions) {
-                self.waits.remove((partition, group));
-                self.offer((partition, group));
+            for key in self.waits.paused_in(group, &partitions) {
+                self.waits.remove(key);
+                self.offer(key);
             }
         }
     }
@@ -52,23 +54,29 @@ impl Engine {
         (action, expected): (UnblockAction, Option<Offset>),
         now: Micros,
     ) -> Result<Offset, NotUnblocked> {
-        let view = self.view(state, key).ok_or(NotUnblocked::Missing)?;
+        let view = self.view(state, head(key)).ok_or(NotUnblocked::Missing)?;
         let is_delayed = matches!(self.throttle_of(state, key), Some(Throttle::KeyDelay(_)));
-        let part =
-            self.load_current(state, key, Start::Stored, now).ok_or(NotUnblocked::Missing)?;
-        let (log, progress, lease) = (view.log(part), part.progress(), part.lease);
-        let first = log.first(part.wanted());
-        let is_blocked = progress.failure(first).is_some()
-            || progress.expired_leases(first, now) > 0
-            || part.failures.is_none() && part.retries > 0 && first == part.wanted()
-            || expected.is_some() && lease.is_some_and(|lease| lease.batch_end >= first)
-            || action == UnblockAction::Retry
-                && (is_delayed || progress.not_before(first) > Some(now));
-        let offset = log
-            .blocker(&progress, view.conflates())
-            .filter(|_| is_blocked && progress.since.is_none());
-        self.unload_if_idle(key);
-        match (offset.ok_or(NotUnblocked::NotBlocked)?, lease) {
+        let parts =
+            self.load_current_parts(state, key, Start::Stored, now).ok_or(NotUnblocked::Missing)?;
+        let blocked = parts.iter().filter_map(|part| {
+            let (log, progress, lease) = (view.log(part), part.progress(), part.lease);
+            let first = log.first(part.wanted());
+            let is_blocked = progress.failure(first).is_some()
+                || progress.expired_leases(first, now) > 0
+                || part.failures.is_none() && part.retries > 0 && first == part.wanted()
+                || expected.is_some() && lease.is_some_and(|lease| lease.batch_end >= first)
+                || action == UnblockAction::Retry
+                    && (is_delayed || progress.not_before(first) > Some(now));
+            let offset = log.blocker(&progress, view.conflates())?;
+            (is_blocked && progress.since.is_none()).then_some((offset, part))
+        });
+        // Among spans: the expected job, or else the oldest that is held, that waits, or that runs.
+        let chosen = blocked.min_by_key(|(offset, part)| {
+            (expected != Some(*offset), part.held(&view).is_none(), part.lease.is_some())
+        });
+        let chosen = chosen.map(|(offset, part)| (offset, part.lease));
+        self.unload_if_idle(head(key));
+        match chosen.ok_or(NotUnblocked::NotBlocked)? {
             (offset, _) if expected.is_some_and(|expected| expected != offset) => {
                 Err(NotUnblocked::OtherOffset(offset))
             }
@@ -89,6 +97,7 @@ impl Engine {
         key: (PartitionId, EngineGroup),
         offset: Offset,
     ) -> Result<(), Refusal> {
+        let key = head(key);
         let Some(view) = self.view(state, key) else { return Ok(()) };
         let rules = self.failure_rules(&view);
         let is_possible = self.load_part(state, key, Start::Stored).is_none_or(|part| {
@@ -102,25 +111,49 @@ impl Engine {
 
     /// Ends the wait or the hold of a message that [`Engine::blocking_offset`] returned in this plan, and the delay of its key. Its
     /// counts stay, so a held message gets one more delivery.
+    ///
+    /// In an unordered partition it does so for every job that waits.
     pub fn retry_now(&mut self, state: &State, key: (PartitionId, EngineGroup), now: Micros) {
-        let Some(part) = self.load_current(state, key, Start::Stored, now) else { return };
-        if part.retry.not_before.is_some()
-            || part.retry.final_delivery.is_some()
-            || part.failures.is_some()
-        {
-            (part.retry.not_before, part.retry.final_delivery) = (None, None);
-            if let Some(mut failure) = part.last_failure().cloned() {
-                failure.is_held = false;
-                part.set_last_failure(failure);
+        self.retry_parts(state, head(key), now, |_, part| {
+            part.end == NO_END || part.lease.is_none()
+        });
+    }
+
+    /// Returns whether any part was selected.
+    fn retry_parts(
+        &mut self,
+        state: &State,
+        key: PartKey,
+        now: Micros,
+        is_selected: impl Fn(&View<'_>, &Part) -> bool,
+    ) -> bool {
+        let Some(view) = self.view(state, key) else { return false };
+        self.load_current(state, key, Start::Stored, now);
+        let mut has_selected = false;
+        for key in self.parts.keys_of(cursor_key(key)) {
+            let Some(part) = self.parts.get_mut(key).filter(|it| is_selected(&view, it)) else {
+                continue;
+            };
+            has_selected = true;
+            if part.retry.not_before.is_some()
+                || part.retry.final_delivery.is_some()
+                || part.failures.is_some()
+            {
+                (part.retry.not_before, part.retry.final_delivery) = (None, None);
+                if let Some(mut failure) = part.last_failure().cloned() {
+                    failure.is_held = false;
+                    part.set_last_failure(failure);
+                }
+                self.mark_dirty(key);
             }
-            self.mark_dirty(key);
+            self.waits.remove(key);
         }
         self.unload_if_idle(key);
-        if let Some(row) = state.partition(key.0) {
-            self.end_key_delay(state, key.1, state.partition_name(row));
+        if has_selected {
+            self.end_key_delay(state, key.1, state.partition_name(view.row));
+            self.offer_rest(state, key);
         }
-        self.waits.remove(key);
-        self.offer_rest(state, key);
+        has_selected
     }
 
     /// Calls [`Engine::retry_now`] if the partition is held, or a message of it waits for a retry.
@@ -131,21 +164,15 @@ impl Engine {
         key: (PartitionId, EngineGroup),
         now: Micros,
     ) -> bool {
-        let Some(view) = self.view(state, key) else { return false };
-        let Some(part) = self.load_current(state, key, Start::Stored, now) else { return false };
-        let progress = part.progress();
-        let first = view.log(part).first(part.wanted());
-        let failure = progress.failure(first);
-        let is_held = failure.is_some_and(|failure| failure.is_held);
-        let has_cause = failure.is_some() || progress.attempts.0.is_some();
-        let awaits_retry = has_cause && progress.not_before(first) > Some(now);
-        let applies =
-            (is_held || awaits_retry) && part.lease.is_none() && first < view.row.next_offset();
-        self.unload_if_idle(key);
-        if applies {
-            self.retry_now(state, key, now);
-        }
-        applies
+        self.retry_parts(state, head(key), now, |view, part| {
+            let progress = part.progress();
+            let first = view.log(part).first(part.wanted());
+            let failure = progress.failure(first);
+            let is_held = failure.is_some_and(|failure| failure.is_held);
+            let has_cause = failure.is_some() || progress.attempts.0.is_some();
+            let awaits_retry = has_cause && progress.not_before(first) > Some(now);
+            (is_held || awaits_retry) && part.lease.is_none() && first < view.log(part).end()
+        })
     }
 
     /// Ends the delay of the key that a partition of this name has. Returns whether it had one.
@@ -163,10 +190,11 @@ impl Engine {
         key: (PartitionId, EngineGroup),
         (offset, message): (Offset, DeadMessage),
     ) {
-        let view =
-            self.view(state, key).filter(|_| self.check_dead_letter(state, key, offset).is_ok());
-        let Some(view) = view else { return };
-        let Some(part) = self.load_current(state, key, Start::Stored, draft.now()) else { return };
+        if self.check_dead_letter(state, key, offset).is_err() {
+            return;
+        }
+        let key = self.load_part_at(state, key, offset, draft.now());
+        let Some((view, part)) = self.view(state, key).zip(self.parts.get_mut(key)) else { return };
         let failure =
             part.last_failure().filter(|last| last.offset >= view.start && !last.error.is_empty());
         let error = failure.map_or("dead-lettered by an operator", |last| &last.error).to_owned();
@@ -175,6 +203,10 @@ impl Engine {
         if lease.is_some() {
             part.note_incomplete_batch();
             self.end_lease(key);
+        }
+        if key.2 != NO_END {
+            self.split(&view, &[offset]);
+            self.close_settled(&view, [offset]);
         }
         self.give_up(&view, draft, (offset, Some(message)), error);
         if let Some((lease, part)) = lease.zip(self.parts.get_mut(key)) {

@@ -94,9 +94,28 @@ impl Cursor {
                 self.record(Some(range));
             }
         }
+        self.close_passed_window();
+    }
+
+    #[inline]
+    fn close_passed_window(&mut self) {
         if (1..=self.wanted.0).contains(&self.window_end().0) {
             self.ahead_mut().window_end = Offset(0);
         }
+    }
+
+    /// Hands the offsets below `cut` to a new cursor, and continues behind them.
+    pub(super) fn split_before(&mut self, cut: Offset) -> Self {
+        let mut front = Self::stored(std::mem::replace(&mut self.wanted, cut), None);
+        if let count @ 1.. = self.settled().partition_point(|range| range.last < cut) {
+            front.ahead_mut().settled = self.ahead_mut().settled.drain(..count).collect();
+        }
+        self.close_passed_window();
+        front
+    }
+
+    pub(super) fn take_passed_of(&mut self, other: &mut Self) {
+        self.passed.append(&mut other.passed);
     }
 
     /// Settles a message above the first.
@@ -133,6 +152,10 @@ impl Cursor {
         };
         self.passed = self.passed.iter().filter_map(clip).collect();
         self.is_ahead_changed |= self.ahead.take().is_some();
+    }
+
+    pub(super) fn is_rewound(&self) -> bool {
+        self.rewound.is_some()
     }
 
     /// Where it has moved back to since its last row, if it has moved on again.

@@ -6,12 +6,14 @@
 //!   may be why it fails.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use queen_record::ids::{EntryIndex, Offset, PartitionId};
 use queen_state::State;
 
 use super::letter::stored_bytes;
-use super::{AckFacts, DeadMessage, Engine, EngineGroup, MessageAck, PartitionAcks, Start};
+use super::relief::overlap;
+use super::{AckFacts, DeadMessage, Engine, EngineGroup, MessageAck, PartitionAcks, Start, head};
 use crate::ack::{Decided, Reason, Step, Verdict};
 
 const RETRY_SECONDS_MAX: u32 = 30;
@@ -149,25 +151,29 @@ impl Engine {
         &mut self.disk
     }
 
-    /// The first of the stored messages that a group settles if its cursor moves to `end`.
+    /// The first of the stored messages that a group settles if it passes these offsets.
     #[doc(hidden)]
-    pub fn unsettled_below(
+    pub fn unsettled_in(
         &mut self,
         state: &State,
         key: (PartitionId, EngineGroup),
-        end: Offset,
+        passed: &[Range<Offset>],
     ) -> Vec<Offset> {
-        let Some((view, part)) =
-            self.view(state, key).zip(self.load_part(state, key, Start::Stored))
-        else {
-            return Vec::new();
-        };
-        let log = view.log(part);
-        let end = end.min(view.row.next_offset());
-        let next = |from: Offset| Some(log.first(from)).filter(|offset| *offset < end);
-        let offsets = std::iter::successors(next(part.wanted()), |last| next(Offset(last.0 + 1)));
-        let offsets = offsets.take(MEASURED_MAX).collect();
-        self.unload_if_idle(key);
+        let found =
+            self.view(state, head(key)).zip(self.load_parts(state, key, Start::Stored, None));
+        let Some((view, parts)) = found else { return Vec::new() };
+        let mut offsets = Vec::new();
+        for part in parts.iter() {
+            let log = view.log(part);
+            for range in overlap(part.wanted()..log.end(), passed) {
+                let next =
+                    |from: Offset| Some(log.first(from)).filter(|offset| *offset < range.end);
+                let open =
+                    std::iter::successors(next(range.start), |last| next(Offset(last.0 + 1)));
+                offsets.extend(open.take(MEASURED_MAX - offsets.len()));
+            }
+        }
+        self.unload_if_idle(head(key));
         offsets
     }
 }

@@ -20,7 +20,7 @@ use crate::limits::shorten;
 use crate::overlay::QueueView;
 
 /// The bytes of an error that a cursor keeps. They are written again with each delivery of its message.
-const ERROR_BYTES_MAX: usize = 1024;
+pub(super) const ERROR_BYTES_MAX: usize = 1024;
 /// The same while all failures together take more than [`ALL_BYTES_MAX`]: no more than the cursor itself.
 const SHORT_ERROR_BYTES_MAX: usize = 80;
 const ALL_BYTES_MAX: usize = 4 << 20;

@@ -7,7 +7,7 @@ use queen_record::ids::{Offset, PartitionId};
 use queen_state::{QueueNumber, State};
 
 use super::view::View;
-use super::{Engine, EngineGroup, Start};
+use super::{Engine, EngineGroup, Start, head};
 
 impl Engine {
     /// The counts since the last call.
@@ -18,6 +18,7 @@ impl Engine {
     /// Counts the messages that a consumer completes by committing the position `next`. Call it
     /// right before [`Engine::move_cursor`].
     pub fn count_commit(&mut self, state: &State, key: (PartitionId, EngineGroup), next: Offset) {
+        let key = head(key);
         let Some(view) = self.view(state, key) else {
             return;
         };

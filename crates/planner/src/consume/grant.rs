@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use queen_model::Lease;
 use queen_record::ids::{Micros, Offset, PartitionId, TxHash, Uuid};
-use queen_state::State;
+use queen_state::{NO_END, State};
 
 use super::group::Finding;
 use super::throttle::Ended;
 use super::view::View;
-use super::{Claim, ClaimFrom, Engine, EngineGroup, PartKey, Start};
+use super::{Claim, ClaimFrom, Engine, EngineGroup, PartKey, Start, cursor_key, head};
 use crate::ack::{Reason, Step};
 
 /// What was read for a claim.
@@ -68,13 +68,17 @@ impl Engine {
         delivered: &Delivered,
         (now, delay_us, terms): (Micros, i64, LeaseTerms),
     ) -> Taken {
-        let key = (claim.partition, group);
-        let created = self.log.created(key.0).cloned();
-        let view = self.view_or(state, key, created.as_deref());
-        let (Some(mut view), Some(part)) = (view, self.parts.get_mut(key)) else {
+        let created = self.log.created(claim.partition).cloned();
+        let view = self.view_or(state, head((claim.partition, group)), created.as_deref());
+        let (Some(mut view), Some(parts)) = (view, self.parts.of_mut((claim.partition, group)))
+        else {
             return Taken::Lost;
         };
+        view.key.2 = parts.reserved_by(token).map_or(NO_END, |part| part.end);
+        let (key, has_spans) = (view.key, parts.has_spans());
+        let Some(part) = parts.get_mut(key.2) else { return Taken::Lost };
         let Some(reservation) = part.reserved.take_if(|it| it.token == token) else {
+            self.offer_beside(state, cursor_key(key));
             return Taken::Lost;
         };
         let (first, count) = (delivered.first, delivered.hashes.len());
@@ -99,6 +103,10 @@ impl Engine {
             && (count == 0 || view.log(part).skip(first).is_some());
         if let (1.., None, false) = (count, reservation.probe_us, is_replaced) {
             reservation.window_end.inspect(|end| part.open_window(*end));
+            if (has_spans || view.is_unordered()) && !conflated && terms != LeaseTerms::Commit {
+                let cut = Offset(part.offset_at(first, count - 1).0 + 1);
+                self.split_claim(&mut view, cut, now);
+            }
             return self.deliver(&view, delivered, now, terms);
         }
         let age_us = reservation.probe_us.unwrap_or(delay_us);
@@ -119,6 +127,10 @@ impl Engine {
         if is_changed {
             self.mark_dirty(key);
         }
+        self.close_settled(&view, [key.2]);
+        if has_spans {
+            self.offer_rest(state, key);
+        }
         self.unload_if_idle(key);
         Taken::Nothing
     }
@@ -128,7 +140,7 @@ impl Engine {
         let group = self.groups.get_mut(key.1);
         note(group.findings.entry(key.0).or_default());
         group.offer_first(key.0);
-        self.groups.wake(key);
+        self.groups.wake(cursor_key(key));
     }
 
     fn deliver(
@@ -168,6 +180,10 @@ impl Engine {
         self.throttles.count_delivered(key, count);
         if terms == LeaseTerms::Commit {
             self.throttles.release(key, Ended::WithoutLease);
+            if let Some(parts) = self.parts.of_mut(cursor_key(key)) {
+                parts.note_success(view, Offset(last.0 + 1), now);
+            }
+            self.close_settled(view, [key.2]);
         }
         let flow = self.flow_of(view);
         flow.delivered += count as u64;
@@ -179,13 +195,10 @@ impl Engine {
 
     /// Gives a reservation back as if it had never been made.
     pub fn give_back(&mut self, state: &State, group: EngineGroup, token: u64, claim: &Claim) {
-        let key = (claim.partition, group);
-        if self
-            .parts
-            .get_mut(key)
-            .and_then(|part| part.reserved.take_if(|it| it.token == token))
-            .is_some()
-        {
+        let reserved = self.parts.of((claim.partition, group)).and_then(|it| it.reserved_by(token));
+        let Some(key) = reserved.map(|part| (claim.partition, group, part.end)) else { return };
+        if let Some(part) = self.parts.get_mut(key) {
+            part.reserved = None;
             self.unload_if_idle(key);
             self.offer_rest(state, key);
         }
@@ -193,6 +206,7 @@ impl Engine {
 
     /// A probe for the offset at which a group starts in a partition, if only the log can tell. It reserves nothing.
     pub fn probe_start(&mut self, state: &State, key: (PartitionId, EngineGroup)) -> Option<Claim> {
+        let key = head(key);
         let view = self.view(state, key)?;
         let start = state.next_stored(key.0, view.start);
         let part = self.load_part(state, key, Start::Stored)?;
@@ -214,7 +228,7 @@ impl Engine {
 
     /// Takes the result of [`Engine::probe_start`], unless the group's start has changed since.
     pub fn start_found(&mut self, state: &State, group: EngineGroup, probe: &Claim, first: Offset) {
-        let key = (probe.partition, group);
+        let key = head((probe.partition, group));
         if let (Some(view), Some(part)) =
             (self.view(state, key), self.load_part(state, key, Start::Stored))
             && part.cursor().since().map(ClaimFrom::Time) == Some(probe.from)

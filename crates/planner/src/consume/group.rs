@@ -1,6 +1,6 @@
 //! A group's ready list.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use hashbrown::hash_map::Entry;
@@ -34,6 +34,12 @@ pub(super) struct GroupState {
     pub(super) collected: bool,
     /// Whether its last claim stopped before it had visited every ready partition.
     pub(super) is_cut_short: bool,
+    /// Whether its queue had `unorderedSpread` when the list was filled.
+    pub(super) is_unordered: bool,
+    /// Whether any of its pops has offered to share a partition with other leases.
+    pub(super) has_sharing_pops: bool,
+    /// Leased partitions that only such a pop can take. Other pops do not visit them.
+    pub(super) shared: BTreeSet<PartitionId>,
     /// Messages settled per second of lease, smoothed; 0 while none was measured.
     drain_rate: u64,
     /// What reads have found out, until their partition is delivered or waits.
@@ -76,6 +82,9 @@ impl GroupState {
             used: true,
             collected: false,
             is_cut_short: false,
+            is_unordered: false,
+            has_sharing_pops: false,
+            shared: BTreeSet::new(),
             drain_rate: 0,
             findings: super::Table::default(),
             ready: VecDeque::new(),
@@ -99,6 +108,14 @@ impl GroupState {
     pub(super) fn offer_first(&mut self, partition: PartitionId) {
         if self.queued.insert(partition) {
             self.ready.push_front(partition);
+        }
+    }
+
+    /// A pop that shares partitions is about to take from the list.
+    pub(super) fn offer_shared(&mut self) {
+        self.has_sharing_pops = true;
+        while let Some(partition) = self.shared.pop_last() {
+            self.offer_first(partition);
         }
     }
 
@@ -143,6 +160,7 @@ impl GroupState {
     pub(super) fn unload(&mut self) {
         (self.seen, self.filling, self.unsorted, self.is_cut_short) = (None, None, None, false);
         self.findings = super::Table::default();
+        self.shared.clear();
         self.ready = VecDeque::new();
         self.queued = SparseBitmap::default();
     }

@@ -8,7 +8,7 @@ use queen_record::ids::{PartitionId, Tenant};
 
 use super::arrivals::QueueGroups;
 use super::group::GroupState;
-use super::{PartKey, Table};
+use super::{CursorKey, Table};
 use crate::names::{Name, Names};
 
 /// Groups on a queue whose places are compared each time one of them looks for work.
@@ -162,7 +162,7 @@ impl Groups {
         self.worked <= PLAN_WORK
     }
 
-    pub(super) fn wake(&mut self, (partition, group): PartKey) {
+    pub(super) fn wake(&mut self, (partition, group): CursorKey) {
         self.woken.push((group, partition));
     }
 
@@ -202,7 +202,7 @@ impl Groups {
     }
 
     /// Puts into a group's ready list what arrived since it looked last. What is not free comes back to the list when it is.
-    pub(super) fn catch_up(&mut self, group: EngineGroup, is_free: impl Fn(PartKey) -> bool) {
+    pub(super) fn catch_up(&mut self, group: EngineGroup, is_free: impl Fn(CursorKey) -> bool) {
         let Some(known) = self.states.get_mut(group.0 as usize) else { return };
         let Some(queue) = self.by_queue.get_mut(&Name(known.tenant, &known.queue)) else { return };
         let end = queue.arrivals.end();

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::groups::PerGroup;
 use super::throttle::Ended;
-use super::{Engine, EngineGroup, PartKey, Table};
+use super::{CursorKey, Engine, EngineGroup, PartKey, Table};
 
 /// The first moment at which a lease is not live any more.
 pub(super) fn over(expires: Micros) -> Micros {
@@ -133,7 +133,14 @@ impl Engine {
         }
     }
 
-    pub(crate) fn revoke_part(&mut self, state: &State, key: PartKey, lease: Uuid) {
+    /// The same for one partition.
+    pub(crate) fn revoke_cursor(&mut self, state: &State, key: CursorKey, lease: Uuid) {
+        for key in self.parts.keys_of(key) {
+            self.revoke_part(state, key, lease);
+        }
+    }
+
+    fn revoke_part(&mut self, state: &State, key: PartKey, lease: Uuid) {
         let is_held = |part: &&mut super::Part| part.lease.is_some_and(|held| held.worker == lease);
         let Some(part) = self.parts.get_mut(key).filter(is_held) else { return };
         part.uncount_delivery();

@@ -8,11 +8,14 @@ use queen_model::{
     Refusal,
 };
 use queen_record::ids::{Offset, PartitionId, Uuid};
-use queen_state::State;
+use queen_state::{NO_END, State};
 
 use super::failures::FailureRules;
 use super::part::Part;
-use super::{AckFacts, Engine, EngineGroup, Exhausted, PartKey, PartitionAcks, Start};
+use super::{
+    AckFacts, CursorKey, Engine, EngineGroup, Exhausted, PartKey, PartitionAcks, Start, cursor_key,
+    head,
+};
 use crate::ack::AckDecision;
 use crate::draft::{Draft, Route};
 use crate::limits::{cut_reason, shorten};
@@ -38,7 +41,7 @@ pub(super) struct Letters {
     /// The metadata of those that were read, by the ticket of the request that asked for them.
     metadata: BTreeMap<u64, BTreeMap<(PartitionId, Offset), MessageMetadata>>,
     /// Those at which a partition was stopped, for the log.
-    newly_held: Vec<(PartKey, Offset)>,
+    newly_held: Vec<(CursorKey, Offset)>,
 }
 
 impl Letters {
@@ -51,14 +54,14 @@ impl Letters {
     }
 
     pub(super) fn note_held(&mut self, key: PartKey, offset: Offset) {
-        self.newly_held.push((key, offset));
+        self.newly_held.push((cursor_key(key), offset));
     }
 }
 
 impl Part {
     /// How many more messages may be settled alone.
     pub(super) fn room_ahead(&self, rules: FailureRules) -> usize {
-        if rules.has_lookahead {
+        if rules.has_lookahead && self.end == NO_END {
             Ahead::SETTLED_MAX.saturating_sub(self.cursor().settled().len())
         } else {
             0
@@ -172,13 +175,14 @@ impl Engine {
         offset: Offset,
         reason: PassReason,
     ) {
-        if let Some(part) =
-            self.load_part(state, key, Start::Stored).filter(|part| part.is_written())
+        if let Some(parts) = self.load_parts(state, key, Start::Stored, None)
+            && parts.head.is_written()
+            && (offset >= parts.head.wanted() || !parts.is_open(offset))
         {
-            part.relabel(offset, reason);
-            self.mark_dirty(key);
+            parts.head.relabel(offset, reason);
+            self.mark_dirty(head(key));
         }
-        self.unload_if_idle(key);
+        self.unload_if_idle(head(key));
     }
 
     /// Adds the dead letters of a decision to the draft.

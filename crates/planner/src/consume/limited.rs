@@ -5,7 +5,7 @@ use queen_state::State;
 
 use super::groups::ANY;
 use super::throttle::Ended;
-use super::{Engine, EngineGroup, KeyDelay, NextPop, PartKey, Throttle};
+use super::{Engine, EngineGroup, KeyDelay, NextPop, PartKey, Throttle, head};
 
 /// The cost of moving a ready partition to its key, in visited partitions.
 const SORT_COST: usize = 24;
@@ -29,9 +29,7 @@ impl Engine {
         else {
             return;
         };
-        let mut taken: Vec<_> = self.parts.taken(group).collect();
-        taken.sort_unstable();
-        for key in taken {
+        for key in self.parts.taken(group) {
             let leased = self.view(state, key).zip(self.parts.get(key)).and_then(|(view, part)| {
                 Some(view.log(part).count(part.lease_low..Offset(part.lease?.batch_end.0 + 1)))
             });
@@ -41,7 +39,11 @@ impl Engine {
             }
         }
         for partition in unsorted {
-            self.offer((partition, group));
+            if self.has_spans(state, (partition, group)) || self.groups.get(group).is_unordered {
+                self.list((partition, group));
+            } else {
+                self.offer(head((partition, group)));
+            }
         }
     }
 
@@ -76,7 +78,7 @@ impl Engine {
             && let Some(partition) = self.groups.get_mut(group).take()
         {
             sorted += 1;
-            self.throttles.offer(state, (partition, group));
+            self.throttles.offer(state, head((partition, group)));
         }
         // The best key may be among those that are left, so the pop waits for them, but not for later arrivals.
         let known = self.groups.get_mut(group);
@@ -138,7 +140,7 @@ impl Engine {
         (partition, group): (PartitionId, EngineGroup),
     ) -> Option<Throttle> {
         self.load_throttle(state, group);
-        self.throttles.throttle_of(state, (partition, group))
+        self.throttles.throttle_of(state, head((partition, group)))
     }
 
     /// The keys that the schedulers of all groups have in memory.

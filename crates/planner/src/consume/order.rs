@@ -7,10 +7,12 @@ use queen_model::Lease;
 use queen_record::ids::{Micros, Offset, PartitionId, TxHash};
 use queen_state::State;
 
-use super::ack::{RECOGNISED_BELOW, last_named, places};
+use super::ack::RECOGNISED_BELOW;
+use super::judge::{last_named, places};
 use super::part::Part;
+use super::spans::CursorParts;
 use super::view::View;
-use super::{AckFacts, AckQuestion, Engine, EngineGroup, MessageAck, PartitionAcks, Start};
+use super::{AckFacts, AckQuestion, Engine, EngineGroup, MessageAck, PartitionAcks, Start, head};
 use crate::ack::Place;
 
 /// How a transaction moves a cursor.
@@ -46,11 +48,12 @@ impl Engine {
     ) -> Result<Unsettled<'w, T>, AckQuestion> {
         let start =
             if matches!(step, CursorMove::Position(_)) { Start::All } else { Start::Stored };
-        let found = match (self.view(state, key), self.load_current(state, key, start, now)) {
-            (Some(view), Some(part)) => unsettled_before((&view, part), (step, facts), wanted),
-            _ => Ok(Unsettled::before_first(step, self.parts.get(key).map(Part::wanted))),
-        };
-        self.unload_if_idle(key);
+        let found =
+            match (self.view(state, head(key)), self.load_current_parts(state, key, start, now)) {
+                (Some(view), Some(parts)) => unsettled_among((&view, parts), (step, facts), wanted),
+                (_, parts) => Ok(Unsettled::before_first(step, parts.map(|it| it.head.wanted()))),
+            };
+        self.unload_if_idle(head(key));
         found
     }
 }
@@ -61,6 +64,30 @@ impl<T> Unsettled<'_, T> {
         let end = if let CursorMove::Position(end) = step { end } else { Offset(0) };
         Self { offsets: current.unwrap_or_default()..end, messages: Vec::new() }
     }
+}
+
+/// In an unordered partition, acks can overtake only the jobs of their own lease.
+fn unsettled_among<'w, T>(
+    (view, parts): (&View<'_>, &CursorParts),
+    (step, facts): (CursorMove<'_>, &AckFacts),
+    wanted: &'w BTreeMap<TxHash, T>,
+) -> Result<Unsettled<'w, T>, AckQuestion> {
+    let (CursorMove::Acks(call), true) = (step, parts.uses_spans(view)) else {
+        return unsettled_before((view, &parts.head), (step, facts), wanted);
+    };
+    let named: BTreeSet<TxHash> = call.items.iter().map(|item| item.hash).collect();
+    let has_named = |span: &Part| {
+        span.keys.as_ref().is_none_or(|keys| keys.iter().any(|it| named.contains(it)))
+    };
+    let mut all = Unsettled::before_first(step, None);
+    for span in parts.spans() {
+        let is_own =
+            |held: Lease| call.lease.map_or_else(|| has_named(span), |it| it == Some(held.worker));
+        if span.lease.is_some_and(is_own) {
+            all.messages.extend(unsettled_before((view, span), (step, facts), wanted)?.messages);
+        }
+    }
+    Ok(all)
 }
 
 fn unsettled_before<'w, T>(

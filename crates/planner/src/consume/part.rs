@@ -1,4 +1,6 @@
-//! The working copy of one cursor row.
+//! The working copy of one cursor row, or of one of its spans.
+
+mod span;
 
 use std::sync::Arc;
 
@@ -7,7 +9,7 @@ use queen_model::{
     PassReason, Released, RetryState,
 };
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, TxHash};
-use queen_state::{Group, Partition, Progress, State};
+use queen_state::{Group, NO_END, Partition, Progress, Spans, State};
 
 use super::cursor::{Cursor, Pass};
 use super::view::View;
@@ -32,6 +34,8 @@ pub(super) struct Reservation {
 pub(super) struct Part {
     pub(super) route: QueueId,
     cursor: Cursor,
+    /// The end of its span; [`NO_END`] for the head.
+    pub(super) end: Offset,
     pub(super) consumed: u64,
     /// Zero until it is first written.
     created: Micros,
@@ -61,6 +65,7 @@ impl Part {
             route,
             lease_low: cursor.wanted(),
             cursor,
+            end: NO_END,
             consumed: 0,
             created: Micros(0),
             lease: None,
@@ -93,6 +98,22 @@ impl Part {
             }
             return Self::new(route, cursor);
         };
+        let wanted = state.spans(id, stored.group).map_or(stored.wanted(), Spans::frontier);
+        Self::stored(
+            id,
+            route,
+            stored,
+            Cursor::stored(wanted, state.ahead(id, stored.group).cloned()),
+        )
+    }
+
+    #[inline]
+    fn stored(
+        id: PartitionId,
+        route: QueueId,
+        stored: &queen_state::Cursor,
+        cursor: Cursor,
+    ) -> Self {
         let set = stored.to_effect(id, "");
         Self {
             consumed: set.consumed,
@@ -106,10 +127,7 @@ impl Part {
             holder: stored.holder().cloned(),
             metadata: set.metadata,
             released: set.released,
-            ..Self::new(
-                route,
-                Cursor::stored(stored.wanted(), state.ahead(id, stored.group).cloned()),
-            )
+            ..Self::new(route, cursor)
         }
     }
 
@@ -149,8 +167,13 @@ impl Part {
         (progress.lease, progress.retry) = (self.lease.as_ref(), self.retry);
         progress.failures = self.failures.as_deref();
         progress.attempts = (self.attempt_offset, self.attempts);
-        progress.window_end = self.cursor.window_end();
+        progress.window_end = self.window_end();
         progress
+    }
+
+    /// The messages below this offset have waited for `windowBuffer`.
+    pub(super) fn window_end(&self) -> Offset {
+        if self.end == NO_END { self.cursor.window_end() } else { self.end }
     }
 
     /// Moves the cursor. Returns whether anything changed.

@@ -7,25 +7,26 @@ use queen_model::Features;
 
 use super::groups::{GroupSet, Groups, PerGroup};
 use super::part::Part;
-use super::{EngineGroup, PartKey, Table};
+use super::spans::{CursorParts, Ends};
+use super::{CursorKey, EngineGroup, PartKey, Table, cursor_key};
 use crate::draft::Draft;
 
 struct Slot {
-    part: Part,
+    parts: CursorParts,
     is_dirty: bool,
     rows_in_flight: u32,
 }
 
 #[derive(Default)]
 pub(super) struct Parts {
-    slots: Table<PartKey, Slot>,
+    slots: Table<CursorKey, Slot>,
     counts: PerGroup<usize>,
-    dirty: Vec<PartKey>,
-    in_flight: VecDeque<(u64, Vec<PartKey>)>,
+    dirty: Vec<CursorKey>,
+    in_flight: VecDeque<(u64, Vec<CursorKey>)>,
     /// Groups whose stored cursors a plan in flight deletes.
     deleted_groups: Table<EngineGroup, u64>,
     /// The same for single cursors.
-    deleted: Table<PartKey, u64>,
+    deleted: Table<CursorKey, u64>,
 }
 
 impl Parts {
@@ -37,41 +38,61 @@ impl Parts {
         self.counts.get(group).is_some_and(|count| *count > 0)
     }
 
+    pub(super) fn of(&self, key: CursorKey) -> Option<&CursorParts> {
+        self.slots.get(&key).map(|slot| &slot.parts)
+    }
+
+    pub(super) fn of_mut(&mut self, key: CursorKey) -> Option<&mut CursorParts> {
+        self.slots.get_mut(&key).map(|slot| &mut slot.parts)
+    }
+
     pub(super) fn get(&self, key: PartKey) -> Option<&Part> {
-        self.slots.get(&key).map(|slot| &slot.part)
+        self.slots.get(&cursor_key(key))?.parts.get(key.2)
     }
 
     pub(super) fn get_mut(&mut self, key: PartKey) -> Option<&mut Part> {
-        self.slots.get_mut(&key).map(|slot| &mut slot.part)
+        self.slots.get_mut(&cursor_key(key))?.parts.get_mut(key.2)
+    }
+
+    /// The keys of a loaded cursor's spans, and then of its head.
+    pub(super) fn keys_of(&self, key: CursorKey) -> impl Iterator<Item = PartKey> + use<> {
+        let parts = self.of(key).into_iter().flat_map(CursorParts::iter);
+        parts.map(|part| part.end).collect::<Ends>().into_iter().map(move |end| (key.0, key.1, end))
     }
 
     pub(super) fn is_taken(&self, key: PartKey) -> bool {
         self.get(key).is_some_and(Part::is_taken)
     }
 
-    /// The leased and reserved parts of a group, in any order.
-    pub(super) fn taken(&self, group: EngineGroup) -> impl Iterator<Item = PartKey> {
+    /// The leased and reserved parts of a group, in order.
+    pub(super) fn taken(&self, group: EngineGroup) -> Vec<PartKey> {
         let slots = self.has_any(group).then_some(&self.slots).into_iter().flatten();
-        slots.filter(move |(key, slot)| key.1 == group && slot.part.is_taken()).map(|it| *it.0)
+        let keys = slots.filter(|(key, _)| key.1 == group).flat_map(|(key, slot)| {
+            slot.parts.iter().filter(|part| part.is_taken()).map(|part| (key.0, key.1, part.end))
+        });
+        let mut keys: Vec<_> = keys.collect();
+        keys.sort_unstable();
+        keys
     }
 
-    pub(super) fn insert(&mut self, key: PartKey, part: Part) {
-        self.slots.insert(key, Slot { part, is_dirty: false, rows_in_flight: 0 });
+    pub(super) fn insert(&mut self, key: CursorKey, parts: CursorParts) {
+        self.slots.insert(key, Slot { parts, is_dirty: false, rows_in_flight: 0 });
         *self.counts.get_mut(key.1) += 1;
     }
 
     /// Whether the state's row says the same.
-    pub(super) fn is_applied(&self, key: PartKey) -> bool {
+    pub(super) fn is_applied(&self, key: CursorKey) -> bool {
         self.slots.get(&key).is_none_or(|slot| !slot.is_dirty && slot.rows_in_flight == 0)
     }
 
     /// A part whose start is unknown is not written: its row would start the group too early.
     pub(super) fn mark_dirty(&mut self, key: PartKey) {
-        if let Some(slot) = self.slots.get_mut(&key)
-            && slot.part.cursor().since().is_none()
+        let Some(slot) = self.slots.get_mut(&cursor_key(key)) else { return };
+        slot.parts.mark_changed(key.2);
+        if slot.parts.head.cursor().since().is_none()
             && !std::mem::replace(&mut slot.is_dirty, true)
         {
-            self.dirty.push(key);
+            self.dirty.push(cursor_key(key));
         }
     }
 
@@ -79,10 +100,10 @@ impl Parts {
         self.dirty.len()
     }
 
-    pub(super) fn unload_if_idle(&mut self, key: PartKey) {
+    pub(super) fn unload_if_idle(&mut self, key: CursorKey) {
         if let Entry::Occupied(entry) = self.slots.entry(key)
-            && let Slot { part, is_dirty: false, rows_in_flight: 0 } = entry.get()
-            && !part.is_taken()
+            && let Slot { parts, is_dirty: false, rows_in_flight: 0 } = entry.get()
+            && !parts.is_taken()
         {
             entry.remove();
             *self.counts.get_mut(key.1) -= 1;
@@ -105,7 +126,7 @@ impl Parts {
                 && std::mem::take(&mut slot.is_dirty)
             {
                 slot.rows_in_flight += 1;
-                slot.part.write(draft, (key.0, &groups.get(key.1).name), features);
+                slot.parts.write(draft, (key.0, &groups.get(key.1).name), features);
                 flushed.push(key);
             }
         }
@@ -132,7 +153,7 @@ impl Parts {
     }
 
     /// Whether a plan in flight deletes the stored cursor, which must then not be read.
-    pub(super) fn is_deleted(&self, key: PartKey) -> bool {
+    pub(super) fn is_deleted(&self, key: CursorKey) -> bool {
         self.is_group_deleted(key.1) || self.deleted.contains_key(&key)
     }
 
@@ -150,7 +171,7 @@ impl Parts {
     }
 
     /// Removes a part. Returns whether `plan` must delete a row: the stored one, or one in flight.
-    pub(super) fn delete(&mut self, plan: u64, key: PartKey, is_stored: bool) -> bool {
+    pub(super) fn delete(&mut self, plan: u64, key: CursorKey, is_stored: bool) -> bool {
         let slot = self.slots.remove(&key).inspect(|_| *self.counts.get_mut(key.1) -= 1);
         self.disown_rows(|of| *of == key);
         let has_row =
@@ -160,10 +181,14 @@ impl Parts {
     }
 
     /// `plan` deletes the cursors of these groups. Returns their parts, in order.
-    pub(super) fn delete_groups(&mut self, plan: u64, groups: &GroupSet) -> Vec<(PartKey, Part)> {
+    pub(super) fn delete_groups(
+        &mut self,
+        plan: u64,
+        groups: &GroupSet,
+    ) -> Vec<(CursorKey, CursorParts)> {
         self.disown_rows(|key| groups.contains(&key.1));
         let slots = self.slots.extract_if(|key, _| groups.contains(&key.1));
-        let mut parts: Vec<_> = slots.map(|(key, slot)| (key, slot.part)).collect();
+        let mut parts: Vec<_> = slots.map(|(key, slot)| (key, slot.parts)).collect();
         parts.sort_unstable_by_key(|(key, _)| *key);
         for group in groups {
             *self.counts.get_mut(*group) = 0;
@@ -173,7 +198,7 @@ impl Parts {
     }
 
     /// Rows in flight of a part that was dropped say nothing about the part that may follow it.
-    fn disown_rows(&mut self, of: impl Fn(&PartKey) -> bool) {
+    fn disown_rows(&mut self, of: impl Fn(&CursorKey) -> bool) {
         for (_, keys) in &mut self.in_flight {
             keys.retain(|key| !of(key));
         }

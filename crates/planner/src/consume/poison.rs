@@ -7,14 +7,15 @@
 
 use std::sync::Arc;
 
-use queen_record::ids::{Offset, PartitionId, TxHash, Uuid};
+use queen_record::ids::{Micros, Offset, PartitionId, TxHash, Uuid};
 use queen_state::State;
 
 use super::events::Rejections;
 use super::failures::Settlement;
 use super::view::View;
 use super::{
-    AckFacts, DeadMessage, Engine, EngineGroup, MessageAck, PartKey, PartitionAcks, Start, queue_of,
+    AckFacts, CursorKey, DeadMessage, Engine, EngineGroup, MessageAck, Part, PartKey,
+    PartitionAcks, Start, head, queue_of,
 };
 use crate::ack::{AckDecision, Decided, Marker, Place, Reason, Step, Verdict};
 use crate::draft::Draft;
@@ -31,16 +32,48 @@ pub struct Exhausted {
     pub offset: Offset,
 }
 
+impl Part {
+    /// Whether its next delivery is of one message, alone in its pop (D1).
+    pub(super) fn is_isolated(&self, state: &State, id: PartitionId) -> bool {
+        self.retry.redeliver_until.is_some()
+            && queue_of(state, id).is_some_and(|queue| queue.retry.max_deliveries > 0)
+    }
+}
+
 impl Engine {
-    /// Whether a reserved partition must be the only one of its pop (D1).
-    pub fn is_isolated(&self, state: &State, key: (PartitionId, EngineGroup)) -> bool {
+    /// Whether what a pop has reserved of a partition must be its only claim (D1).
+    pub fn is_claim_isolated(
+        &self,
+        state: &State,
+        key: (PartitionId, EngineGroup),
+        token: u64,
+    ) -> bool {
+        let part = || self.parts.of(key)?.reserved_by(token);
         queue_of(state, key.0).is_some_and(|queue| queue.retry.max_deliveries > 0)
-            && self.parts.get(key).is_some_and(|part| part.retry.redeliver_until.is_some())
+            && part().is_some_and(|part| part.retry.redeliver_until.is_some())
     }
 
-    /// How many leases of a leased partition have expired since its cursor last moved.
-    pub fn expired_leases(&self, key: (PartitionId, EngineGroup)) -> u32 {
-        self.parts.get(key).map_or(0, |part| part.retry.expired_leases)
+    /// How many leases on a leased message have expired since its cursor last moved.
+    pub fn expired_leases_at(&self, key: (PartitionId, EngineGroup), offset: Offset) -> u32 {
+        self.parts.of(key).map_or(0, |parts| parts.at(offset).retry.expired_leases)
+    }
+
+    /// The token of the pop that has reserved a part of a cursor.
+    pub(crate) fn reserving_pop(&self, key: CursorKey) -> Option<u64> {
+        self.parts.of(key)?.iter().find_map(|part| Some(part.reserved?.token))
+    }
+
+    /// Loads a cursor, and returns the key of the part that has a message, or else of its head.
+    pub(super) fn load_part_at(
+        &mut self,
+        state: &State,
+        key: CursorKey,
+        offset: Offset,
+        now: Micros,
+    ) -> PartKey {
+        let parts = self.load_current_parts(state, key, Start::Stored, now);
+        let part = parts.map(|parts| parts.at(offset)).filter(|part| part.wanted() <= offset);
+        part.map_or(head(key), |part| (key.0, key.1, part.end))
     }
 
     /// A lease that covers several partitions is nobody's final delivery (D2).
@@ -74,7 +107,7 @@ impl Engine {
         let (offset, now) = (exhausted.offset, draft.now());
         let Some(queue) = queue_of(state, exhausted.partition) else { return false };
         let key = (exhausted.partition, self.group(queue.tenant, &queue.name, &exhausted.group));
-        self.load_current(state, key, Start::Stored, now);
+        let key = self.load_part_at(state, key, offset, now);
         self.letters.set_exhausted(exhausted.clone(), false);
         let (Some(view), Some(part)) = (self.view(state, key), self.parts.get_mut(key)) else {
             return false;

@@ -1,5 +1,6 @@
 //! Moving a group's cursor by hand: seeks, and the positions of a transaction. Also messages that only one group receives.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use queen_model::{DeliveryEffect, Effect, ExtensionEffect, PassedRange};
@@ -8,7 +9,7 @@ use queen_state::State;
 
 use super::cursor::Cursor;
 use super::part::Part;
-use super::{Engine, EngineGroup, PartKey, Start, queue_of};
+use super::{CursorKey, CursorParts, Engine, EngineGroup, Start, cursor_key, head, queue_of};
 use crate::ack::Reason;
 use crate::draft::{Draft, Route};
 
@@ -71,22 +72,62 @@ impl Engine {
         key: (PartitionId, EngineGroup),
         route: QueueId,
     ) {
+        let key = head(key);
         match self.load_part(state, key, Start::All) {
             Some(part) if part.is_written() => return self.unload_if_idle(key),
             Some(_) => {}
-            None => self.parts.insert(key, Part::new(route, Cursor::default())),
+            None => self
+                .parts
+                .insert(cursor_key(key), CursorParts::new(Part::new(route, Cursor::default()))),
         }
         self.mark_dirty(key);
         self.offer_rest(state, key);
     }
 
+    /// Completes messages that this plan appends. The open ones before them become spans. The
+    /// partition may be made by this same plan.
+    #[doc(hidden)]
+    pub fn complete_appended(
+        &mut self,
+        state: &State,
+        key: (PartitionId, EngineGroup),
+        route: QueueId,
+        offsets: Range<Offset>,
+    ) {
+        if self.load_parts(state, key, Start::Stored, None).is_none() {
+            self.parts.insert(key, CursorParts::new(Part::new(route, Cursor::default())));
+        }
+        let view = self.view(state, head(key));
+        let Some(parts) = self.parts.of_mut(key) else { return };
+        if parts.head.cursor().since().is_some() {
+            // Only the log knows the group's start, so every message may be pending.
+            parts.head.move_to(parts.head.wanted(), Reason::BeforeStart);
+        }
+        if let Some(view) = view {
+            let mut cuts = parts.head.cuts_after_deliveries();
+            cuts.push(offsets.start);
+            parts.head.complete_cuts(&mut cuts);
+            self.split(&view, &cuts);
+            self.close_settled(&view, cuts);
+        } else if parts.head.wanted() < offsets.start {
+            let span = parts.head.take_front(offsets.start);
+            parts.insert(span);
+        }
+        self.end_lease(head(key));
+        if let Some(head) = self.parts.get_mut(head(key)) {
+            head.move_to(offsets.end.max(head.wanted()), Reason::Completed);
+        }
+        self.mark_dirty(head(key));
+    }
+
     fn put_cursor(
         &mut self,
         state: &State,
-        (key, route): (PartKey, QueueId),
+        (key, route): (CursorKey, QueueId),
         (place, note): (Place, Option<String>),
         reason: Reason,
     ) {
+        let key = head(key);
         let row = state.partition(key.0);
         let first = match place {
             Place::Next(offset) => {
@@ -95,8 +136,10 @@ impl Engine {
             Place::End => row.map_or(Offset(0), queen_state::Partition::next_offset),
         };
         if self.load_part(state, key, Start::All).is_none() {
-            self.parts.insert(key, Part::new(route, Cursor::default()));
+            self.parts
+                .insert(cursor_key(key), CursorParts::new(Part::new(route, Cursor::default())));
         }
+        self.clear_spans(cursor_key(key), first, reason);
         self.end_lease(key);
         self.waits.remove(key);
         self.groups.get_mut(key.1).forget_finding(key.0);
@@ -130,14 +173,16 @@ impl Engine {
         (partition, group): (PartitionId, EngineGroup),
         plan: u64,
     ) {
-        let key = (partition, group);
+        let key = head((partition, group));
         let Some(queue) = queue_of(state, partition) else { return };
         let name = self.groups.get(group).name.clone();
+        self.offer_spans(state, (partition, group));
+        self.clear_spans((partition, group), Offset(0), Reason::Seek);
         self.end_lease(key);
         self.waits.remove(key);
         let is_stored =
             queue.group(&name).is_some_and(|known| state.cursor(partition, known.number).is_some());
-        if self.parts.delete(plan, key, is_stored) {
+        if self.parts.delete(plan, (partition, group), is_stored) {
             let effect = Effect::CursorDelete { id: partition, group: name.to_string() };
             draft.add(effect, Route::Partition(queue.route, partition), 60 + name.len());
         }

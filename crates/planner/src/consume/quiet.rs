@@ -7,7 +7,7 @@ use queen_ops::consume::QuietStatus;
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_state::{Next, State, Terms};
 
-use super::{Engine, EngineGroup, PartKey, Start};
+use super::{Engine, EngineGroup, PartKey, Start, head};
 use crate::ack::{Reason, Step};
 
 impl Engine {
@@ -19,6 +19,10 @@ impl Engine {
         lease: Uuid,
         (now, expires): (Micros, Micros),
     ) -> QuietStatus {
+        if self.has_spans(state, key) {
+            return QuietStatus::Backlog;
+        }
+        let key = head(key);
         let status = self.try_claim_quiet(state, key, lease, (now, expires));
         self.unload_if_idle(key);
         status.unwrap_or(QuietStatus::Missing)

@@ -12,8 +12,8 @@ use queen_model::{ExtensionEffect, PassReason};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 use queen_state::{Queue, Skip, State};
 
-use super::{Engine, MessageAck, Part, PartitionAcks, Start, View, queue_of};
-use crate::ack::{Place, Verdict};
+use super::{Engine, MessageAck, Part, PartitionAcks, Start, View, head, queue_of};
+use crate::ack::{Place, Reason, Verdict};
 use crate::draft::{Draft, Route};
 
 impl Engine {
@@ -29,14 +29,15 @@ impl Engine {
         let Some(queue) = queue_of(state, id) else { return holders };
         for group in state.groups_with_cursor(queue, id) {
             let key = (id, self.group(queue.tenant, &queue.name, &group.name));
-            self.load_part(state, key, Start::Stored);
+            self.load_parts(state, key, Start::Stored, None);
         }
         let keys = self.groups_of(queue).map(|group| (id, group));
-        let keys: Vec<_> = keys.filter(|key| self.parts.get(*key).is_some()).collect();
+        let keys: Vec<_> = keys.filter(|key| self.parts.of(*key).is_some()).collect();
         for &offset in offsets {
             let is_new = !state.is_cancelled(id, offset) && !self.log.is_cancelling(id, offset);
             let mut settled_by = Vec::new();
             for &key in &keys {
+                let key = self.parts.of(key).map_or(head(key), |it| (id, key.1, it.at(offset).end));
                 let name = self.groups.get(key.1).name.clone();
                 let (Some(view), Some(part)) = (self.view(state, key), self.parts.get_mut(key))
                 else {
@@ -60,6 +61,7 @@ impl Engine {
                         part.forget_failures_of(offset);
                         self.mark_dirty(key);
                     }
+                    self.release_if_free(key);
                 }
             }
             if is_new {
@@ -71,7 +73,7 @@ impl Engine {
             }
         }
         for key in keys {
-            self.unload_if_idle(key);
+            self.unload_if_idle(head(key));
         }
         holders
     }
@@ -106,19 +108,20 @@ impl Engine {
         let live = keys.filter(|key| {
             self.parts.get(*key).and_then(|part| part.lease).is_some_and(|it| it.expires >= now)
         });
-        live.map(|(id, _)| id).collect()
+        live.map(|(id, ..)| id).collect()
     }
 
     /// This plan deletes a partition that may be in use. Its cursors must have been flushed.
     pub fn drop_partition(&mut self, state: &State, plan: u64, id: PartitionId) {
         let Some(queue) = queue_of(state, id) else { return };
         for key in self.groups_of(queue).map(|group| (id, group)).collect::<Vec<_>>() {
-            if self.parts.get(key).is_some() {
-                self.end_lease(key);
+            self.clear_spans(key, Offset(0), Reason::Seek);
+            if self.parts.of(key).is_some() {
+                self.end_lease(head(key));
                 self.parts.delete(plan, key, false);
-                self.release_if_free(key);
+                self.release_if_free(head(key));
             }
-            self.waits.remove(key);
+            self.waits.remove(head(key));
             self.groups.get_mut(key.1).forget_finding(id);
         }
     }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use queen_record::ids::{Micros, Offset, PartitionId};
-use queen_state::{Partition, Queue, State};
+use queen_state::{NO_END, Partition, Queue, State};
 
-use super::{Engine, EngineGroup, QUEUE_MODE};
+use super::{CursorParts, Engine, EngineGroup, Part, QUEUE_MODE};
 use crate::overlay::{Overlay, Subscription};
 use crate::retention::Holds;
 
@@ -45,9 +45,16 @@ impl Engine {
         let stored = queue.group(name).filter(|_| !is_deleted);
         let cursor = stored.and_then(|group| state.cursor(id, group.number));
         let subscription = || overlay.subscription(state, queue.tenant, &queue.name, name);
+        let mut log = state.group_log(name, (id, row));
         let (wanted, since) =
-            if let Some(part) = group.and_then(|group| self.parts.get((id, group))) {
-                (part.wanted(), part.cursor().since())
+            if let Some(parts) = group.and_then(|group| self.parts.of((id, group))) {
+                // A seek may have opened the jobs between the stored spans again.
+                log = log.until(NO_END);
+                let is_open = |span: &&Part| log.first(span.wanted()) < span.end;
+                (
+                    parts.spans().find(is_open).unwrap_or(&parts.head).wanted(),
+                    parts.head.cursor().since(),
+                )
             } else if let Some(cursor) = cursor.filter(|_| !is_forgotten) {
                 (cursor.wanted(), None)
             } else if &**name == QUEUE_MODE {
@@ -64,9 +71,10 @@ impl Engine {
                     None => return,
                 }
             };
+        let log = if is_forgotten { log.until(NO_END) } else { log };
         match since.filter(|time| !row.is_all_since(*time)) {
             Some(time) => holds.from(time),
-            None => holds.at(state.next_for_group(name, (id, row), wanted)),
+            None => holds.at(log.first(wanted)),
         }
     }
 
@@ -76,8 +84,7 @@ impl Engine {
         (queue, id): (&Queue, PartitionId),
         now: Micros,
     ) -> Option<Offset> {
-        let parts = self.groups_of(queue).filter_map(|group| self.parts.get((id, group)));
-        let held = parts.filter_map(|part| {
+        let held = self.parts_in(queue, id).filter_map(|part| {
             part.live_lease(now).map(|_| part.lease_low).or(part.reserved.map(|_| part.wanted()))
         });
         held.min()
@@ -101,9 +108,14 @@ impl Engine {
 
     /// Whether a group holds, or has changed, something of a partition that is not applied.
     pub(crate) fn is_touched(&self, queue: &Queue, id: PartitionId) -> bool {
-        self.groups_of(queue).any(|group| {
-            self.parts.get((id, group)).is_some() || self.parts.is_deleted((id, group))
-        })
+        self.groups_of(queue)
+            .any(|group| self.parts.of((id, group)).is_some() || self.parts.is_deleted((id, group)))
+    }
+
+    /// The loaded parts of all groups in a partition.
+    pub(super) fn parts_in(&self, queue: &Queue, id: PartitionId) -> impl Iterator<Item = &Part> {
+        let cursors = self.groups_of(queue).filter_map(move |group| self.parts.of((id, group)));
+        cursors.flat_map(CursorParts::iter)
     }
 
     pub(super) fn groups_of(&self, queue: &Queue) -> impl Iterator<Item = EngineGroup> + '_ {

@@ -20,7 +20,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use queen_ops::consume::Throttle;
-use queen_record::ids::{Micros, PartitionId, Tenant, TxHash};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash};
 use queen_state::State;
 
 use super::groups::PerGroup;
@@ -123,7 +123,7 @@ impl Throttles {
     fn keyed(
         &mut self,
         state: &State,
-        (partition, group): PartKey,
+        (partition, group, _): PartKey,
     ) -> Option<(&mut Scheduler, (KeyId, PartitionId), Micros)> {
         let (scheduler, now) = self.scheduler_mut(group)?;
         let key = key_of(scheduler, state, partition)?;
@@ -206,8 +206,8 @@ impl Throttles {
 
     pub(super) fn count_lease(&mut self, key: PartKey, name: &str, messages: u32) {
         if let Some((scheduler, now)) = self.scheduler_mut(key.1) {
-            scheduler.charge((scheduler.key_of(name), key.0), 0, now);
-            scheduler.delivered(key.0, messages, now);
+            scheduler.charge((scheduler.key_of(name), (key.0, key.2)), 0, now);
+            scheduler.delivered((key.0, key.2), messages, now);
         }
     }
 
@@ -243,7 +243,7 @@ impl Throttles {
     /// `None` if a limit refuses it.
     pub(super) fn admit(&mut self, part: PartKey, name: &str, messages: u32) -> Option<u32> {
         let Some((scheduler, now)) = self.scheduler_mut(part.1) else { return Some(messages) };
-        let key = (scheduler.key_of(name), part.0);
+        let key = (scheduler.key_of(name), (part.0, part.2));
         // Its lease may just have expired.
         scheduler.release(key.1, Ended::Unmeasured, now);
         let messages = Some(scheduler.allowance(key.0, now)).filter(|it| *it > 0)?.min(messages);
@@ -264,16 +264,23 @@ impl Throttles {
     }
 
     /// A claim has delivered so many messages.
-    pub(super) fn count_delivered(&mut self, (partition, group): PartKey, messages: usize) {
+    pub(super) fn count_delivered(&mut self, (partition, group, end): PartKey, messages: usize) {
         if let Some((scheduler, now)) = self.scheduler_mut(group) {
-            scheduler.delivered(partition, u32::try_from(messages).unwrap_or(u32::MAX), now);
+            scheduler.delivered((partition, end), u32::try_from(messages).unwrap_or(u32::MAX), now);
+        }
+    }
+
+    /// The claim of a part has become the span that ends at `end`.
+    pub(super) fn move_claim(&mut self, key: PartKey, end: Offset) {
+        if let Some((scheduler, _)) = self.scheduler_mut(key.1) {
+            scheduler.move_claim((key.0, key.2), end);
         }
     }
 
     /// Stops counting a partition that nobody holds.
-    pub(super) fn release(&mut self, (partition, group): PartKey, ended: Ended) {
+    pub(super) fn release(&mut self, (partition, group, end): PartKey, ended: Ended) {
         if let Some((scheduler, now)) = self.scheduler_mut(group) {
-            scheduler.release(partition, ended, now);
+            scheduler.release((partition, end), ended, now);
         }
     }
 
@@ -323,7 +330,7 @@ impl Throttles {
     pub(super) fn throttle_of(
         &self,
         state: &State,
-        (partition, group): PartKey,
+        (partition, group, _): PartKey,
     ) -> Option<Throttle> {
         let scheduler = self.scheduler(group)?;
         scheduler.throttle_of(key_of(scheduler, state, partition)?.0, self.now)

@@ -89,8 +89,8 @@ impl<'s> View<'s> {
     /// The same as if retention had stopped at `start`.
     #[inline]
     pub(super) fn log_from<'a>(&'a self, start: Offset, part: &'a Part) -> GroupLog<'a> {
-        let log = self.state.group_log(&self.group, (self.key.0, self.row));
-        let log = log.planned(start, part.cursor().settled());
+        let log = self.state.log_without_spans(&self.group, (self.key.0, self.row));
+        let log = log.planned(start, part.cursor().settled()).until(part.end);
         if self.is_conflating_pop { log.conflating() } else { log }
     }
 
@@ -111,6 +111,12 @@ impl<'s> View<'s> {
     pub(super) fn conflates(&self) -> bool {
         self.is_conflating_pop
             || self.queue().and_then(|it| it.group(&self.group)).is_some_and(Group::conflates)
+    }
+
+    /// Whether new claims become spans.
+    #[inline]
+    pub(super) fn is_unordered(&self) -> bool {
+        self.state.is_unordered(&self.group, self.row) && !self.is_conflating_pop
     }
 
     /// `maxDeliveries`, if the queue has it.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use queen_model::Partitions;
-use queen_record::ids::{Micros, PartitionId};
+use queen_record::ids::{Micros, Offset, PartitionId};
 
 use super::groups::GroupSet;
 use super::{EngineGroup, PartKey, Table};
@@ -16,7 +16,7 @@ pub(super) struct Waits {
     ends: Table<PartKey, Micros>,
     due: BTreeSet<(Micros, PartKey)>,
     /// Those that wait for a resume, by name, so that a resume visits only its own.
-    paused: BTreeSet<(EngineGroup, Arc<str>, PartitionId)>,
+    paused: BTreeSet<(EngineGroup, Arc<str>, PartitionId, Offset)>,
     paused_names: Table<PartKey, Arc<str>>,
 }
 
@@ -44,28 +44,24 @@ impl Waits {
     /// Records that the wait of a partition with this name is for a resume.
     pub(super) fn mark_paused(&mut self, key: PartKey, name: &str) {
         let name = self.paused_names.entry(key).or_insert_with(|| name.into());
-        self.paused.insert((key.1, name.clone(), key.0));
+        self.paused.insert((key.1, name.clone(), key.0, key.2));
     }
 
     fn unmark_paused(&mut self, key: PartKey) {
         if let Some(name) = self.paused_names.remove(&key) {
-            self.paused.remove(&(key.1, name, key.0));
+            self.paused.remove(&(key.1, name, key.0, key.2));
         }
     }
 
     /// The partitions of a scope that wait for a resume.
-    pub(super) fn paused_in(
-        &self,
-        group: EngineGroup,
-        scope: &Partitions,
-    ) -> BTreeSet<PartitionId> {
+    pub(super) fn paused_in(&self, group: EngineGroup, scope: &Partitions) -> BTreeSet<PartKey> {
         let (name, prefix) = scope.fields();
         let starts = [name, prefix, (*scope == Partitions::All).then_some("")];
         let rows = starts.into_iter().flatten().flat_map(|start| {
-            let from = self.paused.range((group, Arc::from(start), PartitionId(0))..);
-            from.take_while(|(of, name, _)| *of == group && scope.covers(name))
+            let from = self.paused.range((group, Arc::from(start), PartitionId(0), Offset(0))..);
+            from.take_while(|(of, name, ..)| *of == group && scope.covers(name))
         });
-        rows.map(|(.., id)| *id).collect()
+        rows.map(|(.., id, end)| (*id, group, *end)).collect()
     }
 
     /// Returns whether there was one.

@@ -1,7 +1,7 @@
 //! What an export says about groups besides their subscriptions and `consumedBy`.
 //!
 //! Earlier releases refuse these fields, so each is written only where an import without it would
-//! make a group miss messages.
+//! make a group miss or repeat messages.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -27,6 +27,26 @@ pub(super) fn pinned_in<'s>(
     id: PartitionId,
 ) -> impl Iterator<Item = &'s str> {
     state.groups_with_cursor(queue, id).filter(|it| is_pinned(it)).map(|group| &*group.name)
+}
+
+/// The frontier of each group that has spans in a partition.
+pub(super) fn frontiers(state: &State, queue: &Queue, id: PartitionId) -> BTreeMap<String, u64> {
+    let of = |group: &Group| {
+        let spans = state.spans(id, group.number)?;
+        Some((group.name.to_string(), spans.frontier().0))
+    };
+    state.groups_with_cursor(queue, id).filter_map(of).collect()
+}
+
+/// Those of them that had claimed a message when the partition's turn came, and have settled it.
+pub(super) fn settled_by(state: &State, source: &Source, offset: Offset) -> Vec<String> {
+    let has_settled = |name: &str| {
+        let cursor = state.cursor(source.id, queue_of(state, source.id)?.group(name)?.number)?;
+        let log = state.group_log(name, (source.id, state.partition(source.id)?));
+        Some(offset < cursor.wanted() || log.is_between_spans(offset))
+    };
+    let claimed = source.at.frontiers.iter().filter(|(_, frontier)| offset.0 < **frontier);
+    claimed.map(|(name, _)| name).filter(|name| has_settled(name) == Some(true)).cloned().collect()
 }
 
 /// The groups without a subscription that read partitions below `end` with no message to export.

@@ -27,7 +27,7 @@ use super::sharded::Sharded;
 use super::time_share::{Clock, Durations, cost};
 use super::usage::{IdleKey, IdleKeys, Load, Usage};
 use crate::consume::Table;
-use charges::Taken;
+use charges::{PartId, Taken};
 
 /// What one message adds to the tag of a key with weight 1.
 const STRIDE: u64 = 1 << 20;
@@ -45,7 +45,7 @@ pub(super) struct Scheduler {
     total: Gate,
     keys: Sharded<KeyId, Key>,
     lines: ByLane<Lines>,
-    taken: Table<PartitionId, Taken>,
+    taken: Table<PartId, Taken>,
     turns: ByLane<BTreeSet<(Turn, KeyId)>>,
     /// By priority.
     clocks: Table<i32, Clock>,

@@ -5,7 +5,8 @@ mod time_share;
 
 use queen_model::{DeliveryLimits, KeyLimits, Limit};
 use queen_record::hash::tx_hash;
-use queen_record::ids::{Micros, PartitionId};
+use queen_record::ids::{Micros, Offset, PartitionId};
+use queen_state::NO_END;
 
 use super::{Ended, Lane, Scheduler};
 
@@ -19,6 +20,10 @@ struct Rig {
 
 fn key(partition: PartitionId) -> (super::KeyId, PartitionId) {
     (tx_hash(&(partition.0 / 1000).to_string()), partition)
+}
+
+fn whole((id, partition): (super::KeyId, PartitionId)) -> (super::KeyId, (PartitionId, Offset)) {
+    (id, (partition, NO_END))
 }
 
 fn limits(total: Limit, per_key: Limit, keys: &[(u64, KeyLimits)]) -> DeliveryLimits {
@@ -52,14 +57,18 @@ impl Rig {
     fn lease(&mut self, batch: u32) -> Option<(u64, u32)> {
         let key = key(self.scheduler.take(Lane::Any, self.now)?);
         let messages = self.scheduler.allowance(key.0, self.now).min(batch);
-        self.scheduler.charge(key, messages, self.now);
-        self.scheduler.delivered(key.1, messages, self.now);
+        self.scheduler.charge(whole(key), messages, self.now);
+        self.scheduler.delivered((key.1, NO_END), messages, self.now);
         Some((key.1.0, messages))
     }
 
     /// Completes a lease on a partition that has more messages.
     fn complete(&mut self, partition: u64) {
-        assert!(self.scheduler.release(PartitionId(partition), Ended::Unmeasured, self.now));
+        assert!(self.scheduler.release(
+            (PartitionId(partition), NO_END),
+            Ended::Unmeasured,
+            self.now
+        ));
         self.offer(partition);
     }
 
@@ -75,8 +84,8 @@ impl Rig {
         for _ in 0..leases {
             let key = key(self.scheduler.take(Lane::Any, self.now).unwrap());
             let number = key.1.0 / 1000;
-            self.scheduler.charge(key, batch(number), self.now);
-            self.scheduler.delivered(key.1, batch(number), self.now);
+            self.scheduler.charge(whole(key), batch(number), self.now);
+            self.scheduler.delivered((key.1, NO_END), batch(number), self.now);
             shares[usize::try_from(number).unwrap() - 1] += batch(number);
             self.complete(key.1.0);
         }
@@ -157,7 +166,7 @@ fn changed_limits_apply_at_once_and_grant_no_burst() {
     let none = Limit::default();
     let mut rig = Rig::new(limits(none, rate(0.001), &[]), [1000, 1001]);
     assert_eq!((rig.lease(9), rig.lease(9)), (Some((1000, 1)), None));
-    rig.scheduler.release(PartitionId(1000), Ended::Unmeasured, rig.now);
+    rig.scheduler.release((PartitionId(1000), NO_END), Ended::Unmeasured, rig.now);
     rig.scheduler.set_limits(limits(none, rate(0.002), &[]), rig.now);
     rig.sleep();
     assert_eq!(rig.lease(9), None);
@@ -171,7 +180,7 @@ fn idle_keys_are_forgotten_in_bounded_steps_once_their_buckets_are_full() {
     let mut rig =
         Rig::new(limits(Limit::default(), rate(0.1), &[]), (1..=10_000).map(|it| it * 1000));
     while let Some((partition, _)) = rig.lease(1) {
-        rig.scheduler.release(PartitionId(partition), Ended::Unmeasured, rig.now);
+        rig.scheduler.release((PartitionId(partition), NO_END), Ended::Unmeasured, rig.now);
     }
     let mut counts = vec![rig.scheduler.key_count()];
     while rig.scheduler.next_due(rig.now).is_some() {

@@ -184,3 +184,25 @@ fn a_message_that_matched_an_earlier_filter_is_still_delivered() {
         assert_eq!(rig.drain(queue, "f"), json!({"a": [1, 2]}), "{queue}");
     }
 }
+
+#[test]
+fn unordered_jobs_stay_open_or_finished() {
+    let rig = Fresh::new(&[]);
+    rig.node.ask(
+        "POST",
+        "/api/v1/configure",
+        r#"{"queue":"q","unorderedSpread":true,"retryDelay":600000}"#,
+    );
+    let ids: Vec<_> = (0..1004).map(|number| number.to_string()).collect();
+    rig.push_ids("spread-0", &ids.iter().map(String::as_str).collect::<Vec<_>>());
+    // The second run of finished jobs is longer than a batch of the import.
+    for finished in [1, 999, 1] {
+        rig.complete("spread-0", finished);
+        rig.ack(&rig.pop_from("spread-0", 1)["messages"][0], "failed");
+    }
+    let export = rig.cli("export q --all").out;
+    rig.import("--queue copy", &export).printed();
+    assert_eq!(rig.drain_by_name("copy", "spread-0", "g"), ["1", "1001", "1003"]);
+    let ordered = export.replace("spread-0", "a");
+    assert!(rig.import("--queue other", &ordered).failed().contains("cannot have settledBy"));
+}

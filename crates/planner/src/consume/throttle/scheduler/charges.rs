@@ -2,13 +2,16 @@
 //!
 //! With shared time, a claim is charged the key's estimate, and its end corrects that.
 
-use queen_record::ids::{Micros, PartitionId};
+use queen_record::ids::{Micros, Offset, PartitionId};
 
 use super::{KeyId, Scheduler, priority, stride, weight};
 use crate::consume::throttle::time_share::{CHARGE_MIN_US, cost};
 use crate::consume::throttle::{Ended, shrink};
 
-/// A partition that is leased or reserved.
+/// A partition, and the end of one of its parts.
+pub(super) type PartId = (PartitionId, Offset);
+
+/// A part that is leased or reserved.
 pub(super) struct Taken {
     pub(super) key: KeyId,
     /// Tokens that were taken for messages that have not been granted yet.
@@ -20,14 +23,14 @@ pub(super) struct Taken {
 }
 
 impl Scheduler {
-    /// Counts a partition as in flight, and takes the tokens for the messages that it may deliver.
+    /// Counts a part as in flight, and takes the tokens for the messages that it may deliver.
     pub(in super::super) fn charge(
         &mut self,
-        (id, partition): (KeyId, PartitionId),
+        (id, part): (KeyId, PartId),
         messages: u32,
         now: Micros,
     ) {
-        self.release(partition, Ended::Unmeasured, now);
+        self.release(part, Ended::Unmeasured, now);
         let (terms, shares_time) = (self.terms(id), self.shares_time());
         let (mut served, mut charged, mut refilled) = (0, 0, Micros(0));
         self.load.update(self.total.in_flight, now);
@@ -45,7 +48,7 @@ impl Scheduler {
             };
             key.tag = served.saturating_add(charged);
         });
-        self.taken.insert(partition, Taken { key: id, advance: messages, messages: 0, charged });
+        self.taken.insert(part, Taken { key: id, advance: messages, messages: 0, charged });
         if messages > 0 {
             let lag = if shares_time { self.durations.lag_max(weight(&terms), now) } else { 0 };
             let clock = self.clocks.entry(priority(&terms)).or_default();
@@ -55,14 +58,15 @@ impl Scheduler {
         self.remembers_until = self.remembers_until.max(refilled).max(total);
     }
 
-    /// A reserved partition has delivered so many messages. The other tokens are returned.
-    pub(in super::super) fn delivered(
-        &mut self,
-        partition: PartitionId,
-        messages: u32,
-        now: Micros,
-    ) {
-        let Some(taken) = self.taken.get_mut(&partition) else { return };
+    pub(in super::super) fn move_claim(&mut self, part: PartId, end: Offset) {
+        if let Some(taken) = self.taken.remove(&part) {
+            self.taken.insert((part.0, end), taken);
+        }
+    }
+
+    /// A reserved part has delivered so many messages. The other tokens are returned.
+    pub(in super::super) fn delivered(&mut self, part: PartId, messages: u32, now: Micros) {
+        let Some(taken) = self.taken.get_mut(&part) else { return };
         taken.messages = taken.messages.max(messages);
         let (id, unused) = (taken.key, std::mem::take(&mut taken.advance).saturating_sub(messages));
         if unused > 0 {
@@ -76,21 +80,16 @@ impl Scheduler {
         }
     }
 
-    /// A partition is no longer in flight. Returns whether it was.
-    pub(in super::super) fn release(
-        &mut self,
-        partition: PartitionId,
-        ended: Ended,
-        now: Micros,
-    ) -> bool {
-        self.delivered(partition, 0, now);
-        let Some(taken) = self.taken.remove(&partition) else { return false };
+    /// A part is no longer in flight. Returns whether it was.
+    pub(in super::super) fn release(&mut self, part: PartId, ended: Ended, now: Micros) -> bool {
+        self.delivered(part, 0, now);
+        let Some(taken) = self.taken.remove(&part) else { return false };
         shrink(&mut self.taken);
         self.load.update(self.total.in_flight, now);
         self.total.in_flight -= 1;
         let (terms, shares_time) = (self.terms(taken.key), self.shares_time());
         let Some(key) = self.keys.get_mut(&taken.key) else {
-            unreachable!("a key stays while it has a partition in flight")
+            unreachable!("a key stays while it has a part in flight")
         };
         key.usage.load.update(key.gate.in_flight, now);
         key.gate.in_flight -= 1;

@@ -96,7 +96,11 @@ impl Pool {
             }
             Event::Done(partition) => {
                 let lease_us = now.0 - self.leases.remove(&partition).unwrap();
-                self.rig.scheduler.release(PartitionId(partition), Ended::After { lease_us }, now);
+                self.rig.scheduler.release(
+                    (PartitionId(partition), NO_END),
+                    Ended::After { lease_us },
+                    now,
+                );
                 self.free += 1;
                 let customer = self.customers.get_mut(&(partition / 1000)).unwrap();
                 customer.busy_us += lease_us;
@@ -148,8 +152,8 @@ impl Pool {
         *scheduler = Scheduler::default();
         scheduler.set_limits(self.limits.clone(), *now);
         for partition in self.leases.keys().copied().map(PartitionId) {
-            scheduler.charge(key(partition), 0, *now);
-            scheduler.delivered(partition, 1, *now);
+            scheduler.charge(whole(key(partition)), 0, *now);
+            scheduler.delivered((partition, NO_END), 1, *now);
         }
         for partition in ready {
             self.rig.offer(partition.0);

@@ -19,9 +19,9 @@ fn turns(rig: &mut Rig, messages: u32, ended: Ended) -> usize {
         let is_first = partition.0 == 1000;
         let (messages, ended) =
             if is_first { (messages, ended) } else { (1, Ended::After { lease_us: 9000 }) };
-        rig.scheduler.charge(key, 1, rig.now);
-        rig.scheduler.delivered(partition, messages, rig.now);
-        rig.scheduler.release(partition, ended, rig.now);
+        rig.scheduler.charge(whole(key), 1, rig.now);
+        rig.scheduler.delivered((partition, NO_END), messages, rig.now);
+        rig.scheduler.release((partition, NO_END), ended, rig.now);
         rig.offer(partition.0);
         is_first
     };
@@ -86,7 +86,7 @@ fn the_bound_on_idle_keys_spares_delays_buckets_and_small_groups() {
         assert!(throttles.idle_keys <= 2000);
         for (group, count) in groups.into_iter().zip([2, 300, 300]) {
             for name in round * count..(round + 1) * count {
-                let part = (PartitionId(1), group);
+                let part = (PartitionId(1), group, NO_END);
                 throttles.admit(part, &name.to_string(), 1);
                 throttles.count_delivered(part, 1);
                 throttles.release(part, SHORT);

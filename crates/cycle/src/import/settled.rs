@@ -1,0 +1,46 @@
+//! The unordered jobs of an import that a group has settled before earlier ones.
+
+use std::collections::BTreeMap;
+
+use queen_model::{Feature, Refusal, spread_prefix};
+use queen_state::State;
+
+use super::ImportStep;
+use crate::Context;
+
+/// The spans that an import may leave in one partition. Only an edited file needs more.
+const SPANS_MAX: usize = 2048;
+
+/// The first and the last item of each run of settled jobs, ascending, by part and group.
+pub(super) fn runs(step: &ImportStep) -> BTreeMap<(u32, String), Vec<(u32, u32)>> {
+    let mut all = BTreeMap::<_, Vec<(u32, u32)>>::new();
+    for ((part, item), group) in &step.settled {
+        let runs = all.entry((*part, group.clone())).or_default();
+        match runs.last_mut() {
+            Some((_, last)) if (*last..=*last + 1).contains(item) => *last = *item,
+            _ => runs.push((*item, *item)),
+        }
+    }
+    all
+}
+
+pub(super) fn check(cx: &Context, state: &State, step: &ImportStep) -> Result<(), Refusal> {
+    for ((part, group), runs) in runs(step) {
+        cx.features.require(Feature::UnorderedSpread, "settledBy")?;
+        let name = step.parts.get(part as usize).map_or("", |part| &part.partition);
+        let stored = state.queue(step.tenant, &step.queue).and_then(|queue| {
+            state.spans(state.partition_named(queue, name)?, queue.group(&group)?.number)
+        });
+        let problem = if spread_prefix(name).is_none() {
+            "is ordered, so its messages cannot have settledBy".to_owned()
+        } else if stored.map_or(0, |spans| spans.open().len()) + runs.len() > SPANS_MAX {
+            format!(
+                "would have more than {SPANS_MAX} runs of open jobs between those with settledBy"
+            )
+        } else {
+            continue;
+        };
+        return Err(Refusal::BadRequest(format!("partition {name:?} {problem}")));
+    }
+    Ok(())
+}

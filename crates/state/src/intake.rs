@@ -1,0 +1,151 @@
+//! Whether an unordered partition may start a new job. Retries never wait for this.
+//!
+//! Pops ask it with the planned spans, and reads with the stored ones.
+
+use queen_model::Breaker;
+use queen_record::ids::{Micros, Offset};
+
+use crate::{Group, Progress};
+
+/// The spans of one cursor, and of all cursors of a group. A cursor may always have one.
+const SPANS_MAX: usize = 256;
+const GROUP_SPANS_MAX: usize = 100_000;
+/// The jobs that a partition risks while none succeeds.
+const FAILING_MAX: usize = 8;
+/// Failures are often faster than successes. They are no sign of an outage while more than so many
+/// other jobs are running for each.
+const RUNNING_PER_FAILURE: usize = 2;
+
+/// Why a partition starts no new job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Stop {
+    /// Its jobs keep failing. One success ends that.
+    Failing,
+    /// It is ordered again, and its spans go first.
+    Draining,
+    /// It has as many spans as one partition may.
+    PartitionFull,
+    /// Its group has as many as one group may.
+    GroupFull,
+}
+
+/// A count of the spans of one cursor.
+#[derive(Clone, Copy, Debug)]
+pub struct Intake {
+    breaker: Breaker,
+    spans: usize,
+    group_spans: usize,
+    /// Since the last success: the spans that have failed, and the others that are leased.
+    failing: usize,
+    running: usize,
+}
+
+impl Progress<'_> {
+    /// Whether a retained job of a span has failed, is held, or was in a lease that expired. A
+    /// delay that its handler has asked for is none of these.
+    #[doc(hidden)]
+    pub fn is_failing(&self, log_start: Offset, now: Micros) -> bool {
+        let first = self.wanted.max(log_start);
+        let counts = self.failures.map_or(&[][..], |failures| failures.counts.ranges());
+        counts.iter().any(|range| range.count > 0 && range.last >= first)
+            || self.failure(first).is_some_and(|failure| failure.is_held)
+            || self.expired_leases(first, now) > 0
+    }
+
+    /// Whether a span's next delivery is a retry, and not the start of a job.
+    #[doc(hidden)]
+    pub fn is_retry(&self, now: Micros) -> bool {
+        self.failures.is_some()
+            || self.retry.final_delivery.is_some()
+            || self.expired_leases(self.wanted, now) > 0
+    }
+}
+
+impl Intake {
+    /// For a cursor with so many spans. Each that [`Intake::counts`] must then be added.
+    pub fn new(breaker: Breaker, spans: usize, group: Option<&Group>) -> Self {
+        let group_spans = group.map_or(0, |group| group.span_count);
+        Self { breaker, spans, group_spans, failing: 0, running: 0 }
+    }
+
+    /// Whether the span with this end matters for the breaker. If so, all later ones do.
+    pub fn counts(&self, end: Offset) -> bool {
+        end > self.breaker.counted_from
+    }
+
+    /// Adds a span.
+    pub fn add(&mut self, is_failing: bool, is_leased: bool) {
+        self.failing += usize::from(is_failing);
+        self.running += usize::from(is_leased && !is_failing);
+    }
+
+    /// How many spans the cursor may add.
+    pub fn room(&self) -> usize {
+        let in_group = GROUP_SPANS_MAX.saturating_sub(self.group_spans);
+        SPANS_MAX.saturating_sub(self.spans).min(in_group).max(usize::from(self.spans == 0))
+    }
+
+    fn has_failing(&self, count: usize) -> bool {
+        self.failing >= count && self.failing * RUNNING_PER_FAILURE >= self.running
+    }
+
+    /// Whether giving a job up now trips the breaker. Otherwise every idle worker would take a job
+    /// in its place.
+    pub fn trips(&self) -> bool {
+        self.has_failing(FAILING_MAX)
+    }
+
+    /// Whether running jobs count as if they had failed. Each claim is then of one job.
+    pub fn is_probing(&self) -> bool {
+        self.breaker.is_tripped || self.has_failing(FAILING_MAX - 1)
+    }
+
+    /// How many more jobs the breaker lets start.
+    pub fn starts_left(&self) -> usize {
+        if self.is_probing() {
+            FAILING_MAX.saturating_sub(self.failing + self.running)
+        } else {
+            usize::MAX
+        }
+    }
+
+    /// What keeps the jobs from the frontier on waiting. [`Stop::Failing`] also applies to a span
+    /// that is no retry.
+    pub fn stop(&self, is_unordered: bool) -> Option<Stop> {
+        match self.spans {
+            0 => None,
+            _ if self.starts_left() == 0 => Some(Stop::Failing),
+            _ if !is_unordered => Some(Stop::Draining),
+            SPANS_MAX.. => Some(Stop::PartitionFull),
+            _ => (self.room() == 0).then_some(Stop::GroupFull),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn intake(spans: usize, failing: usize, running: usize) -> Intake {
+        Intake { failing, running, ..Intake::new(Breaker::default(), spans, None) }
+    }
+
+    #[test]
+    fn a_few_quick_failures_among_long_jobs_are_no_outage() {
+        for (failing, running, stops) in
+            [(6, 9, false), (7, 0, false), (7, 1, true), (8, 16, true), (20, 180, false)]
+        {
+            let stop = intake(failing + running, failing, running).stop(true);
+            assert_eq!(stop, stops.then_some(Stop::Failing), "{failing} beside {running}");
+        }
+    }
+
+    #[test]
+    fn a_partition_of_a_full_group_may_have_one_span() {
+        let stop = |spans, group_spans| Intake { group_spans, ..intake(spans, 0, 0) }.stop(true);
+        assert_eq!([stop(0, 100_000), stop(255, 99_999)], [None, None]);
+        assert_eq!(stop(1, 100_000), Some(Stop::GroupFull));
+        assert_eq!(stop(256, 256), Some(Stop::PartitionFull));
+    }
+}
