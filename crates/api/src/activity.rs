@@ -76,6 +76,8 @@ pub enum LagReason {
     Ready,
     /// A cap or quota refused the writes of the message's job, which is retried at this time.
     WaitingForRoom(Micros),
+    /// The job's unordered partition starts no new job.
+    Stopped(crate::Stop),
 }
 
 /// The backlog of one consumer group in one partition.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use queen_model::{Failure, PauseScope};
 use queen_ops::consume::{NotUnblocked, UnblockAction};
 use queen_record::ids::{Micros, Offset, Tenant, Uuid};
+pub use queen_state::Stop;
 
 use crate::PartitionFilter;
 
@@ -20,12 +21,16 @@ pub struct CursorName {
     pub partition: String,
     /// Group name.
     pub group: String,
+    /// In an unordered partition, the job that [`crate::Api::cursor_status`] describes. Default:
+    /// the one that an unblock would choose.
+    pub job: Option<Offset>,
 }
 
 impl CursorName {
     /// The arguments are the fields of the same names.
     pub fn new(tenant: Tenant, queue: &str, partition: &str, group: &str) -> Self {
-        Self { tenant, queue: queue.into(), partition: partition.into(), group: group.into() }
+        let (queue, partition, group) = (queue.into(), partition.into(), group.into());
+        Self { tenant, queue, partition, group, job: None }
     }
 }
 
@@ -53,6 +58,26 @@ pub struct CursorStatus {
     pub pause: Option<(PauseScope, Micros)>,
     /// Whether the disk has no room even for the writes of a job's commit.
     pub is_allowance_used: bool,
+    /// Set if the partition is unordered for the group, or has open jobs from when it was.
+    pub unordered: Option<OpenJobs>,
+    /// Whether other jobs wait behind this one that `unorderedSpread` would let run.
+    pub blocks_spread: bool,
+}
+
+/// The jobs of an unordered partition that a group has not settled.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OpenJobs {
+    /// Those under a live lease.
+    pub running: u64,
+    /// Those that wait for a retry.
+    pub retrying: u64,
+    /// Those that wait for an operator.
+    pub held: u64,
+    /// Those that wait to start.
+    pub waiting: u64,
+    /// Why those cannot start, if the other jobs are the cause.
+    pub stop: Option<Stop>,
 }
 
 /// A request to end what blocks a partition.

@@ -77,8 +77,8 @@ pub use consume::{
     PARTITIONS_DEFAULT, PopRequest, PopTarget, SecondRun, StoredMessage, Subscribe,
 };
 pub use control::{
-    CursorName, CursorStatus, HeldGroup, LeaseRelease, Pause, PauseChange, PauseChanged, Retried,
-    StopQuery, Unblock, Unblocked,
+    CursorName, CursorStatus, HeldGroup, LeaseRelease, OpenJobs, Pause, PauseChange, PauseChanged,
+    Retried, Stop, StopQuery, Unblock, Unblocked,
 };
 pub use dead_letters::{BulkReplay, BulkReplayed, DeadLetterQuery, ListedLetter, ListedLetters};
 pub use delivery_limits::{

@@ -125,4 +125,6 @@ pub enum HeldBy {
     JobEvents,
     /// The traces of applications.
     Traces,
+    /// Settled jobs of unordered partitions, behind an older job that this group has not settled.
+    OpenJob(String),
 }

@@ -249,7 +249,7 @@ fn unblock_all(args: &Unblock, node: &Node) -> Result<(), Failure> {
         .read()?;
     if held.total == 0
         && let Some(other) =
-            node.call(&listing.query("limit", 1))?.read::<Held>()?.partitions.first()
+            node.call(&listing.clone().query("limit", 1))?.read::<Held>()?.partitions.first()
     {
         return Err(Failure::said(format!(
             "no partition is held for group {group}, but some are for {}: select it with --group",
@@ -273,6 +273,15 @@ fn unblock_all(args: &Unblock, node: &Node) -> Result<(), Failure> {
         args.partitions.describe(&args.queue, args.group.as_deref())
     ))?;
     sent?;
+    // Each request gives up one job, and an unordered partition can hold several.
+    if args.action == "dlq"
+        && held.partitions.iter().any(|row| queen_model::spread_prefix(&row.partition).is_some())
+    {
+        let again = listing.query("consumerGroup", group).query("limit", 1);
+        if node.call(&again)?.read::<Held>()?.total > 0 {
+            note("further jobs are held: run the command again to give up the next ones");
+        }
+    }
     match held.total - held.partitions.len() {
         0 => Ok(()),
         left => Err(Failure::said(format!("{left} more are held: run the command again"))),

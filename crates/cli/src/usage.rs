@@ -194,6 +194,9 @@ fn usage(args: &UsageArgs) -> Result<(), Failure> {
         );
     }
     let mut parts = report.queues.iter().flat_map(|queue| &queue.parts);
+    if parts.clone().any(|part| part.held_by == "openJob") {
+        note("an open job keeps the later messages of its partition until it has ended");
+    }
     if parts.any(|part| matches!(&*part.held_by, "jobEvents" | "traces")) {
         note(
             "traces and job events expire after QUEEN_RAFT_TRACE_RETENTION_S; the oldest events go earlier as the disk fills",

@@ -22,6 +22,7 @@ import { watch } from "./watch.js";
  * @property {number | null} [offset]
  * @property {LastError | null} [lastError]
  * @property {number} [expiredLeases]
+ * @property {object} [unordered]
  */
 
 /** @type {(route: string, body: object) => Promise<any>} */
@@ -59,13 +60,14 @@ export function unblockButtons(row, changed) {
   const send = (action) => post("unblock", { queue, consumerGroup, partition, action, offset });
   const done = typeof offset === "number" ? `Retrying offset ${offset} of ${partition}.` : `Retrying ${partition}.`;
   const retry = () => act(() => send("retry"), done, changed);
+  const effect = row.unordered
+    ? `${group(consumerGroup)} gives up only this job.`
+    : `${group(consumerGroup)} continues with the next message. A later replay is delivered out of order.`;
+  const next = row.unordered ? "The rest of its batch" : "The next message";
   const giveUp = () =>
     confirm({
       title: `Dead-letter offset ${offset} of ${partition}?`,
-      about: [
-        `${group(consumerGroup)} continues with the next message. A later replay is delivered out of order.`,
-        ...(reason === "leased" ? ["The consumer loses its lease. The next message waits until it would have expired."] : []),
-      ],
+      about: [effect, ...(reason === "leased" ? [`The consumer loses its lease. ${next} waits until it would have expired.`] : [])],
       action: "Dead-letter",
       send: async () => {
         await send("dlq");

@@ -44,6 +44,7 @@ const REASONS = {
   key_delayed: ["key delayed", "fair"],
   max_in_flight: ["at maxInFlight", "fair"],
   rate_limited: ["rate limited", "fair"],
+  stopped: ["starts no jobs", "bad"],
   open_transaction: ["open transaction", "fair"],
   no_consumer: ["not polling", "bad"],
   redelivered: ["redelivered", "bad"],

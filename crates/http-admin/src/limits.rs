@@ -248,6 +248,8 @@ pub(crate) struct LimitsRow {
 /// A partition is leased to one worker at a time, so more than `deliverablePartitions` workers would be idle. Partitions that
 /// are paused, held, delayed or waiting for a retry do not count. A group that has not popped yet is counted from where it would
 /// start: with `new` that gives 0, and a warning. See [Autoscaling](autoscaling.md).
+///
+/// Each [unordered job](unordered.md) that could be leased counts as a partition.
 #[utoipa::path(
     get, path = "/api/v1/resources/queues/{queue}/demand", tag = "consumer groups", operation_id = "Demand",
     params(

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use queen_access::Scoped;
 use queen_api::{
-    Api, CursorName, CursorStatus, LagReason, LagRequest, Limited, PartitionLag, PartitionLagQuery,
-    Throttle,
+    Api, CursorName, CursorStatus, LagReason, LagRequest, Limited, OpenJobs, PartitionLag,
+    PartitionLagQuery, Stop, Throttle,
 };
 use queen_http_core::blocker::Blocker;
 use queen_http_core::call::Call;
@@ -85,12 +85,16 @@ pub(crate) struct ActivityRow<'a> {
 /// - `key_delayed`: a consumer has delayed its key until `until`.
 /// - `max_in_flight`: its key or its group has as many leased partitions as its limits allow.
 /// - `rate_limited`: its key or its group has used up its rate until `until`.
+/// - `stopped`: its unordered partition starts no new job. `unordered.stopped` says why.
 /// - `no_consumer`: no pop that could take it is waiting or ended in the last 30 seconds, and the group has no live Kafka members.
 /// - `redelivered`: it can be delivered, and has already been delivered more than once.
 /// - `ready`: it can be delivered, and consumers are polling or the group has live Kafka members.
 ///
 /// `explanation` is the sentence that the command line and the dashboard show. `offset` is the message that `lastError` is about, or
 /// else the group's next one; it is null before the group's first delivery from the partition.
+///
+/// Among [unordered jobs](unordered.md), the row describes the one that an unblock would choose, or
+/// else the oldest.
 #[utoipa::path(
     get, path = "/api/v1/resources/partition-lag", tag = "consumer groups", operation_id = "PartitionLag",
     params(
@@ -216,6 +220,7 @@ pub(crate) fn cause<A: Api>(
             format!("Delayed by the queue's options until {}.", time(at)),
         ),
         LagReason::Limited(throttle) => limited(throttle),
+        LagReason::Stopped(stop) => (Reason::Stopped, None, stopped(stop).1.to_owned()),
         _ if is_hidden => {
             let text = "Kafka clients cannot see this partition, because its name is not one of the topic's partition numbers.";
             (Reason::NoConsumer, None, text.to_owned())
@@ -264,7 +269,14 @@ fn row<'a>(lag: &'a PartitionLag, status: &CursorStatus, cause: Cause) -> Partit
     }
     explanation += &repeated("Redelivered", lag.redeliveries.saturating_sub(status.key_delays));
     explanation += &delays(status.key_delays, status.failure.as_ref());
+    if let Some(jobs) = status.unordered {
+        explanation += &open_jobs(jobs, reason);
+    } else if status.blocks_spread {
+        explanation +=
+            " Other spread jobs wait behind it: the queue option unorderedSpread lets them run.";
+    }
     PartitionLagRow {
+        unordered: status.unordered.map(UnorderedJobs::of),
         queue: &lag.queue,
         consumer_group: &lag.group,
         partition: &lag.partition,
@@ -280,6 +292,42 @@ fn row<'a>(lag: &'a PartitionLag, status: &CursorStatus, cause: Cause) -> Partit
         is_blocked: status.failure.is_some() || status.expired_leases > 0 || lag.redeliveries > 0,
         expired_leases: status.expired_leases,
         blocker: Blocker::of(status),
+    }
+}
+
+/// The sentences to append about all jobs of an unordered partition.
+fn open_jobs(jobs: OpenJobs, reason: Reason) -> String {
+    let OpenJobs { running, retrying, held, waiting, stop, .. } = jobs;
+    let counts =
+        [(running, "running"), (retrying, "retrying"), (held, "held"), (waiting, "waiting")];
+    let counts = counts.iter().filter(|it| it.0 > 0).map(|(count, what)| format!("{count} {what}"));
+    let counts = counts.collect::<Vec<_>>().join(", ");
+    match stop.filter(|_| !matches!(reason, Reason::Stopped)) {
+        _ if counts.is_empty() => counts,
+        Some(stop) => format!(" Unordered jobs: {counts}. {}", stopped(stop).1),
+        None => format!(" Unordered jobs: {counts}."),
+    }
+}
+
+/// The code and the explanation.
+fn stopped(stop: Stop) -> (&'static str, &'static str) {
+    match stop {
+        Stop::Failing => (
+            "failing",
+            "The partition starts no new job while its jobs keep failing: one success ends that.",
+        ),
+        Stop::Draining => (
+            "draining",
+            "The partition is ordered again, and starts no new job until its unordered jobs have ended.",
+        ),
+        Stop::PartitionFull => (
+            "partition_full",
+            "The partition is at its limit of running, retrying and held jobs: spread new jobs over more partitions.",
+        ),
+        _ => (
+            "group_full",
+            "The group is at its limit of running, retrying and held jobs: new ones start when some end.",
+        ),
     }
 }
 
@@ -352,8 +400,28 @@ pub(crate) struct PartitionLagRow<'a> {
     is_blocked: bool,
     /// Leases that have expired since the group last completed a message of the partition.
     expired_leases: u32,
+    /// Only for a partition with [unordered jobs](unordered.md).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unordered: Option<UnorderedJobs>,
     #[serde(flatten)]
     blocker: Blocker,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct UnorderedJobs {
+    running: u64,
+    retrying: u64,
+    held: u64,
+    waiting: u64,
+    /// Why the waiting jobs do not start: `failing`, `draining`, `partition_full` or `group_full`.
+    #[schema(required)]
+    stopped: Option<&'static str>,
+}
+
+impl UnorderedJobs {
+    fn of(OpenJobs { running, retrying, held, waiting, stop, .. }: OpenJobs) -> Self {
+        Self { running, retrying, held, waiting, stopped: stop.map(|stop| stopped(stop).0) }
+    }
 }
 
 #[derive(Clone, Copy, Serialize, ToSchema)]
@@ -369,6 +437,7 @@ pub(crate) enum Reason {
     KeyDelayed,
     MaxInFlight,
     RateLimited,
+    Stopped,
     NoConsumer,
     Redelivered,
     Ready,

@@ -79,9 +79,8 @@ fn next_step(
             }
         }
         partitions.extend(ids.into_iter().filter(|id| {
-            let cursor = state.cursor(*id, number);
-            cursor
-                .is_some_and(|it| it.failures().is_some() || it.retry_state().not_before.is_some())
+            let mut cursors = state.cursors_of(*id, number);
+            cursors.any(|it| it.failures().is_some() || it.retry_state().not_before.is_some())
         }));
     }
     let command = queen_api::build!(RetryCommand {

@@ -35,8 +35,7 @@ impl Backlogs<'_> {
     /// `None` if the group does not read the partition.
     pub(super) fn of_group(self, group: &Group, now: Micros) -> Option<GroupBacklog> {
         let At { state, id, row, .. } = self.at;
-        let lease = state.cursor(id, group.number).and_then(|cursor| cursor.live_lease(now));
-        Some(state.group_backlog(&group.name, (id, row), self.done(group)?, lease))
+        Some(state.backlog_at(group, (id, row), self.done(group)?, now))
     }
 
     /// The partition's counts and its oldest pending offset.

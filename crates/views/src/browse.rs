@@ -322,8 +322,8 @@ fn row(
     let now = views.clock.now();
     let state = views.state.read();
     let at = At { state: &state, queue: target.queue(&state)?, id, row: state.partition(id)? };
-    let (status, tally) =
-        status::of_message(at, (shown.message.offset, shown.message.created), now);
+    let offset = shown.message.offset;
+    let (status, tally) = status::of_message(at, (offset, shown.message.created), now);
     // What it does may have changed since it was found.
     if wanted.is_some_and(|wanted| wanted != status) {
         return None;
@@ -344,7 +344,7 @@ fn row(
         queue_status: tally.queue_mode.map(Into::into),
         consumed_by: tally.completed,
         groups: tally.named_groups,
-        lease_expires: status::lease_expires(at, now)
+        lease_expires: status::lease_expires(at, offset, now)
             .filter(|_| status == DeliveryStatus::Processing),
     });
     Some((row, (status, tally.queue_mode)))

@@ -1,11 +1,12 @@
 //! Reads what stops deliveries: failures, holds, pauses and the holders of leases.
 
 use queen_api::{Attempts, CursorName, CursorStatus, HeldGroup, Pause, StopQuery};
-use queen_model::PauseScope;
+use queen_model::{PauseScope, spread_prefix};
 use queen_record::ids::{Offset, PartitionId};
 use queen_state::{Cursor, Group, Queue, State};
 
 use crate::Views;
+use crate::parts::{CursorPart, CursorParts};
 use crate::walk::At;
 
 /// `None` if the queue or the partition does not exist.
@@ -15,21 +16,30 @@ pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
     let id = state.partition_named(queue, &name.partition)?;
     let mut status = CursorStatus::default();
     status.pause = queue.pauses.covering(&name.group, Some(&name.partition));
-    let cursor = queue.group(&name.group).and_then(|group| state.cursor(id, group.number));
-    let Some(cursor) = cursor else { return Some(status) };
-    let log = state.group_log(&name.group, (id, state.partition(id)?));
-    let (progress, first) =
-        (log.progress(Some(cursor), cursor.committed), log.first(cursor.wanted()));
-    let conflates = queue.group(&name.group).is_some_and(Group::conflates);
+    let group = queue.group(&name.group).filter(|it| state.cursor(id, it.number).is_some());
+    let Some(group) = group else { return Some(status) };
+    let at = At { state: &state, queue, id, row: state.partition(id)? };
+    let parts = CursorParts::new(at, &group.name, Some(group.number), -1, now);
+    let part = name.job.map_or_else(|| parts.shown(), |job| parts.holding(job));
+    let CursorPart { log, progress, .. } = part;
+    let first = part.first();
+    let conflates = group.conflates();
+    status.unordered = (!parts.is_ordered()).then(|| parts.open_jobs());
+    let could_be_unordered = parts.is_ordered()
+        && spread_prefix(&name.partition).is_some()
+        && !(conflates || queue.retry.cleanup.compaction);
+    status.blocks_spread = could_be_unordered
+        && part.blocked_from(now).is_some_and(|from| log.first(from) < log.end());
     status.failure = progress.failure(first).cloned();
     status.offset = Some(log.blocker(&progress, conflates).unwrap_or(first));
+    let Some(cursor) = part.cursor else { return Some(status) };
     let lease = cursor.live_lease(now);
     status.lease = lease.map(|lease| (lease.batch_end, lease.expires));
     status.holder = lease.and(cursor.holder()).cloned();
     status.expired_leases = progress.expired_leases(first, now);
     status.retry_at = progress.not_before(first).filter(|at| *at > now);
     status.failures = status.offset.map_or(0, |offset| failures_of(cursor, offset));
-    status.key_delays = key_delays(cursor, state.partition(id)?.log_start());
+    status.key_delays = key_delays(cursor, at.row.log_start().max(progress.wanted));
     Some(status)
 }
 
@@ -52,7 +62,7 @@ fn key_delays(cursor: &Cursor, from: Offset) -> u32 {
 /// What a cursor knows of a message that it has not passed. `worker` took its last lease.
 pub(crate) fn attempts(at: At<'_>, group: &Group, offset: Offset) -> Attempts {
     let mut attempts = Attempts::default();
-    let Some(cursor) = at.state.cursor(at.id, group.number) else { return attempts };
+    let Some(cursor) = at.state.cursor_at(at.id, group.number, offset) else { return attempts };
     let log = at.state.group_log(&group.name, (at.id, at.row));
     let progress = log.progress(Some(cursor), cursor.committed);
     attempts.failures = failures_of(cursor, offset);
@@ -85,7 +95,7 @@ pub fn is_suspect(
         let (now, state) = (views.clock.now(), views.state.read());
         let partition = state.partition(id)?;
         let queue = state.queue_by_number(partition.queue)?;
-        let cursor = state.cursor(id, queue.group(group)?.number)?;
+        let cursor = state.cursor_at(id, queue.group(group)?.number, offset)?;
         let progress =
             state.group_log(group, (id, partition)).progress(Some(cursor), cursor.committed);
         let counted = attempt.saturating_sub(progress.retry.delays_of(offset));
@@ -95,6 +105,21 @@ pub fn is_suspect(
         && expired_leases().is_some_and(|(expired, counted, max)| {
             max > 0 && counted > 1 && (expired > 1 || expired == 1 && counted >= max)
         })
+}
+
+/// Whether the jobs that a group has just leased in a partition are independent of its others.
+#[doc(hidden)]
+#[inline]
+pub fn is_unordered(views: &Views, group: &str, (id, name): (PartitionId, &str)) -> bool {
+    // The name spares most pops the lock.
+    spread_prefix(name).is_some() && {
+        let state = views.state.read();
+        state.partition(id).is_some_and(|row| {
+            let spans = || state.spans(id, state.queue_by_number(row.queue)?.group(group)?.number);
+            state.is_unordered(group, row)
+                || state.has_spans() && spans().is_some_and(|it| !it.open().is_empty())
+        })
+    }
 }
 
 /// Every selected group that has held partitions. The groups share the limit evenly.
@@ -120,7 +145,9 @@ pub fn held_partitions(state: &State, query: &StopQuery) -> Vec<HeldGroup> {
         let mut row = HeldGroup::new(queue.tenant, queue.name.clone(), group.name.clone(), count);
         row.partitions.extend(ids.into_iter().filter_map(|id| {
             let partition = state.partition(id)?;
-            let failure = state.cursor(id, group.number)?.last_failure(partition.log_start())?;
+            let cursors = state.cursors_of(id, group.number);
+            let mut failures = cursors.filter_map(|it| it.last_failure(partition.log_start()));
+            let failure = failures.find(|failure| failure.is_held)?;
             Some((state.partition_name(partition).to_owned(), failure.clone()))
         }));
         rows_left -= row.partitions.len();

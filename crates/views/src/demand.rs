@@ -1,19 +1,21 @@
-//! Delivery limits as they are stored, and the number of partitions that a group's workers could hold at once.
+//! Delivery limits as they are stored, and the number of leases that a group's workers could hold at once.
 //!
 //! The count uses only replicated state. A rate counts with its burst, not with the tokens that are left, so the count does not
 //! drop to zero between two tokens.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use queen_api::{CallError, Demand, GroupDemand, LimitScope, Limited, StoredLimits};
-use queen_model::{DeliveryLimits, Limit};
+use queen_model::{DeliveryLimits, Limit, spread_prefix};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant};
-use queen_state::{Cursor, Group, GroupBacklog, Next, Queue, State, Terms};
+use queen_state::{Group, Next, Queue, State, Stop, Terms};
 
 use super::focus::Focus;
 use super::oldest::{ask, seconds_since};
+use super::parts::{CursorPart, CursorParts};
 use super::walk::{At, Target};
 use super::{backlog, sampled};
 use crate::Views;
@@ -59,7 +61,7 @@ pub fn stored_limits(
     Limited::whole(rows)
 }
 
-/// Leased partitions, and others with a deliverable message.
+/// Live leases, and further ones that deliverable messages could have.
 #[derive(Clone, Copy, Default)]
 struct Count {
     leased: u64,
@@ -79,12 +81,13 @@ impl Count {
 /// Sums the demand of one group over the partitions of a queue.
 #[derive(Default)]
 pub(super) struct DemandSum {
+    group: String,
     limits: DeliveryLimits,
     has_delays: bool,
     all: Count,
     /// Waiting partitions of delayed keys.
     delayed: u64,
-    /// Keys that can have several partitions and have a limit.
+    /// Keys that can have several leases and have a limit.
     keys: BTreeMap<String, Count>,
     unsure: Vec<Unsure>,
 }
@@ -94,9 +97,33 @@ struct Unsure {
     message: (PartitionId, Offset),
     /// It is deliverable if it is from this time or earlier.
     appended_by: Micros,
+    /// The leases that were counted. Only unordered jobs can have several.
+    leases: u64,
+    /// The same time for the jobs after the first, unless all are old enough.
+    others_by: Option<Micros>,
     /// Its key, if that is counted.
     key: Option<String>,
     is_delayed: bool,
+}
+
+impl Unsure {
+    /// How many of its leases are possible now.
+    fn due(&self, views: &Views, route: QueueId, group: &str) -> Result<u64, CallError> {
+        let (id, first) = self.message;
+        if ask(views, route, id, first)? > Some(self.appended_by) {
+            return Ok(0);
+        }
+        let Some(time) = self.others_by else { return Ok(self.leases) };
+        let _fatal = queen_api::panic::fatal();
+        let qlog = views.reader.qlog();
+        let young = qlog.first_at_or_after(qlog.log_of(route, Some(id)), id, Micros(time.0 + 1));
+        let young = young.map_err(|error| views.damaged_read(error))?;
+        let state = views.state.read();
+        let Some(((young, _), row)) = young.zip(state.partition(id)) else {
+            return Ok(self.leases);
+        };
+        Ok(state.log_without_spans(group, (id, row)).count(first..young).min(self.leases))
+    }
 }
 
 impl DemandSum {
@@ -105,53 +132,90 @@ impl DemandSum {
         Self {
             limits: state.limits(queue, group).unwrap_or_default(),
             has_delays,
+            group: group.to_owned(),
             ..Self::default()
         }
     }
 
-    /// Adds a partition in which the group has the backlog `left`.
-    pub(super) fn visit(
+    /// Adds a partition in which the group has so many pending messages.
+    pub(super) fn visit(&mut self, at: At<'_>, parts: &CursorParts<'_>, pending: u64, now: Micros) {
+        let terms = Terms::of(now, &at.queue.options);
+        if parts.is_ordered() {
+            return self.add_part(at, parts.head(), &terms, |_| pending.min(1));
+        }
+        let intake = parts.intake();
+        let stop = intake.stop(parts.is_unordered);
+        let mut room = intake.room() as u64;
+        let mut starts = intake.starts_left() as u64;
+        for part in parts.iter() {
+            self.add_part(at, &part, &terms, |offsets| {
+                if stop.is_some_and(|stop| part.obeys(stop, now)) {
+                    return 0;
+                }
+                // Each job could have a lease. All but the last of a span need a new span.
+                let own = u64::from(!part.is_head);
+                let most = if part.is_head && !parts.is_unordered { 1 } else { own + room };
+                let mut leases = part.log.count(offsets).min(most);
+                if part.obeys(Stop::Failing, now) {
+                    leases = leases.min(starts);
+                    starts -= leases;
+                }
+                room = room.saturating_sub(leases.saturating_sub(own));
+                leases
+            });
+        }
+    }
+
+    /// `leases_in` tells how many leases the deliverable offsets of the part can have.
+    fn add_part(
         &mut self,
         at: At<'_>,
-        (group, cursor): (&str, Option<&Cursor>),
-        (done, left): (i64, GroupBacklog),
-        now: Micros,
+        part: &CursorPart<'_>,
+        terms: &Terms,
+        leases_in: impl FnOnce(Range<Offset>) -> u64,
     ) {
-        let log = at.state.group_log(group, (at.id, at.row));
-        let (progress, terms) = (log.progress(cursor, done), Terms::of(now, &at.queue.options));
-        let verdict = log.next(&progress, &terms);
-        let (is_leased, wait_us) = match verdict.next {
-            Next::Leased(_) => (true, 0),
-            Next::Deliver { is_due: false, .. } => (false, terms.delay_us),
-            Next::NeedsTime => (false, terms.delay_us.max(terms.window_us)),
-            // A pop would give up the exhausted message, or wait a moment for the filter.
-            Next::Deliver { .. } | Next::Exhausted | Next::Undecided if left.pending > 0 => {
-                (false, 0)
+        let now = terms.now;
+        let verdict = part.log.next(&part.progress, terms);
+        let rest = verdict.first..part.log.end();
+        let (leases, wait_us) = match verdict.next {
+            Next::Leased(_) => (1, 0),
+            Next::Deliver { end, is_due } => {
+                (leases_in(verdict.first..end), if is_due { 0 } else { terms.delay_us })
             }
+            Next::NeedsTime => (leases_in(rest), terms.delay_us.max(terms.window_us)),
+            // A pop would give up the exhausted message, or wait a moment for the filter.
+            Next::Exhausted | Next::Undecided => (leases_in(rest), 0),
             _ => return,
         };
+        if leases == 0 {
+            return;
+        }
+        let is_leased = matches!(verdict.next, Next::Leased(_));
         let key = self.limits.key_of(at.name());
         let is_delayed = !is_leased
             && self.has_delays
-            && at.state.key_delay(at.queue, group, tx_hash(key)) > Some(now);
-        let is_keyed =
-            self.limits.separator.is_some() && self.limits.of_key(key).limit != Limit::default();
-        if wait_us > 0 && self.unsure.len() < LOOKUPS_MAX {
-            let message = (at.id, verdict.first);
-            let appended_by = at.state.timestamp_at(Micros(now.0 - wait_us));
+            && at.state.key_delay(at.queue, &self.group, tx_hash(key)) > Some(now);
+        let is_keyed = (self.limits.separator.is_some() || spread_prefix(key).is_some())
+            && self.limits.of_key(key).limit != Limit::default();
+        let ago = |micros: i64| at.state.timestamp_at(Micros(now.0 - micros));
+        let others_by = (leases > 1 && terms.delay_us > 0).then(|| ago(terms.delay_us));
+        let others_by = others_by.filter(|time| *time < at.row.last_created);
+        if (wait_us > 0 || others_by.is_some()) && self.unsure.len() < LOOKUPS_MAX {
             self.unsure.push(Unsure {
-                message,
-                appended_by,
+                message: (at.id, verdict.first),
+                appended_by: ago(wait_us),
+                leases,
+                others_by,
                 key: is_keyed.then(|| key.into()),
                 is_delayed,
             });
         }
         if is_delayed {
-            self.delayed += 1;
+            self.delayed += leases;
             return;
         }
         let add = |count: &mut Count| {
-            *(if is_leased { &mut count.leased } else { &mut count.waiting }) += 1;
+            *(if is_leased { &mut count.leased } else { &mut count.waiting }) += leases;
         };
         add(&mut self.all);
         if is_keyed {
@@ -170,19 +234,15 @@ impl DemandSum {
         lookups: usize,
     ) -> Result<(), CallError> {
         let unsure = std::mem::take(&mut self.unsure);
-        for Unsure { message: (id, offset), appended_by, key, is_delayed } in
-            unsure.into_iter().take(lookups)
-        {
-            if ask(views, route, id, offset)? <= Some(appended_by) {
+        for part in unsure.into_iter().take(lookups) {
+            let too_young = part.leases - part.due(views, route, &self.group)?;
+            if part.is_delayed {
+                self.delayed -= too_young;
                 continue;
             }
-            if is_delayed {
-                self.delayed -= 1;
-                continue;
-            }
-            self.all.waiting -= 1;
-            if let Some(count) = key.and_then(|key| self.keys.get_mut(&key)) {
-                count.waiting -= 1;
+            self.all.waiting -= too_young;
+            if let Some(count) = part.key.and_then(|key| self.keys.get_mut(&key)) {
+                count.waiting -= too_young;
             }
         }
         Ok(())
@@ -224,12 +284,12 @@ pub fn demand(
         let at @ At { state, queue, id, row } = backlogs.at;
         let group = queue.group(name).filter(|group| Group::is_consumer(group));
         let Some(done) = group.map_or(Some(-1), |group| backlogs.done(group)) else { return };
-        let cursor = group.and_then(|group| state.cursor(id, group.number));
+        let parts = CursorParts::new(at, name, group.map(|group| group.number), done, now);
         let left = state.group_backlog(name, (id, row), done, None);
         sum.get_or_insert_with(|| DemandSum::new(state, queue, name)).visit(
             at,
-            (name, cursor),
-            (done, left),
+            &parts,
+            left.pending,
             now,
         );
     })?;

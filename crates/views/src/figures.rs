@@ -11,6 +11,7 @@ use queen_state::{GroupNumber, Partition, Queue};
 use super::backlog::{self, Backlogs};
 use super::demand::DemandSum;
 use super::oldest::Oldest;
+use super::parts::CursorParts;
 use super::reasons::{Head, Reasons};
 use super::sampled::Extent;
 use super::walk::{At, Target, Walked};
@@ -158,16 +159,21 @@ impl Gathering {
             sum.consumed += cursor.map_or(0, |cursor| cursor.consumed);
             sum.lag += left.pending;
             if left.pending > 0 {
-                if self.reasons.of(views, backlogs.at, Head::new(group, left.first)).is_excused() {
+                let at = backlogs.at;
+                let parts = CursorParts::of(at, group, left.first, self.now);
+                let head = Head::new(group, left.first);
+                let first = self.reasons.first_unexcused(views, at, head, &parts);
+                if first != Some(left.first) {
                     sum.unexcused.get_or_insert_with(|| sum.oldest.clone());
-                } else if let Some(unexcused) = &mut sum.unexcused {
-                    unexcused.add(id, left.first, row);
+                }
+                if let Some((unexcused, first)) = sum.unexcused.as_mut().zip(first) {
+                    unexcused.add(id, first, row);
                 }
                 sum.with_lag += 1;
                 sum.oldest.add(id, left.first, row);
                 let demand =
                     sum.demand.get_or_insert_with(|| DemandSum::new(state, queue, &group.name));
-                demand.visit(backlogs.at, (&group.name, cursor), (done, left), self.now);
+                demand.visit(at, &parts, left.pending, self.now);
             }
         }
     }

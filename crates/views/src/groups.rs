@@ -155,7 +155,7 @@ fn group_partition(
     let oldest = (lag > 0).then(|| known.unwrap_or(at.row.last_created));
     Some(GroupPartition {
         partition: at.name().to_owned(),
-        lease: cursor.and_then(|cursor| cursor.live_lease(now)).map(|lease| lease.worker),
+        lease: crate::parts::leases(at.state, at.id, group, now).next().map(|lease| lease.worker),
         consumed: cursor.map_or(0, |cursor| cursor.consumed),
         lag,
         lag_seconds: oldest.map_or(0, |oldest| seconds_since(oldest, now)),

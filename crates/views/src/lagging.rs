@@ -201,7 +201,7 @@ impl Search<'_> {
 fn row(views: &Views, target: &Target, found: &Found, now: Micros) -> Option<LaggingCursor> {
     let state = views.state.read();
     let partition = state.partition(found.id)?;
-    let lease = state.cursor(found.id, found.group).and_then(|cursor| cursor.live_lease(now));
+    let lease = crate::parts::leases(&state, found.id, found.group, now).next();
     Some(LaggingCursor {
         group: target.queue(&state)?.group_by_number(found.group)?.name.clone(),
         queue: target.name.clone(),

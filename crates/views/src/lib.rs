@@ -36,6 +36,7 @@ mod outcomes;
 mod overview;
 mod partition_ids;
 mod partition_lag;
+mod parts;
 mod polls;
 mod previews;
 mod queues;
@@ -66,7 +67,7 @@ pub use compat::{
     timer, timers,
 };
 pub use context::{Storage, Views};
-pub use control::{cursor_status, held_partitions, is_suspect, pauses};
+pub use control::{cursor_status, held_partitions, is_suspect, is_unordered, pauses};
 pub use dead_letters::{
     list_dead_letters, list_dead_letters_in, listed_letters, listed_letters_in, oldest_letters,
     oldest_letters_in,

@@ -141,7 +141,7 @@ pub(crate) fn group_report(
     let received =
         statuses.clone().find(|(_, (_, reason))| *reason != Some(SkipReason::OtherGroup));
     let (offset, (status, skip_reason)) = received.or_else(|| statuses.next())?;
-    let lease = state.cursor(id, group.number).and_then(|cursor| cursor.live_lease(now));
+    let lease = state.cursor_at(id, group.number, offset).and_then(|cursor| cursor.live_lease(now));
     let cursor = MessageGroup {
         name: group.name.to_string(),
         committed,

@@ -83,7 +83,8 @@ fn outcome(
     }
     let done = cursor.wanted().0.cast_signed() - 1;
     // Its holder can still complete a cancelled message.
-    if position > done && cursor.live_lease(now).is_some_and(|lease| offset <= lease.batch_end) {
+    let lease = state.cursor_at(id, group.number, offset).and_then(|it| it.live_lease(now));
+    if position > done && lease.is_some_and(|lease| offset <= lease.batch_end) {
         return None;
     }
     // The time only tells completed messages from skipped ones.

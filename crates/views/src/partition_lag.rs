@@ -5,6 +5,7 @@ use queen_model::Partitions;
 use queen_record::ids::Tenant;
 
 use crate::focus::Focus;
+use crate::parts::CursorParts;
 use crate::reasons::{Head, Reasons};
 use crate::walk::{At, Target};
 use crate::{Views, backlog, lagging};
@@ -43,25 +44,22 @@ pub(crate) fn explain(
     let (target, now, mut found) =
         (target.focused(Focus::One(row.group.clone())), views.clock.now(), None);
     backlog::selected(views, &target, (Some(&row.partition), &Partitions::All), |backlogs| {
-        let At { state, queue, id, row: partition } = backlogs.at;
+        let At { queue, row: partition, .. } = backlogs.at;
         let Some(group) = queue.group(&row.group) else {
             return;
         };
         let Some(left) = backlogs.of_group(group, now) else {
             return;
         };
-        let cursor = state.cursor(id, group.number);
+        let part = CursorParts::of(backlogs.at, group, left.first, now).shown();
+        let from = part.progress.wanted.max(partition.log_start());
         let last_poll = views.polls.last(queue, &row.group, Some(&row.partition));
         let head = Head { appended: Some(row.oldest), ..Head::new(group, left.first) };
         let reason = match reasons.of(views, backlogs.at, head).reason {
             LagReason::Ready if !last_poll.is_polling => LagReason::NoConsumer,
             reason => reason,
         };
-        found = Some((
-            reason,
-            cursor.map_or(0, |it| it.deliveries_from(partition.log_start())),
-            last_poll,
-        ));
+        found = Some((reason, part.cursor.map_or(0, |it| it.deliveries_from(from)), last_poll));
     })?;
     Ok(found.map(|(reason, deliveries, last_poll)| PartitionLag {
         group: row.group,

@@ -35,7 +35,8 @@ pub fn keys_in(views: &Views, selection: &Selection) -> Limited<Vec<String>> {
     Limited { truncated: keys.len() > KEYS_MAX, value: keys.into_iter().take(KEYS_MAX).collect() }
 }
 
-/// See [`queen_api::Reads::consumed_in`]. It counts offsets, so it includes what the group skipped.
+/// See [`queen_api::Reads::consumed_in`]. It counts offsets, so it includes what the group skipped,
+/// and the unordered jobs that it has received and not settled.
 pub fn consumed_in(
     views: &Views,
     selection: &Selection,
@@ -53,6 +54,7 @@ pub fn consumed_in(
         let Some(group) = queue.group(group) else { return };
         let Some(done) = backlogs.done(group) else { return };
         let lease = state.cursor(id, group.number).and_then(|cursor| cursor.live_lease(now));
+        let done = crate::parts::last_claimed(backlogs.at, group, done);
         let passed = u64::try_from(done + 1).unwrap_or(0);
         let end = passed.max(lease.map_or(0, |it| it.batch_end.0 + 1)).min(row.next_offset().0);
         let offsets = row.log_start()..Offset(end);

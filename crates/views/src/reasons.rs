@@ -1,6 +1,6 @@
 //! Why the next message of a partition waits for a group.
 //!
-//! [`Reasons::of`] is the only place that decides it. The reason that is shown, the order of lists,
+//! [`Reasons`] is the only place that decides it. The reason that is shown, the order of lists,
 //! the mark of a key and the wait that alerts all follow from its result.
 
 use std::collections::BTreeMap;
@@ -10,9 +10,10 @@ use queen_api::{LagReason, Throttle, kafka};
 use queen_model::{DeliveryLimits, Failure};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset};
-use queen_state::{Group, GroupNumber, Next, QUEUE_MODE, QueueNumber, Terms};
+use queen_state::{Group, GroupNumber, Next, QUEUE_MODE, QueueNumber, Stop, Terms};
 
 use crate::Views;
+use crate::parts::{CursorPart, CursorParts};
 use crate::reached::Reached;
 use crate::walk::At;
 
@@ -42,6 +43,15 @@ pub(crate) struct Head<'s> {
 impl<'s> Head<'s> {
     pub(crate) fn new(group: &'s Group, offset: Offset) -> Self {
         Self { group: Some(group), offset, appended: None }
+    }
+
+    fn group_name(self) -> &'s str {
+        self.group.map_or(QUEUE_MODE, |group| &group.name)
+    }
+
+    fn parts(self, at: At<'s>, now: Micros) -> CursorParts<'s> {
+        let number = self.group.map(|group| group.number);
+        CursorParts::new(at, self.group_name(), number, self.offset.0.cast_signed() - 1, now)
     }
 }
 
@@ -85,20 +95,49 @@ impl Reasons {
         Self { now, groups: BTreeMap::new() }
     }
 
-    /// Applies the delivery rule and then the limits, as a pop does.
+    /// Applies the delivery rule and then the limits, as a pop does. In an unordered partition it
+    /// does so for the job that an unblock would choose.
     pub(crate) fn of<'s>(&mut self, views: &Views, at: At<'s>, head: Head<'s>) -> Wait<'s> {
-        let At { state, queue, id, row } = at;
-        let group = head.group.map_or(QUEUE_MODE, |group| &group.name);
+        let parts = head.parts(at, self.now);
+        self.of_part(views, at, head, &parts.shown(), parts.stop())
+    }
+
+    /// The oldest pending message whose wait is not excused.
+    pub(crate) fn first_unexcused<'s>(
+        &mut self,
+        views: &Views,
+        at: At<'s>,
+        head: Head<'s>,
+        parts: &CursorParts<'s>,
+    ) -> Option<Offset> {
+        let mut is_unexcused =
+            |part: &CursorPart<'s>| !self.of_part(views, at, head, part, None).is_excused();
+        if parts.is_ordered() {
+            return is_unexcused(parts.head()).then_some(head.offset);
+        }
+        parts.iter().filter(CursorPart::has_jobs).find(is_unexcused).map(|part| part.first())
+    }
+
+    /// Why the first job of a part waits. `stop` is that of its partition.
+    pub(crate) fn of_part<'s>(
+        &mut self,
+        views: &Views,
+        at: At<'s>,
+        head: Head<'s>,
+        part: &CursorPart<'s>,
+        stop: Option<Stop>,
+    ) -> Wait<'s> {
+        let queue = at.queue;
         let number = head.group.map(|group| group.number);
-        let read = || Throttles::new(views, at, group, self.now);
+        let read = || Throttles::new(views, at, head.group_name(), self.now);
         let throttles = self.groups.entry((queue.number, number)).or_insert_with(read);
-        let log = state.group_log(group, (id, row));
-        let cursor = number.and_then(|number| state.cursor(id, number));
-        let progress = log.progress(cursor, head.offset.0.cast_signed() - 1);
+        let CursorPart { log, progress, .. } = part;
         let mut terms = Terms::of(self.now, &queue.options);
         terms.appended = head.appended.map(|time| (head.offset, time..=time));
-        let failure = progress.failure(head.offset);
-        let reason = match log.next(&progress, &terms).next {
+        let verdict = log.next(progress, &terms);
+        let first = verdict.first.max(head.offset);
+        let failure = progress.failure(first);
+        let reason = match verdict.next {
             Next::Leased(until) => LagReason::Leased(until),
             Next::Held => LagReason::Held,
             Next::Paused if !throttles.is_kafka || queue.pauses.covers("", Some(at.name())) => {
@@ -113,9 +152,13 @@ impl Reasons {
                 _ => LagReason::Backoff(until),
             },
             Next::Delayed(until) => LagReason::Delayed(until),
-            _ => throttles.of(at).map_or(LagReason::Ready, LagReason::Limited),
+            _ => match (throttles.of(at), stop) {
+                (Some(throttle), _) => LagReason::Limited(throttle),
+                (_, Some(stop)) if part.obeys(stop, self.now) => LagReason::Stopped(stop),
+                _ => LagReason::Ready,
+            },
         };
-        let has_expired_leases = progress.expired_leases(head.offset, self.now) > 0;
+        let has_expired_leases = progress.expired_leases(first, self.now) > 0;
         Wait { reason, failure, has_expired_leases }
     }
 }

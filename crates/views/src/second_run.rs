@@ -140,8 +140,14 @@ fn newest_completed(at: At<'_>, group: &Group, now: Micros) -> Option<Offset> {
     let done = state.cursor(id, group.number)?.committed;
     let passed = state.passed(id, group.number);
     let retained = |it: i64| u64::try_from(it).ok().map(Offset).filter(|it| *it >= row.log_start());
-    let mut offset = retained(done.min(row.last_offset))?;
+    let mut offset = retained(crate::parts::last_claimed(at, group, done).min(row.last_offset))?;
+    let spans = state.spans(id, group.number).map_or(&[][..], |spans| spans.open());
+    let mut spans = spans.iter().rev().peekable();
     for _ in 0..PROBES_MAX {
+        // Open jobs use up no probe.
+        while let Some((_, span)) = spans.next_if(|(end, _)| *end > offset) {
+            offset = retained(span.committed)?.min(offset);
+        }
         let message = (offset, row.last_created);
         if state.delivery_status((queue, id), (group, done), message, now).0
             == DeliveryStatus::Completed

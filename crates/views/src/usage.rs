@@ -163,7 +163,7 @@ fn abandoned_groups(views: &Views, state: &queen_state::State, queue: &Queue) ->
         group.subscription.is_some() || &*group.name == queen_state::QUEUE_MODE
     };
     let has_lease = |group: &queen_state::Group| {
-        let mut cursors = queue.partitions().filter_map(|id| state.cursor(id, group.number));
+        let mut cursors = queue.partitions().flat_map(|id| state.cursors_of(id, group.number));
         cursors.any(|cursor| cursor.live_lease(now).is_some())
     };
     let is_idle = |group: &&queen_state::Group| {
@@ -240,7 +240,14 @@ fn add_partition(backlogs: Backlogs<'_>, now: Micros, holders: &mut BTreeMap<Hel
     let unconsumed = slowest.map_or(0, |(first, _)| {
         share(bytes, row.next_offset().0.saturating_sub(first.0).min(count), count)
     });
-    if let Some((_, group)) = slowest.filter(|_| unconsumed > 0) {
+    if let Some((first, group)) = slowest.filter(|_| unconsumed > 0) {
+        let spans = queue.group(group).and_then(|group| state.spans(id, group.number));
+        let settled = spans.into_iter().flat_map(|it| it.settled_in(first..row.next_offset()));
+        let settled = share(bytes, settled.map(|it| it.end.0 - it.start.0).sum(), count);
+        let settled = settled.min(unconsumed);
+        if settled > 0 {
+            *holders.entry(HeldBy::OpenJob(group.to_string())).or_default() += settled;
+        }
         let pause =
             queue.pauses.covering(group, Some(at.name())).map(|(scope, _)| match scope.prefix {
                 Some(_) => HeldBy::PrefixPause(scope),
@@ -251,7 +258,7 @@ fn add_partition(backlogs: Backlogs<'_>, now: Micros, holders: &mut BTreeMap<Hel
             holders.contains_key(pause) || holders.keys().filter(is_pause).count() < PAUSES_MAX
         };
         let holder = pause.filter(has_room).unwrap_or_else(|| HeldBy::Group(group.to_string()));
-        *holders.entry(holder).or_default() += unconsumed;
+        *holders.entry(holder).or_default() += unconsumed - settled;
     }
     let options = &queue.options;
     let ages = [

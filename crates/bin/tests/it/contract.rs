@@ -36,6 +36,7 @@ mod stream_claims;
 mod timeline;
 mod transaction_batches;
 mod transactions;
+mod unordered;
 
 use serde_json::{Value, json};
 

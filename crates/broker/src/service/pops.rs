@@ -133,6 +133,13 @@ impl Broker {
             }
             _ => false,
         });
+        let mut unordered = Vec::new();
+        for claim in granted.as_ref().map_or(&[][..], |granted| &granted.claims) {
+            let partition = (claim.partition, &*claim.name);
+            if queen_views::is_unordered(&self.shared.data.views, &group, partition) {
+                unordered.push(claim.partition);
+            }
+        }
         let mut consumed = match granted {
             Ok(granted) if frames && granted.can_be_framed() => Ok(framed_answer_of(granted)),
             Ok(granted) => {
@@ -160,7 +167,7 @@ impl Broker {
                 "a new group starts on messages that another group has completed"
             );
         }
-        consumed.second_runs = second_runs;
+        (consumed.second_runs, consumed.unordered) = (second_runs, unordered);
         if let Some(names) = filtered.filter(|_| consumed.claims.is_empty()) {
             let asked =
                 self.shared.service.call(SCAN_QUERY, |reply| Command::IsScanning(names, reply));

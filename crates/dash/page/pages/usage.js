@@ -22,6 +22,7 @@ const HOLDERS = {
   noRetention: "No retention",
   noGroup: "No group",
   retention: "Retention",
+  openJob: "Open job",
   sinkHold: "Sink hold",
   suspendedExpiry: "Suspended expiry",
   group: "Group",

@@ -22,7 +22,8 @@ pub(crate) struct JobGroupRow<'a> {
     #[schema(inline)]
     state: State,
     explanation: String,
-    /// The group's unfinished messages before this one in the partition.
+    /// The group's unfinished messages before this one in the partition. For an unordered job,
+    /// only those that start before it.
     #[schema(required)]
     ahead: Option<u64>,
     /// Why the first of them waits, or else this one: a `reason` of the partition lag.
@@ -87,7 +88,8 @@ pub(super) fn rows<'a, A: Api>(
         let mut row = JobGroupRow::ended(&report.group.name, report.status, report.skip_reason);
         if let Some(attempts) = &report.attempts {
             if let Some(wait) = &report.wait {
-                let name = CursorName::new(tenant, &job.queue, &job.partition, row.name);
+                let mut name = CursorName::new(tenant, &job.queue, &job.partition, row.name);
+                name.job = Some(report.offset);
                 let status = api.cursor_status(&name).unwrap_or_default();
                 let cause = cause(api, &name, &status, wait.reason, wait.last_poll.at);
                 row.set_waiting(wait.ahead, cause, attempts);

@@ -42,8 +42,9 @@ async fn detail<A: Api>(call: &Call<'_, A>, partition: &str, transaction_id: Str
         api.message_report(call.tenant, partition, transaction_id).await?.ok_or_else(missing)?;
     let blocker = |group: &GroupReport| {
         let (detail, offset) = (&report.detail, group.offset.0);
-        let cursor =
+        let mut cursor =
             CursorName::new(call.tenant, &detail.queue, &detail.partition, &group.group.name);
+        cursor.job = Some(group.offset);
         let is_open = group.group.committed < offset.cast_signed();
         let status = api.cursor_status(&cursor).filter(|_| is_open);
         status.map_or_else(Blocker::default, |status| Blocker::of_message(status, offset))

@@ -194,6 +194,7 @@ fn request<A>(call: &Call<'_, A>, queue: String) -> Result<PopRequest, ApiError>
     // An invalid parameter must refuse the write too.
     pop::filter(call, &request)?;
     pop::per_partition(&call.query)?;
+    pop::shares_partitions(call)?;
     if request.commit_on_delivery {
         // A pop that completes its messages could not be taken back after a failed write.
         return Err(ApiError::bad_pop("commitOnDelivery and autoAck cannot be used on this route"));

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use hyper::header::{HeaderName, HeaderValue};
 use queen_api::offload::offload;
 use queen_api::{
     Api, BATCH_MAX, Chosen, ClaimedMessages, ConsumeRequest, Consumed, FramedClaim,
@@ -29,6 +30,9 @@ const PARTITIONS_MAX: i64 = 64;
 pub(super) const TIMEOUT_MAX: i64 = 60_000;
 /// Bytes of a message in the answer, names and payload aside.
 const MESSAGE_BYTES: usize = 330;
+
+/// It is a header because released brokers warn about an unknown parameter.
+static UNORDERED: HeaderName = HeaderName::from_static("x-queen-unordered");
 
 const LONG_POLL: LongPoll =
     LongPoll { empty: |query| Ok(ended(query)), extra_wait: Duration::ZERO };
@@ -70,6 +74,8 @@ routes! {
 /// - A pop that starts a group on messages which another group has completed gets a
 ///   [warning](workers.md#a-misspelt-group). With `declaredGroupsOnly`, a pop creates no group.
 /// - The header `x-queen-consumer` names the consumer, which operators then see as the holder of the lease.
+/// - With the header `x-queen-unordered: true`, any request that pops can take
+///   [unordered jobs](unordered.md) of a partition in which others are leased.
 /// - The header `Queen-Poll-Id` lets another request [end the poll](workers.md#ending-a-long-poll).
 /// - A response has at most 8 MiB plus one message, including names and JSON escapes. The rest stays available for the next pop.
 /// - An out-of-range parameter is clamped, with a warning. A malformed number or boolean is rejected.
@@ -129,6 +135,15 @@ pub(super) fn per_partition(query: &Query<'_>) -> Result<Option<u32>, ApiError> 
     Ok(clamped.map(|value| u32::try_from(value).unwrap_or(BATCH_MAX)))
 }
 
+/// Whether the consumer can run several leases of one unordered partition.
+pub(super) fn shares_partitions<A>(call: &Call<'_, A>) -> Result<bool, ApiError> {
+    match call.headers.get(&UNORDERED).map(HeaderValue::as_bytes) {
+        None | Some(b"false") => Ok(false),
+        Some(b"true") => Ok(true),
+        Some(_) => Err(ApiError::bad_pop("x-queen-unordered must be true or false")),
+    }
+}
+
 /// The response to a long poll that this node ends itself. A client that sent `where` stops if the response lacks `filtered`.
 /// It has `scanning`, because it does not prove that the group has nothing left.
 pub(super) fn ended(query: &Query<'_>) -> Answer {
@@ -159,6 +174,7 @@ pub(super) async fn deliver<A: Api>(
     let mut request = ConsumeRequest::from(request);
     request.is_default_start = request.pop.subscribe == Subscribe::New && !names_start(&call.query);
     request.follows_write = follows_write;
+    request.shares_partitions = shares_partitions(call)?;
     request.holder = holder::describe(call);
     (request.group_filter, request.per_partition) = (wanted, per_partition);
     let answer = call.api()?.consume(request).await;
@@ -182,6 +198,13 @@ pub(super) async fn deliver<A: Api>(
         call.options.stats.delivered((call.tenant, &queue), taken);
         let mut own = Json::new();
         own.raw("{").field("frames").bool(true);
+        if !answer.unordered.is_empty() {
+            own.field("unorderedPartitions").raw("[");
+            for id in &answer.unordered {
+                own.next().raw("\"").u64(id.0).raw("\"");
+            }
+            own.raw("]");
+        }
         own_keys(&mut own, &answer, policy).raw("}");
         let room = call.room_for_done(framed_len(&answer)).await;
         let mut framed = framed_answer(&queue, &group, &answer, &answer.records, own);
@@ -419,7 +442,7 @@ fn render(queue: &str, group: &str, answer: &Consumed, policy: Policy) -> Json {
     json.field("consumerGroup").string(group).field("messages").raw("[");
     let mut fields = SharedFields::default();
     for claim in &answer.claims {
-        render_claim(&mut json, claim, (answer.lease.as_ref(), group), &mut fields);
+        render_claim(&mut json, claim, (answer, group), &mut fields);
     }
     json.raw("]").field("partitionsClaimed").u64(wide(answer.claims.len()));
     own_keys(&mut json, answer, policy);
@@ -451,10 +474,11 @@ fn write_or_repeat<K: PartialEq>(
 fn render_claim(
     json: &mut Json,
     claim: &ClaimedMessages,
-    (leased, group): (Option<&Uuid>, &str),
+    (answer, group): (&Consumed, &str),
     shared: &mut SharedFields,
 ) {
-    let mut of_push = None;
+    let (leased, mut of_push) = (answer.lease.as_ref(), None);
+    let is_unordered = answer.unordered.contains(&claim.partition_id);
     for message in &claim.messages {
         json.next().raw(r#"{"id":"#).uuid(&message.id);
         json.raw(r#","transactionId":"#).text(&message.transaction_id);
@@ -471,6 +495,9 @@ fn render_claim(
             write_or_repeat(json, (&mut shared.lease_and_group, ()), |json| {
                 lease(json.raw(r#","leaseId":"#), leased).raw(r#","consumerGroup":"#).string(group)
             });
+            if is_unordered {
+                json.raw(r#","unordered":true"#);
+            }
             json.raw(r#","deliveryAttempt":"#).u64(claim.attempt.into())
         });
         json.raw(r#","offset":"#).u64(message.offset.0).raw("}");

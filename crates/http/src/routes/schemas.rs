@@ -93,6 +93,8 @@ pub(crate) struct PoppedMessage {
     lease_id: String,
     consumer_group: String,
     delivery_attempt: u64,
+    /// True if the job is [independent](unordered.md) of the others in its partition.
+    unordered: Option<bool>,
     offset: u64,
 }
 

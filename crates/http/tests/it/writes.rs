@@ -312,7 +312,7 @@ async fn configure_merges_or_replaces() {
             "retryBackoff":1,"retryJitter":0,"retryDelayMax":0,"maxDeliveries":0,
             "onRetriesExhausted":"dlq","preset":"none","retentionBytes":0,"compaction":false,
             "compactionLagSeconds":0,"tombstoneRetentionSeconds":86_400,"consumedRetentionSeconds":0,
-            "timeline":false,"declaredGroupsOnly":false},
+            "timeline":false,"declaredGroupsOnly":false,"unorderedSpread":false},
             "retryPolicy":{"delayMs":0,"source":"none","backoff":1,"delayMaxMs":3_600_000,"jitter":0,
             "retryLimit":5,"maxDeliveries":0},
             "warnings":["maxSize has no effect: the size of a queue is not limited"]})

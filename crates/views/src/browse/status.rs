@@ -6,6 +6,7 @@ use queen_record::ids::{Micros, Offset};
 use queen_state::Group;
 
 use super::super::backlog::Backlogs;
+use super::super::parts;
 use super::super::status::Tally;
 use super::super::walk::At;
 
@@ -34,14 +35,16 @@ pub(super) fn of_message(
     (tally.status(state.is_cancelled(id, offset), has_dead_letter), tally)
 }
 
-/// When the last live lease on a partition ends.
-pub(super) fn lease_expires(at: At<'_>, now: Micros) -> Option<Micros> {
-    leases(at, now).map(|lease| lease.expires).max()
+/// When the last live lease on a message's partition or span ends.
+pub(super) fn lease_expires(at: At<'_>, offset: Offset, now: Micros) -> Option<Micros> {
+    let groups = at.state.groups_with_cursor(at.queue, at.id);
+    let cursors = groups.filter_map(|group| at.state.cursor_at(at.id, group.number, offset));
+    cursors.filter_map(|cursor| cursor.live_lease(now)).map(|lease| lease.expires).max()
 }
 
 fn leases(at: At<'_>, now: Micros) -> impl Iterator<Item = &queen_model::Lease> {
     let groups = at.state.groups_with_cursor(at.queue, at.id);
-    groups.filter_map(move |group| at.state.cursor(at.id, group.number)?.live_lease(now))
+    groups.flat_map(move |group| parts::leases(at.state, at.id, group.number, now))
 }
 
 /// The first and last offset between which all retained messages with this status lie; `None` if there is no such message.
@@ -102,7 +105,10 @@ pub(super) fn candidates(
         Some(_) if queue.groups().any(|group| group.filter().is_some() || group.conflates()) => {
             (first, last)
         }
-        Some(_) => (first, boundary().1),
+        Some(_) => {
+            let claimed = queue.groups().map(|group| parts::last_claimed(at, group, -1));
+            (first, claimed.fold(boundary().1, i64::max))
+        }
     };
     Some((from.max(first), to.min(last)))
 }

@@ -12,6 +12,7 @@ use queen_state::{Group, LetterEntry};
 use super::{Partition, Step};
 use crate::backlog::{self, Backlogs};
 use crate::message::group_report;
+use crate::parts::CursorParts;
 use crate::reasons::{Head, Reasons};
 use crate::status::Tally;
 use crate::stored_letters::load_error;
@@ -36,7 +37,7 @@ impl Step<'_> {
         created: Option<Micros>,
     ) -> Result<Option<JobMatch>, CallError> {
         let offset = u64::try_from(position).ok().map(Offset);
-        let times = self.head_times(target, partition)?;
+        let times = self.head_times(target, partition, offset.unwrap_or_default())?;
         let mut described = None;
         // One hold, so that the statuses agree with the dead letters.
         backlog::some(self.views, target, &[partition.id], |backlogs| {
@@ -104,7 +105,12 @@ impl Step<'_> {
     }
 
     /// The delivery rule needs these times only in a queue with a delay.
-    fn head_times(&self, target: &Target, partition: &Partition) -> Result<HeadTimes, CallError> {
+    fn head_times(
+        &self,
+        target: &Target,
+        partition: &Partition,
+        job: Offset,
+    ) -> Result<HeadTimes, CallError> {
         let has_delay = |at: At<'_>| {
             at.queue.options.delayed_processing > 0 || at.queue.options.window_buffer > 0
         };
@@ -112,8 +118,11 @@ impl Step<'_> {
         if self.with(partition.id, has_delay) == Some(true) {
             let now = self.views.clock.now();
             backlog::some(self.views, target, &[partition.id], |backlogs| {
-                let left = self.groups(backlogs.at).filter_map(|it| backlogs.of_group(it, now));
-                heads.extend(left.map(|left| left.first));
+                for group in self.groups(backlogs.at) {
+                    let Some(left) = backlogs.of_group(group, now) else { continue };
+                    let part = CursorParts::of(backlogs.at, group, left.first, now).holding(job);
+                    heads.insert(part.first().max(left.first));
+                }
             })?;
         }
         let mut times = HeadTimes::new();
@@ -137,13 +146,18 @@ impl Step<'_> {
             let mut report = group_report(backlogs, group, &[(offset, created)], now)?;
             if report.status == DeliveryStatus::Pending {
                 let first = backlogs.of_group(group, now)?.first.min(offset);
+                // An unordered job waits for none that runs or has failed.
+                let parts = CursorParts::of(at, group, first, now);
+                let part = parts.holding(offset);
+                let first = part.first().clamp(first, offset);
                 let head = Head { appended: times.get(&first).copied(), ..Head::new(group, first) };
                 let last_poll = self.views.polls.last(at.queue, &group.name, Some(at.name()));
-                let reason = match reasons.of(self.views, at, head).reason {
+                let reason = match reasons.of_part(self.views, at, head, &part, parts.stop()).reason
+                {
                     LagReason::Ready if !last_poll.is_polling => LagReason::NoConsumer,
                     reason => reason,
                 };
-                let ahead = at.state.group_log(&group.name, (at.id, at.row)).count(first..offset);
+                let ahead = part.log.count(first..offset);
                 report.wait = Some(JobWait::new(ahead, reason, last_poll));
             }
             Some(report)

@@ -115,7 +115,10 @@ fn named_tenants_kept_limits_and_the_mark_of_a_wait_for_room_need_version_10() {
 }
 
 #[test]
-fn a_share_of_time_needs_version_12() {
+fn a_share_of_time_and_unordered_jobs_need_version_12() {
+    let unordered = |is_on: bool| {
+        format!(r#"POST /api/v1/configure {{"queue":"q","unorderedSpread":{is_on}}}"#)
+    };
     let mut trio = Trio::new(&AUTH);
     trio.restart(0);
     trio.restart(1);
@@ -136,6 +139,29 @@ fn a_share_of_time_needs_version_12() {
             let (status, body) = admin.send(&request("time"));
             assert!(status >= 400 && body.contains("cluster version 12"), "{status} {body}");
         }
+        admin.ok(&unordered(false));
+        let (status, body) = admin.send(&unordered(true));
+        assert!(status >= 400 && body.contains("cluster version 12"), "{status} {body}");
     }
+    third.stop().unwrap();
+    let third = start_third(&trio, &volume, 12);
+    eventually(|| (0..2).all(|node| trio.health(node).1["raft"]["clusterVersion"] == 12));
+
+    // A follower forwards the header, and it widens no grant.
+    let follower = trio.http(1 - trio.leader());
+    let admin = Caller::admin(&follower);
+    admin.ok(&unordered(true));
+    admin.ok(&push(&[("q", "spread-0"), ("q", "spread-0"), ("q", "spread-1")]));
+    admin.pop("q", "spread-1");
+    let mut narrow = Caller::granted(&follower, "consume queue=q partition=spread-0");
+    narrow.header += "x-queen-unordered: true\r\n";
+    for offset in [0, 1] {
+        let message = narrow.pop("q", "spread-0");
+        assert!(message["offset"] == offset && message["unordered"] == true, "{message}");
+    }
+    narrow.refused("GET /api/v1/pop/queue/q/partition/spread-1?consumerGroup=g");
+    let lag = "GET /api/v1/resources/partition-lag?queue=q&consumerGroup=g&partition=spread-";
+    assert_eq!(narrow.ok(&format!("{lag}0"))["partitions"][0]["unordered"]["running"], 2);
+    assert!(!narrow.send(&format!("{lag}1")).1.contains("running"));
     third.stop().unwrap();
 }
