@@ -29,12 +29,12 @@ async def test_the_application(programs, admin):
     assert await admin.timers.cancel("emails", "report")
 
 
-async def test_no_job_waits_behind_a_retry_in_a_partition_of_its_own(programs):
+async def test_no_unordered_job_waits_behind_a_retry(programs):
     shutil.copytree(Path(__file__).parents[1] / "examples/from_celery", programs.directory, dirs_exist_ok=True)
     program = programs.script("""
         from concurrent.futures import ThreadPoolExecutor
         from queen_client import Retry
-        from tasks import client, push_alone
+        from tasks import client
 
         def handle(job):
             if job.data == "waits":
@@ -43,7 +43,9 @@ async def test_no_job_waits_behind_a_retry_in_a_partition_of_its_own(programs):
             if len(done) == 100:
                 worker.stop()
 
-        list(ThreadPoolExecutor(16).map(lambda data: push_alone("jobs", data), ["waits"] * 300 + ["healthy"] * 100))
+        client.configure("jobs", {"unorderedSpread": True})
+        jobs = ["waits"] * 300 + ["healthy"] * 100
+        list(ThreadPoolExecutor(16).map(lambda data: client.push("jobs", data, spread=True), jobs))
         done, worker = [], client.worker("jobs", "g", handle, concurrency=16)
         worker.run()
     """)

@@ -4,6 +4,7 @@ const client = Client.fromEnv();
 await client.configure("mail", {
   preset: "recommended", retryLimit: 2, retryDelay: 200, retryBackoff: 2, // attempts: 3, with exponential backoff
   retentionEnabled: true, completedRetentionSeconds: 3600, // removeOnComplete: { age: 3600 }
+  unorderedSpread: true, // No job waits behind a slow or failing one.
 });
 
 for (const to of ["ada@example.com", "nobody"]) {

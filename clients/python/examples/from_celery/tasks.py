@@ -1,9 +1,8 @@
 """The workers of docs/from-celery.md. Run them with `python -m queen_client tasks:workers --processes 2`."""
 
-import uuid
 from decimal import Decimal
 
-from queen_client import Client, DeadLetter, Job, Pushed
+from queen_client import Client, DeadLetter, Job
 
 client = Client.from_env()
 
@@ -19,10 +18,6 @@ def invoice(job: Job) -> Decimal:
 
 def email(job: Job) -> None:
     print(f"to {job.data['to']}: {job.data['text']}", flush=True)
-
-
-def push_alone(queue: str, data: object) -> Pushed:
-    return client.push(queue, data, partition=uuid.uuid4().hex)
 
 
 workers = [
