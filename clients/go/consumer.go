@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptrace"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -45,8 +46,8 @@ type consumer struct {
 	sentWait atomic.Int64
 
 	mu sync.Mutex
-	// lanes has the newest lane of each partition.
-	lanes map[string]*lane
+	// lanes has the lanes of each partition.
+	lanes map[string][]*lane
 	// occupied counts the slots that have a lane, and pops the requests in flight that can lease messages.
 	occupied, pops, leaseCount int
 	// suspect may have ended the process of an earlier consumer, and runs alone (rule W11).
@@ -68,6 +69,7 @@ type popped struct {
 	Messages []*struct {
 		Delivery
 		PartitionID string
+		Unordered   bool
 	}
 	Filtered, Suspect bool
 }
@@ -75,7 +77,7 @@ type popped struct {
 func newConsumer(ctx context.Context, w *Worker) *consumer {
 	c := &consumer{Worker: w, transport: w.client.transport, popTarget: w.target(), changed: make(chan struct{}, 1)}
 	c.log = c.transport.Logger.With("queue", w.queue, "group", w.group)
-	c.lanes, c.refused, c.expectsFilter = map[string]*lane{}, map[string]bool{}, w.options.Where != ""
+	c.lanes, c.refused, c.expectsFilter = map[string][]*lane{}, map[string]bool{}, w.options.Where != ""
 	c.stopping, c.stop = context.WithCancel(ctx)
 	c.popping, c.pausePops = context.WithCancel(c.stopping)
 	c.jobs = context.WithoutCancel(ctx)
@@ -195,6 +197,7 @@ func (c *consumer) poll(ctx context.Context, slots int) {
 	})
 	sent, err := c.transport.call(ctx, request{
 		pollID:   id,
+		pops:     true,
 		method:   http.MethodGet,
 		path:     fmt.Sprintf("%s&wait=true&timeout=%d", c.popPath("pop/queue", slots), wait.Milliseconds()),
 		accept:   func(text []byte) bool { response = popped{}; return len(text) == 0 || parse(text) },
@@ -264,6 +267,7 @@ func (c *consumer) endPop(response *popped, sentAt time.Time) {
 	for _, message := range response.Messages {
 		if byID[message.PartitionID] == nil {
 			byID[message.PartitionID] = lease.addLane(message.PartitionID, message.Partition)
+			byID[message.PartitionID].isUnordered = message.Unordered
 		} else if !c.isBatch && !c.options.PipelineAcks {
 			// The count is that of the first message, which this one has waited for (rule W22).
 			message.Attempt = 1
@@ -280,11 +284,15 @@ func (c *consumer) endPop(response *popped, sentAt time.Time) {
 		c.pausePops()
 	}
 	for _, lane := range lease.lanes {
-		// The broker has leased the partition again, so the previous lane has lost it, whether or not it knows yet.
-		if lane.previous = c.lanes[lane.partition]; lane.previous != nil {
-			lane.previous.cancel(ErrLeaseLost)
+		lane.first, lane.last = lane.jobs[0].Offset, lane.jobs[len(lane.jobs)-1].Offset
+		for _, other := range c.lanes[lane.partition] {
+			if lane.excludes(other) {
+				// It has lost its lease, whether or not it knows yet.
+				other.cancel(ErrLeaseLost)
+				lane.previous = append(lane.previous, other)
+			}
 		}
-		c.lanes[lane.partition] = lane
+		c.lanes[lane.partition] = append(c.lanes[lane.partition], lane)
 	}
 	c.occupied, c.leaseCount = c.occupied+len(lease.lanes), c.leaseCount+1
 	c.leases.Add(1)
@@ -300,7 +308,8 @@ func (c *consumer) wakeSuspect() {
 func (c *consumer) laneEnded(l *lane) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.lanes[l.partition] == l {
+	c.lanes[l.partition] = slices.DeleteFunc(c.lanes[l.partition], func(it *lane) bool { return it == l })
+	if len(c.lanes[l.partition]) == 0 {
 		delete(c.lanes, l.partition)
 	}
 	if c.suspect == l {

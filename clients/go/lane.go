@@ -23,12 +23,15 @@ const (
 type lane struct {
 	*lease
 	partitionID, partition string
+	// first and last are the offsets that the pop delivered.
+	first, last uint64
+	isUnordered bool
 	// jobs has the messages that are not settled.
 	jobs   []*Delivery
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	// previous is an earlier lane of the same partition. done is closed when this one has ended.
-	previous *lane
+	// previous has the lanes that this one replaces. done is closed when this one has ended.
+	previous []*lane
 	done     chan struct{}
 	// alone is set for a suspect, and signalled when the worker has no other lease.
 	alone chan struct{}
@@ -52,6 +55,12 @@ func (l *lease) addLane(partitionID, partition string) *lane {
 	return added
 }
 
+// excludes reports whether the broker never leases two lanes of one partition together (rule W23).
+func (l *lane) excludes(other *lane) bool {
+	areOrdered := !l.isUnordered && !other.isUnordered
+	return areOrdered || (l.first <= other.last && other.first <= l.last)
+}
+
 // growStack gives a new goroutine a stack of 8 KiB. The runtime would otherwise grow it deep inside
 // encoding/json, where it has many frames to adjust, and would do so for each job.
 //
@@ -62,10 +71,10 @@ func growStack() {
 }
 
 func (l *lane) run() {
-	if l.previous != nil {
-		<-l.previous.done
-		l.previous = nil
+	for _, previous := range l.previous {
+		<-previous.done
 	}
+	l.previous = nil
 	if l.alone != nil {
 		select {
 		case <-l.alone:

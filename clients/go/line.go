@@ -139,13 +139,14 @@ func sendAndPop[T any](c *consumer, tickets []*ticket, plainPath, popRoute strin
 			Next   *popped
 		}
 		var sent reply
-		sent, err = c.attempt(c.popPath(popRoute, slots), body, tickets[0].timeout, into(&response, func() bool { return isComplete(&response.Result) }))
+		call := request{path: c.popPath(popRoute, slots), body: body, pops: true}
+		sent, err = c.attempt(call, tickets[0].timeout, into(&response, func() bool { return isComplete(&response.Result) }))
 		if result = response.Result; err != nil {
 			response.Next = nil
 		}
 		c.endPop(response.Next, sent.sentAt)
 	} else {
-		_, err = c.attempt(plainPath, body, tickets[0].timeout, into(&result, func() bool { return isComplete(&result) }))
+		_, err = c.attempt(request{path: plainPath, body: body}, tickets[0].timeout, into(&result, func() bool { return isComplete(&result) }))
 	}
 	for _, t := range tickets {
 		t.err, t.isShared = err, err != nil && (pops || len(tickets) > 1)

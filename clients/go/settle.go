@@ -154,9 +154,14 @@ func (c *consumer) committed() {
 
 // forbidden decides whether a 403 is the fault of the message or of the worker's token (rule W12).
 func (l *lane) forbidden(count int, err *Error, isOnlyResult bool) bool {
+	source := l.partitionID
+	if l.isUnordered {
+		// Each unordered message counts as a partition.
+		source = fmt.Sprintf("%s/%d", source, l.jobs[0].Offset)
+	}
 	l.mu.Lock()
-	isUnproven := !l.refused[l.partition] && !l.hasCommitted
-	l.refused[l.partition] = true
+	isUnproven := !l.refused[source] && !l.hasCommitted
+	l.refused[source] = true
 	isTokenAtFault := len(l.refused) >= refusedPartitionsMax
 	l.mu.Unlock()
 	switch {
@@ -209,10 +214,11 @@ func (l *lane) deliver(line *line, job *Delivery, first ticket) *ticket {
 }
 
 // attempt sends a request of a line once.
-func (c *consumer) attempt(path string, body []byte, limit time.Duration, accept func([]byte) bool) (reply, *Error) {
+func (c *consumer) attempt(call request, limit time.Duration, accept func([]byte) bool) (reply, *Error) {
 	timeout := min(max(c.options.Lease/2, 5*time.Second), cmp.Or(limit, c.transport.Timeout))
+	call.accept, call.failed = accept, c.report
+	call.isOnce, call.timeout = true, timeout
 	// The deadline bounds the wait for a Retry-After.
-	call := request{path: path, body: body, accept: accept, isOnce: true, timeout: timeout, failed: c.report}
 	call.deadline = time.Now().Add(timeout * time.Duration(len(c.transport.urls)))
 	return c.transport.call(context.Background(), call)
 }

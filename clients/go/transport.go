@@ -62,6 +62,8 @@ type request struct {
 	method, path string
 	body         []byte
 	pollID       string
+	// pops is set for a worker's pop, which may share unordered partitions (rule W23).
+	pops bool
 	// accept parses the body of a 2xx response, and reports whether it is the broker's.
 	accept func([]byte) bool
 	// These replace the client's limits.
@@ -328,6 +330,9 @@ func (t *transport) exchange(ctx context.Context, index int, r request, token *t
 	}
 	if r.pollID != "" {
 		call.Header["Queen-Poll-Id"] = []string{r.pollID}
+	}
+	if r.pops {
+		call.Header["X-Queen-Unordered"] = []string{"true"}
 	}
 	if token != nil {
 		call.Header["Authorization"] = []string{"Bearer " + token.text}

@@ -18,7 +18,7 @@ const (
 
 // WorkerOptions configure a [Worker]. A zero field selects its default.
 type WorkerOptions struct {
-	// Concurrency is the number of partitions that are processed at once. The default is 1.
+	// Concurrency is the number of jobs at a time. An ordered partition runs one. The default is 1.
 	Concurrency int
 	// Prefetch is the number of messages that a pop takes from each partition.
 	// The default is 1, or 100 with PipelineAcks and for a batch worker.

@@ -19,7 +19,7 @@ const FILE_LIMIT: Duration = Duration::from_mins(30);
 pub(crate) const PYTEST: [&str; 6] = ["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"];
 
 /// The files that are run; the last ones are our own.
-const FILES: [&str; 21] = [
+const FILES: [&str; 22] = [
     "test_queue",
     "test_push",
     "test_pop",
@@ -42,6 +42,7 @@ const FILES: [&str; 21] = [
     "test_streams",
     "test_ephemeral",
     "test_admin",
+    "test_unordered",
 ];
 
 /// Those that push, pop, acknowledge and transact: the slow tests run them again with every binary form switched on.

@@ -15,6 +15,8 @@ import { type Call, isObject, listOf, type Transport } from "./transport.js";
 import { encodeWrites, type Writes } from "./writes.js";
 
 export const POP_PARTITIONS_MAX = 64;
+/** Lets a pop take an unordered partition that other leases hold (rule W23). */
+export const POP_HEADERS = { "x-queen-unordered": "true" };
 const TRANSACTIONS_MAX = 256;
 /** A longer transaction has a request of its own. */
 const SHARED_LENGTH_MAX = 64 << 10;
@@ -255,7 +257,7 @@ export class Acks {
     let isRepeated = false;
     if (target !== undefined) {
       const accepts = (body: unknown) => isObject(body) && plain.accepts(body.result) && (!body.next || isPopped(body.next));
-      const first: Call = { ...plain, path: `/api/v1/${route}/pop/${target}`, accepts, repeat: "never", deadline, onFailure };
+      const first: Call = { ...plain, path: `/api/v1/${route}/pop/${target}`, headers: POP_HEADERS, accepts, repeat: "never", deadline, onFailure };
       try {
         // `nextError` is not read: the next long poll reports an error that persists.
         const { body, text, sentAt } = await this.#transport.send<{ result: T; next: Popped | null }>(first);

@@ -1,7 +1,7 @@
 // One run of a worker: pops messages into slots, and takes each from its handler to its ack.
 
 import { isDeepStrictEqual } from "node:util";
-import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, POP_PARTITIONS_MAX, type Popped } from "./acks.js";
+import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, POP_HEADERS, POP_PARTITIONS_MAX, type Popped } from "./acks.js";
 import { ConflictError, describe, ForbiddenError, FullError, type QueenError, UnavailableError } from "./errors.js";
 import { type BatchHandler, COMPLETED, failure, type Handler, invoke, type Outcome } from "./handler.js";
 import { Delivery, type Message, Payloads } from "./job.js";
@@ -52,8 +52,8 @@ export class Consumer<T> implements Owner {
   readonly #handler: Handler<T> | BatchHandler<T>;
   readonly #acks: Acks;
   readonly #leases = new Set<Lease>();
-  /** The newest lane of each partition. */
-  readonly #lanes = new Map<string, Lane>();
+  /** The lanes of each partition. */
+  readonly #lanes = new Map<string, Lane[]>();
   /** Lanes whose handlers wait until the event loop has had a turn. */
   readonly #delayed: Lane[] = [];
   readonly #refused = new Set<string>();
@@ -171,7 +171,7 @@ export class Consumer<T> implements Owner {
       const { body, text, sentAt } = await this.#transport.send<Popped | undefined>({
         method: "GET",
         path: `/api/v1/pop/queue/${this.target(this.#plan.concurrency - this.#occupied)}&wait=true&timeout=${poll.waitMs}`,
-        headers: { "queen-poll-id": poll.id },
+        headers: { ...POP_HEADERS, "queen-poll-id": poll.id },
         accepts: (body) => body === undefined || isPopped(body),
         attemptTimeoutMs: poll.timeoutMs,
         deadline: () => Infinity,
@@ -230,15 +230,16 @@ export class Consumer<T> implements Owner {
     if (this.#suspect) lease.end("a suspect runs alone");
     else if (suspect) this.#suspect = { lane: [...lanes.values()][0]!, isStarted: false };
     for (const lane of lanes.values()) {
-      const previous = this.#lanes.get(lane.partition);
-      this.#lanes.set(lane.partition, lane);
-      if (!previous) {
-        this.#advance(lane);
-        continue;
+      const others = this.#lanes.get(lane.partition) ?? [];
+      for (const previous of others) {
+        if (!lane.excludes(previous)) continue;
+        // The previous lane has lost its lease, whether or not it knows yet.
+        previous.successors.push(lane);
+        lane.predecessors += 1;
+        previous.cancel("its partition was leased again");
       }
-      // The broker has leased the partition again, so the previous lane has lost it, whether or not it knows yet.
-      previous.successor = lane;
-      previous.cancel("its partition was leased again");
+      this.#lanes.set(lane.partition, [...others, lane]);
+      if (lane.predecessors === 0) this.#advance(lane);
     }
   }
 
@@ -281,7 +282,7 @@ export class Consumer<T> implements Owner {
   async #letAcksThrough(): Promise<void> {
     const end = now() + TURN_WAIT_MS;
     do await sleepUntil(now() + 1);
-    while (now() < end && [...this.#lanes.values()].some((lane) => lane.isAcking || lane.isFlushing));
+    while (now() < end && [...this.#lanes.values()].flat().some((lane) => lane.isAcking || lane.isFlushing));
     for (const lane of this.#delayed.splice(0)) this.#advance(lane);
     this.#changed();
   }
@@ -375,8 +376,10 @@ export class Consumer<T> implements Owner {
 
   rolledBack(ack: Ack, error: QueenError): void {
     const { lane, message } = ack;
-    const isNew = error instanceof ForbiddenError && !this.#refused.has(lane.partition);
-    if (isNew) this.#refused.add(lane.partition);
+    // Each unordered message counts as a partition.
+    const source = `${message.partitionId}/${message.unordered ? message.offset : ""}`;
+    const isNew = error instanceof ForbiddenError && !this.#refused.has(source);
+    if (isNew) this.#refused.add(source);
     // No message chooses the key of its result.
     if (this.#refused.size >= REFUSED_PARTITIONS || (error instanceof ForbiddenError && ack.isOnlyResult)) return this.lost(ack, error);
     const isFull = error instanceof FullError;
@@ -423,7 +426,9 @@ export class Consumer<T> implements Owner {
     if (this.#flush(lane)) return void (lane.afterFlush = () => this.#finish(lane));
     const { lease } = lane;
     this.#occupied -= 1;
-    if (this.#lanes.get(lane.partition) === lane) this.#lanes.delete(lane.partition);
+    const others = this.#lanes.get(lane.partition)!;
+    others.splice(others.indexOf(lane), 1);
+    if (others.length === 0) this.#lanes.delete(lane.partition);
     if (this.#suspect?.lane === lane) this.#suspect = undefined;
     lease.lanes.delete(lane);
     lease.hasLeftovers ||= lane.next < lane.messages.length;
@@ -433,7 +438,7 @@ export class Consumer<T> implements Owner {
       this.#reserve?.remove(lease);
       if (lease.hasLeftovers) void this.#release(lease);
     }
-    if (lane.successor) this.#advance(lane.successor);
+    for (const successor of lane.successors) if (--successor.predecessors === 0) this.#advance(successor);
   }
 
   async #release(lease: Lease): Promise<void> {

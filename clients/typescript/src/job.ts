@@ -30,6 +30,8 @@ export interface Message {
   deliveryAttempt: number;
   offset: number;
   createdAt: string;
+  /** Whether other leases may hold other messages of its partition. */
+  unordered?: boolean;
   source: { payloads: Payloads; index: number };
 }
 

@@ -47,12 +47,20 @@ export class Lane {
   cancellation: string | undefined;
   /** The offsets that a renewal has reported as cancelled in the broker. */
   #withdrawn: Set<number> | undefined;
-  /** A later lane of the same partition, which waits for this one. */
-  successor: Lane | undefined;
+  /** The later lanes that wait for this one, and the number of earlier ones that it waits for. */
+  readonly successors: Lane[] = [];
+  predecessors = 0;
 
   constructor(lease: Lease, partition: string) {
     this.lease = lease;
     this.partition = partition;
+  }
+
+  /** Whether the broker never leases these lanes of one partition together (rule W23). */
+  excludes({ messages: others }: Lane): boolean {
+    const own = this.messages;
+    const areOrdered = !own[0]!.unordered && !others[0]!.unordered;
+    return areOrdered || (own[0]!.offset <= others.at(-1)!.offset && others[0]!.offset <= own.at(-1)!.offset);
   }
 
   cancel(reason: string): void {

@@ -154,6 +154,8 @@ interface QueueValues {
   dlqAfterMaxRetries: boolean;
   /** 0 disables deduplication, so that a repeated push can be stored twice. */
   dedupWindowSeconds: number;
+  /** Whether the jobs of a `spread` partition run and are retried independently. */
+  unorderedSpread: boolean;
   /** In seconds. */
   delayedProcessing: number;
   /** In seconds. */

@@ -13,7 +13,7 @@ const BATCH_PREFETCH = 100;
 const EXIT_CODES = { SIGINT: 130, SIGTERM: 143 };
 
 export interface WorkerOptions {
-  /** How many partitions are processed at once. Default: 1. */
+  /** How many jobs run at once. An ordered partition runs one. Default: 1. */
   concurrency?: number;
   /** How many messages of each partition are popped at once. Default: 1, or 100 with `pipelineAcks` and for a batch worker. */
   prefetch?: number;

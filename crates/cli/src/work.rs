@@ -60,7 +60,7 @@ pub struct Args {
     /// Receive only matching messages, for example "data.amount > 100". A new group keeps this filter.
     #[arg(long = "where", value_name = "FILTER")]
     filter: Option<String>,
-    /// Maximum number of commands at a time, each for a different partition.
+    /// Maximum number of commands at a time. An ordered partition runs one.
     #[arg(long, value_name = "N", default_value_t = 1,
         value_parser = clap::value_parser!(u16).range(1..=256))]
     concurrency: u16,
@@ -190,7 +190,8 @@ fn summary(control: &Control) -> String {
 /// not checked further, because the worker waits for it.
 fn check(args: &Args, node: &Node) -> Result<(), Failure> {
     let Args { queue, group, .. } = args;
-    if args.partition.is_some() && args.concurrency > 1 {
+    let is_ordered = |name: &str| queen_model::spread_prefix(name).is_none();
+    if args.partition.as_deref().is_some_and(is_ordered) && args.concurrency > 1 {
         note(
             "warning: --concurrency has no effect with --partition, because a partition is processed in order",
         );

@@ -32,6 +32,7 @@ pub fn job(message: Push, attempt: u64) -> Result<Job, Error> {
         headers,
         partition_id: String::new(),
         lease_id: String::new(),
+        is_unordered: false,
         is_first_run: false,
     };
     Ok(Job::new(

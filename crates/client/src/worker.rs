@@ -3,12 +3,13 @@
 //! ```text
 //!   poll     one task: long-polls for the free slots
 //!   lease    a task for each pop: renews its lease, and releases what is left
-//!   lane     a task for each leased partition: holds a slot, and runs its messages in order
+//!   lane     a task for each partition of a lease: holds a slot, and runs its messages in order
 //!   line     sends the lanes' acks or commits in shared requests, which also pop for the slots that they free
 //! ```
 //!
 //! These tasks run on the library's own runtime. Only `invoke` and `handover` start tasks on the application's.
 
+mod claims;
 mod commit;
 pub(crate) mod control;
 mod drain;
@@ -160,7 +161,7 @@ impl Client {
 }
 
 impl Worker {
-    /// The maximum number of jobs at a time, each for a different partition. The default is 1.
+    /// The maximum number of jobs at a time. An ordered partition runs one. The default is 1.
     pub fn concurrency(mut self, concurrency: u16) -> Self {
         self.options.concurrency = concurrency;
         self
@@ -314,7 +315,7 @@ struct Running {
     slots: Arc<Semaphore>,
     /// The number of leases that have a task.
     leases: watch::Sender<usize>,
-    partitions: lane::Partitions,
+    partitions: claims::Partitions,
     acks: line::Line<settle::Ack>,
     commits: line::Line<commit::Commit>,
     has_reported_backlog: AtomicBool,
@@ -345,7 +346,7 @@ impl Running {
             gate: gate::Gate::default(),
             refusals: Mutex::default(),
             leases: watch::Sender::new(0),
-            partitions: lane::Partitions::default(),
+            partitions: claims::Partitions::default(),
             acks: line::Line::default(),
             commits: line::Line::default(),
             lone_commits_until: Mutex::new(Moment::PAST),

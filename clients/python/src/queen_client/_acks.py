@@ -14,7 +14,7 @@ from ._errors import NotFound, QueenError, Unauthorized, Unavailable
 from ._job import DeadLetter, Job, Retry, SplitBatch, WaitForRoom
 from ._lease import Claim
 from ._options import WorkerSettings
-from ._pops import PARTITIONS_MAX, Popped, Pops
+from ._pops import PARTITIONS_MAX, POP_HEADERS, Popped, Pops
 from ._runtime import Tasks, Work, warn
 from ._transport import Backoff, Request, Response, failure
 
@@ -249,8 +249,9 @@ class Acks:
             def parse_both(body: Any) -> tuple[T, Popped | None]:
                 return request.parse(body["result"]), self._pops.parse(body["next"])
 
+            path = self._pops.path(kind, slots)
             # Only the first attempt pops, because each repetition could lease more.
-            attempt = Request("POST", self._pops.path(kind, slots), request.body, parse_both, timeout, then=plain)
+            attempt = Request("POST", path, request.body, parse_both, timeout, then=plain, headers=POP_HEADERS)
         while True:
             try:
                 return await transport.send(attempt, monotonic() + lease, Backoff(min(lease / 4, 5)))

@@ -73,6 +73,7 @@ class Job(Transaction):
     # The worker sets these.
     _group = ""
     _partition_id = ""
+    _is_unordered = False
 
     def __init__(self, queue: str, message: Any) -> None:
         super().__init__()

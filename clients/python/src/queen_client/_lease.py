@@ -7,7 +7,7 @@ sent the request, and compares no times with the broker.
 import math
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from time import monotonic
 from typing import Any
 
@@ -44,8 +44,23 @@ class Claim:
     is_cancelled: bool = False
     # The locks to release before the partition continues.
     releases: Sequence[Permit] = ()
-    # A later claim of the same partition, which waits for this one.
-    successor: "Claim | None" = None
+    # The later claims that wait for this one, and the number of earlier ones that it waits for.
+    successors: Sequence["Claim"] = ()
+    predecessors: int = 0
+    # The offsets that the pop delivered.
+    first: int = field(init=False)
+    last: int = field(init=False)
+    is_unordered: bool = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.first = self.jobs[0].offset
+        self.last = self.jobs[-1].offset
+        self.is_unordered = self.jobs[0]._is_unordered
+
+    def excludes(self, other: "Claim") -> bool:
+        """Whether the broker never leases these claims of one partition together (rule W23)."""
+        are_ordered = not (self.is_unordered or other.is_unordered)
+        return are_ordered or (self.first <= other.last and other.first <= self.last)
 
     def cancel(self) -> None:
         if not self.is_cancelled:

@@ -43,7 +43,7 @@ class WorkerOptions(TypedDict, total=False):
     """Options of a worker, with their defaults."""
 
     concurrency: int
-    """Partitions that are processed at once (1)."""
+    """Jobs that run at once (1). An ordered partition runs one."""
     prefetch: int
     """Messages that a pop takes from each partition (1, or 100 with `pipeline_acks` and for a batch worker)."""
     pipeline_acks: bool

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from ._errors import QueenError, Unavailable
 from ._options import WorkerSettings
-from ._pops import Popped, Pops
+from ._pops import POP_HEADERS, Popped, Pops
 from ._runtime import Signal, Tasks, warn
 from ._transport import Backoff, Progress, Request, Response, Transport
 
@@ -54,8 +54,8 @@ class Poll:
             timeout += _SHORT
         self._wait = wait
         path = f"{pops.path('pop', slots)}&wait=true&timeout={round(wait * 1000)}"
-        header = f"queen-poll-id: {self._id}\r\n"
-        request = Request("GET", path, None, pops.parse, timeout, headers=header, is_poll=True)
+        headers = f"{POP_HEADERS}queen-poll-id: {self._id}\r\n"
+        request = Request("GET", path, None, pops.parse, timeout, headers=headers, is_poll=True)
         try:
             return await self._transport.send(request, math.inf, progress=self._progress)
         except Unavailable as error:

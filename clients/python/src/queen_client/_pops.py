@@ -10,6 +10,8 @@ from ._message import Hooks
 from ._options import MESSAGES_MAX, WorkerSettings
 
 PARTITIONS_MAX = 64
+# Lets a pop take an unordered partition that other leases hold (rule W23).
+POP_HEADERS = "x-queen-unordered: true\r\n"
 _WRITES = ("ack", "transaction", "transaction/batch")
 
 
@@ -44,6 +46,8 @@ class Pops:
             job._hooks = self._hooks
             job._group = self._settings.group
             job._partition_id = message["partitionId"]
+            if message.get("unordered"):
+                job._is_unordered = True
             if self._is_stepwise and job._partition_id in partitions:
                 job.attempt = 1
             partitions.setdefault(job._partition_id, deque()).append(job)

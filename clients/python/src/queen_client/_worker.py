@@ -54,8 +54,8 @@ class Consumer:
         self._poller = self._runtime.tasks(self._task_ended)
         self._polling: Poll | None = None
         self.leases: set[Lease] = set()
-        # The newest claim of each partition.
-        self._claims: dict[str, Claim] = {}
+        # The claims of each partition.
+        self._claims: dict[str, list[Claim]] = {}
         # The slots that have a claim.
         self._occupied = 0
         self._suspect: Claim | None = None
@@ -65,7 +65,7 @@ class Consumer:
         self.abandoned = 0
         # Under the runner: the jobs that ignore their time limit, once the worker has nothing else left to do.
         self.overdue: list[Overdue] = []
-        self._refused: set[str] = set()
+        self._refused: set[tuple[str, int | None]] = set()
         self._has_committed = False
         self._is_filtered = settings.where is not None
         self._has_room = self._runtime.signal()
@@ -263,12 +263,14 @@ class Consumer:
         elif popped.is_suspect:
             self._suspect, self._is_suspect_started = claims[0], False
         for claim in claims:
-            previous, self._claims[claim.partition_id] = self._claims.get(claim.partition_id), claim
-            if previous:
-                # Its lease has ended, or the broker would not have delivered the partition again.
+            others = self._claims.setdefault(claim.partition_id, [])
+            for previous in filter(claim.excludes, others):
+                # Its lease has ended, or the broker would not have delivered these messages.
                 previous.cancel()
-                previous.successor = claim
-            else:
+                previous.successors = (*previous.successors, claim)
+                claim.predecessors += 1
+            others.append(claim)
+            if not claim.predecessors:
                 self._advance(claim)
 
     def _advance(self, claim: Claim) -> None:
@@ -328,7 +330,7 @@ class Consumer:
     async def _let_acks_through(self) -> None:
         end = monotonic() + _TURN_WAIT
         await self._runtime.sleep(0)
-        while monotonic() < end and any(claim.is_acking or claim.is_flushing for claim in self._claims.values()):
+        while monotonic() < end and any(it.is_acking or it.is_flushing for lease in self.leases for it in lease.claims):
             await self._runtime.sleep(0.002)
 
     def _handled(self, claim: Claim, outcome: BaseException | None) -> None:
@@ -437,9 +439,11 @@ class Consumer:
             delay = _REFUSAL_DELAY * 2 ** min(ack.job.attempt - 1, _FULL_DOUBLINGS_MAX)
             self._settle(claim, WaitForRoom(delay, str(error)))
             return
-        is_new = isinstance(error, Forbidden) and claim.partition_id not in self._refused
+        # Each unordered message counts as a partition.
+        source = (claim.partition_id, ack.job.offset if claim.is_unordered else None)
+        is_new = isinstance(error, Forbidden) and source not in self._refused
         if is_new:
-            self._refused.add(claim.partition_id)
+            self._refused.add(source)
         is_about_message = isinstance(error, Invalid | Forbidden | NotFound | Conflict)
         # No message chooses the key of its result.
         if isinstance(error, Forbidden) and self._settings.result_ttl and count_of_writes(ack.job) == 1:
@@ -495,7 +499,9 @@ class Consumer:
             return
         lease = claim.lease
         self._occupied -= 1
-        if self._claims.get(claim.partition_id) is claim:
+        others = self._claims[claim.partition_id]
+        others.remove(claim)
+        if not others:
             del self._claims[claim.partition_id]
         if claim is self._suspect:
             self._suspect = None
@@ -508,8 +514,10 @@ class Consumer:
             # A cancelled handler's lease expires instead, so that its attempt counts towards `maxDeliveries`.
             if lease.has_leftovers and (self.is_stopping() or not lease.has_cancelled_handler):
                 self._tasks.spawn(lease.release(self._core.transport))
-        if claim.successor:
-            self._advance(claim.successor)
+        for successor in claim.successors:
+            successor.predecessors -= 1
+            if not successor.predecessors:
+                self._advance(successor)
 
 
 def _context(job: Job) -> dict[str, str]:

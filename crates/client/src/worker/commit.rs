@@ -230,7 +230,7 @@ fn forbidden(
     let verdict = if is_only_result {
         Verdict::EndWorker
     } else {
-        lock(&worker.refusals).refused(job.partition())
+        lock(&worker.refusals).refused(job.message())
     };
     match verdict {
         Verdict::FailMessage => Err(JobError::Failed(error.message)),

@@ -53,6 +53,9 @@ pub struct Message {
     pub headers: BTreeMap<String, String>,
     pub(crate) partition_id: String,
     pub(crate) lease_id: String,
+    /// Other leases may hold other messages of its partition (rule W23).
+    #[serde(default, rename = "unordered")]
+    pub(crate) is_unordered: bool,
     /// The worker knows that no handler has started it before (rule W22).
     #[serde(skip)]
     pub(crate) is_first_run: bool,

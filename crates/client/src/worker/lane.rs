@@ -2,15 +2,15 @@
 //!
 //! A lane's future is allocated and copied for every partition of every pop, so its rare waits are boxed.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 use futures_util::FutureExt;
-use tokio::sync::watch;
 
+use super::claims::{Claim, Extent};
 use super::event::Event;
 use super::handler::JobError;
 use super::job::{Job, Message};
@@ -152,6 +152,7 @@ async fn run_lane<'a>(
     let new_job =
         |batch| Job::new(batch, Arc::clone(lease), worker.control.clone(), middleware.clone());
     let (style, mut pipeline) = (worker.options.style, Pipeline::default());
+    let extent = Extent::of(&messages)?;
     let mut messages = messages.into_iter();
     while let Some(first) = messages.next() {
         holdings.release_guards().await;
@@ -159,7 +160,7 @@ async fn run_lane<'a>(
         let job = new_job((first, messages.by_ref().take(count).collect()));
         holdings.latest_job = Some(job.clone());
         let result =
-            pipeline.beside(worker, pin!(process(worker, &job, &mut holdings.claim))).await;
+            pipeline.beside(worker, pin!(process(worker, &job, extent, &mut holdings.claim))).await;
         let is_last = messages.len() == 0;
         let mut covered = job.followers() as u64;
         let result = match result {
@@ -247,6 +248,7 @@ fn followers((worker, lease): (&Running, &Lease), first: &Message, rest: &[Messa
 async fn process<'a>(
     worker: &'a Arc<Running>,
     job: &Job,
+    extent: Extent,
     claim: &mut Option<Claim<'a>>,
 ) -> Result<(), JobError> {
     let (lease, control) = (job.lease(), &worker.control);
@@ -261,60 +263,8 @@ async fn process<'a>(
     }
     lease.confirm(job.partition()).await;
     if claim.is_none() && !job.is_cancelled() {
-        *claim = worker.partitions.claim(job).await;
+        *claim = worker.partitions.claim(job, extent).await;
     }
     // Without a claim, the job is cancelled or the worker is stopping, and the handler is not called.
     invoke::handle(worker, job).await
-}
-
-/// The partitions that have a lane in this worker, with their leases.
-///
-/// A seek ends a lease early, and its holder finds out only at the next renewal. Meanwhile the same worker can receive
-/// the partition again.
-#[derive(Default)]
-pub(super) struct Partitions(watch::Sender<HashMap<String, Arc<Lease>>>);
-
-impl Partitions {
-    /// Cancels the partition's previous job, if there is one, and waits for its lane. Returns `None` if this job is
-    /// cancelled or the worker stops first.
-    async fn claim(&self, job: &Job) -> Option<Claim<'_>> {
-        let partition = job.partition();
-        loop {
-            let mut is_claimed = false;
-            // Nobody waits for an insertion.
-            self.0.send_if_modified(|holders| {
-                let holder =
-                    holders.entry(partition.to_owned()).or_insert_with(|| Arc::clone(job.lease()));
-                is_claimed = Arc::ptr_eq(holder, job.lease());
-                if !is_claimed {
-                    holder.lose(partition);
-                }
-                false
-            });
-            if is_claimed {
-                return Some(Claim { partitions: self, partition: partition.to_owned() });
-            }
-            Box::pin(self.wait_until_free(job)).await?;
-        }
-    }
-
-    async fn wait_until_free(&self, job: &Job) -> Option<()> {
-        tokio::select! {
-            () = wait_for(&self.0, |holders| !holders.contains_key(job.partition())) => Some(()),
-            () = job.cancelled() => None,
-            () = job.control().stopping() => None,
-        }
-    }
-}
-
-/// Frees the partition when it is dropped.
-struct Claim<'a> {
-    partitions: &'a Partitions,
-    partition: String,
-}
-
-impl Drop for Claim<'_> {
-    fn drop(&mut self) {
-        self.partitions.0.send_modify(|holders| drop(holders.remove(&self.partition)));
-    }
 }

@@ -32,6 +32,8 @@ const POLL_MIN: Duration = Duration::from_millis(100);
 /// The API's limits for one pop.
 pub(super) const PARTITIONS_MAX: usize = 64;
 const MESSAGES_MAX: usize = 10_000;
+/// Lets a pop take an unordered partition that other leases hold.
+const UNORDERED_HEADER: &str = "x-queen-unordered";
 
 /// One unit of the worker's concurrency.
 pub(super) type Slot = OwnedSemaphorePermit;
@@ -191,6 +193,7 @@ fn partitions_max(worker: &Running) -> usize {
 pub(super) fn popping(worker: &Running, mut request: Request, slots: usize) -> Request {
     let (options, partitions) = (&worker.options, slots.min(partitions_max(worker)));
     request.headers.push((CONSUMER_HEADER, options.consumer_name.clone()));
+    request.headers.push((UNORDERED_HEADER, "true".to_owned()));
     let mut request = request
         .with("consumerGroup", &options.group)
         .with("batch", (partitions * usize::from(options.prefetch())).min(MESSAGES_MAX))

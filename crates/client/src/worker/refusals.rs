@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use super::job::Message;
+
 /// The token is at fault if it is refused in so many partitions, without a commit in between.
 const PARTITIONS_MAX: usize = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    /// The partitions with a refusal since the last commit.
-    partitions: BTreeSet<String>,
+    /// The partitions with a refusal since the last commit. Each unordered message counts as one,
+    /// and has its offset here.
+    partitions: BTreeSet<(String, Option<u64>)>,
     has_committed: bool,
 }
 
@@ -25,8 +28,9 @@ impl Refusals {
         self.partitions.clear();
     }
 
-    pub(super) fn refused(&mut self, partition: &str) -> Verdict {
-        let is_new = self.partitions.insert(partition.to_owned());
+    pub(super) fn refused(&mut self, message: &Message) -> Verdict {
+        let offset = message.is_unordered.then_some(message.offset);
+        let is_new = self.partitions.insert((message.partition.clone(), offset));
         if self.partitions.len() >= PARTITIONS_MAX {
             Verdict::EndWorker
         } else if is_new && !self.has_committed {

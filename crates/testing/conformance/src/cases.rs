@@ -9,6 +9,7 @@ mod polls;
 mod pushes;
 mod requests;
 mod state;
+mod unordered;
 
 use std::fs;
 use std::net::SocketAddr;
@@ -46,6 +47,7 @@ fn cases() -> impl Iterator<Item = (&'static str, Check)> {
         lookups::CASES,
         polls::CASES,
         keys::CASES,
+        unordered::CASES,
     ]
     .concat()
     .into_iter()

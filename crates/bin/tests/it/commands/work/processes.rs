@@ -109,3 +109,14 @@ fn a_partition_that_returns_after_a_seek_waits_for_its_old_job() {
     drop(work);
     wait_or("the job outlives its worker", || !is_running(&second));
 }
+
+#[test]
+fn the_jobs_of_an_unordered_partition_run_side_by_side() {
+    let fresh = Fresh::new(&[]);
+    fresh.cli("queue create q --unordered-spread true").printed();
+    fresh.push("q", "spread-0", &["1", "2", "3"]);
+    let flags = ["--partition", "spread-0", "--concurrency", "3"];
+    let work = Running::start(&fresh.url(), &arguments(&flags, "echo $$; exec sleep 40"));
+    let processes = [work.line(), work.line(), work.line()];
+    assert_eq!(processes.map(|id| is_running(&id)), [true; 3]);
+}
