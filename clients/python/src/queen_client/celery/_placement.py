@@ -1,5 +1,6 @@
 """Chooses a task's customer and order, from the call, the task and the task that sends it."""
 
+import re
 from dataclasses import dataclass
 from typing import Any
 from uuid import UUID
@@ -7,6 +8,9 @@ from uuid import UUID
 from .._errors import Invalid
 from . import _apps
 from ._envelope import DELIVERY, KEY, ORDER, Envelope, decode_own
+
+# The partitions that have no order in a queue with `unorderedSpread`.
+_SPREAD = re.compile(r"(.*/)?spread-[0-9]+", re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,9 +20,9 @@ class Placement:
     # For the retry or replacement of an ordered task: the delivery whose place it keeps.
     replaces: dict[str, Any] | None = None
 
-    def push_options(self) -> dict[str, Any]:
+    def push_options(self, partitions: int | None) -> dict[str, Any]:
         if self.order is None:
-            return {"spread": True, "key": self.key}
+            return {"spread": True, "key": self.key, "partitions": partitions}
         return {"partition": self.order if self.key is None else f"{self.key}/{self.order}"}
 
 
@@ -64,7 +68,10 @@ def _choose(envelope: Envelope) -> Placement:
         return Placement(key)
     if task is not None and (refusal := order_refusal(task)):
         raise refusal
-    return Placement(key, _sequence(order))
+    sequence = _sequence(order)
+    if sequence and _SPREAD.fullmatch(sequence):
+        raise Invalid(f"{ORDER} {sequence!r} names a partition of unordered tasks: choose another name")
+    return Placement(key, sequence)
 
 
 def _replacement(envelope: Envelope, task: Any, key: str | None, sender: dict[str, Any]) -> Placement:

@@ -59,7 +59,7 @@ def _send_task(broker: Broker, envelope: Envelope, unique: str) -> None:
     if placement.order is not None:
         envelope["properties"][_envelope.SECRET] = _sealing.new_secret()
     task_id, due = envelope["headers"].get("id"), _envelope.eta(envelope)
-    options = placement.push_options()
+    options = placement.push_options(broker.settings.partitions)
     options["transaction_id"] = f"{task_id}:{unique}" if task_id else unique
     for queue in _queues(broker, envelope):
         if queue is None:

@@ -26,6 +26,7 @@ class Settings:
     ca_certs: str | None = None
     certfile: str | None = None
     keyfile: str | None = None
+    partitions: int | None = None
 
     @classmethod
     def from_env(cls, namespace: str) -> "Settings":
@@ -51,12 +52,14 @@ class Settings:
         files = connection.ssl if isinstance(connection.ssl, Mapping) else {}
         token = next((it.password for it in parts if it.password), connection.password)
         options = connection.transport_options
+        partitions = options.get("partitions")
         return cls(
             tuple(urls),
             token or _environment.token(),
             name("namespace", options.get("namespace", DEFAULT_NAMESPACE)),
             count("lease", options.get("lease", _DEFAULT_LEASE)),
-            *(files.get(it) for it in _TLS_FILES),
+            partitions=None if partitions is None else count("partitions", partitions),
+            **{it: files.get(it) for it in _TLS_FILES},
         )
 
     def tls(self) -> ssl.SSLContext | None:
