@@ -25,8 +25,10 @@ mod shared;
 mod tenants;
 mod timers;
 mod transfer;
+mod unordered;
 mod world;
 
+use std::fmt::Debug;
 use std::ops::Range;
 use std::panic::catch_unwind;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -62,48 +64,55 @@ fn run(script: &Script) -> Result<Cases, (usize, String)> {
     Ok(world.cases)
 }
 
-/// Removes steps for as long as the script fails without them.
-fn shrink(mut script: Script, (mut at, mut why): (usize, String)) -> String {
+/// Runs steps. If they fail, removes steps for as long as the rest fails, and reports that rest.
+fn run_or_shrink<S: Clone + Debug, T>(
+    steps: &[S],
+    run: impl Fn(&[S]) -> Result<T, (usize, String)>,
+) -> Result<T, String> {
+    let (mut at, mut why) = match run(steps) {
+        Ok(reached) => return Ok(reached),
+        Err(failure) => failure,
+    };
+    let mut steps = steps.to_vec();
     loop {
-        script.steps.truncate(at + 1);
-        let before = script.steps.len();
+        steps.truncate(at + 1);
+        let before = steps.len();
         for index in (0..before).rev() {
-            let mut shorter = script.clone();
-            shorter.steps.remove(index);
+            let mut shorter = steps.clone();
+            shorter.remove(index);
             if let Err(failure) = run(&shorter) {
-                (script, (at, why)) = (shorter, failure);
+                (steps, (at, why)) = (shorter, failure);
             }
         }
-        if script.steps.len() == before {
-            let steps: Vec<_> = script.steps.iter().map(|step| format!("    {step:?}")).collect();
-            return format!("version {}: {why}\n{}", script.version, steps.join("\n"));
+        if steps.len() == before {
+            let steps: Vec<_> = steps.iter().map(|step| format!("    {step:?}")).collect();
+            return Err(format!("{why}\n{}", steps.join("\n")));
         }
     }
 }
 
-fn seeds() -> Range<u64> {
-    let Ok(text) = std::env::var("DELIVERY_SEEDS") else { return SEEDS };
+fn check_script(script: &Script) -> Result<Cases, String> {
+    run_or_shrink(&script.steps, |steps| run(&Script { steps: steps.to_vec(), ..*script }))
+        .map_err(|report| format!("version {}: {report}", script.version))
+}
+
+fn seeds_or(default: Range<u64>) -> Range<u64> {
+    let Ok(text) = std::env::var("DELIVERY_SEEDS") else { return default };
     let (first, end) = text.split_once("..").unwrap();
     first.parse().unwrap()..end.parse().unwrap()
 }
 
-#[test]
-fn the_cycle_agrees_with_the_model() {
-    let (seeds, failures) = (seeds(), Mutex::new(Vec::new()));
-    let cases = Mutex::new(Cases::default());
+/// Runs the seeds on all cores, and fails with the reports of those that fail.
+fn check_seeds(seeds: &Range<u64>, run: impl Fn(u64) -> Result<(), String> + Sync) {
+    let failures = Mutex::new(Vec::new());
     let next = AtomicU64::new(seeds.start);
     let work = || {
         while let seed = next.fetch_add(1, Ordering::Relaxed)
             && seed < seeds.end
             && failures.lock().len() < FAILURES_MAX
         {
-            let script = Script::new(seed);
-            match run(&script) {
-                Ok(reached) => cases.lock().add(reached),
-                Err(failure) => {
-                    let report = shrink(script, failure);
-                    failures.lock().push(format!("seed {seed}, {report}"));
-                }
+            if let Err(report) = run(seed) {
+                failures.lock().push(format!("seed {seed}, {report}"));
             }
         }
     };
@@ -115,6 +124,17 @@ fn the_cycle_agrees_with_the_model() {
     let mut failures = failures.into_inner();
     failures.sort_by_key(String::len);
     assert!(failures.is_empty(), "{} seeds failed\n{}", failures.len(), failures.join("\n"));
+}
+
+#[test]
+fn the_cycle_agrees_with_the_model() {
+    let seeds = seeds_or(SEEDS);
+    let cases = Mutex::new(Cases::default());
+    check_seeds(&seeds, |seed| {
+        let reached = check_script(&Script::new(seed))?;
+        cases.lock().add(reached);
+        Ok(())
+    });
     let cases = cases.into_inner();
     println!("{cases:?}");
     // A few seeds need not reach every case.

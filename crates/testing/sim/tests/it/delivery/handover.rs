@@ -123,9 +123,9 @@ fn the_model_agrees_when_a_pop_waits_before_each_push() {
             script.steps.push(step.clone());
         }
         script.steps.truncate(steps.len());
-        match super::run(&script) {
+        match super::check_script(&script) {
             Ok(reached) => cases.add(reached),
-            Err(failure) => panic!("seed {seed}, {}", super::shrink(script, failure)),
+            Err(failure) => panic!("seed {seed}, {failure}"),
         }
     }
     println!("{cases:?}");

@@ -1,5 +1,6 @@
 //! The real machine and views on one thread, in virtual time. A round runs only when the machine asks for one.
 
+use std::any::Any;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,8 @@ use super::check;
 
 /// The rounds of one step. Each takes a microsecond, and steps are a millisecond apart.
 const ROUNDS_MAX: i64 = 400;
+
+pub(super) const NO_RESPONSE: &str = "no response";
 
 pub(super) type Pending<T> = Receiver<Result<T, CallError>>;
 
@@ -107,6 +110,8 @@ pub(super) struct Node {
     ids: ClockIds,
     rng: Rng,
     inputs: Vec<Command>,
+    /// While rounds are manual: the receivers of responses, so that no caller seems to have left.
+    unanswered: Option<Vec<Box<dyn Any>>>,
     now: i64,
     /// The time of the current step.
     began: i64,
@@ -165,6 +170,7 @@ impl Node {
             ids: ClockIds::with_tails(time, last, || 0),
             rng: Rng::new(now.cast_unsigned()),
             inputs: Vec::new(),
+            unanswered: None,
             began: now,
             events,
             taken_events: Vec::new(),
@@ -245,18 +251,35 @@ impl Node {
 
     pub(super) fn settle(&mut self) -> Result<(), String> {
         let is_due = |node: &Self| node.machine.next_due().is_some_and(|due| due.0 <= node.now);
-        while !self.inputs.is_empty() || self.machine.has_work() || is_due(self) {
-            check!(self.now - self.began < ROUNDS_MAX, "the node does not come to rest");
-            let (now, rng) = (Micros(self.now + 1), &mut self.rng);
-            let round = self.machine.round_of(now, &mut || rng.draw(), &mut self.inputs)?;
-            check!(round.damage.is_none(), "damage: {:?}", round.damage);
-            self.move_clock(2);
-            for read in self.machine.take_filter_reads() {
-                self.inputs.push(Command::FilterAnswer(self.machine.reader().read_filtered(read)));
-            }
-            for lookup in round.lookups {
-                self.inputs.push(Command::Answer(self.machine.reader().look_up(lookup)));
-            }
+        while self.unanswered.is_none()
+            && (!self.inputs.is_empty() || self.machine.has_work() || is_due(self))
+        {
+            self.round()?;
+        }
+        Ok(())
+    }
+
+    /// From now on only [`Node::round`] runs a round, and `ask` fails with [`NO_RESPONSE`].
+    pub(super) fn set_manual(&mut self) {
+        self.unanswered = Some(Vec::new());
+    }
+
+    pub(super) fn end_manual(&mut self) -> Result<(), String> {
+        let _callers = self.unanswered.take();
+        self.settle()
+    }
+
+    pub(super) fn round(&mut self) -> Result<(), String> {
+        check!(self.now - self.began < ROUNDS_MAX, "the node does not come to rest");
+        let (now, rng) = (Micros(self.now + 1), &mut self.rng);
+        let round = self.machine.round_of(now, &mut || rng.draw(), &mut self.inputs)?;
+        check!(round.damage.is_none(), "damage: {:?}", round.damage);
+        self.move_clock(2);
+        for read in self.machine.take_filter_reads() {
+            self.inputs.push(Command::FilterAnswer(self.machine.reader().read_filtered(read)));
+        }
+        for lookup in round.lookups {
+            self.inputs.push(Command::Answer(self.machine.reader().look_up(lookup)));
         }
         Ok(())
     }
@@ -270,14 +293,19 @@ impl Node {
         self.settle().map(|()| pending)
     }
 
-    pub(super) fn try_ask<T>(
+    pub(super) fn try_ask<T: 'static>(
         &mut self,
         command: impl FnOnce(Reply<T>) -> Command,
     ) -> Result<Result<T, CallError>, String> {
-        self.start(command)?.try_recv().map_err(|_| "no response".to_owned())
+        let mut pending = self.start(command)?;
+        let response = pending.try_recv().map_err(|_| NO_RESPONSE.to_owned());
+        if let Some(unanswered) = &mut self.unanswered {
+            unanswered.push(Box::new(pending));
+        }
+        response
     }
 
-    pub(super) fn ask<T>(
+    pub(super) fn ask<T: 'static>(
         &mut self,
         command: impl FnOnce(Reply<T>) -> Command,
     ) -> Result<T, String> {

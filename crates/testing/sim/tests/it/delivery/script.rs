@@ -38,6 +38,7 @@ pub(super) const OPTIONS: &[(&str, &[&str])] = &[
 
 /// The other options, each with the reason why scripts leave it alone.
 pub(super) const EXEMPT: &[(&str, &str)] = &[
+    ("unorderedSpread", "the scripts of unordered/script.rs switch it"),
     ("retryJitter", "it only shortens a wait at random, and the model needs exact times"),
     ("retentionSinkHoldMaxSeconds", "its least value is longer than a script"),
     ("namespace", "it only selects queues; it is set once, for pops by label"),

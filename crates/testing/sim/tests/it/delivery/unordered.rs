@@ -1,0 +1,61 @@
+//! The model test of `unorderedSpread`: its own scripts and model, on the same node.
+
+mod acks;
+mod client;
+mod loads;
+mod model;
+mod operators;
+mod pops;
+mod script;
+mod storm;
+mod world;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use parking_lot::Mutex;
+use script::{Options, Step};
+
+use super::{check, check_seeds, run_or_shrink, seeds_or};
+
+const SEEDS: Range<u64> = 0..1000;
+
+/// The cases that a run must reach, so that no check is idle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Case {
+    PopBesideLease,
+    PopBesideWait,
+    PopWhileDraining,
+    SwitchedOnUnderLease,
+    RetentionBelowSpans,
+    RepeatedCompletion,
+    Unblocked,
+    Breaker,
+}
+
+fn run(options: Options, steps: &[Step]) -> Result<BTreeSet<Case>, (usize, String)> {
+    let mut world = world::World::new(options);
+    for (at, step) in steps.iter().enumerate() {
+        let result = catch_unwind(AssertUnwindSafe(|| world.step(step)));
+        result.unwrap_or_else(|_| Err("panicked".to_owned())).map_err(|why| (at, why))?;
+    }
+    Ok(world.cases)
+}
+
+#[test]
+fn unordered_jobs_agree_with_the_model() {
+    let seeds = seeds_or(SEEDS);
+    let cases = Mutex::new(BTreeSet::new());
+    check_seeds(&seeds, |seed| {
+        let (options, steps) = script::generate(seed);
+        let reached = run_or_shrink(&steps, |steps| run(options, steps))
+            .map_err(|report| format!("{options:?}: {report}"))?;
+        cases.lock().extend(reached);
+        Ok(())
+    });
+    if seeds.end - seeds.start >= SEEDS.end - SEEDS.start {
+        let cases = cases.into_inner();
+        assert_eq!(cases.len(), Case::Breaker as usize + 1, "the scripts reach only {cases:?}");
+    }
+}

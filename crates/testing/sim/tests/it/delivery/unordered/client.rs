@@ -1,0 +1,79 @@
+//! The requests that the scripts and the loads share. A job's ID is its offset.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use queen_broker::api::{
+    ConsumeRequest, NewMessage, PopRequest, PopTarget, QueueChange, Subscribe,
+};
+use queen_broker::cycle::{Command, Produced};
+use queen_model::{OptionChanges, OptionValue, Patch, QueueOption};
+use queen_record::headers::{HeaderLimits, HeadersBuilder};
+use queen_record::ids::Tenant;
+
+use crate::delivery::node::{Node, Pending};
+use crate::delivery::tenants::TENANTS;
+pub(super) use crate::delivery::world::QUEUE;
+
+pub(super) const TENANT: Tenant = TENANTS[0];
+
+pub(super) fn configure(node: &mut Node, options: &[(&str, OptionValue)]) -> Result<(), String> {
+    let mut changes = OptionChanges::default();
+    for (name, value) in options {
+        changes.set(QueueOption::named(name).unwrap(), Patch::Set(value.clone())).unwrap();
+    }
+    let change = QueueChange::new(TENANT, QUEUE.into(), changes);
+    node.ask(|reply| Command::ConfigureQueue(change, reply)).map(drop)
+}
+
+/// The header that a filter looks at.
+pub(super) fn color_of(offset: usize) -> usize {
+    usize::from(matches!(offset % 7, 2 | 5 | 6))
+}
+
+pub(super) fn push(
+    node: &mut Node,
+    partition: &str,
+    offsets: Range<usize>,
+) -> Result<Pending<Produced>, String> {
+    let content = |offset: usize| {
+        let mut headers = HeadersBuilder::new(HeaderLimits::default());
+        headers.add("color".to_owned(), color_of(offset).to_string()).unwrap();
+        (offset.to_string(), headers.finish())
+    };
+    let contents: Vec<_> = offsets.map(content).collect();
+    let items = contents.iter().map(|(id, headers)| {
+        queen_broker::api::build!(NewMessage {
+            queue: QUEUE,
+            partition: partition,
+            transaction_id: Some(id),
+            payload: id.as_bytes(),
+            headers: headers.block(),
+        })
+    });
+    let parts = node.prepare(TENANT, &items.collect::<Vec<_>>()).parts;
+    node.start(|reply| Command::Produce(parts, reply))
+}
+
+/// A pop of one job that shares partitions and does not wait, unless `change` says otherwise.
+pub(super) fn pop_request(group: &str, change: impl FnOnce(&mut PopRequest)) -> ConsumeRequest {
+    let mut request = PopRequest {
+        tenant: TENANT,
+        target: PopTarget::Queue(QUEUE.into()),
+        group: group.into(),
+        batch: Some(1),
+        partitions: Some(1),
+        autopilot: false,
+        wait: false,
+        timeout: Duration::from_hours(24),
+        lease_seconds: None,
+        commit_on_delivery: false,
+        subscribe: Subscribe::All,
+        conflation: Some(false),
+        frames: false,
+    };
+    change(&mut request);
+    let mut request = ConsumeRequest::from(request);
+    request.shares_partitions = true;
+    request
+}

@@ -1,0 +1,181 @@
+//! Pops and leases. The node chooses the jobs, and the model checks that it was allowed to.
+
+use queen_broker::api::{LeaseExtension, LeaseRelease, PopTarget};
+use queen_broker::cycle::{ClaimData, Command, PopGranted};
+
+use super::client::{QUEUE, TENANT, pop_request};
+use super::model::{FILTERED, Fate, GROUPS, Key, Lease, PARTITIONS, SECOND};
+use super::script::Pop;
+use super::world::{World, chosen};
+use super::{Case, check};
+use crate::delivery::node::Pending;
+use crate::delivery::pops::wanted;
+use crate::delivery::script::index;
+
+/// A pop that has not been answered.
+pub(super) struct Poll {
+    pop: Pop,
+    token: u64,
+    pending: Pending<PopGranted>,
+}
+
+impl World {
+    pub(super) fn pop(&mut self, mut pop: Pop) -> Result<(), String> {
+        let subscribes = self.model.served[pop.group].is_none();
+        if subscribes {
+            self.model.served[pop.group] = Some(0);
+            pop.pinned = None;
+        }
+        let mut request = pop_request(GROUPS[pop.group], |request| {
+            if let Some(partition) = pop.pinned.map(|at| PARTITIONS[at].into()) {
+                request.target = PopTarget::Partition { queue: QUEUE.into(), partition };
+            }
+            request.batch = Some(pop.batch);
+            request.partitions = Some(pop.partitions);
+            request.wait = pop.waits;
+            request.lease_seconds = pop.lease_s;
+            request.commit_on_delivery = pop.lease_s.is_none();
+        });
+        request.shares_partitions = pop.shares;
+        request.group_filter = (subscribes && pop.group == FILTERED).then(|| wanted(0));
+        self.last_token += 1;
+        let token = self.last_token;
+        let pending = self.node.start(|reply| Command::Consume(token, request, reply))?;
+        self.polls.push(Poll { pop, token, pending });
+        Ok(())
+    }
+
+    pub(super) fn abandon_polls(&mut self) -> Result<(), String> {
+        for poll in self.polls.drain(..) {
+            self.node.send(Command::Abandon(poll.token));
+        }
+        self.node.settle()
+    }
+
+    /// Checks the pops that have jobs, and that no job could run for the others.
+    pub(super) fn check_polls(&mut self) -> Result<(), String> {
+        let (mut claims, mut empty) = (Vec::new(), Vec::new());
+        for mut poll in std::mem::take(&mut self.polls) {
+            let pop = poll.pop;
+            let Ok(granted) = poll.pending.try_recv() else {
+                check!(pop.waits, "{pop:?} has no response");
+                empty.push(pop);
+                self.polls.push(poll);
+                continue;
+            };
+            let granted = granted.map_err(|error| error.to_string())?;
+            let total: usize = granted.claims.iter().map(|claim| claim.count).sum();
+            let fits =
+                total <= pop.batch as usize && granted.claims.len() <= pop.partitions as usize;
+            check!(fits && (total > 0 || !pop.waits), "{pop:?} got {total} jobs");
+            empty.extend((total == 0).then_some(pop));
+            claims.extend(granted.claims.into_iter().map(|it| (pop, it, granted.lease, total)));
+        }
+        // An ack can make spans for these pops, and a pop can end the last one.
+        self.read_frontiers(usize::max);
+        // The order of the grants is unknown. Those that can prevent others go last.
+        claims.sort_by_key(|(pop, ..)| (pop.lease_s.is_some(), pop.shares));
+        while !claims.is_empty() {
+            let at = claims.iter().position(|it| self.check_claim(it.0, &it.1).is_ok());
+            let (pop, claim, lease, total) = claims.remove(at.unwrap_or(0));
+            let (key, jobs) = self.check_claim(pop, &claim)?;
+            self.note_cases(key, jobs[0]);
+            self.model.served[key.0] = Some(self.model.now);
+            if let Some((id, seconds)) = lease.zip(pop.lease_s) {
+                let expires = self.model.now + i64::from(seconds) * SECOND;
+                let is_final =
+                    total == 1 && (1..=claim.attempt).contains(&self.model.options.max_deliveries);
+                self.lease(Lease { id, key, jobs, expires, is_final }, claim.attempt)?;
+            } else {
+                for offset in jobs {
+                    self.model.reader_mut(key).jobs[offset].fate = Fate::Completed;
+                }
+            }
+        }
+        self.read_frontiers(|_, stored| stored);
+        for key in self.model.keys() {
+            let asks = |pop: &&Pop| pop.group == key.0 && pop.pinned.is_none_or(|it| it == key.1);
+            let Some(pop) = empty.iter().filter(asks).max_by_key(|it| it.shares) else { continue };
+            let due = self.model.due(key, pop.shares);
+            check!(due.is_empty(), "{pop:?} did not get any of {due:?} of {key:?}");
+            let is_stopped =
+                self.model.may_stop(key) && !self.model.allowed(key, pop.shares).is_empty();
+            self.note_if(is_stopped, Case::Breaker);
+        }
+        Ok(())
+    }
+
+    fn check_claim(&self, pop: Pop, claim: &ClaimData) -> Result<(Key, Vec<usize>), String> {
+        let model = &self.model;
+        let key = (pop.group, PARTITIONS.iter().position(|name| **name == *claim.name).unwrap());
+        let first = index(claim.first.0);
+        let is_sent = |it: &usize| *it == first || key.0 != FILTERED || model.receives(key, *it);
+        let jobs: Vec<_> = (first..).filter(is_sent).take(claim.count).collect();
+        let allowed = model.allowed(key, pop.shares);
+        check!(
+            pop.pinned.is_none_or(|it| it == key.1) && jobs.iter().all(|it| allowed.contains(it)),
+            "{pop:?} got {jobs:?} of {key:?}, and may get {allowed:?}"
+        );
+        let all = &model.reader(key).jobs;
+        if first >= model.unordered_end(key) {
+            check!(first == allowed[0], "{pop:?} got {jobs:?} of the ordered {key:?}");
+        } else if !pop.waits && all[first..].iter().all(|job| !job.is_started) {
+            let due = model.due(key, pop.shares);
+            check!(due.iter().all(|it| *it >= first), "{key:?}: {first} started before {due:?}");
+        }
+        Ok((key, jobs))
+    }
+
+    fn note_cases(&mut self, key: Key, first: usize) {
+        let model = &self.model;
+        let is_leased = model.leases_of(key).next().is_some();
+        let has_wait = model.open(key).iter().any(|it| model.waits(key, *it));
+        let is_draining = !model.is_unordered && first < model.unordered_end(key);
+        self.note_if(is_leased, Case::PopBesideLease);
+        self.note_if(has_wait, Case::PopBesideWait);
+        self.note_if(is_draining, Case::PopWhileDraining);
+    }
+
+    fn lease(&mut self, lease: Lease, attempt: u32) -> Result<(), String> {
+        let is_new = self.model.leases_of(lease.key).all(|other| other.id != lease.id);
+        check!(is_new, "{lease:?} has two spans of one partition");
+        let jobs = &mut self.model.reader_mut(lease.key).jobs;
+        let first = &mut jobs[lease.jobs[0]];
+        let expected = first.failures.max(first.attempt) + 1..=first.deliveries + 1;
+        check!(
+            expected.contains(&attempt),
+            "{lease:?} is attempt {attempt}, expected {expected:?}"
+        );
+        first.attempt = attempt;
+        for offset in &lease.jobs {
+            jobs[*offset].deliveries += 1;
+            jobs[*offset].is_started = true;
+        }
+        self.model.granted.push(lease.clone());
+        self.model.leases.push(lease);
+        Ok(())
+    }
+
+    pub(super) fn extend(&mut self, pick: u64) -> Result<(), String> {
+        let Some(Lease { id, .. }) = chosen(&self.model.leases, pick) else { return Ok(()) };
+        let request = LeaseExtension::new(TENANT, id.to_string(), 3);
+        self.node.ask(|reply| Command::RenewLease(request, reply))?;
+        for lease in self.model.leases.iter_mut().filter(|lease| lease.id == id) {
+            lease.expires = self.model.now + 3 * SECOND;
+        }
+        Ok(())
+    }
+
+    pub(super) fn release(&mut self, pick: u64) -> Result<(), String> {
+        let Some(Lease { id, .. }) = chosen(&self.model.leases, pick) else { return Ok(()) };
+        self.node.ask(|reply| Command::ReleaseLease(LeaseRelease::new(TENANT, id), reply))?;
+        for lease in self.model.leases.extract_if(.., |it| it.id == id).collect::<Vec<_>>() {
+            for offset in lease.jobs {
+                let job = &mut self.model.reader_mut(lease.key).jobs[offset];
+                job.deliveries -= 1;
+                job.attempt = job.attempt.saturating_sub(1);
+            }
+        }
+        Ok(())
+    }
+}
