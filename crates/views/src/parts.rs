@@ -70,6 +70,8 @@ pub(crate) struct CursorParts<'s> {
     spans: &'s [(Offset, Cursor)],
     /// A delivery from before `unorderedSpread` was set. The next pop makes it a span.
     unconverted: Option<CursorPart<'s>>,
+    /// The jobs before its failed one, which then wait no longer.
+    freed: Option<CursorPart<'s>>,
     head: CursorPart<'s>,
     /// Whether new claims become spans.
     pub(crate) is_unordered: bool,
@@ -94,13 +96,23 @@ impl<'s> CursorParts<'s> {
         progress.wanted = spans.map_or(progress.wanted, Spans::frontier);
         let mut head = CursorPart { log: log.until(NO_END), progress, cursor, is_head: true };
         let mut unconverted = None;
+        let mut freed = None;
         if is_unordered && let Some(cut) = head.blocked_from(now) {
+            let failed = Offset(cut.0 - 1);
+            if head.live_lease(now).is_none() && head.first() < failed {
+                let mut front = CursorPart { log: log.until(failed), is_head: false, ..head };
+                front.progress.failures = None;
+                front.progress.retry.not_before = None;
+                freed = Some(front);
+                head.progress.wanted = failed;
+            }
             unconverted = Some(CursorPart { log: log.until(cut), is_head: false, ..head });
             head.cursor = None;
             head.progress = log.progress(None, cut.0.cast_signed() - 1);
             head.progress.window_end = progress.window_end;
         }
-        Self { log, spans: spans.map_or(&[], Spans::open), unconverted, head, is_unordered, now }
+        let spans = spans.map_or(&[][..], Spans::open);
+        Self { log, spans, unconverted, freed, head, is_unordered, now }
     }
 
     /// For a group whose first pending message is `first`.
@@ -126,7 +138,7 @@ impl<'s> CursorParts<'s> {
             cursor: Some(span),
             is_head: false,
         });
-        spans.chain(self.unconverted).chain([self.head])
+        spans.chain(self.freed).chain(self.unconverted).chain([self.head])
     }
 
     /// The part that has an open job.
