@@ -165,8 +165,14 @@ impl Limits {
         let request = Request::new("PUT", &["limits", queue], Some(after.clone()));
         let request = request.with("consumerGroup", group);
         // Documents omit the default, and only the fields of `after` are compared.
-        if shared_time && !shares_time {
-            after["perKey"]["share"] = json!(ShareName::Messages);
+        if shared_time
+            && !shares_time
+            && let Some(fields) = after.as_object_mut()
+        {
+            let per_key = fields.get("perKey").and_then(|it| it.as_object());
+            let mut per_key = per_key.cloned().unwrap_or_default();
+            per_key.insert("share".to_owned(), json!(ShareName::Messages));
+            fields.insert("perKey".to_owned(), per_key.into());
         }
         let patch = self.patch(shared_time || shares_time);
         let patch = Request::new("PATCH", &["limits", queue], Some(patch))

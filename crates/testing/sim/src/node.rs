@@ -165,6 +165,9 @@ fn limits() -> CycleLimits {
 }
 
 /// The machine of a node that starts at `now_us` over an opened directory.
+///
+/// # Errors
+/// The directory cannot be read.
 pub fn machine(
     opened: Opened,
     limits: CycleLimits,
@@ -185,6 +188,9 @@ pub fn machine(
 }
 
 /// One walk of retention over all partitions; the command, if it proposes something.
+///
+/// # Errors
+/// A log cannot be read.
 pub fn walk(
     scanner: &mut Scanner,
     machine: &Machine,

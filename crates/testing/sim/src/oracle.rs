@@ -53,7 +53,8 @@ pub struct Found {
     pub id: Uuid,
     /// Its transactionId.
     pub transaction_id: String,
-    pub(crate) payload: Vec<u8>,
+    /// Its payload.
+    pub payload: Vec<u8>,
 }
 
 impl Found {
