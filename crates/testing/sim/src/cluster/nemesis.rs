@@ -81,6 +81,10 @@ const CLASSES: [(Fault, &str); 25] = [
 
 /// How long a change of the membership may take.
 const CHANGE_MAX: Duration = Duration::from_secs(5);
+/// How long the leader may take to learn that a volume has grown.
+const MEASURED_WITHIN: Duration = Duration::from_secs(2);
+pub(crate) const VOLUMES_SHRUNK: &str = "volumes shrunk";
+pub(crate) const VOLUMES_RESTORED: &str = "volumes restored";
 /// A node that is none.
 pub(crate) const NOBODY: u64 = 99;
 /// How long a wiped node is tried to be made a voter before other faults come.
@@ -315,10 +319,16 @@ impl Nemesis {
         let Some(disk) = self.world.disk(node) else { return };
         let most = 16 << 10 << self.rng.below(10);
         self.world.excuse(node);
+        self.world.watchers.judge.count(VOLUMES_SHRUNK);
         self.world.set_capacity(node, disk.used_bytes() + self.rng.below(most));
         self.a_while().await;
         self.world.excuse(node);
         self.world.set_capacity(node, self.world.sizes.volume_bytes);
+        let judge = self.world.watchers.judge.clone();
+        tokio::spawn(async move {
+            sleep(MEASURED_WITHIN).await;
+            judge.count(VOLUMES_RESTORED);
+        });
     }
 
     /// Hangs a disk, usually the leader's. The next fault may come while it still hangs.

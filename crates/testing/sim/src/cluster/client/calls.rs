@@ -16,10 +16,18 @@ use queen_record::ids::{Tenant, Uuid};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Client, TRIES_MAX};
+use crate::cluster::nemesis::{VOLUMES_RESTORED, VOLUMES_SHRUNK};
 use crate::cluster::node::{FULL_ROUNDS, LiveNode};
 
 /// How long a call waits for its answer.
 pub(super) const CALL_MAX: Duration = Duration::from_secs(2);
+
+/// A moment, for [`Client::lacked_room_since`].
+#[derive(Clone, Copy)]
+pub(super) struct RoomMark {
+    full_rounds: u64,
+    restored: u64,
+}
 
 /// A call under an id of its own, asked until somebody knows what came of it.
 pub(super) struct Repeated {
@@ -164,18 +172,29 @@ impl Client {
         self.wait(node, "a pop", node.api.consume(request)).await
     }
 
+    pub(super) fn room_mark(&self) -> RoomMark {
+        let counted = |name| self.judge().counted(name);
+        RoomMark { full_rounds: counted(FULL_ROUNDS), restored: counted(VOLUMES_RESTORED) }
+    }
+
+    /// Whether a dead letter may have had no room, so that its message is retried beyond its limits.
+    pub(super) fn lacked_room_since(&self, mark: RoomMark) -> bool {
+        self.judge().counted(FULL_ROUNDS) > mark.full_rounds
+            || self.judge().counted(VOLUMES_SHRUNK) > mark.restored
+    }
+
     pub(super) async fn ack(
         &self,
         group: &str,
         items: Vec<Ack>,
     ) -> Option<Vec<Result<AckDone, String>>> {
         let has_failure = items.iter().any(|item| item.status != AckStatus::Completed);
-        let full_rounds = self.judge().counted(FULL_ROUNDS);
+        let mark = self.room_mark();
         let acks = Acks::new(Tenant::DEFAULT, group.to_owned(), items);
         let answers =
             self.call("an ack", |api| async move { api.acknowledge(acks, CALL_MAX).await }).await?;
         // On a full disk, a failure may not have the effect that the client expects.
-        if has_failure && self.judge().counted(FULL_ROUNDS) > full_rounds {
+        if has_failure && self.lacked_room_since(mark) {
             return None;
         }
         Some(answers.into_iter().map(|answer| answer.result).collect())

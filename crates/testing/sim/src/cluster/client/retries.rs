@@ -1,7 +1,8 @@
 //! A worker that rejects some messages and crashes on others, and an operator who replays the dead letters to its group.
 //!
 //! - R1: after a confirmed negative ack, the partition delivers nothing until the shortest delay of the policy has passed.
-//! - R2: no message is delivered more than `maxDeliveries` times, and a redelivered message is alone in its pop.
+//! - R2: no message is delivered more than `maxDeliveries` times while its dead letter has room,
+//!   and a redelivered message is alone in its pop.
 //! - R3: a message is dead-lettered only if it was not completed and can have had `maxDeliveries` deliveries.
 //! - R4: a replayed copy reaches the group that failed it, and no other.
 //! - R5: in the end both groups have received every confirmed message, and each crashing message was dead-lettered once.
@@ -17,6 +18,7 @@ use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::State;
 use tokio::time::{Instant, sleep};
 
+use super::calls::RoomMark;
 use super::{CALL_MAX, Client, Held, ack_items, held_of, leased_pop};
 
 const TENANT: Tenant = Tenant::DEFAULT;
@@ -37,6 +39,7 @@ struct Ledger {
     audited: BTreeSet<String>,
     completed: BTreeSet<String>,
     deliveries: BTreeMap<String, u32>,
+    last_deliveries: BTreeMap<String, RoomMark>,
     failures: BTreeMap<String, u32>,
     dead: BTreeMap<String, Uuid>,
     /// The earliest entry time of each partition's next delivery.
@@ -136,6 +139,7 @@ impl Client {
     }
 
     async fn work(&mut self, ledger: &mut Ledger) {
+        let mark = self.room_mark();
         let Some((claims, time)) = self.pop_from(QUEUE, WORKER).await else {
             ledger.lost_pops += 1;
             return;
@@ -145,7 +149,9 @@ impl Client {
         for id in ids() {
             let deliveries = ledger.deliveries.entry(id.clone()).or_default();
             *deliveries += 1;
-            self.require(*deliveries <= MAX_DELIVERIES, "R2 too many deliveries", id);
+            let last = ledger.last_deliveries.insert(id.clone(), mark);
+            let is_excused = last.is_some_and(|last| self.lacked_room_since(last));
+            self.require(*deliveries <= MAX_DELIVERIES || is_excused, "R2 too many deliveries", id);
             self.require(*deliveries == 1 || ids().count() == 1, "R2 redelivered in a batch", id);
         }
         for held in &claims {
