@@ -125,7 +125,7 @@ pub struct Set {
     /// Messages at once after an idle period; the default is one second's worth.
     #[arg(long, value_name = "N", group = "value")]
     burst: Option<NonZeroU32>,
-    /// Leased partitions.
+    /// Leased partitions. An unordered one counts once for each lease.
     #[arg(long, value_name = "N", group = "value")]
     max_in_flight: Option<NonZeroU32>,
     /// Unconsumed messages beyond which pushes are refused.

@@ -314,7 +314,7 @@ fn stopped(stop: Stop) -> (&'static str, &'static str) {
     match stop {
         Stop::Failing => (
             "failing",
-            "The partition starts no new job while its jobs keep failing: one success ends that.",
+            "The partition starts no new job while its jobs keep failing or their leases expire: one success ends that. If only these jobs are at fault, dead-letter them to let the others start.",
         ),
         Stop::Draining => (
             "draining",

@@ -2,7 +2,7 @@
 //!
 //! Pops ask it with the planned spans, and reads with the stored ones.
 
-use queen_model::Breaker;
+use queen_model::{Breaker, Failure};
 use queen_record::ids::{Micros, Offset};
 
 use crate::{Group, Progress};
@@ -43,14 +43,17 @@ pub struct Intake {
 
 impl Progress<'_> {
     /// Whether a retained job of a span has failed, is held, or was in a lease that expired. A
-    /// delay that its handler has asked for is none of these.
+    /// delay that its handler has asked for is a failure only if it comes with an error.
     #[doc(hidden)]
     pub fn is_failing(&self, log_start: Offset, now: Micros) -> bool {
         let first = self.wanted.max(log_start);
         let counts = self.failures.map_or(&[][..], |failures| failures.counts.ranges());
+        let has_failed = |it: &Failure| it.is_held || !(it.error.is_empty() || it.waits_for_room);
+        // The crash of one worker expires many leases, so their first rerun counts as running.
+        let excused_expiries = u32::from(self.lease.is_some_and(|lease| lease.expires >= now));
         counts.iter().any(|range| range.count > 0 && range.last >= first)
-            || self.failure(first).is_some_and(|failure| failure.is_held)
-            || self.expired_leases(first, now) > 0
+            || self.failure(first).is_some_and(has_failed)
+            || self.expired_leases(first, now) > excused_expiries
     }
 
     /// Whether a span's next delivery is a retry, and not the start of a job.

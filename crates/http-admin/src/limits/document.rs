@@ -28,7 +28,7 @@ pub(crate) struct RateAndConcurrency {
     /// Messages that may be delivered at once after an idle period. Default: one second's worth, and at least 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     burst: Option<u32>,
-    /// Leased partitions.
+    /// Leased partitions. An unordered one counts once for each lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     max_in_flight: Option<u32>,
     /// Pushes are refused beyond so many messages that the slowest group has not consumed. Not with `consumerGroup`.

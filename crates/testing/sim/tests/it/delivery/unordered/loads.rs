@@ -163,6 +163,36 @@ fn an_outage_with_many_slots_spares_the_backlog() {
 }
 
 #[test]
+fn a_delay_stops_new_jobs_only_if_it_has_an_error() {
+    for (error, started) in [(Some("refused"), 8), (None, 20)] {
+        let mut workers = Workers::new(1, 1, 20);
+        while let Some((_, mut acks)) = workers.running.pop() {
+            (acks[0].status, acks[0].delay_ms) = (AckStatus::Retry, Some(60_000));
+            acks[0].error = error.map(str::to_owned);
+            workers.acknowledge(acks);
+            workers.take_jobs();
+        }
+        assert_eq!(workers.started.len(), started);
+    }
+}
+
+#[test]
+fn new_jobs_start_after_one_crash_but_not_after_two() {
+    let mut workers = Workers::new(20, 1, 100);
+    for (slots, running) in [(30, 30), (40, 30)] {
+        workers.running.clear();
+        // The leases expire, and then their backoff ends.
+        for _ in 0..2 {
+            workers.node.begin_step(workers.node.now().0 + 400 * SECOND);
+            workers.node.settle().unwrap();
+        }
+        workers.slots = slots;
+        workers.take_jobs();
+        assert_eq!(workers.running.len(), running);
+    }
+}
+
+#[test]
 fn random_failures_leave_no_slot_idle() {
     for (slots, partitions) in [(16, 1), (16, 64), (150, 1), (200, 64)] {
         let mut workers = Workers::new(slots, partitions, 2560 / partitions);
