@@ -154,6 +154,7 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "pops during a pause",
         "maxInFlight reached",
         "key delays",
+        "jobs beside open ones",
         "filter matches",
         "missed occurrences fired once",
         "guarded writes refused",
@@ -273,6 +274,7 @@ fn begin_clients(world: &World, rng: &mut Rng) -> Vec<tokio::task::JoinHandle<()
     for exhausted in [OnRetriesExhausted::DeadLetter, OnRetriesExhausted::Hold] {
         clients.push(tokio::spawn(next(rng).control(exhausted)));
     }
+    clients.push(tokio::spawn(next(rng).work_unordered()));
     // Only a single node copies an LMDB store. A filled volume takes too long to examine that often.
     if world.sizes.is_alone && world.sizes.filling_bytes == 0 {
         clients.push(tokio::spawn(next(rng).back_up_regularly()));

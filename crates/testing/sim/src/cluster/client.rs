@@ -14,6 +14,7 @@ mod operator;
 pub(super) mod retries;
 pub(super) mod schedules;
 mod stream;
+mod unordered;
 pub(super) mod volumes;
 
 use std::time::Duration;

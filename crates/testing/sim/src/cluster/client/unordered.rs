@@ -1,0 +1,147 @@
+//! A worker with many leases on few `spread` partitions, whose queue is at times unordered.
+//!
+//! - N1: a job whose completion was confirmed is never delivered again.
+//! - N2: no job is settled unless its completion was sent.
+//! - N3: in the end the queue drains.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use queen_broker::api::{AckStatus, Api, ConsumeRequest, LimitScope};
+use queen_model::{DeliveryLimits, Feature, OptionChanges, Share};
+use queen_record::ids::Tenant;
+use queen_state::State;
+use tokio::time::{Instant, sleep};
+
+use super::control::{DRAIN_WITHIN, is_drained};
+use super::{CALL_MAX, Client, Held, ack_items, held_of, leased_pop};
+
+const QUEUE: &str = "unordered";
+const GROUP: &str = "slots";
+const JOBS: u64 = 72;
+const LEASES_MAX: usize = 6;
+
+#[derive(Default)]
+struct Ledger {
+    pushed: u64,
+    /// Whether the option is known to be on.
+    is_unordered: bool,
+    held: Vec<Held>,
+    /// The confirmed jobs whose completion has not been sent.
+    open: BTreeSet<String>,
+    completed: BTreeSet<String>,
+}
+
+impl Client {
+    /// Works until the run has ended and the queue is drained.
+    pub(crate) async fn work_unordered(mut self) {
+        let options = OptionChanges::default().retry_limit(1000).retry_delay(700);
+        while !self.configure(QUEUE, options.clone()).await {
+            if self.world.is_over() {
+                return;
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
+        let (mut ledger, mut ended) = (Ledger::default(), None);
+        loop {
+            if !self.world.is_over() {
+                self.switch_order(&mut ledger).await;
+                self.push_jobs(&mut ledger).await;
+            } else if let Some(node) = self.current_leader().await
+                && is_drained(&node.state.read(), QUEUE, GROUP)
+            {
+                return self.require(
+                    ledger.open.is_empty(),
+                    "N2 jobs are lost",
+                    &format!("{:?}", ledger.open),
+                );
+            } else if ended.get_or_insert_with(Instant::now).elapsed()
+                > DRAIN_WITHIN + self.world.clocks_apart()
+            {
+                return self.judge().violated("N3 the unordered queue never drains".to_owned());
+            }
+            self.lease_jobs(&mut ledger).await;
+            while !ledger.held.is_empty()
+                && (self.world.is_over()
+                    || ledger.held.len() > LEASES_MAX
+                    || self.rng.below(3) == 0)
+            {
+                self.settle_jobs(&mut ledger).await;
+            }
+            sleep(Duration::from_millis(50 + self.rng.below(300))).await;
+        }
+    }
+
+    async fn switch_order(&mut self, ledger: &mut Ledger) {
+        let wanted = !ledger.is_unordered;
+        if self.rng.below(if wanted { 4 } else { 40 }) > 0
+            || self.on_leader(State::catalogue) < Some(Feature::UnorderedSpread.version())
+        {
+            return;
+        }
+        let is_confirmed =
+            self.configure(QUEUE, OptionChanges::default().unordered_spread(wanted)).await;
+        ledger.is_unordered = wanted && is_confirmed;
+        let mut limits = DeliveryLimits::default();
+        (limits.separator, limits.share) = (Some("/".to_owned()), Share::Time);
+        let limits = (self.rng.below(2) == 0).then_some(limits);
+        let scope = LimitScope::new(Tenant::DEFAULT, QUEUE.to_owned(), None);
+        self.call("limits", |api| async move { api.set_limits(scope, limits, CALL_MAX).await })
+            .await;
+    }
+
+    async fn push_jobs(&mut self, ledger: &mut Ledger) {
+        if ledger.pushed >= JOBS || self.rng.below(8) > 0 {
+            return;
+        }
+        let mut items = Vec::new();
+        for _ in 0..8 {
+            ledger.pushed += 1;
+            let lane = format!("{}/spread-0", self.rng.below(2));
+            items.push((lane, format!("job {}", self.rng.draw()), vec![1]));
+        }
+        if self.push_once(QUEUE, &items).await {
+            ledger.open.extend(items.into_iter().map(|(_, id, _)| id));
+        }
+    }
+
+    async fn lease_jobs(&mut self, ledger: &mut Ledger) {
+        let batch = if self.world.is_over() || self.rng.below(3) == 0 { 4 } else { 1 };
+        let mut request = ConsumeRequest::from(leased_pop(QUEUE, GROUP, batch, 2));
+        request.shares_partitions = self.rng.below(5) > 0;
+        let Some(node) = self.leader().await else { return };
+        let Some(consumed) = self.pop_on(&node, request).await else { return };
+        for held in held_of(&consumed) {
+            for (_, id) in &held.messages {
+                self.require(!ledger.completed.contains(id), "N1 a completed job is delivered", id);
+            }
+            let state = node.state.read();
+            let group = state.queue(Tenant::DEFAULT, QUEUE).and_then(|queue| queue.group(GROUP));
+            let spans = group.and_then(|group| state.spans(held.partition, group.number));
+            if spans.is_some_and(|spans| spans.open().len() > 1) {
+                self.judge().count("jobs beside open ones");
+            }
+            ledger.held.push(held);
+        }
+    }
+
+    /// Completes any one lease, or fails one of its jobs and completes those before that.
+    async fn settle_jobs(&mut self, ledger: &mut Ledger) {
+        let mut index = |count: usize| usize::try_from(self.rng.below(count as u64)).unwrap_or(0);
+        let held = ledger.held.swap_remove(index(ledger.held.len()));
+        let fails = !self.world.is_over() && index(4) == 0;
+        let done = if fails { index(held.messages.len()) } else { held.messages.len() };
+        let mut items = ack_items(&held, done + 1);
+        if let Some(failed) = items.get_mut(done) {
+            failed.status = AckStatus::Failed;
+        }
+        let results = self.ack(GROUP, items).await.unwrap_or_default();
+        for (at, (_, id)) in held.messages.into_iter().enumerate().take(done) {
+            // A refused completion leaves its job open.
+            if !matches!(results.get(at), Some(Err(_))) {
+                ledger.open.remove(&id);
+            }
+            ledger.completed.extend(matches!(results.get(at), Some(Ok(_))).then_some(id));
+        }
+    }
+}
