@@ -110,6 +110,13 @@ impl Client {
         Self { headers: lines.to_owned(), ..self }
     }
 
+    /// Adds a header to every request.
+    #[must_use]
+    pub fn with_header(mut self, name: &str, value: &str) -> Self {
+        self.headers.extend([name, ": ", value, "\r\n"]);
+        self
+    }
+
     /// Sends `x-queen-tenant` with every request.
     #[must_use]
     pub fn with_tenant(mut self, tenant: Option<&str>) -> Self {

@@ -155,6 +155,15 @@ pub struct Caller {
 }
 
 impl Caller {
+    /// Adds a header to every request.
+    #[must_use]
+    pub fn with_header(self, name: &str, value: &str) -> Self {
+        Self {
+            clients: self.clients.into_iter().map(|it| it.with_header(name, value)).collect(),
+            ..self
+        }
+    }
+
     /// Goes to any node.
     pub fn roam(&mut self, rng: &mut Rng) {
         self.at = rng.index(self.clients.len());

@@ -19,11 +19,12 @@ pub(super) const CONSUMERS: Consumers = Consumers { group: Some("load"), lease: 
 type StateThread = fn(&Shared, u32, Rng) -> Seen;
 
 /// Each kind of thread, and its count.
-const STATE_THREADS: [(StateThread, usize); 4] = [
+const STATE_THREADS: [(StateThread, usize); 5] = [
     (state::pipeline_loop, 2),
     (state::count_loop, 1),
     (state::batch_loop, 2),
     (state::lock_loop, 3),
+    (state::unordered_loop, 1),
 ];
 
 /// The running threads.

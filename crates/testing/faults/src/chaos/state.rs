@@ -4,6 +4,7 @@
 //! the end has to be one of both.
 
 mod judge;
+mod unordered;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 use super::load::{Caller, LEASE, QUEUE, Shared};
 
 pub(super) use judge::judge;
+pub(super) use unordered::unordered_loop;
 
 /// Where transactions and timers put what they make of the load's messages.
 const MADE: &str = "chaos-made";
@@ -52,6 +54,7 @@ pub(super) struct Seen {
     guarded_refused: u64,
     transactions: u64,
     cycles: u64,
+    unordered_jobs: u64,
     /// Ids of partitions, by their number.
     partitions: BTreeMap<u64, String>,
     query: Option<String>,
@@ -70,6 +73,7 @@ impl Seen {
         self.guarded_refused += other.guarded_refused;
         self.transactions += other.transactions;
         self.cycles += other.cycles;
+        self.unordered_jobs += other.unordered_jobs;
         self.partitions.extend(other.partitions);
         self.query = other.query.or_else(|| self.query.take());
         self.refused.extend(other.refused);
@@ -78,10 +82,11 @@ impl Seen {
     /// For the last line.
     pub(super) fn summary(&self) -> String {
         format!(
-            "batches of keys {}, transactions {}, cycles {}, permits {}, guarded writes {}, refused after the permit moved {}",
+            "batches of keys {}, transactions {}, cycles {}, unordered jobs {}, permits {}, guarded writes {}, refused after the permit moved {}",
             self.batches.len(),
             self.transactions,
             self.cycles,
+            self.unordered_jobs,
             self.permits.len(),
             self.guarded.len(),
             self.guarded_refused
