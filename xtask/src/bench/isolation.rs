@@ -41,7 +41,7 @@ struct Args {
     #[arg(long, default_value = "time", value_parser = ["time", "messages"])]
     share: String,
     /// Options of our queue, beside the recommended preset
-    #[arg(long, value_name = "JSON", default_value = "{}", value_parser = object)]
+    #[arg(long, value_name = "JSON", default_value = r#"{"unorderedSpread":true}"#, value_parser = object)]
     options: Map<String, Value>,
 }
 
