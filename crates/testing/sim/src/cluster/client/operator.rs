@@ -143,6 +143,7 @@ impl Client {
 
     async fn prepare_queue(&self) -> Option<()> {
         let attempt = || async {
+            self.remove_phantom().await;
             let changes = OptionChanges::default().encryption_enabled(self.world.sizes.has_key);
             let has_timeline = self.on_leader(State::catalogue)? >= Feature::Timeline.version();
             self.configure(QUEUE, changes.timeline(has_timeline)).await.then_some(())?;

@@ -150,8 +150,8 @@ impl Client {
         Some(false)
     }
 
-    /// A fault may have left a member that does not exist, which an erasure would wait for.
-    async fn remove_phantom(&self) {
+    /// A fault may have left a member that does not exist, which an erasure or an upgrade would wait for.
+    pub(super) async fn remove_phantom(&self) {
         if !self.world.is_over() || self.world.sizes.is_alone {
             return;
         }
