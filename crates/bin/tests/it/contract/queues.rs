@@ -30,8 +30,15 @@ fn configure_queue() {
 /// The first restart follows a kill, and replays the log. The second loads the checkpoint.
 #[test]
 fn every_option_of_the_table_is_stored_and_shown() {
+    // A queue cannot have both.
+    check_options_except("unorderedSpread");
+    check_options_except("compaction");
+}
+
+fn check_options_except(left_out: &str) {
+    let chosen = || QUEUE_OPTIONS.iter().filter(|option| option.name != left_out);
     let mut options = Map::new();
-    for (position, option) in (1..).zip(QUEUE_OPTIONS) {
+    for (position, option) in (1..).zip(chosen()) {
         // Not the default, and different for each number, so that two options cannot share a field.
         let value = match option.default_value() {
             OptionValue::Boolean(default) => json!(!default),
@@ -46,7 +53,7 @@ fn every_option_of_the_table_is_stored_and_shown() {
         options.insert(option.name.to_owned(), value);
     }
     let check = |queue: &Value| {
-        for option in QUEUE_OPTIONS {
+        for option in chosen() {
             let shown = if option.is_label() { queue } else { &queue["options"] };
             for name in option.names() {
                 assert_eq!(shown[name], options[option.name], "{name}");

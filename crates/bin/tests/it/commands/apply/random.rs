@@ -85,8 +85,13 @@ impl Broker {
             let (status, text) = node.call("POST", "/api/v1/configure", &body.to_string());
             assert!(matches!(status, 200 | 400), "{text}");
         }
+        let pop = |query: &str| {
+            let (status, text) = node.call("GET", &format!("/api/v1/pop/queue/{queue}{query}"), "");
+            // The options may have included `declaredGroupsOnly`.
+            assert!(matches!(status, 200 | 204) || text.contains("group_not_declared"), "{text}");
+        };
         if rng.chance(30) {
-            node.ask("GET", &format!("/api/v1/pop/queue/{queue}"), "");
+            pop("");
         }
         for group in 0..rng.below(4) {
             let from = format!("From={FUTURE}");
@@ -94,7 +99,7 @@ impl Broker {
             let filter = pick(rng, &["", "", "&where=data%3E1"]);
             let conflation = rng.chance(30);
             let query = format!("g{group}&subscription{start}&conflation={conflation}{filter}");
-            node.ask("GET", &format!("/api/v1/pop/queue/{queue}?consumerGroup={query}"), "");
+            pop(&format!("?consumerGroup={query}"));
         }
         for scope in ["", "?consumerGroup=g0", "?consumerGroup=g2"] {
             let cap = (scope.is_empty() && rng.chance(50)).then_some(50);
