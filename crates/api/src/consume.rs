@@ -95,6 +95,10 @@ pub struct ConsumeRequest {
     pub follows_write: bool,
     /// Whether it may take jobs of an unordered partition that other leases hold.
     pub shares_partitions: bool,
+    /// The ID for its lease, so that the caller can release it without having seen the response.
+    /// The pop fails with [`crate::CallError::Forgotten`] if the ID has been used, or if it may
+    /// have a lease that the response lacks. The caller should then release it.
+    pub lease: Option<Uuid>,
 }
 
 impl From<PopRequest> for ConsumeRequest {
@@ -108,6 +112,7 @@ impl From<PopRequest> for ConsumeRequest {
             per_partition: None,
             follows_write: false,
             shares_partitions: false,
+            lease: None,
         }
     }
 }

@@ -4,6 +4,7 @@ mod appended;
 mod claims;
 mod declared;
 mod filtered;
+mod lease_ids;
 mod rotation;
 mod waiters;
 
@@ -30,6 +31,7 @@ pub(super) use appended::record_of;
 use claims::{Attempt, PendingClaim};
 use filtered::enter_filtered;
 use filtered::filtered_since;
+use lease_ids::LeaseIds;
 use rotation::Rotation;
 use waiters::{Place, Waiters};
 
@@ -104,6 +106,7 @@ pub(super) struct Pops {
     revoke: Vec<Uuid>,
     /// The last pops that were answered: a caller that leaves just then says so a moment later.
     handed_out: VecDeque<(u64, Uuid)>,
+    lease_ids: LeaseIds,
     stopping: bool,
 }
 
@@ -113,6 +116,8 @@ struct PendingPop {
     /// The most messages that it takes of one partition.
     per_partition: u32,
     shares_partitions: bool,
+    /// The ID for its lease, if the caller has chosen one.
+    lease: Option<Uuid>,
     holder: Option<Arc<str>>,
     reply: Reply<PopGranted>,
     /// Its group on each queue that it may take from; one but for a pop by labels.
@@ -249,10 +254,14 @@ impl Pops {
             per_partition,
             follows_write,
             shares_partitions,
+            lease,
             ..
         } = request;
         if reply.is_closed() {
             return;
+        }
+        if lease.is_some_and(|id| self.lease_ids.is_used(id) || cx.engine.has_lease(id)) {
+            return drop(reply.send(Err(CallError::Forgotten)));
         }
         if let PopTarget::Queue(queue) | PopTarget::Partition { queue, .. } = &request.target
             && is_default_start
@@ -290,6 +299,7 @@ impl Pops {
             per_partition: per_partition.map_or(u32::MAX, |max| max.max(1)),
             passes_left: follows_write.then_some(0),
             shares_partitions,
+            lease: lease.inspect(|id| self.lease_ids.begin(*id)),
             request,
             holder,
             reply,
@@ -542,6 +552,9 @@ impl Pops {
     fn forget_pop(&mut self, cx: &mut Context, token: u64) -> Option<PendingPop> {
         let pop = self.pending.remove(&token)?;
         self.deadlines.remove(&(pop.deadline, token));
+        if let Some(id) = pop.lease {
+            self.lease_ids.end(id);
+        }
         if pop.parked
             && let Some(place) = pop.place()
         {

@@ -1,4 +1,4 @@
-//! The long polls that have an ID, and the IDs that were ended.
+//! The long polls that have an ID, and the IDs that were ended. A pop key counts as such an ID.
 //!
 //! An end can overtake its poll, and a follower can repeat a poll, so ends are remembered. They
 //! are not replicated, and old ones are dropped: a client repeats its end until the poll responds.
@@ -83,6 +83,16 @@ impl Polls {
 }
 
 impl Waiting<'_> {
+    /// The output of `work`, unless the poll has ended before that is ready.
+    pub async fn unless_ended<T>(mut self, work: impl Future<Output = T>) -> Option<T> {
+        let output = tokio::select! {
+            biased;
+            output = work => output,
+            _ = &mut self.end => return None,
+        };
+        (self.end.try_recv() == Err(oneshot::error::TryRecvError::Empty)).then_some(output)
+    }
+
     pub async fn ended(mut self) {
         let (Ok(()) | Err(_)) = (&mut self.end).await;
     }

@@ -320,7 +320,7 @@ impl<A: Api> App<A> {
         let answer = tokio::select! {
             biased;
             answer = self.carry_out(carried, (leader, wait), admitted, never) => answer,
-            () = terms.cut_short(stopping) => (poll.empty)(&Query::new(parts.uri.query())),
+            () = terms.cut_short(stopping) => polls::interrupted(parts, rules, poll),
         };
         answer.map(|answer| terms.announce(answer))
     }

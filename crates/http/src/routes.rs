@@ -12,6 +12,7 @@ mod outcomes;
 mod page;
 pub(crate) mod polls;
 pub(crate) mod pop;
+mod pop_keys;
 mod positions;
 pub(crate) mod push;
 mod schemas;
@@ -26,6 +27,6 @@ use transaction::batch;
 pub(crate) use transaction::{Bundle, Shape, framed};
 
 queen_http_core::routes_of! {
-    pub(crate) mod push, pop, transaction, batch, ack, next, lease, polls, browse, search, messages, outcomes, positions, fetch,
-    changed, state, admin, monitor, page,
+    pub(crate) mod push, pop, transaction, batch, ack, next, lease, polls, pop_keys, browse, search, messages, outcomes,
+    positions, fetch, changed, state, admin, monitor, page,
 }

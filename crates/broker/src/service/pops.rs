@@ -110,7 +110,7 @@ impl Broker {
         {
             second_runs = Box::pin(self.second_runs(new, request.pop.group.clone())).await;
         }
-        let tenant = request.pop.tenant;
+        let (tenant, names_lease) = (request.pop.tenant, request.lease.is_some());
         let token = self.tokens.fetch_add(1, Ordering::Relaxed);
         let _poll = self.shared.data.views.poll(&request.pop);
         let (frames, waits, commits) =
@@ -151,6 +151,8 @@ impl Broker {
                     },
                 )
             }
+            // The next leader could still commit its lease.
+            Err(CallError::Timeout(_)) if names_lease => Err(CallError::Forgotten),
             // A lease that comes too late is given back, so no answer in time is like an empty one. A commit cannot be.
             Err(CallError::Timeout(_)) if !commits => Ok(Consumed::default()),
             Err(error) => {

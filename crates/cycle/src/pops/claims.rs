@@ -386,7 +386,7 @@ impl Pops {
         let (asked_s, holder) = (pop.request.lease_seconds, pop.holder.clone());
         let by_labels = matches!(pop.request.target, PopTarget::Labels { .. });
         let now = draft.now();
-        granted.lease = (!commits).then(|| draft.mint());
+        granted.lease = (!commits).then(|| pop.lease.unwrap_or_else(|| draft.mint()));
         granted.claims.reserve_exact(claims.len());
         let mut last = LastOf::default();
         for PendingClaim { group, claim, sealed, read } in claims {

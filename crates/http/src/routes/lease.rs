@@ -126,7 +126,7 @@ async fn release<A: Api>(call: &Call<'_, A>, lease: String) -> Handled {
 
 #[derive(Serialize, ToSchema)]
 pub(crate) struct ReleaseResponse {
-    success: bool,
+    pub(super) success: bool,
     /// The number of partitions.
-    released: u32,
+    pub(super) released: u32,
 }

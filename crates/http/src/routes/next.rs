@@ -23,7 +23,7 @@ use utoipa::{IntoParams, ToSchema};
 use crate::routes::schemas::{AckRequest, AckResponse, Popped, TransactionResponse};
 use crate::routes::transaction::batch::{self, TransactionBatch, TransactionOutcome};
 use crate::routes::transaction::{self, TransactionRequest};
-use crate::routes::{ack, pop};
+use crate::routes::{ack, pop, pop_keys};
 
 /// Marks the response to a rejected ack, or to a transaction that was rolled back.
 #[derive(Clone, Copy)]
@@ -199,6 +199,7 @@ fn request<A>(call: &Call<'_, A>, queue: String) -> Result<PopRequest, ApiError>
         // A pop that completes its messages could not be taken back after a failed write.
         return Err(ApiError::bad_pop("commitOnDelivery and autoAck cannot be used on this route"));
     }
+    pop_keys::of(call, &request)?;
     if request.wait {
         warn("this route never waits: after an empty batch, use a long-polling pop");
     }
@@ -252,6 +253,9 @@ async fn then_pop<A: Api>(
     if !is_rejected {
         pop.as_mut().await;
         popped = pop.take_output();
+    } else if call.headers.contains_key(&pop_keys::POP_KEY) {
+        // The write may be a proxy's repetition of one that has succeeded, and popped.
+        popped = Some(Err(pop_keys::outcome_unknown()));
     }
     let mut receipt = None;
     let (next, error) = match popped {
@@ -275,7 +279,7 @@ async fn then_pop<A: Api>(
 /// Pops, unless that would create the queue or subscribe the group: here, a new name is a mistake.
 async fn pop_as_consumer<A: Api>(call: &Call<'_, A>, request: PopRequest) -> Handled {
     if call.api()?.is_consumer(&request)? {
-        return pop::deliver(call, request, true).await;
+        return pop_keys::deliver(call, request, true).await;
     }
     Err(ApiError::not_found(
         "this consumer group does not consume this queue: check both names, or start with a plain pop",

@@ -14,13 +14,14 @@ use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::query::Query;
 use queen_http_core::route::Rules;
+use queen_http_core::route::rules::LongPoll;
 use queen_http_core::wire::ErrorResponse;
 use queen_http_core::{read, routes, shared};
 use serde::Deserialize;
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
-use super::pop;
+use super::{pop, pop_keys};
 
 /// A header, because earlier releases warn about an unknown parameter.
 pub(super) static POLL_ID: HeaderName = HeaderName::from_static("queen-poll-id");
@@ -65,68 +66,86 @@ pub(crate) struct EndPollRequest {
 )]
 fn end<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let EndPollRequest { poll_id, queue, partition, consumer_group } = read::body(body)?;
+    let pop = allowed_pop(call, queue, partition, consumer_group.as_deref())?;
+    let name = Name::of(Kind::PollId, &pop, poll_id.as_bytes()).map_err(ApiError::bad_request)?;
+    call.guard.polls.end(call.tenant, name);
+    Ok(error::no_content())
+}
+
+/// The pop that a body names, if the caller may send it.
+pub(super) fn allowed_pop<A: Api>(
+    call: &Call<'_, A>,
+    queue: String,
+    partition: Option<String>,
+    group: Option<&str>,
+) -> Result<PopRequest, ApiError> {
     let target = match partition {
         Some(partition) => PopTarget::Partition { queue, partition },
         None => PopTarget::Queue(queue),
     };
     let without_query = Call { query: Query::new(None), ..*call };
     let mut pop = pop::request(&without_query, target).map_err(|it| ApiError::bad_request(it.0))?;
-    pop.group = shared::group(consumer_group.as_deref());
-    check_grants(call, &pop)?;
-    let name = Name::of(&pop, poll_id.as_bytes()).map_err(ApiError::bad_request)?;
-    call.guard.polls.end(call.tenant, name);
-    Ok(error::no_content())
+    pop.group = shared::group(group);
+    check_grants(call, &pop).map(|()| pop)
 }
 
 /// Runs a pop until it has a response or is ended.
 pub(super) async fn deliver<A: Api>(call: &Call<'_, A>, pop: PopRequest, id: &[u8]) -> Handled {
-    // Completed messages cannot be given back.
-    if pop.commit_on_delivery {
-        let text = "Queen-Poll-Id cannot be combined with commitOnDelivery or autoAck";
-        return Err(ApiError::bad_pop(text));
-    }
-    let name = Name::of(&pop, id).map_err(ApiError::bad_pop)?;
+    let name = Name::of(Kind::PollId, &pop, id).map_err(ApiError::bad_pop)?;
     let Some(waiting) = call.guard.polls.begin(call.tenant, name) else {
         check_grants(call, &pop)?;
         return Ok(pop::ended(&call.query));
     };
     tokio::select! {
         biased;
-        answer = pop::deliver(call, pop, false) => answer,
+        answer = pop_keys::deliver(call, pop, false) => answer,
         () = waiting.ended() => Ok(pop::ended(&call.query)),
     }
 }
 
-fn check_grants<A: Api>(call: &Call<'_, A>, pop: &PopRequest) -> Result<(), ApiError> {
+pub(super) fn check_grants<A: Api>(call: &Call<'_, A>, pop: &PopRequest) -> Result<(), ApiError> {
     call.api()?.is_consumer(pop)?;
     Ok(())
 }
 
+/// A client may use one text as both, and the end of a poll must not release its key.
+#[derive(Clone, Copy, Hash)]
+pub(super) enum Kind {
+    PollId,
+    PopKey,
+}
+
 /// It has all that grants can name, so only a caller who may send a pop can end it.
 #[derive(Hash)]
-struct Name<'a> {
-    queue: &'a str,
+pub(super) struct Name<'a> {
+    kind: Kind,
+    pub(super) queue: &'a str,
     partition: Option<&'a str>,
-    group: &'a str,
-    id: &'a [u8],
+    pub(super) group: &'a str,
+    pub(super) id: &'a [u8],
 }
 
 impl<'a> Name<'a> {
-    fn of(pop: &'a PopRequest, id: &'a [u8]) -> Result<Self, String> {
+    pub(super) fn of(kind: Kind, pop: &'a PopRequest, id: &'a [u8]) -> Result<Self, String> {
+        let (header, noun) = match kind {
+            Kind::PollId => ("Queen-Poll-Id", "poll ID"),
+            Kind::PopKey => ("Queen-Pop-Key", "pop key"),
+        };
+        // Completed messages cannot be given back.
+        if pop.commit_on_delivery {
+            return Err(format!("{header} cannot be combined with commitOnDelivery or autoAck"));
+        }
         if !(16..=64).contains(&id.len()) {
-            return Err(format!(
-                "the poll ID has {} bytes: use 16 to 64, such as a UUID",
-                id.len()
-            ));
+            return Err(format!("the {noun} has {} bytes: use 16 to 64, such as a UUID", id.len()));
         }
         let (queue, partition) = match &pop.target {
             PopTarget::Queue(queue) => (queue, None),
             PopTarget::Partition { queue, partition } => (queue, Some(partition.as_str())),
             PopTarget::Labels { .. } => {
-                return Err("Queen-Poll-Id requires a pop from one queue".to_owned());
+                return Err(format!("{header} requires a pop from one queue"));
             }
         };
-        Ok(Self { queue, partition, group: &pop.group, id })
+        Ok(Self { kind, queue, partition, group: &pop.group, id })
     }
 }
 
@@ -184,6 +203,14 @@ impl Terms {
         }
         answer
     }
+}
+
+/// The response to a poll that is cut short. A leader that has failed may have granted it a lease.
+pub(crate) fn interrupted(parts: &Parts, rules: &Rules, poll: LongPoll) -> Handled {
+    if rules.leases && parts.headers.contains_key(&pop_keys::POP_KEY) {
+        return Err(pop_keys::outcome_unknown());
+    }
+    (poll.empty)(&Query::new(parts.uri.query()))
 }
 
 /// When a poll that arrives now must respond. The wait for a leader would otherwise extend it

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hyper::header::{HeaderName, HeaderValue};
 use queen_api::offload::offload;
 use queen_api::{
-    Api, BATCH_MAX, Chosen, ClaimedMessages, ConsumeRequest, Consumed, FramedClaim,
+    Api, BATCH_MAX, CallError, Chosen, ClaimedMessages, ConsumeRequest, Consumed, FramedClaim,
     MESSAGE_JSON_MAX, PopRequest, PopTarget, QUEUE_MODE, SecondRun, Subscribe, WantedFilter,
     escaped_len,
 };
@@ -22,8 +22,8 @@ use queen_http_core::{group_filter, holder, parameters, receipt, routes, time, w
 use queen_record::ids::{Micros, Uuid};
 
 use crate::binary::framed_answer;
-use crate::routes::polls;
 use crate::routes::schemas::Popped;
+use crate::routes::{polls, pop_keys};
 
 const PARTITIONS_MAX: i64 = 64;
 /// Milliseconds.
@@ -77,6 +77,8 @@ routes! {
 /// - With the header `x-queen-unordered: true`, any request that pops can take
 ///   [unordered jobs](unordered.md) of a partition in which others are leased.
 /// - The header `Queen-Poll-Id` lets another request [end the poll](workers.md#ending-a-long-poll).
+/// - With the header `Queen-Pop-Key`, any request that pops can be
+///   [released after a lost response](worker-reference.md#lost-responses).
 /// - A response has at most 8 MiB plus one message, including names and JSON escapes. The rest stays available for the next pop.
 /// - An out-of-range parameter is clamped, with a warning. A malformed number or boolean is rejected.
 #[utoipa::path(
@@ -95,6 +97,7 @@ routes! {
         (status = 200, content((Popped = "application/json"), ("application/x-queen-pop")), description = "The messages, all under one lease. The list can be empty if the group has a filter, or if the response reports its conflation policy"),
         (status = 204, description = "No messages are available"),
         (status = 400, body = ErrorResponse, description = "Invalid parameter, or `group_not_declared`. With `where`: `bad_where`, `where_mismatch`, `queue_not_found` or `too_many_readers`"),
+        (status = 409, body = ErrorResponse, description = "`pop_outcome_unknown`: the `Queen-Pop-Key` may have a lease. Release it, and pop with a new key"),
     ),
 )]
 async fn pop_queue<A: Api>(
@@ -116,7 +119,7 @@ async fn pop<A: Api>(call: &Call<'_, A>, target: PopTarget) -> Handled {
     })?;
     match call.headers.get(&polls::POLL_ID) {
         Some(id) => polls::deliver(call, request, id.as_bytes()).await,
-        None => deliver(call, request, false).await,
+        None => pop_keys::deliver(call, request, false).await,
     }
 }
 
@@ -160,6 +163,7 @@ pub(super) async fn deliver<A: Api>(
     call: &Call<'_, A>,
     request: PopRequest,
     follows_write: bool,
+    lease: Option<Uuid>,
 ) -> Handled {
     call.count(|stats| &stats.pop_requests, 1);
     let queue = match &request.target {
@@ -173,11 +177,14 @@ pub(super) async fn deliver<A: Api>(
     let waiting = (request.wait && !queue.is_empty()).then(|| queues.waits(call.tenant, &queue));
     let mut request = ConsumeRequest::from(request);
     request.is_default_start = request.pop.subscribe == Subscribe::New && !names_start(&call.query);
-    request.follows_write = follows_write;
+    (request.follows_write, request.lease) = (follows_write, lease);
     request.shares_partitions = shares_partitions(call)?;
     request.holder = holder::describe(call);
     (request.group_filter, request.per_partition) = (wanted, per_partition);
     let answer = call.api()?.consume(request).await;
+    if matches!(answer, Err(queen_access::Error::Broker(CallError::Forgotten))) {
+        return Err(pop_keys::outcome_unknown());
+    }
     let answer = answer.map_err(|error| group_filter::refused(error, ApiError::of_pop))?;
     let receipt = answer.lease.and_then(|lease| call.receipt(1, move |api| api.give_back(lease)));
     drop(waiting);

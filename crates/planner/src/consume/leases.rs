@@ -126,6 +126,11 @@ impl Engine {
         u32::try_from(keys.len()).unwrap_or(u32::MAX)
     }
 
+    /// Whether any partition is held under this lease.
+    pub fn has_lease(&self, lease: Uuid) -> bool {
+        !self.leases.parts(lease).is_empty()
+    }
+
     /// Takes back a lease whose response was not delivered, without counting an attempt.
     pub fn revoke_lease(&mut self, state: &State, lease: Uuid) {
         for key in self.leases.parts(lease).to_vec() {
