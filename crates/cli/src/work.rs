@@ -26,7 +26,7 @@ const THREADS_MAX: usize = 1100;
 /// The arguments of `queen work`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = r#"Examples:
-  queen work orders --group billing --from start --capture-stderr -- ./charge.py
+  queen work orders --group billing --from start --stop-timeout 25s --capture-stderr -- ./charge.py
   queen work orders --group mail --concurrency 8 -- sh -c 'jq -r .email | ./send-receipt'
   queen work orders --group shop --post https://shop.example.com/hooks --secret-file hook.secret
 
@@ -40,7 +40,7 @@ the attempt, and `queen work` exits with 1.
 A job includes all processes that the command starts; outside Linux, only those that stay in its process group. Those
 that remain two seconds after it exits are ended. If the lease cannot be renewed, all of them are ended before it expires.
 
-SIGINT or SIGTERM lets running commands finish. A second signal ends them and releases their messages.
+SIGINT or SIGTERM lets running commands finish. A second signal, or --stop-timeout, ends them and releases their messages.
 
 With --post, each payload is the body of a request that is signed by the Standard Webhooks scheme. A 2xx response
 completes the message. 429 and 503 with Retry-After postpone it. Anything else fails it, including a redirect."#)]
@@ -70,6 +70,12 @@ pub struct Args {
     /// End a command after this time, and fail its message. With --post, the default is 30s.
     #[arg(long, value_name = "DURATION", value_parser = time::positive_seconds)]
     timeout: Option<u64>,
+    /// End the jobs that still run this long after SIGINT or SIGTERM, and release their messages.
+    #[arg(long, value_name = "DURATION", value_parser = time::positive_seconds)]
+    stop_timeout: Option<u64>,
+    /// Maximum length of a long poll. Keep it below the read timeout of any proxy.
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = time::positive_seconds)]
+    poll_timeout: u64,
     /// Exit when the backlog is processed, including messages that wait for a retry or a delay.
     #[arg(long)]
     drain: bool,
@@ -111,6 +117,7 @@ impl Args {
             .worker(&self.queue, &self.group, handler)
             .concurrency(self.concurrency)
             .lease(lease)
+            .poll_timeout(Duration::from_secs(self.poll_timeout))
             .strict_stop()
             .start(match &self.from {
                 None => Start::BrokerDefault,
@@ -122,6 +129,9 @@ impl Args {
             .on_event(|event| tokio::task::block_in_place(|| note(&event.to_string())));
         if let Some(partition) = &self.partition {
             worker = worker.partition(partition);
+        }
+        if let Some(seconds) = self.stop_timeout {
+            worker = worker.stop_timeout(Duration::from_secs(seconds));
         }
         if let Some(filter) = &self.filter {
             worker = worker.filter(filter);

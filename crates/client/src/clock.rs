@@ -50,6 +50,13 @@ pub(crate) fn seconds(duration: Duration) -> u64 {
     duration.as_secs().saturating_add((duration.subsec_nanos() > 0).into())
 }
 
+/// A random time between half of `duration` and all of it.
+pub(crate) fn jittered(duration: Duration) -> Duration {
+    // The last byte of the ID is random.
+    let [.., random] = uuid::Uuid::now_v7().into_bytes();
+    duration.saturating_sub(duration / 512 * u32::from(random))
+}
+
 pub(crate) fn millis(duration: Duration) -> u64 {
     duration.as_millis().try_into().unwrap_or(u64::MAX)
 }

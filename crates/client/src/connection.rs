@@ -1,6 +1,7 @@
 //! Chooses the URL of each attempt, and repeats requests after transient failures.
 
 mod leader;
+mod probe;
 #[cfg(test)]
 mod tests;
 
@@ -10,6 +11,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::background::Background;
@@ -34,6 +36,8 @@ pub(crate) struct Connection {
     transport: Box<dyn Transport>,
     tokens: Tokens,
     route: Mutex<Route>,
+    /// For each URL, ends its attempts when a probe has found a better node.
+    departures: Vec<Notify>,
     /// Set once a node has shown that it knows idempotency keys.
     pub(crate) has_idempotency: tokio::sync::OnceCell<()>,
     /// Whether the response to the latest poll said so.
@@ -48,8 +52,9 @@ struct Route {
     open_at: Vec<Moment>,
     /// The earliest time of the next search for the leader.
     search_at: Moment,
-    /// The URL and the start of the first attempt that its caller dropped since one last ended.
-    first_dropped: Option<(usize, Moment)>,
+    /// The earliest time of the next probe.
+    probe_at: Moment,
+    nodes: Vec<probe::Node>,
 }
 
 impl Route {
@@ -71,39 +76,20 @@ impl Route {
         let count = self.open_at.len();
         let following = (1..=count).map(|step| (self.current + step) % count);
         self.current = following.min_by_key(|&other| self.wait_for(other)).unwrap_or(self.current);
-        self.first_dropped = None;
     }
 }
 
-/// Notices an attempt whose future is dropped. A caller's timeout looks like a cancellation, so the
-/// client moves on only if that happens again a second later, without a response in between.
-struct InFlight<'a> {
-    route: &'a Mutex<Route>,
-    index: usize,
-    began: Moment,
-    has_ended: bool,
-}
-
-impl InFlight<'_> {
-    fn end(mut self) {
-        self.has_ended = true;
-    }
-}
-
-impl Drop for InFlight<'_> {
-    fn drop(&mut self) {
-        let mut route = lock(self.route);
-        match route.first_dropped {
-            _ if route.current != self.index => {}
-            _ if self.has_ended => route.first_dropped = None,
-            Some((index, first)) if index == self.index => {
-                if self.began >= first.plus(LAST_ATTEMPT) {
-                    route.move_on();
-                }
-            }
-            _ => route.first_dropped = Some((self.index, self.began)),
-        }
-    }
+/// What an attempt may do to the client's choice of a URL.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// A transient failure moves the client.
+    Normal,
+    /// Its call's deadline has shortened it, so a timeout only starts a probe.
+    Shortened,
+    /// Like `Shortened`, and no response moves or pauses the client either.
+    Aside,
+    /// Its caller has chosen the timeout, so it is never overdue, and no probe ends it.
+    Unwatched,
 }
 
 impl Connection {
@@ -121,8 +107,15 @@ impl Connection {
             url.truncate(url.trim_end_matches('/').len());
         }
         let open_at = vec![Moment::PAST; urls.len()];
-        let route =
-            Mutex::new(Route { current: 0, open_at, search_at: Moment::PAST, first_dropped: None });
+        let nodes = urls.iter().map(|_| probe::Node::default()).collect();
+        let departures = urls.iter().map(|_| Notify::new()).collect();
+        let route = Mutex::new(Route {
+            current: 0,
+            open_at,
+            search_at: Moment::PAST,
+            probe_at: Moment::PAST,
+            nodes,
+        });
         let (tokens, has_idempotency, can_end_polls, background) = Default::default();
         Ok(Arc::new_cyclic(|this| {
             let this = this.clone();
@@ -133,6 +126,7 @@ impl Connection {
                 transport,
                 tokens,
                 route,
+                departures,
                 has_idempotency,
                 can_end_polls,
                 background,
@@ -184,21 +178,29 @@ impl Connection {
     ) -> Result<T, Error> {
         let (mut backoff, mut failed_urls) = (Backoff::default(), BTreeSet::new());
         let mut last = not_sent();
+        // While the client stays at the first of these URLs, this call uses the second.
+        let mut detour: Option<(usize, usize)> = None;
         while timeout(deadline.remaining(), self.ready()).await.is_ok() && !deadline.has_passed() {
-            let limit = self.attempt_limit(deadline, &failed_urls);
+            let next_url = || match (lock(&self.route).current, detour) {
+                (current, Some((avoided, other))) if current == avoided => other,
+                (current, _) => current,
+            };
+            let limit = self.attempt_limit(deadline, next_url(), &failed_urls);
+            let mode = if limit < self.options.timeout { Mode::Shortened } else { Mode::Normal };
             let (mut chosen, mut is_withdrawn) = (None, false);
             let choose = || {
                 is_withdrawn = !last.may_have_taken_effect && !is_wanted();
-                chosen = (!is_withdrawn).then(|| lock(&self.route).current);
+                chosen = (!is_withdrawn).then(next_url);
                 chosen
             };
             let read = |body: Vec<u8>| parse(&body, &is_expected);
-            let error = match self.exchange(choose, (request, limit), read).await {
+            let error = match self.exchange(choose, (request, limit, mode), read).await {
                 Ok(response) => return Ok(response),
                 Err(_) if is_withdrawn => break,
                 Err(error) => error,
             };
             failed_urls.extend(chosen);
+            detour = chosen.and_then(|failed| self.detour_after(failed, &error, detour));
             let may_have_taken_effect = error.may_have_taken_effect || last.may_have_taken_effect;
             last = Error { may_have_taken_effect, ..error };
             if !last.is_transient() || (may_have_taken_effect && !request.is_repeatable) {
@@ -210,9 +212,24 @@ impl Connection {
         Err(last)
     }
 
+    /// Takes one call to the next URL after a failure that has not moved the client.
+    fn detour_after(
+        &self,
+        failed: usize,
+        error: &Error,
+        earlier: Option<(usize, usize)>,
+    ) -> Option<(usize, usize)> {
+        let route = lock(&self.route);
+        let is_cut_short = failed == route.current && error.status.is_none();
+        let goes_on = is_cut_short || earlier == Some((route.current, failed));
+        let mut following = (failed + 1..self.urls.len()).chain(0..failed);
+        let next = following.find(|&index| route.wait_for(index).is_zero());
+        next.filter(|&next| goes_on && next != route.current).map(|next| (route.current, next))
+    }
+
     /// Leaves an equal share of the remaining time to each URL that the call has yet to try, in case this one hangs.
-    fn attempt_limit(&self, deadline: Moment, tried: &BTreeSet<usize>) -> Duration {
-        let is_again = tried.contains(&lock(&self.route).current);
+    fn attempt_limit(&self, deadline: Moment, index: usize, tried: &BTreeSet<usize>) -> Duration {
+        let is_again = tried.contains(&index);
         let shares = self.urls.len() - tried.len() + usize::from(is_again);
         let share = deadline.remaining().max(LAST_ATTEMPT) / shares.try_into().unwrap_or(u32::MAX);
         self.options.timeout.min(share.max(deadline.remaining().min(LAST_ATTEMPT)))
@@ -226,7 +243,18 @@ impl Connection {
         is_expected: impl Fn(&T) -> bool,
     ) -> Result<T, Error> {
         let current = || Some(lock(&self.route).current);
-        self.exchange(current, (request, timeout), |body| parse(&body, &is_expected)).await
+        self.exchange(current, (request, timeout, Mode::Normal), |body| parse(&body, &is_expected))
+            .await
+    }
+
+    /// As [`Connection::attempt`], for a request whose refusal must not delay the others.
+    pub(crate) async fn attempt_aside<T: DeserializeOwned>(
+        &self,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<T, Error> {
+        let current = || Some(lock(&self.route).current);
+        self.exchange(current, (request, timeout, Mode::Aside), |body| parse(&body, |_| true)).await
     }
 
     /// Tries the URLs in turn from the current one, each at most once.
@@ -238,7 +266,8 @@ impl Connection {
         let (first, count) = (lock(&self.route).current, self.urls.len());
         let mut failed: Option<Error> = None;
         for index in (first..count).chain(0..first) {
-            let error = match self.exchange(|| Some(index), (request, timeout), Ok).await {
+            let attempt = (request, timeout, Mode::Unwatched);
+            let error = match self.exchange(|| Some(index), attempt, Ok).await {
                 Ok(body) => {
                     lock(&self.route).current = index;
                     return Ok(body);
@@ -263,7 +292,7 @@ impl Connection {
     async fn exchange<T>(
         &self,
         mut choose: impl FnMut() -> Option<usize>,
-        (request, timeout): (&Request, Duration),
+        (request, timeout, mode): (&Request, Duration, Mode),
         read: impl Fn(Vec<u8>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let timeout = request.timeout_max.map_or(timeout, |most| most.min(timeout));
@@ -278,10 +307,8 @@ impl Connection {
             let text = token.as_ref().map(|token| &*token.text);
             let reported = Reported::default();
             let attempt = Attempt { url, token: text, request, timeout, reported: &reported };
-            let in_flight =
-                InFlight { route: &self.route, index, began: Moment::now(), has_ended: false };
-            let body = self.transport.send(attempt).await;
-            in_flight.end();
+            let timeout_at = Moment::now().plus(timeout);
+            let body = self.send_watched(index, attempt, mode).await;
             if request.headers.iter().any(|(name, _)| *name == POLL_ID_HEADER) {
                 self.can_end_polls.store(reported.can_end_polls.into_inner(), Ordering::Relaxed);
             }
@@ -298,7 +325,10 @@ impl Connection {
                     continue;
                 }
             }
-            if error.is_transient() {
+            let is_timeout = error.status.is_none() && timeout_at.has_passed();
+            if is_timeout && matches!(mode, Mode::Shortened | Mode::Aside) {
+                self.suspect(index);
+            } else if error.is_transient() && (mode != Mode::Aside || error.status.is_none()) {
                 lock(&self.route).record_failure(index, &error);
             }
             return Err(error);
@@ -324,9 +354,7 @@ impl Backoff {
             return Duration::ZERO;
         }
         self.pause = self.pause.saturating_mul(2).min(connection.options.max_pause).max(PAUSE_MIN);
-        // The last byte of the ID is random.
-        let [.., random] = uuid::Uuid::now_v7().into_bytes();
-        self.pause.mul_f64(1.0 - f64::from(random) / 512.0)
+        crate::clock::jittered(self.pause)
     }
 }
 

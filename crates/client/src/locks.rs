@@ -1,5 +1,7 @@
 //! Locks and semaphores. Each acquisition has its own owner, so a repeated request gets the same permit.
 
+mod acquisition;
+
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
@@ -82,6 +84,12 @@ struct Permit {
     guard: Value,
 }
 
+impl Permit {
+    fn release(&self, name: &str) -> Request {
+        request(json!({"op": "release", "name": name, "slot": self.slot, "token": self.token}))
+    }
+}
+
 #[derive(Deserialize)]
 struct Response {
     results: [Permit; 1],
@@ -96,6 +104,11 @@ impl Client {
 
 impl Locks<'_> {
     /// Takes a lock for `ttl`. Returns `None` at once if it is held.
+    ///
+    /// If the future is dropped, a lock that is granted later is released in the background.
+    ///
+    /// A job that another lock guards may ask repeatedly for at most `ttl`. The call then fails with
+    /// the code `lock_wait`. Pass that on, and the job is retried without counting a failure.
     pub async fn acquire(self, name: &str, ttl: Duration) -> Result<Option<Lock>, Error> {
         self.acquire_permit(name, 1, ttl).await
     }
@@ -111,7 +124,9 @@ impl Locks<'_> {
         let operation = json!({
             "op": "acquire", "name": name, "owner": owner, "ttlSeconds": seconds, "limit": limit,
         });
-        let Response { results: [permit] } = self.0.connection.call(&request(operation)).await?;
+        // A lock for the cleanup after a cancellation is not tied to the job.
+        let job = CURRENT_JOB.try_with(Clone::clone).ok().filter(|job| !job.is_cancelled());
+        let permit = acquisition::send(&self.0.connection, name, request(operation)).await?;
         let ttl = Duration::from_secs(seconds);
         let held = permit.is_granted.then(|| Held {
             client: self.0.clone(),
@@ -124,8 +139,11 @@ impl Locks<'_> {
             is_abandoned: AtomicBool::new(false),
             deferred: Mutex::default(),
         });
-        let Some(held) = held.map(Arc::new) else { return Ok(None) };
-        if let Ok(job) = CURRENT_JOB.try_with(Clone::clone) {
+        let Some(held) = held.map(Arc::new) else {
+            return job.map_or(Ok(None), |job| job.note_refused_lock(name, ttl).map(|()| None));
+        };
+        if let Some(job) = job {
+            job.note_granted_lock(name);
             job.adopt(&held, &self.0.connection.background.handle()?);
         }
         Ok(Some(Lock { held, renewals: JoinSet::new() }))
@@ -155,7 +173,7 @@ impl Lock {
     }
 
     /// Resolves when a renewal has found the lock lost, or 80% of its TTL has passed without one.
-    /// If a handler took the lock, that job's cancellation counts as its loss too.
+    /// If a handler took the lock, that job's later cancellation counts as its loss too.
     pub async fn lost(&self) {
         let mut lost_at = self.held.lost_at.subscribe();
         loop {
@@ -183,11 +201,8 @@ impl Lock {
     async fn release_now(mut self) -> Result<(), Error> {
         let _turn = self.held.turn.lock().await;
         self.renewals.abort_all();
-        let operation = {
-            let Permit { slot, token, .. } = &*lock(&self.held.permit);
-            json!({"op": "release", "name": self.held.name, "slot": slot, "token": token})
-        };
-        self.held.client.connection.call::<Response>(&request(operation)).await.map(drop)
+        let request = lock(&self.held.permit).release(&self.held.name);
+        self.held.client.connection.call::<Response>(&request).await.map(drop)
     }
 
     pub(crate) fn held(&self) -> &Arc<Held> {

@@ -81,6 +81,8 @@ pub struct Request {
     pub(crate) is_repeatable: bool,
     /// Shortens each attempt.
     pub(crate) timeout_max: Option<Duration>,
+    /// How long the broker may hold it.
+    pub(crate) poll_length: Duration,
 }
 
 impl Request {
@@ -90,7 +92,16 @@ impl Request {
         // An empty body gets a `Content-Length`, which some proxies require of a POST.
         let body = (method == "POST").then(Vec::new);
         let (query, headers) = (Vec::new(), Vec::new());
-        Self { method, path, query, headers, body, is_repeatable: false, timeout_max: None }
+        Self {
+            method,
+            path,
+            query,
+            headers,
+            body,
+            is_repeatable: false,
+            timeout_max: None,
+            poll_length: Duration::ZERO,
+        }
     }
 
     /// Adds a query parameter.

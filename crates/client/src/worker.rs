@@ -5,6 +5,8 @@
 //!   lease    a task for each pop: renews its lease, and releases what is left
 //!   lane     a task for each partition of a lease: holds a slot, and runs its messages in order
 //!   line     sends the lanes' acks or commits in shared requests, which also pop for the slots that they free
+//!   pop_keys gives back the pops whose responses were lost
+//!   stop     one task: waits for the others, and enforces the stop timeout
 //! ```
 //!
 //! These tasks run on the library's own runtime. Only `invoke` and `handover` start tasks on the application's.
@@ -25,9 +27,11 @@ mod line;
 pub(crate) mod locks;
 mod pipeline;
 mod poll;
+mod pop_keys;
 mod refusals;
 mod serve;
 mod settle;
+mod stop;
 
 use std::pin::pin;
 use std::sync::atomic::AtomicBool;
@@ -77,6 +81,8 @@ struct Options {
     prefetch: Option<u16>,
     style: Style,
     lease: Duration,
+    poll_timeout: Duration,
+    stop_timeout: Option<Duration>,
     time_limit: Option<Duration>,
     result_ttl: Option<Duration>,
     drain: bool,
@@ -129,6 +135,8 @@ impl Client {
                 prefetch: None,
                 style: Style::AfterAck,
                 lease: Duration::from_secs(30),
+                poll_timeout: Duration::from_secs(3),
+                stop_timeout: None,
                 time_limit: None,
                 result_ttl: None,
                 drain: false,
@@ -193,6 +201,25 @@ impl Worker {
     /// dropped. Its message fails either way. By default there is no limit.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.options.time_limit = Some(limit);
+        self
+    }
+
+    /// The longest time for which a poll waits for messages. The default is 3 seconds.
+    ///
+    /// Longer polls cost less CPU when idle, but a frozen node is noticed later. Keep it below the
+    /// read timeout of any proxy. A poll is also limited by the lease and the client's timeout.
+    pub fn poll_timeout(mut self, timeout: Duration) -> Self {
+        self.options.poll_timeout = timeout;
+        self
+    }
+
+    /// Cancels the handlers that still run this long after a stop, and drops their futures 2
+    /// seconds later. Unless they succeed, their messages are released without counting an attempt.
+    ///
+    /// The worker returns at most 4 seconds after the timeout. A handler that blocks its thread
+    /// until then keeps its lease until that expires. By default a stop waits for all handlers.
+    pub fn stop_timeout(mut self, timeout: Duration) -> Self {
+        self.options.stop_timeout = Some(timeout);
         self
     }
 
@@ -262,6 +289,9 @@ impl Worker {
         if [options.time_limit, options.result_ttl].contains(&Some(Duration::ZERO)) {
             return Err(Error::invalid("time_limit and result_ttl must be above 0"));
         }
+        if options.poll_timeout < Duration::from_millis(1) {
+            return Err(Error::invalid("poll_timeout must be at least 1 ms"));
+        }
         if options.style == Style::Batch && options.result_ttl.is_some() {
             return Err(Error::invalid("a batch worker stores no results: remove result_ttl"));
         }
@@ -271,10 +301,9 @@ impl Worker {
         let background = self.connection.background.handle()?;
         let _stop = StopOnDrop(self.control());
         let worker = Arc::new(Running::new(self));
-        if let Err(error) = background.spawn(poll::run(Arc::clone(&worker))).await {
+        if let Err(error) = background.spawn(stop::supervise(Arc::clone(&worker))).await {
             worker.fail(Error::new(ErrorKind::Other, error.to_string()));
         }
-        wait_for(&worker.leases, |&count| count == 0).await;
         lock(&worker.error).take().map_or(Ok(()), Err)
     }
 
@@ -316,6 +345,9 @@ struct Running {
     /// The number of leases that have a task.
     leases: watch::Sender<usize>,
     partitions: claims::Partitions,
+    lost_pops: pop_keys::LostPops,
+    /// Set when the worker waits for nothing more.
+    has_given_up: watch::Sender<bool>,
     acks: line::Line<settle::Ack>,
     commits: line::Line<commit::Commit>,
     has_reported_backlog: AtomicBool,
@@ -347,6 +379,8 @@ impl Running {
             refusals: Mutex::default(),
             leases: watch::Sender::new(0),
             partitions: claims::Partitions::default(),
+            lost_pops: pop_keys::LostPops::default(),
+            has_given_up: watch::Sender::new(false),
             acks: line::Line::default(),
             commits: line::Line::default(),
             lone_commits_until: Mutex::new(Moment::PAST),
@@ -395,16 +429,8 @@ impl Running {
         }
     }
 
-    /// Records that a failed request may have leased messages.
-    fn note_failed_pop(&self, error: &Error) {
-        if error.may_have_taken_effect {
-            // Twice the length, because a queued request can start its lease after the connection has failed.
-            *lock(&self.lost_lease_until) = Moment::now().plus(self.options.lease * 2);
-        }
-    }
-
     fn is_idle(&self) -> bool {
-        *self.leases.borrow() == 0
+        *self.leases.borrow() == 0 && self.lost_pops.is_empty()
     }
 }
 

@@ -6,6 +6,7 @@ mod manual;
 mod process;
 mod pushes;
 mod removal;
+mod stops;
 mod workers;
 
 use std::sync::atomic::AtomicUsize;

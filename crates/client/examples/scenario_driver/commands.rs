@@ -193,6 +193,9 @@ async fn call(driver: &Arc<Driver>, command: &Command) -> Result<Value, Error> {
         "lock" => {
             let acquired = client.locks().acquire(queue, Duration::from_secs(command.ttl_seconds));
             let mut acquired = acquired.await?.ok_or_else(|| missing("the lock is held"))?;
+            if command.withdraw_ms.is_some() {
+                return acquired.release().await.map(|()| json!({}));
+            }
             acquired.keep_renewed()?;
             *lock.write().await = Some(acquired);
             tokio::spawn(watch_lock(Arc::clone(driver)));

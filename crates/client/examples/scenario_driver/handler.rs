@@ -22,6 +22,9 @@ struct Orders {
     writes: Vec<Write>,
     sleep_ms: u64,
     lock_seconds: Option<u64>,
+    locks: Vec<String>,
+    locked_until: Option<PathBuf>,
+    cleanup_until: Option<PathBuf>,
     wait_for: Option<PathBuf>,
     ignore_cancel: bool,
     block_until: Option<PathBuf>,
@@ -73,11 +76,21 @@ pub(crate) async fn all(driver: Arc<Driver>, jobs: Vec<Job>) -> Result<(), JobEr
             driver.client.trace(job, kind, &n, &[&driver.queue]).await;
         }
         let held = take_lock(&driver, job, &orders).await?;
+        for name in &orders.locks {
+            guard_with(&driver, job, name).await?;
+            report_locked(n, orders.locked_until.as_ref()).await;
+        }
         for write in &orders.writes {
             add(&driver, job, write).await;
         }
         if job.attempt() == 1 {
             wait(job, &orders).await;
+        }
+        if let Some(file) = orders.cleanup_until.clone().filter(|_| job.is_cancelled()) {
+            let mut cleanup = Outlasting(None);
+            let result = cleanup.0.insert(Box::pin(clean_up(Arc::clone(&driver), n, file))).await;
+            cleanup.0.take();
+            result?;
         }
         if let Some(held) = held {
             held.release().await?;
@@ -100,6 +113,43 @@ async fn take_lock(driver: &Driver, job: &Job, orders: &Orders) -> Result<Option
     held.keep_renewed()?;
     job.with_ack(|writes| writes.guard(&held));
     Ok(Some(held))
+}
+
+async fn guard_with(driver: &Driver, job: &Job, name: &str) -> Result<(), Error> {
+    loop {
+        if let Some(mut held) = driver.client.locks().acquire(name, Duration::from_secs(6)).await? {
+            held.keep_renewed()?;
+            job.with_ack(|writes| writes.guard(&held));
+            return held.release().await;
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+async fn report_locked(n: u64, until: Option<&PathBuf>) {
+    emit("locked", json!({"n": n}));
+    while until.is_some_and(|file| !file.exists()) {
+        sleep(STEP).await;
+    }
+}
+
+async fn clean_up(driver: Arc<Driver>, n: u64, until: PathBuf) -> Result<(), JobError> {
+    let acquired = driver.client.locks().acquire(&driver.queue, Duration::from_secs(12));
+    let mut held = acquired.await?.ok_or("the lock is held")?;
+    held.keep_renewed()?;
+    report_locked(n, Some(&until)).await;
+    Ok(held.release().await?)
+}
+
+/// Work that continues in a task of its own when the cancelled handler is dropped.
+struct Outlasting(Option<BoxFuture<'static, Result<(), JobError>>>);
+
+impl Drop for Outlasting {
+    fn drop(&mut self) {
+        if let Some(work) = self.0.take() {
+            tokio::spawn(work);
+        }
+    }
 }
 
 async fn add(driver: &Driver, job: &Job, write: &Write) {

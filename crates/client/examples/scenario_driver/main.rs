@@ -45,6 +45,8 @@ struct Settings {
     lease_seconds: Option<u64>,
     style: String,
     time_limit_ms: Option<u64>,
+    poll_ms: Option<u64>,
+    stop_timeout_ms: Option<u64>,
     result_ttl_seconds: Option<u64>,
     r#where: Option<String>,
 }
@@ -142,6 +144,12 @@ fn worker(driver: &Arc<Driver>, settings: &Settings) -> Worker {
     if let Some(limit) = settings.time_limit_ms {
         worker = worker.time_limit(Duration::from_millis(limit));
     }
+    if let Some(timeout) = settings.poll_ms {
+        worker = worker.poll_timeout(Duration::from_millis(timeout));
+    }
+    if let Some(timeout) = settings.stop_timeout_ms {
+        worker = worker.stop_timeout(Duration::from_millis(timeout));
+    }
     if let Some(ttl) = settings.result_ttl_seconds {
         worker = worker.result_ttl(Duration::from_secs(ttl));
     }
@@ -187,6 +195,7 @@ async fn main() -> Result<ExitCode, Failure> {
         return Ok(ExitCode::FAILURE);
     }
     let _pushes = commands.await??;
+    emit("stopped", json!({}));
     driver.client.close().await;
     // The tasks that report the last pushes are ready to run.
     tokio::task::yield_now().await;

@@ -10,12 +10,15 @@ use crate::lock;
 use crate::transport::{Attempt, Reported, Request};
 
 const INTERVAL: Duration = Duration::from_secs(5);
-const TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
 
-struct Status {
-    is_leader: bool,
+/// What a node's `/health` says.
+#[derive(Clone)]
+pub(super) struct Status {
+    pub(super) is_leader: bool,
+    pub(super) term: u64,
     /// Tells a cluster from its standby.
-    cluster: [Option<Value>; 2],
+    pub(super) link_role: String,
 }
 
 impl Connection {
@@ -34,10 +37,11 @@ impl Connection {
 
     /// Leaves the URL alone if a failure has changed it meanwhile.
     async fn move_to_leader(&self, first: usize) {
-        let Some(own) = self.status(first).await else { return };
+        let Some(own) = self.status(first, TIMEOUT).await else { return };
+        let leads =
+            |it: Status| it.is_leader && it.term == own.term && it.link_role == own.link_role;
         for index in (first + 1..self.urls.len()).chain(0..first) {
-            if self.status(index).await.is_some_and(|it| it.is_leader && it.cluster == own.cluster)
-            {
+            if self.status(index, TIMEOUT).await.is_some_and(leads) {
                 let mut route = lock(&self.route);
                 if route.current == first {
                     route.current = index;
@@ -48,15 +52,19 @@ impl Connection {
     }
 
     /// `None` for a node that does not serve. Calls report that, if they ever reach it.
-    async fn status(&self, index: usize) -> Option<Status> {
+    pub(super) async fn status(&self, index: usize, timeout: Duration) -> Option<Status> {
         let (url, request) = (self.urls.get(index)?, &Request::health());
         let reported = &Reported::default();
-        let attempt = Attempt { url, token: None, request, timeout: TIMEOUT, reported };
+        let attempt = Attempt { url, token: None, request, timeout, reported };
         let health: Value =
             serde_json::from_slice(&self.transport.send(attempt).await.ok()?).ok()?;
-        Some(Status {
-            is_leader: health.pointer("/raft/role")?.as_str()?.contains("leader"),
-            cluster: ["/raft/term", "/raft/link/role"].map(|field| health.pointer(field).cloned()),
-        })
+        let text = |field| health.pointer(field).and_then(Value::as_str);
+        let status = Status {
+            is_leader: text("/raft/role")?.contains("leader"),
+            term: health.pointer("/raft/term").and_then(Value::as_u64).unwrap_or_default(),
+            link_role: text("/raft/link/role").unwrap_or("primary").to_owned(),
+        };
+        lock(&self.route).nodes.get_mut(index)?.record(status.clone());
+        Some(status)
     }
 }

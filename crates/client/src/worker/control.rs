@@ -1,12 +1,13 @@
 //! Stops a worker from another task or thread, and counts its results.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, OnceLock};
 
 use tokio::sync::watch;
 
 use super::wait_for;
+use crate::clock::Moment;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
@@ -19,6 +20,9 @@ enum Phase {
 #[derive(Debug, Default)]
 pub(super) struct State {
     phase: watch::Sender<Phase>,
+    stopped_at: OnceLock<Moment>,
+    /// When the stop timeout cancels the handlers. It is set at the stop.
+    pub(super) timeout_at: OnceLock<Moment>,
     pub(super) running: AtomicU64,
     pub(super) completed: AtomicU64,
     pub(super) failed: AtomicU64,
@@ -33,11 +37,13 @@ pub struct Control(pub(super) Arc<State>);
 impl Control {
     /// Lets running jobs finish, starts no others, and releases their messages.
     pub fn stop(&self) {
+        self.0.stopped_at.get_or_init(Moment::now);
         self.0.phase.send_modify(|phase| *phase = Phase::Stopping.max(*phase));
     }
 
     /// Stops, cancels the running jobs, and repeats no more failed requests.
     pub fn abort(&self) {
+        self.0.stopped_at.get_or_init(Moment::now);
         self.0.phase.send_replace(Phase::Aborted);
     }
 
@@ -74,6 +80,24 @@ impl Control {
     /// The number of partitions whose release the broker has confirmed.
     pub fn released(&self) -> u64 {
         self.0.released.load(SeqCst)
+    }
+
+    /// The time of the stop, or the current time before it.
+    pub(super) fn stopped_at(&self) -> Moment {
+        self.0.stopped_at.get().copied().unwrap_or_else(Moment::now)
+    }
+
+    pub(super) fn timeout_at(&self) -> Option<Moment> {
+        self.0.timeout_at.get().copied()
+    }
+
+    pub(super) fn is_timed_out(&self) -> bool {
+        self.timeout_at().is_some_and(Moment::has_passed)
+    }
+
+    /// Whether an abort or the stop timeout has cancelled all jobs.
+    pub(super) fn has_cancelled_jobs(&self) -> bool {
+        self.is_aborted() || self.is_timed_out()
     }
 
     pub(super) async fn stopping(&self) {

@@ -61,6 +61,15 @@ pub enum Event<'a> {
     /// A stopping worker got no response to its long poll, which may have leased messages.
     #[non_exhaustive]
     PollAbandoned { error: &'a Error },
+    /// A pop with an unknown outcome could not be given back.
+    #[non_exhaustive]
+    PopLost { reason: &'a str },
+    /// The stop timeout has ended a job, and its message is to be released.
+    #[non_exhaustive]
+    StopTimedOut { message: &'a Message },
+    /// A handler has outlasted the stop timeout. Its lease is neither released nor renewed.
+    #[non_exhaustive]
+    StillRunning { message: &'a Message },
 }
 
 impl fmt::Display for Event<'_> {
@@ -92,6 +101,19 @@ impl fmt::Display for Event<'_> {
                 f,
                 "warning: the worker abandoned a long poll, and any message that it took waits \
                  for its lease: {error}"
+            ),
+            Self::PopLost { reason } => write!(
+                f,
+                "warning: cannot give back a failed pop, so any message that it took waits for \
+                 its lease: {reason}"
+            ),
+            Self::StopTimedOut { message } => {
+                write!(f, "the stop timeout has ended the job of {message}")
+            }
+            Self::StillRunning { message } => write!(
+                f,
+                "warning: the handler of {message} is still running after the stop timeout, so \
+                 the message waits for its lease"
             ),
             Self::WaitingForBacklog { reason } => {
                 write!(f, "waiting for the remaining messages: {reason}")

@@ -48,7 +48,8 @@ async fn run_with_limit(
     let overdue = async {
         let deadline: Moment = deadline.await.ok()?;
         job.lease().wait_until(|| deadline.plus(DROP_TIME)).await;
-        Some(())
+        // After the stop timeout, its message would be released under the running handler.
+        (!worker.control.is_timed_out()).then_some(())
     };
     tokio::select! {
         biased;
@@ -87,6 +88,11 @@ pub(super) async fn run(
             .await;
         job.close();
         let result = result.unwrap_or_else(|panic| Err(JobError::Failed(panicked(&*panic))));
+        let result = result.map_err(|error| match error {
+            JobError::Fault(_) => error,
+            _ if worker.control.is_timed_out() => JobError::Cancelled,
+            _ => job.after_lock_wait(error),
+        });
         limited(&worker, &job, result)
     };
     #[cfg(feature = "opentelemetry")]

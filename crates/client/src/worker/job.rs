@@ -17,6 +17,7 @@ use serde_json::value::RawValue;
 use super::control::Control;
 use super::lease::Lease;
 use super::locks::JobLocks;
+use super::stop;
 use crate::clock::Moment;
 use crate::error::Error;
 use crate::kv::Expiry;
@@ -167,12 +168,15 @@ impl Job {
 
     /// The time by which all work on the message must have stopped, because another consumer may then receive it.
     ///
-    /// Each renewal moves it later, but not beyond the worker's time limit and its grace period.
+    /// Each renewal moves it later, but not beyond the worker's time limit or stop timeout, and
+    /// its grace period.
     /// It moves into the past if the broker has ended the lease.
     pub fn deadline(&self) -> Moment {
         let deadline = self.0.lease.deadline(self.partition());
         let deadline =
             self.withdrawn_at().map_or(deadline, |at| at.plus(self.0.lease.grace()).min(deadline));
+        let deadline =
+            self.control().timeout_at().map_or(deadline, |at| at.plus(stop::GRACE).min(deadline));
         self.0.time_limit.get().map_or(deadline, |limit| limit.deadline.min(deadline))
     }
 
@@ -180,6 +184,7 @@ impl Job {
     pub fn cancel_at(&self) -> Moment {
         let cancel_at = self.0.lease.cancel_at(self.partition());
         let cancel_at = self.withdrawn_at().map_or(cancel_at, |at| at.min(cancel_at));
+        let cancel_at = self.control().timeout_at().map_or(cancel_at, |at| at.min(cancel_at));
         self.0.time_limit.get().map_or(cancel_at, |limit| limit.cancel_at.min(cancel_at))
     }
 
@@ -274,6 +279,10 @@ impl Job {
         self.detach_locks();
     }
 
+    pub(super) fn is_running(&self) -> bool {
+        self.locks().is_job_started() && !self.0.is_closed.load(SeqCst)
+    }
+
     pub(super) fn locks(&self) -> MutexGuard<'_, JobLocks> {
         lock(&self.0.locks)
     }
@@ -299,7 +308,7 @@ impl Job {
 
     /// Whether the job is cancelled for another reason than its time limit.
     pub(super) fn is_lease_ending(&self) -> bool {
-        self.control().is_aborted() || self.0.lease.cancel_at(self.partition()).has_passed()
+        self.control().has_cancelled_jobs() || self.0.lease.cancel_at(self.partition()).has_passed()
     }
 
     pub(crate) fn take_writes(&self) -> Transaction {

@@ -18,7 +18,7 @@ use super::lease::Lease;
 use super::pipeline::Pipeline;
 use super::poll::{Popped, Slot};
 use super::settle::{self, Settled};
-use super::{Running, Style, invoke, wait_for};
+use super::{Running, Style, invoke, stop, wait_for};
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
 
@@ -98,10 +98,16 @@ async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<Lane>) 
         let (worker, lease) = (Arc::clone(worker), Arc::clone(lease));
         tasks.spawn(async move {
             let mut holdings = Holdings::default();
-            let leftover = run_lane(&worker, &lease, messages, slot, &mut holdings).await;
+            let ended = {
+                let lane = pin!(run_lane(&worker, &lease, messages, slot, &mut holdings));
+                stop::unless_given_up(&worker, lane).await
+            };
+            let Some(leftover) = ended else {
+                return holdings.latest_job.take().map(|job| Leftover { job, fault: None });
+            };
             lease.leave(&partition);
             let leftover = leftover.inspect(|_| lease.close());
-            holdings.release_guards().await;
+            stop::unless_given_up(&worker, pin!(holdings.release_guards())).await;
             leftover
         });
     }
@@ -112,7 +118,18 @@ async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<Lane>) 
     };
     let leftovers: Vec<Leftover> = leftovers.into_iter().flatten().collect();
     let jobs: Vec<&Job> = leftovers.iter().map(|leftover| &leftover.job).collect();
-    let released = Box::pin(settle::release(worker, &jobs)).await;
+    // Once the worker has given up, a handler of this lease may still run.
+    let mut released = None;
+    if !*worker.has_given_up.borrow() {
+        let mut release = Box::pin(settle::release(worker, &jobs));
+        released = stop::unless_given_up(worker, release.as_mut()).await;
+    }
+    let released = released.unwrap_or_else(|| {
+        for job in &jobs {
+            stop::report_left(worker, job);
+        }
+        Ok(false)
+    });
     let fault = leftovers.iter().find_map(|it| Some((it.fault.as_ref()?, it.job.message())));
     if let Some((reason, message)) = fault {
         let result = match released {
@@ -192,7 +209,9 @@ async fn run_lane<'a>(
         let result = match result {
             Err(JobError::Released) => return Some(Leftover { job, fault: None }),
             Err(JobError::Cancelled) => {
-                if !worker.control.is_aborted() {
+                if worker.control.is_timed_out() {
+                    worker.emit(&Event::StopTimedOut { message: job.message() });
+                } else if !worker.control.is_aborted() {
                     worker.emit(&Event::LeaseLost { message: job.message() });
                 }
                 return Some(Leftover { job, fault: None });

@@ -4,12 +4,13 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
 use super::gate::Pass;
 use super::poll::{self, Popped, Slot};
+use super::pop_keys::PopKey;
 use super::settle::attempt_timeout;
 use super::{Running, lane};
 use crate::clock::Moment;
@@ -137,20 +138,31 @@ pub(super) async fn send_and_pop<T: DeserializeOwned>(
     slots: &mut Vec<Slot>,
     is_complete: impl Fn(&T) -> bool,
 ) -> Result<T, Error> {
-    /// `nextError` is not read: without a next message the worker sends a plain pop, which reports an error that persists.
     #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
     struct Response<T> {
         result: T,
         next: Option<Popped>,
+        /// The plain pop that follows reports an error that persists.
+        next_error: Option<IgnoredAny>,
     }
     let options = &worker.options;
     let request = Request::post(&[route, &["pop", &options.queue]].concat()).text(body);
     let request = request.with_some("partition", options.partition.as_ref());
-    let (request, requested) = (poll::popping(worker, request, slots.len()), Moment::now());
+    let (mut request, requested) = (poll::popping(worker, request, slots.len()), Moment::now());
+    let key = PopKey::add_to(&mut request);
     let is_complete = |response: &Response<T>| is_complete(&response.result);
     let response = worker.attempt_expecting(&request, attempt_timeout(worker), is_complete).await;
-    let Response { result, next } = response.inspect_err(|error| worker.note_failed_pop(error))?;
-    if let Some(popped) = next {
+    let Response { result, next, next_error } = match response {
+        Ok(response) => response,
+        Err(error) => {
+            key.failed(worker, &error);
+            return Err(error);
+        }
+    };
+    if next_error.is_some() {
+        key.release_later(worker);
+    } else if let Some(popped) = next {
         lane::start(worker, popped, requested, std::iter::from_fn(|| slots.pop()));
     }
     Ok(result)

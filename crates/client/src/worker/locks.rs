@@ -1,6 +1,7 @@
 //! Ties locks to a job: its cancellation ends their renewals (rule L1), and the release of its
-//! guards waits for its commit (rule L2).
+//! guards waits for its commit (rule L2). A guarded job does not wait long for a lock (rule L3).
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -8,11 +9,16 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
+use super::handler::JobError;
 use super::job::Job;
+use crate::clock::{self, Moment};
+use crate::error::{Error, ErrorKind};
 use crate::locks::{DeferredRelease, Held};
 
 /// How long a deferred release may delay the partition's next job.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(5);
+/// Lets the other job take the locks of the one that has given way.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
     /// The job whose handler runs in this task.
@@ -27,9 +33,65 @@ pub(super) struct JobLocks {
     watcher: Option<AbortHandle>,
     /// `None` unless a worker has started the job, and has yet to settle it.
     guards: Option<Vec<Arc<DeferredRelease>>>,
+    /// The locks that the guarded job was refused, by name.
+    waits: BTreeMap<String, Wait>,
+    /// One of those waits has reached its limit.
+    gives_way: bool,
+}
+
+/// No call waits for a lock, so a wait is a series of refused calls.
+#[derive(Debug)]
+struct Wait {
+    limit: Moment,
+    /// A call after this time begins a new wait.
+    lapses_at: Moment,
+}
+
+impl JobLocks {
+    pub(super) fn is_job_started(&self) -> bool {
+        self.guards.is_some()
+    }
 }
 
 impl Job {
+    /// Fails if the job has a guard, and has waited so long that the lock's holder may need that.
+    pub(crate) fn note_refused_lock(&self, name: &str, ttl: Duration) -> Result<(), Error> {
+        let (mut locks, now) = (self.locks(), Moment::now());
+        if locks.guards.as_ref().is_none_or(Vec::is_empty) {
+            return Ok(());
+        }
+        let new = Wait { limit: now.plus(clock::jittered(ttl)), lapses_at: now.plus(ttl) };
+        let earlier = locks.waits.get(name).filter(|wait| wait.lapses_at > now);
+        let limit = earlier.map_or(new.limit, |wait| wait.limit);
+        locks.waits.insert(name.to_owned(), Wait { limit, ..new });
+        if now < limit {
+            return Ok(());
+        }
+        locks.gives_way = true;
+        let message = format!(
+            "the lock {name:?} is still held, and its holder may need a lock that guards this job"
+        );
+        Err(Error {
+            code: Some("lock_wait".to_owned()),
+            ..Error::new(ErrorKind::Conflict, message)
+        })
+    }
+
+    pub(crate) fn note_granted_lock(&self, name: &str) {
+        let mut locks = self.locks();
+        locks.gives_way &= locks.waits.remove(name).is_none();
+    }
+
+    /// Turns the failure of a job that gives way into a retry, however its error was wrapped.
+    pub(super) fn after_lock_wait(&self, error: JobError) -> JobError {
+        match error {
+            JobError::Failed(cause) if self.locks().gives_way => {
+                JobError::retry(RETRY_DELAY).caused_by(cause)
+            }
+            error => error,
+        }
+    }
+
     pub(super) fn begin_deferring_releases(&self) {
         self.locks().guards = Some(Vec::new());
     }

@@ -1,6 +1,7 @@
 //! The long poll, and the parameters and response of every pop.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,14 +13,14 @@ use tokio::time::{sleep, timeout};
 
 use super::gate::Pass;
 use super::job::Message;
-use super::{Event, Running, Start, drain, invoke, lane};
+use super::pop_keys::{self, PopKey};
+use super::{Event, Running, Start, drain, invoke, lane, stop};
 use crate::clock::Moment;
 use crate::connection::Backoff;
 use crate::error::{Error, ErrorKind};
 use crate::transport::{CONSUMER_HEADER, POLL_ID_HEADER, Request};
 
-/// The length of a poll that cannot be ended. A stop never abandons a poll, because its response
-/// may have a lease to release.
+/// The length of a poll that cannot be ended.
 const POLL: Duration = Duration::from_secs(1);
 /// Below the usual timeouts of proxies.
 const POLL_MAX: Duration = Duration::from_secs(20);
@@ -27,6 +28,10 @@ const POLL_MAX: Duration = Duration::from_secs(20);
 const END_INTERVAL: Duration = Duration::from_millis(250);
 /// An end that a proxy has passed to a frozen node must not hold up the next one.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
+/// A stopping worker releases the key of a poll that has no response after this time.
+const RELEASE_AFTER: Duration = Duration::from_secs(1);
+/// The broker may exceed a poll's length by this much while it waits for a leader.
+const ALLOWANCE: Duration = Duration::from_millis(1500);
 /// For a draining worker, an empty poll may be the last. Empty polls are never more frequent than this.
 const POLL_MIN: Duration = Duration::from_millis(100);
 /// The API's limits for one pop.
@@ -109,27 +114,45 @@ async fn poll(
     let limit = short.saturating_add(attempt_timeout);
     let long = (options.lease / 10 * 3).min(attempt_timeout.saturating_sub(POLL));
     let wait = if can_end { long.clamp(POLL, POLL_MAX) } else { short };
+    let wait = wait.min(options.poll_timeout);
     let request = popping(worker, Request::get(&path), slots.len());
     let mut request = request.with("wait", true).with("timeout", wait.as_millis());
     let id = uuid::Uuid::now_v7().to_string();
     if !options.drain {
         request.headers.push((POLL_ID_HEADER, id.clone()));
     }
+    request.poll_length = wait;
+    let key = PopKey::add_to(&mut request);
     let requested = Moment::now();
+    let due = requested.plus(wait + ALLOWANCE);
     let popped = tokio::select! {
         biased;
         popped = worker.attempt::<Option<Popped>>(&request, limit) => popped,
         never = end_when_unwanted(worker, &id), if can_end => match never {},
+        () = leave_at_stop(worker, &key, due) => return Ok(None),
     };
-    if let Err(error) = &popped
-        && worker.control.is_stopping()
-        && error.may_have_taken_effect
-        && error.status.is_none()
-    {
-        worker.emit(&Event::PollAbandoned { error });
-        return Ok(None);
-    }
-    let popped = popped.inspect_err(|error| worker.note_failed_pop(error))?.unwrap_or_default();
+    let popped = match popped {
+        Ok(popped) => popped.unwrap_or_default(),
+        Err(error)
+            if worker.control.is_stopping()
+                && error.may_have_taken_effect
+                && error.status.is_none() =>
+        {
+            let limit = stop_limit(worker, due).min(Moment::now().plus(stop::SETTLE_TIME));
+            let released = timeout(limit.remaining(), give_back(worker, &key));
+            if stop::unless_given_up(worker, pin!(released)).await != Some(Ok(true)) {
+                worker.emit(&Event::PollAbandoned { error: &error });
+            }
+            return Ok(None);
+        }
+        Err(error) => {
+            key.failed(worker, &error);
+            if !pop_keys::is_outcome_unknown(&error) {
+                return Err(error);
+            }
+            return Ok(Some(requested.plus(POLL_MIN).remaining()));
+        }
+    };
     let (is_empty, is_scanning) = (popped.messages.is_empty(), popped.scanning);
     lane::start(worker, popped, requested, slots.into_iter());
     drop(pass);
@@ -144,6 +167,34 @@ async fn poll(
         }
     }
     Ok(Some(pause.max(requested.plus(POLL_MIN).remaining())))
+}
+
+/// Runs beside a poll, and returns when a stopping worker no longer waits for its response.
+async fn leave_at_stop(worker: &Running, key: &PopKey, due: Moment) {
+    worker.control.stopping().await;
+    let released = async {
+        sleep(RELEASE_AFTER).await;
+        give_back(worker, key).await
+    };
+    tokio::select! {
+        biased;
+        true = released => return,
+        () = sleep(stop_limit(worker, due).remaining()) => {}
+        () = stop::given_up(worker) => {}
+    }
+    let error = Error::no_response("the broker has not responded");
+    worker.emit(&Event::PollAbandoned { error: &error });
+}
+
+/// Until when a stopping worker waits for a poll whose response is `due`.
+fn stop_limit(worker: &Running, due: Moment) -> Moment {
+    due.max(worker.control.stopped_at().plus(stop::SETTLE_TIME))
+}
+
+/// Returns whether the broker has confirmed that the poll holds nothing.
+async fn give_back(worker: &Running, key: &PopKey) -> bool {
+    let count = |released| worker.control.0.released.fetch_add(released, Ordering::SeqCst);
+    key.release(worker).await.map(count).is_ok()
 }
 
 /// Runs beside a poll, until that has its response.

@@ -144,7 +144,12 @@ fn a_drain_waits_for_retries() {
 /// The path of the next ack or release that passed the relay.
 fn next_ack(relay: &Relay) -> String {
     let mut paths = std::iter::repeat_with(|| relay.next_answered().unwrap().path);
-    paths.find(|path| path.starts_with("/api/v1/ack") || path.ends_with("/release")).unwrap()
+    paths
+        .find(|path| {
+            path.starts_with("/api/v1/ack")
+                || (path.starts_with(RELEASE) && path.ends_with("/release"))
+        })
+        .unwrap()
 }
 
 #[test]

@@ -77,6 +77,23 @@ fn requests_are_signed_and_retried_in_order_under_one_id() {
 }
 
 #[test]
+fn the_stop_timeout_ends_a_request() {
+    let fresh = Fresh::new(&[]);
+    fresh.push("q", "p", &["1"]);
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&secret, secrets()).unwrap();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", silent.local_addr().unwrap());
+    let post = ["--post", &url, "--secret-file", secret.path().to_str().unwrap()];
+    let limits = ["--timeout", "1h", "--stop-timeout", "1s"];
+    let work = Running::start(&fresh.url(), &[&WORK[..], &post, &limits].concat());
+    let _request = silent.accept().unwrap();
+    work.child.signal(rustix::process::Signal::TERM).unwrap();
+    remark_with(&work, "the stop timeout");
+    remark_with(&work, "completed 0, failed 0");
+}
+
+#[test]
 fn only_a_valid_traceparent_is_sent_under_its_own_name() {
     const VALID: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let fresh = Fresh::new(&[]);

@@ -100,6 +100,37 @@ fn a_service_stop_that_reaches_the_command_is_no_failure() {
 }
 
 #[test]
+fn the_stop_timeout_kills_a_command_and_then_releases_its_message() {
+    // The release has two seconds, so a run on a stalled host is repeated.
+    wait_or("no stop has succeeded", || {
+        let fresh = strict_queue(&["1"]);
+        let script = "trap '' TERM; echo $$; exec sleep 600";
+        let work = Running::start(&fresh.url(), &arguments(&["--stop-timeout", "1s"], script));
+        let command = Pid::from_raw(work.line().parse().unwrap()).unwrap();
+        work.child.signal(Signal::TERM).unwrap();
+        let is_released = std::iter::repeat_with(|| work.remark())
+            .find(|line| line.contains("completed 0"))
+            .is_some_and(|summary| summary.contains("released 1"));
+        if is_released {
+            assert!(rustix::process::test_kill_process(command).is_err());
+            assert!(work.end().0.success());
+            assert_uncounted(&fresh);
+        }
+        is_released
+    });
+}
+
+#[test]
+fn the_poll_timeout_limits_a_poll() {
+    let fresh = strict_queue(&["1"]);
+    let relay = fresh.node.relay(RELEASE, &[]);
+    let _work = Running::start(&relay.url(), &arguments(&["--poll-timeout", "2s"], "true"));
+    wait_or("no poll lasts 2 s", || {
+        relay.seen("/pop/").iter().any(|poll| poll.path.ends_with("timeout=2000"))
+    });
+}
+
+#[test]
 fn exit_code_143_without_a_stop_is_a_failure() {
     let fresh = strict_queue(&["1"]);
     fresh
