@@ -17,7 +17,7 @@ await client.configure(QUEUE, { preset: "recommended" });
 
 await client.timers.schedule(QUEUE, "sales", { report: "sales" }, { cron: "* * * * * *", timezone: "Europe/Rome" });
 
-const worker = client.worker(QUEUE, "reporters", report);
+const worker = client.worker(QUEUE, "reporters", report, { stopTimeoutMs: 5000 });
 await worker.serve();
 
 if (await client.timers.cancel(QUEUE, "sales")) console.log("cancelled");

@@ -13,6 +13,6 @@ function bill(job) {
 await client.configure("example-orders", { preset: "recommended" });
 for (const id of [1, 2, 3]) await client.push("example-orders", { id }, { partition: "customer-42" });
 
-const worker = client.worker("example-orders", "billing", bill, { concurrency: 8 });
+const worker = client.worker("example-orders", "billing", bill, { concurrency: 8, stopTimeoutMs: 5000 });
 await worker.serve();
 await client.close();

@@ -10,6 +10,6 @@ const worker = client.worker("orders", "billing", async (job) => {
   if (job.attempt === 1) throw new Error("the bank is down");
   console.log(`billed ${JSON.stringify(job.data)} on attempt ${job.attempt}`);
   worker.stop(); // A service omits this line: serve() stops on SIGTERM.
-}, { concurrency: 8 });
+}, { concurrency: 8, stopTimeoutMs: 5000 });
 await worker.serve();
 await client.close();

@@ -9,5 +9,5 @@ async function send(job) {
   return `sent ${job.headers.name} to ${job.data.to} on attempt ${job.attempt}`;
 }
 
-await client.worker("mail", "senders", send, { concurrency: 8, timeLimitMs: 30_000, resultTtlSeconds: 3600 }).serve();
+await client.worker("mail", "senders", send, { concurrency: 8, timeLimitMs: 30_000, stopTimeoutMs: 5000, resultTtlSeconds: 3600 }).serve();
 await client.close();

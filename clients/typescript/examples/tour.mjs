@@ -50,7 +50,7 @@ async function handle(job) {
   job.incr("shop", "revenue", job.data.amount, { forever: true });
 }
 
-const worker = client.worker("payments", "cards", handle, { concurrency: 16, where: "headers.type = 'card'" });
+const worker = client.worker("payments", "cards", handle, { concurrency: 16, stopTimeoutMs: 5000, where: "headers.type = 'card'" });
 const running = worker.serve();
 
 await client.push("payments", { amount: -1 }, { partition: "customer-7", headers: { type: "card" } });

@@ -1,5 +1,6 @@
 // Sends a worker's acks and commits. Concurrent ones share a request, which also pops for the slots that they free.
 
+import { randomUUID } from "node:crypto";
 import type { Plan } from "./consumer.js";
 import { describe, InvalidError, NotFoundError, type QueenError, refusal, rejection, UnauthorizedError, UnavailableError } from "./errors.js";
 import type { Outcome } from "./handler.js";
@@ -7,6 +8,7 @@ import type { Message } from "./job.js";
 import { keyWrite } from "./kv.js";
 import type { Lane } from "./lease.js";
 import { Lock } from "./locks.js";
+import type { LostPops } from "./lost-pops.js";
 import { requestsMax } from "./producer.js";
 import { resultKey, RESULTS } from "./results.js";
 import { coalesced, now } from "./time.js";
@@ -64,6 +66,9 @@ export interface Owner {
   /** The queue and query of a pop for so many slots, or `undefined` if the worker takes no more messages. */
   target(slots: number): string | undefined;
   attemptFailed: (reason: string) => void;
+  readonly lostPops: LostPops;
+  /** With a stop timeout: aborted when the worker gives up its last requests. */
+  readonly signal: AbortSignal | undefined;
 }
 
 /** The response to a pop, with its text. */
@@ -251,16 +256,23 @@ export class Acks {
   async #sendAndPop<T>(route: "ack" | "transaction" | "transaction/batch", plain: Call, acks: Ack[]): Promise<Answer<T>> {
     const end = now() + this.#transport.settings.timeoutMs;
     const deadline = () => acks.reduce((latest, ack) => Math.max(latest, ack.lane.lease.expiry), end);
-    const onFailure = this.#owner.attemptFailed;
+    const { attemptFailed: onFailure, lostPops, signal } = this.#owner;
     const slots = acks.reduce((sum, ack) => sum + Number(ack.freesSlot), 0);
     const target = this.#canPop && slots > 0 ? this.#owner.target(slots) : undefined;
     let isRepeated = false;
     if (target !== undefined) {
       const accepts = (body: unknown) => isObject(body) && plain.accepts(body.result) && (!body.next || isPopped(body.next));
-      const first: Call = { ...plain, path: `/api/v1/${route}/pop/${target}`, headers: POP_HEADERS, accepts, repeat: "never", deadline, onFailure };
+      let key = "";
+      const popKeys = { next: () => (key = randomUUID()), lost: () => lostPops.add(key) };
+      const path = `/api/v1/${route}/pop/${target}`;
+      const first: Call = { ...plain, path, headers: POP_HEADERS, accepts, repeat: "never", deadline, onFailure, popKeys, signal };
       try {
-        // `nextError` is not read: the next long poll reports an error that persists.
-        const { body, text, sentAt } = await this.#transport.send<{ result: T; next: Popped | null }>(first);
+        const { body, text, sentAt } = await this.#transport.send<{ result: T; next: Popped | null; nextError?: unknown }>(first);
+        if (body.nextError) {
+          // The next long poll reports an error that persists.
+          popKeys.lost();
+          return { result: body.result, isRepeated };
+        }
         return { result: body.result, isRepeated, next: body.next ? { popped: body.next, text, requestedAt: sentAt } : undefined };
       } catch (error) {
         // A refusal can be about the pop alone. If it is not, the plain request is refused too.
@@ -268,7 +280,7 @@ export class Acks {
         isRepeated = (error as QueenError).mayHaveTakenEffect;
       }
     }
-    const reply = await this.#transport.send<T>({ ...plain, deadline, onFailure });
+    const reply = await this.#transport.send<T>({ ...plain, deadline, onFailure, signal });
     return { result: reply.body, isRepeated: isRepeated || reply.isRepeated };
   }
 }

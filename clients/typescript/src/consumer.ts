@@ -1,14 +1,16 @@
 // One run of a worker: pops messages into slots, and takes each from its handler to its ack.
 
+import { AsyncResource } from "node:async_hooks";
 import { isDeepStrictEqual } from "node:util";
 import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, POP_HEADERS, POP_PARTITIONS_MAX, type Popped } from "./acks.js";
 import { ConflictError, describe, ForbiddenError, FullError, type QueenError, UnavailableError } from "./errors.js";
 import { type BatchHandler, COMPLETED, failure, type Handler, invoke, type Outcome } from "./handler.js";
 import { Delivery, type Message, Payloads } from "./job.js";
 import { Lane, Lease } from "./lease.js";
+import { LostPops } from "./lost-pops.js";
 import { Poll } from "./poll.js";
 import { Reserve } from "./reserve.js";
-import { isTurnOverdue, now, sleepUntil } from "./time.js";
+import { isTurnOverdue, now, sharedController, sleepUntil } from "./time.js";
 import type { Transport } from "./transport.js";
 import type { Writes } from "./writes.js";
 
@@ -26,6 +28,8 @@ const REFUSAL_DELAY_MS = 1000;
 /** After a cap has refused a job's writes, that delay doubles with each delivery, so many times at most. */
 const FULL_DOUBLINGS_MAX = 6;
 const RESERVE_LEASES_MAX = 10_000;
+/** After the stop timeout, handlers get this time to end, and then so do the last requests. */
+const STOP_GRACE_MS = 2000;
 
 export interface Plan {
   queue: string;
@@ -38,6 +42,8 @@ export interface Plan {
   pipelineAcks: boolean;
   leaseMs: number;
   isFiltered: boolean;
+  pollTimeoutMs: number;
+  stopTimeoutMs: number | undefined;
   timeLimitMs: number | undefined;
   resultTtlSeconds: number | undefined;
 }
@@ -58,7 +64,14 @@ export class Consumer<T> implements Owner {
   readonly #delayed: Lane[] = [];
   readonly #refused = new Set<string>();
   readonly #stop = new AbortController();
-  readonly #abandonPoll = new AbortController();
+  readonly #ended = sharedController();
+  readonly signal: AbortSignal | undefined;
+  readonly lostPops: LostPops;
+  /** Whether the stop timeout has left a handler or a request running. */
+  hasLeftWork = false;
+  #isStopOverdue = false;
+  /** The asynchronous context in which `run` was called. */
+  #context: AsyncResource | undefined;
   #reserve: Reserve | undefined;
   /** The slots that have a lane. */
   #occupied = 0;
@@ -77,10 +90,13 @@ export class Consumer<T> implements Owner {
     this.#plan = plan;
     this.#handler = handler;
     this.#expectsFilter = plan.isFiltered;
+    this.signal = plan.stopTimeoutMs === undefined ? undefined : this.#ended.signal;
+    this.lostPops = new LostPops(transport, plan, this.attemptFailed);
     this.#acks = new Acks(transport, plan, this);
   }
 
   async run(): Promise<void> {
+    this.#context = new AsyncResource("QueenWorker");
     // Lets the worker register with its client first.
     await Promise.resolve();
     const { concurrency, leaseMs, timeLimitMs = Infinity } = this.#plan;
@@ -89,19 +105,51 @@ export class Consumer<T> implements Owner {
       this.#reserve = new Reserve(this.#transport, leasesMax, leaseMs, timeLimitMs + LIMIT_GRACE_MS);
     }
     const sweeps = setInterval(() => this.#sweep(), Math.min(leaseMs / 20, timeLimitMs / 10, 250));
-    while (this.#stoppedAt === undefined || this.#occupied + this.#releases > 0) {
+    while (this.#stoppedAt === undefined || (this.#occupied + this.#releases > 0 && !this.#ended.signal.aborted)) {
       if (this.#mayPoll()) await this.#poll();
       else await new Promise<void>((resolve) => (this.#wake = resolve));
     }
     clearInterval(sweeps);
     this.#reserve?.close();
+    await this.lostPops.close(this.#stoppedAt, this.#ended.signal);
+    this.#ended.abort();
     if (this.#error) throw this.#error;
   }
 
   stop(): void {
-    this.#stoppedAt ??= now();
+    if (this.#stoppedAt !== undefined) return;
+    this.#stoppedAt = now();
     this.#stop.abort();
+    void this.#polling?.stop();
+    if (this.#context && this.#plan.stopTimeoutMs !== undefined) void this.#limitStop(this.#plan.stopTimeoutMs);
     this.#changed();
+  }
+
+  /** Rule W25. */
+  async #limitStop(timeoutMs: number): Promise<void> {
+    const { signal } = this.#ended;
+    await sleepUntil(now() + timeoutMs, signal);
+    this.#isStopOverdue = true;
+    for (const lane of [...this.#lanes.values()].flat()) lane.cancel("its worker has reached the stop timeout");
+    await sleepUntil(now() + STOP_GRACE_MS, signal);
+    for (const lane of [...this.#lanes.values()].flat()) if (lane.running) this.#abandon(lane, lane.running);
+    this.#changed();
+    await sleepUntil(now() + STOP_GRACE_MS, signal);
+    if (signal.aborted) return;
+    this.hasLeftWork = true;
+    this.#polling?.abandon();
+    for (const lease of this.#leases) lease.end("its worker has stopped");
+    this.#ended.abort();
+    this.#changed();
+  }
+
+  #abandon(lane: Lane, { message, writes }: Delivery): void {
+    this.#report(message, "has a handler that is still running after the stop timeout, so it returns when its lease expires");
+    this.hasLeftWork = lane.lease.isAbandoned = writes.isClosed = true;
+    lane.running = undefined;
+    for (const lock of writes.locks ?? []) void lock.leave(writes);
+    lane.lease.end("its worker has stopped");
+    this.#finish(lane);
   }
 
   readonly attemptFailed = (reason: string): void => {
@@ -141,7 +189,6 @@ export class Consumer<T> implements Owner {
     const time = now();
     this.#reserve?.noteTurn();
     this.#reserve?.collect();
-    if (this.#polling && time > (this.#stoppedAt ?? Infinity) + this.#polling.graceMs) this.#abandonPoll.abort();
     for (const lease of this.#leases) {
       if (!lease.isEnded && lease.isExpiring(time)) lease.end("its lease could not be renewed");
       else if (lease.isDue(time)) void this.#renew(lease);
@@ -155,7 +202,7 @@ export class Consumer<T> implements Owner {
 
   #enforceLimit(lane: Lane, limitMs: number, time: number): void {
     const delivery = lane.running;
-    if (!delivery || time < delivery.beganAt + limitMs) return;
+    if (!delivery || this.#isStopOverdue || time < delivery.beganAt + limitMs) return;
     if (delivery.overTimeAt === undefined) delivery.abort(new DOMException(overTime(limitMs), "TimeoutError"));
     delivery.overTimeAt ??= time;
     if (time < delivery.overTimeAt + Math.min(limitMs, LIMIT_GRACE_MS)) return;
@@ -166,7 +213,7 @@ export class Consumer<T> implements Owner {
 
   /** No other request pops for these slots meanwhile: an ack pops only for the slot that its own lane occupies. */
   async #poll(): Promise<void> {
-    const poll = (this.#polling = new Poll(this.#transport, this.#plan.leaseMs));
+    const poll = (this.#polling = new Poll(this.#transport, this.lostPops, this.#plan.leaseMs, this.#plan.pollTimeoutMs));
     try {
       const { body, text, sentAt } = await this.#transport.send<Popped | undefined>({
         method: "GET",
@@ -176,26 +223,23 @@ export class Consumer<T> implements Owner {
         attemptTimeoutMs: poll.timeoutMs,
         deadline: () => Infinity,
         stop: this.#stop.signal,
-        signal: this.#abandonPoll.signal,
+        signal: poll.signal,
         progress: poll.progress,
-        onFailure: (reason) => {
-          poll.progress.isUncertain = false;
-          this.attemptFailed(reason);
-        },
+        waitMs: poll.waitMs,
+        popKeys: poll,
+        onFailure: this.attemptFailed,
       });
       this.#polling = undefined;
-      poll.close();
+      poll.close(true);
       this.receive(body && { popped: body, text, requestedAt: sentAt });
       if (!body?.messages.length) await sleepUntil(sentAt + POLL_INTERVAL_MIN_MS);
     } catch (error) {
       this.#polling = undefined;
-      poll.close();
+      poll.close(false);
+      if ((error as QueenError).code === "pop_outcome_unknown") await sleepUntil(now() + POLL_INTERVAL_MIN_MS);
       // Only a stop ends the repetitions.
-      if (!(error instanceof UnavailableError)) this.#fail(error as Error);
-      else if (poll.progress.isUncertain && error.status === undefined) {
-        const queue = JSON.stringify(this.#plan.queue);
-        this.#transport.log(`the worker of queue ${queue} abandoned a long poll: any message that it took waits for its lease`);
-      }
+      else if (!(error instanceof UnavailableError)) this.#fail(error as Error);
+      this.#changed();
     }
   }
 
@@ -263,7 +307,9 @@ export class Consumer<T> implements Owner {
       const [{ queue, group, resultTtlSeconds, isBatch }, message] = [this.#plan, lane.messages[lane.next]!];
       const followers = isBatch ? this.#followers(lane, message) : undefined;
       const delivery = (lane.running = new Delivery(message, queue, group, this.#transport.settings, time, followers));
-      void invoke(this.#handler, delivery, resultTtlSeconds).then((outcome) => this.#handled(lane, delivery, outcome));
+      // `AsyncLocalStorage.enterWith` changes the current resource, so each job has its own.
+      const context = this.#context!.runInAsyncScope(() => new AsyncResource("QueenJob"));
+      void context.runInAsyncScope(() => invoke(this.#handler, delivery, resultTtlSeconds)).then((outcome) => this.#handled(lane, delivery, outcome));
     }
   }
 
@@ -436,14 +482,14 @@ export class Consumer<T> implements Owner {
       lease.end("its lease has ended");
       this.#leases.delete(lease);
       this.#reserve?.remove(lease);
-      if (lease.hasLeftovers) void this.#release(lease);
+      if (lease.hasLeftovers && !lease.isAbandoned) void this.#release(lease);
     }
     for (const successor of lane.successors) if (--successor.predecessors === 0) this.#advance(successor);
   }
 
   async #release(lease: Lease): Promise<void> {
     this.#releases += 1;
-    await lease.release(this.#transport, this.attemptFailed);
+    await lease.release(this.#transport, this.attemptFailed, this.signal);
     this.#releases -= 1;
     this.#changed();
   }

@@ -104,6 +104,12 @@ export class Job<T = unknown> extends Transaction {
     return this.#message.partitionId;
   }
 
+  /** @internal */
+  get isGuarded(): boolean {
+    const { locks, isClosed } = this.#context.writes;
+    return !isClosed && Boolean(locks?.length);
+  }
+
   /** The payload's exact text. `data` rounds integers above 2^53. */
   get json(): string {
     const { payloads, index } = this.#message.source;
@@ -111,7 +117,7 @@ export class Job<T = unknown> extends Transaction {
   }
 
   /**
-   * Aborted when the lease is lost or about to expire. The handler should then throw: returning reports success.
+   * Aborted when the lease is lost or about to expire, and at the stop timeout. The handler should then throw: returning reports success.
    * It is also aborted at the time limit, after which the message fails either way, and when the worker learns that the message is cancelled.
    */
   get signal(): AbortSignal {

@@ -4,32 +4,36 @@ import type { Connector, Exchange } from "./http.js";
 
 const TIMEOUT_MS = 1000;
 
-interface Status {
+export interface Status {
+  isHealthy: boolean;
   isLeader: boolean;
+  term: number;
   /** Tells a cluster from its standby. */
-  cluster: string;
+  link: string;
 }
 
-/** The index of the first other node that leads the cluster of `nodes[0]`. It never rejects. */
-export async function findLeader(nodes: Connector[], signal: AbortSignal): Promise<number | undefined> {
-  const own = await statusOf(nodes[0]!, signal);
-  for (let index = 1; own && index < nodes.length; index++) {
-    const status = await statusOf(nodes[index]!, signal);
-    if (status?.isLeader && status.cluster === own.cluster) return index;
+/** The index of the first other node that leads the cluster of `nodes[0]`. */
+export async function findLeader<Node>(nodes: Node[], read: (node: Node) => Promise<Status | undefined>): Promise<number | undefined> {
+  const own = await read(nodes[0]!);
+  for (let index = 1; own?.isHealthy && index < nodes.length; index++) {
+    const status = await read(nodes[index]!);
+    if (status?.isHealthy && status.isLeader && status.term === own.term && status.link === own.link) return index;
   }
   return undefined;
 }
 
-async function statusOf(node: Connector, signal: AbortSignal): Promise<Status | undefined> {
+/** Never rejects. */
+export async function statusOf(node: Connector, signal: AbortSignal, timeoutMs = TIMEOUT_MS): Promise<Status | undefined> {
   if (signal.aborted) return undefined;
   const exchange: Exchange = { method: "GET", path: "/health", headers: {}, body: undefined, mayWrite: () => true, isWritten: false };
   const abort = () => exchange.abort?.(new Error("the search for the leader has ended"));
-  const timer = setTimeout(abort, TIMEOUT_MS);
+  // A response that arrived while the event loop was blocked is read first.
+  const timer = setTimeout(() => setImmediate(abort), timeoutMs);
   signal.addEventListener("abort", abort);
   try {
     const { status, text } = await node.send(exchange);
     const { raft } = JSON.parse(text) as { raft: { role: string; term: number; link?: { role?: string } } };
-    return status === 200 ? { isLeader: raft.role.includes("leader"), cluster: `${raft.term} ${raft.link?.role}` } : undefined;
+    return { isHealthy: status === 200, isLeader: raft.role.includes("leader"), term: raft.term, link: raft.link?.role ?? "primary" };
   } catch {
     // Calls report a node that does not serve, if they ever reach it.
     return undefined;

@@ -90,6 +90,8 @@ export class Lease {
   waiting: Lane[] = [];
   /** Whether a lane ended with messages that the broker may still hold under this lease. */
   hasLeftovers = false;
+  /** Whether a handler has outlasted the stop timeout. The lease is then left to expire. */
+  isAbandoned = false;
   isRenewing = false;
   isEnded = false;
   readonly #lengthMs: number;
@@ -160,10 +162,10 @@ export class Lease {
   }
 
   /** Returns the unacknowledged messages without counting their delivery. */
-  async release(transport: Transport, onFailure: (reason: string) => void): Promise<void> {
+  async release(transport: Transport, onFailure: (reason: string) => void, signal?: AbortSignal): Promise<void> {
     const end = Math.max(this.expiry, now() + ATTEMPT_TIMEOUT_MIN_MS);
     try {
-      await transport.send({ ...this.#call(transport, "release"), accepts: having("released"), deadline: () => end, onFailure });
+      await transport.send({ ...this.#call(transport, "release"), accepts: having("released"), deadline: () => end, onFailure, signal });
     } catch (error) {
       transport.log(`cannot release a lease, so its messages return when it expires: ${describe(error)}`);
     }

@@ -1,8 +1,9 @@
 // Expiring locks and semaphores. Each acquisition has an owner, so that a repeated request finds its own permit.
 
 import { randomUUID } from "node:crypto";
-import { ConflictError, describe } from "./errors.js";
+import { ConflictError, describe, UnavailableError } from "./errors.js";
 import { integer, text } from "./input.js";
+import { noteGrant, noteRefusal } from "./lock-waits.js";
 import { now, sleepUntil, TIMER_MAX_MS } from "./time.js";
 import { detached } from "./tracing.js";
 import { type Call, isObject, listOf, type Transport } from "./transport.js";
@@ -11,6 +12,7 @@ import type { Writes } from "./writes.js";
 /** Fractions of the TTL. */
 const RENEW_AFTER = 1 / 3;
 const LOST_AFTER = 0.8;
+const GIVE_BACK_MS = 5000;
 
 export interface LockOptions {
   ttlSeconds: number;
@@ -20,7 +22,10 @@ export interface LockOptions {
   owner?: string;
   /** Renews the lock until it is released or lost, or the client is closed. Default: false. */
   renew?: boolean;
-  /** If this job is cancelled, the lock counts as lost and is no longer renewed. */
+  /**
+   * If this job is cancelled after the call, the lock counts as lost and is no longer renewed. If
+   * another lock guards the job, calls that are refused for up to a TTL end with a `Retry`.
+   */
   job?: { readonly signal: AbortSignal };
 }
 
@@ -195,10 +200,21 @@ export class Locks {
   async acquire(name: string, options: LockOptions): Promise<Lock | undefined> {
     const ttlSeconds = integer("ttlSeconds", options?.ttlSeconds, 1);
     const [limit, owner] = [integer("limit", options.limit ?? 1, 1), text("owner", options.owner ?? randomUUID())];
-    const permit = await send(this.#transport, { op: "acquire", name: text("name", name), ttlSeconds, limit, owner });
-    if (!permit.acquired) return undefined;
+    const { job } = options;
+    // A handler that is already cancelled takes the lock to clean up.
+    const cancelled = job?.signal.aborted ? undefined : job?.signal;
+    const operation = { op: "acquire", name: text("name", name), ttlSeconds, limit, owner };
+    const permit = await send(this.#transport, operation).catch((error: unknown) => {
+      // A caller that has chosen the owner can ask again, or may hold the permit already.
+      if (error instanceof UnavailableError && error.mayHaveTakenEffect && !options.owner) void this.#giveBack(operation);
+      throw error;
+    });
+    if (!permit.acquired) {
+      if (job) noteRefusal(job, name, ttlSeconds * 1000);
+      return undefined;
+    }
+    if (job) noteGrant(job, name);
     const lock = new Lock(this.#transport, name, owner, ttlSeconds, permit);
-    const cancelled = options.job?.signal;
     const lose = () => lock.lose();
     cancelled?.addEventListener("abort", lose);
     if (options.renew) {
@@ -210,6 +226,17 @@ export class Locks {
     }
     if (cancelled?.aborted) lose();
     return lock;
+  }
+
+  /** Repeats an acquisition whose caller has left, because a release needs its token. */
+  async #giveBack(acquisition: { name: string }): Promise<void> {
+    const [{ name }, end] = [acquisition, now() + GIVE_BACK_MS];
+    try {
+      const { acquired, slot, token } = await send(this.#transport, acquisition, { deadline: () => end });
+      if (acquired) await send(this.#transport, { op: "release", name, slot, token }, { deadline: () => end + GIVE_BACK_MS });
+    } catch (error) {
+      this.#transport.log(`cannot release the lock ${JSON.stringify(name)}, so it may be held until its TTL: ${describe(error)}`);
+    }
   }
 
   /** @internal */

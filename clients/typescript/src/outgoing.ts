@@ -47,7 +47,7 @@ export function pushing<T>(
 ): T | Promise<Awaited<T>> {
   settings.checkOptions("push", options, PUSH_OPTIONS);
   const transactionId = options.transactionId === undefined ? randomUUID() : text("transactionId", options.transactionId);
-  const message = { queue, data, partition: partitionOf(options, transactionId), headers: options.headers! };
+  const message = { queue, data, partition: partitionOf(settings, options, transactionId), headers: options.headers! };
   const encodeAndAdd = () => {
     const fields = messageFields(settings, message, settings.tracing);
     const encoded = `{"transactionId":${JSON.stringify(transactionId)},${fields}}`;
@@ -91,10 +91,10 @@ function payload({ encode }: Settings, data: unknown): string {
   }
 }
 
-/** FNV-1a, as in the other libraries, so that every push of an ID reaches the partition that deduplicates it. */
-export function partitionOf({ partition, spread, key, partitions }: PushOptions, identity: string): string {
+/** FNV-1a, as in the other libraries, so that every push of an ID reaches the partition that deduplicates it. @internal */
+export function partitionOf(settings: Settings, { partition, spread, key, partitions }: PushOptions, identity: string): string {
   if (!spread && (key !== undefined || partitions !== undefined)) {
-    throw new InvalidError('key and partitions need spread: true; for jobs in order, use the partition "KEY/NAME"');
+    settings.warnOnce('the options "key" and "partitions" have no effect without spread: true; for jobs in order, use the partition "KEY/NAME"');
   }
   if (!spread) return partition === undefined ? "Default" : partition;
   if (partition !== undefined) throw new InvalidError("give either partition or spread");

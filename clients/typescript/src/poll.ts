@@ -1,9 +1,10 @@
-// The length of a long poll, and the request that ends it (rule W21).
+// The length of a long poll, and the requests that end it (rule W21).
 
 import { randomUUID } from "node:crypto";
 import { describe } from "./errors.js";
+import type { LostPops } from "./lost-pops.js";
 import { now, sleepUntil } from "./time.js";
-import type { Progress, Transport } from "./transport.js";
+import type { PopKeys, Progress, Transport } from "./transport.js";
 
 /** The length of a poll that cannot be ended. A stop waits for its response. */
 const SHORT_MS = 1000;
@@ -14,9 +15,12 @@ const END_INTERVAL_MS = 250;
 /** An end that a proxy has passed to a frozen node must not hold up the next one. */
 const END_TIMEOUT_MS = 2000;
 /** The broker responds within this time after a poll's timeout, even without a leader. */
-const OVERRUN_MS = 2000;
+const OVERRUN_MS = 1500;
+/** Times from the beginning of a stop. */
+const RELEASE_AFTER_MS = 1000;
+const STOP_WAIT_MIN_MS = 2000;
 
-export class Poll {
+export class Poll implements PopKeys {
   readonly id: string = randomUUID();
   readonly waitMs: number;
   /** A long poll gets no more time than a short one, so that a frozen node is left as soon. */
@@ -26,19 +30,56 @@ export class Poll {
   readonly #transport: Transport;
   readonly #canEnd: boolean;
   #ending: AbortController | undefined;
+  readonly #lostPops: LostPops;
+  readonly #abandoned = new AbortController();
+  #stopping: AbortController | undefined;
+  /** Those of the latest attempt. */
+  #key = "";
+  #sentAt = 0;
 
-  constructor(transport: Transport, leaseMs: number) {
+  constructor(transport: Transport, lostPops: LostPops, leaseMs: number, limitMs: number) {
     const { attemptTimeoutMs } = transport.settings;
     const longMs = Math.round(Math.min(leaseMs * 0.3, attemptTimeoutMs - SHORT_MS, LONGEST_MS));
     this.#transport = transport;
     this.#canEnd = transport.canEndPolls;
-    this.waitMs = this.#canEnd ? Math.max(longMs, SHORT_MS) : SHORT_MS;
+    this.#lostPops = lostPops;
+    this.waitMs = Math.min(this.#canEnd ? Math.max(longMs, SHORT_MS) : SHORT_MS, limitMs);
     this.timeoutMs = SHORT_MS + attemptTimeoutMs;
   }
 
-  /** How long a stop waits for the response. A poll that was sent can take messages until then. */
-  get graceMs(): number {
-    return (this.progress.isUncertain ? this.waitMs : SHORT_MS) + OVERRUN_MS;
+  get signal(): AbortSignal {
+    return this.#abandoned.signal;
+  }
+
+  next(): string {
+    this.#sentAt = now();
+    this.progress.isUncertain = false;
+    return (this.#key = randomUUID());
+  }
+
+  lost(key: string): void {
+    if (!this.signal.aborted) this.#lostPops.add(key, this.waitMs);
+  }
+
+  /** Limits how long a stopping worker waits for the response. It never rejects. */
+  async stop(): Promise<void> {
+    if (this.#stopping) return;
+    const [{ signal }, stoppedAt] = [(this.#stopping = new AbortController()), now()];
+    await sleepUntil(stoppedAt + RELEASE_AFTER_MS, signal);
+    if (!signal.aborted && this.progress.isUncertain) {
+      this.#lostPops.add(this.#key, this.waitMs, () => this.#abandoned.abort());
+      await sleepUntil(Math.max(this.#sentAt + this.waitMs + OVERRUN_MS, stoppedAt + STOP_WAIT_MIN_MS), signal);
+    }
+    if (!signal.aborted) this.abandon();
+  }
+
+  abandon(): void {
+    if (this.progress.isUncertain && !this.signal.aborted) {
+      const queue = JSON.stringify(this.#lostPops.plan.queue);
+      this.#transport.log(`the worker of queue ${queue} abandoned a long poll: any message that it took waits for its lease`);
+    }
+    this.#abandoned.abort();
+    this.#lostPops.remove(this.#key);
   }
 
   /** Asks the broker to respond, until `close` is called. It never rejects. */
@@ -58,7 +99,9 @@ export class Poll {
     }
   }
 
-  close(): void {
+  close(isAnswered: boolean): void {
+    if (isAnswered) this.#lostPops.remove(this.#key);
+    this.#stopping?.abort();
     this.#ending?.abort();
   }
 }

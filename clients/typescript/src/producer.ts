@@ -103,7 +103,7 @@ export class Producer {
 
   /** A message that may have been stored is still repeated, so that later ones cannot overtake it. */
   #withdraw(entry: Entry, cause: unknown): void {
-    if ((cause as Error | null)?.name === "TimeoutError") entry.progress?.hurry?.();
+    if ((cause as Error | null)?.name === "TimeoutError") entry.progress?.probe?.();
     if (entry.mayBeStored || entry.progress?.isUncertain) {
       const details = { cause, mayHaveTakenEffect: true, transactionId: entry.item.transactionId };
       return entry.reject(new UnavailableError("the push was aborted after it had been sent", details));

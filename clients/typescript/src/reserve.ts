@@ -30,7 +30,9 @@ port.on("message", ({ key, table, route, addresses, lengthMs, stallMaxMs }) => {
   const renew = (id, index) => {
     const [url, sentAt] = [route.urls[index % route.urls.length], now()];
     const options = { method: "POST", headers: route.headers, lookup, signal: AbortSignal.timeout(Math.ceil(lengthMs / 5)), ...route.tls };
-    const failed = () => void ([first, renewedAt] = [index + 1, 0]);
+    const failed = () => void (first === index && ([first, renewedAt] = [index + 1, 0]));
+    // A second renewal is harmless, so the next node is asked without a probe, and this one goes on.
+    const overdue = route.urls.length > 1 ? setTimeout(failed, 1000) : undefined;
     const request = require(url.startsWith("https") ? "node:https" : "node:http").request(url + "/api/v1/lease/" + id + "/extend", options);
     request.on("error", failed).on("response", (response) => {
       let text = "";
@@ -44,6 +46,7 @@ port.on("message", ({ key, table, route, addresses, lengthMs, stallMaxMs }) => {
         }
       });
     });
+    request.on("close", () => clearTimeout(overdue));
     request.end(JSON.stringify({ seconds: lengthMs / 1000 }));
   };
   watches.set(key, setInterval(() => {

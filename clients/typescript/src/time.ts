@@ -1,5 +1,6 @@
 // The monotonic clock, and waits that a signal can end.
 
+import { setMaxListeners } from "node:events";
 import { setImmediate } from "node:timers";
 
 /** The longest delay that `setTimeout` accepts. */
@@ -19,6 +20,13 @@ export function isTurnOverdue(time: number): boolean {
 
 export function now(): number {
   return performance.now();
+}
+
+/** Its signal takes any number of listeners without a warning. */
+export function sharedController(): AbortController {
+  const controller = new AbortController();
+  setMaxListeners(0, controller.signal);
+  return controller;
 }
 
 /** Resolves at the given time of `now`, or as soon as the signal is aborted. */

@@ -35,7 +35,7 @@ export function pushingLater<T>(
   const generated = randomUUID();
   const transactionId = options.transactionId ?? generated;
   if ((delayMs === undefined) === (at === undefined)) throw new InvalidError("give exactly one of delayMs and at");
-  const partition = partitionOf(options, debounce === undefined ? transactionId : text("debounce", debounce));
+  const partition = partitionOf(settings, options, debounce === undefined ? transactionId : text("debounce", debounce));
   // A token that is limited to some partitions needs a key of this form, without a further slash.
   const key = `${partition}/${debounce === undefined ? generated : `debounce:${debounce.replace(/[%/]/g, encodeURIComponent)}`}`;
   const placed = { ...options, transactionId, partition, spread: false, key: undefined, partitions: undefined };
@@ -66,7 +66,11 @@ export function scheduling<T>(
     txn: transactionId ?? (isOnce ? randomUUID() : undefined),
     payloadEncoding: "json",
   });
-  const message = { queue, data, partition: partitionOf(options, transactionId ?? key), headers: headers! };
+  // One object may describe the whole timer. Its key may then have a slash, unlike a customer's.
+  const isTimerKey = options.key === key && key.includes("/");
+  if (isTimerKey) settings.warnOnce('the timer option "key" has no effect, because it contains "/"');
+  const placement = isTimerKey ? { ...options, key: undefined } : options;
+  const message = { queue, data, partition: partitionOf(settings, placement, transactionId ?? key), headers: headers! };
   // The occurrences of a schedule would all join one trace.
   const tracing = isOnce && settings.tracing;
   return around(settings, message, () => add(`${fields.slice(0, -1)},${messageFields(settings, message, tracing)}}`, message.queue));

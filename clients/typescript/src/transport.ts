@@ -5,6 +5,7 @@ import { copy, describe, InvalidError, isFull, type QueenError, refusal, Unavail
 import { type Connector, connectorFor, type Exchange, type HttpResponse, usesFetch } from "./http.js";
 import { findLeader } from "./leader.js";
 import type { Settings, TlsOptions } from "./options.js";
+import { type Known, Probe } from "./probe.js";
 import { now, sleepUntil } from "./time.js";
 
 /** The name under which the broker shows this process. @internal */
@@ -13,6 +14,13 @@ export const CONSUMER_NAME = `${hostname().replace(/[^!-~]/g, "_").slice(0, 112)
 const PAUSE_MIN_MS = 50;
 const PAUSE_MAX_MS = 5000;
 const ATTEMPT_MIN_MS = 1000;
+const OVERDUE_MS = 1000;
+/** How often an overdue attempt asks for a probe. */
+const OVERDUE_STEP_MS = 100;
+/** The routes that a follower always forwards. */
+const LEADER_ROUTES = /^\/api\/v1\/(?:push|pop\/|ack|transaction)/;
+/** How an earlier broker, or a proxy before it, refuses a route. */
+export const NO_ROUTE = [404, 405];
 const TIMER_SLACK_MS = 10;
 const SEARCH_INTERVAL_MS = 5000;
 const IDEMPOTENCY_VERSION = 8;
@@ -31,8 +39,8 @@ export interface Progress {
   isWanted(): boolean;
   /** Whether an attempt may have taken effect, including one that is running. */
   isUncertain: boolean;
-  /** Set during an attempt. After a caller's deadline, it cuts the attempt's timeout to a second. */
-  hurry?: () => void;
+  /** Set during an attempt. After a caller's deadline, it starts a probe of the node. */
+  probe?: () => void;
 }
 
 /** How the latest successful request was sent. Its URL is the first. */
@@ -40,6 +48,13 @@ export interface Route {
   urls: string[];
   headers: Record<string, string>;
   tls: TlsOptions | undefined;
+}
+
+/** Gives each attempt of a pop its key (rule W24). */
+export interface PopKeys {
+  next(): string;
+  /** The key may have a lease that no response has carried. */
+  lost(key: string): void;
 }
 
 export interface Call {
@@ -58,6 +73,11 @@ export interface Call {
   repeat?: "always" | "unsent" | "never";
   attemptTimeoutMs?: number;
   pauseMaxMs?: number;
+  /** The length of a long poll. */
+  waitMs?: number;
+  popKeys?: PopKeys;
+  /** The route may be missing, and a timeout does not move the client. */
+  isOptional?: boolean;
   /** Ends the repetitions, but lets a running attempt finish. Default: `signal`. */
   stop?: AbortSignal;
   /** Aborts a running attempt. */
@@ -75,7 +95,9 @@ export interface Reply<T> {
   isRepeated: boolean;
 }
 
-interface Endpoint {
+interface Endpoint extends Known {
+  /** Ends each running attempt. It stays empty in a client with one URL. */
+  attempts: Set<() => void>;
   url: string;
   /** Created at the first request, after the application has set up `fetch`. */
   connector?: Connector;
@@ -101,6 +123,8 @@ interface Failure {
   isUnknown: boolean;
   isFinal?: boolean;
   isTimeout?: boolean;
+  /** Whether a probe has ended the attempt. */
+  isLeft?: boolean;
   status?: number;
   code?: string;
   cause?: unknown;
@@ -123,6 +147,7 @@ export function listOf(length: number, field: string): (body: unknown) => boolea
 export class Transport {
   readonly settings: Settings;
   readonly #endpoints: Endpoint[];
+  readonly #probe: Probe<Endpoint>;
   route: Route | undefined;
   /** Whether the response to the latest poll said so. */
   canEndPolls = false;
@@ -136,7 +161,8 @@ export class Transport {
   constructor(urls: string | readonly string[], settings: Settings) {
     const list = typeof urls === "string" ? urls.split(",").map((url) => url.trim()) : urls;
     if (!list?.length) throw new InvalidError("a client needs at least one URL");
-    this.#endpoints = list.map((url) => ({ url: baseUrl(url), notBefore: 0 }));
+    this.#endpoints = list.map((url) => ({ url: baseUrl(url), notBefore: 0, attempts: new Set() }));
+    this.#probe = new Probe(this.#endpoints, (endpoint) => this.#connector(endpoint), (from, to) => this.#leave(from, to));
     this.settings = settings;
   }
 
@@ -147,6 +173,7 @@ export class Transport {
 
   closeConnections(): void {
     this.#search?.abort();
+    this.#probe.close();
     for (const { connector } of this.#endpoints) connector?.close();
   }
 
@@ -158,8 +185,12 @@ export class Transport {
     let mayHaveTakenEffect = false;
     let staleTokens = this.#tokensFetched;
     let [failures, pauses, resumeAt] = [0, 0, 0];
+    /** Where this call goes alone, for as long as the client stays at `from`. */
+    let detour: { from: number; to: number } | undefined;
     for (;;) {
-      const index = this.#choose(failure.status === 429);
+      const current = this.#choose(failure.status === 429);
+      if (detour?.from !== current) detour = undefined;
+      const index = detour?.to ?? current;
       const endpoint = this.#endpoints[index]!;
       if (now() < Math.max(resumeAt, endpoint.notBefore) && !stop?.aborted && now() < deadline()) {
         await sleepUntil(Math.min(Math.max(resumeAt, endpoint.notBefore), deadline()), stop);
@@ -171,10 +202,12 @@ export class Transport {
       const token = this.#currentToken();
       // A node that hangs leaves time for the others.
       const share = Math.max(left / Math.max(this.#endpoints.length - failures, 1), Math.min(left, ATTEMPT_MIN_MS));
-      const timeoutMs = Math.min(call.attemptTimeoutMs ?? this.settings.attemptTimeoutMs, share);
-      const outcome = await this.#attempt(call, endpoint, token, timeoutMs);
+      const fullMs = call.attemptTimeoutMs ?? this.settings.attemptTimeoutMs;
+      const popKey = call.popKeys?.next();
+      const outcome = await this.#attempt(call, endpoint, token, Math.min(fullMs, share), popKey);
       if ("body" in outcome) return { body: outcome.body as T, text: outcome.text, sentAt, isRepeated: mayHaveTakenEffect };
       failure = outcome;
+      if (popKey && failure.isUnknown && failure.status !== 429) call.popKeys!.lost(popKey);
       mayHaveTakenEffect ||= failure.isUnknown;
       if (progress) progress.isUncertain = mayHaveTakenEffect;
       if (failure.status === 401) this.#discard(token);
@@ -183,10 +216,15 @@ export class Transport {
         throw refusal(failure.status!, failure.reason, { code: failure.code, mayHaveTakenEffect });
       }
       const isWithdrawn = stop?.aborted || progress?.isWanted() === false;
-      // The node is at fault for a timeout, also if the caller has given up meanwhile.
+      const next = (index + 1) % this.#endpoints.length;
+      // The node is at fault for a full timeout, also if the caller has given up meanwhile.
       const movesOn = isWithdrawn ? failure.isTimeout : failure.status !== 429;
+      const isCutShort = failure.isTimeout && (share < fullMs || call.isOptional);
+      if (isCutShort) this.#probe.start(endpoint);
+      if (failure.isLeft) detour = undefined;
+      else if (isCutShort || (movesOn && index !== current)) detour = { from: current, to: next };
       // Concurrent calls that fail at the same URL move on by one URL together.
-      if (movesOn && this.#current === index) this.#current = (index + 1) % this.#endpoints.length;
+      else if (movesOn && this.#current === index) this.#current = next;
       if (isWithdrawn) break;
       // A timer can fire early, and the next node must not be blamed for the rest of a millisecond.
       if (failure.isTimeout && deadline() - now() < TIMER_SLACK_MS) await sleepUntil(deadline());
@@ -194,6 +232,7 @@ export class Transport {
       // A token can expire during an outage.
       staleTokens = this.#tokensFetched;
       if (repeat === "never" || (repeat === "unsent" && mayHaveTakenEffect)) break;
+      if (failure.isLeft) continue;
       if (failure.status === 429 || ++failures % this.#endpoints.length === 0) {
         resumeAt = now() + Math.min(PAUSE_MIN_MS * 2 ** pauses++, pauseMaxMs) * (1 - Math.random() / 2);
       }
@@ -244,7 +283,7 @@ export class Transport {
     return (endpoint.connector ??= connectorFor(endpoint.url, this.settings));
   }
 
-  async #attempt(call: Call, endpoint: Endpoint, token: Token | undefined, timeoutMs: number): Promise<Success | Failure> {
+  async #attempt(call: Call, endpoint: Endpoint, token: Token | undefined, timeoutMs: number, popKey?: string): Promise<Success | Failure> {
     const { method = "POST", path, body, progress, signal } = call;
     const mayWrite = () => !progress || (progress.isWanted() && (progress.isUncertain = true));
     const exchange: Exchange = { method, path, headers: token?.headers ?? HEADERS, body, mayWrite, isWritten: false };
@@ -255,47 +294,62 @@ export class Transport {
       // After the event loop was blocked, timers run before the responses that have arrived are read.
       setImmediate(abort);
     };
-    let timer = setTimeout(expire, Math.ceil(timeoutMs));
-    if (progress && this.#endpoints.length > 1 && timeoutMs > ATTEMPT_MIN_MS) {
-      const end = now() + ATTEMPT_MIN_MS;
-      progress.hurry = () => {
-        clearTimeout(timer);
-        timeoutMs = ATTEMPT_MIN_MS;
-        timer = setTimeout(expire, Math.max(end - now(), 0));
-      };
-    }
+    let isLeft = false;
+    const leave = () => {
+      isLeft = true;
+      exchange.abort?.(new Error("no response, and another node has taken over"));
+    };
+    const expiresAt = now() + timeoutMs;
+    const watch = (delayMs: number, leftMs: number) => (delayMs < leftMs ? setTimeout(overdue, delayMs) : setTimeout(expire, Math.ceil(leftMs)));
+    const overdue = (): void => {
+      this.#probe.start(endpoint);
+      timer = watch(OVERDUE_STEP_MS, Math.max(expiresAt - now(), 0));
+    };
+    const hasOthers = this.#endpoints.length > 1;
+    let timer = watch(hasOthers ? OVERDUE_MS + (call.waitMs ?? 0) : Infinity, timeoutMs);
+    if (hasOthers) endpoint.attempts.add(leave);
+    if (hasOthers && progress) progress.probe = () => this.#probe.start(endpoint);
     signal?.addEventListener("abort", abort);
     try {
       try {
         if (token && !token.headers) exchange.headers = token.headers = await authorized(token, exchange);
       } catch (cause) {
         this.#discard(token);
-        return { reason: `the token callback failed: ${describe(cause)}`, isUnknown: false, cause };
+        return { reason: `the token callback failed: ${describe(cause)}`, isUnknown: false, isTimeout, isLeft, cause };
       }
       const common = exchange.headers;
-      if (call.headers) exchange.headers = { ...common, ...call.headers };
+      if (popKey) exchange.headers = { ...common, ...call.headers, "queen-pop-key": popKey };
+      else if (call.headers) exchange.headers = { ...common, ...call.headers };
       const response = await this.#connector(endpoint).send(exchange);
       if (response.isForwarded && this.#endpoints.length > 1 && !this.#search && now() >= this.#searchAt) void this.#moveToLeader();
       const outcome = this.#read(call, endpoint, response);
+      if ("body" in outcome && hasOthers && LEADER_ROUTES.test(path)) endpoint.hasLed = !response.isForwarded;
       if ("body" in outcome) this.#noteRoute(endpoint.url, common);
       if ("body" in outcome && call.headers?.["queen-poll-id"]) this.canEndPolls = response.canEndPolls ?? false;
       return outcome;
     } catch (cause) {
       const code = isObject(cause) && !exchange.isWritten && typeof cause.code === "string" ? cause.code : undefined;
-      return { reason: `${endpoint.url}: ${code ?? describe(cause)}`, isUnknown: exchange.isWritten, isTimeout, cause };
+      return { reason: `${endpoint.url}: ${code ?? describe(cause)}`, isUnknown: exchange.isWritten, isTimeout, isLeft, cause };
     } finally {
       exchange.abort = undefined;
-      if (progress) progress.hurry = undefined;
+      if (progress) progress.probe = undefined;
+      if (hasOthers) endpoint.attempts.delete(leave);
       clearTimeout(timer);
       signal?.removeEventListener("abort", abort);
     }
   }
 
+  #leave(from: Endpoint, to: Endpoint): void {
+    if (this.#endpoints[this.#current] === from) this.#current = this.#endpoints.indexOf(to);
+    if (this.route?.urls[0] === from.url) this.#noteRoute(to.url, this.route.headers);
+    for (const leave of from.attempts) leave();
+  }
+
   /** It leaves the URL alone if a failure has changed that meanwhile. */
   async #moveToLeader(): Promise<void> {
     const [first, all] = [this.#current, this.#endpoints];
-    const nodes = [...all.slice(first), ...all.slice(0, first)].map((endpoint) => this.#connector(endpoint));
-    const steps = await findLeader(nodes, (this.#search = new AbortController()).signal);
+    const { signal } = (this.#search = new AbortController());
+    const steps = await findLeader([...all.slice(first), ...all.slice(0, first)], (endpoint) => this.#probe.read(endpoint, signal));
     if (steps !== undefined && this.#current === first) this.#current = (first + steps) % all.length;
     [this.#search, this.#searchAt] = [undefined, now() + SEARCH_INTERVAL_MS];
   }
@@ -310,6 +364,7 @@ export class Transport {
     const body = status === 204 ? undefined : parse(text);
     warnings?.forEach((warning) => this.settings.warnOnce(warning.trim()));
     if (status >= 200 && status < 300 && (body !== undefined || status === 204) && call.accepts(body)) return { body, text };
+    if (call.isOptional && NO_ROUTE.includes(status)) return { reason: "the route is missing", isUnknown: false, isFinal: true, status };
     endpoint.notBefore = Math.max(endpoint.notBefore, now() + retryAfterMs(retryAfter));
     if (status < 400 || !isObject(body) || typeof body.error !== "string") {
       if (TOO_LARGE.includes(status)) return { reason: "the request is too large", isUnknown: false, isFinal: true, status };
@@ -322,7 +377,7 @@ export class Transport {
     if (isFull(code)) return { reason: message, isUnknown: "results" in body, isFinal: true, status, code };
     const isFinal = status < 500 && status !== 408 && status !== 429;
     const reason = isFinal ? message : `${endpoint.url}: ${status} ${message}`;
-    return { reason, isUnknown: status >= 500 || status === 408, isFinal, status, code };
+    return { reason, isUnknown: status >= 500 || status === 408 || code === "pop_outcome_unknown", isFinal, status, code };
   }
 
   log(message: string): void {

@@ -8,9 +8,17 @@ import { integer, segment, text, time, withQuery } from "./input.js";
 import { detached } from "./tracing.js";
 import type { Transport } from "./transport.js";
 
-const OPTIONS = new Set(["concurrency", "prefetch", "leaseSeconds", "from", "where", "timeLimitMs", "resultTtlSeconds", "pipelineAcks"]);
+const OPTIONS = new Set([
+  ...["concurrency", "prefetch", "leaseSeconds", "from", "where", "timeLimitMs", "resultTtlSeconds", "pipelineAcks"],
+  ...["pollTimeoutMs", "stopTimeoutMs"],
+]);
 const BATCH_PREFETCH = 100;
 const EXIT_CODES = { SIGINT: 130, SIGTERM: 143 };
+/** The time for the code after `serve`, if what a stop timeout has left keeps the process alive. */
+const EXIT_DELAY_MS = 2000;
+
+/** The calls of `run` and `serve` in this process that have not ended. */
+let activeCalls = 0;
 
 export interface WorkerOptions {
   /** How many jobs run at once. An ordered partition runs one. Default: 1. */
@@ -29,6 +37,10 @@ export interface WorkerOptions {
   timeLimitMs?: number;
   /** Stores what the handler returns for this long, for `client.result`. Default: it is not stored. */
   resultTtlSeconds?: number;
+  /** The longest wait of a long poll. Keep it below the read timeout of any proxy. Default: 3,000. */
+  pollTimeoutMs?: number;
+  /** This long into a stop, the jobs' signals are aborted. The worker ends within 4 s more. Default: no limit. */
+  stopTimeoutMs?: number;
 }
 
 /** What a worker needs from its client. @internal */
@@ -69,6 +81,8 @@ export class Worker<T = unknown> {
       pipelineAcks,
       leaseMs: leaseSeconds * 1000,
       isFiltered: where !== undefined,
+      pollTimeoutMs: integer("pollTimeoutMs", options.pollTimeoutMs ?? 3000, 1),
+      stopTimeoutMs: options.stopTimeoutMs === undefined ? undefined : integer("stopTimeoutMs", options.stopTimeoutMs, 0),
       timeLimitMs: timeLimitMs === undefined ? undefined : integer("timeLimitMs", timeLimitMs, 1),
       resultTtlSeconds: resultTtlSeconds === undefined ? undefined : integer("resultTtlSeconds", resultTtlSeconds, 1),
     };
@@ -81,22 +95,31 @@ export class Worker<T = unknown> {
     if (!this.#finished) {
       const running = detached(() => this.#consumer.run());
       this.#host.started(running);
+      activeCalls += 1;
       // A promise of its own, so that an error that the caller ignores is an unhandled rejection.
-      this.#finished = running.then();
+      this.#finished = running.finally(() => (activeCalls -= 1));
     }
     return this.#finished;
   }
 
   /** Runs until SIGTERM or SIGINT, stops gracefully, and waits for the buffered pushes. A second signal exits the process. */
   async serve(): Promise<void> {
-    let signals = 0;
-    const onSignal = (name: keyof typeof EXIT_CODES) => (++signals === 1 ? this.stop() : process.exit(EXIT_CODES[name]));
+    let exitCode: number | undefined;
+    const onSignal = (name: keyof typeof EXIT_CODES) => {
+      if (exitCode) process.exit(EXIT_CODES[name]);
+      exitCode = EXIT_CODES[name];
+      this.stop();
+    };
+    activeCalls += 1;
     for (const name of Object.keys(EXIT_CODES)) process.on(name, onSignal);
     try {
       await this.run();
     } finally {
       await this.#host.drained();
       for (const name of Object.keys(EXIT_CODES)) process.off(name, onSignal);
+      activeCalls -= 1;
+      // A handler must not outlive its lease, which is no longer renewed.
+      if (exitCode && this.#consumer.hasLeftWork) setInterval(() => activeCalls === 0 && process.exit(exitCode), EXIT_DELAY_MS).unref();
     }
   }
 

@@ -95,13 +95,35 @@ async function handle(argument) {
   }
 }
 
+async function untilExists(file) {
+  while (!existsSync(file)) await sleep(STEP_MS);
+}
+
+async function guardWith(job, name) {
+  let guard;
+  while (!(guard = await client.locks.acquire(name, { ttlSeconds: 6, renew: true, job }))) await sleep(100);
+  job.put(NAMESPACE, `${name}-guarded`, 1, { forever: true, guard });
+  await guard.release();
+  emit("locked", { n: job.data.n });
+  await untilExists(job.data.lockedUntil);
+}
+
+async function cleanUp(job) {
+  const held = await client.locks.acquire(queue, { ttlSeconds: 12, renew: true, job });
+  emit("locked", { n: job.data.n });
+  await untilExists(job.data.cleanupUntil);
+  await held.release();
+}
+
 async function work(jobs) {
   for (const job of jobs) {
     const { data, partition, attempt, headers, signal } = job;
     emit("start", { n: data.n, partition, attempt, headers, batch: jobs.length });
     if (data.trace) await client.trace(job, data.trace, data.n, { names: [queue] });
     for (const write of data.writes ?? []) writes[write.op](job, write);
+    for (const name of data.locks ?? []) await guardWith(job, name);
     if (attempt === 1) await wait(job);
+    if (signal.aborted && data.cleanupUntil) await cleanUp(job);
     emit("end", { n: data.n, partition, cancelled: signal.aborted });
     if (signal.aborted && (jobs.length > 1 || data.do === "return")) break;
     signal.throwIfAborted();
@@ -146,8 +168,15 @@ const commands = {
   purgeKey: ({ key }) => client.purgeKey(queue, key),
   keyBacklog: ({ key }) => client.keyBacklog(queue, key),
   incr: (command) => client.kv.incr(NAMESPACE, command.key, 1, keyOptions(command)),
-  async lock({ ttlSeconds }) {
-    lock = await client.locks.acquire(queue, { ttlSeconds, renew: true });
+  async lock({ ttlSeconds, withdrawMs }) {
+    const acquiring = client.locks.acquire(queue, { ttlSeconds, renew: true });
+    if (withdrawMs) {
+      // The call cannot be cancelled.
+      acquiring.then((granted) => granted.release());
+      await sleep(withdrawMs);
+      throw new DOMException("the caller has left", "TimeoutError");
+    }
+    lock = await acquiring;
     lock.signal.addEventListener("abort", () => emit("lockLost"));
   },
   unlock: () => lock.release(),
@@ -171,6 +200,7 @@ let worker;
 if (given.concurrency > 0) {
   const { concurrency, prefetch, leaseSeconds, where, timeLimitMs, resultTtlSeconds, style } = given;
   const options = { concurrency, prefetch, leaseSeconds, where, timeLimitMs, resultTtlSeconds, pipelineAcks: style === "pipelined" };
+  Object.assign(options, { pollTimeoutMs: given.pollMs, stopTimeoutMs: given.stopTimeoutMs });
   worker = style === "batch" ? client.batchWorker(queue, group, handle, options) : client.worker(queue, group, handle, options);
   worker.run().catch((error) => {
     emit("workerError", describe(error));
@@ -190,5 +220,8 @@ for await (const line of createInterface({ input: process.stdin })) {
 await Promise.all(calls);
 worker?.stop();
 emit("closing");
+// A failure is reported above.
+await Promise.allSettled([worker?.run()]);
+emit("stopped");
 await client.close();
 process.stdout.write("", () => setImmediate(() => process.exit(0)));

@@ -6,6 +6,16 @@ import { InvalidError } from "queen-client";
 import { limits, setup, stored, until } from "./support.mjs";
 
 describe("a key", limits, () => {
+  it("only causes a warning without spread, or if it can only be a timer's", async (t) => {
+    const { client, queue, logs } = setup(t);
+    for (const spec of [{ key: "daily", delayMs: 0 }, { key: "reports/daily", delayMs: 0, spread: true }]) {
+      await client.timers.schedule(queue, spec.key, 1, spec);
+    }
+    await client.pushLater(queue, 2, { key: "daily", delayMs: 0 });
+    assert.equal((await client.push(queue, 3, { key: 7, partitions: 2 })).partition, "Default");
+    assert.equal(logs.filter((line) => line.includes("no effect")).length, 2);
+  });
+
   it("is an option of every kind of push", async (t) => {
     const { client, queue } = setup(t);
     const options = { spread: true, key: "acme", partitions: 1 };
@@ -16,7 +26,7 @@ describe("a key", limits, () => {
     writes.schedule(queue, "timer", 3, { ...options, delayMs: 0 });
     await client.commit(writes);
     await until(async () => (await stored(queue)).filter(({ partition }) => partition === "acme/spread-0").length === 4);
-    for (const wrong of [{ spread: false }, { key: "" }, { key: "a/b" }, { partitions: 0 }, { partition: "p" }]) {
+    for (const wrong of [{ key: "" }, { key: "a/b" }, { partitions: 0 }, { partition: "p" }]) {
       await assert.rejects(client.push(queue, 4, { ...options, ...wrong }), InvalidError);
     }
   });

@@ -11,10 +11,12 @@ const TWO = ["http://a.invalid", "http://b.invalid"];
 
 describe("requests", limits, () => {
   it("skips a URL until its Retry-After", async (t) => {
-    const intercept = (_, count) => (count <= 2 ? refuse(503, undefined, count === 1 ? { "retry-after": "3600" } : {}) : undefined);
-    const { client, queue, requests } = setup(t, { urls: TWO, intercept });
+    const refusals = [refuse(503, undefined, { "retry-after": "3600" }), refuse(503)];
+    // A slow push starts a probe.
+    const intercept = ({ path }) => (path === "push" ? refusals.shift() : refuse(503));
+    const { client, queue, to } = setup(t, { urls: TWO, intercept });
     await client.push(queue, 1);
-    assert.deepEqual(requests.map(({ host }) => host[0]), ["a", "b", "b"]);
+    assert.deepEqual(to("push").map(({ host }) => host[0]), ["a", "b", "b"]);
   });
 
   it("abandons an attempt that gets no response", async (t) => {
