@@ -7,6 +7,7 @@
 package queen
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -38,6 +39,9 @@ type Options struct {
 	Logger *slog.Logger
 	// Middleware surrounds pushes and handlers, the outermost first.
 	Middleware []Middleware
+	// UseNumber decodes a number in an interface value as a [json.Number], which keeps its digits.
+	// The default, float64, rounds above 2^53. It applies to payloads, Get, Result and Do.
+	UseNumber bool
 }
 
 // Middleware is code around pushes and handlers. Any of its functions may be nil.
@@ -58,6 +62,8 @@ type Client struct {
 	transport *transport
 	producer  *producer
 	results   results
+	// acquisitions has a channel for each request for a lock, which is closed at its end.
+	acquisitions sync.Map
 
 	// closing is cancelled when Close is called, which stops the workers.
 	closing    context.Context
@@ -92,6 +98,7 @@ func New(urls []string, options Options) (*Client, error) {
 
 // Close stops the client's workers gracefully, waits for the buffered pushes, and closes the connections.
 // If ctx ends first, it returns that error, and the work continues. A handler must not wait for it.
+// It does not report failed pushes: see [Client.Flush].
 func (c *Client) Close(ctx context.Context) error {
 	c.mu.Lock()
 	c.beginClose()
@@ -102,6 +109,7 @@ func (c *Client) Close(ctx context.Context) error {
 		// Running handlers may still push.
 		c.workers.Wait()
 		c.producer.close()
+		c.awaitAcquisitions()
 		c.transport.close()
 	}()
 	select {
@@ -140,5 +148,15 @@ func (c *Client) Do(ctx context.Context, method, path string, body, response any
 	if _, err = c.transport.send(ctx, call); err != nil || response == nil || len(raw) == 0 {
 		return err
 	}
-	return json.Unmarshal(raw, response)
+	return c.unmarshal(raw, response)
+}
+
+// unmarshal decodes one JSON value for the application.
+func (c *Client) unmarshal(text []byte, value any) error {
+	if !c.options.UseNumber {
+		return json.Unmarshal(text, value)
+	}
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	return decoder.Decode(value)
 }

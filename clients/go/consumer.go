@@ -4,30 +4,13 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net/http"
-	"net/http/httptrace"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
-const (
-	// pollShort is the length of a poll that cannot be ended. A stop waits for the response,
-	// which may have a lease to release.
-	pollShort = time.Second
-	// pollMax is below the usual timeouts of proxies.
-	pollMax = 20 * time.Second
-	// The broker responds within pollOverrun after a poll's timeout, even without a leader.
-	pollOverrun = 2 * time.Second
-	// An end that a proxy has passed to a frozen node must not hold up the next one.
-	endTimeout = 2 * time.Second
-	// An end is repeated, because a new leader does not know of it.
-	endInterval = 250 * time.Millisecond
-	// Empty polls are never more frequent than this.
-	pollInterval   = 100 * time.Millisecond
-	reportInterval = time.Minute
-)
+const reportInterval = time.Minute
 
 // consumer is one run of a worker. One goroutine polls, and each lease and each leased partition has another.
 type consumer struct {
@@ -42,8 +25,11 @@ type consumer struct {
 	leases         sync.WaitGroup
 	// changed wakes the goroutine that polls.
 	changed chan struct{}
-	// sentWait is the length of the poll in flight, and 0 while that has no connection.
-	sentWait atomic.Int64
+	// requests ends with the worker, or when that gives up after its stop timeout.
+	requests      context.Context
+	endRequests   context.CancelFunc
+	isStopOverdue atomic.Bool
+	lostPops      lostPops
 
 	mu sync.Mutex
 	// lanes has the lanes of each partition.
@@ -81,6 +67,8 @@ func newConsumer(ctx context.Context, w *Worker) *consumer {
 	c.stopping, c.stop = context.WithCancel(ctx)
 	c.popping, c.pausePops = context.WithCancel(c.stopping)
 	c.jobs = context.WithoutCancel(ctx)
+	c.requests, c.endRequests = context.WithCancel(context.Background())
+	c.lostPops.consumer = c
 	c.acks, c.commits = c.newLine(c.transport.BatchSize, c.sendAcks), c.newLine(transactionsMax, c.sendCommits)
 	return c
 }
@@ -91,12 +79,14 @@ func (c *consumer) run() error {
 	defer abort(nil)
 	defer context.AfterFunc(c.client.closing, c.stop)()
 	defer context.AfterFunc(c.aborted, func() { c.stop(); abort(ErrAborted) })()
-	polls, abandon := context.WithCancel(context.Background())
-	defer abandon()
-	defer context.AfterFunc(c.stopping, func() { c.awaitPoll(polls); abandon() })()
+	// These end whatever a stop timeout has left behind.
+	defer c.Abort()
+	defer c.endRequests()
+	stoppedAt := make(chan time.Time, 1)
+	context.AfterFunc(c.stopping, func() { stoppedAt <- time.Now(); c.limitStop() })
 	for c.stopping.Err() == nil {
 		if slots := c.beginPoll(); slots > 0 {
-			c.poll(polls, slots)
+			c.poll(slots)
 			continue
 		}
 		select {
@@ -104,20 +94,11 @@ func (c *consumer) run() error {
 		case <-c.stopping.Done():
 		}
 	}
-	c.leases.Wait()
+	c.awaitLeases()
+	c.lostPops.await(<-stoppedAt)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.err
-}
-
-// awaitPoll waits until ctx ends, or the poll of a stopping worker can no longer take messages.
-func (c *consumer) awaitPoll(ctx context.Context) {
-	sleep(ctx, pollShort+pollOverrun)
-	select {
-	case <-time.After(time.Duration(c.sentWait.Load()) - pollShort):
-	case <-c.aborted.Done():
-	case <-ctx.Done():
-	}
 }
 
 // fail stops the worker. The first error is its result.
@@ -136,6 +117,9 @@ func (c *consumer) failLocked(err error) {
 
 // report logs a failed attempt, at most once a minute.
 func (c *consumer) report(err *Error) {
+	if err.Code == outcomeUnknown {
+		return
+	}
 	c.mu.Lock()
 	isDue := time.Now().After(c.reportAt)
 	if isDue {
@@ -173,77 +157,6 @@ func (c *consumer) beginPop() bool {
 func (c *consumer) popPath(route string, slots int) string {
 	slots = min(slots, popPartitionsMax)
 	return fmt.Sprintf("/api/v1/%s/%s&partitions=%d&batch=%d", route, c.popTarget, slots, min(slots*c.options.Prefetch, popMessagesMax))
-}
-
-func (c *consumer) poll(ctx context.Context, slots int) {
-	var response popped
-	parse := into(&response, func() bool { return response.Messages != nil })
-	id := newID()
-	wait := pollShort
-	disarm := func() bool { return false }
-	if c.transport.canEndPolls.Load() {
-		// It gets no more time than a short one, so that a frozen node is left as soon (rule W21).
-		wait = max(min(c.options.Lease/10*3, c.transport.Timeout-pollShort, pollMax), pollShort)
-		unanswered, cancel := context.WithCancel(context.Background())
-		defer cancel()
-		c.mu.Lock()
-		disarm = context.AfterFunc(c.popping, func() { c.endPoll(unanswered, id) })
-		c.mu.Unlock()
-	}
-	// A custom transport may report neither event, so its polls count as sent.
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GetConn: func(string) { c.sentWait.Store(0) },
-		GotConn: func(httptrace.GotConnInfo) { c.sentWait.Store(int64(wait)) },
-	})
-	sent, err := c.transport.call(ctx, request{
-		pollID:   id,
-		pops:     true,
-		method:   http.MethodGet,
-		path:     fmt.Sprintf("%s&wait=true&timeout=%d", c.popPath("pop/queue", slots), wait.Milliseconds()),
-		accept:   func(text []byte) bool { response = popped{}; return len(text) == 0 || parse(text) },
-		deadline: time.Now().Add(forever),
-		timeout:  pollShort + c.transport.Timeout,
-		stop:     c.stopping,
-		begin:    func() bool { c.sentWait.Store(int64(wait)); return true },
-		failed:   c.reportPoll,
-	})
-	disarm()
-	if err != nil {
-		response = popped{}
-		// Only a stop ends the repetitions.
-		if err.kind != ErrUnavailable {
-			c.fail(err)
-		}
-	}
-	c.endPop(&response, sent.sentAt)
-	if len(response.Messages) == 0 {
-		sleep(c.stopping, time.Until(sent.sentAt.Add(pollInterval)))
-	}
-}
-
-func (c *consumer) reportPoll(err *Error) {
-	if c.stopping.Err() != nil && c.sentWait.Load() > 0 && err.MayHaveTakenEffect && err.Status == 0 {
-		c.log.Warn("queen: the worker abandoned a long poll: any message that it took waits for its lease", "error", err)
-		return
-	}
-	c.report(err)
-}
-
-// endPoll asks the broker to respond to a poll, until ctx ends.
-func (c *consumer) endPoll(ctx context.Context, id string) {
-	body, err := encode(map[string]string{"pollId": id, "queue": c.queue, "consumerGroup": c.group})
-	if err != nil {
-		c.fail(err)
-		return
-	}
-	end := request{path: "/api/v1/polls/end", body: body, accept: func(text []byte) bool { return len(text) == 0 }, isOnce: true}
-	end.timeout = min(c.transport.Timeout, endTimeout)
-	for ctx.Err() == nil {
-		if _, err := c.transport.call(ctx, end); err != nil && ctx.Err() == nil {
-			c.report(err)
-		}
-		sleep(ctx, endInterval)
-	}
 }
 
 // endPop starts a lane for each partition of a response, which may be nil.

@@ -41,6 +41,9 @@ func newFrozen(t *testing.T) *frozen {
 		if f.lock == nil {
 			return fixedResponse{`{"results":[{"acquired":true}]}`, -1}.RoundTrip(r)
 		}
+		if r.URL.Path == "/health" && r.Context().Value(valueKey{}) == nil {
+			return nil, errors.New("no response to a probe")
+		}
 		f.hasSentValue.Store(r.Context().Value(valueKey{}) != nil)
 		select {
 		case f.hosts <- r.URL.Host:
@@ -166,12 +169,12 @@ func TestEveryCallObeysItsContext(t *testing.T) {
 	t.Parallel()
 	all := new(frozen).calls(t.Context())
 	for methods, at := reflect.TypeFor[*queen.Client](), 0; at < methods.NumMethod(); at++ {
-		if name := methods.Method(at).Name; all[name] == nil && name != "Begin" && name != "Submit" && name != "Close" {
+		if name := methods.Method(at).Name; all[name] == nil && name != "Begin" && name != "Submit" && name != "Close" && name != "Flush" {
 			t.Errorf("%s is not tested", name)
 		}
 	}
 	for name := range all {
-		for cause, host := range map[error]string{context.Canceled: "127.0.0.1:1", context.DeadlineExceeded: "127.0.0.1:2"} {
+		for _, cause := range []error{context.Canceled, context.DeadlineExceeded} {
 			f := newFrozen(t)
 			ctx := newEnding(cause)
 			go func() { f.nextHost(); close(ctx.done) }()
@@ -183,10 +186,8 @@ func TestEveryCallObeysItsContext(t *testing.T) {
 			if f.hasLostValue.Load() || f.hasSentValue.Load() == isShared {
 				t.Errorf("%s mishandles the context's value", name)
 			}
-			if !isShared || cause == context.Canceled {
-				go f.Do(t.Context(), http.MethodPost, "/", nil, nil)
-			}
-			if next := f.nextHost(); next != host {
+			go f.Do(t.Context(), http.MethodPost, "/", nil, nil)
+			if next := f.nextHost(); next != "127.0.0.1:1" {
 				t.Errorf("%s, %v: the next request went to %s", name, cause, next)
 			}
 		}
@@ -202,7 +203,7 @@ func TestCallsThatOutlastTheirContext(t *testing.T) {
 		receipt, err := f.Submit(ctx, large)
 		ok(t, err)
 		go func() { f.nextHost(); close(ctx.done) }()
-		for index, err := range []error{second(f.Submit(ctx, large)), second(receipt.Wait(ctx)), f.Close(ctx)} {
+		for index, err := range []error{second(f.Submit(ctx, large)), second(receipt.Wait(ctx)), f.Flush(ctx), f.Close(ctx)} {
 			if !errors.Is(err, cause) || !f.hasPreparedValue.Load() {
 				t.Errorf("call %d returned %v", index, err)
 			}
@@ -239,7 +240,10 @@ func TestATimeLimitEndsTheContextOfALock(t *testing.T) {
 		stop()
 		// A slow acquisition must not run into the limit.
 		lock, err := client.Lock(context.WithoutCancel(ctx), queue, queen.LockOptions{TTL: time.Hour, Renew: true})
-		if err == nil {
+		if err == nil && ctx.Err() != nil {
+			// After a stall, the limit may have come before the call, and then spares the lock.
+			err = context.Cause(ctx)
+		} else if err == nil {
 			select {
 			case <-lock.Context().Done():
 			case <-time.After(30 * time.Second):

@@ -32,11 +32,12 @@ var (
 
 // The reasons for which the context of a handler or a lock ends, as returned by [context.Cause].
 var (
-	ErrLeaseLost = errors.New("the lease is lost, or about to expire")
-	ErrCancelled = errors.New("the message was cancelled")
-	ErrTimeLimit = errors.New("the job has reached its time limit")
-	ErrAborted   = errors.New("the worker was aborted")
-	ErrLockLost  = errors.New("the lock is lost, or about to expire")
+	ErrLeaseLost   = errors.New("the lease is lost, or about to expire")
+	ErrCancelled   = errors.New("the message was cancelled")
+	ErrTimeLimit   = errors.New("the job has reached its time limit")
+	ErrAborted     = errors.New("the worker was aborted")
+	ErrStopTimeout = errors.New("the worker has reached its stop timeout")
+	ErrLockLost    = errors.New("the lock is lost, or about to expire")
 )
 
 // Error is a failed call.
@@ -82,6 +83,9 @@ func (e *Error) withCause(cause error) *Error {
 
 // isAboutContent reports whether one item of the request can have caused the refusal.
 func (e *Error) isAboutContent() bool { return e.kind == ErrInvalid || e.kind == ErrForbidden }
+
+// lacksRoute reports whether the response is like an earlier broker's to a new route.
+func (e *Error) lacksRoute() bool { return e.Status == 404 || e.Status == 405 }
 
 func isFull(code string) bool { return code == "backlog_full" || code == "quota_exceeded" }
 

@@ -46,7 +46,7 @@ func Example() {
 		stop() // A service uses signal.NotifyContext instead.
 		return nil
 	}
-	check(queen.NewWorker(client, "orders", "billing", bill, queen.WorkerOptions{Concurrency: 8}).Run(ctx))
+	check(queen.NewWorker(client, "orders", "billing", bill, queen.WorkerOptions{Concurrency: 8, StopTimeout: 5 * time.Second}).Run(ctx))
 	// Output: customer-42: billed order 1 in attempt 2
 }
 
@@ -90,6 +90,37 @@ func ExampleResult() {
 	// charged
 	// queen: nothing to charge
 	// nothing to charge
+}
+
+func ExampleClient_Flush() {
+	ctx := context.Background()
+	client, err := queen.FromEnv(queen.Options{})
+	check(err)
+	defer client.Close(ctx)
+
+	for n := range 100 {
+		_, err := client.Submit(ctx, queen.Message{Queue: "readings", Data: n})
+		check(err)
+	}
+	check(client.Flush(ctx))
+	// Output:
+}
+
+func ExampleOptions_useNumber() {
+	ctx := context.Background()
+	client, err := queen.FromEnv(queen.Options{UseNumber: true})
+	check(err)
+	defer client.Close(ctx)
+
+	echo := func(_ context.Context, job *queen.Job[map[string]any]) error { return job.SetResult(job.Data) }
+	worker := queen.NewWorker(client, "accounts", "echo", echo, queen.WorkerOptions{ResultTTL: time.Hour})
+	go func() { check(worker.Run(ctx)) }()
+	pushed, err := client.Push(ctx, queen.Message{Queue: "accounts", Data: map[string]int64{"id": 1<<62 + 1}})
+	check(err)
+	result, err := queen.Result[map[string]any](ctx, client, pushed, "echo")
+	check(err)
+	fmt.Println(result["id"])
+	// Output: 4611686018427387905
 }
 
 func ExampleClient_Lock() {

@@ -1,6 +1,7 @@
 package queen
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -14,14 +15,18 @@ const (
 	idempotencyVersion = 8
 )
 
-type health struct {
-	Raft *struct {
-		Role                  string
-		Term                  uint64
-		Kinds, ClusterVersion int
-		Link                  struct{ Role string }
-	}
+type health struct{ Raft *raftStatus }
+
+type raftStatus struct {
+	Role                  string
+	Term                  uint64
+	Kinds, ClusterVersion int
+	Link                  struct{ Role string }
+	isHealthy             bool
 }
+
+func (s *raftStatus) serves() bool { return s != nil && s.isHealthy }
+func (s *raftStatus) leads() bool  { return s != nil && strings.Contains(s.Role, "leader") }
 
 // health is the check before a write, so its failure means that nothing was written.
 func (t *transport) health(ctx context.Context) (node health, _ error) {
@@ -58,11 +63,11 @@ func (t *transport) lookForLeader(from int) {
 	}
 	t.searchAt = time.Now().Add(searchInterval)
 	go func() {
-		own := t.healthOf(from).Raft
-		for step := 1; own != nil && step < len(t.urls); step++ {
+		own := t.statusOf(from, healthTimeout)
+		for step := 1; own.serves() && step < len(t.urls); step++ {
 			index := (from + step) % len(t.urls)
-			other := t.healthOf(index).Raft
-			if other != nil && strings.Contains(other.Role, "leader") && other.Term == own.Term && other.Link == own.Link {
+			other := t.statusOf(index, healthTimeout)
+			if other.serves() && other.leads() && other.Term == own.Term && other.Link == own.Link {
 				t.mu.Lock()
 				defer t.mu.Unlock()
 				if t.current == from {
@@ -74,13 +79,17 @@ func (t *transport) lookForLeader(from int) {
 	}()
 }
 
-// healthOf is empty for a node that does not serve. Calls report that, if they ever reach it.
-func (t *transport) healthOf(index int) (node health) {
-	ctx, cancel := context.WithTimeout(t.alive, time.Second)
+// statusOf is nil for a node that does not respond. Calls report that, if they ever reach it.
+func (t *transport) statusOf(index int, timeout time.Duration) *raftStatus {
+	ctx, cancel := context.WithTimeout(t.alive, timeout)
 	defer cancel()
+	var body health
 	response, text, err := t.exchange(ctx, index, request{method: http.MethodGet, path: "/health"}, nil)
-	if err != nil || response.StatusCode != http.StatusOK || json.Unmarshal(text, &node) != nil {
-		return health{}
+	if err != nil || json.Unmarshal(text, &body) != nil || body.Raft == nil {
+		return nil
 	}
-	return node
+	status := body.Raft
+	status.isHealthy, status.Link.Role = response.StatusCode == http.StatusOK, cmp.Or(status.Link.Role, "primary")
+	t.nodes[index].status.Store(status)
+	return status
 }

@@ -53,7 +53,7 @@ type handler func(context.Context, []*Delivery) error
 
 func decodeJob[T any](delivery *Delivery) (*Job[T], error) {
 	job := &Job[T]{Delivery: delivery}
-	if err := json.Unmarshal(delivery.JSON, &job.Data); err != nil {
+	if err := delivery.client.unmarshal(delivery.JSON, &job.Data); err != nil {
 		return nil, fmt.Errorf("the payload cannot be decoded: %w", err)
 	}
 	return job, nil

@@ -100,6 +100,13 @@ func (tx *Tx) takePins(kept int) (taken []*Lock) {
 	return taken
 }
 
+// isGuarded reports whether a running job holds a lock until its commit (rule L3).
+func (tx *Tx) isGuarded() bool {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	return !tx.isClosed && len(tx.pins) > 0
+}
+
 // defersRelease reports whether a job that waited for this lock would wait for its own commit.
 func (tx *Tx) defersRelease(name string) bool {
 	tx.mu.Lock()

@@ -171,11 +171,11 @@ func Get[T any](ctx context.Context, client *Client, key Key) (value T, version 
 	if !*rows[0].Found {
 		return value, 0, newError(ErrNotFound, "the namespace %q has no key %q", key.Namespace, key.Name)
 	}
-	return value, rows[0].Version, decode(rows[0].Value, &value)
+	return value, rows[0].Version, client.decode(rows[0].Value, &value)
 }
 
-func decode(text []byte, value any) error {
-	if err := json.Unmarshal(text, value); err != nil {
+func (c *Client) decode(text []byte, value any) error {
+	if err := c.unmarshal(text, value); err != nil {
 		return invalid("the value has another type: %v", err).withCause(err)
 	}
 	return nil

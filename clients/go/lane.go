@@ -37,6 +37,8 @@ type lane struct {
 	alone chan struct{}
 	// isLeaving is set before an ack that may end the partition's part of the lease.
 	hasStarted, isLeaving atomic.Bool
+	// handling is the first job of a running handler. Whoever takes it continues the lane.
+	handling atomic.Pointer[Delivery]
 	// unacked is the last completed message that no pipelined ack covers yet, and flushAt when it gets one.
 	unacked *Delivery
 	flushAt time.Time
@@ -89,9 +91,13 @@ func (l *lane) leave() {
 	l.flush()
 	l.isLeaving.Store(true)
 	// A partition that was taken from a live lease has nothing to release.
-	if len(l.jobs) > 0 && (l.ctx.Err() == nil || l.lease.ctx.Err() != nil) {
+	if len(l.jobs) > 0 && (l.ctx.Err() == nil || l.lease.ctx.Err() != nil || context.Cause(l.ctx) == ErrStopTimeout) {
 		l.hasLeftovers.Store(true)
 	}
+	l.vacate()
+}
+
+func (l *lane) vacate() {
 	l.cancel(nil)
 	l.laneEnded(l)
 	close(l.done)
@@ -114,8 +120,15 @@ func (l *lane) step() {
 	}
 	ctx, interrupt := context.WithCancelCause(l.ctx)
 	batch, tx, err := l.begin(interrupt), &Tx{client: l.client, isJob: true, pinsGuards: true}, errGoexit
+	l.handling.Store(l.jobs[0])
 	// This also runs after runtime.Goexit.
 	defer func() {
+		if l.handling.Swap(nil) == nil {
+			// The worker has stopped without it.
+			tx.close()
+			unpin(tx.takePins(0))
+			return
+		}
 		continues := l.settle(batch, tx.close(), err)
 		unpin(tx.takePins(0))
 		if interrupt(nil); continues && len(l.jobs) > 0 {
@@ -268,7 +281,8 @@ func (l *lane) supervise(ctx context.Context, batch []*Delivery, tx *Tx) error {
 		case <-flush:
 			l.flush()
 		case <-abandon:
-			if len(ended) == 0 {
+			// After the stop timeout, the end of the lane would release the lease.
+			if len(ended) == 0 && !l.isStopOverdue.Load() {
 				l.note("the handler ignores its time limit, and is left running", batch[0], nil)
 				result, isRunning = outcome{took: limit}, false
 			}

@@ -23,6 +23,8 @@ type lease struct {
 	// hasLeftovers tells that a lane has ended with messages that the broker may still hold. The other lanes then
 	// start no more jobs, so that the release does not wait for them.
 	hasLeftovers atomic.Bool
+	// isAbandoned tells that a handler has outlasted the stop timeout.
+	isAbandoned atomic.Bool
 
 	state sync.Mutex
 	// sentAt is when the request was sent that granted or last renewed the lease.
@@ -67,7 +69,7 @@ func (l *lease) run() {
 	l.running.Wait()
 	keeper.Stop()
 	l.end(nil)
-	if l.hasLeftovers.Load() {
+	if l.hasLeftovers.Load() && !l.isAbandoned.Load() {
 		l.release()
 	}
 }
@@ -166,7 +168,7 @@ func (l *lease) release() {
 	call.path, call.failed = "/api/v1/lease/"+segment(l.id)+"/release", l.report
 	call.deadline = time.Now().Add(min(max(time.Until(l.expiry()), lastAttempt), l.transport.Deadline))
 	call.accept = into(&response, func() bool { return response.Released != nil })
-	if _, err := l.transport.call(context.Background(), call); err != nil {
+	if _, err := l.transport.call(l.requests, call); err != nil {
 		l.log.Warn("queen: cannot release a lease, so its messages return when it expires", "error", err)
 	}
 }

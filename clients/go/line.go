@@ -133,15 +133,21 @@ func sendAndPop[T any](c *consumer, tickets []*ticket, plainPath, popRoute strin
 	var err *Error
 	pops := slots > 0 && c.beginPop()
 	if pops {
-		// nextError is not read: the next long poll reports an error that persists.
 		var response struct {
 			Result T
 			Next   *popped
+			// The next long poll reports an error that persists.
+			NextError any
 		}
 		var sent reply
-		call := request{path: c.popPath(popRoute, slots), body: body, pops: true}
+		key := newID()
+		call := request{path: c.popPath(popRoute, slots), body: body, popKey: func() string { return key }}
 		sent, err = c.attempt(call, tickets[0].timeout, into(&response, func() bool { return isComplete(&response.Result) }))
-		if result = response.Result; err != nil {
+		isLost := response.NextError != nil || (err != nil && err.mayHaveLeased())
+		if isLost {
+			c.lostPops.add(key, 0)
+		}
+		if result = response.Result; err != nil || isLost {
 			response.Next = nil
 		}
 		c.endPop(response.Next, sent.sentAt)

@@ -12,7 +12,11 @@ import (
 	"time"
 )
 
-const releaseGrace = 5 * time.Second
+const (
+	releaseGrace = 5 * time.Second
+	// deadlockDelay lets the other job take the locks first.
+	deadlockDelay = 500 * time.Millisecond
+)
 
 // LockOptions configure [Client.Lock].
 type LockOptions struct {
@@ -21,6 +25,8 @@ type LockOptions struct {
 	// Limit is the number of permits of a semaphore. The default is 1.
 	Limit int
 	// Wait makes the call wait for a permit until its context ends.
+	// A job that another lock guards waits for at most the TTL, so that two jobs cannot deadlock.
+	// The error then wraps a [Retry], and the handler should return it.
 	Wait bool
 	// Renew renews the lock in the background until it is released or lost, or the client is closed.
 	Renew bool
@@ -58,7 +64,8 @@ type permit struct {
 // Lock takes a lock. The error is [ErrConflict] if it is held, unless options.Wait is set.
 //
 // The end of ctx does not end the lock. However, if ctx derives from that of a running handler, the
-// job's cancellation ends the lock's context and its renewals.
+// job's cancellation ends the lock's context and its renewals, unless it came before the call.
+// A lock that is granted after ctx has ended is released in the background.
 func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*Lock, error) {
 	if options.TTL < 0 || options.Limit < 0 {
 		return nil, invalid("the TTL and the limit of a lock must not be negative")
@@ -71,8 +78,11 @@ func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*L
 	lock := &Lock{transport: c.transport, name: name, owner: newID(), ttl: time.Duration(seconds) * time.Second}
 	fields := map[string]any{"owner": lock.owner, "ttlSeconds": seconds, "limit": cmp.Or(options.Limit, 1)}
 	job, _ := ctx.Value(jobKey{}).(*jobContext)
+	// A handler that is already cancelled takes the lock to clean up.
+	followsJob := job != nil && job.Err() == nil
+	retryAt := time.Now().Add(lock.ttl - rand.N(lock.ttl/2))
 	for {
-		granted, err := lock.operate(ctx, "acquire", fields, request{})
+		granted, err := c.acquire(ctx, lock, fields)
 		if err != nil {
 			return nil, err
 		}
@@ -83,7 +93,12 @@ func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*L
 		if job != nil && job.tx.defersRelease(name) {
 			return nil, newError(ErrConflict, "the lock %q guards this job, and is held until its commit", name).withCode("held")
 		}
-		if !options.Wait || !sleep(ctx, 50*time.Millisecond+rand.N(200*time.Millisecond)) {
+		pause := 50*time.Millisecond + rand.N(200*time.Millisecond)
+		if options.Wait && job != nil && time.Until(retryAt) < pause && job.tx.isGuarded() {
+			const text = "the lock %q is held, perhaps by a job that waits for a guard of this one"
+			return nil, newError(ErrConflict, text, name).withCode("held").withCause(Retry(deadlockDelay))
+		}
+		if !options.Wait || !sleep(ctx, pause) {
 			return nil, newError(ErrConflict, "the lock %q is held", name).withCode("held").withCause(ctx.Err())
 		}
 	}
@@ -91,7 +106,7 @@ func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*L
 	lock.ctx, lock.end = context.WithCancelCause(context.WithoutCancel(ctx))
 	lock.expiry = time.AfterFunc(time.Until(cancelTime(lock.permit.Load().sentAt, lock.ttl)), func() { lock.end(ErrLockLost) })
 	lock.work, lock.endWork = context.WithCancel(lock.ctx)
-	if job != nil {
+	if followsJob {
 		job.adopt(lock)
 	}
 	if options.Renew {

@@ -38,6 +38,8 @@ type Receipt struct {
 	isSending, isUncertain bool
 	// attempt is that of its latest request.
 	attempt *sharedAttempt
+	// number counts the submitted pushes.
+	number uint64
 }
 
 // producer buffers pushes, and sends them in shared requests (rules P1 to P10).
@@ -56,6 +58,7 @@ type producer struct {
 	senders  int
 	// isSenderDue is true while a sender has yet to take its first batch.
 	isSenderDue, isClosed bool
+	submissions           submissions
 }
 
 func newProducer(t *transport) *producer {
@@ -116,6 +119,9 @@ func (p *producer) fits(r *Receipt) bool {
 }
 
 func (p *producer) admit(r *Receipt) {
+	if r.isLogged {
+		r.number = p.submissions.add()
+	}
 	r.hasRoom, p.count, p.bytes = true, p.count+1, p.bytes+len(r.json)
 	pushes, isKnown := p.buffered[r.key]
 	p.buffered[r.key] = append(pushes, r)
@@ -386,6 +392,7 @@ func (p *producer) fail(r *Receipt, shared *Error) {
 	err := *shared
 	err.MayHaveTakenEffect, err.ID = r.isUncertain, r.id
 	if r.isLogged && r.hasRoom {
+		p.submissions.failed(&err)
 		// A log handler may push, so it must not run under the mutex.
 		p.senders++
 		go p.report(r.key.queue, &err)
@@ -406,6 +413,9 @@ func (p *producer) report(queue string, err *Error) {
 }
 
 func (p *producer) settle(r *Receipt) {
+	if r.isLogged && r.hasRoom {
+		p.submissions.settled(r.number)
+	}
 	if r.isSettled = true; r.hasRoom {
 		r.hasRoom, p.count, p.bytes = false, p.count-1, p.bytes-len(r.json)
 	}

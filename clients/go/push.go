@@ -56,6 +56,7 @@ func (c *Client) push(ctx context.Context, message Message) (Pushed, error) {
 
 // Submit is like [Client.Push], but waits only for room in the buffer. Use it to push quickly from one goroutine: a
 // partition keeps the order of the calls. A failure is logged, and [Client.Close] waits for the message.
+// [Client.Flush] reports the failures.
 func (c *Client) Submit(ctx context.Context, message Message) (*Receipt, error) {
 	return c.submit(ctx, message, true)
 }

@@ -47,6 +47,18 @@ func push(ctx context.Context, t *testing.T, client *queen.Client, queue string,
 	return pushed
 }
 
+func TestFlushReportsFailedSubmissionsOnce(t *testing.T) {
+	client, queue, ctx := connect(t, queen.Options{})
+	for range 100 {
+		ok(t, second(client.Submit(ctx, queen.Message{Queue: queue, Partition: strings.Repeat("x", 5000)})))
+		ok(t, second(client.Submit(ctx, queen.Message{Queue: queue})))
+	}
+	if err := client.Flush(ctx); !errors.Is(err, queen.ErrInvalid) || !strings.Contains(err.Error(), "100 of") {
+		t.Errorf("the error is %v", err)
+	}
+	ok(t, client.Flush(ctx))
+}
+
 func TestEachStyleKeepsOrderAndCommitsOnce(t *testing.T) {
 	const partitions, each = 12, 40
 	for _, style := range []string{"plain", "pipelined", "batch"} {

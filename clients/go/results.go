@@ -44,7 +44,7 @@ func Result[T any](ctx context.Context, client *Client, pushed Pushed, group str
 		Value json.RawMessage
 		Error *string
 	}
-	if err := decode(w.stored, &stored); err != nil {
+	if err := client.decode(w.stored, &stored); err != nil {
 		return value, err
 	}
 	if stored.Error != nil {
@@ -53,7 +53,7 @@ func Result[T any](ctx context.Context, client *Client, pushed Pushed, group str
 	if stored.Value == nil {
 		return value, nil
 	}
-	return value, decode(stored.Value, &value)
+	return value, client.decode(stored.Value, &value)
 }
 
 type waiter struct {

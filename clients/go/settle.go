@@ -2,7 +2,6 @@ package queen
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -218,7 +217,7 @@ func (c *consumer) attempt(call request, limit time.Duration, accept func([]byte
 	timeout := min(max(c.options.Lease/2, 5*time.Second), cmp.Or(limit, c.transport.Timeout))
 	call.accept, call.failed = accept, c.report
 	call.isOnce, call.timeout = true, timeout
-	// The deadline bounds the wait for a Retry-After.
-	call.deadline = time.Now().Add(timeout * time.Duration(len(c.transport.urls)))
-	return c.transport.call(context.Background(), call)
+	// The deadline bounds the wait for a Retry-After, and leaves the attempt its whole timeout.
+	call.deadline = time.Now().Add(timeout*time.Duration(len(c.transport.urls)) + lastAttempt)
+	return c.transport.call(c.requests, call)
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -35,10 +36,11 @@ const (
 	forever = 100 * 365 * 24 * time.Hour
 )
 
-// transport sends a request until a node carries it out (rules R1 to R8).
+// transport sends a request until a node carries it out (rules R1 to R10).
 type transport struct {
 	Options
 	urls     []string
+	nodes    []*node
 	consumer string
 	tokens   tokens
 	// alive ends when the client is closed.
@@ -52,9 +54,11 @@ type transport struct {
 	mu      sync.Mutex
 	current int
 	// openAt has the end of each URL's Retry-After.
-	openAt   []time.Time
-	searchAt time.Time
-	warnings []string
+	openAt    []time.Time
+	searchAt  time.Time
+	probeAt   time.Time
+	isProbing bool
+	warnings  []string
 }
 
 type request struct {
@@ -62,8 +66,13 @@ type request struct {
 	method, path string
 	body         []byte
 	pollID       string
-	// pops is set for a worker's pop, which may share unordered partitions (rule W23).
-	pops bool
+	// wait is the length of a long poll.
+	wait time.Duration
+	// popKey returns the key of the running attempt. It is set for a worker's pop, which may share
+	// unordered partitions (rules W23 and W24).
+	popKey func() string
+	// isOptional means that the route may be missing, and that a timeout does not move the client.
+	isOptional bool
 	// accept parses the body of a 2xx response, and reports whether it is the broker's.
 	accept func([]byte) bool
 	// These replace the client's limits.
@@ -80,16 +89,13 @@ type request struct {
 	shared *sharedAttempt
 }
 
-// A sharedAttempt lets a caller's deadline end the running attempt of a shared request (rule R3).
-type sharedAttempt struct{ end atomic.Pointer[func()] }
+// A sharedAttempt lets a caller's deadline start a probe of a shared request's node (rule R3).
+type sharedAttempt struct{ probe atomic.Pointer[func()] }
 
-// callerLeft takes the error of a caller's context. After a deadline, the request moves on to the
-// next URL, unless it gets a response within the minimum time of an attempt.
+// callerLeft takes the error of a caller's context.
 func (s *sharedAttempt) callerLeft(cause error) {
-	if errors.Is(cause, context.DeadlineExceeded) {
-		if end := s.end.Swap(nil); end != nil {
-			(*end)()
-		}
+	if probe := s.probe.Load(); probe != nil && errors.Is(cause, context.DeadlineExceeded) {
+		(*probe)()
 	}
 }
 
@@ -116,6 +122,7 @@ func newTransport(urls []string, options Options) (*transport, error) {
 			return nil, invalid("each URL must be like http://localhost:6632, without credentials or a query")
 		}
 		t.urls = append(t.urls, strings.TrimRight(text, "/"))
+		t.nodes = append(t.nodes, &node{attempts: map[*time.Timer]context.CancelCauseFunc{}})
 	}
 	if t.ownsTransport = t.Transport == nil; t.ownsTransport {
 		t.Transport = &http.Transport{
@@ -196,12 +203,13 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 	}
 	last, isUncertain := newError(ErrUnavailable, "the call ended before its request was sent"), false
 	pauses, resumeAt := backoff{longest: cmp.Or(r.pauseMax, pauseMax)}, time.Time{}
+	var way detour
 	for stop.Err() == nil && ctx.Err() == nil && time.Now().Before(deadline) {
 		if t.alive.Err() != nil {
 			last = newError(ErrClosed, "the client is closed")
 			break
 		}
-		index, openAt := t.choose()
+		index, openAt := t.choose(&way)
 		if wait := max(time.Until(openAt), time.Until(resumeAt)); wait > 0 {
 			// In steps, because another call can select another URL meanwhile.
 			sleep(stop, min(wait, time.Until(deadline), 250*time.Millisecond))
@@ -213,25 +221,37 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 		// A node that hangs leaves time for the others.
 		share := max(time.Until(deadline)/time.Duration(max(len(t.urls)-pauses.failures, 1)), lastAttempt/time.Duration(len(t.urls)))
 		share = max(share, min(time.Until(deadline), lastAttempt))
-		sentAt := time.Now()
-		if last = t.attempt(ctx, index, r, min(cmp.Or(r.timeout, t.Timeout), share)); last == nil {
+		sentAt, timeout := time.Now(), cmp.Or(r.timeout, t.Timeout)
+		var ending error
+		if last, ending = t.timedAttempt(ctx, index, r, min(timeout, share)); last == nil {
 			return reply{sentAt, isUncertain}, nil
 		}
 		isUncertain = isUncertain || last.MayHaveTakenEffect
 		if r.failed != nil {
 			r.failed(last)
 		}
-		// A cancellation says nothing about the node, but an expired deadline does.
-		if last.kind != ErrUnavailable || errors.Is(ctx.Err(), context.Canceled) {
+		if last.kind != ErrUnavailable || errors.Is(ctx.Err(), context.Canceled) || (r.isOptional && last.lacksRoute()) {
 			break
 		}
-		if last.Status != http.StatusTooManyRequests {
+		switch {
+		case ending == errNodeLeft:
+			way.steps = 0
+		case last.Status == http.StatusTooManyRequests:
+		case ending != nil && (share < timeout || ctx.Err() != nil || r.isOptional):
+			// The node may be healthy, so one call's lack of time must not move the others.
+			t.startProbe(index)
+			way.steps++
+		case index != way.from:
+			way.steps++
+		default:
 			t.moveOn(index)
 		}
 		if r.isOnce || (r.isUnsafe && isUncertain) {
 			break
 		}
-		resumeAt = time.Now().Add(pauses.next(last, len(t.urls)))
+		if ending != errNodeLeft {
+			resumeAt = time.Now().Add(pauses.next(last, len(t.urls)))
+		}
 	}
 	if own, ok := ctx.Deadline(); ok && last.kind == ErrUnavailable && !time.Now().Before(own) {
 		<-ctx.Done()
@@ -246,10 +266,17 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 	return reply{}, last
 }
 
-func (t *transport) choose() (int, time.Time) {
+// A detour takes one call some URLs further, for as long as the client stays at from.
+type detour struct{ from, steps int }
+
+func (t *transport) choose(way *detour) (int, time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.current, t.openAt[t.current]
+	if way.from != t.current {
+		*way = detour{from: t.current}
+	}
+	index := (way.from + way.steps) % len(t.urls)
+	return index, t.openAt[index]
 }
 
 // moveOn selects the next URL that is open soonest. Requests that fail together move on by one URL, not by one each.
@@ -268,15 +295,26 @@ func (t *transport) moveOn(from int) {
 	}
 }
 
-// attempt sends a request to one URL: once, or again with a new token.
-func (t *transport) attempt(ctx context.Context, index int, r request, timeout time.Duration) *Error {
+// timedAttempt also returns what has ended an attempt early: errNodeLeft, or a context's error.
+func (t *transport) timedAttempt(ctx context.Context, index int, r request, timeout time.Duration) (_ *Error, ending error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if r.shared != nil && len(t.urls) > 1 {
-		earliest := time.Now().Add(lastAttempt)
-		end := func() { time.AfterFunc(time.Until(earliest), cancel) }
-		r.shared.end.Store(&end)
+	if len(t.urls) > 1 {
+		var end func()
+		ctx, end = t.watch(ctx, index, r.wait)
+		defer end()
+		if r.shared != nil {
+			probe := func() { t.startProbe(index) }
+			r.shared.probe.Store(&probe)
+			defer r.shared.probe.Store(nil)
+		}
 	}
+	err := t.attempt(ctx, index, r)
+	return err, context.Cause(ctx)
+}
+
+// attempt sends a request to one URL: once, or again with a new token.
+func (t *transport) attempt(ctx context.Context, index int, r request) *Error {
 	for stale := t.tokens.fetched.Load(); ; {
 		token, err := t.tokens.get(ctx)
 		if err != nil {
@@ -288,6 +326,7 @@ func (t *transport) attempt(ctx context.Context, index int, r request, timeout t
 		}
 		t.note(index, response)
 		if response.StatusCode/100 == 2 && r.accept(text) {
+			t.nodes[index].served(r.path, response.Header["Queen-Forwarded"] != nil)
 			if r.pollID != "" {
 				t.canEndPolls.Store(response.Header["Queen-Can-End-Polls"] != nil)
 			}
@@ -331,7 +370,13 @@ func (t *transport) exchange(ctx context.Context, index int, r request, token *t
 	if r.pollID != "" {
 		call.Header["Queen-Poll-Id"] = []string{r.pollID}
 	}
-	if r.pops {
+	if r.pollID != "" && (t.ownsTransport || call.URL.Scheme == "http") {
+		// net/http repeats a GET whose connection breaks, unless it cannot rewind the body. The key
+		// would then have two pops. HTTP/1 omits the empty body, which HTTP/2 would announce.
+		call.Body, call.GetBody = io.NopCloser(strings.NewReader("")), nil
+	}
+	if r.popKey != nil {
+		call.Header["Queen-Pop-Key"] = []string{r.popKey()}
 		call.Header["X-Queen-Unordered"] = []string{"true"}
 	}
 	if token != nil {

@@ -36,6 +36,12 @@ type WorkerOptions struct {
 	TimeLimit time.Duration
 	// ResultTTL stores the result of each job for this long, for [Result]. By default it is not stored.
 	ResultTTL time.Duration
+	// PollTimeout is the longest wait of a long poll. Keep it below the read timeout of any proxy.
+	// The default is 3 seconds.
+	PollTimeout time.Duration
+	// StopTimeout cancels the handlers this long into a stop, and Run returns within 4 seconds more.
+	// The message of a handler that then fails loses no attempt. By default there is no limit.
+	StopTimeout time.Duration
 }
 
 // A Worker processes a queue for a consumer group.
@@ -85,6 +91,7 @@ func newWorker(client *Client, queue, group string, options WorkerOptions, isBat
 	}
 	options.Concurrency, options.Prefetch = cmp.Or(options.Concurrency, 1), cmp.Or(options.Prefetch, 1)
 	options.Lease = time.Duration(min(roundUp(cmp.Or(options.Lease, 30*time.Second), time.Second), 1<<31-1)) * time.Second
+	options.PollTimeout = cmp.Or(options.PollTimeout, 3*time.Second)
 	options.PipelineAcks = options.PipelineAcks && !isBatch
 	worker := &Worker{client: client, queue: queue, group: group, options: options, isBatch: isBatch, handle: handle}
 	worker.aborted, worker.abort = context.WithCancel(context.Background())
@@ -93,6 +100,7 @@ func newWorker(client *Client, queue, group string, options WorkerOptions, isBat
 
 // Run works until ctx ends or the client is closed. Running handlers then finish, the messages that have not begun are
 // released, and it returns nil. Handlers get the values of ctx, but not its cancellation.
+// [WorkerOptions.StopTimeout] limits the wait for them.
 //
 // It outlasts any outage, and returns an error only if the broker refuses the worker for good.
 func (w *Worker) Run(ctx context.Context) error {
@@ -115,7 +123,7 @@ func (w *Worker) Abort() { w.abort() }
 
 func (w *Worker) check() error {
 	switch options := w.options; {
-	case options.Concurrency < 0 || options.Prefetch < 0 || options.Lease <= 0 || min(options.TimeLimit, options.ResultTTL) < 0:
+	case options.Concurrency < 0 || options.Prefetch < 0 || options.Lease <= 0 || min(options.TimeLimit, options.ResultTTL, options.PollTimeout, options.StopTimeout) < 0:
 		return invalid("an option of the worker is negative")
 	case options.Prefetch > popMessagesMax:
 		return invalid("Prefetch must be at most %d", popMessagesMax)

@@ -15,12 +15,14 @@ const step = 5 * time.Millisecond
 
 // orders is the payload, which the handler obeys.
 type orders struct {
-	Trace                   string
-	N                       int
-	Writes                  []write
-	SleepMs, LockSeconds    int
-	WaitFor, BlockUntil, Do string
-	IgnoreCancel            bool
+	Trace                     string
+	N                         int
+	Writes                    []write
+	SleepMs, LockSeconds      int
+	WaitFor, BlockUntil, Do   string
+	Locks                     []string
+	LockedUntil, CleanupUntil string
+	IgnoreCancel              bool
 }
 
 type write struct {
@@ -73,6 +75,11 @@ func handle(ctx context.Context, jobs []*queen.Job[orders]) error {
 			defer func() { must(held.Release(ctx)) }()
 			must(job.Guard(held))
 		}
+		for _, name := range job.Data.Locks {
+			if err := guard(ctx, job, name); err != nil {
+				return err
+			}
+		}
 		for _, it := range job.Data.Writes {
 			must(it.addTo(ctx, job.Tx))
 		}
@@ -80,6 +87,9 @@ func handle(ctx context.Context, jobs []*queen.Job[orders]) error {
 			wait(ctx, job.Data)
 		}
 		cancelled := ctx.Err()
+		if cancelled != nil && job.Data.CleanupUntil != "" {
+			cleanUp(context.WithoutCancel(ctx), job.Data)
+		}
 		emit("end", fields{"n": n, "partition": job.Partition, "cancelled": cancelled != nil})
 		if cancelled != nil && (len(jobs) > 1 || job.Data.Do == "return") {
 			return nil
@@ -92,6 +102,26 @@ func handle(ctx context.Context, jobs []*queen.Job[orders]) error {
 		}
 	}
 	return nil
+}
+
+func guard(ctx context.Context, job *queen.Job[orders], name string) error {
+	held, err := client.Lock(ctx, name, queen.LockOptions{TTL: 6 * time.Second, Wait: true, Renew: true})
+	if err != nil {
+		return err
+	}
+	must(job.Guard(held))
+	must(held.Release(ctx))
+	emit("locked", fields{"n": job.Data.N})
+	wait(ctx, orders{WaitFor: job.Data.LockedUntil})
+	return nil
+}
+
+func cleanUp(ctx context.Context, it orders) {
+	held, err := client.Lock(ctx, given.Queue, queen.LockOptions{TTL: 12 * time.Second, Renew: true})
+	must(err)
+	emit("locked", fields{"n": it.N})
+	wait(ctx, orders{WaitFor: it.CleanupUntil})
+	must(held.Release(ctx))
 }
 
 func wait(ctx context.Context, it orders) {

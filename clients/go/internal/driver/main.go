@@ -33,6 +33,7 @@ var (
 		TimeoutMs, DeadlineMs, TimeLimitMs    int
 		LeaseSeconds, ResultTTLSeconds        int
 		BufferSize, Concurrency, Prefetch     int
+		PollMs, StopTimeoutMs                 int
 		Batching                              *bool
 		Middleware, Tracing                   bool
 	}
@@ -127,6 +128,7 @@ func work(ctx context.Context) {
 	options := queen.WorkerOptions{
 		Concurrency: given.Concurrency, Prefetch: given.Prefetch, Lease: time.Duration(given.LeaseSeconds) * time.Second,
 		PipelineAcks: given.Style == "pipelined", Where: given.Where,
+		PollTimeout: time.Duration(given.PollMs) * time.Millisecond, StopTimeout: time.Duration(given.StopTimeoutMs) * time.Millisecond,
 		TimeLimit: time.Duration(given.TimeLimitMs) * time.Millisecond, ResultTTL: time.Duration(given.ResultTTLSeconds) * time.Second,
 	}
 	one := func(ctx context.Context, job *queen.Job[orders]) error { return handle(ctx, []*queen.Job[orders]{job}) }
@@ -155,6 +157,7 @@ func main() {
 	stop()
 	emit("closing", fields{})
 	worker.Wait()
+	emit("stopped", fields{})
 	must(client.Close(context.Background()))
 	pushes.Wait()
 }

@@ -1,0 +1,73 @@
+package queen
+
+import (
+	"context"
+	"fmt"
+)
+
+// submissions follows the pushes that Submit has accepted. The producer's mutex guards it.
+type submissions struct {
+	accepted          uint64
+	pending, failures int
+	firstFailure      error
+	flushes           []*flush
+}
+
+// A flush waits for the submissions with numbers up to last.
+type flush struct {
+	last    uint64
+	pending int
+	done    chan struct{}
+}
+
+// Flush waits for the messages that [Client.Submit] has accepted so far. If any have failed, the
+// error has their number, and wraps the first [Error]. Each failure is reported by one call only.
+// It also works after [Client.Close]. If ctx ends first, the messages are still sent.
+func (c *Client) Flush(ctx context.Context) error {
+	p, s := c.producer, &c.producer.submissions
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if s.pending > 0 {
+		f := &flush{last: s.accepted, pending: s.pending, done: make(chan struct{})}
+		s.flushes = append(s.flushes, f)
+		p.mu.Unlock()
+		select {
+		case <-f.done:
+		case <-ctx.Done():
+		}
+		p.mu.Lock()
+		if s.flushes = without(s.flushes, f); f.pending > 0 {
+			return ctx.Err()
+		}
+	}
+	if s.failures == 0 {
+		return nil
+	}
+	err := fmt.Errorf("queen: %d of the submitted pushes failed, the first with: %w", s.failures, s.firstFailure)
+	s.failures, s.firstFailure = 0, nil
+	return err
+}
+
+// add returns the number of a new submission.
+func (s *submissions) add() uint64 {
+	s.accepted++
+	s.pending++
+	return s.accepted
+}
+
+func (s *submissions) failed(err error) {
+	if s.failures++; s.failures == 1 {
+		s.firstFailure = err
+	}
+}
+
+func (s *submissions) settled(number uint64) {
+	s.pending--
+	for _, f := range s.flushes {
+		if number <= f.last {
+			if f.pending--; f.pending == 0 {
+				close(f.done)
+			}
+		}
+	}
+}
