@@ -34,6 +34,6 @@ with Client.from_env() as client:
 
     for letter in client.dead_letters.iterate(QUEUE):
         print(f"dead letter {letter.transaction_id}: {letter.error}")
-    client.dead_letters.replay_all(QUEUE)
+    client.dead_letters.replay_all(QUEUE, failed_group_only=True)
 
     charged["card-1"].wait()

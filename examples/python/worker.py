@@ -16,6 +16,6 @@ with Client.from_env() as client:
     for number in (1, 2, 3):
         client.push("example-orders", {"id": number}, partition="customer-42")
 
-    worker = client.worker("example-orders", "billing", bill, concurrency=8)
+    worker = client.worker("example-orders", "billing", bill, concurrency=8, stop_timeout=5)
     signal.signal(signal.SIGTERM, lambda *_: worker.stop())  # Lets running jobs finish.
     worker.run()

@@ -10,6 +10,6 @@ for endpoint in ENDPOINTS.values():
 
 client = Client.from_env()
 workers = [
-    client.worker("webhooks", "delivery", deliver, concurrency=16, time_limit=45),
-    client.worker("webhooks-bulk", "delivery", deliver, concurrency=4, time_limit=45),
+    client.worker("webhooks", "delivery", deliver, concurrency=16, time_limit=45, stop_timeout=20),
+    client.worker("webhooks-bulk", "delivery", deliver, concurrency=4, time_limit=45, stop_timeout=20),
 ]

@@ -33,7 +33,7 @@ async def charge(job: Job) -> None:
 
 
 async def work(client: AsyncClient) -> None:
-    worker = client.worker("payments", "billing", charge, concurrency=16, where="data.amount >= 0")
+    worker = client.worker("payments", "billing", charge, concurrency=16, stop_timeout=5, where="data.amount >= 0")
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, worker.stop)
     await worker.run()
 
@@ -59,7 +59,7 @@ async def coordinate(client: AsyncClient) -> None:
 
     async for letter in client.dead_letters.iterate("payments"):
         print(f"{letter.transaction_id}: {letter.error}")
-    await client.dead_letters.replay_all("payments")
+    await client.dead_letters.replay_all("payments", failed_group_only=True)
 
     queues = await client.request("GET", "/api/v1/resources/queues")
     print(f"reports exists: {any(queue['name'] == 'reports' for queue in queues['queues'])}")

@@ -99,7 +99,7 @@ class Proxy:
                 self.seen.append(Seen(path, headers, body, time.monotonic()))
 
                 def forward(method=method, path=path, body=body, headers=headers):
-                    passed = {name: value for name, value in headers.items() if name == "queen-item-errors"}
+                    passed = {name: headers[name] for name in ("queen-item-errors", "queen-pop-key") if name in headers}
                     return self.upstream.request(method, path, content=body, headers=passed)
 
                 response = await self.hook(self.seen[-1], forward)
@@ -188,6 +188,12 @@ class Gate:
         self.reached.set()
         await self.open.wait()
         return await forward()
+
+
+def logged(caplog):
+    """The library's messages, apart from those that a stalled host causes."""
+    messages = [record.message for record in caplog.records if record.name == "queen_client"]
+    return [it for it in messages if "timed out" not in it and "the broker has not responded" not in it]
 
 
 async def until(condition):

@@ -153,44 +153,65 @@ def steps(argument):
                 threading.Timer(0.2, write_late, [job]).start()
 
 
-def result_of(argument):
-    return None if isinstance(argument, list) else argument.data["n"]
-
-
-def trace_of(argument):
-    return None if isinstance(argument, list) else argument.data.get("trace")
-
-
 def lock_seconds(argument):
     return None if isinstance(argument, list) or argument.attempt > 1 else argument.data.get("lockSeconds")
 
 
+def order(argument, field):
+    return None if isinstance(argument, list) else argument.data.get(field)
+
+
+def hold(job, field):
+    emit("locked", n=job.data["n"])
+    while not os.path.exists(job.data[field]):
+        time.sleep(STEP)
+
+
 def handle_in_thread(client, argument):
-    if kind := trace_of(argument):
+    if kind := order(argument, "trace"):
         client.trace(argument, kind, argument.data["n"], names=[QUEUE])
+    for name in order(argument, "locks") or ():
+        with client.locks.acquire(name, ttl=6, wait=600, renew=True) as lock:
+            argument.guard(lock)
+        hold(argument, "lockedUntil")
     with contextlib.ExitStack() as stack:
         if ttl := lock_seconds(argument):
             argument.guard(stack.enter_context(client.locks.acquire(QUEUE, ttl=ttl, renew=True)))
-        for _ in steps(argument):
-            time.sleep(STEP)
-    return result_of(argument)
+        try:
+            for _ in steps(argument):
+                time.sleep(STEP)
+        finally:
+            if order(argument, "cleanupUntil") and argument.cancelled.is_set():
+                with client.locks.acquire(QUEUE, ttl=12, renew=True):
+                    hold(argument, "cleanupUntil")
+    return order(argument, "n")
 
 
 async def handle_in_task(client, argument):
-    if kind := trace_of(argument):
+    if kind := order(argument, "trace"):
         await client.trace(argument, kind, argument.data["n"], names=[QUEUE])
+    for name in order(argument, "locks") or ():
+        async with await client.locks.acquire(name, ttl=6, wait=600, renew=True) as lock:
+            argument.guard(lock)
+        await asyncio.to_thread(hold, argument, "lockedUntil")
     async with contextlib.AsyncExitStack() as stack:
         if ttl := lock_seconds(argument):
             argument.guard(await stack.enter_async_context(await client.locks.acquire(QUEUE, ttl=ttl, renew=True)))
-        for _ in steps(argument):
-            with contextlib.suppress(asyncio.CancelledError):
-                await asyncio.sleep(STEP)
-    return result_of(argument)
+        try:
+            for _ in steps(argument):
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.sleep(STEP)
+        finally:
+            if order(argument, "cleanupUntil") and argument.cancelled.is_set():
+                async with await client.locks.acquire(QUEUE, ttl=12, renew=True):
+                    await asyncio.to_thread(hold, argument, "cleanupUntil")
+    return order(argument, "n")
 
 
 def make_worker(client):
     options = given(OPTIONS, concurrency="concurrency", prefetch="prefetch", lease="leaseSeconds", where="where")
     options |= given(OPTIONS, time_limit="timeLimitMs", result_ttl="resultTtlSeconds")
+    options |= given(OPTIONS, poll_timeout="pollMs", stop_timeout="stopTimeoutMs")
     make = client.batch_worker if OPTIONS.get("style") == "batch" else client.worker
     handler = partial(handle_in_task if IS_ASYNC else handle_in_thread, client)
     return make(QUEUE, GROUP, handler, pipeline_acks=OPTIONS.get("style") == "pipelined", **options)
@@ -277,6 +298,11 @@ async def call(client, command):
         case "incr":
             add(writes := client.transaction(), command | {"delta": 1})
             await use(client.commit, writes)
+        case "lock" if "withdrawMs" in command:
+            acquire = partial(client.locks.acquire, QUEUE, ttl=command["ttlSeconds"], renew=True)
+            # A thread's call cannot be cancelled.
+            pending = acquire() if IS_ASYNC else use(lambda: acquire().release())
+            await asyncio.wait_for(pending, command["withdrawMs"] / 1000)
         case "lock":
             locks.append(await use(client.locks.acquire, QUEUE, ttl=command["ttlSeconds"], renew=True))
             threading.Thread(target=watch_lock, args=[locks[-1]], daemon=True).start()
@@ -337,6 +363,7 @@ async def main():
     emit("closing")
     if worker:
         await asyncio.wait([running])
+    emit("stopped")
     await use(client.close)
     await asyncio.gather(*pushes)
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 from both import in_thread
-from conftest import PATIENCE, Gate, answer, consume, stored, until, working
+from conftest import PATIENCE, Gate, answer, consume, logged, stored, until, working
 
 from queen_client import AsyncClient, Cancellation, DeadLetter, Job, NoResult, NotFound
 
@@ -82,7 +82,7 @@ async def test_a_running_job_is_cancelled_and_dropped(kind, connect, admin, prox
     assert await stored(admin, f"{queue}-out") == {"Default": [1]}
     with pytest.raises(NoResult):
         await admin.result(jobs[0].message_id, "g", timeout=0)
-    assert [record.message for record in caplog.records if record.name == "queen_client"] == [
+    assert logged(caplog) == [
         f"the message of {jobs[0]!r} was cancelled, so the job and its writes are dropped"
     ]
 

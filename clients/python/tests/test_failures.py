@@ -2,7 +2,7 @@
 
 import httpx
 import pytest
-from conftest import consume
+from conftest import PATIENCE, consume
 
 import queen_client
 
@@ -45,7 +45,8 @@ async def test_a_payload_that_cannot_be_parsed_fails_only_its_message(connect, u
     client, huge = connect(), "9" * 5000
     await client.configure(queue, {"retryLimit": 0})
     item = f'{{"queue":"{queue}","partition":"a","payload":{{"n":{huge}}}}}'
-    httpx.post(f"{url}/api/v1/push", content=f'{{"items":[{item}]}}', verify=False).raise_for_status()
+    body = f'{{"items":[{item}]}}'
+    httpx.post(f"{url}/api/v1/push", content=body, timeout=PATIENCE, verify=False).raise_for_status()
     awkward = {"": 0, "data": ['"value":', {"payload": "},"}]}
     await client.push(queue, awkward, partition="b", headers={"data": "x"})
     await client.push(queue, "behind", partition="a")

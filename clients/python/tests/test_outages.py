@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from conftest import PATIENCE, answer, drop_response, stored, until
 
-from queen_client import Unavailable
+from queen_client import Forbidden, Unavailable
 
 pytestmark = pytest.mark.anyio
 
@@ -48,3 +48,13 @@ async def test_an_error_has_the_generated_id_for_a_repetition(connect, proxy, ad
     assert failed.value.may_have_taken_effect
     assert (await client.push(queue, 1, transaction_id=failed.value.transaction_id)).duplicate
     assert await stored(admin, queue) == {"Default": [1]}
+
+
+async def test_a_flush_reports_failed_submits_once(connect, proxy, queue):
+    client, proxy.hook = connect(proxy.url), answer(403, {"error": "no", "code": "forbidden"})
+    pushes = [await client.submit(queue, n, transaction_id=f"m{n}") for n in range(3)]
+    with pytest.raises(Forbidden, match="3 of the submitted") as failed:
+        await client.flush()
+    assert (failed.value.transaction_id, failed.value.status) == ("m0", 403)
+    await asyncio.gather(*pushes, return_exceptions=True)
+    await client.flush()

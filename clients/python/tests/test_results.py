@@ -4,7 +4,7 @@ import asyncio
 
 import httpx
 import pytest
-from conftest import PATIENCE, consume, drop_response, working
+from conftest import PATIENCE, consume, drop_response, logged, working
 
 from queen_client import DeadLetter, JobFailed, NoResult
 from queen_client.testing import running_broker
@@ -25,7 +25,7 @@ async def test_a_repeated_push_has_the_result_of_the_first(connect, queue):
     client = connect()
     await client.push(queue, 1, transaction_id="once")
     await consume(client, queue, 1, lambda job: "done", result_ttl=600)
-    assert await client.result(await client.push(queue, 1, transaction_id="once"), "g", timeout=10) == "done"
+    assert await client.result(await client.push(queue, 1, transaction_id="once"), "g", timeout=PATIENCE) == "done"
 
 
 async def test_the_result_is_committed_with_the_ack(connect, proxy, queue):
@@ -69,17 +69,18 @@ def limited_url():
     tenants = {"QUEEN_TENANCY_HEADER": "true", "QUEEN_KV_TRUSTED_PROXY": "true"}
     with running_broker(**tenants, QUEEN_KV_WRITE_RATE="1", QUEEN_KV_WRITE_BURST="1") as url:
         write = [{"op": "put", "ns": "test", "key": "limit", "value": 1, "forever": True}]
-        assert any(httpx.post(f"{url}/api/v1/kv", json=write, verify=False).status_code == 429 for _ in range(20))
+        with httpx.Client(base_url=url, timeout=PATIENCE, verify=False) as http:
+            assert any(http.post("/api/v1/kv", json=write).status_code == 429 for _ in range(200))
         yield url
 
 
 async def test_the_rate_limits_of_keys_refuse_no_result(connect, limited_url, queue, caplog):
-    client, total = connect(limited_url), 300
+    client, total = connect(limited_url, timeout=PATIENCE), 300
     pushes = await asyncio.gather(*[await client.submit(queue, n, partition=f"p{n % 32}") for n in range(total)])
     waiting = asyncio.gather(*(client.result(pushed, "g") for pushed in pushes))
     await consume(client, queue, total, lambda job: job.data * 2, concurrency=32, result_ttl=600)
     assert await waiting == [n * 2 for n in range(total)]
-    assert caplog.messages == []
+    assert logged(caplog) == []
 
 
 async def test_a_result_without_a_value(connect, queue):

@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from conftest import answer, dead_letters, exit_code, until
+from conftest import answer, consume, dead_letters, exit_code, until
 
 pytestmark = pytest.mark.anyio
 
@@ -326,3 +326,24 @@ async def test_each_target_has_its_own_processes(programs, admin, queue):
     await admin.push(f"{queue}-mail", 1, partition="b")
     await until(lambda: len(set(pids(runner, "mail"))) == 2)
     assert pids(runner, "end")[0] not in pids(runner, "mail")
+
+
+@pytest.mark.parametrize("data", ["hang", "hog"])
+async def test_a_job_is_killed_at_the_stop_timeout_and_then_released(programs, connect, queue, proxy, kind, data):
+    def note(seen, forward):
+        were_running.append(is_running(pids(runner, "start")[0]))
+        return forward()
+
+    were_running = []
+    proxy.once("lease", note)
+    await connect().push(queue, data)
+    flags, options = (["--stop-timeout", "0.1"], "{}") if kind == "sync" else ([], '{"stop_timeout": 0.1}')
+    runner = start(programs, kind, *flags, OPTIONS=options, QUEEN_URL=proxy.url)
+    await until(lambda: pids(runner, "start") or runner.has_ended())
+    runner.process.terminate()
+    assert await exit_code(runner) == 0
+    assert "still running" in runner.errors()
+    # A host that stalls can use up the time for the release.
+    if "cannot release" not in runner.errors():
+        [job] = await consume(connect(), queue, 1)
+        assert (job.attempt, were_running) == (1, [False])

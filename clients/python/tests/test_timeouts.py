@@ -9,7 +9,7 @@ from contextlib import suppress
 import pytest
 from conftest import PATIENCE, Gate
 
-from queen_client import AsyncClient, _transport
+from queen_client import AsyncClient, Client, _blocking, _transport
 
 pytestmark = pytest.mark.anyio
 
@@ -69,3 +69,25 @@ async def test_withdrawn_pushes_are_freed_while_a_request_hangs(connect, proxy, 
         tracemalloc.stop()
         gate.open.set()
     assert [it.offset for it in (await first, await second, await client.push(queue, "third"))] == [0, 1, 2]
+
+
+async def test_a_probe_ends_an_attempt_that_is_still_connecting(connect, frozen, url, queue):
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client = connect([f"https://{frozen}", url], timeout=2 * PATIENCE, deadline=600, tls=tls)
+    await asyncio.wait_for(client.push(queue, 1), PATIENCE)
+
+
+def test_a_connection_that_is_aborted_after_its_response_is_not_reused(url, monkeypatch):
+    """A poll's end or a renewal can be aborted while its thread waits for the runtime's lock."""
+
+    async def abort_late(connection, request, timeout):
+        response = await exchange(connection, request, timeout)
+        connection.abort()
+        return response
+
+    exchange = _blocking._Connection.exchange
+    monkeypatch.setattr(_blocking._Connection, "exchange", abort_late)
+    monkeypatch.setattr(_blocking, "_FRESH", PATIENCE)
+    with Client(url, timeout=PATIENCE) as client:
+        for _ in range(2):
+            client.request("GET", "/health", repeatable=False)

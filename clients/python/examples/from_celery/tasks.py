@@ -21,6 +21,6 @@ def email(job: Job) -> None:
 
 
 workers = [
-    client.worker("invoices", "shop", invoice, concurrency=8, time_limit=60, result_ttl=3600),
-    client.worker("emails", "shop", email, concurrency=8, time_limit=60),
+    client.worker("invoices", "shop", invoice, concurrency=8, time_limit=60, stop_timeout=5, result_ttl=3600),
+    client.worker("emails", "shop", email, concurrency=8, time_limit=60, stop_timeout=5),
 ]

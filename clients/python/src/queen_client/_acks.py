@@ -13,10 +13,11 @@ from ._encoding import array, encode, milliseconds, present, route
 from ._errors import NotFound, QueenError, Unauthorized, Unavailable
 from ._job import DeadLetter, Job, Retry, SplitBatch, WaitForRoom
 from ._lease import Claim
+from ._lost_pops import LostPops
 from ._options import WorkerSettings
 from ._pops import PARTITIONS_MAX, POP_HEADERS, Popped, Pops
 from ._runtime import Tasks, Work, warn
-from ._transport import Backoff, Request, Response, failure
+from ._transport import Backoff, Progress, Request, Response, failure
 
 T = TypeVar("T")
 
@@ -107,10 +108,13 @@ class _Line:
 
 
 class Acks:
-    def __init__(self, core: Core, settings: WorkerSettings, pops: Pops, tasks: Tasks, owner: Owner) -> None:
+    def __init__(
+        self, core: Core, settings: WorkerSettings, pops: Pops, lost: LostPops, tasks: Tasks, owner: Owner
+    ) -> None:
         self._core = core
         self._settings = settings
         self._pops = pops
+        self._lost = lost
         self._tasks = tasks
         self._owner = owner
         self._acks = _Line(tasks, core.settings.batch_size, settings.concurrency, self._send)
@@ -244,17 +248,23 @@ class Acks:
         timeout = min(max(lease / 3, 1.0), request.timeout or transport.timeout)
         parse: Callable[[Any], tuple[T, Popped | None]] = lambda body: (request.parse(body), None)  # noqa: E731
         attempt = plain = Request("POST", request.path, request.body, parse, timeout)
+        progress = Progress()
         if slots:
-            # `nextError` is not read: the long poll reports an error that persists.
+
             def parse_both(body: Any) -> tuple[T, Popped | None]:
+                # It is not logged: the long poll reports an error that persists.
+                if "nextError" in body and body["nextError"] is not None:
+                    self._lost.release(progress.pop_key)
+                    return request.parse(body["result"]), None
                 return request.parse(body["result"]), self._pops.parse(body["next"])
 
             path = self._pops.path(kind, slots)
             # Only the first attempt pops, because each repetition could lease more.
             attempt = Request("POST", path, request.body, parse_both, timeout, then=plain, headers=POP_HEADERS)
+            attempt.on_lost_pop = self._lost.release
         while True:
             try:
-                return await transport.send(attempt, monotonic() + lease, Backoff(min(lease / 4, 5)))
+                return await transport.send(attempt, monotonic() + lease, Backoff(min(lease / 4, 5)), progress)
             except Unavailable:
                 if self._owner.is_stopping() or not any(ack.claim.lease.may_be_live() for ack in acks):
                     return None

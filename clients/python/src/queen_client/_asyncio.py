@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ._http import IDLE_MAX, Endpoint, HttpResponse, announcement, continue_timeout
-from ._runtime import Work
+from ._runtime import Attempt, Work
 
 # How long handlers may keep the event loop from its next turn before the next one waits.
 _TURN_MAX = 0.02
@@ -28,8 +28,12 @@ class AsyncioRuntime:
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def connect(self, endpoint: Endpoint, timeout: float) -> "_Connection":
-        async with asyncio.timeout(timeout):
+    def timer(self, delay: float, function: Callable[[], None]) -> Callable[[], object]:
+        return self.loop.call_later(delay, function, context=contextvars.Context()).cancel
+
+    async def connect(self, endpoint: Endpoint, timeout: float, attempt: Attempt) -> "_Connection":
+        async with asyncio.timeout(timeout) as limit:
+            attempt.on_abort(lambda: None if limit.expired() else limit.reschedule(0))
             opened = await asyncio.wrap_future(endpoint.dial_in_thread(timeout))
             tls, host = (endpoint.tls(), endpoint.host) if endpoint.is_secure else (None, None)
             return (await self.loop.create_connection(_Connection, sock=opened, ssl=tls, server_hostname=host))[1]

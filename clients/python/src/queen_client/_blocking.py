@@ -12,11 +12,12 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine
+from concurrent.futures import CancelledError
 from contextlib import suppress
 from typing import Any, TypeVar
 
 from ._http import IDLE_MAX, Endpoint, HttpResponse, announcement, continue_timeout
-from ._runtime import Work, log
+from ._runtime import Attempt, Work, log
 
 T = TypeVar("T")
 
@@ -78,8 +79,17 @@ class BlockingRuntime:
         if seconds > 0:
             self.unlocked(time.sleep, seconds)
 
-    async def connect(self, endpoint: Endpoint, timeout: float) -> "_Connection":
-        return _Connection(self, self.unlocked(self._connect, endpoint, timeout))
+    def timer(self, delay: float, function: Callable[[], None]) -> Callable[[], object]:
+        async def call() -> None:
+            function()
+
+        timer = threading.Timer(delay, lambda: self.run(call()))
+        timer.name, timer.daemon = "queen-timer", True
+        timer.start()
+        return timer.cancel
+
+    async def connect(self, endpoint: Endpoint, timeout: float, attempt: Attempt) -> "_Connection":
+        return _Connection(self, self.unlocked(self._connect, endpoint, timeout, attempt))
 
     async def call(self, function: Callable[[], Any]) -> Any:
         return self.unlocked(function)
@@ -114,12 +124,15 @@ class BlockingRuntime:
             except Exception:
                 log.exception("a callback failed")
 
-    def _connect(self, endpoint: Endpoint, timeout: float) -> socket.socket:
+    def _connect(self, endpoint: Endpoint, timeout: float, attempt: Attempt) -> socket.socket:
         end = time.monotonic() + timeout
         if self._has_failover:
             dialing = endpoint.dial_in_thread(timeout)
             try:
+                attempt.on_abort(dialing.cancel)
                 opened = dialing.result(timeout)
+            except CancelledError:
+                raise ConnectionAbortedError("the request was abandoned") from None
             finally:
                 dialing.cancel()
         else:
@@ -128,7 +141,19 @@ class BlockingRuntime:
             return opened
         with opened:
             opened.settimeout(max(end - time.monotonic(), 0.001))
-            return endpoint.tls().wrap_socket(opened, server_hostname=endpoint.host)
+            secure = endpoint.tls().wrap_socket(opened, server_hostname=endpoint.host, do_handshake_on_connect=False)
+        try:
+            attempt.on_abort(lambda: _shut_down(secure))
+            secure.do_handshake()
+        except BaseException:
+            secure.close()
+            raise
+        return secure
+
+
+def _shut_down(opened: socket.socket) -> None:
+    with suppress(OSError):
+        socket.socket.shutdown(opened, socket.SHUT_RDWR)
 
 
 def _drive(work: Coroutine[Any, Any, T]) -> T:
@@ -183,8 +208,14 @@ class _Threads:
         # After the main thread has ended, Python may not start a new thread, or not wait for it.
         if self._delays_exit and not threading.main_thread().is_alive():
             self._runtime.later(lambda: self._runtime.run(task))
-        else:
+            return
+        try:
             self._start(task)
+        except RuntimeError:
+            self.running -= 1
+            task.close()
+            work.close()
+            raise
 
     def queue(self, work: Work) -> None:
         self.running += 1
@@ -244,8 +275,12 @@ class _Connection:
         self._runtime = runtime
         self._socket = opened
         self._used_at = 0.0
+        self._is_aborted = False
 
     def is_reusable(self) -> bool:
+        # An abort can come after the response, while the exchange's thread waits for the runtime's lock.
+        if self._is_aborted:
+            return False
         idle = time.monotonic() - self._used_at
         if idle < _FRESH or idle > IDLE_MAX:
             return idle < _FRESH
@@ -260,8 +295,8 @@ class _Connection:
         return self._runtime.unlocked(self._exchange, request, timeout)
 
     def abort(self) -> None:
-        with suppress(OSError):
-            socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+        self._is_aborted = True
+        _shut_down(self._socket)
 
     def close(self) -> None:
         self._socket.close()

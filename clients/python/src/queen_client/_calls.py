@@ -1,9 +1,11 @@
 """The calls that are the same in both clients."""
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
+from urllib.parse import parse_qsl
 
 from . import _results, _state, _transaction
 from ._encoding import DEFAULT_PARTITION, Query, encode, name, route, seconds, with_query
@@ -64,6 +66,12 @@ class Calls(KeyCalls):
         )
         await _state.commit(self._transport, writes)
         return timer
+
+    async def flush(self) -> None:
+        """Waits until no push is buffered. Raises the first failure of a `submit` since the previous `flush`."""
+        pushes = self._cores().pushes
+        await pushes.flush()
+        pushes.raise_failure()
 
     async def result(self, pushed: Pushed | str, group: str, *, timeout: float = 60) -> Any:
         """Waits for what the group's handler returns for a message. `pushed` can also be its `message_id`.
@@ -165,4 +173,13 @@ class Calls(KeyCalls):
         request = Request(
             method.upper(), with_query(escape(path), query), body, lambda body: body, is_repeatable=repeatable
         )
+        request.poll_length = _poll_length(request.path)
         return await self._transport.call(request)
+
+
+def _poll_length(path: str) -> float:
+    """Keeps a long poll from counting as overdue. Without a `timeout`, it lasts as long as its attempt."""
+    if "wait=true" not in path:
+        return 0.0
+    timeout = dict(parse_qsl(path.partition("?")[2])).get("timeout", "")
+    return float(timeout) / 1000 if timeout.isdecimal() else math.inf

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from ._lost_locks import LostLocks
 from ._options import ClientSettings
 from ._pushes import Pushes
 from ._results import Results
@@ -16,9 +17,11 @@ class Core:
         self.transport = Transport(runtime, settings.endpoints, settings.token, settings.timeout, settings.deadline)
         self.pushes = Pushes(self.transport, settings.batch_size, settings.buffer_size, settings.buffer_bytes)
         self.results = Results(self.transport)
+        self.lost_locks = LostLocks(self.transport)
 
     async def close(self) -> None:
         await self.pushes.close()
+        await self.lost_locks.close()
         self.transport.close()
 
 

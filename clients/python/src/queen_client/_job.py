@@ -125,6 +125,9 @@ class Job(Transaction):
         self._releases = (*self._releases, permit)
         return True
 
+    def _is_guarded(self) -> bool:
+        return not self._is_closed and any(job._guards for job in (self, *self._followers))
+
     def _close(self) -> None:
         self._is_closed = True
         for follower in self._followers:

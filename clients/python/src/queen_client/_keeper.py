@@ -13,12 +13,17 @@ from . import _handover, _lease, _lease_table
 from ._errors import QueenError
 from ._handover import Overdue, Route
 from ._runtime import log
+from ._stop_timeout import HANDLER_WAIT, REQUEST_WAIT
 
 # Fractions of a lease. The process itself renews after a third, and cancels its handlers after 0.8.
 _RENEW_AFTER = 0.5
 _KILL_AFTER = 0.9
 # A killed process runs no more code, but stays in its group until its parent has reaped it.
 _GROUP_WAIT = 1.0
+# How long a process has to exit after its workers have ended at their stop timeout.
+_EXIT_WAIT = 1.0
+# Releases in flight for one worker.
+_RELEASES_MAX = 16
 _SEPARATE = (
     "process %d is blocked beyond a job's time limit, possibly by a job of another worker. To give workers their own"
     " processes, name each as a target: python -m queen_client app:reports app:mail"
@@ -26,7 +31,12 @@ _SEPARATE = (
 
 
 class Keeper:
-    def __init__(self) -> None:
+    def __init__(self, stop_timeout: float | None) -> None:
+        self.stopped_at = math.inf
+        self._stop_timeout = stop_timeout
+        self._kill_at = math.inf
+        # Whether a stop timeout has ended jobs, whose leases are released after the process's end (rule W25).
+        self._is_interrupted = False
         self.table = _lease_table.create()
         self._reports, self.reporter = os.pipe()
         os.set_blocking(self._reports, False)
@@ -42,6 +52,7 @@ class Keeper:
         """Called at each tick while the process lives."""
         self._read_reports()
         now, due = monotonic(), []
+        self._enforce_stop_timeout(pid, now)
         entries = [entry for entry in _lease_table.read(self.table) if entry.worker in self._routes]
         is_excused = self._is_excused(pid, [entry for entry in entries if entry.has_handler], now)
         for entry in entries:
@@ -61,13 +72,22 @@ class Keeper:
     def finish(self, pid: int, has_crashed: bool) -> None:
         """Called when the process has ended."""
         self._read_reports()
-        if has_crashed or self._overdue:
+        if has_crashed or self._overdue or self._is_interrupted:
             kill_group(pid)
         self._thread = threading.Thread(target=self._clean_up, args=(pid, self._thread), daemon=True)
         self._thread.start()
 
     def is_busy(self) -> bool:
         return self._thread is not None and self._thread.is_alive()
+
+    def _enforce_stop_timeout(self, pid: int, now: float) -> None:
+        if self._stop_timeout is not None:
+            # A process that is blocked cannot cancel its jobs.
+            self._kill_at = min(self._kill_at, self.stopped_at + self._stop_timeout + HANDLER_WAIT + REQUEST_WAIT)
+        if now >= self._kill_at and not self._is_killed:
+            self._is_killed = self._is_interrupted = True
+            log.warning("process %d is killed, because it is still running after the stop timeout", pid)
+            kill_group(pid)
 
     def _age(self, entry: _lease_table.Entry, now: float) -> float:
         return (now - entry.requested) / self._routes[entry.worker].lease
@@ -94,6 +114,10 @@ class Keeper:
         for report in map(json.loads, lines):
             if "route" in report:
                 self._routes[report["worker"]] = Route(**report["route"])
+            elif "stop_timeout" in report:
+                self._stop_timeout = report["stop_timeout"]
+            elif "interrupted" in report:
+                self._is_interrupted, self._kill_at = True, monotonic() + _EXIT_WAIT
             else:
                 self._overdue = [Overdue(**job) for job in report["overdue"]]
 
@@ -112,16 +136,36 @@ class Keeper:
 
     def _clean_up(self, pid: int, renewals: threading.Thread | None) -> None:
         end = monotonic() + _GROUP_WAIT
-        while self._overdue and monotonic() < end and kill_group(pid):
+        has_leases = bool(self._overdue) or self._is_interrupted
+        while has_leases and monotonic() < end and kill_group(pid):
             time.sleep(0.01)
         for worker in {job.worker for job in self._overdue}:
             route, jobs = self._routes[worker], [job for job in self._overdue if job.worker == worker]
             with closing(route.transport()) as transport:
                 _handover.run(transport, _handover.fail(transport, jobs, route.lease))
+        if has_leases:
+            self._release_rest()
         if renewals:
             renewals.join()
         os.close(self.table)
         os.close(self._reports)
+
+    def _release_rest(self) -> None:
+        def release(route: Route, leases: list[str]) -> None:
+            with closing(route.transport()) as transport:
+                for lease_id in leases:
+                    _handover.run(transport, _lease.release(transport, lease_id, end))
+
+        end, failed = monotonic() + REQUEST_WAIT, {job.ack["leaseId"] for job in self._overdue}
+        entries = [entry for entry in _lease_table.read(self.table) if entry.lease_id not in failed]
+        threads = []
+        for worker, route in self._routes.items():
+            leases = [entry.lease_id for entry in entries if entry.worker == worker]
+            for first in range(min(len(leases), _RELEASES_MAX)):
+                threads.append(threading.Thread(target=release, args=(route, leases[first::_RELEASES_MAX])))
+                threads[-1].start()
+        for thread in threads:
+            thread.join()
 
 
 def kill_group(pid: int) -> bool:

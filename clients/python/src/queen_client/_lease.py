@@ -94,6 +94,8 @@ class Lease:
         self._lost: set[str] = set()
         # Under the runner: where the supervisor sees the lease, and records its own renewals.
         self.slot: Slot | None = None
+        # Whether the supervisor releases it, after it has killed the process.
+        self.is_left_to_supervisor = False
         self._length = length
         self._requested = requested
         self._renewal: Progress | None = None
@@ -134,7 +136,8 @@ class Lease:
         self.is_ended = True
         if slot := self.slot:
             self.slot = None
-            slot.free()
+            if not self.is_left_to_supervisor:
+                slot.free()
         if self._renewal and self._renewal.connection:
             self._renewal.connection.abort()
         for claim in self.claims:

@@ -60,6 +60,10 @@ class WorkerOptions(TypedDict, total=False):
     """Stores what the handler returns for this many seconds, for `client.result` (not stored)."""
     tracebacks: bool
     """Whether the error that the broker stores has the traceback (False). The log always has it."""
+    poll_timeout: float
+    """The longest time in seconds that a poll waits for messages (3). Keep it below any proxy's read timeout."""
+    stop_timeout: float | None
+    """Seconds after which a stop cancels the handlers, and releases their messages (no limit)."""
 
 
 class ClientSettings:
@@ -104,6 +108,8 @@ class WorkerSettings:
     result_ttl: int | None = None
     tracebacks: bool = False
     pipeline_acks: bool = False
+    poll_timeout: float = 3
+    stop_timeout: float | None = None
     is_batch: bool = False
 
     @classmethod
@@ -121,6 +127,9 @@ class WorkerSettings:
             seconds("time_limit", self.time_limit)
         if self.result_ttl is not None:
             count("result_ttl", self.result_ttl)
+        seconds("poll_timeout", self.poll_timeout)
+        if self.stop_timeout is not None:
+            seconds("stop_timeout", self.stop_timeout, allow_zero=True)
         self.query()
 
     def query(self) -> dict[str, Any]:

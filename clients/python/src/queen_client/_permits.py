@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from ._encoding import encode, present, route
 from ._errors import Closed, QueenError
 from ._runtime import Runtime, Signal, warn
-from ._transport import Backoff, Request, Response, Transport
+from ._transport import Backoff, Progress, Request, Response, Transport
 
 if TYPE_CHECKING:
     from ._job import Job
@@ -20,13 +20,17 @@ _LOST_AFTER = 0.8
 
 
 async def operate(
-    transport: Transport, fields: dict[str, object], ttl: int | None = None, deadline: float | None = None
+    transport: Transport,
+    fields: dict[str, object],
+    ttl: int | None = None,
+    deadline: float | None = None,
+    progress: Progress | None = None,
 ) -> Response[dict[str, Any]]:
     """With `ttl`, its attempts are short enough for several before the lock is lost."""
     timeout = min(_attempt_max(ttl), transport.timeout) if ttl else None
     body = encode([present(**fields)])
     request = Request("POST", route("locks"), body, lambda body: dict(body["results"][0]), timeout)
-    return await transport.send(request, deadline, Backoff(ttl / 10) if ttl else None)
+    return await transport.send(request, deadline, Backoff(ttl / 10) if ttl else None, progress)
 
 
 class Permit:

@@ -4,8 +4,10 @@ import json
 import math
 import os
 from collections.abc import Callable
+from time import monotonic
 
-from ._errors import QueenError, Unavailable
+from ._errors import QueenError
+from ._lost_pops import STOP_WAIT, LostPops, Release
 from ._options import WorkerSettings
 from ._pops import POP_HEADERS, Popped, Pops
 from ._runtime import Signal, Tasks, warn
@@ -19,12 +21,18 @@ _END_INTERVAL = 0.25
 # An end that a proxy has passed to a frozen node must not hold up the next one.
 _END_TIMEOUT = 2.0
 # The broker responds within this time after a poll's timeout, even without a leader.
-_OVERRUN = 2.0
+_OVERRUN = 1.5
+# A stop releases the key of a poll that has not responded after this time.
+_RELEASE_AFTER = 1.0
 _OLD_CLUSTER_GRACE = 0.25
 
 
 class Poll:
-    def __init__(self, transport: Transport, settings: WorkerSettings, is_wanted: Callable[[], bool]) -> None:
+    def __init__(
+        self, transport: Transport, settings: WorkerSettings, lost: LostPops, is_wanted: Callable[[], bool]
+    ) -> None:
+        self._lost = lost
+        self._release: Release | None = None
         self._transport = transport
         self._settings = settings
         self._id = os.urandom(16).hex()
@@ -35,34 +43,38 @@ class Poll:
         self._is_open = True
         self._wait = _SHORT
 
-    @property
-    def grace(self) -> float:
-        """How long a stop waits for the response. A poll that was sent can take messages until then."""
+    def delays_stop(self, stopped_at: float) -> bool:
+        """Whether it can still take messages. Releases its key if its response is late."""
+        now = monotonic()
+        if not (self._is_open and self._progress.connection):
+            return False
         if self._can_end is False:
-            return _OLD_CLUSTER_GRACE
-        return (self._wait if self._progress.connection else _SHORT) + _OVERRUN
+            return now < stopped_at + _OLD_CLUSTER_GRACE
+        if self._release is None and now >= stopped_at + _RELEASE_AFTER:
+            self._release = self._lost.release(self._progress.pop_key, self._wait)
+        end = max(self._progress.sent_at + self._wait + _OVERRUN, stopped_at + STOP_WAIT)
+        return now < end and not self._is_released()
 
     async def send(self, pops: Pops, slots: int) -> Response[Popped | None]:
         # It ends before a renewal is due, so that a message that arrives in it can start at once.
         wait = min(max(self._settings.lease * 0.3, _SHORT), _LONGEST)
-        timeout = self._transport.timeout
+        timeout, longest = self._transport.timeout, self._settings.poll_timeout
         if self._can_end is False:
-            timeout += wait
+            timeout += min(wait, longest)
         else:
             # It gets no more time than a short one, so that a frozen node is left as soon.
             wait = max(min(wait, timeout - _SHORT), _SHORT) if self._can_end else _SHORT
             timeout += _SHORT
-        self._wait = wait
-        path = f"{pops.path('pop', slots)}&wait=true&timeout={round(wait * 1000)}"
+        self._wait = wait = min(wait, longest)
+        path = f"{pops.path('pop', slots)}&wait=true&timeout={max(round(wait * 1000), 1)}"
         headers = f"{POP_HEADERS}queen-poll-id: {self._id}\r\n"
-        request = Request("GET", path, None, pops.parse, timeout, headers=headers, is_poll=True)
+        request = Request("GET", path, None, pops.parse, timeout, headers=headers, is_poll=True, poll_length=wait)
+        request.on_lost_pop = self._on_lost
         try:
-            return await self._transport.send(request, math.inf, progress=self._progress)
-        except Unavailable as error:
-            last = error.__cause__
-            if isinstance(last, Unavailable) and last.may_have_taken_effect and last.status is None:
-                self._warn_abandoned()
-            raise
+            response = await self._transport.send(request, math.inf, progress=self._progress)
+            if self._release:
+                self._release.is_settled = True
+            return response
         finally:
             self.close()
 
@@ -75,8 +87,8 @@ class Poll:
 
     def close(self) -> None:
         """Abandons the requests that are still in flight."""
-        if self._progress.connection:
-            self._warn_abandoned()
+        if self._progress.connection and self._is_open and self._can_end is not False and not self._is_released():
+            self._lost.warn_abandoned("the broker has not responded")
         self._is_open = False
         for progress in (self._progress, self._ending):
             if progress and progress.connection:
@@ -84,10 +96,12 @@ class Poll:
         if self._closed:
             self._closed.set()
 
-    def _warn_abandoned(self) -> None:
-        if self._is_open and self._can_end is not False:
-            text = "the worker of queue %r abandoned a long poll: any message that it took waits for its lease"
-            warn(self._transport.runtime, text, self._settings.queue)
+    def _is_released(self) -> bool:
+        return self._release is not None and self._release.is_settled
+
+    def _on_lost(self, key: str) -> None:
+        if self._is_open and self._release is None:
+            self._lost.release(key, self._wait)
 
     async def _repeat_end(self, closed: Signal) -> None:
         body = {"pollId": self._id, "queue": self._settings.queue, "consumerGroup": self._settings.group}

@@ -1,6 +1,7 @@
 """Buffers pushes, and sends them in shared requests (rules P1 to P7)."""
 
 import asyncio
+import copy
 import math
 from collections import Counter, deque
 from collections.abc import Callable
@@ -139,6 +140,9 @@ class Pushes:
         self._started_tasks = 0
         self._expire_at = 0.0
         self._unreported: Counter[tuple[str, str]] = Counter()
+        # The submitted pushes that have failed since the application's last flush.
+        self._failures = 0
+        self._first_failure: QueenError | None = None
         self._flushers: list[Signal] = []
         self._is_closed = False
 
@@ -202,6 +206,13 @@ class Pushes:
             self._flushers.append(wakeup)
             self._dispatch()
             await wakeup.wait(_EXPIRY_INTERVAL)
+
+    def raise_failure(self) -> None:
+        error, failures = self._first_failure, self._failures
+        self._first_failure, self._failures = None, 0
+        if error:
+            error.add_note(f"{failures} of the submitted pushes failed, and this is the first")
+            raise error
 
     async def close(self) -> None:
         self._is_closed = True
@@ -456,6 +467,8 @@ class Pushes:
         error.may_have_taken_effect, error.transaction_id = push.is_uncertain, push.transaction_id
         push.result.set_exception(error)
         if push.is_submitted:
+            self._failures += 1
+            self._first_failure = self._first_failure or copy.copy(error)
             self._unreported[push.key[0], str(outcome)] += 1
             if isinstance(push.result, asyncio.Future):
                 # Keeps asyncio from logging each failure once more.

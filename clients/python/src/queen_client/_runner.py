@@ -2,6 +2,7 @@
 
 import argparse
 import logging
+import math
 import os
 import signal
 import subprocess
@@ -31,6 +32,13 @@ def main() -> int:
         help="a worker, a list of them, or a function that returns one; each target has its own processes",
     )
     parser.add_argument("--processes", type=int, default=1, metavar="N", help="processes for each target (default: 1)")
+    parser.add_argument(
+        "--stop-timeout",
+        type=float,
+        metavar="SECONDS",
+        help="after this time, a stop cancels the jobs, kills what remains, and releases their messages"
+        " (default: each worker's stop_timeout)",
+    )
     parser.add_argument("--descriptors", type=int, nargs=3, help=argparse.SUPPRESS)
     arguments = parser.parse_intermixed_args()
     for target in arguments.targets:
@@ -39,10 +47,12 @@ def main() -> int:
             parser.error(f"invalid target {target!r}: expected one such as app:worker")
     if not 1 <= arguments.processes <= 1024:
         parser.error("--processes must be from 1 to 1024")
+    if not 0 <= (arguments.stop_timeout or 0) < math.inf:
+        parser.error("--stop-timeout must be a number of seconds, 0 or more")
     if arguments.descriptors:
-        return _runner_child.run(module, name, *arguments.descriptors)
+        return _runner_child.run(module, name, arguments.stop_timeout, *arguments.descriptors)
     logging.basicConfig(level=logging.INFO, format=_runner_child.LOG_FORMAT)
-    return _Supervisor().run(arguments.targets * arguments.processes)
+    return _Supervisor(arguments.stop_timeout).run(arguments.targets * arguments.processes)
 
 
 class _Child(NamedTuple):
@@ -53,7 +63,8 @@ class _Child(NamedTuple):
 
 
 class _Supervisor:
-    def __init__(self) -> None:
+    def __init__(self, stop_timeout: float | None) -> None:
+        self._stop_timeout = stop_timeout
         # The children stop when the pipe closes, also if this process is killed.
         self._lifeline, self._holder = os.pipe()
         self._children: dict[int, _Child] = {}
@@ -89,9 +100,10 @@ class _Supervisor:
         return self._status
 
     def _start(self, target: str) -> None:
-        keeper = Keeper()
+        keeper = Keeper(self._stop_timeout)
         passed = [self._lifeline, keeper.table, keeper.reporter]
         command = [sys.executable, "-m", "queen_client", target, "--descriptors", *map(str, passed)]
+        command += [] if self._stop_timeout is None else [f"--stop-timeout={self._stop_timeout}"]
         # In a session of its own, so that Ctrl-C does not interrupt the programs that its jobs have started.
         child = subprocess.Popen(command, pass_fds=passed, start_new_session=True)
         os.close(keeper.reporter)
@@ -103,6 +115,8 @@ class _Supervisor:
             self._is_stopping = True
             log.info("stopping: running jobs finish first")
             os.close(self._holder)
+            for child in self._children.values():
+                child.keeper.stopped_at = time.monotonic()
 
     def _reap(self) -> None:
         """As process 1, it also reaps orphans."""

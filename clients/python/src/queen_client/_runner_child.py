@@ -36,7 +36,7 @@ _LEASES_MAX = 10_000
 _Workers = list[Worker | AsyncWorker]
 
 
-def run(module: str, name: str, lifeline: int, table: int, reporter: int) -> int:
+def run(module: str, name: str, stop_timeout: float | None, lifeline: int, table: int, reporter: int) -> int:
     for descriptor in lifeline, table, reporter:
         os.set_inheritable(descriptor, False)
     try:
@@ -45,6 +45,8 @@ def run(module: str, name: str, lifeline: int, table: int, reporter: int) -> int
         log.exception("cannot load %s:%s", module, name)
         return FAILED
     logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)
+    for worker in workers if stop_timeout is not None else ():
+        worker._settings.stop_timeout = stop_timeout
     return _Process(workers, table, Reporter(reporter)).run(lifeline)
 
 
@@ -62,6 +64,7 @@ class _Process:
     def __init__(self, workers: _Workers, descriptor: int, reporter: Reporter) -> None:
         self._workers = workers
         self._status = STOPPED
+        self._is_told_to_stop = False
         self._loop_beat: float | None = None
         self._reporter = reporter
         self._ended: set[Worker | AsyncWorker] = set()
@@ -70,7 +73,9 @@ class _Process:
             worker._supervision = Supervision(index, table, reporter, self._replace)
 
     def run(self, lifeline: int) -> int:
-        _handle_signals(lambda *_: self._stop(_REPLACE))
+        timeouts = [it._settings.stop_timeout for it in self._workers]
+        self._reporter.send(stop_timeout=None if None in timeouts else max(it or 0 for it in timeouts))
+        _handle_signals(lambda *_: self._obey_stop(_REPLACE))
         _start(lambda: self._stop_without_supervisor(lifeline))
         _start(self._watch)
         threads = [_start(functools.partial(self._run, it)) for it in self._workers if isinstance(it, Worker)]
@@ -84,7 +89,25 @@ class _Process:
 
     def _replace(self) -> None:
         if self._status == STOPPED:
+            self._set_replacing()
             self._stop(_REPLACE)
+
+    def _obey_stop(self, status: int) -> None:
+        self._is_told_to_stop = True
+        self._set_replacing()
+        self._stop(status)
+
+    def _set_replacing(self) -> None:
+        for worker in self._workers:
+            if worker._supervision:
+                worker._supervision.is_replacing = not self._is_told_to_stop
+
+    def _note_end(self, worker: Worker | AsyncWorker) -> None:
+        self._ended.add(worker)
+        self._stop(STOPPED)
+        consumers = [it._consumer for it in self._workers if it._consumer]
+        if self._ended.issuperset(self._workers) and any(it.has_interrupted_jobs() for it in consumers):
+            self._reporter.send(interrupted=True)
 
     def _stop(self, status: int) -> None:
         if self._status != FAILED and status != STOPPED:
@@ -95,7 +118,7 @@ class _Process:
     def _stop_without_supervisor(self, lifeline: int) -> None:
         # Unlike a read, this also yields under gevent.
         select.select([lifeline], [], [])
-        self._stop(STOPPED)
+        self._obey_stop(STOPPED)
 
     def _run(self, worker: Worker) -> None:
         try:
@@ -103,8 +126,7 @@ class _Process:
         except Exception as error:
             log.error("a worker has failed: %r", error)
             self._stop(FAILED)
-        self._ended.add(worker)
-        self._stop(STOPPED)
+        self._note_end(worker)
 
     async def _run_async(self, workers: list[AsyncWorker]) -> None:
         async def run(worker: AsyncWorker) -> None:
@@ -113,8 +135,7 @@ class _Process:
             except Exception as error:
                 log.error("a worker has failed: %r", error)
                 self._stop(FAILED)
-            self._ended.add(worker)
-            self._stop(STOPPED)
+            self._note_end(worker)
 
         running = asyncio.gather(*map(run, workers))
         while not running.done():

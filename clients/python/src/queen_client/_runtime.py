@@ -38,6 +38,27 @@ class Connection(Protocol):
     def close(self) -> None: ...
 
 
+class Attempt:
+    """Lets another task end an attempt, whether that is connecting or waiting for its response."""
+
+    __slots__ = ("is_aborted", "_interrupt")
+
+    def __init__(self) -> None:
+        self.is_aborted = False
+        self._interrupt: Callable[[], object] | None = None
+
+    def on_abort(self, interrupt: Callable[[], object]) -> None:
+        """Sets what makes the current step fail."""
+        self._interrupt = interrupt
+        if self.is_aborted:
+            interrupt()
+
+    def abort(self) -> None:
+        self.is_aborted = True
+        if self._interrupt:
+            self._interrupt()
+
+
 class Tasks(Protocol):
     """The tasks of one owner."""
 
@@ -65,7 +86,10 @@ class Runtime(Protocol):
 
     async def sleep(self, seconds: float) -> None: ...
 
-    async def connect(self, endpoint: Endpoint, timeout: float) -> Connection:
+    def timer(self, delay: float, function: Callable[[], None]) -> Callable[[], object]:
+        """Calls a function of the core after a delay. Returns what cancels that."""
+
+    async def connect(self, endpoint: Endpoint, timeout: float, attempt: Attempt) -> Connection:
         """Raises OSError if it fails."""
 
     async def call(self, function: Callable[[], Any]) -> Any:

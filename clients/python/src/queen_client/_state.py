@@ -10,15 +10,17 @@ from typing import TYPE_CHECKING, Any, Self
 from . import _permits, _transaction
 from ._encoding import DEFAULT_PARTITION, Query, count, encode, name, present, route, seconds, with_query
 from ._errors import Conflict, NotFound, QueenError
-from ._job import RUNNING
+from ._job import RUNNING, Retry
 from ._message import new_id
 from ._transaction import Transaction
-from ._transport import Request, Response, Transport
+from ._transport import Progress, Request, Response, Transport
 
 if TYPE_CHECKING:
     from ._core import Cores
 
 _PAGE_MAX = 1000
+# Longer than the pauses of a job that waits for the locks which the retry frees.
+_DEADLOCK_DELAY = 0.5
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,25 +167,37 @@ class AsyncLocks(_Api):
         """Takes a lock for `ttl` seconds. Returns None if it still has `limit` holders after `wait` seconds.
 
         With `renew`, it is renewed until it is released. Leaving its `with` block raises `Conflict` if it was lost.
-        In a handler, it also counts as lost when the job is cancelled.
+        In a handler, it also counts as lost when the job is cancelled afterwards.
+        A job that another lock guards waits at most `ttl` seconds, and then gets `Retry`, which prevents a deadlock.
         """
         # With the same owner, a repetition gets the permit of the first attempt.
         owner = new_id()
         fields = {"name": name, "owner": owner, "ttlSeconds": count("ttl", ttl), "limit": count("limit", limit)}
         end = monotonic() + seconds("wait", wait, allow_zero=True)
         job = None if (running := RUNNING.get()) is None or running._is_closed else running
+        retry_at = monotonic() + random.uniform(ttl / 2, ttl)
+        fields["op"] = "acquire"
         while True:
-            response = await _permits.operate(self._transport, {"op": "acquire", **fields})
+            core, progress = self._cores(), Progress()
+            try:
+                response = await _permits.operate(core.transport, fields, progress=progress)
+            except BaseException as error:
+                if progress.is_uncertain and not isinstance(error, GeneratorExit):
+                    core.lost_locks.release(name, owner, ttl, fields)
+                raise
             if response.value["acquired"]:
                 permit = _permits.Permit(name, owner, ttl, response)
                 if renew:
-                    permit.job = job
+                    permit.job = None if job is None or job.cancelled.is_set() else job
                     permit.keep(self._transport)
                 return AsyncLock(self._cores, permit)
             # The job would wait for its own end.
             is_own = job is not None and sum(it.name == name for it in set(job._releases)) >= limit
             if is_own or monotonic() >= end:
                 return None
+            if job and monotonic() >= retry_at and job._is_guarded():
+                cause = TimeoutError(f"the job gave up its locks, because it has waited too long for the lock {name!r}")
+                raise Retry(_DEADLOCK_DELAY) from cause
             await self._transport.runtime.sleep(min(random.uniform(0.05, 0.25), end - monotonic()))
 
 
@@ -248,21 +262,27 @@ class AsyncDeadLetters(_Api):
             if complete := [it for it in letters if it.failed_at != letters[-1].failed_at]:
                 return complete
 
-    async def replay(self, dead_letter_id: str) -> None:
-        """Appends the message to its partition again, and deletes the dead letter."""
+    async def replay(self, dead_letter_id: str, *, failed_group_only: bool | None = None) -> None:
+        """Appends the message to its partition again, and deletes the dead letter. See also `replay_all`."""
         path = route("dlq", name("dead_letter_id", dead_letter_id), "replay")
+        options = encode(present(failedGroupOnly=failed_group_only))
         try:
-            await self._transport.call(Request("POST", path, b"", lambda body: body["replayedAs"]))
+            await self._transport.call(Request("POST", path, options, lambda body: body["replayedAs"]))
         except NotFound as error:
             # An attempt whose response was lost has replayed it.
             if not error.may_have_taken_effect:
                 raise
 
-    async def replay_all(self, queue: str, *, group: str | None = None) -> int:
-        """Replays the dead letters that exist now, each partition in order, and returns their number."""
+    async def replay_all(self, queue: str, *, group: str | None = None, failed_group_only: bool | None = None) -> int:
+        """Replays the dead letters that exist now, each partition in order, and returns their number.
+
+        `group` selects dead letters. With `failed_group_only`, each is delivered only to the group in which it failed.
+        Its default is true in a queue with the `recommended` preset or compaction, and otherwise false.
+        """
+        options: Query = {**_selection(queue, group), "failedGroupOnly": failed_group_only}
 
         async def send(**query: str | bool) -> tuple[int, int, str]:
-            path = with_query(route("dlq", "replay"), {**_selection(queue, group), **query})
+            path = with_query(route("dlq", "replay"), {**options, **query})
             request = Request("POST", path, b"", lambda body: (body["matched"], body["remaining"], body["to"]))
             return await self._transport.call(request)
 

@@ -39,6 +39,8 @@ class Supervision:
     def __init__(self, worker: int, table: Table, reporter: Reporter, replace_process: Callable[[], None]) -> None:
         self.worker = worker
         self.replace_process = replace_process
+        # Whether the process stops only because a job ignores its time limit.
+        self.is_replacing = False
         self._table = table
         self._reporter = reporter
         self._route: Route | None = None

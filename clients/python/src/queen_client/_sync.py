@@ -111,7 +111,8 @@ class Locks(_Blocking[AsyncLocks]):
         """Takes a lock for `ttl` seconds. Returns None if it still has `limit` holders after `wait` seconds.
 
         With `renew`, it is renewed until it is released. Leaving its `with` block raises `Conflict` if it was lost.
-        In a handler, it also counts as lost when the job is cancelled.
+        In a handler, it also counts as lost when the job is cancelled afterwards.
+        A job that another lock guards waits at most `ttl` seconds, and then gets `Retry`, which prevents a deadlock.
         """
         lock = self._cores.run(self._inner.acquire(name, ttl=ttl, wait=wait, limit=limit, renew=renew))
         return None if lock is None else Lock(self._cores, lock)
@@ -141,6 +142,7 @@ class Client(_Blocking[Calls]):
         return cls(_environment.urls(), token or _environment.token(), **_environment.with_tls(options))
 
     push_later = _blocking(Calls.push_later)
+    flush = _blocking(Calls.flush)
     result = _blocking(Calls.result)
     find_job = _blocking(Calls.find_job)
     trace = _blocking(Calls.trace)

@@ -1,19 +1,22 @@
-"""Sends a request until a node carries it out: failover, backoff, tokens and warnings (rules R1 to R8)."""
+"""Sends a request until a node carries it out: failover, backoff, tokens and warnings (rules R1 to R10)."""
 
 import math
+import os
 import random
 import re
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from email.utils import mktime_tz, parsedate_tz
 from time import monotonic
 from typing import Any, Generic, TypeVar
 
 from ._decoding import decode
-from ._errors import FULL_CODES, Closed, Full, Invalid, QueenError, Unavailable, refusal
+from ._errors import FULL_CODES, Closed, Full, Invalid, NotFound, QueenError, Unavailable, refusal
 from ._http import ConnectError, Endpoint, HttpResponse, consumer_header
-from ._runtime import Connection, Runtime, warn
+from ._nodes import Node, Status
+from ._probe import Probe
+from ._runtime import Attempt, Connection, Runtime, warn
 from ._tokens import Token, Tokens
 
 T = TypeVar("T")
@@ -30,6 +33,8 @@ _SEARCH_INTERVAL = 5.0
 _SEARCH_TIMEOUT = 1.0
 # Codes of 5xx responses with which the broker says that it has changed nothing.
 _NOT_APPLIED = ("standby", "storage_full")
+# A follower forwards these, and says so in its response.
+_LEADER_ROUTES = ("/api/v1/push", "/api/v1/pop/", "/api/v1/ack", "/api/v1/transaction")
 
 
 @dataclass(slots=True)
@@ -47,6 +52,12 @@ class Request(Generic[T]):
     # Further header lines, each with its line ending.
     headers: str = ""
     is_poll: bool = False
+    # How long the broker may wait before it responds.
+    poll_length: float = 0.0
+    # Gives each attempt a pop key, and receives those whose outcome is unknown (rule W24).
+    on_lost_pop: Callable[[str], object] | None = None
+    # Whether any 404 or 405 is `NotFound`, because an earlier broker or a proxy may lack the route.
+    is_optional: bool = False
 
 
 @dataclass(slots=True)
@@ -84,23 +95,10 @@ class Progress:
     is_uncertain: bool = False
     # The connection of the running attempt.
     connection: Connection | None = None
-    # The node of the latest attempt.
-    node: "_Node | None" = None
-
-
-@dataclass(slots=True)
-class _Node:
-    endpoint: Endpoint
-    idle: list[Connection] = field(default_factory=list)
-    not_before: float = 0.0
-    report_at: float = 0.0
-
-
-@dataclass(slots=True)
-class _Status:
-    is_leader: bool
-    # Tells a cluster from its standby.
-    cluster: object
+    # The node, the start and the pop key of the latest attempt.
+    node: Node | None = None
+    sent_at: float = 0.0
+    pop_key: str = ""
 
 
 class Transport:
@@ -113,8 +111,9 @@ class Transport:
         self.tokens = None if token is None else Tokens(runtime, token)
         # Whether the response to the latest poll said so. None before the first.
         self.can_end_polls: bool | None = None
-        self._nodes = [_Node(endpoint) for endpoint in endpoints]
+        self._nodes = [Node(endpoint) for endpoint in endpoints]
         self._current = 0
+        self._probe = Probe(runtime, self._nodes, self._status, self._move)
         self._consumer = consumer_header()
         self._warnings: dict[str, None] = {}
         self._has_idempotency = False
@@ -125,6 +124,7 @@ class Transport:
     def close(self) -> None:
         self._is_closed = True
         self._searches.close()
+        self._probe.close()
         if self.tokens:
             self.tokens.close()
         for node in self._nodes:
@@ -171,29 +171,48 @@ class Transport:
         last: QueenError | None = None
         is_uncertain = is_token_new = False
         untried = len(self._nodes)
-        while node := await self._next_node(deadline, backoff, progress):
-            sent_at = monotonic()
+        # The nodes that this call avoids, although the client has not left them.
+        passed: list[Node] = []
+        while node := await self._next_node(deadline, backoff, progress, passed):
+            sent_at = progress.sent_at = monotonic()
             progress.node = node
             left = deadline - sent_at
             # A node that hangs leaves time for the others.
             share = max(left / untried, min(left, _ATTEMPT_MIN)) if untried > 1 else max(left, _ATTEMPT_MIN)
+            attempt, timeout = Attempt(), request.timeout or self.timeout
             try:
-                value = await self._attempt(node, request, min(request.timeout or self.timeout, share), progress)
+                value = await self._attempt(node, request, min(timeout, share), progress, attempt)
             except Unavailable as error:
                 last, is_token_new, untried = error, False, untried - 1
                 is_uncertain = progress.is_uncertain = is_uncertain or error.may_have_taken_effect
+                if request.on_lost_pop and (error.may_have_taken_effect or error.status not in (None, 429)):
+                    request.on_lost_pop(progress.pop_key)
+                if attempt.is_aborted:
+                    passed.clear()
+                elif share < timeout and _is_timeout(error):
+                    self._report(node, error)
+                    self._probe.doubt(node)
+                    passed.append(node)
+                    if share >= left:
+                        break
                 # The node is at fault for these, also if the caller has given up meanwhile.
-                if not (progress.is_wanted() or isinstance(error.__cause__, TimeoutError | ConnectError)):
+                elif progress.is_wanted() or isinstance(error.__cause__, TimeoutError | ConnectError):
+                    self._note_failure(node, error, backoff)
+                    if passed and error.status != 429:
+                        passed.append(node)
+                else:
                     break
-                self._note_failure(node, error, backoff)
                 if is_uncertain and not request.is_repeatable:
                     break
             except QueenError as error:
                 is_uncertain = progress.is_uncertain = is_uncertain or error.may_have_taken_effect
-                if error.status != 401 or is_token_new or self.tokens is None:
+                if request.on_lost_pop and error.code == "pop_outcome_unknown":
+                    request.on_lost_pop(progress.pop_key)
+                    backoff.fail(1)
+                elif error.status != 401 or is_token_new or self.tokens is None:
                     error.may_have_taken_effect = is_uncertain
                     raise
-                last, is_token_new = error, True
+                last, is_token_new = error, error.status == 401
             except BaseException as error:
                 # The caller's own timeout, of asyncio or gevent, looks like any other cancellation.
                 if not (isinstance(error, GeneratorExit | KeyboardInterrupt | SystemExit) or request.is_poll):
@@ -211,11 +230,17 @@ class Transport:
             may_have_taken_effect=is_uncertain,
         ) from last
 
-    async def _next_node(self, deadline: float, backoff: Backoff, progress: Progress) -> _Node | None:
+    async def _next_node(
+        self, deadline: float, backoff: Backoff, progress: Progress, passed: list[Node]
+    ) -> Node | None:
+        if len(passed) == len(self._nodes):
+            passed.clear()
         while (now := monotonic()) < deadline and progress.is_wanted():
             if self._is_closed:
                 return self._nodes[0]
             node = self._nodes[self._current]
+            while node in passed:
+                node = self._nodes[(self._nodes.index(node) + 1) % len(self._nodes)]
             start = max(node.not_before, backoff.resume_at)
             if start <= now:
                 return node
@@ -223,11 +248,19 @@ class Transport:
             await self.runtime.sleep(min(start - now, deadline - now, 0.25))
         return None
 
-    def _note_failure(self, node: _Node, error: Unavailable, backoff: Backoff) -> None:
-        now, total = monotonic(), len(self._nodes)
-        if now >= node.report_at:
+    def _report(self, node: Node, reason: object) -> None:
+        if (now := monotonic()) >= node.report_at and not self._is_closed:
             node.report_at = now + _REPORT_INTERVAL
-            warn(self.runtime, "request failed: %s", error)
+            warn(self.runtime, "request failed: %s", reason)
+
+    def _move(self, old: Node, new: Node) -> None:
+        self._report(old, f"no response from {old.endpoint.url}, so {new.endpoint.url} takes its place")
+        if old is self._nodes[self._current]:
+            self._current = self._nodes.index(new)
+
+    def _note_failure(self, node: Node, error: Unavailable, backoff: Backoff) -> None:
+        now, total = monotonic(), len(self._nodes)
+        self._report(node, error)
         if error.status == 429:
             backoff.fail(1)
             return
@@ -236,24 +269,38 @@ class Transport:
             following = [(self._current + step) % total for step in range(1, total + 1)]
             self._current = min(following, key=lambda index: max(self._nodes[index].not_before, now))
 
-    async def _attempt(self, node: _Node, request: Request[T], timeout: float, progress: Progress) -> T:
+    async def _attempt(
+        self, node: Node, request: Request[T], timeout: float, progress: Progress, attempt: Attempt
+    ) -> T:
         if self._is_closed:
             raise Closed("the client is closed")
         fetch = await self.tokens.get(self.timeout) if self.tokens else None
         headers = f"{self._consumer}authorization: Bearer {fetch.token}\r\n" if fetch else self._consumer
+        if request.on_lost_pop:
+            progress.pop_key = os.urandom(16).hex()
+            headers += f"queen-pop-key: {progress.pop_key}\r\n"
         data = node.endpoint.request(request.method, request.path, headers + request.headers, request.body)
-        response = await self._exchange(node, data, timeout, progress)
+        try:
+            self._probe.watch(attempt, node, request.poll_length)
+            response = await self._exchange(node, data, timeout, progress, attempt)
+        finally:
+            self._probe.forget(attempt)
         if self.tokens and fetch and response.status == 401:
             self.tokens.discard(fetch)
         for warning in response.values(b"queen-warning"):
             self._warn(warning)
         url, text = node.endpoint.url, response.body().decode(errors="replace")
         if not 200 <= response.status < 300:
+            if request.is_optional and response.status in (404, 405):
+                raise NotFound(f"{url} lacks the route {request.path}", status=response.status)
             error = _failure(url, response.status, text)
             if isinstance(error, Unavailable):
                 node.not_before = max(node.not_before, monotonic() + _retry_after(response))
             raise error
-        if monotonic() >= self._search_at and response.values(b"queen-forwarded") and not self._searches.running:
+        is_forwarded = len(self._nodes) > 1 and bool(response.values(b"queen-forwarded"))
+        if request.path.startswith(_LEADER_ROUTES):
+            node.is_leader = not is_forwarded
+        if is_forwarded and monotonic() >= self._search_at and not self._searches.running:
             self._search_at = monotonic() + _SEARCH_INTERVAL
             self._searches.spawn(self._find_leader(self._current))
         try:
@@ -267,53 +314,51 @@ class Transport:
 
     def check_soon(self, progress: Progress) -> None:
         """After a caller has given up on a request: leaves its node if that does not serve."""
-
-        async def check(node: _Node) -> None:
-            if await self._status(node) is None and not self._is_closed:
-                self._note_failure(node, Unavailable(f"{node.endpoint.url} fails its health check"), Backoff())
-                if progress.node is node and progress.connection:
-                    progress.connection.abort()
-
-        if progress.node and len(self._nodes) > 1 and not (self._searches.running or self._is_closed):
-            self._searches.spawn(check(progress.node))
+        if progress.node:
+            self._probe.doubt(progress.node)
 
     async def _find_leader(self, first: int) -> None:
         """Moves to the next URL that leads the same cluster, unless a failure has moved the client meanwhile."""
         own = await self._status(self._nodes[first])
         for index in [(first + step) % len(self._nodes) for step in range(1, len(self._nodes))] if own else ():
             status = await self._status(self._nodes[index])
-            if own and status and status.is_leader and status.cluster == own.cluster:
+            if own and status and status.is_leader and (status.term, status.link_role) == (own.term, own.link_role):
                 self._current = index if self._current == first else self._current
                 return
 
-    async def _status(self, node: _Node) -> _Status | None:
+    async def _status(self, node: Node, is_doubted: bool = False) -> Status | None:
         """None for a node that does not serve. Calls report that, if they ever reach it."""
         data = node.endpoint.request("GET", "/health", self._consumer, None)
+        timeout = _SEARCH_TIMEOUT / 2 if is_doubted else _SEARCH_TIMEOUT
         try:
-            response = await self._exchange(node, data, _SEARCH_TIMEOUT, Progress(lambda: not self._is_closed))
+            response = await self._exchange(node, data, timeout, Progress(lambda: not self._is_closed), Attempt())
             raft = decode(response.body().decode())["raft"]
-            status = _Status("leader" in raft["role"], (raft["term"], raft.get("link", {}).get("role")))
+            status = Status("leader" in raft["role"], int(raft["term"]), raft.get("link", {}).get("role", "primary"))
         except (Unavailable, LookupError, TypeError, ValueError, AttributeError, RecursionError):
             return None
+        node.last_status, node.is_leader = status, status.is_leader
         return status if response.status == 200 else None
 
     def _search_ended(self, error: BaseException | None) -> None:
         if isinstance(error, Exception):
             warn(self.runtime, "cannot look for the leader", error=error)
 
-    async def _exchange(self, node: _Node, data: bytes, timeout: float, progress: Progress) -> HttpResponse:
-        connection, is_kept = _take_idle(node), False
+    async def _exchange(
+        self, node: Node, data: bytes, timeout: float, progress: Progress, attempt: Attempt
+    ) -> HttpResponse:
+        connection, is_kept = node.take_idle(), False
         try:
             if connection is None:
                 began = monotonic()
                 try:
-                    connection = await self.runtime.connect(node.endpoint, min(timeout, self.timeout) * 0.9)
+                    connection = await self.runtime.connect(node.endpoint, min(timeout, self.timeout) * 0.9, attempt)
                 except OSError as error:
                     raise ConnectError(str(error) or "timed out") from error
                 timeout = max(timeout - (monotonic() - began), timeout / 10)
-            if not progress.is_wanted():
+            if attempt.is_aborted or not progress.is_wanted():
                 raise Unavailable("the request was withdrawn")
             progress.connection, progress.is_uncertain = connection, True
+            attempt.on_abort(connection.abort)
             response = await connection.exchange(data, timeout)
             is_kept = response.keeps_alive and len(node.idle) < _IDLE_CONNECTIONS_MAX and not self._is_closed
             return response
@@ -335,13 +380,9 @@ class Transport:
             warn(self.runtime, "the broker warns: %s", warning)
 
 
-def _take_idle(node: _Node) -> Connection | None:
-    while node.idle:
-        connection = node.idle.pop()
-        if connection.is_reusable():
-            return connection
-        connection.close()
-    return None
+def _is_timeout(error: Unavailable) -> bool:
+    cause = error.__cause__
+    return isinstance(cause.__cause__ if isinstance(cause, ConnectError) else cause, TimeoutError)
 
 
 def _failure(url: str, status: int, text: str) -> QueenError:

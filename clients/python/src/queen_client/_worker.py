@@ -13,10 +13,12 @@ from ._errors import Conflict, Forbidden, Full, Invalid, NotFound, QueenError, U
 from ._handover import Overdue
 from ._job import RUNNING, DeadLetter, Job, Retry, SplitBatch, TimeLimitExceeded, WaitForRoom
 from ._lease import Claim, Lease
+from ._lost_pops import LostPops
 from ._options import WorkerSettings
 from ._poll import Poll
 from ._pops import PARTITIONS_MAX, Popped, Pops
 from ._runtime import warn
+from ._stop_timeout import StopTimeout
 from ._supervision import Supervision
 from ._transaction import count_of_writes, has_writes
 
@@ -25,6 +27,7 @@ Invoke = Callable[[Job], Coroutine[Any, Any, BaseException | None]]
 
 # A stop waits this long for the task that polls, if that has no request in flight.
 _POLLER_GRACE = 0.25
+_STOP_TICK = 0.05
 # The shortest time from one empty pop to the next. A node that is stopping responds at once.
 _POLL_INTERVAL = 0.1
 # How long a handler has to end after its time limit, at most.
@@ -50,7 +53,8 @@ class Consumer:
         self._pops = Pops(settings, core.settings.hooks)
         self._tasks = self._runtime.tasks(self._task_ended)
         self._tasks.threads_max = settings.concurrency * (2 if settings.pipeline_acks else 1)
-        self._acks = Acks(core, settings, self._pops, self._tasks, self)
+        self._lost = LostPops(core.transport, settings, self._task_ended)
+        self._acks = Acks(core, settings, self._pops, self._lost, self._tasks, self)
         self._poller = self._runtime.tasks(self._task_ended)
         self._polling: Poll | None = None
         self.leases: set[Lease] = set()
@@ -72,6 +76,7 @@ class Consumer:
         self._wakeup = self._runtime.signal()
         self._stopped_at: float | None = None
         self._closing_at: float | None = None
+        self._timed_out: StopTimeout | None = None
         self._is_aborted = False
         self._error: BaseException | None = None
 
@@ -83,7 +88,7 @@ class Consumer:
         try:
             while not self._has_finished():
                 try:
-                    await self._wakeup.wait(max(tick, 0.005))
+                    await self._wakeup.wait(max(min(tick, _STOP_TICK) if self.is_stopping() else tick, 0.005))
                 except asyncio.CancelledError as error:
                     if cancellation or self.is_stopping():
                         raise
@@ -91,7 +96,7 @@ class Consumer:
                     self.stop()
                 self._sweep()
             # Only tasks that were cancelled from outside leave any.
-            for lease in [] if self._is_aborted else list(self.leases):
+            for lease in [] if self._is_aborted or self._timed_out else list(self.leases):
                 await lease.release(self._core.transport)
         finally:
             self.abort()
@@ -102,6 +107,7 @@ class Consumer:
                     permit.abandon()
             self._tasks.close()
             self._poller.close()
+            self._lost.close()
         if error_to_raise := cancellation or self._error:
             raise error_to_raise
 
@@ -134,16 +140,37 @@ class Consumer:
         limit = self._settings.time_limit
         return bool(limit and claim.running and monotonic() >= claim.began + limit + min(limit, LIMIT_GRACE))
 
+    def has_interrupted_jobs(self) -> bool:
+        return bool(self._timed_out and self._timed_out.cancelled)
+
     def _has_finished(self) -> bool:
         if self._stopped_at is None or self._is_aborted:
             return self._is_aborted
         # Counted from here, because a handler may have blocked the event loop since the stop.
         self._closing_at = self._closing_at or monotonic()
-        grace = self._polling.grace if self._polling else _POLLER_GRACE
-        if self._poller.running and monotonic() < self._closing_at + grace:
+        is_busy = self._tasks.running > self.abandoned + (self._timed_out.given_up() if self._timed_out else 0)
+        if self._timed_out and self._timed_out.is_over():
+            if is_busy:
+                text = "the worker of queue %r abandoned its last acks and releases, so messages wait for their leases"
+                warn(self._runtime, text, self._settings.queue)
+            return True
+        if self._polling and self._polling.delays_stop(self._closing_at):
+            return False
+        if self._poller.running and monotonic() < self._closing_at + _POLLER_GRACE:
             return False
         self._abandon_poll()
-        return self._tasks.running <= self.abandoned
+        return not (is_busy or self._lost.delays_stop(self._closing_at))
+
+    def _enforce_stop_timeout(self) -> None:
+        if self._stopped_at is None or self._settings.stop_timeout is None:
+            return
+        if self._timed_out:
+            self._timed_out.advance()
+        elif self._supervision and self._supervision.is_replacing:
+            # One job over its time limit must not interrupt the others, so the timeout has not begun.
+            self._stopped_at = monotonic()
+        elif monotonic() >= self._stopped_at + self._settings.stop_timeout:
+            self._timed_out = StopTimeout(self._runtime, self.leases)
 
     def _task_ended(self, error: BaseException | None) -> None:
         if isinstance(error, asyncio.CancelledError):
@@ -154,6 +181,7 @@ class Consumer:
             self._wakeup.set()
 
     def _sweep(self) -> None:
+        self._enforce_stop_timeout()
         if self._polling and not self.may_pop():
             self._polling.end(self._poller)
         if self._supervision and self.leases:
@@ -187,7 +215,8 @@ class Consumer:
         if self._supervision:
             self._await_replacement(self._supervision, limit, hung, len(claims))
             return
-        for claim in hung:
+        # After the stop timeout no failure is acknowledged, and a running handler's lease must not be released.
+        for claim in [] if self._timed_out else hung:
             warn(self._runtime, "the handler of %r ignores its cancellation, and is left running", claim.running)
             self.abandoned += 1
             self._tasks.threads_max += 1
@@ -217,7 +246,7 @@ class Consumer:
             if slots <= 0 or self._suspect:
                 await self._has_room.wait()
                 continue
-            self._polling = Poll(self._core.transport, self._settings, self.may_pop)
+            self._polling = Poll(self._core.transport, self._settings, self._lost, self.may_pop)
             try:
                 response = await self._polling.send(self._pops, slots)
             except Unavailable:
@@ -352,6 +381,8 @@ class Consumer:
         if (outcome is not None or job._followers) and (claim.is_cancelled or is_withdrawn):
             if is_withdrawn:
                 warn(self._runtime, "a message of the batch from %r was cancelled, so the others are released", job)
+            elif self._timed_out:
+                warn(self._runtime, "%r was cancelled at the stop timeout", job)
             else:
                 warn(self._runtime, "%r was cancelled because its lease is ending", job)
             self._finish(claim)
@@ -512,7 +543,8 @@ class Consumer:
             lease.end()
             self.leases.discard(lease)
             # A cancelled handler's lease expires instead, so that its attempt counts towards `maxDeliveries`.
-            if lease.has_leftovers and (self.is_stopping() or not lease.has_cancelled_handler):
+            may_release = self.is_stopping() or not lease.has_cancelled_handler
+            if lease.has_leftovers and may_release and not lease.is_left_to_supervisor:
                 self._tasks.spawn(lease.release(self._core.transport))
         for successor in claim.successors:
             successor.predecessors -= 1

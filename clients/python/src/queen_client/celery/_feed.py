@@ -12,6 +12,7 @@ from .._acks import Ack, Acks
 from .._errors import QueenError, Unavailable
 from .._job import DeadLetter, WaitForRoom
 from .._lease import Claim, Lease
+from .._lost_pops import LostPops
 from .._options import WorkerSettings
 from .._poll import Poll
 from .._pops import Popped, Pops
@@ -46,7 +47,8 @@ class Feed:
         self._pops = Pops(self._settings, core.settings.hooks)
         self._tasks = core.runtime.tasks(self._task_ended)
         self._tasks.threads_max = _THREADS_MAX
-        self._acks = Acks(core, self._settings, self._pops, self._tasks, self)
+        self._lost = LostPops(core.transport, self._settings, self._task_ended)
+        self._acks = Acks(core, self._settings, self._pops, self._lost, self._tasks, self)
         self._polling: Poll | None = None
         self._leases: set[Lease] = set()
         # Whichever thread removes a delivery from here owns it.
@@ -56,6 +58,7 @@ class Feed:
         self._has_room = core.runtime.signal()
         self._wakeup = core.runtime.signal()
         self._is_stopped = False
+        self._stopped_at = 0.0
         self._is_closed = False
         self._drained = threading.Event()
         self._error: BaseException | None = None
@@ -81,6 +84,7 @@ class Feed:
 
     def stop(self) -> None:
         """Ends the pops. The tasks that Celery has keep their leases."""
+        self._stopped_at = self._stopped_at or monotonic()
         self._is_stopped = True
         self._has_room.set()
         self._wakeup.set()
@@ -171,7 +175,7 @@ class Feed:
     async def _run(self) -> None:
         tick, sweep_at = min(self._settings.lease / 20, 0.25), 0.0
         self._tasks.spawn(self._poll())
-        while self._tasks.running or self.deliveries:
+        while self._has_requests() or self.deliveries:
             await self._wakeup.wait(tick)
             try:
                 self._settle_outcomes()
@@ -182,7 +186,11 @@ class Feed:
                 self.fail(error)
         self._slots.feeds.remove(self)
         self._tasks.close()
+        self._lost.close()
         self._drained.set()
+
+    def _has_requests(self) -> bool:
+        return self._tasks.running > 0 or self._lost.delays_stop(self._stopped_at)
 
     def _task_ended(self, error: BaseException | None) -> None:
         if error:
@@ -195,7 +203,7 @@ class Feed:
             if not (slots := self._slots.for_poll()):
                 await self._has_room.wait()
                 continue
-            self._polling = Poll(self._core.transport, self._settings, lambda: not self._is_stopped)
+            self._polling = Poll(self._core.transport, self._settings, self._lost, lambda: not self._is_stopped)
             try:
                 response = await self._polling.send(self._pops, slots)
             except Unavailable:
@@ -320,6 +328,9 @@ class Feed:
     def _sweep(self) -> None:
         if self._polling and self._is_stopped:
             self._polling.end(self._tasks)
+            # The poll of an old cluster runs to its end, because nothing else could give its tasks back.
+            if self._core.transport.can_end_polls is not False and not self._polling.delays_stop(self._stopped_at):
+                self._polling.close()
         for lease in list(self._leases):
             if not lease.is_ended and lease.is_expiring():
                 lease.end()
@@ -330,7 +341,7 @@ class Feed:
             is_unwanted = self._is_stopped or self._is_surplus(deliveries)
             for delivery in deliveries:
                 self._review(delivery, is_unwanted)
-        if self._is_closed and not self._tasks.running and all(it.is_running() for it in self.deliveries.values()):
+        if self._is_closed and not self._has_requests() and all(it.is_running() for it in self.deliveries.values()):
             self._drained.set()
 
     def _is_surplus(self, deliveries: list[Delivery]) -> bool:
