@@ -155,6 +155,7 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "maxInFlight reached",
         "key delays",
         "jobs beside open ones",
+        "lost pops released",
         "filter matches",
         "missed occurrences fired once",
         "guarded writes refused",
@@ -275,6 +276,7 @@ fn begin_clients(world: &World, rng: &mut Rng) -> Vec<tokio::task::JoinHandle<()
         clients.push(tokio::spawn(next(rng).control(exhausted)));
     }
     clients.push(tokio::spawn(next(rng).work_unordered()));
+    clients.push(tokio::spawn(next(rng).lose_pops()));
     // Only a single node copies an LMDB store. A filled volume takes too long to examine that often.
     if world.sizes.is_alone && world.sizes.filling_bytes == 0 {
         clients.push(tokio::spawn(next(rng).back_up_regularly()));

@@ -9,6 +9,7 @@ mod idempotency;
 pub(super) mod lifetimes;
 mod limits;
 mod locks;
+mod lost_pops;
 mod open_transactions;
 mod operator;
 pub(super) mod retries;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use queen_broker::api::{
-    ConsumeRequest, Filter, LeaseExtension, LeaseRelease, PopRequest, PopTarget, QuietClaim,
-    QuietStatus, Subscribe, WantedFilter,
+    CallError, ConsumeRequest, Filter, LeaseExtension, LeaseRelease, PopRequest, PopTarget,
+    QuietClaim, QuietStatus, Subscribe, WantedFilter,
 };
 use queen_broker::cycle::{ClaimData, Command, PopGranted};
 use queen_record::ids::{Micros, Uuid};
@@ -23,6 +23,8 @@ const TIMEOUT_SECONDS: i64 = 20;
 pub(super) struct Poll {
     pub(super) pop: Pop,
     token: u64,
+    /// The lease ID that its key gives it.
+    lease: Option<Uuid>,
     /// Where its group starts, if it has no subscription.
     start: i64,
     began: i64,
@@ -99,14 +101,25 @@ impl World {
             check!(is_told, "{pop:?} of an undeclared group gave {result:?}");
             return Ok(());
         }
+        let has_key = token.is_multiple_of(3) && !pop.commits && pop.source != Source::Label;
+        let lease = has_key.then(|| Uuid(u128::from(token).to_be_bytes()));
+        request.lease = lease;
+        let copy = request.clone();
         let pending = self.node.start(|reply| Command::Consume(token, request, reply))?;
+        if has_key {
+            let result = self.node.try_ask(|reply| Command::Consume(!token, copy, reply))?;
+            check!(
+                matches!(result, Err(CallError::Forgotten)),
+                "a repeated {pop:?} gave {result:?}"
+            );
+        }
         // A group without a subscription has nothing else to remember its start by.
         if let (Source::Partition(at), None) = (pop.source, self.model.groups[pop.group].start) {
             self.model.place((pop.group, at), start);
             self.model.reader_mut((pop.group, at)).has_cursor |=
                 start > i64::MIN && self.id_of(at).is_some();
         }
-        self.polls.push(Poll { pop, token, start, began: now, pending });
+        self.polls.push(Poll { pop, token, lease, start, began: now, pending });
         Ok(())
     }
 
@@ -142,6 +155,7 @@ impl World {
             };
             let granted = granted.map_err(|error| error.to_string())?;
             if !granted.claims.is_empty() {
+                check!(poll.lease.is_none() || poll.lease == granted.lease, "another lease ID");
                 answered.push((poll.pop, granted));
             } else if !has_timed_out {
                 check!(!poll.pop.waits, "{:?} ended early", poll.pop);
