@@ -2,6 +2,7 @@
 // Its argument and its output are JSON objects. Jobs arrive at a fixed rate. One that has not
 // started 5 s after the last push counts with its wait so far.
 import { setTimeout as sleep } from "node:timers/promises";
+import { report } from "./waits.mjs";
 
 const { library, servers, load, seconds, options, share } = JSON.parse(process.argv[2]);
 const connection = { ...servers[0], maxRetriesPerRequest: null };
@@ -66,7 +67,4 @@ for (let n = 0; n < rate * seconds; n++) {
   push(job);
 }
 await sleep(5000);
-const all = [...pushedAt].map(([n, at]) => waits.get(n) ?? performance.now() - at).sort((a, b) => a - b);
-const late = all.filter((ms) => ms > 1000).length / all.length;
-console.log(JSON.stringify({ median: all[all.length >> 1], p99: all[Math.floor(all.length * 0.99)], late, unstarted: 1 - waits.size / all.length }));
-process.exit(0);
+report(pushedAt, waits);

@@ -1,5 +1,7 @@
 //! `cargo xtask bench isolation`: how long healthy jobs wait beside failing, long or other
-//! customers' jobs. The loads are in `tests/apps/isolation.mjs`.
+//! customers' jobs, and through a failover. The loads are in `tests/apps`.
+
+mod failover;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,6 +16,7 @@ use serde_json::{Map, Value, json};
 use super::apps::{install_node_programs, start_redis};
 use crate::node::{self, Node, NodeOptions};
 use crate::shell::{self, Scratch};
+use failover::Fault;
 
 /// For the start of a program and its backlog, beside its run.
 const SLACK: Duration = Duration::from_mins(2);
@@ -34,7 +37,7 @@ struct Args {
     /// Run only these cases
     #[arg(long, value_delimiter = ',', value_parser = CASES.map(|case| case.name))]
     cases: Vec<String>,
-    /// The time during which jobs arrive
+    /// The time during which jobs arrive, except in the failover cases
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(1..))]
     seconds: u16,
     /// What the keys of our queue share
@@ -52,8 +55,16 @@ fn object(text: &str) -> serde_json::Result<Map<String, Value>> {
 #[derive(Clone, Copy)]
 struct Case {
     name: &'static str,
-    peer: &'static str,
+    trouble: Trouble,
     goal: Goal,
+}
+
+#[derive(Clone, Copy)]
+enum Trouble {
+    /// Other jobs, on one node and on this peer.
+    Jobs(&'static str),
+    /// So many faults of a cluster.
+    Faults(Fault, u32),
 }
 
 /// The longest wait, in milliseconds.
@@ -61,20 +72,40 @@ struct Case {
 enum Goal {
     Median(f64),
     P99(f64),
+    /// No job may lose an attempt either.
+    All(f64),
 }
 
-const CASES: [Case; 5] = [
-    Case { name: "failing", peer: "bullmq", goal: Goal::P99(250.0) },
-    Case { name: "long", peer: "bullmq", goal: Goal::P99(250.0) },
-    Case { name: "flood", peer: "bullmq", goal: Goal::P99(250.0) },
-    Case { name: "slow", peer: "bullmq", goal: Goal::Median(500.0) },
-    Case { name: "dead", peer: "groupmq", goal: Goal::Median(1500.0) },
+const CASES: [Case; 8] = [
+    Case { name: "failing", trouble: Trouble::Jobs("bullmq"), goal: Goal::P99(250.0) },
+    Case { name: "long", trouble: Trouble::Jobs("bullmq"), goal: Goal::P99(250.0) },
+    Case { name: "flood", trouble: Trouble::Jobs("bullmq"), goal: Goal::P99(250.0) },
+    Case { name: "slow", trouble: Trouble::Jobs("bullmq"), goal: Goal::Median(500.0) },
+    Case { name: "dead", trouble: Trouble::Jobs("groupmq"), goal: Goal::Median(1500.0) },
+    Case {
+        name: "killed",
+        trouble: Trouble::Faults(Fault::KillLeader, 20),
+        goal: Goal::All(2000.0),
+    },
+    Case {
+        name: "dropped",
+        trouble: Trouble::Faults(Fault::DropConnections, 20),
+        goal: Goal::All(2000.0),
+    },
+    Case {
+        name: "frozen",
+        trouble: Trouble::Faults(Fault::FreezeLeader, 5),
+        goal: Goal::All(5000.0),
+    },
 ];
 
 /// The waits of a run's healthy jobs.
 struct Waits {
     median_ms: f64,
     p99_ms: f64,
+    longest_ms: f64,
+    /// Jobs that started twice, or with a later attempt. Only the failover cases count them.
+    lost_attempts: Option<u64>,
     late_percent: f64,
     unstarted_percent: f64,
 }
@@ -86,6 +117,8 @@ impl Waits {
         Some(Self {
             median_ms: number("median")?,
             p99_ms: number("p99")?,
+            longest_ms: number("longest")?,
+            lost_attempts: result.get("lostAttempts").and_then(Value::as_u64),
             late_percent: number("late")? * 100.0,
             unstarted_percent: number("unstarted")? * 100.0,
         })
@@ -95,13 +128,20 @@ impl Waits {
         match goal {
             Goal::Median(most) => self.median_ms <= most,
             Goal::P99(most) => self.p99_ms <= most,
+            Goal::All(most) => self.longest_ms <= most && self.lost_attempts == Some(0),
         }
     }
 
     fn print(&self, case: Case, system: &str) {
         println!(
-            "| {} | {system} | {:.0} ms | {:.0} ms | {:.1}% | {:.1}% |",
-            case.name, self.median_ms, self.p99_ms, self.late_percent, self.unstarted_percent
+            "| {} | {system} | {:.0} ms | {:.0} ms | {:.0} ms | {:.1}% | {:.1}% | {} |",
+            case.name,
+            self.median_ms,
+            self.p99_ms,
+            self.longest_ms,
+            self.late_percent,
+            self.unstarted_percent,
+            self.lost_attempts.map(|count| count.to_string()).unwrap_or_default()
         );
     }
 }
@@ -116,15 +156,18 @@ pub(super) fn run(words: &[String]) -> Result<()> {
     let is_wanted =
         |case: &Case| args.cases.is_empty() || args.cases.iter().any(|name| name == case.name);
     let mut missed = Vec::new();
-    println!("| case | system | median | p99 | over 1 s | not started |");
+    println!("| case | system | median | p99 | longest | over 1 s | not started | lost attempts |");
     for case in CASES.into_iter().filter(is_wanted) {
-        let waits = bench.on_queen(case, &broker)?;
+        let waits = match case.trouble {
+            Trouble::Jobs(_) => bench.on_queen(case, &broker)?,
+            Trouble::Faults(fault, times) => bench.through(fault, times, &broker)?,
+        };
         waits.print(case, "queen");
         if !waits.meet(case.goal) {
             missed.push(case.name);
         }
-        if let Some(redis) = &redis {
-            bench.on_redis(case, redis)?.print(case, case.peer);
+        if let (Some(redis), Trouble::Jobs(peer)) = (&redis, case.trouble) {
+            bench.on_redis(case, peer, redis)?.print(case, peer);
         }
     }
     ensure!(missed.is_empty(), "these cases missed their goals: {}", missed.join(", "));
@@ -144,12 +187,12 @@ impl Bench<'_> {
         self.application(case, "queen", &[node.options().address])
     }
 
-    fn on_redis(&self, case: Case, redis: &Path) -> Result<Waits> {
+    fn on_redis(&self, case: Case, peer: &str, redis: &Path) -> Result<Waits> {
         let scratch = Scratch::new("isolation")?;
         let ports = Ports::reserve()?;
         let _server =
             start_redis(&mut Command::new(redis), ports.http(), "always", scratch.path())?;
-        self.application(case, case.peer, &[ports.http()])
+        self.application(case, peer, &[ports.http()])
     }
 
     fn application(&self, case: Case, library: &str, servers: &[SocketAddr]) -> Result<Waits> {
@@ -172,7 +215,12 @@ mod tests {
 
     #[test]
     fn a_goal_is_compared_with_its_own_figure() {
-        let waits = Waits::parse(r#"{"median":500,"p99":900.5,"late":0,"unstarted":0}"#).unwrap();
+        let line = r#"{"median":500,"p99":900.5,"longest":950,"late":0,"unstarted":0}"#;
+        let mut waits = Waits::parse(line).unwrap();
+        for (lost, most, is_met) in [(0, 950.0, true), (0, 949.0, false), (1, 950.0, false)] {
+            waits.lost_attempts = Some(lost);
+            assert_eq!(waits.meet(Goal::All(most)), is_met);
+        }
         assert!(waits.meet(Goal::Median(500.0)) && waits.meet(Goal::P99(901.0)));
         assert!(!waits.meet(Goal::Median(499.0)) && !waits.meet(Goal::P99(900.0)));
         assert!(Waits::parse(r#"{"late":null,"unstarted":null}"#).is_none());
