@@ -1,14 +1,17 @@
 //! Short cases that check one rule each, for each library, on a node that they share.
 #![expect(clippy::indexing_slicing, reason = "a missing field of JSON is null, and fails a check")]
 
+mod failover;
 mod jobs;
 mod keys;
 mod leases;
 mod lookups;
+mod lost_pops;
 mod polls;
 mod pushes;
 mod requests;
 mod state;
+mod stops;
 mod unordered;
 
 use std::fs;
@@ -46,6 +49,9 @@ fn cases() -> impl Iterator<Item = (&'static str, Check)> {
         pushes::CASES,
         lookups::CASES,
         polls::CASES,
+        failover::CASES,
+        lost_pops::CASES,
+        stops::CASES,
         keys::CASES,
         unordered::CASES,
     ]

@@ -32,6 +32,8 @@ pub enum Action {
     BadGateway,
     /// The broker carries it out, and the connection is closed.
     Drop,
+    /// The broker carries it out twice, and it gets the second response.
+    Repeat,
     /// It waits in the relay until the gate is open.
     Hold(Gate),
     /// The JSON of the response is changed.
@@ -251,6 +253,7 @@ fn respond(
         Some(Action::BadGateway) => {
             forward().map(|_| own(502, ("via", "relay"), "<h1>502</h1>"))?
         }
+        Some(Action::Repeat) => forward().and_then(|_| call())?,
         Some(Action::Drop) => return forward().map(|_| None),
         Some(Action::Reshape(change)) => {
             let answer = forward()?;

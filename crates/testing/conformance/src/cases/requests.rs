@@ -61,7 +61,7 @@ fn next_url(case: &mut Case<'_>) -> Result<()> {
     for offset in 0..3 {
         has(&driver.call(push("p"))?, &json!({"offset": offset}))?;
     }
-    same([case.relay.seen("/").len(), second.seen("/").len()], [1, 3])
+    same([case.relay.seen("/push").len(), second.seen("/push").len()], [1, 3])
 }
 
 fn throttle(case: &mut Case<'_>) -> Result<()> {
@@ -70,7 +70,7 @@ fn throttle(case: &mut Case<'_>) -> Result<()> {
     let mut driver = case.producer(json!({"urls": [case.relay.url(), second.url()]}))?;
     has(&driver.call(push("p"))?, &json!({"offset": 0}))?;
     let seen = case.relay.seen("/push");
-    same([seen.len(), second.seen("/").len()], [2, 0])?;
+    same([seen.len(), second.seen("/push").len()], [2, 0])?;
     ensure!(seen[1].at - seen[0].at >= Duration::from_secs(1), "Retry-After was not obeyed");
     Ok(())
 }
@@ -146,12 +146,12 @@ fn time_to_move_on(case: &mut Case<'_>, deadline_ms: u64) -> Result<Duration> {
     driver.call(json!({"op": "ping"}))?;
     let began = Instant::now();
     until("a request to another URL", || {
-        driver.call(push("p")).map(|_| !other.seen("/").is_empty())
+        driver.call(push("p")).map(|_| !other.seen("/push").is_empty())
     })?;
-    Ok(other.seen("/")[0].at - began)
+    Ok(other.seen("/push")[0].at - began)
 }
 
-/// The only attempt gets the whole deadline, and its expiry moves the client on.
+/// The only attempt gets the whole deadline, and its expiry starts a probe.
 fn short_deadline(case: &mut Case<'_>) -> Result<()> {
     let time = time_to_move_on(case, 600)?;
     ensure!(time >= Duration::from_millis(550), "the attempt ended after {time:?}");

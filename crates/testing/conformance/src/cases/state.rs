@@ -21,6 +21,9 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("invalid result", invalid_result),
     ("scoped lock", scoped_lock),
     ("lock of a cancelled job", lock_of_a_cancelled_job),
+    ("lock after a cancellation", lock_after_a_cancellation),
+    ("abandoned lock", abandoned_lock),
+    ("opposite locks", opposite_locks),
 ];
 
 /// Pushes a message whose handler does `action`. Returns the end of the push.
@@ -205,6 +208,44 @@ fn lock_of_a_cancelled_job(case: &mut Case<'_>) -> Result<()> {
     let is_released = seen.iter().any(|it| it.body.to_string().contains("release"));
     ensure!(!is_released, "the lock was released under a running handler");
     case.create_file()
+}
+
+fn lock_after_a_cancellation(case: &mut Case<'_>) -> Result<()> {
+    case.store("p", 1, json!({"waitFor": case.file(), "cleanupUntil": case.file()}))?;
+    let mut driver = case.worker(json!({"leaseSeconds": SHORT_LEASE}))?;
+    driver.event("start", 1)?;
+    case.cancel("p", "m1")?;
+    driver.event("locked", 1)?;
+    let renewal = case.relay.wait_for("/locks", 2)?[1].body.to_string();
+    ensure!(renewal.contains("renew") && !is_free(case)?, "the lock is not held: {renewal}");
+    case.create_file()
+}
+
+/// The caller leaves while the grant is on its way.
+fn abandoned_lock(case: &mut Case<'_>) -> Result<()> {
+    let gate = Gate::default();
+    case.relay.after("/locks", 1..=1, Action::Hold(gate.clone()));
+    let mut driver = case.producer(json!({}))?;
+    let call = driver.ask(json!({"op": "lock", "ttlSeconds": 600, "withdrawMs": 3000}))?;
+    while !case.relay.next_answered()?.path.contains("/locks") {}
+    has(&driver.answer(call)?, &json!({"event": "failed"}))?;
+    gate.open();
+    until("the release", || is_free(case))
+}
+
+fn opposite_locks(case: &mut Case<'_>) -> Result<()> {
+    case.configure(&json!({"retryLimit": 0}))?;
+    let (a, b) = (case.key("a"), case.key("b"));
+    for (n, locks) in [(1, [&a, &b]), (2, [&b, &a])] {
+        let writes = [case.increment("k")];
+        let orders = json!({"locks": locks, "lockedUntil": case.file(), "writes": writes});
+        case.store(&format!("p{n}"), n, orders)?;
+    }
+    let mut driver = case.worker(json!({"concurrency": 2}))?;
+    driver.event("locked", 1).and_then(|_| driver.event("locked", 2))?;
+    case.create_file()?;
+    case.drained()?;
+    same(case.value("k")?, 2)
 }
 
 fn invalid_result(case: &mut Case<'_>) -> Result<()> {
