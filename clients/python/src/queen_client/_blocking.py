@@ -28,8 +28,10 @@ _FRESH = 0.02
 class BlockingRuntime:
     def __init__(self, *, has_failover: bool) -> None:
         self._has_failover = has_failover
-        self._lock = threading.Lock()
-        self._owner: int | None = None
+        # It is never taken twice. But a signal handler can raise just before or after an `acquire`,
+        # and only this kind of lock then knows whether the thread holds it.
+        self._lock = threading.RLock()
+        self.is_locked_here: Callable[[], bool] = self._lock._is_owned  # type: ignore[attr-defined]
         self._deferred: list[Callable[[], object]] = []
         # The threads that are running the core, or waiting in it.
         self._inside: set[int] = set()
@@ -38,22 +40,20 @@ class BlockingRuntime:
         """True in a signal handler, a log handler or a callback that has interrupted this thread's call."""
         return threading.get_ident() in self._inside
 
-    def is_locked_here(self) -> bool:
-        return self._owner == threading.get_ident()
-
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         thread = threading.get_ident()
-        self._inside.add(thread)
         try:
-            self._lock.acquire()
             try:
-                self._owner = thread
+                self._inside.add(thread)
+                self._lock.acquire()
                 return _drive(work)
             finally:
-                self._inside.discard(thread)
-                self._release()
-        finally:
-            self._inside.discard(thread)
+                self._leave(thread)
+        except BaseException:
+            # The exception may have interrupted the first call.
+            self._leave(thread)
+            work.close()
+            raise
 
     def unlocked(self, function: Callable[..., T], *arguments: object) -> T:
         try:
@@ -61,13 +61,11 @@ class BlockingRuntime:
             return function(*arguments)
         finally:
             try:
-                self._lock.acquire()
+                self._acquire()
             except BaseException:
                 # The core's cleanup after a KeyboardInterrupt needs the lock too.
-                self._lock.acquire()
+                self._acquire()
                 raise
-            finally:
-                self._owner = threading.get_ident()
 
     def signal(self) -> "_Signal":
         return _Signal(self)
@@ -111,8 +109,16 @@ class BlockingRuntime:
     def is_overdue(self) -> bool:
         return False
 
+    def _acquire(self) -> None:
+        if not self.is_locked_here():
+            self._lock.acquire()
+
+    def _leave(self, thread: int) -> None:
+        self._inside.discard(thread)
+        if self.is_locked_here():
+            self._release()
+
     def _release(self) -> None:
-        self._owner = None
         if not self._deferred:
             self._lock.release()
             return

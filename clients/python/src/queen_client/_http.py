@@ -126,6 +126,9 @@ class HttpResponse:
             self.is_complete = True
         try:
             self._parser.feed_data(data)
+        except httptools.HttpParserCallbackError as error:
+            # A signal handler has raised it in a callback.
+            raise (error.__context__ or error) from None
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
             raise OSError(f"the response is not HTTP: {error}") from error
         if self.is_complete:

@@ -284,7 +284,9 @@ class Pushes:
 
     def _first_caller(self) -> _Reply | None:
         """The thread that waits for the message that is sent next."""
-        result = self._buffered[next(iter(self._ready))][0].result
+        # There is none if a signal handler has raised while the messages were taken.
+        pushes = self._buffered[next(iter(self._ready))]
+        result = pushes[0].result if pushes else None
         return result if isinstance(result, _Reply) and not result.is_cancelled else None
 
     def _sender_ended(self, error: BaseException | None) -> None:
