@@ -1,9 +1,10 @@
 """One node with authentication, and applications on it."""
 
+import os
 from contextlib import ExitStack, closing
 
 import pytest
-from rig import AUTH, Site
+from rig import AUTH, Server, Site
 
 from queen_client.testing import running_broker
 
@@ -12,6 +13,14 @@ from queen_client.testing import running_broker
 def url():
     with running_broker(**AUTH) as url:
         yield url
+
+
+@pytest.fixture(scope="session", params=["queen", "redis"] if os.environ.get("REDIS_BIN") else ["queen"])
+def server(request, tmp_path_factory):
+    """Queen, and Redis as the control, for `new_site([server.url])`. A test may stop or freeze it."""
+    server = Server(request.param, tmp_path_factory.mktemp(request.param))
+    yield server
+    server.stop()
 
 
 @pytest.fixture

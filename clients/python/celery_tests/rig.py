@@ -8,7 +8,7 @@ import subprocess
 import sys
 import time
 import uuid
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import shop
@@ -58,6 +58,53 @@ def kill(process):
         process.wait()
 
 
+class Server:
+    """A Queen node, or Redis as the control. It keeps its port and its data through a restart."""
+
+    def __init__(self, kind, directory):
+        self.is_queen = kind == "queen"
+        self.directory = directory
+        [self.port] = free_ports(1)
+        self.url = f"{'http' if self.is_queen else 'redis'}://127.0.0.1:{self.port}"
+        self.start()
+
+    def start(self, **settings):
+        if self.is_queen:
+            command, ready = [os.environ["QUEEN_BIN"]], "serving"
+        else:
+            options = f"--bind 127.0.0.1 --port {self.port} --appendonly yes --appendfsync always"
+            command, ready = [os.environ["REDIS_BIN"], *options.split()], "Ready to accept"
+        variables = AUTH | {"PORT": str(self.port), "QUEEN_BIND_ADDR": "127.0.0.1", "RUST_LOG": "info"}
+        variables |= {"QUEEN_RAFT_DIR": str(self.directory / "data"), "QUEEN_RAFT_DISK_HIGH_PCT": "100"}
+        variables |= settings
+        path = self.directory / "server.log"
+        with path.open("w") as log:
+            self.process = subprocess.Popen(command, cwd=self.directory, env=variables, stdout=log, stderr=log)
+        until(lambda: ready in path.read_text() or self.process.poll() is not None)
+        assert self.process.returncode is None, path.read_text()
+
+    def stop(self):
+        self.process.kill()
+        self.process.wait()
+
+    @contextmanager
+    def stopped(self):
+        self.stop()
+        try:
+            yield
+        finally:
+            self.start()
+
+    @contextmanager
+    def frozen(self):
+        self.process.send_signal(signal.SIGSTOP)
+        try:
+            os.waitpid(self.process.pid, os.WUNTRACED)
+            yield
+        finally:
+            self.process.send_signal(signal.SIGCONT)
+
+
 class Site:
     """An application with its own queues and namespace, set up as the guide says."""
 
@@ -67,7 +114,8 @@ class Site:
         self.name = name = f"s{uuid.uuid4().hex[:8]}"
         self.admin_token = token("--role", "admin")
         self.token = token("--grant", f"produce,consume queue={name}*", "--grant", f"write kv={name}")
-        self.admin = Client(urls, self.admin_token)
+        self.is_queen = not urls[0].startswith("redis")
+        self.admin = Client(urls, self.admin_token) if self.is_queen else None
         self.processes = []
         self.settings = {
             "broker_url": self.broker_url(self.token),
@@ -77,7 +125,7 @@ class Site:
             **settings,
         }
         self.app = shop.create(self.settings)
-        if is_set_up:
+        if is_set_up and self.is_queen:
             text = (HERE.parent / "examples/on_celery/queues.toml").read_text()
             file = directory / "queues.toml"
             file.write_text(text.replace("queues.celery", f"queues.{name}").replace('"celery.', f'"{name}.'))
@@ -123,6 +171,10 @@ class Site:
     def get(self, path, **query):
         return self.admin.request("GET", f"/api/v1/{path}", query=query)
 
+    def configure(self, **changes):
+        options = {"preset": "recommended", "unorderedSpread": True, **changes}
+        self.admin.request("POST", "/api/v1/configure", json={"queue": self.name, "options": options})
+
     def depth(self, suffix=""):
         return self.get(f"resources/queues/{self.name}{suffix}/depth", group="celery", limit=1)
 
@@ -139,7 +191,8 @@ class Site:
     def close(self):
         for process in self.processes:
             kill(process)
-        self.admin.close()
+        if self.admin:
+            self.admin.close()
         print(self.log()[-6000:])
         assert self.token not in self.log()
 

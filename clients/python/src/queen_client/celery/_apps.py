@@ -31,11 +31,28 @@ def running_request() -> Any:
 
 
 def is_continuing() -> bool:
-    return any(function in _CONTINUATIONS.get(module, ()) for module, function in _callers())
+    callers = list(_callers())
+    # In Celery 5.5, `trace_task` itself sends a task's callbacks and the rest of its chain.
+    if [function for _, function in callers[-2:]] == ["apply_async", "trace_task"]:
+        return True
+    return any(function in _CONTINUATIONS.get(module, ()) for module, function in callers)
 
 
 def is_replacing() -> bool:
     return ("celery.app.task", "replace") in _callers()
+
+
+def is_storing_result() -> bool:
+    return ("celery.backends.rpc", "store_result") in _callers()
+
+
+def discards_message_count() -> bool:
+    return ("kombu.entity", "_create_queue") in _callers()
+
+
+def has_connection_timeout(seconds: float) -> bool:
+    apps = list(_state._get_active_apps())
+    return any(app.configured and app.conf.broker_connection_timeout == seconds for app in apps)
 
 
 def _callers() -> Iterator[tuple[str, str]]:

@@ -30,22 +30,28 @@ class Bindings:
     def __init__(self, client: Client, namespace: str) -> None:
         self._kv = client.kv
         self._namespace = namespace
-        self._stored: set[Binding] = set()
+
+    def has(self, binding: Binding) -> bool:
+        entry = self._kv.get(self._namespace, binding.key())
+        return entry is not None and entry.value == asdict(binding)
 
     def add(self, binding: Binding) -> None:
-        if binding not in self._stored:
-            entry = self._kv.get(self._namespace, binding.key())
-            if entry is None or entry.value != asdict(binding):
-                self._kv.put(self._namespace, binding.key(), asdict(binding), ttl=None)
-            self._stored.add(binding)
+        if not self.has(binding):
+            self._kv.put(self._namespace, binding.key(), asdict(binding), ttl=None)
 
     def remove(self, binding: Binding) -> None:
-        self._stored.discard(binding)
         self._kv.delete(self._namespace, binding.key())
 
+    def of(self, exchange: str) -> list[Binding]:
+        return [Binding(**entry.value) for entry in self._kv.scan(self._namespace, _path(exchange, ""))]
+
     def lookup(self, exchange: str, routing_key: str) -> set[str | None]:
-        bindings = (Binding(**entry.value) for entry in self._kv.scan(self._namespace, _path(exchange, "")))
-        return {binding.queue for binding in bindings if binding.matches(exchange, routing_key)}
+        return {binding.queue for binding in self.of(exchange) if binding.matches(exchange, routing_key)}
+
+
+def default_binding(queue: str) -> Binding:
+    """Stored only for a task queue whose name is a UUID, to tell it from a caller's reply queue."""
+    return Binding("", "direct", queue, queue)
 
 
 def _path(*parts: str) -> str:

@@ -1,10 +1,15 @@
 """The clients and buffers that all kombu connections of one process share."""
 
+import copy
 import os
 import threading
+from collections.abc import Callable
+from typing import TypeVar
 
 from kombu.utils.json import JSONEncoder
 
+from .._errors import QueenError
+from .._options import ClientOptions
 from .._sync import Client
 from ._bindings import Bindings
 from ._names import Names
@@ -12,18 +17,20 @@ from ._outbox import Outbox
 from ._replies import CommandReplies, TaskResults
 from ._settings import Settings
 
+T = TypeVar("T")
+
 # Longer than an election. Celery's own retries come on top of it.
 _DEADLINE = 20
 _EPHEMERAL_DEADLINE = 5
+# Each call can have another timeout.
+_VIEWS_MAX = 16
 
 
 class Broker:
     def __init__(self, settings: Settings) -> None:
-        tls = settings.tls()
-
-        def client(deadline: float) -> Client:
-            return Client(settings.urls, settings.token, tls=tls, deadline=deadline, encoder=JSONEncoder().default)
-
+        client = self._new_client
+        self._tls = settings.tls()
+        self._views: dict[tuple[bool, float], Broker] = {}
         self.settings = settings
         self.names = Names(settings.namespace)
         self.client = client(_DEADLINE)
@@ -35,7 +42,41 @@ class Broker:
         self.results = TaskResults(self.client, self.names.results)
         self.bindings = Bindings(self.client, settings.namespace)
         self.has_checked_ephemeral = False
-        self.has_warned_of_priority = False
+        self.warnings: set[str] = set()
+
+    def call(self, timeout: float | None, function: Callable[["Broker"], T]) -> T:
+        """Runs a call of the application on a view of this object, whose clients obey `timeout`.
+
+        An exception from a signal handler, such as a soft time limit, can leave a client's buffers
+        in any state, so that view is dropped. Handlers run in the main thread, which shares none.
+        """
+        deadline = timeout or _DEADLINE
+        key = (threading.get_ident() == threading.main_thread().ident, deadline)
+        view = self._views.get(key) or self._views.setdefault(key, self._new_view(deadline))
+        try:
+            return function(view)
+        except QueenError:
+            raise
+        except BaseException as error:
+            # A greenlet is interrupted only where it waits. Its client knows which nodes hang.
+            if not type(error).__module__.startswith(("gevent", "greenlet", "eventlet")):
+                self._views.pop(key, None)
+            raise
+
+    def _new_view(self, deadline: float) -> "Broker":
+        if len(self._views) >= _VIEWS_MAX:
+            self._views.clear()
+        view = copy.copy(self)
+        view.client, view.control = self._new_client(deadline), self._new_client(deadline)
+        view.bindings = Bindings(view.client, self.names.kv)
+        return view
+
+    def _new_client(self, deadline: float) -> Client:
+        options: ClientOptions = {"tls": self._tls, "deadline": deadline, "encoder": JSONEncoder().default}
+        # An attempt would otherwise get a second.
+        if deadline < 1:
+            options["timeout"] = deadline
+        return Client(self.settings.urls, self.settings.token, **options)
 
 
 _brokers: dict[tuple[int, object, Settings], Broker] = {}

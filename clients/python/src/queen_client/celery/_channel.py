@@ -4,8 +4,9 @@ import os
 import uuid
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
 from amqp.protocol import queue_declare_ok_t
@@ -13,18 +14,22 @@ from kombu.exceptions import ChannelError
 from kombu.transport import virtual
 
 from .._encoding import route
-from .._errors import NotFound
+from .._errors import Forbidden, NotFound
 from .._message import new_id
 from . import _apps, _names, _publishing, _requests, _retries, _setup, _timers
-from ._bindings import Binding
+from ._bindings import Binding, default_binding
 from ._broker import Broker, shared
 from ._delivery import Delivery
 from ._envelope import Envelope
 from ._feed import Feed
+from ._fetcher import Fetcher
 from ._listener import Listener
+from ._options import shortest
 from ._replies import ReplySource
 from ._slots import Slots
 from ._source import Received, Source
+
+T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -43,6 +48,9 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self._wake = connection.waker.wake
         self._bindings: dict[str, list[Binding]] = connection.bindings
         self._temporary: set[str] = connection.temporary_queues
+        self._replies: deque[str] = connection.reply_queues
+        self._timeout: float | None = connection.timeouts.call
+        self._fetcher = Fetcher(self._settings)
         self._slots = Slots()
         self._subscriptions: deque[_Subscription] = deque()
         # Weak, because Celery never acks a task that has lost its lease.
@@ -53,25 +61,47 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         return shared(self._settings)
 
     def queue_declare(self, queue: str = "", passive: bool = False, auto_delete: bool = False, **_: Any) -> Any:
-        """The first push or pop creates the queue. Only a passive declaration counts messages."""
-        queue = queue or f"amq.gen-{uuid.uuid4()}"
-        if auto_delete and not _names.is_result_queue(queue):
-            self._temporary.add(queue)
-        return queue_declare_ok_t(queue, self._size(queue) if passive and self._is_task_queue(queue) else 0, 0)
+        """The first push or pop creates the queue."""
+        queue, count = queue or f"amq.gen-{uuid.uuid4()}", None
+        if not _names.is_uuid(queue):
+            if auto_delete:
+                self._temporary.add(queue)
+        elif not passive:
+            if not auto_delete:
+                self._bind(queue, default_binding(queue))
+            elif queue not in self._replies:
+                self._replies.appendleft(queue)
+        if passive and self._is_task_queue(queue):
+            if (count := self._count(queue)) is None:
+                raise ChannelError(f"NOT_FOUND - no queue {queue!r}", (50, 10), "Channel.queue_declare", "404")
+        elif self._is_task_queue(queue) and not _apps.discards_message_count():
+            # A token that may only produce can declare too.
+            with suppress(Forbidden):
+                count = self._count(queue)
+        return queue_declare_ok_t(queue, count or 0, 0)
 
     def queue_bind(self, queue: str, exchange: str = "", routing_key: str = "", **_: Any) -> None:
-        binding = self._binding(queue, exchange, routing_key)
-        if self._is_broadcast(binding):
-            self._broker.bindings.add(replace(binding, queue=None, pattern=""))
-        elif not _is_internal(exchange):
-            self._broker.bindings.add(binding)
-        if binding not in self._bindings.setdefault(queue, []):
-            self._bindings[queue].append(binding)
+        if queue in self._replies:
+            self._temporary.add(queue)
+        self._bind(queue, self._binding(queue, exchange, routing_key))
+        if _names.is_uuid(queue) and self._is_task_queue(queue):
+            self._bind(queue, default_binding(queue))
+
+    def get_table(self, exchange: str) -> list[tuple[str, str, str]]:
+        bindings = self._call(lambda it: it.bindings.of(exchange))
+        return [(it.pattern, "", it.queue) for it in bindings if it.queue]
+
+    def exchange_delete(self, exchange: str, if_unused: bool = False, nowait: bool = False) -> None:
+        """As on Redis, a queue with messages stays bound."""
+        for pattern, _, queue in self.get_table(exchange):
+            if not self._size(queue):
+                self.queue_unbind(queue, exchange, pattern)
+        self.state.exchanges.pop(exchange, None)
 
     def queue_unbind(self, queue: str, exchange: str = "", routing_key: str = "", **_: Any) -> None:
         binding = self._binding(queue, exchange, routing_key)
         if not _is_internal(exchange):
-            self._broker.bindings.remove(binding)
+            self._call(lambda it: it.bindings.remove(binding))
         if binding in self._bindings.get(queue, ()):
             self._bindings[queue].remove(binding)
 
@@ -99,8 +129,14 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             broker.client.kv.delete(broker.names.kv, key)
         return count
 
-    def basic_publish(self, message: Envelope, exchange: str, routing_key: str, **_: Any) -> None:
-        _publishing.publish(self._broker, message, exchange or "", routing_key or "")
+    def basic_publish(self, message: Envelope, exchange: str, routing_key: str, **options: Any) -> None:
+        timeout = shortest(options.get("timeout"), options.get("confirm_timeout")) or self._timeout
+        try:
+            self._broker.call(timeout, lambda it: _publishing.publish(it, message, exchange or "", routing_key or ""))
+        except NotFound as error:
+            # A fanout exchange need not have listeners.
+            if error.code != _publishing.UNROUTABLE or self.typeof(exchange).type != "fanout":
+                raise
 
     def basic_qos(self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False) -> None:
         self._slots.resize(prefetch_count)
@@ -116,7 +152,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             add(Feed(broker, queue, self._slots, self._wake))
             if _apps.uses_rpc_backend():
                 _setup.check_results(broker)
-        elif _names.is_result_queue(queue):
+        elif self._is_reply_queue(queue):
             add(ReplySource(broker.results, queue, self._wake))
         elif _names.is_reply_exchange(bindings[0].exchange):
             add(ReplySource(broker.replies, bindings[0].pattern, self._wake))
@@ -135,14 +171,17 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             subscription.source.stop()
 
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Any:
-        if not _names.is_result_queue(queue):
-            raise NotImplementedError(f"the Queen transport has no basic_get for {queue!r}: use a consumer")
-        received = self._broker.results.get(queue)
+        if self._is_reply_queue(queue):
+            received = self._broker.results.get(queue)
+        elif self._is_task_queue(queue):
+            received = self._call(lambda it: self._fetcher.get(it, queue))
+        else:
+            # As on Redis, only a consumer receives broadcasts.
+            return None
         return received and self._message(received, no_ack)
 
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
-        if multiple:
-            raise NotImplementedError("the Queen transport acknowledges one message at a time")
+        """As on Redis, `multiple` has no effect."""
         if received := self._unacked.pop(delivery_tag, None):
             received.ack()
 
@@ -171,7 +210,19 @@ class Channel(virtual.Channel):  # type: ignore[misc]
                 self.basic_cancel(subscription.tag)
             for feed in list(self._slots.feeds):
                 feed.close()
+            self._fetcher.close()
         super().close()
+
+    def _call(self, function: Callable[[Broker], T]) -> T:
+        return self._broker.call(self._timeout, function)
+
+    def _bind(self, queue: str, binding: Binding) -> None:
+        if binding in self._bindings.get(queue, ()):
+            return
+        if not _is_internal(binding.exchange):
+            stored = replace(binding, queue=None, pattern="") if self._is_broadcast(binding) else binding
+            self._call(lambda it: it.bindings.add(stored))
+        self._bindings.setdefault(queue, []).append(binding)
 
     def _message(self, received: Received, no_ack: bool) -> Any:
         tag = received.envelope["properties"]["delivery_tag"] = new_id()
@@ -193,14 +244,22 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def _is_task_queue(self, queue: str) -> bool:
         is_ephemeral = any(_is_internal(it.exchange) or self._is_broadcast(it) for it in self._bindings.get(queue, ()))
-        return not (is_ephemeral or _names.is_result_queue(queue))
+        return not (is_ephemeral or self._is_reply_queue(queue))
+
+    def _is_reply_queue(self, queue: str) -> bool:
+        """`rpc://` declares a UUID with `auto_delete` and no exchange. Celery binds every task queue."""
+        return queue in self._replies and not self._bindings.get(queue)
 
     def _size(self, queue: str) -> int:
+        return self._count(queue) or 0
+
+    def _count(self, queue: str) -> int | None:
         path = route("resources", "queues", queue, "depth")
         try:
-            return int(self._broker.client.request("GET", path, query={"group": _names.GROUP, "limit": 1})["ready"])
-        except NotFound as error:
-            raise ChannelError(f"NOT_FOUND - no queue {queue!r}", (50, 10), "Channel.queue_declare", "404") from error
+            depth = self._call(lambda it: it.client.request("GET", path, query={"group": _names.GROUP, "limit": 1}))
+        except NotFound:
+            return None
+        return int(depth["ready"])
 
     def _purge(self, queue: str, **fields: object) -> int:
         body = {"queue": queue, "all": True, **fields}

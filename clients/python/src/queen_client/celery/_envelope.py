@@ -14,10 +14,16 @@ Envelope = dict[str, Any]
 # The options of a call or task, which are also properties of the stored message.
 KEY = "queen_key"
 ORDER = "queen_order"
+# A property of a message whose sender has chosen no order, although the task may declare one.
+UNORDERED = "queen_unordered"
 # A property of an ordered message, which encrypts its retry record.
 SECRET = "queen_secret"
 # A header that the worker adds. Celery copies it to the task's retry.
 DELIVERY = "queen_delivery"
+# A field with the headers that strict JSON cannot hold, as text in Python's dialect of JSON.
+_EXACT_HEADERS = "exact-headers"
+
+_strict_json = typed_json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
 
 
 def pack(message: Envelope, exchange: str, routing_key: str) -> Envelope:
@@ -26,7 +32,13 @@ def pack(message: Envelope, exchange: str, routing_key: str) -> Envelope:
     properties = message["properties"] | {"delivery_info": {"exchange": exchange, "routing_key": routing_key}}
     properties["body_encoding"] = "utf-8" if isinstance(body, str) else "base64"
     text = body if isinstance(body, str) else base64.b64encode(body).decode()
-    return message | {"body": text, "headers": dict(message["headers"]), "properties": properties}
+    headers = dict(message["headers"])
+    envelope = message | {"body": text, "headers": headers, "properties": properties}
+    if not _is_strict_json(headers):
+        exact = {name: value for name, value in headers.items() if not _is_strict_json(value)}
+        envelope[_EXACT_HEADERS] = typed_json.dumps(exact)
+        headers.update({name: ascii(value) for name, value in exact.items()})
+    return envelope
 
 
 def unpack(data: object) -> Envelope:
@@ -35,6 +47,8 @@ def unpack(data: object) -> Envelope:
         envelope: Envelope = typed_json.loads(json.dumps(data))
         if not all(isinstance(it, dict) for it in (envelope["headers"], envelope["properties"]["delivery_info"])):
             raise TypeError("headers and delivery_info must be objects")
+        if exact := envelope.pop(_EXACT_HEADERS, None):
+            envelope["headers"].update(typed_json.loads(exact))
         envelope["body"] = _body(envelope)
         envelope["properties"].pop("body_encoding", None)
     except (LookupError, TypeError, ValueError, AttributeError, ArithmeticError) as error:
@@ -59,6 +73,15 @@ def eta(envelope: Envelope) -> datetime | None:
     except (AttributeError, TypeError, ValueError, OverflowError):
         return None
     return due
+
+
+def _is_strict_json(value: object) -> bool:
+    """False for an infinite number, and for a lone surrogate, as in the `argsrepr` of a file name."""
+    try:
+        _strict_json(value).encode()
+    except ValueError:
+        return False
+    return True
 
 
 def _body(envelope: Envelope) -> bytes:

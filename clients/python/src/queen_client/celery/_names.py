@@ -24,7 +24,7 @@ class Names:
         return [self.worker_events, self.task_events] if pattern.startswith(("#", "*")) else [self.events(pattern)]
 
 
-def is_result_queue(queue: str) -> bool:
+def is_uuid(queue: str) -> bool:
     """The `rpc://` backend names its queue by the UUID of the calling thread."""
     return _UUID.fullmatch(queue) is not None
 

@@ -38,7 +38,8 @@ class Outbox:
     def __init__(self, client: Client) -> None:
         self._client = client
         self._pid = os.getpid()
-        self._changed = threading.Condition()
+        self._lock = threading.RLock()
+        self._changed = threading.Condition(self._lock)
         self._waiting: deque[tuple[str, str, bytes]] = deque()
         self._bytes = 0
         self._has_thread = False
@@ -48,9 +49,10 @@ class Outbox:
 
     def add(self, queue: str, envelope: Envelope, partition: str = DEFAULT_PARTITION) -> None:
         data = self._client._settings.hooks.encode(envelope)
-        with self._changed:
-            self._waiting.append((queue, partition, data))
+        # A condition's own `with` keeps the lock if a signal handler raises in it.
+        with self._lock:
             self._bytes += len(data)
+            self._waiting.append((queue, partition, data))
             while self._bytes > _BUFFER_BYTES:
                 self._bytes -= len(self._waiting.popleft()[2])
                 self._report(queue, "the buffer is full")

@@ -8,11 +8,13 @@ from .._errors import Full, Invalid, NotFound
 from .._message import new_id
 from .._runtime import log
 from . import _apps, _envelope, _names, _retries, _sealing, _timers
+from ._bindings import default_binding
 from ._broker import Broker
 from ._envelope import Envelope
 from ._outbox import push_ephemeral
 from ._placement import place
 
+UNROUTABLE = "unroutable"
 _PUBLICATION = "queen_publication"
 
 
@@ -30,11 +32,17 @@ def publish(broker: Broker, message: Envelope, exchange: str, routing_key: str) 
         part = "headers" if "task" in message["headers"] else "properties"
         unique = message[part].setdefault(_PUBLICATION, new_id())
         envelope[part].pop(_PUBLICATION, None)
-        if not exchange and _names.is_result_queue(routing_key):
+        if not exchange and _is_reply(broker, envelope, routing_key):
             broker.client.push(broker.names.results, envelope, partition=routing_key, transaction_id=unique)
         else:
             _send_task(broker, envelope, unique)
         message[part].pop(_PUBLICATION, None)
+
+
+def _is_reply(broker: Broker, envelope: Envelope, queue: str) -> bool:
+    if "task" in envelope["headers"] or not _names.is_uuid(queue):
+        return False
+    return _apps.is_storing_result() or not broker.bindings.has(default_binding(queue))
 
 
 def _send_command(broker: Broker, envelope: Envelope) -> None:
@@ -47,8 +55,8 @@ def _send_command(broker: Broker, envelope: Envelope) -> None:
 
 def _send_task(broker: Broker, envelope: Envelope, unique: str) -> None:
     placement = place(envelope)
-    if envelope["properties"].get("priority") and not broker.has_warned_of_priority:
-        broker.has_warned_of_priority = True
+    if envelope["properties"].get("priority") and "priority" not in broker.warnings:
+        broker.warnings.add("priority")
         log.warning("Queen ignores the priority of a task: give its queen_key a priority, or use another queue")
     if placement.replaces:
         own = placement.replaces["message"]["queue"]
@@ -75,7 +83,8 @@ def _queues(broker: Broker, envelope: Envelope) -> set[str | None]:
     exchange, routing_key = address["exchange"], address["routing_key"]
     queues = broker.bindings.lookup(exchange, routing_key) if exchange else {routing_key}
     if not queues:
-        raise NotFound(f"no queue is bound to the exchange {exchange!r} with the routing key {routing_key!r}")
+        text = f"no queue is bound to the exchange {exchange!r} with the routing key {routing_key!r}"
+        raise NotFound(text, code=UNROUTABLE)
     return queues
 
 

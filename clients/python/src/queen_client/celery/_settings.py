@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from kombu.utils.url import url_to_parts
+from kombu.utils.url import parse_url, url_to_parts
 
 from .. import _environment
 from .._encoding import count, name
@@ -14,7 +14,9 @@ from .._errors import Invalid
 DEFAULT_NAMESPACE = "celery"
 _DEFAULT_LEASE = 30
 _DEFAULT_PORT = 6632
-_TLS_FILES = ("ca_certs", "certfile", "keyfile")
+TLS_FILES = ("ca_certs", "certfile", "keyfile")
+# With `broker_transport`, a URL can have any scheme.
+_TLS_SCHEMES = {"queens", "https", "rediss", "amqps"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,20 +37,20 @@ class Settings:
     @classmethod
     def of(cls, connection: Any) -> "Settings":
         """All alternates go to one client, which fails over without Celery's reconnection."""
+        _parse_url(connection)
         parts = [url_to_parts(url) for url in connection.alt]
         # Celery prints the user name in its banner.
         if connection.userid or any(it.username for it in parts):
             raise Invalid("broker_url has a user name: write a token as queen://:TOKEN@HOST, or set QUEEN_TOKEN")
         if connection.virtual_host.strip("/"):
             raise Invalid("broker_url has a path, but Queen has no virtual hosts: remove it")
-        nodes = [(it.scheme, it.hostname, it.port) for it in parts]
-        nodes = nodes or [(connection.transport_cls, connection.hostname, connection.port)]
-        is_secure = bool(connection.ssl) or any(scheme == "queens" for scheme, _, _ in nodes)
-        urls = [_url(host, port, is_secure) for _, host, port in nodes if host] or _environment.urls()
+        nodes = [(it.hostname, it.port) for it in parts] or [(connection.hostname, connection.port)]
+        is_secure = bool(connection.ssl)
+        urls = [_url(host, port, is_secure) for host, port in nodes if host] or _environment.urls()
         if is_secure and not all(url.startswith("https://") for url in urls):
             raise Invalid("Celery's settings ask for TLS, so QUEEN_URL must have only https:// URLs")
         if isinstance(connection.ssl, ssl.SSLContext):
-            raise Invalid(f"broker_use_ssl must be True, or a dictionary with any of {', '.join(_TLS_FILES)}")
+            raise Invalid(f"broker_use_ssl must be True, or a dictionary with any of {', '.join(TLS_FILES)}")
         files = connection.ssl if isinstance(connection.ssl, Mapping) else {}
         token = next((it.password for it in parts if it.password), connection.password)
         options = connection.transport_options
@@ -59,7 +61,7 @@ class Settings:
             name("namespace", options.get("namespace", DEFAULT_NAMESPACE)),
             count("lease", options.get("lease", _DEFAULT_LEASE)),
             partitions=None if partitions is None else count("partitions", partitions),
-            **{it: files.get(it) for it in _TLS_FILES},
+            **{it: files.get(it) for it in TLS_FILES},
         )
 
     def tls(self) -> ssl.SSLContext | None:
@@ -74,6 +76,23 @@ class Settings:
             files = ", ".join(str(it) for it in (authorities, self.certfile, self.keyfile) if it)
             raise Invalid(f"cannot use the TLS files {files}: {error}") from error
         return context
+
+
+def _parse_url(connection: Any) -> None:
+    """Splits the URL as kombu would, and keeps its scheme as `ssl`, which clones and failovers inherit."""
+    urls = [url for url in (connection.hostname, *connection.alt) if "://" in (url or "")]
+    schemes = {part for url in urls for part in url.partition("://")[0].strip().lower().split("+")}
+    changes = {}
+    if connection.hostname in urls:
+        fields = parse_url(connection.hostname)
+        changes = {key: value for key, value in fields.items() if value is not None and key != "transport"}
+        if unknown := changes.keys() - connection._initial_params.keys():
+            raise Invalid(f"broker_url has the parameter {min(unknown)!r}: use broker_transport_options")
+        changes["hostname"], connection.uri_prefix = fields["hostname"], None
+    if _TLS_SCHEMES & {*schemes, connection.transport_cls}:
+        changes["ssl"] = changes.get("ssl") or connection.ssl or True
+    connection._initial_params.update(changes)
+    vars(connection).update(changes)
 
 
 def _url(host: str, port: int | None, is_secure: bool) -> str:

@@ -7,12 +7,14 @@ with an index key that starts with that ID.
 import hashlib
 import math
 import time
+from collections.abc import Callable
 from datetime import datetime
-from typing import Any
+from functools import partial
+from typing import Any, TypeVar
 from urllib.parse import quote
 
 from .._encoding import encode, route, with_query
-from .._errors import Conflict, Forbidden, NotFound
+from .._errors import Conflict, Forbidden, Invalid, NotFound
 from .._runtime import log
 from .._transaction import Transaction
 from .._transport import Request, Transport
@@ -20,10 +22,14 @@ from ._broker import Broker
 from ._envelope import Envelope
 from ._names import GROUP
 
+T = TypeVar("T")
+
 # How long the keys outlast the time at which the task is due, in seconds.
 _INDEX_MARGIN = 600
 _REVOKED_MARGIN = 86_400
 _PAGE = 200
+# A task rarely has more index keys. Each counts towards the limit of keys in one request.
+_ENTRIES = 4
 
 
 def schedule(broker: Broker, queue: str, envelope: Envelope, due: datetime, options: dict[str, Any]) -> None:
@@ -55,24 +61,61 @@ def revoked_key(task_id: object) -> str:
 
 def revoke(broker: Broker, task_ids: list[object]) -> None:
     """Cancels the timers, and leaves a mark for messages that are already in their queue."""
-    client, namespace = broker.client, broker.names.kv
-    for task_id in task_ids:
-        entries = client.kv.scan(namespace, index_key(task_id, ""))
-        wait = seconds_until(max((entry.value["due"] for entry in entries), default=0))
-        client.kv.put(namespace, revoked_key(task_id), True, ttl=wait + _REVOKED_MARGIN)
-        # Read again: a worker that stores a retry after this sees the mark.
-        for entry in client.kv.scan(namespace, index_key(task_id, "")):
-            if "timer" in entry.value:
-                writes = client.transaction()
-                writes.cancel_timer(entry.value["queue"], entry.value["timer"])
-                writes.delete(namespace, entry.key)
-                client.commit(writes)
-            elif "message" in entry.value:
-                core = client._cores.available()
+    _in_batches(partial(_revoke, broker), list(dict.fromkeys(map(str, task_ids))))
+
+
+def _in_batches(function: Callable[[list[T]], None], items: list[T], size: int = _PAGE) -> None:
+    for start in range(0, len(items), size):
+        batch = items[start : start + size]
+        try:
+            function(batch)
+        except Invalid:
+            if len(batch) == 1:
+                raise
+            # The broker's limits for one request can be below their defaults.
+            _in_batches(function, items[start:], len(batch) // 2)
+            return
+
+
+def _revoke(broker: Broker, task_ids: list[str]) -> None:
+    marks = broker.client.transaction()
+    for task_id, entries in _read_index(broker, task_ids).items():
+        wait = seconds_until(max((entry["due"] for entry in entries.values()), default=0))
+        marks.put(broker.names.kv, revoked_key(task_id), True, ttl=wait + _REVOKED_MARGIN)
+    broker.client.commit(marks)
+    timers = []
+    # Read again: a worker that stores a retry after this sees the mark.
+    for task_id, entries in _read_index(broker, task_ids).items():
+        for key, entry in entries.items():
+            if "timer" in entry:
+                timers.append((key, entry))
+            elif "message" in entry:
+                core = broker.client._cores.available()
                 try:
-                    core.runtime.run(wake(core.transport, entry.value["message"]))
+                    core.runtime.run(wake(core.transport, entry["message"]))
                 except (Forbidden, NotFound) as error:
                     log.warning("cannot end the wait of the revoked task %s: %s", task_id, error)
+    _in_batches(partial(_cancel, broker), timers)
+
+
+def _read_index(broker: Broker, task_ids: list[str]) -> dict[str, dict[str, Any]]:
+    client, namespace, found = broker.client, broker.names.kv, {}
+    reads = [{"op": "getPrefix", "ns": namespace, "prefix": index_key(it, ""), "limit": _ENTRIES} for it in task_ids]
+    pages = client.request("POST", route("kv"), json=reads, repeatable=True)["results"]
+    for task_id, page in zip(task_ids, pages, strict=True):
+        if page["nextAfter"] is None and not page.get("truncated"):
+            found[task_id] = {row["key"]: row["value"] for row in page["rows"]}
+        else:
+            found[task_id] = {it.key: it.value for it in client.kv.scan(namespace, index_key(task_id, ""))}
+    return found
+
+
+def _cancel(broker: Broker, timers: list[tuple[str, Any]]) -> None:
+    writes = broker.client.transaction()
+    for key, entry in timers:
+        writes.cancel_timer(entry["queue"], entry["timer"])
+        writes.delete(broker.names.kv, key)
+    broker.client.commit(writes)
 
 
 async def wake(transport: Transport, message: dict[str, Any]) -> None:
