@@ -67,11 +67,17 @@ pub(super) fn tests(binary: &Path) -> Result<Tally> {
     pytest(&mut test_environment()?.command(), &["tests"], binary)
 }
 
-/// Runs one file in `celery_tests`, or the short tests if `file` is empty.
+/// Runs one file in `celery_tests`, or the short tests if `file` is empty, on the newest Celery.
 pub(crate) fn celery(binary: &Path, file: &str, redis: Option<PathBuf>) -> Result<Tally> {
     let mut python = environment("celery-requirements.txt", "celery-venv")?.command();
     python.envs(redis.map(|server| ("REDIS_BIN", server)));
     pytest(&mut python, &[&format!("celery_tests/{file}")], binary)
+}
+
+/// Runs the same with the packages of `NAME-requirements.txt`.
+pub(crate) fn celery_with(name: &str, binary: &Path, file: &str) -> Result<Tally> {
+    let python = environment(&format!("{name}-requirements.txt"), &format!("{name}-venv"))?;
+    pytest(&mut python.command(), &[&format!("celery_tests/{file}")], binary)
 }
 
 /// Runs the tests at `paths`, relative to the library, against a new node.

@@ -140,7 +140,9 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Extended, "libraries, Python", Deadlines(60), [BROKER, LIBRARIES], |run| libraries::python_tests(&run.binary));
     row!(Extended, "libraries, TypeScript", Deadlines(100), [BROKER, LIBRARIES], |run| libraries::typescript_tests(&run.binary));
     row!(Extended, "libraries, Go", Deadlines(100), [BROKER, LIBRARIES], |run| libraries::go::tests(&run.binary));
-    row!(Extended, "Celery, transport", Deadlines(50), [BROKER, TOOLS], |run| libraries::python::celery(&run.binary, "", None));
+    row!(Extended, "Celery, transport", Deadlines(50), [BROKER, TOOLS], move |run| {
+        libraries::python::celery(&run.binary, "", is_slow.then(bench::redis).transpose()?)
+    });
     for (name, scenario) in libraries::scenarios::SCENARIOS {
         row!(Extended, format!("libraries, {name}"), Deadlines(90), [BROKER, LIBRARIES],
             move |run| libraries::scenarios::run(scenario, &run.binary, &libraries::installed()?));
@@ -207,10 +209,12 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Slow, "outbox", Alone, [BROKER], |run| outbox::run(&run.binary));
     row!(Slow, "Celery, faults", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "faults.py", None));
     row!(Slow, "Celery, upstream", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "upstream.py", Some(bench::redis()?)));
-    row!(Slow, "Celery, Django", Alone, [BROKER], |run| {
-        let python = libraries::python::environment("django-requirements.txt", "django-venv")?;
-        libraries::python::pytest(&mut python.command(), &["celery_tests/flights.py"], &run.binary)
-    });
+    row!(Slow, "Celery, Django", Alone, [BROKER], |run| libraries::python::celery_with("django", &run.binary, "flights.py"));
+    row!(Slow, "Celery, Airflow", Alone, [BROKER], |run| libraries::python::celery_with("airflow", &run.binary, "on_airflow.py"));
+    for version in ["5.5", "5.6"] {
+        row!(Slow, format!("Celery, version {version}"), Alone, [BROKER, TOOLS],
+            move |run| libraries::python::celery_with(&format!("celery-{version}"), &run.binary, ""));
+    }
     row!(Slow, "generated clients", Alone, [BROKER, JAVA], |run| generated::run(&run.binary));
     row!(Slow, "generated calls", Alone, [BROKER], |run| schema::run(&run.binary, 60));
     row!(Slow, "clients, killed leaders", Alone, [BROKER, PYTHON], move |run| {
