@@ -1,4 +1,5 @@
 //! The cases in which a cluster of three fails. Their load is `tests/apps/failover.mjs`.
+#![expect(clippy::disallowed_methods, reason = "the times of the faults are part of the load")]
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -102,7 +102,7 @@ impl World {
             return Ok(());
         }
         let has_key = token.is_multiple_of(3) && !pop.commits && pop.source != Source::Label;
-        let lease = has_key.then(|| Uuid(u128::from(token).to_be_bytes()));
+        let lease = has_key.then(|| Uuid(u128::from(token).to_le_bytes()));
         request.lease = lease;
         let copy = request.clone();
         let pending = self.node.start(|reply| Command::Consume(token, request, reply))?;
