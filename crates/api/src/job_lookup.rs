@@ -23,7 +23,7 @@ pub trait ReadFilter: Debug + Send + Sync {
 pub struct JobQuery {
     /// The tenant.
     pub tenant: Tenant,
-    /// The exact transaction ID.
+    /// The exact transaction ID, or the ID of a Celery task.
     pub transaction_id: String,
     /// Only this queue. It need not exist, because its timers can.
     pub queue: Option<String>,
@@ -96,6 +96,8 @@ pub struct JobMatch {
     pub timeline: Vec<JobEvent>,
     /// Whether the queue records events.
     pub records_events: bool,
+    /// The message's own ID, if it was found by that of its Celery task.
+    pub transaction_id: Option<String>,
 }
 
 /// The timer of a job.

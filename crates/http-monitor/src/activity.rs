@@ -204,6 +204,9 @@ pub(crate) fn cause<A: Api>(
             };
             (Reason::Backoff, Some(at), format!("In retry backoff until {}.{why}", time(at)))
         }
+        LagReason::WaitingForRoom(at) if status.failure.as_ref().is_some_and(is_celery_retry) => {
+            (Reason::Backoff, Some(at), format!("Waiting for its Celery retry until {}.", time(at)))
+        }
         LagReason::WaitingForRoom(at) => (
             Reason::WaitingForRoom,
             Some(at),
@@ -258,8 +261,17 @@ pub(crate) fn repeated(what: &str, count: u32) -> String {
 
 /// The same for the deliveries that a key delay or a wait for room has ended.
 pub(crate) fn delays(count: u32, last: Option<&Failure>) -> String {
-    let is_for_room = last.is_some_and(|failure| failure.waits_for_room);
-    repeated(if is_for_room { "Waited for room" } else { "Its key was delayed" }, count)
+    let what = match last {
+        Some(failure) if is_celery_retry(failure) => "Retried",
+        Some(failure) if failure.waits_for_room => "Waited for room",
+        _ => "Its key was delayed",
+    };
+    repeated(what, count)
+}
+
+/// Celery counts its own retries, so its transport sends them as waits that use no delivery.
+fn is_celery_retry(failure: &Failure) -> bool {
+    failure.waits_for_room && failure.error.starts_with("Celery ")
 }
 
 fn row<'a>(lag: &'a PartitionLag, status: &CursorStatus, cause: Cause) -> PartitionLagRow<'a> {

@@ -39,7 +39,7 @@ routes! {
 #[utoipa::path(
     get, path = "/api/v1/jobs", tag = "messages", operation_id = "Job",
     params(
-        ("transactionId" = String, Query, description = "Exact transaction ID, or the `txn` of a timer"),
+        ("transactionId" = String, Query, description = "Exact transaction ID, the `txn` of a timer, or the ID of a Celery task"),
         ("queue" = Option<String>, Query, description = "Filter by queue"),
         ScopeParameters,
         ("consumerGroup" = Option<String>, Query, description = "Filter by consumer group"),
@@ -96,6 +96,7 @@ fn row<'a, A: Api>(
     job: &'a JobMatch,
 ) -> Result<JobRow<'a>, ApiError> {
     let timer = job.timer.as_ref();
+    let own_id = timer.map(|timer| &timer.transaction_id).or(job.transaction_id.as_ref());
     let (source, status) = match job.status {
         Some(status) => (Source::Message, Status::Message(shown_status(status))),
         None if timer.is_some() => (Source::Timer, Status::Absent(Absent::Scheduled)),
@@ -106,7 +107,7 @@ fn row<'a, A: Api>(
         queue: &job.queue,
         partition: &job.partition,
         partition_id: job.partition_uuid.map(Id),
-        transaction_id: timer.map_or(&query.transaction_id, |timer| &timer.transaction_id),
+        transaction_id: own_id.unwrap_or(&query.transaction_id),
         source,
         status,
         explanation: explanation(job),

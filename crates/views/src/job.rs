@@ -7,6 +7,7 @@
 //! rest.
 
 mod matches;
+mod tasks;
 mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +43,8 @@ struct Partition {
     hashed: Range<u64>,
     /// The fields that all its matches share.
     blank: JobMatch,
+    /// Whether the ID can be that of a Celery task.
+    has_tasks: bool,
 }
 
 /// The group that wrote a trace.
@@ -61,8 +64,7 @@ struct Step<'a> {
 
 /// Runs one step of a lookup.
 pub fn find_job(views: &Views, query: &JobQuery) -> Result<JobPage, CallError> {
-    let hash = tx_hash(&query.transaction_id);
-    let mut step = Step { views, query, hash, page: JobPage::default(), work: 0 };
+    let mut step = Step::new(views, query);
     let queues = step.queues();
     if query.cursor.is_none() {
         step.page.total = Some(queues.iter().map(|queue| step.total(queue)).sum());
@@ -81,7 +83,17 @@ pub fn find_job(views: &Views, query: &JobQuery) -> Result<JobPage, CallError> {
     Ok(step.page)
 }
 
-impl Step<'_> {
+impl<'a> Step<'a> {
+    fn new(views: &'a Views, query: &'a JobQuery) -> Self {
+        Self {
+            views,
+            query,
+            hash: tx_hash(&query.transaction_id),
+            page: JobPage::default(),
+            work: 0,
+        }
+    }
+
     fn is_full(&self) -> bool {
         self.work >= STEP
     }
@@ -182,6 +194,7 @@ impl Step<'_> {
                 partition_uuid: Some(at.row.uuid),
                 records_events: at.queue.retry.timeline,
             }),
+            has_tasks: tasks::may_name_task(self.query, at.queue),
         }
     }
 
@@ -238,6 +251,11 @@ impl Step<'_> {
     ) -> Result<bool, CallError> {
         let end = cursor.below.unwrap_or(u64::MAX).min(partition.hashed.end);
         let start = end.saturating_sub(STEP - self.work).max(partition.hashed.start).min(end);
+        let (start, tasks) = if partition.has_tasks {
+            self.scan_tasks(partition, start..end)?
+        } else {
+            (start, BTreeMap::new())
+        };
         let mut rest = (start > partition.hashed.start).then_some(start);
         let hits = self.hashes(partition, self.hash, start..end)?;
         // Dead letters outlive the hashes, and an imported one has a negative position.
@@ -268,6 +286,7 @@ impl Step<'_> {
                 break;
             }
         }
+        self.add_tasks(target, partition, &tasks, rest.map_or(i64::MIN, u64::cast_signed))?;
         // A trace alone proves nothing, because its message need not have existed.
         was_removed |= rest.is_none() && events.iter().any(|event| event.trace.is_none());
         if was_removed && !cursor.has_matched {

@@ -51,6 +51,15 @@ pub(crate) fn load_error(views: &Views, entry: &LetterEntry) -> Result<Option<St
     Ok(load_rows(views, std::slice::from_ref(entry))?.pop().map(|(found, _)| found.letter.error))
 }
 
+/// The position and the transaction ID of each dead letter that still exists.
+pub(crate) fn load_ids(
+    views: &Views,
+    entries: &[LetterEntry],
+) -> Result<Vec<(i64, String)>, CallError> {
+    let letters = load_rows(views, entries)?.into_iter().map(|(found, _)| found.letter);
+    Ok(letters.map(|letter| (letter.offset, letter.transaction_id)).collect())
+}
+
 pub(crate) type WithMetadata = (LoadedLetter, Option<MessageMetadata>);
 
 /// Loads and decrypts dead letters in order, each with its stored metadata.

@@ -66,6 +66,7 @@ impl Step<'_> {
     fn has_id(&self, timer: &StoredTimer<'_>) -> bool {
         let id = timer.view.transaction_id;
         id == self.query.transaction_id
+            || super::tasks::task_of(id) == Some(&self.query.transaction_id)
             || timer.options.schedule.is_some()
                 && id.rsplit_once('@').is_some_and(|(txn, _)| txn == self.query.transaction_id)
     }

@@ -162,3 +162,46 @@ fn the_steps_of_a_lookup_list_each_match_once() {
         assert_eq!(rig.client.send("GET", &format!("/api/v1/jobs?{query}"), "").0, 400);
     }
 }
+
+#[test]
+fn a_celery_task_is_found_by_its_own_id_and_shows_its_retry() {
+    let mut rig = Rig::with_queue("q", &json!({"timeline": true}));
+    let id = |task: &str, unique: u32| format!("{task}:{unique:032x}");
+    let push = |rig: &mut Rig, id: &str, payload: &str| {
+        let item = json!({"queue": "q", "partition": "p", "transactionId": id, "payload": payload});
+        rig.client.post("/api/v1/push", &json!({"items": [item]}));
+    };
+    let found = |rig: &mut Rig| -> Vec<Value> {
+        steps(rig, "t").0.iter().map(|it| json!([it["transactionId"], it["source"]])).collect()
+    };
+    for id in [id("t", 0), id("t", 1), id("tt", 2), "t:other".to_owned(), "t".to_owned()] {
+        push(&mut rig, &id, "");
+    }
+    rig.pop("q", "consumerGroup=celery&subscriptionMode=all");
+    settle(&mut rig, json!({"status": "dlq"}));
+    let error = "Celery retry 1 of an ordered task";
+    settle(
+        &mut rig,
+        json!({"status": "retry", "delayMs": 600_000, "waitingForRoom": true, "error": error}),
+    );
+    eventually(|| steps(&mut rig, "t").0[1]["timeline"][0]["type"] == "retried");
+    let shown = steps(&mut rig, "t").0.remove(1);
+    assert_has(&shown["groups"][1], &json!({"state": "retrying", "reason": "backoff"}));
+    assert!(!shown.to_string().contains("room"), "{shown}");
+
+    // These take more than one step to read.
+    (3..12).for_each(|unique| push(&mut rig, &id("large", unique), &"x".repeat(4 << 20)));
+    push(&mut rig, &id("t", 12), "");
+    rig.client.post("/api/v1/timers", &json!([timer("k", &id("t", 13), 60)]));
+    assert_eq!(steps(&mut rig, "t").1, 2);
+    let timer = json!([id("t", 13), "timer"]);
+    let messages =
+        [id("t", 12), "t".to_owned(), id("t", 1), id("t", 0)].map(|it| json!([it, "message"]));
+    assert_eq!(found(&mut rig), [std::slice::from_ref(&timer), &messages].concat());
+
+    rig.client.post("/api/v1/purge", &json!({"queue": "q", "partition": "p"}));
+    assert_eq!(
+        found(&mut rig),
+        [timer, json!([id("t", 0), "dead_letter"]), json!(["t", "history"])]
+    );
+}
