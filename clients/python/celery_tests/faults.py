@@ -1,14 +1,16 @@
-"""The slow tests: each pool through a leader kill, a long outage, and 1,000 killed listeners."""
+"""The slow tests: each pool through leader kills, outages, lost acks and crashes."""
 
 import itertools
 import os
 import signal
 import subprocess
+import time
 
+import early_acks
 import pytest
-from rig import AUTH, PATIENCE, free_ports, kill, until
+from rig import AUTH, PATIENCE, Server, free_ports, kill, until
 
-from queen_client import Client
+from queen_client import Client, QueenError
 
 LISTENERS = """
 import os, signal, shop
@@ -111,3 +113,140 @@ def test_a_thousand_killed_listeners_leave_nothing_that_grows(new_site):
     assert len(before) == 4 and groups() == before
     assert site.app.control.ping(limit=1, timeout=PATIENCE)
     assert "dropped messages" not in site.log()
+
+
+@pytest.mark.parametrize("pool", ["threads", "solo", "gevent"])
+def test_other_pools_start_an_early_task_once_although_acks_are_lost(new_site, pool):
+    early_acks.lose_acks(new_site(), pool)
+
+
+@pytest.mark.parametrize("pool", ["prefork", "gevent"])
+def test_an_early_ack_is_repeated_beyond_the_lease_and_the_time_limit(new_site, pool):
+    site = new_site(lease=3)
+    with early_acks.lossy_worker(site, pool) as (proxy, _):
+        proxy.loses = "responses"
+        site.send("early", "task", time_limit=5)
+        until(lambda: proxy.lost > 12 or site.journal("task"))
+        assert not site.journal("task")
+        proxy.loses = None
+        site.wait("task", "end")
+    assert early_acks.starts(site, "task") == ["task"]
+
+
+def test_early_tasks_start_once_through_an_outage(server, new_site):
+    site = new_site([server.url], lease=4, task_ignore_result=True)
+    names = [f"task-{n}" for n in range(8)]
+    for name in names:
+        site.send("early", name, "gate")
+    worker = site.worker()
+    until(lambda: len(site.journal("task")) == 2 and site.log().count("] received") >= 8)
+    # Celery acks in its loop, which this command passes through.
+    until(lambda: site.app.control.ping(limit=1, timeout=5))
+    with server.frozen():
+        site.open("gate")
+        time.sleep(6)
+    site.wait("task", "end", count=8)
+    if server.is_queen:
+        site.drain()
+    worker.terminate()
+    worker.wait(PATIENCE)
+    assert early_acks.starts(site, "task") == names
+
+
+def test_an_early_task_that_blocks_gevent_starts_once(new_site):
+    site = new_site(lease=2, task_ignore_result=True)
+    site.worker(pool="gevent")
+    site.send("spin", "task", 3)
+    until(lambda: "succeeded" in site.log())
+    until(lambda: site.depth()["pending"] == 0 or len(site.journal("task")) > 1)
+    assert len(site.journal("task")) == 1
+
+
+def test_early_tasks_start_on_a_full_disk(new_site, tmp_path_factory):
+    server = Server("queen", tmp_path_factory.mktemp("full"))
+    try:
+        site = new_site([server.url], task_ignore_result=True)
+        site.worker(concurrency=1)
+        for n in range(8):
+            site.send("early", f"task-{n}", "gate")
+        site.wait("task")
+        server.stop()
+        server.start(QUEEN_RAFT_DISK_HIGH_PCT="1", QUEEN_RAFT_DISK_LOW_PCT="1")
+        with Client(server.url, site.admin_token, deadline=2) as client, pytest.raises(QueenError, match="507"):
+            until(lambda: not client.push("probe", 1))
+        site.open("gate")
+        site.wait("task", "end", count=8)
+    finally:
+        server.stop()
+
+
+def test_late_tasks_go_on_through_a_freeze(server, new_site):
+    site = new_site([server.url], lease=4, task_ignore_result=True, worker_prefetch_multiplier=1)
+    site.worker()
+    for name in ("task-short", "task-long"):
+        site.send("step", name, name)
+    site.wait("task", count=2)
+    with server.frozen():
+        time.sleep(6)
+        site.open("task-short")
+        site.wait("task-short", "end")
+    until(lambda: not server.is_queen or "has a lease again" in site.log())
+    site.open("task-long")
+    site.wait("task-long", "end")
+    if server.is_queen:
+        site.drain()
+    assert early_acks.starts(site, "task") == ["task-long", "task-short"]
+
+
+@pytest.mark.parametrize("reason", ["setting", "limit", "cancel"])
+def test_an_unordered_task_that_needs_its_lease_is_killed(new_site, reason):
+    site = new_site(lease=6, worker_cancel_long_running_tasks_on_connection_loss=reason == "setting")
+    site.worker(concurrency=1)
+    result = site.send("step", "task", "never", queen_key="a")
+    [run], [message] = site.wait("task"), site.messages(result.id)
+    if reason == "limit":
+        site.admin.request("PATCH", f"/api/v1/limits/{site.name}", json={"keys": {"a": {"maxInFlight": 1}}})
+        # The worker reads the limits once in a lease's length, which has three renewals.
+        expiries = set()
+        until(lambda: expiries.add(site.messages(result.id)[0]["leaseExpiresAt"]) or len(expiries) > 5)
+    if reason == "cancel":
+        site.admin.cancel(site.name, message["partition"], message["transactionId"])
+    else:
+        site.admin.request("POST", f"/api/v1/lease/{run['lease']}/release")
+    until(lambda: "its process is killed" in site.log())
+
+
+def test_sound_tasks_survive_one_that_kills_its_worker(new_site):
+    site = new_site(lease=3, task_ignore_result=True)
+    site.configure(maxDeliveries=5)
+    for _ in range(3):
+        site.send("nap", 2)
+    killer = site.send("kill_worker")
+    command = ("-m", "celery", "-A", "shop", "worker", "-P", "threads", "-c", "4", "--without-mingle", "-Q", site.name)
+    while site.depth()["pending"]:
+        site.python(*command)
+        until(lambda: site.processes[-1].poll() or not site.depth()["pending"])
+    assert [it.transaction_id.split(":")[0] for it in site.admin.dead_letters.list(site.name)] == [killer.id]
+
+
+def test_a_lost_child_counts_as_a_delivery(new_site):
+    site = new_site(task_ignore_result=True, worker_lost_wait=0.1)
+    site.configure(maxDeliveries=1)
+    site.send("die_once", "lost")
+    site.worker(concurrency=1)
+    until(lambda: list(site.admin.dead_letters.list(site.name)))
+
+
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+def test_warm_shutdowns_under_load_neither_lose_nor_repeat_early_tasks(new_site, pool):
+    site = new_site(task_ignore_result=True)
+    names = [f"task-{n:03}" for n in range(300)]
+    for name in names:
+        site.send("early", name)
+    while site.depth()["pending"]:
+        count = min(len(site.journal("task", "start")) + 100, len(names))
+        worker = site.worker(pool=pool, concurrency=4)
+        site.wait("task", count=count)
+        worker.terminate()
+        worker.wait(PATIENCE)
+    assert early_acks.starts(site, "task") == names

@@ -68,6 +68,40 @@ def refuse(self, name):
     raise Reject("declined", requeue=False)
 
 
+def requeue(self, name, gate):
+    start(self, name)
+    if not Path(gate).exists():
+        raise Reject("not yet", requeue=True)
+    note(name, "end")
+
+
+def fail(self, text):
+    raise ValueError(text)
+
+
+def block_first(self, name):
+    if not Path("blocked").exists():
+        Path("blocked").touch()
+        wait_for("never")
+    start(self, name)
+
+
+def spin(self, name, seconds):
+    start(self, name)
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        os.sched_yield()
+
+
+def nap(self, seconds):
+    time.sleep(seconds)
+
+
+def kill_worker(self):
+    time.sleep(0.5)
+    os.killpg(0, signal.SIGKILL)
+
+
 def die_once(self, name):
     start(self, name)
     if not Path(name).exists():
@@ -90,6 +124,9 @@ def create(settings):
     app.task(die_once, name="die_and_retry", retry_on_worker_lost=True, default_retry_delay=0.1, **common, **LATE)
     for function in (step, again, swap, send, refuse, die_once):
         app.task(function, name=function.__name__, max_retries=30, **common, **LATE)
+    app.task(spin, name="spin", **common)
+    for function in (requeue, fail, block_first, nap, kill_worker):
+        app.task(function, name=function.__name__, **common, **LATE)
     return app
 
 

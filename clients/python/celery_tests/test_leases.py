@@ -36,11 +36,12 @@ def test_rejected_unknown_and_foreign_messages_become_dead_letters(site):
 
 def test_a_blocked_loop_delays_neither_acks_nor_renewals(new_site):
     site = new_site(lease=5)
-    site.send("early", "blocking", "never", queen_key="a")
+    site.send("early", "blocking", "gate", queen_key="a")
     site.worker(pool="solo")
     site.wait("blocking")
     site.drain()
-    waiting = site.send("step", "waiting")
+    site.open("gate")
+    waiting = site.send("step", "waiting", "never")
     expiries = set()
     until(lambda: expiries.add(site.messages(waiting.id)[0]["leaseExpiresAt"]) or len(expiries - {None}) > 2)
 

@@ -4,6 +4,7 @@ import base64
 import re
 import zlib
 
+import celery
 import pytest
 from celery import chain, chord, group
 from rig import PATIENCE, kill, until
@@ -82,7 +83,8 @@ def test_every_form_of_an_ordered_retry_runs_once(site, options):
     assert site.admin.kv.scan(site.name, "retry/") == []
 
 
-@pytest.mark.parametrize(("task", "retries"), [("die_once", 0), ("die_and_retry", 1)])
+# Before 5.7, Celery ignores `retry_on_worker_lost`.
+@pytest.mark.parametrize(("task", "retries"), [("die_once", 0), ("die_and_retry", int(celery.VERSION >= (5, 7)))])
 def test_a_task_whose_process_dies_keeps_its_place(site, task, retries):
     site.send(task, task, queen_order=task)
     site.send("step", f"{task}-next", queen_order=task)
@@ -155,7 +157,8 @@ def test_a_revoked_retry_frees_its_sequence(site, moment):
     result = site.send("again", name, kwargs={"until": 1, "countdown": 3600, **gates}, queen_order=name)
     site.send("step", f"{name}-next", queen_order=name)
     site.wait(name, "start" if moment == "before" else "retried")
-    until(lambda: gates or "waiting_for_room" in str(site.get("resources/partition-lag", partition=name)))
+    causes = ("'backoff'", "waiting_for_room")
+    until(lambda: gates or any(it in str(site.get("resources/partition-lag", partition=name)) for it in causes))
     result.revoke()
     if gates:
         lease = site.journal(name)[0]["lease"]

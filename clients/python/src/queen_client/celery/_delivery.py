@@ -1,24 +1,30 @@
 """A leased task, on its way from the pop to the ack."""
 
-from collections.abc import Callable
 from enum import Enum, auto
 from time import monotonic
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
-from .._job import DeadLetter, Retry
+from .._job import DeadLetter, Retry, WaitForRoom
 from .._lease import Claim
 from .._state import Entry
 from . import _apps, _retries
 from ._envelope import DELIVERY, KEY, ORDER, SECRET
-from ._setup import QueueCheck
 from ._source import Received
+
+if TYPE_CHECKING:
+    from ._feed import Feed
 
 # The fraction of a lease after which its renewal has clearly failed.
 _AT_RISK_AFTER = 0.55
+_REQUEUE_DELAY = 0.5
 
 
 class Abandon(Exception):
     """The outcome of a task that does not run here, or no longer. Its message gets no ack."""
+
+
+class AckEarly(Exception):
+    """The outcome of a task that has a slot in the pool, and starts once its ack is confirmed."""
 
 
 class Stage(Enum):
@@ -26,22 +32,36 @@ class Stage(Enum):
     LOADING = auto()
     READY = auto()
     IN_CELERY = auto()
+    # It runs without a lease.
+    DETACHED = auto()
     SETTLING = auto()
 
 
 class Execution(Protocol):
     """Celery's side of a delivery."""
 
+    has_started: bool
+
     def is_running(self) -> bool: ...
 
     def interrupt(self) -> None: ...
 
+    def may_outlive_lease(self) -> bool: ...
+
+    def decide(self, *, may_start: bool) -> None:
+        """Ends the wait for an early ack."""
+
+    def is_pool_closed(self) -> bool: ...
+
+    def take_back(self) -> bool:
+        """True if the task has not started, and now never will. Celery's loop must have ended."""
+
 
 class Delivery(Received):
-    def __init__(self, claim: Claim, check: QueueCheck, report: Callable[["Delivery", Exception | None], None]) -> None:
+    def __init__(self, claim: Claim, feed: "Feed") -> None:
         super().__init__({})
         self.claim = claim
-        self.check = check
+        self.feed = feed
         self.job = claim.jobs[0]
         self.stage = Stage.LOADING
         self.arrived_at = monotonic()
@@ -49,12 +69,13 @@ class Delivery(Received):
         self.record: Entry | None = None
         self.is_revoked = False
         self.is_interrupted = False
+        self.is_completed = False
+        self.has_raised_reject = False
         self.execution: Execution | None = None
-        self._report = report
 
     @property
     def is_ordered(self) -> bool:
-        return ORDER in self.envelope["properties"]
+        return ORDER in self.envelope.get("properties", ())
 
     @property
     def secret(self) -> str:
@@ -80,10 +101,23 @@ class Delivery(Received):
     def is_running(self) -> bool:
         return self.execution is not None and self.execution.is_running()
 
+    def needs_lease(self) -> bool:
+        """Whether a run without a lease would break an order, a cancellation or a limit."""
+        job = self.job
+        return self.is_ordered or self.claim.lease.is_withdrawn(job) or self.feed.check.is_limited(job.partition)
+
+    def attach(self, claim: Claim) -> None:
+        """Continues a detached run under the lease of its redelivery."""
+        self.claim, self.job = claim, claim.jobs[0]
+        self.stage, self.is_interrupted = Stage.IN_CELERY, False
+
     def ack(self) -> None:
         self.end(None)
 
     def reject(self, requeue: bool) -> None:
+        if requeue and self.has_raised_reject:
+            self.end(WaitForRoom(_REQUEUE_DELAY, "Celery task raised Reject(requeue=True)"))
+            return
         task = self.envelope["headers"].get("task")
         reason = f"Celery rejected {task or 'the message'}"
         if isinstance(task, str) and _apps.find_task(task) is None:
@@ -94,7 +128,8 @@ class Delivery(Received):
 
     def end(self, outcome: Exception | None) -> None:
         """Any thread and any signal handler may call it. The first outcome counts."""
-        self._report(self, outcome)
+        if self.stage is not Stage.SETTLING:
+            self.feed.report(self, outcome)
 
     def annotate(self) -> None:
         """Adds what the task's retry and successors need, in whichever process it runs."""

@@ -1,15 +1,15 @@
 """Pops one task queue, renews its leases and sends its acks, in the library's threads.
 
 Celery's threads only take from one deque and add to another. Nothing here waits for Celery's loop,
-and that loop never waits for the broker.
+and that loop waits for the broker only with the solo pool.
 """
 
 import threading
 from collections import deque
-from time import monotonic
+from time import monotonic, sleep
 
 from .._acks import Ack, Acks
-from .._errors import QueenError, Unavailable
+from .._errors import Invalid, QueenError, Unavailable
 from .._job import DeadLetter, WaitForRoom
 from .._lease import Claim, Lease
 from .._lost_pops import LostPops
@@ -17,16 +17,17 @@ from .._options import WorkerSettings
 from .._poll import Poll
 from .._pops import Popped, Pops
 from .._runtime import log, warn
-from .._state import commit
-from .._transaction import Transaction
-from . import _envelope, _retries, _timers
+from . import _after_ack, _envelope, _requests, _retries, _versions
 from ._broker import Broker
-from ._delivery import Abandon, Delivery, Stage
+from ._delivery import Abandon, AckEarly, Delivery, Stage
+from ._detached import DetachedRuns
+from ._early_acks import EarlyAcks
 from ._lookups import Lookup, keys_of
 from ._names import GROUP
 from ._setup import QueueCheck
 from ._slots import Slots
 from ._source import POLL_INTERVAL, Wake
+from ._traces import Traces
 
 _THREADS_MAX = 8
 # How long tasks for which no slot is left wait for one, before other workers get them.
@@ -39,9 +40,11 @@ class Feed:
     def __init__(self, broker: Broker, queue: str, slots: Slots, wake: Wake) -> None:
         self.deliveries: dict[Claim, Delivery] = {}
         self._namespace = broker.names.kv
-        self._slots = slots
+        self.slots = slots
         self._wake = wake
-        self._check = QueueCheck(broker, queue)
+        self.check = QueueCheck(broker, queue)
+        self.traces = Traces(broker.settings)
+        self._missing_hooks = _versions.missing_order_hooks()
         self._core = core = broker.client._cores.available()
         self._settings = WorkerSettings(queue, GROUP, lease=broker.settings.lease)
         self._pops = Pops(self._settings, core.settings.hooks)
@@ -49,7 +52,11 @@ class Feed:
         self._tasks.threads_max = _THREADS_MAX
         self._lost = LostPops(core.transport, self._settings, self._task_ended)
         self._acks = Acks(core, self._settings, self._pops, self._lost, self._tasks, self)
+        self._early = EarlyAcks(core.transport, self._pops, self._lost, self._tasks, self)
+        self._detached = DetachedRuns()
         self._polling: Poll | None = None
+        # By partition and offset.
+        self._latest: dict[tuple[str, int], Claim] = {}
         self._leases: set[Lease] = set()
         # Whichever thread removes a delivery from here owns it.
         self._ready: deque[Delivery] = deque()
@@ -74,7 +81,7 @@ class Feed:
     def take(self) -> Delivery | None:
         if self._error:
             raise self._error
-        if self._ready and not self._is_stopped and self._slots.may_deliver():
+        if self._ready and not self._is_stopped and self.slots.may_deliver():
             for delivery in self._ready.copy():
                 if self._may_start(delivery) and self._remove_ready(delivery):
                     self._taken.add(delivery)
@@ -93,11 +100,15 @@ class Feed:
         """Sends the last acks and releases the leases, except those of tasks that still run."""
         self._is_closed = True
         self.stop()
+        if jobs := [it.job for it, run in self._early.unstarted.copy().items() if not run.has_started]:
+            log.warning("%r may be acked without having started, so a warm shutdown waits for the broker", jobs)
         if not self._drained.wait(min(self._settings.lease, self._core.transport.deadline)):
             log.warning("cannot release the tasks of %r, which return when their leases expire", self._settings.queue)
+        while self._early.unstarted and not _requests.is_terminating():
+            sleep(POLL_INTERVAL)
 
     def _may_start(self, delivery: Delivery) -> bool:
-        if delivery.claim.lease.is_due() or delivery.is_lost():
+        if delivery.claim.lease.is_due() or delivery.is_lost() or self.slots.suspects.delays(delivery):
             return False
         # A run that has lost its lease may still be going on in this worker.
         partition = delivery.claim.partition_id
@@ -110,11 +121,11 @@ class Feed:
             return False
         return True
 
-    def _report(self, delivery: Delivery, outcome: Exception | None) -> None:
+    def report(self, delivery: Delivery, outcome: Exception | None) -> None:
         self._outcomes.append((delivery, outcome))
         self._wakeup.set()
 
-    # Called by `Slots` and `Acks`.
+    # Called by `Slots`, `Acks` and `EarlyAcks`.
 
     def awaits_slot(self) -> bool:
         return self._polling is None and not self._is_stopped
@@ -127,7 +138,7 @@ class Feed:
         return self._is_closed
 
     def may_pop(self) -> bool:
-        return not self._is_stopped and self._slots.may_refill(self)
+        return not self._is_stopped and self.slots.may_refill(self)
 
     def fail(self, error: BaseException) -> None:
         if self._is_stopped:
@@ -142,23 +153,32 @@ class Feed:
             claims = [Claim(partition, lease, jobs) for partition, jobs in popped.partitions.items()]
             lease.claims.update(claims)
             self._leases.add(lease)
-            if loading := [it for it in map(self._admit, claims) if it.stage is Stage.LOADING]:
+            deliveries = [self._admit(claim, popped.is_suspect) for claim in claims]
+            if loading := [it for it in deliveries if it.stage is Stage.LOADING]:
                 self._tasks.queue(self._load(lease, loading))
             self._wake()
-        self._slots.offer()
+        self.slots.offer()
 
     def settled(self, ack: Ack, is_accepted: bool) -> None:
         delivery = self.deliveries[ack.claim]
         if not is_accepted:
             warn(self._core.runtime, "the ack of %r was not confirmed, so the task may run again", ack.job)
+            if not delivery.is_ordered:
+                self._detached.end(delivery, ack.outcome)
         elif delivery.record and isinstance(ack.outcome, DeadLetter):
-            self._tasks.spawn(self._remove_record(delivery))
-        if isinstance(ack.outcome, WaitForRoom) and ack.outcome.delay > _SHORT_WAIT:
-            self._tasks.queue(self._wake_if_revoked(delivery))
+            self._tasks.spawn(_after_ack.remove_record(self._core.transport, self._namespace, delivery))
+        if delivery.record and isinstance(ack.outcome, WaitForRoom) and ack.outcome.delay > _SHORT_WAIT:
+            self._tasks.queue(_after_ack.wake_if_revoked(self._core.transport, self._namespace, delivery))
         self._finish(delivery, is_acked=is_accepted)
 
     # Only pipelined acks are flushed.
     flushed = settled
+
+    def acked_early(self, delivery: Delivery, is_confirmed: bool) -> None:
+        self._finish(delivery, is_acked=is_confirmed)
+        if not is_confirmed:
+            self.slots.offer()
+        self._wake()
 
     def committed(self, ack: Ack) -> None:
         self.settled(ack, True)
@@ -175,7 +195,7 @@ class Feed:
     async def _run(self) -> None:
         tick, sweep_at = min(self._settings.lease / 20, 0.25), 0.0
         self._tasks.spawn(self._poll())
-        while self._has_requests() or self.deliveries:
+        while self._has_requests() or self.deliveries or self._early.unstarted:
             await self._wakeup.wait(tick)
             try:
                 self._settle_outcomes()
@@ -184,7 +204,7 @@ class Feed:
                     self._sweep()
             except Exception as error:
                 self.fail(error)
-        self._slots.feeds.remove(self)
+        self.slots.feeds.remove(self)
         self._tasks.close()
         self._lost.close()
         self._drained.set()
@@ -200,7 +220,7 @@ class Feed:
 
     async def _poll(self) -> None:
         while not self._is_stopped:
-            if not (slots := self._slots.for_poll()):
+            if not (slots := self.slots.for_poll()):
                 await self._has_room.wait()
                 continue
             self._polling = Poll(self._core.transport, self._settings, self._lost, lambda: not self._is_stopped)
@@ -215,16 +235,42 @@ class Feed:
             if not (self._is_stopped or (response.value and response.value.partitions)):
                 await self._core.runtime.sleep(response.sent_at + POLL_INTERVAL - monotonic())
 
-    def _admit(self, claim: Claim) -> Delivery:
-        delivery = self.deliveries[claim] = Delivery(claim, self._check, self._report)
+    def _admit(self, claim: Claim, is_suspect: bool) -> Delivery:
+        job = claim.jobs[0]
+        if earlier := self._latest.get((claim.partition_id, claim.first)):
+            self._supersede(self.deliveries[earlier])
+        self._latest[claim.partition_id, claim.first] = claim
+        if running := self._detached.take_running(job):
+            running.attach(claim)
+            self.deliveries[claim] = running
+            self._taken.add(running)
+            warn(self._core.runtime, "%r has a lease again", job)
+            return running
+        delivery = self.deliveries[claim] = Delivery(claim, self)
         try:
-            delivery.envelope = _envelope.unpack(delivery.job.data)
+            delivery.envelope = _envelope.unpack(job.data)
         except ValueError as error:
             self._settle(delivery, DeadLetter(str(error)))
-        else:
-            if not keys_of(delivery):
-                self._make_ready(delivery)
+            return delivery
+        has_run, outcome = self._detached.take_outcome(job)
+        if has_run:
+            self._settle(delivery, outcome)
+        elif delivery.is_ordered and self._missing_hooks:
+            missing = ", ".join(self._missing_hooks)
+            self.fail(Invalid(f"ordered tasks need {missing}, which this Celery lacks: install a supported version"))
+            self._settle(delivery, Abandon())
+        elif is_suspect and (wait := self.slots.suspects.admit(delivery)):
+            self._settle(delivery, wait)
+        elif not keys_of(delivery):
+            self._make_ready(delivery)
         return delivery
+
+    def _supersede(self, earlier: Delivery) -> None:
+        """A redelivery can arrive before a renewal or an ack has shown that a lease is lost."""
+        earlier.claim.cancel()
+        self._review(earlier, is_unwanted=False)
+        if earlier.is_completed and not earlier.is_ordered:
+            self._detached.end(earlier, None)
 
     def _lookup(self, lease: Lease) -> Lookup:
         return Lookup(self._core.transport, self._namespace, lambda: not lease.is_ended)
@@ -261,20 +307,28 @@ class Feed:
             delivery, outcome = self._outcomes.popleft()
             if delivery.stage is Stage.IN_CELERY:
                 self._settle(delivery, outcome)
-        if any(feed._ready for feed in self._slots.feeds):
+            elif delivery.stage is Stage.DETACHED:
+                self._detached.end(delivery, outcome)
+        if any(feed._ready for feed in self.slots.feeds):
             self._wake()
 
     def _settle(self, delivery: Delivery, outcome: Exception | None) -> None:
         claim, job = delivery.claim, delivery.job
         delivery.stage = Stage.SETTLING
-        delivery.execution = None
+        delivery.is_completed = outcome is None
+        execution, delivery.execution = delivery.execution, None
         self._taken.discard(delivery)
+        if execution:
+            if isinstance(outcome, AckEarly) and not claim.lease.is_withdrawn(job):
+                self._early.add(delivery, execution)
+                return
+            execution.decide(may_start=False)
         if claim.lease.is_withdrawn(job):
             self._acks.settle(claim, None, drops_writes=True)
         elif isinstance(outcome, Abandon):
             claim.cancel()
             self._finish(delivery, is_acked=False)
-            self._slots.offer()
+            self.slots.offer()
         else:
             if isinstance(outcome, DeadLetter):
                 warn(self._core.runtime, "%r becomes a dead letter: %s", job, outcome.reason)
@@ -294,28 +348,12 @@ class Feed:
         # A record under another lease is from a run that this one has superseded.
         self._settle(delivery, _retries.wait_for(record) if record and record.value["lease"] == lease.id else None)
 
-    async def _wake_if_revoked(self, delivery: Delivery) -> None:
-        """`revoke` leaves a leased message alone."""
-        key = _timers.revoked_key(delivery.envelope["headers"].get("id"))
-        transport = self._core.transport
-        end = monotonic() + transport.deadline
-        try:
-            if await Lookup(transport, self._namespace, lambda: monotonic() < end).read([key]):
-                await _timers.wake(transport, delivery.address)
-        except QueenError as error:
-            warn(self._core.runtime, "%r waits for its retry even if it is revoked: %s", delivery.job, error)
-
-    async def _remove_record(self, delivery: Delivery) -> None:
-        writes = Transaction()
-        _retries.remove(writes, self._namespace, _retries.record_key(delivery.job), delivery.record)
-        try:
-            await commit(self._core.transport, writes)
-        except QueenError as error:
-            warn(self._core.runtime, "cannot delete the retry of %r, which is left to expire: %s", delivery.job, error)
-
     def _finish(self, delivery: Delivery, *, is_acked: bool) -> None:
         lease = delivery.claim.lease
         del self.deliveries[delivery.claim]
+        if self._latest.get(place := (delivery.claim.partition_id, delivery.claim.first)) is delivery.claim:
+            del self._latest[place]
+        self.slots.suspects.forget(delivery)
         lease.claims.discard(delivery.claim)
         lease.has_leftovers |= not is_acked
         if not lease.claims:
@@ -326,6 +364,10 @@ class Feed:
                 self._tasks.spawn(lease.release(self._core.transport))
 
     def _sweep(self) -> None:
+        self._early.sweep()
+        is_blocked = self.slots.is_blocked()
+        if self._polling and is_blocked:
+            self._polling.end(self._tasks)
         if self._polling and self._is_stopped:
             self._polling.end(self._tasks)
             # The poll of an old cluster runs to its end, because nothing else could give its tasks back.
@@ -339,15 +381,24 @@ class Feed:
                 self._tasks.spawn(self._renew(lease))
             deliveries = [self.deliveries[claim] for claim in lease.claims]
             is_unwanted = self._is_stopped or self._is_surplus(deliveries)
+            if is_blocked and not lease.is_ended:
+                self._give_back(deliveries)
             for delivery in deliveries:
                 self._review(delivery, is_unwanted)
         if self._is_closed and not self._has_requests() and all(it.is_running() for it in self.deliveries.values()):
             self._drained.set()
 
+    def _give_back(self, deliveries: list[Delivery]) -> None:
+        """A lease that covers a task in Celery cannot be released, so its others get an ack."""
+        is_needed = any(it.stage in (Stage.IN_CELERY, Stage.LOADING) for it in deliveries)
+        for delivery in deliveries:
+            if self._remove_ready(delivery):
+                self._settle(delivery, WaitForRoom(0.001, "Celery worker is busy") if is_needed else Abandon())
+
     def _is_surplus(self, deliveries: list[Delivery]) -> bool:
         """Only a whole lease can be released."""
         limit = monotonic() - _SURPLUS_WAIT
-        return self._slots.free() < 0 and all(it.stage is Stage.READY and it.arrived_at < limit for it in deliveries)
+        return self.slots.free() < 0 and all(it.stage is Stage.READY and it.arrived_at < limit for it in deliveries)
 
     def _review(self, delivery: Delivery, is_unwanted: bool) -> None:
         if delivery.stage is Stage.READY:
@@ -357,10 +408,21 @@ class Feed:
             if self._is_closed and not delivery.is_running():
                 # Behind the outcomes that Celery has already reported.
                 delivery.end(Abandon())
-            elif delivery.is_lost() and delivery.execution and not delivery.is_interrupted:
-                delivery.is_interrupted = True
+            elif delivery.is_lost() and delivery.execution:
                 delivery.claim.lease.has_cancelled_handler |= delivery.is_running()
-                self._core.runtime.later(delivery.execution.interrupt)
+                if delivery.is_running() and delivery.execution.may_outlive_lease():
+                    self._detach(delivery)
+                elif not delivery.is_interrupted:
+                    delivery.is_interrupted = True
+                    self._core.runtime.later(delivery.execution.interrupt)
+
+    def _detach(self, delivery: Delivery) -> None:
+        """Frees the run's slot, because only a pop can bring its redelivery."""
+        warn(self._core.runtime, "%r has lost its lease and goes on: another worker may repeat it", delivery.job)
+        self._detached.add(delivery)
+        self._taken.discard(delivery)
+        self._finish(delivery, is_acked=False)
+        self.slots.offer()
 
     async def _renew(self, lease: Lease) -> None:
         try:
@@ -368,3 +430,5 @@ class Feed:
         finally:
             lease.is_renewing = False
         self._wakeup.set()
+        if not lease.is_ended:
+            await self.check.refresh(self._core.transport)

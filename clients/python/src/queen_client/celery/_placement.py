@@ -7,7 +7,7 @@ from uuid import UUID
 
 from .._errors import Invalid
 from . import _apps
-from ._envelope import DELIVERY, KEY, ORDER, Envelope, decode_own
+from ._envelope import DELIVERY, KEY, ORDER, UNORDERED, Envelope, decode_own
 
 # The partitions that have no order in a queue with `unorderedSpread`.
 _SPREAD = re.compile(r"(.*/)?spread-[0-9]+", re.DOTALL)
@@ -35,6 +35,11 @@ def place(envelope: Envelope) -> Placement:
         else:
             properties[option] = value
     return placement
+
+
+def declares_order(task: Any) -> bool:
+    order = getattr(task, ORDER, None)
+    return order is not None and order is not False and not task.name.startswith("celery.")
 
 
 def order_refusal(task: Any) -> Invalid | None:
@@ -65,6 +70,8 @@ def _choose(envelope: Envelope) -> Placement:
     # An ordered `celery.chord_unlock` would wait for the tasks behind it.
     order = None if headers["task"].startswith("celery.") else _option(envelope, task, ORDER, None)
     if order is None or order is False:
+        if ORDER in properties or declares_order(task):
+            properties[UNORDERED] = True
         return Placement(key)
     if task is not None and (refusal := order_refusal(task)):
         raise refusal
@@ -79,6 +86,7 @@ def _replacement(envelope: Envelope, task: Any, key: str | None, sender: dict[st
         raise Invalid("an ordered task can be replaced only by one task: a chain, group or chord cannot keep its place")
     order = _option(envelope, task, ORDER, None)
     if order is False:
+        envelope["properties"][UNORDERED] = True
         return Placement(key)
     if key != sender["key"] or _sequence(order) not in (None, sender["order"]):
         raise Invalid(f"the replacement of an ordered task keeps its place, and cannot have another {KEY} or {ORDER}")

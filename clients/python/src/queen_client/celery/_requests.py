@@ -1,15 +1,22 @@
 """Ties a worker's request to its lease. All uses of the internals of Celery's worker are here."""
 
+import inspect
+import sys
 import threading
+import weakref
+from functools import partial
+from time import monotonic
 from typing import Any, NoReturn
 
+from billiard.einfo import ExceptionWithTraceback
 from celery.concurrency.prefork import TaskPool as PreforkPool
-from celery.exceptions import TaskRevokedError
+from celery.concurrency.solo import TaskPool as SoloPool
+from celery.exceptions import Reject, TaskPredicate, TaskRevokedError, Terminated
 from celery.worker import state
 
 from .._job import DeadLetter, Retry
 from .._runtime import log
-from ._delivery import Abandon, Delivery
+from ._delivery import Abandon, AckEarly, Delivery
 from ._placement import order_refusal
 
 # The fraction of a lease for which a kill waits for Celery's loop.
@@ -21,12 +28,33 @@ def on_received(sender: Any, request: Any, **_: object) -> None:
     delivery = getattr(request.message, "received", None)
     if isinstance(delivery, Delivery):
         delivery.execution = _Execution(sender, request, delivery)
-        delivery.check.check_task(request.task)
+        delivery.feed.check.check_task(request.task, delivery.envelope["properties"])
+        # Weak, so that a request and its arguments are freed without the garbage collector.
+        request.on_failure = partial(_on_failure, weakref.ref(request))
 
 
 def note_revocation(delivery: Delivery) -> None:
     """Celery then discards the task, and tells its result backend and its chord."""
     state.revoked.add(delivery.envelope["headers"].get("id"))
+
+
+def is_terminating() -> bool:
+    """Whether a cold shutdown has begun. The variable can hold the exit code 0."""
+    return state.should_terminate is not None and state.should_terminate is not False
+
+
+def _on_failure(reference: Any, exc_info: Any, *arguments: object, **options: object) -> Any:
+    request, error = reference(), exc_info.exception
+    delivery: Delivery = request.message.received
+    if isinstance(error, ExceptionWithTraceback):
+        error = error.exc
+    delivery.has_raised_reject = isinstance(error, Reject)
+    result = type(request).on_failure(request, exc_info, *arguments, **options)
+    # A retry has the exception that caused it, if any.
+    cause = getattr(error, "exc", None) if isinstance(error, TaskPredicate) else error
+    if isinstance(cause, BaseException) and not isinstance(cause, Terminated):
+        delivery.feed.traces.add(delivery.job, request.hostname, cause)
+    return result
 
 
 class _Execution:
@@ -37,6 +65,13 @@ class _Execution:
         self._is_prefork = isinstance(consumer.pool, PreforkPool)
         self._is_in_pool = False
         self._killing = threading.Lock()
+        self.has_started = False
+        self._decided = threading.Event()
+        self._may_start = False
+        self._is_deferred = False
+        # After an early ack, whoever takes it starts the task or publishes it again.
+        self._turn = threading.Lock()
+        self._pool_job: Any = None
         request.execute_using_pool = self._execute
         if not self._is_prefork:
             # Celery leaves acks to its loop, which a solo task or a shutdown blocks. With prefork
@@ -46,6 +81,25 @@ class _Execution:
 
     def is_running(self) -> bool:
         return self._request in state.active_requests
+
+    def may_outlive_lease(self) -> bool:
+        cancels = self._consumer.app.conf.worker_cancel_long_running_tasks_on_connection_loss
+        return not (cancels or self._delivery.needs_lease())
+
+    def decide(self, *, may_start: bool) -> None:
+        self._may_start = may_start
+        self._decided.set()
+        if self._is_deferred:
+            self._consumer.call_soon(self._resume)
+
+    def is_pool_closed(self) -> bool:
+        """Other pools than prefork finish a task that waits in `_accepted`."""
+        return self._is_prefork and not self._consumer.pool.active
+
+    def take_back(self) -> bool:
+        # A closing pool drops the tasks that it has not written to a process.
+        job = self._pool_job
+        return self._turn.acquire(blocking=False) or (job is not None and job._write_to is None)
 
     def interrupt(self) -> None:
         """A task that is in the pool but has not started is stopped by `_accepted`."""
@@ -65,31 +119,102 @@ class _Execution:
         request = self._request
         del request.execute_using_pool
         self._is_in_pool = True
-        if self._delivery.is_at_risk():
+        if self._is_too_late():
             self._skip_lost()
         if self._delivery.is_ordered and (refusal := order_refusal(request.task)):
             backend = request.task.backend
             backend.mark_as_failure(request.id, refusal, request=request._context, store_result=request.store_errors)
             self._skip(DeadLetter(str(refusal)))
+        if self._is_prefork and not request.task.acks_late:
+            if self._consumer.hub:
+                self._defer()
+                return None
+            self._await_ack()
         request.on_accepted = self._accepted
+        if isinstance(pool, SoloPool):
+            with self._delivery.feed.slots.blocking():
+                return request.execute_using_pool(pool, **options)
         return request.execute_using_pool(pool, **options)
+
+    def _is_too_late(self) -> bool:
+        return self._delivery.is_at_risk() if self._request.task.acks_late else self._delivery.is_lost()
+
+    def _defer(self) -> None:
+        """The task keeps its share of the pool's semaphore, and the loop goes on."""
+        self._is_deferred = True
+        self._delivery.end(AckEarly())
+        if self._decided.is_set():
+            self._consumer.call_soon(self._resume)
+
+    def _resume(self) -> None:
+        if not self.is_pool_closed() and self._turn.acquire(blocking=False):
+            self._request.execute_using_pool = self._submit
+            self._consumer.controller._process_task(self._request)
+
+    def _submit(self, pool: Any) -> None:
+        request = self._request
+        del request.execute_using_pool
+        if not self._may_start:
+            self._skip_lost()
+        request.on_accepted = self._accepted
+        try:
+            self._pool_job = request.execute_using_pool(pool)
+        except TaskRevokedError:
+            # Nothing is left to start or to publish again.
+            self.has_started = True
+            raise
+
+    def _await_ack(self) -> None:
+        self._delivery.end(AckEarly())
+        # gevent's time limit is already running, and must not fail a task that has not started.
+        timeout_type: Any = getattr(sys.modules.get("gevent"), "Timeout", ())
+        expired = None
+        while not self._decided.is_set():
+            if is_terminating():
+                raise TaskRevokedError(self._request.id)
+            try:
+                self._decided.wait(1)
+            except timeout_type as timeout:
+                expired = timeout
+        if not (self._may_start and self._turn.acquire(blocking=False)):
+            self._skip_lost()
+        if expired is not None:
+            expired.cancel()
+            expired.start()
 
     def _accepted(self, pid: int, time_accepted: float) -> None:
         """With prefork the task has already started. Other pools call this just before it."""
         request = self._request
         vars(request).pop("on_accepted", None)
-        if not self._is_prefork and self._delivery.is_at_risk():
-            self._skip_lost()
+        if not self._is_prefork:
+            if self._is_too_late():
+                self._skip_lost()
+            if not request.task.acks_late:
+                self._await_ack()
+                time_accepted = monotonic()
+        self.has_started, self._pool_job = True, None
         request.on_accepted(pid, time_accepted)
-        if self._is_prefork and self._delivery.is_lost():
+        if self._is_prefork and request.task.acks_late:
             self._kill()
 
     def _kill(self) -> None:
-        # An early ack may still succeed, and the task would then never be delivered again.
+        if not self._delivery.is_lost() or self.may_outlive_lease():
+            return
         if self.is_running() and not self._request.acknowledged and self._killing.acquire(blocking=False):
             log.error("task %s has lost its lease, so its process is killed", self._name())
-            self._request.cancel(self._consumer.pool, signal="KILL", emit_retry=False)
+            self._cancel()
             self._delivery.end(Abandon())
+
+    def _cancel(self) -> None:
+        """Stores no `RETRY`, which could replace the result of the task's next run."""
+        request, pool = self._request, self._consumer.pool
+        if "emit_retry" in inspect.signature(request.cancel).parameters:
+            request.cancel(pool, signal="KILL", emit_retry=False)
+            return
+        request._already_cancelled = True
+        request._announce_cancelled = lambda **_: state.task_ready(request)
+        request.cancel(pool, signal="KILL")
+        request.send_event("task-cancelled")
 
     def _skip_lost(self) -> NoReturn:
         log.warning("task %s is not started, because its lease has not been renewed", self._name())

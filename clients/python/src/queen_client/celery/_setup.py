@@ -1,12 +1,16 @@
 """Declares the transport's own ephemeral queues, and warns of what other queues lack."""
 
+from time import monotonic
 from typing import Any
 
-from .._encoding import route
-from .._errors import Forbidden, NotFound, QueenError
-from .._runtime import log
+from .._encoding import route, with_query
+from .._errors import Forbidden, NotFound, QueenError, Unavailable
+from .._runtime import log, warn
+from .._transport import Request, Transport
 from ._broker import Broker
+from ._envelope import KEY, ORDER, UNORDERED
 from ._names import GROUP
+from ._placement import declares_order
 
 _EPHEMERAL_OPTIONS = {"ttlSeconds": 60, "policy": "dropOldest"}
 # Tells a token that may not list the queues that they are declared.
@@ -47,8 +51,10 @@ class QueueCheck:
         self._warned: set[str] = set()
         limits = _read(broker, f"the limits of the queue {queue!r}", route("limits", queue), consumerGroup=GROUP)
         per_key = (limits or {}).get("perKey") or {}
-        scopes = [limits or {}, per_key, *((limits or {}).get("keys") or {}).values()]
-        self._has_max_in_flight = any(scope.get("maxInFlight") for scope in scopes)
+        self._note_limits(limits or {})
+        self._interval = broker.settings.lease
+        self._read_at = monotonic()
+        self._may_read = limits is not None
         if limits is not None and per_key.get("separator") != "/":
             self._warn(f"lacks the separator '/', so limits and pauses do not apply to a queen_key: {_ADVICE}")
         if (options := _options(broker, queue)) is None:
@@ -60,8 +66,36 @@ class QueueCheck:
         if options.get("dedupWindowSeconds") == 0:
             self._warn("has dedupWindowSeconds 0, so a task that is sent during a failover can be stored twice")
 
-    def check_task(self, task: Any) -> None:
-        if self._has_max_in_flight and not task.acks_late and not task.name.startswith("celery."):
+    def is_limited(self, partition: str) -> bool:
+        """Whether a `maxInFlight` applies."""
+        return self._limits_all or partition.partition("/")[0] in self._limited_keys
+
+    async def refresh(self, transport: Transport) -> None:
+        """Follows a renewal, because the limits cannot be read in the outage that needs them."""
+        if monotonic() < self._read_at + self._interval:
+            return
+        self._read_at = monotonic()
+        path = with_query(route("limits", self._queue), {"consumerGroup": GROUP})
+        try:
+            self._note_limits((await transport.send(Request("GET", path, None, dict), monotonic() + 2)).value)
+        except NotFound:
+            self._note_limits({})
+        except QueenError as error:
+            if self._may_read:
+                self._may_read = isinstance(error, Unavailable)
+                warn(transport.runtime, "cannot check the limits of the queue %r: %s", self._queue, error)
+
+    def _note_limits(self, limits: dict[str, Any]) -> None:
+        self._limits_all = bool(limits.get("maxInFlight") or (limits.get("perKey") or {}).get("maxInFlight"))
+        self._limited_keys = {key for key, own in (limits.get("keys") or {}).items() if own.get("maxInFlight")}
+
+    def check_task(self, task: Any, properties: dict[str, Any]) -> None:
+        if declares_order(task) and ORDER not in properties and UNORDERED not in properties:
+            self._warn(
+                f"has a call of {task.name} that runs unordered, because its sender does not know the task's {ORDER}: "
+                f"pass {ORDER} and any {KEY} to send_task, or import the task in the sender"
+            )
+        if (self._limits_all or self._limited_keys) and not task.acks_late and not task.name.startswith("celery."):
             self._warn(f"has maxInFlight, which does not limit the task {task.name}: set acks_late=True")
 
     def _warn(self, text: str) -> None:
