@@ -207,7 +207,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Slow, "small volumes, cluster", Alone, [BROKER, ROOT], |run| faults::run_cluster_volumes(&run.binary, ""));
     row!(Slow, "deployment", Alone, [BROKER, ROOT], |run| crate::deploy::run(&run.binary, "", None));
     row!(Slow, "outbox", Alone, [BROKER], |run| outbox::run(&run.binary));
-    row!(Slow, "Celery, faults", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "faults.py", None));
+    row!(Slow, "Celery, faults", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "faults.py", Some(bench::redis()?)));
     row!(Slow, "Celery, upstream", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "upstream.py", Some(bench::redis()?)));
     row!(Slow, "Celery, Django", Alone, [BROKER], |run| libraries::python::celery_with("django", &run.binary, "flights.py"));
     row!(Slow, "Celery, Airflow", Alone, [BROKER], |run| libraries::python::celery_with("airflow", &run.binary, "on_airflow.py"));
