@@ -1,17 +1,15 @@
 //! The cases in which a cluster of three fails. Their load is `tests/apps/failover.mjs`.
-#![expect(clippy::disallowed_methods, reason = "the times of the faults are part of the load")]
 
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use queen_testkit::cluster::Cluster;
 use queen_testkit::process::Running;
 use queen_testkit::proxy::Proxy;
-use queen_testkit::wait::until;
+use queen_testkit::wait::{pause, until};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -57,10 +55,10 @@ impl Bench<'_> {
             Ok(output.lines().any(|line| line == "ready"))
         })?;
         for _ in 0..times {
-            sleep(CALM);
+            pause(CALM);
             inject(fault, &mut cluster, &proxy)?;
         }
-        sleep(CALM);
+        pause(CALM);
         drop(application.child().stdin.take());
         application.wait(SLACK)?;
         let output = fs::read_to_string(&log)?;
@@ -81,7 +79,7 @@ fn inject(fault: Fault, cluster: &mut Cluster, proxy: &Proxy) -> Result<()> {
         Fault::DropConnections => proxy.cut(),
         Fault::FreezeLeader => {
             cluster.signal(leader, Signal::STOP)?;
-            sleep(FROZEN);
+            pause(FROZEN);
             cluster.signal(leader, Signal::CONT)?;
         }
     }
