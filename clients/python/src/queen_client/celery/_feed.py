@@ -1,6 +1,6 @@
 """Pops one task queue, renews its leases and sends its acks, in the library's threads.
 
-Celery's threads only take from one deque and add to another. Nothing here waits for Celery's loop,
+Celery's threads take deliveries and report their outcomes. Nothing here waits for Celery's loop,
 and that loop waits for the broker only with the solo pool.
 """
 
@@ -123,7 +123,14 @@ class Feed:
 
     def report(self, delivery: Delivery, outcome: Exception | None) -> None:
         self._outcomes.append((delivery, outcome))
-        self._wakeup.set()
+        if isinstance(outcome, AckEarly) and not self._core.runtime.is_inside():
+            # A slot of the pool is idle until the response, so a switch of threads is worth saving.
+            self._core.runtime.run(self._settle_now())
+        else:
+            self._wakeup.set()
+
+    async def _settle_now(self) -> None:
+        self._settle_outcomes()
 
     # Called by `Slots`, `Acks` and `EarlyAcks`.
 
