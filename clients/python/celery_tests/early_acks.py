@@ -22,8 +22,24 @@ def lossy_worker(site, pool):
 
 def lose_acks(site, pool):
     with lossy_worker(site, pool) as (proxy, worker):
+        # The first ack has a receipt, and those after its failure have idempotency keys.
+        proxy.loses, proxy.lost = "responses", 0
+        site.send("early", "task-first")
+        until(lambda: proxy.lost > 1)
+        assert not starts(site, "task")
+        proxy.loses = None
+        site.wait("task-first", "end")
+        assert proxy.receipts == 1
+
+        proxy.loses, proxy.lost = "responses", 0
+        site.send("early", "task-acked")
+        until(lambda: proxy.lost > 1)
+        assert not starts(site, "task-acked")
+        proxy.loses = None
+        site.wait("task-acked", "end")
+
         # Another consumer gets the task and completes it, while this worker's ack is on its way.
-        proxy.loses = "requests"
+        proxy.loses, proxy.lost = "requests", 0
         site.send("early", "task-taken", queen_key="a")
         until(lambda: proxy.lost > 1)
         site.admin.request("POST", "/api/v1/pause", json={"queue": site.name})
@@ -33,15 +49,8 @@ def lose_acks(site, pool):
         site.drain()
         site.admin.request("POST", "/api/v1/resume", json={"queue": site.name})
         proxy.loses = None
-        until(lambda: "is not started" in site.log() or starts(site, "task"))
-        assert not starts(site, "task")
-
-        proxy.loses, proxy.lost = "responses", 0
-        site.send("early", "task-acked")
-        until(lambda: proxy.lost > 1)
-        assert not starts(site, "task")
-        proxy.loses = None
-        site.wait("task-acked", "end")
+        until(lambda: "is not started" in site.log() or starts(site, "task-taken"))
+        assert not starts(site, "task-taken")
 
         proxy.refuses_keys = True
         site.send("early", "task-keyless")
@@ -59,4 +68,4 @@ def lose_acks(site, pool):
         site.worker(pool="solo")
     site.wait("task-last", "end")
     site.drain()
-    assert starts(site, "task") == ["task-acked", "task-keyless", "task-last"]
+    assert starts(site, "task") == ["task-acked", "task-first", "task-keyless", "task-last"]

@@ -15,6 +15,8 @@ class LossyProxy:
         # None, "requests" or "responses".
         self.loses = None
         self.lost = 0
+        # Acks that use no idempotency key, which the broker would keep for an hour.
+        self.receipts = 0
         # Whether it responds like a node that has no room for idempotency keys.
         self.refuses_keys = False
         # The latest that was lost as a request.
@@ -42,6 +44,7 @@ class LossyProxy:
                 while data := source.recv(1 << 16):
                     if kind == "requests":
                         (is_ack.set if b'"completed"' in data else is_ack.clear)()
+                        self.receipts += is_ack.is_set() and b"idempotencyKey" not in data
                     if self.refuses_keys and is_ack.is_set() and b"idempotencyKey" in data:
                         source.sendall(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(NO_ROOM), NO_ROOM))
                         continue

@@ -1,7 +1,9 @@
 """Acks a task without `acks_late` before it starts, so that it starts at most once.
 
 A plain ack would not do: when its repetition is refused, the first attempt may have succeeded, or
-another worker may have the task. A transaction with an idempotency key tells these apart.
+another worker may have the task. So the ack commits with a *receipt*: a key that each sender
+overwrites. Repetitions have an idempotency key instead, which also works where the broker refuses
+writes, but takes its memory for an hour.
 """
 
 import math
@@ -19,12 +21,16 @@ from .._pops import PARTITIONS_MAX, POP_HEADERS, Popped, Pops
 from .._runtime import Tasks, log, warn
 from .._transport import Backoff, Progress, Request, Response, Transport
 from ._delivery import Delivery, Execution
+from ._lookups import Lookup
 from ._names import GROUP
 
 _PATH = route("transaction")
 _REQUESTS_MAX = 2
 # How long the broker keeps the outcome of an idempotency key.
 _KEY_LIFETIME = 3600
+_RECEIPT_LIFETIME = 86_400
+# How long no receipt is tried after one has failed.
+_RECEIPT_PAUSE = 30
 
 # The transaction's results or the reason for its rollback, and what its request has popped.
 _Result = tuple[object, Popped | None]
@@ -43,7 +49,7 @@ class Owner(Protocol):
 
 
 class EarlyAcks:
-    def __init__(self, transport: Transport, pops: Pops, lost: LostPops, tasks: Tasks, owner: Owner) -> None:
+    def __init__(self, transport: Transport, kv: str, pops: Pops, lost: LostPops, tasks: Tasks, owner: Owner) -> None:
         # The tasks that the broker may have completed, and that are not known to have started.
         self.unstarted: dict[Delivery, Execution] = {}
         self._transport = transport
@@ -53,16 +59,18 @@ class EarlyAcks:
         self._owner = owner
         self._waiting: list[Delivery] = []
         self._confirmed: set[Delivery] = set()
-        self._requests = 0
+        self._namespace = kv
+        # One for each further request that may be in flight.
+        self._free_receipts = [f"receipt/{new_id()}" for _ in range(_REQUESTS_MAX)]
+        self._receipts_from = 0.0
         self._has_warned = False
 
     def add(self, delivery: Delivery, execution: Execution) -> None:
         delivery.claim.is_acking = True
         self.unstarted[delivery] = execution
         self._waiting.append(delivery)
-        if len(self._waiting) == 1 and self._requests < _REQUESTS_MAX:
-            self._requests += 1
-            self._tasks.queue(self._send_waiting())
+        if len(self._waiting) == 1 and self._free_receipts:
+            self._tasks.queue(self._send_waiting(self._free_receipts.pop()))
 
     def sweep(self) -> None:
         for delivery in list(self._confirmed):
@@ -77,48 +85,79 @@ class EarlyAcks:
                 else:
                     del self.unstarted[delivery]
 
-    async def _send_waiting(self) -> None:
+    async def _send_waiting(self, receipt: str) -> None:
         try:
             while self._waiting:
                 batch, self._waiting = self._waiting[:PARTITIONS_MAX], self._waiting[PARTITIONS_MAX:]
-                await self._confirm(batch, new_id())
+                await self._confirm(batch, new_id(), receipt if monotonic() >= self._receipts_from else None)
         finally:
-            self._requests -= 1
+            self._free_receipts.append(receipt)
 
-    async def _confirm(self, batch: list[Delivery], key: str | None, *, may_pop: bool = True) -> None:
+    async def _confirm(self, batch: list[Delivery], key: str | None, receipt: str | None = None) -> None:
         def is_wanted() -> bool:
             return progress.is_uncertain or not (self._owner.is_stopping() or all(it.is_lost() for it in batch))
 
         progress, began = Progress(is_wanted), monotonic()
         try:
-            response = await self._send(self._request(batch, key, progress, may_pop), progress)
+            response = await self._send(self._request(batch, key, receipt, progress), progress)
         except QueenError as error:
-            if not isinstance(error, Unavailable):
-                self._owner.fail(error)
-            self._refuse(batch, error, is_certain=not error.may_have_taken_effect)
+            if receipt and not (isinstance(error, Unavailable) or error.may_have_taken_effect):
+                self._pause_receipts()
+                await self._confirm(batch, key)
+            else:
+                self._give_up(batch, error, is_certain=not error.may_have_taken_effect)
             return
         result, popped = response.value
+        if receipt and (response.is_repetition or isinstance(result, QueenError)):
+            self._pause_receipts()
         if not isinstance(result, QueenError):
-            self._confirmed.update(batch)
+            self._start(batch)
+            self._owner.receive(popped, response.sent_at)
+            return
+        try:
+            if receipt and await self._read(receipt) == key:
+                self._start(batch)
+                return
+        except QueenError as error:
+            self._give_up(batch, error, is_certain=False)
+            return
+        is_certain = not response.is_repetition or (key is not None and monotonic() < began + _KEY_LIFETIME)
+        if receipt and not response.is_repetition:
+            # The receipt itself may have caused the rollback.
+            await self._confirm(batch, key)
+        elif result.code == "too_large" and key and is_certain:
+            # The broker has no room for more keys. The ack still commits at most once.
+            if not self._has_warned:
+                self._has_warned = True
+                warn(self._transport.runtime, "a lost response can now lose a task without acks_late: %s", result)
+            await self._confirm(batch, None)
+        elif len(batch) > 1 and is_certain:
             for delivery in batch:
-                self.unstarted[delivery].decide(may_start=True)
-                self._owner.acked_early(delivery, True)
-        self._owner.receive(popped, response.sent_at)
-        if isinstance(result, QueenError):
-            is_certain = not response.is_repetition or (key is not None and monotonic() < began + _KEY_LIFETIME)
-            if result.code == "too_large" and key and is_certain:
-                # The broker has no room for more keys. The ack still commits at most once.
-                if not self._has_warned:
-                    self._has_warned = True
-                    warn(self._transport.runtime, "a lost response can now lose a task without acks_late: %s", result)
-                await self._confirm(batch, None, may_pop=False)
-            elif len(batch) > 1 and is_certain:
-                for delivery in batch:
-                    await self._confirm([delivery], new_id(), may_pop=False)
-            else:
-                self._refuse(batch, result, is_certain=is_certain)
+                await self._confirm([delivery], new_id())
+        else:
+            self._refuse(batch, result, is_certain=is_certain)
 
-    def _request(self, batch: list[Delivery], key: str | None, progress: Progress, may_pop: bool) -> Request[_Result]:
+    def _pause_receipts(self) -> None:
+        self._receipts_from = monotonic() + _RECEIPT_PAUSE
+
+    async def _read(self, receipt: str) -> object:
+        entry = (await Lookup(self._transport, self._namespace, lambda: True).read([receipt])).get(receipt)
+        return entry.value if entry else None
+
+    def _start(self, batch: list[Delivery]) -> None:
+        self._confirmed.update(batch)
+        for delivery in batch:
+            self.unstarted[delivery].decide(may_start=True)
+            self._owner.acked_early(delivery, True)
+
+    def _give_up(self, batch: list[Delivery], error: QueenError, *, is_certain: bool) -> None:
+        if not isinstance(error, Unavailable):
+            self._owner.fail(error)
+        self._refuse(batch, error, is_certain=is_certain)
+
+    def _request(
+        self, batch: list[Delivery], key: str | None, receipt: str | None, progress: Progress
+    ) -> Request[_Result]:
         def parse(body: Any) -> _Result:
             if body.get("nextError") is not None:
                 self._lost.release(progress.pop_key)
@@ -128,8 +167,11 @@ class EarlyAcks:
         acks = [{**common, **it.address["ack"], "leaseId": it.claim.lease.id} for it in batch]
         body = encode(present(operations=acks, idempotencyKey=key))
         plain = Request("POST", _PATH, body, _parse_alone)
-        if not (may_pop and self._owner.may_pop()):
-            return plain
+        if receipt:
+            put = {"op": "put", "ns": self._namespace, "key": receipt, "value": key, "ttlSeconds": _RECEIPT_LIFETIME}
+            body = encode({"operations": acks, "kv": [put]})
+        if not self._owner.may_pop():
+            return Request("POST", _PATH, body, _parse_alone, then=plain)
         # Only the first attempt pops, because each repetition could lease more.
         path = self._pops.path("transaction", len(batch))
         return Request("POST", path, body, parse, then=plain, headers=POP_HEADERS, on_lost_pop=self._lost.release)

@@ -52,7 +52,7 @@ class Feed:
         self._tasks.threads_max = _THREADS_MAX
         self._lost = LostPops(core.transport, self._settings, self._task_ended)
         self._acks = Acks(core, self._settings, self._pops, self._lost, self._tasks, self)
-        self._early = EarlyAcks(core.transport, self._pops, self._lost, self._tasks, self)
+        self._early = EarlyAcks(core.transport, self._namespace, self._pops, self._lost, self._tasks, self)
         self._detached = DetachedRuns()
         self._polling: Poll | None = None
         # By partition and offset.
