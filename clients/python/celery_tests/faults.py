@@ -250,3 +250,21 @@ def test_warm_shutdowns_under_load_neither_lose_nor_repeat_early_tasks(new_site,
         worker.terminate()
         worker.wait(PATIENCE)
     assert early_acks.starts(site, "task") == names
+
+
+def test_a_warm_shutdown_keeps_the_task_that_was_written_to_an_exiting_child(server, new_site):
+    site = new_site([server.url], task_ignore_result=True)
+    names = [f"task-{n}" for n in range(4)]
+    for name in names:
+        site.send("early", name)
+    worker = site.worker("--max-tasks-per-child=1", concurrency=1)
+    site.wait("task", "end")
+    # The child takes a second to exit, and the next task is acked meanwhile.
+    until(lambda: not server.is_queen or site.depth()["pending"] <= 2)
+    worker.terminate()
+    worker.wait(PATIENCE)
+    site.worker(pool="solo")
+    if server.is_queen:
+        site.drain()
+    site.wait("task", count=len(names))
+    assert early_acks.starts(site, "task") == names

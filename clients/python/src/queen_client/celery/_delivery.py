@@ -53,6 +53,8 @@ class Execution(Protocol):
 
     def is_pool_closed(self) -> bool: ...
 
+    def may_still_start(self) -> bool: ...
+
     def take_back(self) -> bool:
         """True if the task has not started, and now never will. Celery's loop must have ended."""
 

@@ -78,7 +78,7 @@ class EarlyAcks:
             if execution.has_started:
                 self._confirmed.remove(delivery)
                 del self.unstarted[delivery]
-            elif self._owner.is_stopping() or execution.is_pool_closed():
+            elif self._owner.is_stopping() or (execution.is_pool_closed() and not execution.may_still_start()):
                 self._confirmed.remove(delivery)
                 if execution.take_back():
                     self._tasks.spawn(self._republish(delivery))

@@ -57,6 +57,20 @@ def _on_failure(reference: Any, exc_info: Any, *arguments: object, **options: ob
     return result
 
 
+def _keep_once_written(job: Any) -> Any:
+    """A closing pool forgets each job whose start it has not seen, and so never reports that start."""
+    if job is None:
+        return None
+    reference = weakref.ref(job)
+
+    def discard() -> None:
+        if (it := reference()) is not None and it._write_to is None:
+            type(it).discard(it)
+
+    job.discard = discard
+    return job
+
+
 class _Execution:
     def __init__(self, consumer: Any, request: Any, delivery: Delivery) -> None:
         self._consumer = consumer
@@ -96,10 +110,15 @@ class _Execution:
         """Other pools than prefork finish a task that waits in `_accepted`."""
         return self._is_prefork and not self._consumer.pool.active
 
+    def may_still_start(self) -> bool:
+        """Whether it was written to a process of the pool, which may exit without reading it."""
+        job, pool = self._pool_job, self._consumer.pool
+        return job is not None and job._write_to is not None and (pool._state != pool.TERMINATE or is_terminating())
+
     def take_back(self) -> bool:
-        # A closing pool drops the tasks that it has not written to a process.
-        job = self._pool_job
-        return self._turn.acquire(blocking=False) or (job is not None and job._write_to is None)
+        if self._turn.acquire(blocking=False):
+            return True
+        return self._pool_job is not None and not (self.may_still_start() or self.has_started)
 
     def interrupt(self) -> None:
         """A task that is in the pool but has not started is stopped by `_accepted`."""
@@ -134,7 +153,8 @@ class _Execution:
         if isinstance(pool, SoloPool):
             with self._delivery.feed.slots.blocking():
                 return request.execute_using_pool(pool, **options)
-        return request.execute_using_pool(pool, **options)
+        job = request.execute_using_pool(pool, **options)
+        return _keep_once_written(job) if self._is_prefork else job
 
     def _is_too_late(self) -> bool:
         return self._delivery.is_at_risk() if self._request.task.acks_late else self._delivery.is_lost()
@@ -158,7 +178,7 @@ class _Execution:
             self._skip_lost()
         request.on_accepted = self._accepted
         try:
-            self._pool_job = request.execute_using_pool(pool)
+            self._pool_job = _keep_once_written(request.execute_using_pool(pool))
         except TaskRevokedError:
             # Nothing is left to start or to publish again.
             self.has_started = True
@@ -217,7 +237,7 @@ class _Execution:
         request.send_event("task-cancelled")
 
     def _skip_lost(self) -> NoReturn:
-        log.warning("task %s is not started, because its lease has not been renewed", self._name())
+        log.warning("task %s is not started, because its lease was not renewed: it is delivered again", self._name())
         self._skip(Abandon() if self._delivery.is_lost() else Retry(0))
 
     def _skip(self, outcome: Exception) -> NoReturn:
