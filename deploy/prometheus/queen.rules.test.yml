@@ -374,6 +374,21 @@ tests:
       - { eval_time: 32m, alertname: QueenCertificateExpiring, exp_alerts: [] }
       - { eval_time: 32m, alertname: QueenCertificateExpiryImminent, exp_alerts: [] }
 
+  - name: a token enters its last week
+    interval: 1m
+    input_series:
+      - series: queen_auth_expiring_tokens{instance="a"}
+        values: "0x5 1x5"
+    alert_rule_test:
+      - { eval_time: 4m, alertname: QueenTokenExpiring, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: QueenTokenExpiring
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: A client of a uses a token that has less than a week left
+              description: "`queen check` names its subject. Give it a new token."
+
   - name: lasting TLS failures on one node, and occasional ones on another
     interval: 1m
     input_series:

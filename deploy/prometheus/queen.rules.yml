@@ -326,6 +326,13 @@ groups:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has expired or expires within a day"
           description: "Replace the file. The node reloads it without a restart."
 
+      - alert: QueenTokenExpiring
+        expr: queen_auth_expiring_tokens > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A client of {{ $labels.instance }} uses a token that has less than a week left"
+          description: "`queen check` names its subject. Give it a new token."
+
       # A single failure is normal while a certificate and its key are replaced one after the other.
       - alert: QueenTlsReloadFailing
         expr: increase(queen_tls_reload_failures_total[5m]) > 0

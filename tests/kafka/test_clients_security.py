@@ -1,5 +1,6 @@
 """Roles, grants, tenants and TLS, with confluent-kafka."""
 
+import hashlib
 import ssl
 import subprocess
 import time
@@ -151,6 +152,18 @@ def test_a_connection_ends_when_its_token_expires(secured):
         client.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
         assert values(take(client, 1)) == [b"first"]
         until(lambda: client.poll(0.05) is None and any("Token has expired" in error.str() for error in errors))
+
+
+def test_a_connection_ends_when_its_token_is_revoked(tmp_path):
+    revoked, errors = tmp_path / "revoked", []
+    revoked.touch()
+    with Node(tmp_path, JWT_REVOKED_FILE=str(revoked), QUEEN_TLS_RELOAD_INTERVAL_MS="20", **JWT) as node:
+        topic, leaked = filled_topic(node.start()), token(node, "--role", "read-only")
+        with consumer(node.bootstrap, error_cb=errors.append, **login(leaked)) as client:
+            client.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
+            assert values(take(client, 1)) == [b"first"]
+            revoked.write_text(f"token {hashlib.sha256(leaked.rpartition('.')[0].encode()).hexdigest()}")
+            until(lambda: client.poll(0.05) is None and any("has been revoked" in error.str() for error in errors))
 
 
 def test_a_client_without_sasl_is_disconnected(secured):

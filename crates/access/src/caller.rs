@@ -71,6 +71,12 @@ impl AccessOptions {
         Err(NotAllowed::Claim(format!("the token's tenant claim {name:?} {problem}")))
     }
 
+    /// Whether a grant allows the metrics. They cover all tenants, so the tenant claim must be `*`.
+    pub fn grants_metrics(&self, principal: &Principal, grants: &Grants) -> bool {
+        let covers_all = principal.tenant.as_ref().is_some_and(|claim| claim == ALL_TENANTS);
+        grants.has_metrics && (covers_all || !self.has_tenant_claim())
+    }
+
     /// Whether tokens name their tenant.
     pub fn has_tenant_claim(&self) -> bool {
         self.tenant_claim.is_some()

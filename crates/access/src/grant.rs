@@ -23,6 +23,8 @@ pub enum Action {
     Manage,
     /// Change keys. It includes reading them, because a conditional write returns the current value.
     Write,
+    /// Read the metrics of a node, which cover all queues and tenants.
+    Metrics,
 }
 
 impl fmt::Display for Action {
@@ -33,6 +35,7 @@ impl fmt::Display for Action {
             Self::Read => "read",
             Self::Manage => "manage",
             Self::Write => "write",
+            Self::Metrics => "metrics",
         })
     }
 }
@@ -89,6 +92,10 @@ impl GrantSpec {
         let has = |actions: &[Action]| self.allow.iter().any(|action| actions.contains(action));
         let problem = match (&self.queue, &self.kv) {
             _ if self.allow.is_empty() => "a grant needs at least one action",
+            _ if self == Self { allow: vec![Action::Metrics], ..Self::default() } => {
+                return Ok(self);
+            }
+            _ if has(&[Action::Metrics]) => "metrics needs a grant of its own, without patterns",
             (None, None) => "a grant needs a queue or kv pattern: use queue=* for every queue",
             (Some(_), Some(_)) => "queue and kv need separate grants",
             (Some(_), None) if self.key.is_some() => "key applies only to a kv grant",
@@ -122,7 +129,9 @@ impl FromStr for GrantSpec {
                 return Err(invalid("separate the actions with commas, and no spaces".to_owned()));
             }
             let known = Action::deserialize(Value::from(action)).map_err(|_| {
-                invalid(format!("{action:?} is not produce, consume, read, manage or write"))
+                invalid(format!(
+                    "{action:?} is not produce, consume, read, manage, write or metrics"
+                ))
             });
             spec.allow.push(known?);
         }
@@ -182,6 +191,9 @@ mod tests {
             json!("read queue=a partition"),
             json!("read, consume queue=a"),
             json!("queue=a"),
+            json!("metrics queue=a"),
+            json!("metrics group=g"),
+            json!("metrics,read"),
             json!("write queue=a"),
             json!("consume kv=a"),
             json!("produce kv=a"),

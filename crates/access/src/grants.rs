@@ -135,6 +135,7 @@ pub(crate) enum Keys<'a> {
 pub struct Grants {
     queues: Vec<QueueGrant>,
     keys: Vec<KeyGrant>,
+    pub(crate) has_metrics: bool,
 }
 
 impl Grants {
@@ -156,7 +157,9 @@ impl Grants {
         };
         let mut grants = Self::default();
         for spec in specs {
-            if spec.kv.is_some() {
+            if spec.allow.contains(&Action::Metrics) {
+                grants.has_metrics = true;
+            } else if spec.kv.is_some() {
                 grants.keys.push(KeyGrant {
                     may_write: spec.allow.contains(&Action::Write),
                     namespace: pattern(&spec.kv)?,

@@ -33,7 +33,7 @@ pub(super) struct Checked {
 pub(super) struct Times {
     pub(super) exp: Option<f64>,
     nbf: Option<f64>,
-    iat: Option<f64>,
+    pub(super) iat: Option<f64>,
 }
 
 impl Rules {

@@ -54,6 +54,7 @@ impl Authenticator {
             Ok(principal) => Ok(Identity { sub: principal.sub.clone(), roles: principal.roles }),
             Err(Rejected::Denied(denied)) => Err(denied),
             Err(Rejected::KeysUnavailable(_)) => Err(Denied::KeyId),
+            Err(Rejected::Revoked) => Err(Denied::Expired),
         }
     }
 }

@@ -107,7 +107,7 @@ fn without_zeros(number: &[u8]) -> &[u8] {
 pub(super) struct Keys {
     /// None accepts every algorithm that has a key.
     only: Option<SigningAlgorithm>,
-    secret: Option<DecodingKey>,
+    has_secret: bool,
     public: Option<Arc<PublicKey>>,
     /// Whether more public keys come from elsewhere.
     has_published: bool,
@@ -118,11 +118,15 @@ impl Keys {
     /// Key material that is none, or none for the accepted algorithm; names the variable.
     pub(super) fn new(options: &AuthOptions) -> Result<Self, AuthError> {
         let accepted = options.algorithm;
-        let secret = options.secret.as_deref().map(secret_key).transpose()?;
+        let has_secret = options.secret.as_deref().map(secret_key).transpose()?.is_some();
         let public = options.public_key.as_deref().map(PublicKey::pem).transpose();
         let public = public.map_err(AuthError::PublicKey)?.map(Arc::new);
-        let keys =
-            Self { only: accepted.only(), secret, public, has_published: options.jwks.is_some() };
+        let keys = Self {
+            only: accepted.only(),
+            has_secret,
+            public,
+            has_published: options.jwks.is_some(),
+        };
         if let Some(algorithm) = keys.only {
             if let Some(public) = &keys.public
                 && algorithm.family() != Family::Hmac
@@ -137,7 +141,7 @@ impl Keys {
                     names: if of_secret { "JWT_SECRET" } else { "JWT_PUBLIC_KEY or JWT_JWKS_URL" },
                 });
             }
-        } else if keys.secret.is_none() && keys.public.is_none() && !keys.has_published {
+        } else if !keys.has_secret && keys.public.is_none() && !keys.has_published {
             let names = "JWT_SECRET, JWT_PUBLIC_KEY or JWT_JWKS_URL";
             return Err(AuthError::NoKey { accepted, names });
         }
@@ -157,7 +161,7 @@ impl Keys {
 
     fn have(&self, family: Family) -> bool {
         match family {
-            Family::Hmac => self.secret.is_some(),
+            Family::Hmac => self.has_secret,
             family => {
                 let own = self.public.as_ref().is_some_and(|key| key.family() == family);
                 own || self.has_published
@@ -179,13 +183,9 @@ impl Keys {
     pub(super) fn public(&self, algorithm: SigningAlgorithm) -> Option<Arc<PublicKey>> {
         self.public.clone().filter(|key| key.family() == algorithm.family())
     }
-
-    pub(super) fn secret(&self) -> Option<&DecodingKey> {
-        self.secret.as_ref()
-    }
 }
 
-fn secret_key(secret: &str) -> Result<DecodingKey, AuthError> {
+pub(super) fn secret_key(secret: &str) -> Result<DecodingKey, AuthError> {
     if secret.trim().is_empty() {
         return Err(AuthError::SecretIsBlank);
     }

@@ -10,15 +10,17 @@
 //!   between two kinds of refusal.
 //! - A2: the kind of key follows from the operator's settings: a public key never serves as a secret, and a key or an
 //!   address in the token itself is not looked at.
-//! - A3: no token, secret or claim is logged or answered.
+//! - A3: no token or secret is logged or answered, and no claim except to an operator.
 #![forbid(unsafe_code)]
 
 mod algorithm;
 mod claims;
 #[deprecated(note = "each item names its replacement")]
 pub mod compat;
+mod credentials;
 mod denied;
 mod discovery;
+mod expiring;
 mod fetch;
 mod key_set;
 mod keys;
@@ -35,8 +37,9 @@ mod skip;
 mod token;
 mod verified;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use hyper::header::HeaderMap;
@@ -47,8 +50,11 @@ pub use algorithm::{Accepted, UnknownAlgorithm};
 use claims::Rules;
 #[expect(deprecated, reason = "released paths")]
 pub use compat::{Algorithm, Identity};
+use credentials::Active;
+pub use credentials::{Credentials, InvalidCredentials, secret_revocation, token_revocation};
 pub use denied::Denied;
 pub use discovery::discovery_url;
+use expiring::Expiring;
 use keys::{Keys, PublicKey};
 pub use level::Level;
 pub use options::{AuthError, AuthOptions, JwksOptions, NoKeyFor};
@@ -68,6 +74,10 @@ const SECRET_BYTES_MIN: usize = 32;
 #[derive(Debug)]
 pub struct Authenticator {
     keys: Keys,
+    active: RwLock<Active>,
+    /// That of `active`, so that a cached token needs no lock.
+    generation: AtomicU64,
+    expiring: Expiring,
     published: Option<PublishedKeys>,
     verified: VerifiedTokens,
     rules: Rules,
@@ -85,16 +95,49 @@ impl Authenticator {
         options.check()?;
         let keys = Keys::new(&options)?;
         warn_of(&options, &keys);
+        let secret = options.secret.as_deref().map(keys::secret_key).transpose()?;
         let rules = Rules::new(&options);
         let jwks = options.jwks.filter(|_| keys.wants_published());
         let (published, keeper) =
             jwks.map(|jwks| published::open(jwks, options.issuer)).transpose()?.unzip();
-        let skip_paths = SkipPaths::new(options.skip_paths);
-        let has_warned = AtomicBool::new(false);
-        Ok((
-            Self { keys, published, verified: verified::cache(), rules, skip_paths, has_warned },
-            keeper,
-        ))
+        let authenticator = Self {
+            keys,
+            active: RwLock::new(Active::new(secret)),
+            generation: AtomicU64::new(0),
+            expiring: Expiring::default(),
+            published,
+            verified: verified::cache(),
+            rules,
+            skip_paths: SkipPaths::new(options.skip_paths),
+            has_warned: AtomicBool::new(false),
+        };
+        Ok((authenticator, keeper))
+    }
+
+    /// Replaces the secrets and adds the revocations. Tokens that were verified before obey them.
+    ///
+    /// # Errors
+    /// As [`Credentials::check`]. Nothing has changed then.
+    pub fn reload(&self, credentials: &Credentials) -> Result<(), InvalidCredentials> {
+        let mut active = self.active.write().unwrap_or_else(PoisonError::into_inner);
+        *active = active.next(credentials)?;
+        self.generation.store(active.generation, Ordering::Release);
+        Ok(())
+    }
+
+    /// The number of revoked tokens and retired secrets.
+    pub fn revocations(&self) -> usize {
+        self.active().revocations()
+    }
+
+    /// The subjects and expiry times of up to 256 long-lived tokens of the node's secrets that
+    /// were used in the last day, within a week of their end.
+    pub fn expiring_tokens(&self, now: SystemTime) -> BTreeMap<String, u64> {
+        self.expiring.subjects(now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs())
+    }
+
+    fn active(&self) -> RwLockReadGuard<'_, Active> {
+        self.active.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sets the claims, or paths of nested claims, for [`Principal::grants`] and [`Principal::tenant`]. An empty name
@@ -147,21 +190,27 @@ impl Authenticator {
             return Err(Denied::Header.into());
         }
         // A clock before 1970 is no reason to let expired tokens in: they are all from later.
-        let now_s = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+        let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now_s = now.as_secs_f64();
         let hash: TokenHash = Sha256::digest(text).into();
         if let Some(known) = self.verified.get(&hash).filter(|known| self.is_trusted(known)) {
             self.rules.check_times(known.claims.times, now_s)?;
+            self.expiring.note_use(&known, now.as_secs());
             return Ok(Arc::clone(&known.claims.principal));
         }
         // Boxed, so that the future of a cached token stays small.
         let verified = Box::pin(self.verify(text, now_s)).await?;
         let principal = Arc::clone(&verified.claims.principal);
+        self.expiring.note_use(&verified, now.as_secs());
         self.verified.insert(hash, Arc::new(verified));
         Ok(principal)
     }
 
     /// Whether the key that verified a cached token would still be selected for it.
     fn is_trusted(&self, token: &Verified) -> bool {
+        if token.generation != self.generation.load(Ordering::Acquire) {
+            return false;
+        }
         let Some(signer) = &token.signer else { return true };
         let id = token.key_id.as_deref();
         let own = self.keys.public(token.algorithm);
@@ -175,12 +224,17 @@ impl Authenticator {
         if !self.keys.accepts(token.algorithm) {
             return Err(Denied::Algorithm.into());
         }
+        // Read first, so that a reload during these checks makes the result stale.
+        let generation = self.active().generation;
         let signer = if token.algorithm.uses_secret() {
-            token.verify(self.keys.secret().ok_or(Denied::Algorithm)?)?;
+            self.active().verify(&token)?;
             None
         } else {
             Some(self.signer(&token, now_s).await?)
         };
+        if self.active().is_revoked(&token) {
+            return Err(Rejected::Revoked);
+        }
         let claims = self.rules.check(&token.claims()?, now_s)?;
         if claims.times.exp.is_none() && !self.has_warned.swap(true, Ordering::Relaxed) {
             warn!(
@@ -188,7 +242,8 @@ impl Authenticator {
             );
         }
         let Token { algorithm, key_id, .. } = token;
-        Ok(Verified { algorithm, key_id, signer, claims, token_bytes: text.len() })
+        let (token_bytes, noted) = (text.len(), AtomicU64::new(0));
+        Ok(Verified { algorithm, key_id, signer, claims, token_bytes, generation, noted })
     }
 
     /// Verifies the signature with a published key if the token names one, and otherwise with the configured key.

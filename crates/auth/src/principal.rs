@@ -28,6 +28,8 @@ pub enum Rejected {
     Denied(Denied),
     /// The token cannot be verified, because its key may be among those that are not loaded yet. The cause contains no secret.
     KeysUnavailable(String),
+    /// The token is in the list of revocations.
+    Revoked,
 }
 
 impl From<Denied> for Rejected {

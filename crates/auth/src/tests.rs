@@ -1,5 +1,6 @@
 //! Tokens of other hands: signed by the reference library or forged, judged with a clock that stands.
 
+mod credentials;
 mod jwks;
 mod providers;
 

@@ -1,6 +1,7 @@
 //! The cache of verified tokens. Verifying a signature and parsing claims cost more than most requests.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
@@ -21,10 +22,14 @@ pub(super) type TokenHash = [u8; 32];
 pub(super) struct Verified {
     pub(super) algorithm: SigningAlgorithm,
     pub(super) key_id: Option<String>,
-    /// None for the secret, which never changes.
+    /// None for a secret.
     pub(super) signer: Option<Arc<PublicKey>>,
     pub(super) claims: Checked,
     pub(super) token_bytes: usize,
+    /// That of the credentials which it was checked against.
+    pub(super) generation: u64,
+    /// The minute of its last recorded use.
+    pub(super) noted: AtomicU64,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -6,11 +6,14 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use queen_access::RoleGrants;
-use queen_auth::{Authenticator, Keeper, RoleNames};
+use queen_auth::{Authenticator, Credentials, Keeper, RoleNames};
 use queen_config::NodeSettings;
-use queen_config::auth::{auth_options, new_authenticator};
+use queen_config::auth::{auth_options, credentials, new_authenticator};
 use queen_http::AccessOptions;
 use tokio::runtime::Runtime;
+
+use crate::service::Reloads;
+use crate::watched::{self, Watch, Watched};
 
 const ROLE_GRANTS_BYTES_MAX: u64 = 16 << 20;
 
@@ -34,6 +37,41 @@ impl Auth {
             runtime.spawn(keeper.run());
         }
         Some(Arc::new(authenticator))
+    }
+}
+
+/// Reloads the secrets and the revocations, if they come from files.
+pub(crate) fn watch(
+    authenticator: Option<&Arc<Authenticator>>,
+    settings: &NodeSettings,
+    reloads: &Reloads,
+) -> anyhow::Result<Watch> {
+    let has_files = settings.jwt_secret.is_reloadable()
+        || settings.jwt_secret_accept.is_reloadable()
+        || !settings.jwt_revoked_file.is_empty();
+    let Some(authenticator) = authenticator.filter(|_| has_files).cloned() else { return Ok(None) };
+    let active = credentials(settings)?;
+    authenticator.reload(&active)?;
+    watched::start(Files { authenticator, settings: settings.clone() }, active, settings, reloads)
+}
+
+struct Files {
+    authenticator: Arc<Authenticator>,
+    settings: NodeSettings,
+}
+
+impl Watched for Files {
+    const NAME: &str = "the JWT secrets and revocations";
+    type Content = Credentials;
+
+    fn read(&self) -> anyhow::Result<Credentials> {
+        credentials(&self.settings)
+    }
+
+    fn apply(&mut self, credentials: Credentials) -> anyhow::Result<()> {
+        self.authenticator.reload(&credentials)?;
+        tracing::info!(revocations = self.authenticator.revocations(), "reloaded {}", Self::NAME);
+        Ok(())
     }
 }
 

@@ -17,6 +17,7 @@ mod start;
 mod tls;
 mod token;
 mod warnings;
+mod watched;
 
 use std::process::ExitCode;
 

@@ -45,7 +45,7 @@ pub(crate) struct OpenNode {
     _lock: File,
     _directory_watch: std::sync::mpsc::Sender<()>,
     _memory_guard: std::sync::mpsc::Sender<()>,
-    _token_reload: Arc<std::sync::mpsc::Sender<()>>,
+    _token_reload: crate::watched::Watch,
 }
 
 /// Opens the node of the settings' data directory; blocks until it has loaded.

@@ -67,7 +67,7 @@ impl Reloads {
         runtime.spawn(async move {
             while hangups.recv().await.is_some() {
                 info!(
-                    "received SIGHUP: reloading the certificates and the Raft token files; other \
+                    "received SIGHUP: reloading the certificates, secrets and revocations; other \
                      settings need a restart"
                 );
                 let shared = shared.clone();

@@ -160,6 +160,7 @@ impl Node<'_> {
 
         let gate = Arc::new(Gate::new());
         let auth = self.auth.start(&self.runtime);
+        let _watch = crate::auth::watch(auth.as_ref(), self.settings, &self.reloads)?;
         let (serving, kafka_connections_max) = serve_options(self.settings);
         let kafka = self.settings.kafka_embedded.then(|| {
             let mut security = queen_kafka::Security::default();

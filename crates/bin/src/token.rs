@@ -1,4 +1,4 @@
-//! `queen token create`: signs a token that a node with the same settings accepts.
+//! `queen token`: signs a token that a node with the same settings accepts, or hashes one.
 #![expect(clippy::doc_markdown, reason = "the comments are the help text")]
 
 use std::fs::File;
@@ -30,6 +30,9 @@ pub(crate) enum Command {
     /// Sign a token with JWT_SECRET or a private key, and print it.
     #[command(after_help = EXAMPLES)]
     Create(Create),
+    /// Read a token from standard input, and print its line for the list of revocations.
+    #[command(after_help = "Examples:\n  queen token hash < leaked.token >> jwt.secret.revoked")]
+    Hash,
 }
 
 #[derive(Debug, clap::Args)]
@@ -47,7 +50,7 @@ pub(crate) struct Create {
     /// The tenant's name or UUID. Requires JWT_TENANT_CLAIM.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     tenant: Option<String>,
-    /// How long the token is valid. A single token cannot be revoked.
+    /// How long the token is valid.
     #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = queen_cli::positive_seconds)]
     expires_in: u64,
     /// Sign with this PEM private key, which belongs to JWT_PUBLIC_KEY.
@@ -58,9 +61,9 @@ pub(crate) struct Create {
     key_id: Option<String>,
 }
 
-/// Returns the token.
+/// Returns the line to print.
 pub(crate) fn create(command: &Command, settings: &NodeSettings) -> anyhow::Result<String> {
-    let Command::Create(args) = command;
+    let Command::Create(args) = command else { return hash() };
     let claims = claims(args, settings)?;
     let configured = settings.jwt_algorithm.only();
     let token = if let Some(path) = &args.private_key {
@@ -78,6 +81,13 @@ pub(crate) fn create(command: &Command, settings: &NodeSettings) -> anyhow::Resu
         "the token would exceed 16 KiB: use patterns, or a role in JWT_ROLE_GRANTS_FILE"
     );
     Ok(token)
+}
+
+fn hash() -> anyhow::Result<String> {
+    let mut text = String::new();
+    std::io::stdin().take(KEY_BYTES_MAX).read_to_string(&mut text).context("standard input")?;
+    queen_auth::token_revocation(text.trim_start_matches('\u{feff}').trim())
+        .context("standard input must have one token, without a name or quotes")
 }
 
 fn sign_with_key(
@@ -133,7 +143,9 @@ fn claims(args: &Create, settings: &NodeSettings) -> anyhow::Result<Value> {
     match &args.tenant {
         Some(tenant) => set(&mut claims, tenant_claim, json!(tenant))?,
         None if tenant_claim.1.is_empty() => {}
-        None if roles.contains(&&*settings.jwt_role_admin) => {
+        None if roles.contains(&&*settings.jwt_role_admin)
+            || args.grant == ["metrics".parse()?] =>
+        {
             set(&mut claims, tenant_claim, json!(ALL_TENANTS))?;
         }
         None => bail!("JWT_TENANT_CLAIM is set, so every token except an admin's needs --tenant"),

@@ -57,6 +57,7 @@ fn authentication(settings: &NodeSettings) -> Option<String> {
         ("JWT_AUDIENCE", !settings.jwt_audience.is_empty()),
         ("JWT_REQUIRE_EXP", settings.jwt_require_exp),
         ("JWT_ROLE_GRANTS_FILE", !settings.jwt_role_grants_file.is_empty()),
+        ("JWT_REVOKED_FILE", !settings.jwt_revoked_file.is_empty()),
         ("JWT_TENANT_CLAIM", !settings.jwt_tenant_claim.is_empty()),
     ];
     let set: Vec<_> =

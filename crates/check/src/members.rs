@@ -22,6 +22,11 @@ pub(crate) struct Member {
     pub(crate) http: Option<String>,
     voter: bool,
     error: Option<String>,
+    unreachable: Option<bool>,
+    #[serde(default)]
+    pub(crate) revocations: u64,
+    #[serde(default)]
+    pub(crate) expiring_tokens: BTreeMap<String, f64>,
     version: String,
     serving: bool,
     last_backup_seconds: Option<f64>,
@@ -265,6 +270,17 @@ fn backup(observed: &Observed, members: &Members, report: &mut Report) {
 fn cluster(observed: &Observed, members: &Members, report: &mut Report) {
     for member in &members.members {
         let Some(error) = &member.error else { continue };
+        if member.voter && member.unreachable == Some(true) {
+            report
+                .add(
+                    Warning,
+                    "members",
+                    format!("node {}: a voter is down: {error}", member.node_id),
+                )
+                .fix("start it, or replace it if its data is lost (docs/cluster-membership.md)")
+                .run(observed.command("cluster status"));
+            continue;
+        }
         report
             .add(Unchecked, "members", format!("node {}: {error}", member.node_id))
             .fix(

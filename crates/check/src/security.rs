@@ -1,5 +1,7 @@
 //! The checks of authentication, TLS and certificates.
 
+use std::collections::BTreeMap;
+
 use crate::members::{Member, Members};
 use crate::report::Severity::{Critical, Note, Unchecked, Warning};
 use crate::{Observed, Report};
@@ -13,6 +15,7 @@ const CREATE_TOKEN: &str =
 
 pub(crate) fn check(observed: &Observed, members: &Members, report: &mut Report) {
     authentication(observed, members, report);
+    tokens(observed, members, report);
     let is_plain = |it: &Member| !it.has("QUEEN_TLS_CERT_FILE");
     if let Some(nodes) = members.that(is_plain) {
         // With https, a proxy in front of the nodes has encrypted this connection.
@@ -91,6 +94,28 @@ fn authentication(observed: &Observed, members: &Members, report: &mut Report) {
     }
 }
 
+fn tokens(observed: &Observed, members: &Members, report: &mut Report) {
+    let most = members.reporting().map(|it| it.revocations).max().unwrap_or(0);
+    if let Some(nodes) = members.that(|it| it.revocations < most) {
+        report.add(Warning, "revocations", format!("a revoked token may be valid on {nodes}")).fix(
+            "give every member the longest list of revocations and version 0.6.0 or later, and \
+             look for a failed reload in the log (docs/auth.md)",
+        );
+    }
+    let mut ends = BTreeMap::new();
+    for (subject, end_s) in members.reporting().flat_map(|it| &it.expiring_tokens) {
+        let earliest = ends.entry(subject).or_insert(*end_s);
+        *earliest = earliest.min(*end_s);
+    }
+    for (subject, end_s) in ends {
+        let days = (end_s - observed.now_s).max(0.0) / DAY_S;
+        let problem = format!("{subject:?} uses a token that has {days:.1} days left");
+        report
+            .add(Note, "token-expiry", problem)
+            .fix("give it a new token; this note ends a day after the old one's last use");
+    }
+}
+
 fn certificates(observed: &Observed, member: &Member, report: &mut Report) {
     let node = member.node_id;
     if member.has("QUEEN_TLS_CERT_FILE") && member.metric(EXPIRY).is_none() {
@@ -117,7 +142,7 @@ fn certificates(observed: &Observed, member: &Member, report: &mut Report) {
             finding
                 .fix(
                     "replace its files, which the node reloads; if `queen init` made them, renew \
-                      them and install each host's folder again (docs/deploy.md)",
+                      them and run `queen deploy DIR` (docs/deploy.md)",
                 )
                 .run("queen init --out DIR --renew");
         }

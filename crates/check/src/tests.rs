@@ -44,6 +44,8 @@ fn each_fault_of_one_member_is_found_worst_first() {
         ("", "voter", json!(false), "3 warning:voters"),
         ("", "version", json!("2"), "3 warning:versions"),
         ("", "error", json!("down"), "4 unchecked:members"),
+        ("", "revocations", json!(1), "3 warning:revocations"),
+        ("", "expiringTokens", json!({"app": NOW_S}), "0 note:token-expiry"),
         ("", "metrics", json!({}), "4 unchecked:certificate unchecked:resources"),
         ("/settings", "JWT_ENABLED", json!("false"), "3 critical:authentication warning:settings"),
         ("/settings", "QUEEN_ENCRYPTION_KEY", json!("set"), "3 warning:encryption-key"),

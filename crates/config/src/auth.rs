@@ -1,15 +1,17 @@
 //! The settings of authentication.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::Context;
 use queen_auth::{
-    Accepted, AuthOptions, Authenticator, JwksOptions, Keeper, RoleNames, SigningAlgorithm,
-    discovery_url,
+    Accepted, AuthOptions, Authenticator, Credentials, JwksOptions, Keeper, RoleNames,
+    SigningAlgorithm, discovery_url,
 };
 
-use crate::NodeSettings;
 #[expect(deprecated, reason = "the paths of an earlier release")]
 pub use crate::compat::{authenticator, options};
+use crate::{NodeSettings, Secret, file};
 
 /// A token with an unknown key has published keys read again, at most this often.
 const UNKNOWN_KEY_PAUSE: Duration = Duration::from_secs(5);
@@ -25,6 +27,7 @@ pub fn new_authenticator(
     if let Some(only) = settings.jwt_algorithm.1 {
         authenticator = authenticator.with_algorithm(only)?;
     }
+    authenticator.reload(&credentials(settings)?)?;
     Ok((authenticator.with_claims(&settings.jwt_grants_claim, &settings.jwt_tenant_claim), keeper))
 }
 
@@ -36,7 +39,41 @@ pub(crate) fn check(settings: &NodeSettings) -> anyhow::Result<()> {
         Err(queen_auth::AuthError::NoKey { .. }) if narrowed.is_err() => {}
         checked => checked?,
     }
-    Ok(narrowed?)
+    narrowed?;
+    Ok(credentials(settings)?.check()?)
+}
+
+/// Reads the secrets and the revocations as their files are now.
+///
+/// The files beside the secret need no setting, so that older settings cannot revive a token.
+///
+/// # Errors
+/// A file cannot be read, or that of the secret is empty.
+pub fn credentials(settings: &NodeSettings) -> anyhow::Result<Credentials> {
+    let (secret, accept) = (&settings.jwt_secret, &settings.jwt_secret_accept);
+    let read =
+        |path: PathBuf| file::secret(&path, true).with_context(|| path.display().to_string());
+    let filled = |text: String| Some(text).filter(|text| !text.is_empty());
+    let mut credentials = Credentials::default();
+    if settings.jwt_algorithm.1.is_none() {
+        credentials.secret = filled(secret.reload()?);
+        let is_set = accept.text().is_some() || accept.is_reloadable();
+        let sibling = beside(secret, ".accept")?.filter(|_| !is_set);
+        credentials.accept = filled(sibling.map_or_else(|| accept.reload(), read)?);
+    }
+    let named = filled(settings.jwt_revoked_file.clone()).map(PathBuf::from);
+    for path in named.into_iter().chain(beside(secret, ".revoked")?) {
+        credentials.revoked += &read(path).context("JWT_REVOKED_FILE")?;
+        credentials.revoked.push('\n');
+    }
+    Ok(credentials)
+}
+
+/// The file that is named like a secret's, with a suffix, if it exists.
+fn beside(secret: &Secret, suffix: &str) -> anyhow::Result<Option<PathBuf>> {
+    let Some(mut path) = secret.1.as_ref().map(|file| file.path.clone()) else { return Ok(None) };
+    path.as_mut_os_string().push(suffix);
+    Ok(path.try_exists().with_context(|| path.display().to_string())?.then_some(path))
 }
 
 /// The issuer's discovery document, if the keys come from there: no key is set, and the algorithm does not need a secret.

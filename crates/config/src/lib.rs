@@ -60,6 +60,10 @@ impl NodeSettings {
         let mut settings = Self::parse(environment)?;
         settings.raft_token.1 = environment.file_of("QUEEN_RAFT_TOKEN");
         settings.raft_token_accept.1 = environment.file_of("QUEEN_RAFT_TOKEN_ACCEPT");
+        // A pipe can be read only once.
+        let reloadable = |name| environment.file_of(name).filter(|file| file.path.is_file());
+        settings.jwt_secret.1 = reloadable("JWT_SECRET");
+        settings.jwt_secret_accept.1 = reloadable("JWT_SECRET_ACCEPT");
         settings.check(environment)?;
         Ok(settings)
     }

@@ -32,7 +32,7 @@ pub(crate) fn value<'a>(name: &str, raw: &'a str, warnings: &mut Vec<String>) ->
 fn is_compared(name: &str) -> bool {
     name.starts_with("JWT_ROLE")
         || name.starts_with("QUEEN_RAFT_TOKEN")
-        || ["JWT_SECRET", "JWT_ISSUER", "JWT_AUDIENCE"].contains(&name)
+        || ["JWT_SECRET", "JWT_SECRET_ACCEPT", "JWT_ISSUER", "JWT_AUDIENCE"].contains(&name)
 }
 
 fn directory<'a>(raw: &'a str, bare: &'a str, warnings: &mut Vec<String>) -> &'a str {

@@ -47,8 +47,8 @@ const SHARED: &[&str] = &[
     "QUEEN_WHERE_",
     "RETENTION_",
 ];
-/// It is reloaded while the node runs, so its value at the start says nothing.
-const RELOADED: &str = "QUEEN_RAFT_TOKEN_ACCEPT";
+/// These are reloaded while the node runs, so their values at the start say nothing.
+const RELOADED: [&str; 2] = ["QUEEN_RAFT_TOKEN_ACCEPT", "JWT_SECRET_ACCEPT"];
 
 impl NodeSettings {
     /// The settings that members should share, by name. A secret, a file or a URL is only `set` or
@@ -57,7 +57,7 @@ impl NodeSettings {
         let mut reported = BTreeMap::new();
         for (row, value) in TABLE.iter().zip(self.shown()) {
             let name = row.name();
-            if name == RELOADED || !SHARED.iter().any(|prefix| name.starts_with(prefix)) {
+            if RELOADED.contains(&name) || !SHARED.iter().any(|prefix| name.starts_with(prefix)) {
                 continue;
             }
             let is_hidden = row.is_secret || name.ends_with("_FILE") || name.ends_with("_URL");

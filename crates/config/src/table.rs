@@ -175,7 +175,7 @@ settings! {
         Advanced tls_allow_plaintext: bool = ["QUEEN_TLS_ALLOW_PLAINTEXT"], "false", ANY, "",
             "Also accept plain HTTP on the TLS port, while clients move to TLS";
         Advanced tls_reload_ms: u64 = ["QUEEN_TLS_RELOAD_INTERVAL_MS"], "5000", (10, 86_400_000), "ms",
-            "Interval at which certificate, key, CA and Raft token files are read again";
+            "Interval at which certificate, key, CA, JWT secret, revocation and Raft token files are read again";
         Advanced raft_tls: RaftTls = ["QUEEN_RAFT_TLS"], "auto", ANY, "",
             "Mutual TLS between nodes. accept takes both kinds of connection and connects without TLS, prefer takes both and connects with TLS, require uses only TLS; auto is require if `QUEEN_RAFT_TLS_CA_FILE` is set, and otherwise off";
         Basic raft_tls_ca_file: String = ["QUEEN_RAFT_TLS_CA_FILE"], "", ANY, "",
@@ -191,6 +191,10 @@ settings! {
         Basic jwt_algorithm: Algorithm = ["JWT_ALGORITHM"], "HS256", ANY, "",
             "Token signature algorithm. Each RS name accepts all three, and so does each PS name; auto accepts any algorithm with a configured key";
         Basic jwt_secret: Secret = ["JWT_SECRET"], "", ANY, "", "Secret for HS256, HS384 and HS512";
+        Advanced jwt_secret_accept: Secret = ["JWT_SECRET_ACCEPT"], "", ANY, "",
+            "A second accepted secret, for a rotation. Default: the file `JWT_SECRET_FILE` plus `.accept`, if it exists";
+        Advanced jwt_revoked_file: String = ["JWT_REVOKED_FILE"], "", ANY, "",
+            "List of revoked tokens and retired secrets. `JWT_SECRET_FILE` plus `.revoked` is read too, if it exists";
         Advanced jwt_public_key: Secret = ["JWT_PUBLIC_KEY"], "", ANY, "",
             "An RSA, P-256, P-384 or Ed25519 public key as PEM; line breaks may be written as `\\n`";
         Advanced jwt_jwks_url: String = ["JWT_JWKS_URL"], "", ANY, "",

@@ -533,7 +533,7 @@ impl Secret {
         (!self.0.is_empty()).then_some(&*self.0)
     }
 
-    /// Whether [`Secret::reload`] reads a file. Only the Raft tokens remember theirs.
+    /// Whether [`Secret::reload`] reads a file. Only Raft tokens and JWT secrets remember theirs.
     pub fn is_reloadable(&self) -> bool {
         self.1.is_some()
     }

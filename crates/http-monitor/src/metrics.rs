@@ -128,6 +128,12 @@ async fn prometheus<A: Api>(call: &Call<'_, A>) -> Handled {
     );
     let health = call.gate.health();
     series.single("queen_serving", "1 if /health returns 200", u8::from(health.serving));
+    let now = std::time::SystemTime::now();
+    series.single(
+        "queen_auth_expiring_tokens",
+        "Subjects that used a long-lived token in the last day, within a week of its end",
+        call.options.auth.as_ref().map_or(0, |auth| auth.expiring_tokens(now).len()),
+    );
     let uptime = call.options.stats.uptime();
     let groups = call.groups().unwrap_or_default();
     if groups.is_empty() {

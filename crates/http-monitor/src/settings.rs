@@ -1,6 +1,7 @@
 //! The settings and the condition of every member, which `queen check` evaluates.
 
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 use queen_api::Api;
 use queen_http_core::call::Call;
@@ -51,13 +52,15 @@ async fn settings<A: Api>(call: &Call<'_, A>) -> Handled {
                 let peers = call.peers.clone();
                 let headers = call.headers.clone();
                 asked.spawn(async move {
-                    let body = peers.ask(&headers, &member.http, PATH, RESPONSE_BYTES_MAX).await;
-                    let row = body.and_then(|body| row_of(member.node, &body));
+                    let body = peers.reach(&headers, &member.http, PATH, RESPONSE_BYTES_MAX).await;
+                    let unreachable = body.is_err().then_some(true);
+                    let row = body.flatten().and_then(|body| row_of(member.node, &body));
                     let failed = |error| SettingsRow { error: Some(error), ..Default::default() };
                     SettingsRow {
                         node_id: member.node,
                         http: Some(member.http),
                         voter: member.is_voter,
+                        unreachable,
                         ..row.unwrap_or_else(failed)
                     }
                 });
@@ -81,6 +84,7 @@ fn own<A: Api>(call: &Call<'_, A>) -> Result<SettingsRow, ApiError> {
     });
     let foreign = call.groups()?.iter().map(|api| api.foreign_backups()).sum();
     let last_backup = call.groups()?.iter().filter_map(|api| api.last_backup()).max();
+    let auth = call.options.auth.as_deref();
     Ok(SettingsRow {
         node_id: 1,
         version: call.options.version.to_owned(),
@@ -89,6 +93,8 @@ fn own<A: Api>(call: &Call<'_, A>) -> Result<SettingsRow, ApiError> {
         backups_of_other_histories: foreign,
         settings: call.options.stats.settings.clone(),
         encryption_key_fingerprint: call.options.stats.key_fingerprint.clone(),
+        revocations: auth.map(|auth| auth.revocations() as u64),
+        expiring_tokens: auth.map(|auth| auth.expiring_tokens(SystemTime::now())),
         metrics: metrics.collect(),
         ..SettingsRow::default()
     })
@@ -117,6 +123,9 @@ pub(crate) struct SettingsRow {
     /// Why the member did not report. Its version, settings and metrics are then empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
+    /// True if the member has not responded at all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unreachable: Option<bool>,
     version: String,
     serving: bool,
     /// When a backup was last verified, as Unix time.
@@ -129,6 +138,12 @@ pub(crate) struct SettingsRow {
     /// Identifies the encryption key without revealing it. Absent if the member has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     encryption_key_fingerprint: Option<String>,
+    /// The revoked tokens and retired secrets that it has loaded. Absent without authentication.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revocations: Option<u64>,
+    /// By subject, the Unix time at which a [token in use](auth.md#expiring-tokens) expires soon.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expiring_tokens: Option<BTreeMap<String, u64>>,
     /// Values by Prometheus series.
     metrics: BTreeMap<String, f64>,
 }

@@ -125,6 +125,12 @@ fn decide<A: Api>(
     header: Result<Option<Tenant>, ApiError>,
 ) -> Result<(Tenant, Option<Arc<Grants>>), ApiError> {
     let grants = app.access.grants(principal, level)?;
+    if grants.as_ref().is_some_and(|grants| app.access.grants_metrics(principal, grants))
+        && route.is_some_and(|route| matches!(route.path, "/metrics" | "/metrics/prometheus"))
+    {
+        // These are never forwarded, so they need no cluster version.
+        return Ok((header?.unwrap_or(Tenant::DEFAULT), None));
+    }
     let (header, claimed) = (header?, app.access.tenant(principal)?);
     if claimed.zip(header).is_some_and(|(claimed, named)| claimed != named) {
         return Err(ApiError::forbidden("x-queen-tenant differs from the tenant of the token"));

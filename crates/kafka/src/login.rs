@@ -39,7 +39,7 @@ impl Caller {
         Self { tenant, subject: None, permissions, denials, token: String::new() }
     }
 
-    /// Ends the connection once its token has expired, or its key is withdrawn.
+    /// Ends the connection once its token has expired or is revoked, or its key is withdrawn.
     pub(crate) async fn check_token(&self, server: &Listener) -> Result<(), Closed> {
         let Some(authenticator) = &server.security.authenticator else { return Ok(()) };
         verify(authenticator, &self.token).await?.map(drop).map_err(Closed::Rejected)
@@ -60,6 +60,7 @@ async fn verify(
         Err(Rejected::KeysUnavailable(cause)) => {
             Err(Closed::because(format_args!("cannot load the identity provider's keys: {cause}")))
         }
+        Err(Rejected::Revoked) => Ok(Err("Token has been revoked".to_owned())),
         Err(_) => Ok(Err("the token cannot be verified".to_owned())),
     }
 }

@@ -147,6 +147,7 @@ async fn identify(authenticator: &Authenticator, headers: &HeaderMap) -> Result<
         Ok(_) => Ok(()),
         Err(Rejected::Denied(denied)) => Err(denied),
         Err(Rejected::KeysUnavailable(_)) => Err(Denied::KeyId),
+        Err(Rejected::Revoked) => panic!("nothing is revoked"),
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod commands;
 mod confined;
+mod credentials;
 mod jobs;
 mod keys;
 mod letters;

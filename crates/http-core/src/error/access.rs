@@ -27,6 +27,9 @@ impl From<Rejected> for ApiError {
                 "auth_unavailable",
                 format!("cannot load the identity provider's keys: {cause}"),
             ),
+            Rejected::Revoked => {
+                Self::new(StatusCode::UNAUTHORIZED, Shape::Bare, "Token has been revoked")
+            }
             _ => Denied::Claims.into(),
         }
     }

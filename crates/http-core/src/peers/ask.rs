@@ -32,6 +32,17 @@ impl Peers {
         path: &str,
         bytes_max: usize,
     ) -> Result<Bytes, String> {
+        self.reach(headers, address, path, bytes_max).await?
+    }
+
+    /// As [`Peers::ask`]. The outer error means that the member has not responded at all.
+    pub async fn reach(
+        &self,
+        headers: &HeaderMap,
+        address: &str,
+        path: &str,
+        bytes_max: usize,
+    ) -> Result<Result<Bytes, String>, String> {
         let mut request = Request::new(Progress::new().upload(Bytes::new()));
         let uri = format!("http://{address}{path}").parse::<Uri>();
         *request.uri_mut() = uri.map_err(|error| format!("invalid address {address}: {error}"))?;
@@ -48,10 +59,10 @@ impl Peers {
             .map_err(|_| format!("{address} did not respond within {SILENCE_MAX:?}"))?
             .map_err(|error| format!("{address} cannot be reached: {}", cause(&error)))?;
         if response.status() != StatusCode::OK {
-            return Err(format!("{address} responded with status {}", response.status()));
+            return Ok(Err(format!("{address} responded with status {}", response.status())));
         }
         let body = read_body(Limited::new(response.into_body(), bytes_max)).await;
-        body.map_err(|error| format!("the response from {address} is incomplete: {error}"))
+        Ok(body.map_err(|error| format!("the response from {address} is incomplete: {error}")))
     }
 
     /// Sends `POST path` without a body to the member at `host:port`, and expects 204. The caller bounds the time.

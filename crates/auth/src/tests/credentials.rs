@@ -1,0 +1,69 @@
+//! Revocation, rotation, and tokens that are about to expire.
+
+use super::*;
+
+fn credentials(secret: &str, accept: Option<&str>, revoked: &str) -> Credentials {
+    let (secret, accept) = (Some(secret.to_owned()), accept.map(str::to_owned));
+    Credentials { secret, accept, revoked: revoked.to_owned() }
+}
+
+#[test]
+fn a_revocation_ends_a_cached_token_of_any_key_and_is_never_dropped() {
+    let node = with("auto", Some(SECRET), Some(ED_PUBLIC));
+    for leaked in [token("HS256", &secret(SECRET)), token("EdDSA", &ed())] {
+        check(&node, &leaked, Ok(()));
+        let resigned = format!("{}.AAAA", leaked.rsplit_once('.').unwrap().0);
+        let line = token_revocation(&resigned).unwrap().to_uppercase();
+        for list in [&format!("# leaked\r {line}\t# app\r\n"), ""] {
+            node.reload(&credentials(SECRET, None, list)).unwrap();
+            assert_eq!(judge(&node, &leaked), Err(Rejected::Revoked));
+        }
+    }
+    check(&node, &token("HS512", &secret(SECRET)), Ok(()));
+    assert_eq!((node.revocations(), token_revocation("a.b.c")), (2, None));
+}
+
+#[test]
+fn a_retired_secret_stays_retired_and_a_bad_reload_changes_nothing() {
+    let node = with("HS256", Some("old"), None);
+    let tokens = ["old", "new", "next"].map(|it| token("HS256", &secret(it)));
+    let accepted = || tokens.each_ref().map(|token| judge(&node, token).is_ok());
+    node.reload(&credentials("new", Some("old"), "")).unwrap();
+    assert_eq!(accepted(), [true, true, false]);
+    node.reload(&credentials("new", Some("old"), &secret_revocation("old"))).unwrap();
+    for bad in [
+        credentials("old", None, ""),
+        credentials(" ", None, ""),
+        credentials("next", Some(RSA_PUBLIC), ""),
+        credentials("next", None, &tokens[1]),
+        credentials("next", None, "token 12ab"),
+    ] {
+        assert!(!node.reload(&bad).unwrap_err().to_string().contains(&tokens[1]));
+        assert_eq!(accepted(), [false, true, false]);
+    }
+}
+
+#[test]
+fn only_a_long_lived_token_of_the_own_secret_is_reported_in_its_last_week() {
+    const DAY_S: u64 = 86_400;
+    let node = with("auto", Some(SECRET), Some(ED_PUBLIC));
+    for (subject, age, left, algorithm) in [
+        ("old", 359, 6, "HS256"),
+        ("old", 358, 7, "HS256"),
+        ("early", 357, 8, "HS256"),
+        ("short", 6, 1, "HS256"),
+        ("foreign", 359, 6, "EdDSA"),
+    ] {
+        let claims =
+            json!({"sub": subject, "iat": NOW_S - age * DAY_S, "exp": NOW_S + left * DAY_S});
+        let key = if algorithm == "HS256" { secret(SECRET) } else { ed() };
+        check(
+            &node,
+            &sign(&json!({"alg": algorithm}), &claims.to_string(), &key, algorithm),
+            Ok(()),
+        );
+    }
+    let after = |seconds| node.expiring_tokens(UNIX_EPOCH + Duration::from_secs(NOW_S + seconds));
+    assert_eq!(after(DAY_S), BTreeMap::from([("old".to_owned(), NOW_S + 6 * DAY_S)]));
+    assert!(after(DAY_S + 1).is_empty());
+}
