@@ -3,6 +3,8 @@ supervisor=Compose
 required='compose.yaml backup.sh'
 # If this is empty, the image is built around the folder's program.
 image='@IMAGE@'
+# The file that names the image.
+program=.env
 # The image's user.
 uid=10001
 gid=10001
@@ -14,7 +16,7 @@ destination() {
   esac
 }
 
-prepare() {
+inspect_host() {
   if docker compose version >/dev/null 2>&1 && ! docker --version 2>&1 | grep -qi podman; then
     engine=docker compose='docker compose'
   elif command -v podman-compose >/dev/null; then
@@ -22,15 +24,32 @@ prepare() {
   else
     fail "install Docker with its Compose plugin, or podman with podman-compose"
   fi
+}
+
+stage_program() {
+  # The tag follows from the content, so the previous image remains for a rollback.
+  built=
+  if [ -z "$image" ]; then
+    built=queen-node:$(cd "$work/sums" && cat queen Dockerfile healthcheck.sh | sha256sum | cut -c1-16)
+    image=$built
+  fi
+  echo "IMAGE=$image" >"$stage/.env"
+  checksum "$stage/.env" >"$work/sums/.env"
+  names="$names .env"
+}
+
+# The engine would create the backups' directory below the empty mount point.
+check_start() {
+  $has_backups || fail "the containers cannot be created without the backup storage: mount it, and run this again"
+}
+
+prepare() {
   for container in queen queen-backup; do
     if [ -z "$installed" ] && $engine container inspect $container >/dev/null 2>&1; then
       fail "a container named $container exists, and is not from this script: stop and rename it"
     fi
   done
-  if [ -z "$image" ]; then build_image; fi
-  echo "IMAGE=$image" >"$stage/.env"
-  checksum "$stage/.env" >"$work/sums/.env"
-  names="$names .env"
+  if [ -n "$built" ]; then build_image; fi
 }
 
 # Version 1.0.3, which Debian 12 has, adds a bridge to the host's network, and podman refuses that.
@@ -52,12 +71,10 @@ WRAPPER
   podman-compose "$@"
 }
 
-# The tag follows from the content, so the previous image remains for a rollback.
 build_image() {
   mkdir "$work/image"
   mv "$stage/queen" "$stage/Dockerfile" "$stage/healthcheck.sh" "$work/image"
   chmod 755 "$work/image"/*
-  image=queen-node:$(cd "$work/sums" && cat queen Dockerfile healthcheck.sh | sha256sum | cut -c1-16)
   $engine image inspect "$image" >/dev/null 2>&1 ||
     BUILDAH_FORMAT=docker $engine build --network host --tag "$image" "$work/image"
 }
@@ -66,6 +83,10 @@ staged_etc=$etc
 staged_queen() {
   $engine run --rm --network host --user $uid:$gid --security-opt label=disable --volume "$stage:$etc:ro" \
     --entrypoint env "$image" -u QUEEN_RAFT_DIR queen "$@"
+}
+
+previous_queen() {
+  $engine run --rm --network host --entrypoint queen "$(sed 's/^IMAGE=//' "$old/files/.env")" "$@"
 }
 
 beside_node() { $engine exec --interactive queen "$@"; }
@@ -118,6 +139,7 @@ RestartSec=5
 WantedBy=multi-user.target
 UNIT
     replace "$work/unit" /etc/systemd/system/queen-container@.service
-    systemctl enable --quiet --now queen-container@queen queen-container@queen-backup
+    systemctl enable --quiet --now queen-container@queen
+    if $has_backups; then systemctl enable --quiet --now queen-container@queen-backup; fi
   fi
 }

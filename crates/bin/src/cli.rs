@@ -42,6 +42,8 @@ fn unused_flags(command: Option<&Command>, flags: &Flags) -> Option<&'static str
             names_node.then_some("this command reads a backup, not --data-dir or --port")
         }
         Command::Init(_) => flags.config.is_some().then_some("this command does not use --config"),
+        Command::Deploy(_) => (names_node || flags.config.is_some())
+            .then_some("this command takes the settings from each host's folder"),
         Command::Token(_) => names_node.then_some("this command does not use --data-dir or --port"),
         Command::Restore(_)
         | Command::Relayout(_)
@@ -71,6 +73,8 @@ enum Command {
     Dev,
     /// Write the settings, certificates, tokens and services of a production node or cluster.
     Init(queen_setup::Init),
+    /// Install the files of `queen init` on their hosts through ssh, one host at a time.
+    Deploy(queen_deploy::Deploy),
     /// Print every setting with its effective value, source, default, unit and description.
     Config {
         /// Also read the certificates and keys, and fail if a node could not use them.
@@ -178,6 +182,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
             return print_result(token.map(|token| token + "\n"));
         }
         Some(Command::Init(args)) => return print_result(args.run(&flags)),
+        Some(Command::Deploy(args)) => return print_result(args.run().map(|()| String::new())),
         Some(Command::Dev) => return serve(&Environment::for_development(&flags)?),
         None => return serve(&Environment::of_process(&flags)?),
         Some(Command::Completions { shell }) => {
@@ -290,6 +295,9 @@ mod tests {
         Cli::command().debug_assert();
         assert!(Cli::try_parse_from(["queen"]).unwrap().command.is_none());
         assert!(Cli::try_parse_from(["queen", "config", "--markdown"]).is_ok());
+        assert!(Cli::try_parse_from(["queen", "deploy", "prod", "--dry-run"]).is_ok());
+        assert!(Cli::try_parse_from(["queen", "deploy", "prod", "--restore"]).is_ok());
+        assert!(Cli::try_parse_from(["queen", "deploy", "prod", "--restore", "--force"]).is_err());
         assert!(Cli::try_parse_from(["queen", "start"]).is_err());
         assert!(Cli::try_parse_from(["queen", "push", "q", "-1", "--id", "x"]).is_ok());
         assert!(Cli::try_parse_from(["queen", "push", "q", "--id", "x"]).is_err());

@@ -7,7 +7,7 @@ Usage: queen [--data-dir DIR] [--port PORT] [--config FILE]    run a broker
        queen COMMAND [OPTIONS] | --version
 
 Commands:
-  Get started          dev, init, check
+  Get started          dev, init, deploy, check
   Send and receive     push, pop, ack, work
   Set up queues        queue, group, limits, apply, quota
   Inspect              queues, groups, keys, lag, job, tail, search, usage
@@ -29,10 +29,11 @@ Start a broker for this machine only, and try it from another terminal:
 "#;
 
 /// Follows the options and commands in the manual page.
-pub(crate) const MANUAL: &str = r#"Start a broker for this machine, or write the files of a production cluster:
+pub(crate) const MANUAL: &str = r#"Start a broker for this machine, or install a production cluster:
 
   queen dev
   queen init --hosts a,b,c --out prod
+  queen deploy prod
 
 Push a message, list the queues, and pop the message:
 

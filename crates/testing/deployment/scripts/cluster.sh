@@ -1,7 +1,8 @@
 # The life of a cluster, for both supervisors. The caller defines prepare_host, install_cluster,
-# await_start_attempt, scheduled_backup and stop_cluster.
+# await_start_attempt and scheduled_backup.
 
 install_folders() { guide 'Install 2'; }
+says() { local output; output=$("${@:2}" 2>&1) && [[ $output == *"$1"* ]] || { echo "$output"; false; }; }
 node_pid() { on "$1" "pgrep -f 'queen --config /etc/queen/queen.tom[l]\$'"; }
 node_pids() { node_pid a; node_pid b; node_pid c; }
 settings_of() { on "$1" "cd /proc/$(node_pid "$1")/root; cat run/queen/settings"; }
@@ -61,7 +62,10 @@ renewal() {
   before=$(node_pids)
   guide 'Renew certificates and tokens 1'
   refused expected serves_its_certificate a >/dev/null
+  on b umount /var/backups/queen
   install_folders
+  equal "$(on b ls -A /var/backups/queen)" ''
+  on b mount /var/backups/queen
   for host in a b c; do eventually serves_its_certificate $host; done
   equal "$(node_pids)" "$before"
 }
@@ -76,11 +80,41 @@ failed_change() {
   before=$(node_pids)
   ip link set to-c down
   refused 'could stop the cluster' ssh a sudo sh a/install.sh
+  refused 'the majority needs it' queen deploy prod
   ip link set to-c up
   equal "$(node_pids)" "$before"
   sed -i 2d prod/hosts/a/queen.toml
-  scp -r prod/hosts/a a:
 }
+
+mistyped_limit() {
+  local others
+  others=$(node_pid b; node_pid c)
+  sed -i 's/"2GiB"/"4MiB"/' prod/hosts/*/queen.toml
+  says '+ memory_limit_bytes = "4MiB"' queen deploy prod --dry-run
+  refused 'a refuses pushes (memory pressure, with a limit of 4 MiB). a has its previous' queen deploy prod
+  equal "$(node_pid b; node_pid c)" "$others"
+  for host in a b c; do on $host grep -q 2GiB /etc/queen/queen.toml; done
+  queen push probe 1 --url https://a:6632
+  sed -i 's/"4MiB"/"2GiB"/' prod/hosts/*/queen.toml
+}
+
+partial_revocation() {
+  cp prod/app.env leaked.env
+  queen init --out prod --revoke leaked.env
+  ip link set to-a down
+  refused 'a has received nothing' queen deploy prod
+  ip link set to-a up
+  for host in b c; do refused 401 with_leaked_token $host; done
+  eventually with_leaked_token a
+  queen cluster wait --healthy-for 1s
+  queen deploy prod
+  refused 401 with_leaked_token a
+}
+
+with_leaked_token() (
+  . ./leaked.env
+  curl -fsS --cacert prod/ca.crt --oauth2-bearer "$QUEEN_TOKEN" "https://$1:6632/api/v1/resources/queues"
+)
 
 cluster_host() {
   new_host "$1"
@@ -106,11 +140,15 @@ step 'a late volume'
 under_load late_volume
 step 'a rolling restart for new settings, with files saved on Windows'
 under_load rolling_restart
-step 'a renewal without a restart'
+step 'a renewal without a restart, while the backup storage is not mounted'
 under_load renewal
 step 'a change that fails, and one while a member is down'
 under_load failed_change
 has_all_flights consumed
+step '4MiB for 4GiB'
+mistyped_limit
+step 'a revocation while a host is unreachable'
+partial_revocation
 
 step 'scheduled backups to shared storage'
 rm -rf storage/*/queen-*Z
@@ -118,10 +156,7 @@ for host in a b c; do scheduled_backup $host; done
 for host in a b c; do eventually compgen -G "storage/$host/queen-*Z"; done
 queen push flights '{"after":"the backup"}'
 step 'the restore'
-stop_cluster
-guide 'Restore a cluster 3'
-guide 'Restore a cluster 4'
-guide 'Restore a cluster 5'
+guide 'Restore a cluster 1' 's/$/ --stop-running/'
 queen cluster wait --healthy-for 1s
 equal "$(consume board)" ''
 consume audit >restored

@@ -35,6 +35,4 @@ await_start_attempt() { eventually on "$1" '[ "$(systemctl show -P NRestarts que
 # The job finds by itself that there is no recent backup.
 scheduled_backup() { :; }
 
-stop_cluster() { guide 'Restore a cluster 2'; }
-
 . "$scripts/cluster.sh"

@@ -1,4 +1,5 @@
-# What install.sh refuses and keeps, on a single node with other directories and another port.
+# What install.sh and `queen deploy` refuse and keep, on a single node with other directories and
+# another port.
 
 init() { queen init --data-dir /srv/data --backup-dir /storage/copies --port 7000 "$@"; }
 install() { scp -r "$1" a: && ssh a sudo sh "${1##*/}/install.sh" "${@:2}"; }
@@ -28,10 +29,26 @@ on a 'mount /srv/data; touch /srv/data/foreign'
 refused 'is not empty' install $folder
 on a rm /srv/data/foreign
 
+step 'a dry run on an empty host, and a sudo that wants a password'
+queen deploy prod --dry-run
+equal "$(on a ls -A /etc/queen)" ''
+on a sed -i s/NOPASSWD/PASSWD/ /etc/sudoers.d/admin
+refused 'allow sudo without a password' queen deploy prod
+on a sed -i s/PASSWD/NOPASSWD/ /etc/sudoers.d/admin
+
+step "a host that got another's folder"
+install other/hosts/b
+on a 'systemctl stop queen; umount /srv/data'
+refused "A host got another's folder" install $folder --force
+on a mount /srv/data
+refused "A host got another's folder" install $folder --force
+on a 'mkdir /srv/aside; mv /srv/data/* /srv/aside'
+refused "A host got another's folder" install $folder
+
 step 'owners and modes, with a further secret'
 openssl rand -hex 32 >$folder/encryption.key
 sed -i '1a encryption_key_file = "encryption.key"' $folder/queen.toml
-install $folder
+install $folder --force
 queen push orders '"first"'
 equal "$(on a 'cd /etc/queen; stat -c "%U:%G %a" node.pem jwt.secret raft.token backup.env encryption.key | uniq')" 'root:queen 640'
 equal "$(on a 'stat -c "%U %a" /srv/data /storage/copies/a | uniq')" 'queen 700'
@@ -40,7 +57,8 @@ on a systemctl start queen-backup
 step 'a second run, and wrong folders, change nothing'
 before=$(state)
 install $folder
-refused 'another CA' install other/hosts/a --force
+queen deploy prod
+refused 'The directory is lost' install other/hosts/a --force
 refused 'the folder is for b' install other/hosts/b --force
 refuses_edit 'unknown setting' queen.toml 's/jwt_enabled/jwt_enbled/'
 refuses_edit 'must stay /srv/data' queen.toml 's|/srv/data|/srv/other|'
@@ -72,6 +90,56 @@ cmp unit hosts/a/fs/etc/systemd/system/queen.service
 cmp bin/queen hosts/a/fs/usr/local/bin/queen
 install $folder
 on a 'cmp ~admin/a/queen /proc/$(systemctl show -P MainPID queen)/exe'
+
+step 'a second run puts back what an interrupted one has broken'
+before=$(state)
+sed -i 's/"2GiB"/"4MiB"/' $folder/queen.toml
+cp $folder/queen previous
+echo >>$folder/queen
+queen deploy prod --dry-run
+equal "$(state)" "$before"
+queen deploy prod 2>interrupted &
+eventually grep -q 'refuses pushes' interrupted
+kill $!
+wait $! || true
+refused 'a has its previous settings again' queen deploy prod
+queen push probe 1
+cmp previous hosts/a/fs/usr/local/bin/queen
+sed -i 's/"4MiB"/"2GiB"/' $folder/queen.toml
+
+step 'a start that hangs, and then fails'
+sed -i 's|^ExecStart=|ExecStartPre=sh -c "while [ -e /hang ]; do sleep 0.2; done; false"\n&|' $folder/queen.service
+on a touch /hang
+refused 'has not finished within 20s' queen deploy prod --timeout 20s
+on a rm /hang
+refused 'a has its previous settings again' queen deploy prod
+# A sole node that does not respond may have raised the version of its data.
+cmp $folder/queen hosts/a/fs/usr/local/bin/queen
+cp unit $folder/queen.service
+equal "$(on a 'find /usr/local /run -maxdepth 1 -name ".queen-*"')" ''
+
+step 'an older folder revives nothing'
+cp -a prod older
+queen init --out prod --revoke older/app.env
+queen deploy prod
+install older/hosts/a --force
+on a grep -q ^token /etc/queen/jwt.secret.revoked
+queen init --out prod --rotate-secret
+install $folder
+refused 'from before the rotation' queen deploy older --force
+queen init --out prod --retire-secret
+install $folder
+refused 'is retired' install older/hosts/a --force
+
+step 'the directory is lost'
+rm -r prod
+init --hosts a --out prod
+refused 'The directory is lost' queen deploy prod --force
+for file in queen.toml raft.token encryption.key; do on a cat /etc/queen/$file >$folder/$file; done
+queen init --out prod --renew
+on a systemctl stop queen
+queen deploy prod
+set -a; . prod/operator.env; set +a
 
 step 'a volume that systemd does not know'
 on a ': >/etc/fstab'

@@ -17,13 +17,16 @@ scheduled_backup() {
     systemctl daemon-reload; systemctl restart queen-backup.timer'
 }
 
-stop_cluster() { guide 'Restore a cluster 1'; }
-
 . "$scripts/cluster.sh"
+
+step 'a cluster without a majority is repaired'
+for host in b c; do on $host 'echo "no_such_key = 1" >>/etc/queen/queen.toml; systemctl stop queen'; done
+queen deploy prod --force
+queen cluster wait --healthy-for 1s
 
 step 'a fourth host'
 cluster_host d
 guide 'Add, replace or remove a host 1'
-guide 'Install 2' 's/a b c/d/'
+says 'queen cluster add 4 --raft d:7400 --http d:6632' queen deploy prod
 queen cluster add 4 --raft d:7400 --http d:6632
 prints 'all 4 members' queen cluster wait --healthy-for 1s
