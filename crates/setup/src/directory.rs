@@ -7,6 +7,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
+/// Exists while a run writes.
+const UNFINISHED: &str = "authority/unfinished";
+
+#[derive(Debug)]
 pub(crate) struct Directory {
     /// As the user gave it.
     pub(crate) root: PathBuf,
@@ -15,6 +19,7 @@ pub(crate) struct Directory {
     lock: File,
 }
 
+#[derive(Debug)]
 enum Content {
     Text(String),
     CopyOf(PathBuf),
@@ -52,6 +57,14 @@ impl Directory {
         Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
     }
 
+    pub(crate) fn read_or_empty(&self, name: &str) -> Result<String> {
+        if self.path(name).try_exists()? { self.read(name) } else { Ok(String::new()) }
+    }
+
+    pub(crate) fn is_unfinished(&self) -> Result<bool> {
+        Ok(self.path(UNFINISHED).try_exists()?)
+    }
+
     /// A secret as a node reads it.
     pub(crate) fn read_secret(&self, name: &str) -> Result<String> {
         Ok(self.read(name)?.trim_end_matches('\n').to_owned())
@@ -70,13 +83,21 @@ impl Directory {
         self.changes.push((name.to_owned(), content));
     }
 
+    /// Replaces one file at once.
+    pub(crate) fn write(&self, name: &str, text: &str) -> Result<()> {
+        let path = self.path(name);
+        replace(&path, &Content::Text(text.into()))
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+
     /// Writes the changes in order. Each file is replaced atomically.
     pub(crate) fn commit(&mut self) -> Result<()> {
+        self.write(UNFINISHED, "A run of `queen init` was interrupted. Repeat it.\n")?;
         for (name, content) in std::mem::take(&mut self.changes) {
             let path = self.path(&name);
             replace(&path, &content).with_context(|| format!("cannot write {}", path.display()))?;
         }
-        Ok(())
+        fs::remove_file(self.path(UNFINISHED)).context(UNFINISHED)
     }
 }
 

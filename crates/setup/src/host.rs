@@ -16,18 +16,22 @@ pub(crate) fn files(plan: &Plan, host: &str) -> Vec<(&'static str, String)> {
         Supervisor::Compose => (deploy!("init/compose.sh"), compose(plan)),
     };
     files.push(("install.sh", deploy!("init/install.sh").replace("# @SUPERVISOR@\n", &steps)));
-    // Hosts can share the storage but not a directory, because their user IDs can differ.
-    // Compose would split a path at the colons of an IPv6 address.
-    let own = host.replace(['[', ']'], "").replace(':', "_");
     for (_, text) in &mut files {
         *text = text
             .replace("@HOST@", host)
             .replace("@PORT@", &plan.port.to_string())
             .replace("@DATA_DIR@", &plan.data_dir)
-            .replace("@BACKUP_DIR@", &format!("{}/{own}", plan.backup_dir))
+            .replace("@BACKUP_DIR@", &plan.backup_dir_of(host))
             .replace("@IMAGE@", plan.image.as_deref().unwrap_or_default());
     }
     files
+}
+
+/// One of the [`files`] of the host `from`, with its edits, for the host `to`.
+pub(crate) fn renamed(text: &str, plan: &Plan, from: &str, to: &str) -> String {
+    text.replace(&format!("host='{from}'"), &format!("host='{to}'"))
+        .replace(&format!("The node of {from} "), &format!("The node of {to} "))
+        .replace(&plan.backup_dir_of(from), &plan.backup_dir_of(to))
 }
 
 fn units() -> Vec<(&'static str, String)> {

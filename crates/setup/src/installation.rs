@@ -2,44 +2,39 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 
-use crate::authority::{self, Authority, CA_CERTIFICATE, DAY_S, JWT_SECRET};
+use crate::authority::{self, Authority, CA_CERTIFICATE, DAY_S, YEAR_S};
+use crate::callers::{APPLICATION, BACKUP, OPERATOR};
 use crate::directory::Directory;
-use crate::edits::Edits;
+use crate::edits::{self, Edits};
 use crate::name::HostName;
-use crate::plan::{Host, Plan};
-use crate::report::{date, quoted};
+use crate::plan::{Host, PLAN, Plan};
+use crate::report::{date, quoted, root};
+use crate::secrets::{AUTHORITY, REVOKED};
 use crate::settings::{self, Entry};
-
-const PLAN: &str = "authority/plan.toml";
-const YEAR_S: u64 = 365 * DAY_S;
-
-/// A program that connects with the variables of an environment file.
-struct Caller {
-    subject: &'static str,
-    role: &'static str,
-    /// The first line. A shell would run it after a byte-order mark, so it has only plain words.
-    comment: &'static str,
-}
-
-const OPERATOR: Caller =
-    Caller { subject: "operator", role: "admin", comment: "For operators. It has full access." };
-const APPLICATION: Caller = Caller {
-    subject: "app",
-    role: "read-write",
-    comment: "For applications. On another machine, set QUEEN_CA_FILE to a copy of ca.crt.",
-};
-const BACKUP: Caller =
-    Caller { subject: "backup", role: "admin", comment: "For the scheduled backup of this node." };
+use crate::written::{Written, checksum, checksum_of_template};
 
 pub(crate) struct Installation {
     pub(crate) directory: Directory,
     pub(crate) plan: Plan,
     pub(crate) authority: Authority,
+    pub(crate) written: Written,
+    /// Whether this run also replaces the tokens that are still good.
+    pub(crate) is_renewal: bool,
+    /// The files that have got a new token.
+    pub(crate) issued: Vec<String>,
+    /// What this run has left to the operator.
+    pub(crate) notes: Vec<String>,
 }
 
 impl Installation {
+    fn new(directory: Directory, plan: Plan, authority: Authority) -> Result<Self> {
+        let written = Written::read(&directory)?;
+        let (issued, notes) = (Vec::new(), Vec::new());
+        Ok(Self { directory, plan, authority, written, is_renewal: false, issued, notes })
+    }
+
     pub(crate) fn create(root: &Path, plan: Plan, common: &str, now_s: u64) -> Result<Self> {
         let mut directory = Directory::create(root)?;
         directory.put(".gitignore", "# This directory holds keys and tokens.\n*\n");
@@ -49,86 +44,93 @@ impl Installation {
             let file = |name: &str| format!("{}/{name}", host.name.folder());
             let settings = settings::of_host(common, &plan, host, Entry::Founds)?;
             directory.put(&file("queen.toml"), settings);
-            directory.put(&file("jwt.secret"), format!("{}\n", authority.jwt_secret));
             directory.put(&file("raft.token"), format!("{raft_token}\n"));
-            for (name, text) in crate::host::files(&plan, &host.name.to_string()) {
-                directory.put(&file(name), text);
-            }
-            if plan.image.is_none() {
-                directory.copy(&file("queen"), std::env::current_exe()?);
-            }
         }
         directory.put("prometheus/prometheus.yml", include_str!("../templates/prometheus.yml"));
-        let rules = include_str!("../../../deploy/prometheus/queen.rules.yml");
-        directory.put("prometheus/queen.rules.yml", rules);
-        let mut installation = Self { directory, plan, authority };
+        let mut installation = Self::new(directory, plan, authority)?;
+        installation.put_release()?;
         installation.renew().context("delete the incomplete directory before you try again")?;
         Ok(installation)
     }
 
     pub(crate) fn open(root: &Path, now_s: u64) -> Result<Self> {
         let directory = Directory::open(root)?;
-        let text = directory.read(PLAN).context("--out must be a directory from `queen init`")?;
-        let mut plan: Plan =
-            toml::from_str(&text).map_err(|error| anyhow!("{PLAN}: {}", error.message()))?;
+        let mut plan = Plan::read(&directory)?;
         ensure!(
             plan.expires_s <= now_s + YEAR_S + DAY_S,
             "this machine's clock is earlier than the last run that {PLAN} records"
         );
-        let mut authority = Authority::open(&directory, now_s)?;
+        let mut authority = Authority::open(&directory, &plan.hosts, now_s)?;
         let mut common = None;
         for Host { name, .. } in &plan.hosts {
-            let folder = directory.path(&name.folder());
-            ensure!(
-                folder.is_dir(),
-                "{} is missing. Restore it, or delete the host from {PLAN} if it has left the \
-                 cluster",
-                folder.display()
-            );
-            let secret = format!("{}/jwt.secret", name.folder());
-            ensure!(
-                directory.read_secret(&secret)? == authority.jwt_secret,
-                "{secret} differs from {JWT_SECRET}, so that host would refuse new tokens"
-            );
-            let settings = folder.join("queen.toml");
+            let settings = directory.path(&name.folder()).join("queen.toml");
             let edits = Edits::read(&settings).with_context(|| settings.display().to_string())?;
             ensure!(
                 *common.get_or_insert_with(|| edits.clone()) == edits,
-                "{} has another port, issuer, audience or tenant claim than the first host",
+                "{} has another port, issuer, audience, tenant claim or grants claim than the \
+                 first host",
                 settings.display()
             );
         }
         authority.edits = common.with_context(|| format!("{PLAN} lists no host"))?;
-        plan.port = authority.edits.port;
-        Ok(Self { directory, plan, authority })
+        edits::follow_ports(&directory, &mut plan)?;
+        Self::new(directory, plan, authority)
     }
 
     /// Issues all certificates and tokens for a year. The earlier ones stay valid.
     pub(crate) fn renew(&mut self) -> Result<()> {
-        let now_s = self.authority.now_s;
-        self.plan.expires_s = now_s + YEAR_S;
-        // The CA always outlives what it has issued, so one alert covers both.
-        let ca = if self.plan.ca_expires_s < self.plan.expires_s + YEAR_S {
-            self.plan.ca_expires_s = now_s + 10 * YEAR_S;
-            self.authority.certificate(self.plan.ca_expires_s)?
-        } else {
-            self.directory.read(CA_CERTIFICATE)?
-        };
-        self.directory.put(CA_CERTIFICATE, &ca);
-        self.directory.put("prometheus/ca.crt", &ca);
+        self.is_renewal = true;
+        self.plan.expires_s = self.authority.now_s + YEAR_S;
+        self.put_ca()?;
         for host in &self.plan.hosts.clone() {
-            self.directory.put(&format!("{}/ca.crt", host.name.folder()), &ca);
-            self.put_credentials(host)?;
+            self.put_certificate(host)?;
         }
-        // With tenants, only an operator may read the metrics.
-        let role = if self.authority.edits.has_tenants() { "admin" } else { "read-only" };
-        let token = self.authority.token("prometheus", role, self.plan.expires_s)?;
-        self.directory.put("prometheus/token", token + "\n");
-        let rules = include_str!("../templates/expiry.rules.yml")
-            .replace("{expires_s}", &self.plan.expires_s.to_string())
-            .replace("{expires}", &date(self.plan.expires_s));
-        self.directory.put("prometheus/expiry.rules.yml", rules);
+        self.put_expiry_rules()?;
         self.finish()
+    }
+
+    /// Puts this program and its scripts, units and alert rules into the folders.
+    pub(crate) fn put_release(&mut self) -> Result<()> {
+        let plan = self.plan.clone();
+        for Host { name: host, .. } in &plan.hosts {
+            let (folder, host) = (host.folder(), host.to_string());
+            for (name, text) in crate::host::files(&plan, &host) {
+                let sum = |text: &str| checksum_of_template(text, &plan, &host);
+                self.refresh(&format!("{folder}/{name}"), &text, sum)?;
+            }
+            if plan.image.is_none() {
+                self.directory.copy(&format!("{folder}/queen"), std::env::current_exe()?);
+            }
+        }
+        let rules = include_str!("../../../deploy/prometheus/queen.rules.yml");
+        self.refresh("prometheus/queen.rules.yml", rules, checksum)
+    }
+
+    fn refresh(&mut self, name: &str, text: &str, sum: impl Fn(&str) -> String) -> Result<()> {
+        self.written.add(&mut self.directory, sum(text));
+        let found = self.directory.read_or_empty(name)?;
+        if found.is_empty() || self.written.has(&sum(&found)) {
+            self.directory.put(name, text);
+        } else {
+            // Not beside it, because a host installs every file of its folder.
+            self.directory.put(&format!("new/{name}"), text);
+            self.notes.push(format!("Kept {name}, which was edited. Merge new/{name} into it."));
+        }
+        Ok(())
+    }
+
+    /// The installer and the node of 0.5.0 would ignore the list and the second secret.
+    pub(crate) fn require_reloading(&self) -> Result<()> {
+        for host in &self.plan.hosts {
+            let name = format!("{}/install.sh", host.name.folder());
+            ensure!(
+                self.directory.read(&name)?.contains(REVOKED),
+                "{name} is from a version that cannot end a token: first run `queen init --out {} \
+                 --upgrade`, and follow its steps",
+                root(self)
+            );
+        }
+        Ok(())
     }
 
     /// The new folder starts as a copy of the first host's, to get the same program and edits.
@@ -139,10 +141,15 @@ impl Installation {
         for entry in std::fs::read_dir(self.directory.path(&first.name.folder()))? {
             let entry = entry?;
             ensure!(entry.path().is_file(), "{} is not a file", entry.path().display());
-            let copy = format!("{}/{}", name.folder(), entry.file_name().display());
-            self.directory.copy(&copy, entry.path());
+            if entry.file_name() != "node.pem" {
+                let copy = format!("{}/{}", name.folder(), entry.file_name().display());
+                self.directory.copy(&copy, entry.path());
+            }
         }
-        for (file, text) in crate::host::files(&self.plan, &name.to_string()) {
+        let (from, to) = (first.name.to_string(), name.to_string());
+        for (file, _) in crate::host::files(&self.plan, &to) {
+            let text = self.directory.read(&format!("{}/{file}", first.name.folder()))?;
+            let text = crate::host::renamed(&text, &self.plan, &from, &to);
             self.directory.put(&format!("{}/{file}", name.folder()), text);
         }
         let source = format!("{}/queen.toml", first.name.folder());
@@ -153,31 +160,35 @@ impl Installation {
             let text = text.with_context(|| source.clone())?;
             self.directory.put(&format!("{}/queen.toml", member.name.folder()), text);
         }
-        self.put_credentials(&host)?;
+        self.put_certificate(&host)?;
         self.finish()?;
         Ok(host)
     }
 
-    fn put_credentials(&mut self, host: &Host) -> Result<()> {
-        let folder = host.name.folder();
-        let pem = self.authority.node(&host.name, self.plan.expires_s)?;
-        self.directory.put(&format!("{folder}/node.pem"), pem);
-        let url = self.plan.url(host);
-        self.put_environment(&format!("{folder}/backup.env"), &BACKUP, &url, "/etc/queen/ca.crt")
-    }
-
-    /// Writes the files that list all hosts. The plan is last, so an interrupted run can be repeated.
-    fn finish(&mut self) -> Result<()> {
+    /// Writes the secrets, the tokens and the lists of hosts, and commits the run.
+    ///
+    /// The order lets an interrupted run be repeated: a secret is stored before its tokens, a token
+    /// is replaced before a folder revokes it, and the plan is last.
+    pub(crate) fn finish(&mut self) -> Result<()> {
+        self.authority.secrets.put(&mut self.directory, AUTHORITY)?;
         let urls = self.plan.urls();
         let ca = self.directory.root.canonicalize()?.join(CA_CERTIFICATE);
         let ca = ca.to_str().filter(|path| !path.contains(char::is_control));
         let ca = quoted(ca.context("the directory's path is not printable text")?);
         self.put_environment("operator.env", &OPERATOR, &urls, &ca)?;
         self.put_environment("app.env", &APPLICATION, &urls, &ca)?;
-        let targets: Vec<_> =
-            self.plan.hosts.iter().map(|host| host.name.address(self.plan.port)).collect();
-        let targets = format!("- targets: {}\n", serde_json::to_string(&targets)?);
-        self.directory.put("prometheus/targets.yml", targets);
+        self.put_prometheus_token()?;
+        for host in &self.plan.hosts.clone() {
+            let (name, url) = (format!("{}/backup.env", host.name.folder()), self.plan.url(host));
+            self.put_environment(&name, &BACKUP, &url, "/etc/queen/ca.crt")?;
+        }
+        let secrets = &self.authority.secrets;
+        for host in &self.plan.hosts {
+            secrets.put(&mut self.directory, &host.name.folder())?;
+            secrets.forget_retired(&mut self.directory, &host.name.folder())?;
+        }
+        secrets.forget_retired(&mut self.directory, AUTHORITY)?;
+        self.put_targets(&urls)?;
         self.plan.written_urls = urls;
         self.plan.written_ca_file = ca;
         let plan = toml::to_string(&self.plan)?;
@@ -185,32 +196,41 @@ impl Installation {
         self.directory.commit()
     }
 
-    /// In an existing file, replaces only the token, and the other values unless they were edited.
-    fn put_environment(&mut self, name: &str, caller: &Caller, urls: &str, ca: &str) -> Result<()> {
-        let before = if self.directory.path(name).try_exists()? {
-            self.directory.read(name)?
+    /// Replaces only the list, so that labels and further targets stay.
+    fn put_targets(&mut self, urls: &str) -> Result<()> {
+        const NAME: &str = "prometheus/targets.yml";
+        let list =
+            |urls: &str| format!("[\"{}\"]", urls.replace("https://", "").replace(',', "\",\""));
+        let (old, new) = (list(&self.plan.written_urls), list(urls));
+        let found = self.directory.read_or_empty(NAME)?;
+        if found.is_empty() {
+            self.directory.put(NAME, format!("- targets: {new}\n"));
+        } else if found.contains(&old) {
+            self.directory.put(NAME, found.replace(&old, &new));
+        } else if old != new && !found.contains(&new) {
+            self.notes.push(format!("Kept {NAME}, which was edited. The nodes are now {new}."));
+        }
+        Ok(())
+    }
+
+    /// Replaces only the time and the date, so that labels and thresholds stay.
+    fn put_expiry_rules(&mut self) -> Result<()> {
+        const NAME: &str = "prometheus/expiry.rules.yml";
+        let (time, day) = (self.plan.expires_s.to_string(), date(self.plan.expires_s));
+        let found = self.directory.read_or_empty(NAME)?;
+        let old_s = found.split("vector(").skip(1).find_map(|rest| {
+            rest.split_once("- time()")?.0.trim().parse::<u32>().ok().map(u64::from)
+        });
+        if found.is_empty() {
+            let rules = include_str!("../templates/expiry.rules.yml");
+            self.directory
+                .put(NAME, rules.replace("{expires_s}", &time).replace("{expires}", &day));
+        } else if let Some(old_s) = old_s {
+            let rules = found.replace(&old_s.to_string(), &time).replace(&date(old_s), &day);
+            self.directory.put(NAME, rules);
         } else {
-            format!("# {}\nQUEEN_URL={urls}\nQUEEN_CA_FILE={ca}\n", caller.comment)
-        };
-        let kept = before.lines().filter(|line| !line.starts_with("QUEEN_TOKEN="));
-        let Plan { written_urls, written_ca_file, .. } = &self.plan;
-        // A backup has the URL of one host.
-        let is_ours = |old: &str| {
-            old == written_urls
-                || !urls.contains(',') && written_urls.split(',').any(|it| it == old)
-        };
-        let mut lines: Vec<_> = kept
-            .map(|line| match line.split_once('=') {
-                Some(("QUEEN_URL", old)) if is_ours(old) => format!("QUEEN_URL={urls}"),
-                Some(("QUEEN_CA_FILE", old)) if old == written_ca_file => {
-                    format!("QUEEN_CA_FILE={ca}")
-                }
-                _ => line.to_owned(),
-            })
-            .collect();
-        let token = self.authority.token(caller.subject, caller.role, self.plan.expires_s)?;
-        lines.push(format!("QUEEN_TOKEN={token}\n"));
-        self.directory.put(name, lines.join("\n"));
+            self.notes.push(format!("Kept {NAME}, which was edited. Set its expiry to {time}."));
+        }
         Ok(())
     }
 }

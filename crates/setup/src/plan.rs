@@ -2,14 +2,15 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use queen_config::Flags;
 use serde::{Deserialize, Serialize};
 
 use crate::Choices;
+use crate::directory::Directory;
 use crate::name::HostName;
 
-const RAFT_PORT: u16 = 7400;
+pub(crate) const PLAN: &str = "authority/plan.toml";
 /// The units' sandbox hides these directories, or a reboot empties them.
 const UNUSABLE: [&str; 8] = ["/home", "/root", "/tmp", "/var/tmp", "/run", "/dev", "/proc", "/sys"];
 
@@ -29,6 +30,9 @@ pub(crate) struct Plan {
     pub(crate) backup_dir: String,
     pub(crate) port: u16,
     pub(crate) raft_port: u16,
+    /// Further names in every node's certificate.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) names: Vec<HostName>,
     /// Whether the nodes are Raft members. A cluster that has shrunk to one host still is.
     pub(crate) is_cluster: bool,
     /// The highest node ID so far. The ID of a removed host is not used again.
@@ -56,11 +60,12 @@ impl Plan {
         let data_dir = flags.data_dir.as_deref().unwrap_or("/var/lib/queen/raft");
         let mut plan = Self {
             supervisor: if choices.compose { Supervisor::Compose } else { Supervisor::Systemd },
-            image: choices.image.clone(),
+            image: None,
             data_dir: host_path(data_dir).context("--data-dir")?,
             backup_dir: host_path(&choices.backup_dir).context("--backup-dir")?,
             port: flags.port.unwrap_or(6632),
-            raft_port: RAFT_PORT,
+            raft_port: choices.raft_port,
+            names: Vec::new(),
             is_cluster: false,
             last_id: 0,
             written_urls: String::new(),
@@ -75,14 +80,10 @@ impl Plan {
             "--data-dir and --backup-dir must not contain each other"
         );
         ensure!(
-            plan.port >= 1024 && plan.port != RAFT_PORT,
-            "--port must be at least 1024, because the service is not root, and not the Raft port \
-             {RAFT_PORT}"
+            plan.port.min(plan.raft_port) >= 1024,
+            "--port and --raft-port must be at least 1024, because the service is not root"
         );
-        ensure!(
-            plan.image.as_deref().is_none_or(|image| consists_of(image, "._/-:@")),
-            "--image is not the name of an image"
-        );
+        ensure!(plan.port != plan.raft_port, "--port must not be the Raft port {}", plan.raft_port);
         for name in names {
             plan.add(name)?;
         }
@@ -91,6 +92,43 @@ impl Plan {
             "a cluster of two hosts stops when either fails: give one host, or three"
         );
         Ok(plan)
+    }
+
+    pub(crate) fn read(directory: &Directory) -> Result<Self> {
+        let text = directory.read(PLAN).context("expected a directory from `queen init`")?;
+        let plan: Self =
+            toml::from_str(&text).map_err(|error| anyhow!("{PLAN}: {}", error.message()))?;
+        ensure!(!plan.hosts.is_empty(), "{PLAN} lists no host");
+        for host in &plan.hosts {
+            let folder = directory.path(&host.name.folder());
+            ensure!(
+                folder.is_dir(),
+                "{} is missing. Restore it, or delete the host from {PLAN} if it has left the \
+                 cluster",
+                folder.display()
+            );
+        }
+        Ok(plan)
+    }
+
+    /// Hosts can share the storage but not a directory, because their user IDs can differ.
+    pub(crate) fn backup_dir_of(&self, host: &str) -> String {
+        // Compose would split a path at the colons of an IPv6 address.
+        format!("{}/{}", self.backup_dir, host.replace(':', "_"))
+    }
+
+    /// Takes `--image` and `--name`.
+    pub(crate) fn choose(&mut self, image: Option<&str>, names: &[HostName]) -> Result<()> {
+        if let Some(image) = image {
+            ensure!(consists_of(image, "._/-:@"), "--image is not the name of an image");
+            self.image = Some(image.to_owned());
+        }
+        for name in names {
+            if !self.names.contains(name) {
+                self.names.push(name.clone());
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn add(&mut self, name: &HostName) -> Result<Host> {

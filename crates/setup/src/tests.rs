@@ -1,5 +1,8 @@
 //! The files of each run. The program's tests start nodes from them.
 
+mod credentials;
+mod kept;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -60,6 +63,29 @@ fn edit(out: &TempDir, name: &str, from: &str, to: &str) {
     fs::write(path, format!("\u{feff}{}", text.replace(from, to).replace('\n', "\r\n"))).unwrap();
 }
 
+fn read(out: &TempDir, name: &str) -> String {
+    fs::read_to_string(out.path().join(name)).unwrap_or_default()
+}
+
+fn write(out: &TempDir, name: &str, text: &str) {
+    directory::Directory::open(out.path()).unwrap().write(name, text).unwrap();
+}
+
+fn token_in(out: &TempDir, name: &str) -> String {
+    token::find(&read(out, name)).last().unwrap().to_owned()
+}
+
+/// The claims that a new token must keep.
+fn rights(out: &TempDir, name: &str) -> serde_json::Value {
+    let mut claims = token::claims(&token_in(out, name)).unwrap();
+    claims.retain(|name, _| !["jti", "iat", "exp"].contains(&&**name));
+    claims.into()
+}
+
+fn revoke(out: &TempDir, name: &str) -> String {
+    format!("--revoke {}", out.path().join(name).display())
+}
+
 #[test]
 fn each_private_key_is_in_one_file() {
     let out = installation("a,b,c");
@@ -91,6 +117,13 @@ fn bad_arguments_write_nothing() {
         ("--hosts 0.0.0.0", "cannot connect"),
         ("--hosts localhost,b,c", "loopback"),
         ("--hosts a --port 443", "at least 1024"),
+        ("--hosts a --raft-port 80", "at least 1024"),
+        ("--hosts a --raft-port 6632", "not be the Raft port"),
+        ("--hosts a --name https://mq", "DNS name"),
+        ("--hosts a --image queen", "--compose"),
+        ("--renew --image queen", "--upgrade"),
+        ("--renew --raft-port 7500", "cannot be used with"),
+        ("--upgrade --name mq", "cannot be used with"),
         ("--hosts a --memory 4", "128MiB"),
         ("--hosts a --memory 4G", "--memory"),
         ("--hosts a --data-dir data", "absolute"),
@@ -111,7 +144,7 @@ fn bad_arguments_write_nothing() {
 #[test]
 fn a_refused_run_leaves_an_installation_as_it_is() {
     let out = installation("a,b,c");
-    let refused = |arguments, day, reason| {
+    let refused = |arguments: &str, day, reason| {
         let before = files(&out);
         let error = run(&out, arguments, day).unwrap_err();
         assert!(error.contains(reason) && files(&out) == before, "{arguments}: {error}");
@@ -119,6 +152,11 @@ fn a_refused_run_leaves_an_installation_as_it_is() {
     refused("--hosts a,b,c", 0, "not empty");
     refused("--add-host b", 0, "already");
     refused("--add-host d", 400, "--renew first");
+    refused("--rotate-secret", 400, "--renew first");
+    refused("--retire-secret", 0, "start with --rotate-secret");
+    refused("--upgrade", 0, "with --image");
+    refused(&revoke(&out, "ca.crt"), 0, "found no token");
+    refused(&format!("--revoke {}", token_in(&out, "app.env")), 0, "takes a file");
     let other_run = directory::Directory::open(out.path()).unwrap();
     refused("--renew", 0, "in use");
     drop(other_run);
@@ -128,10 +166,10 @@ fn a_refused_run_leaves_an_installation_as_it_is() {
     refused("--renew", 0, "keep the defaults");
     fs::write(out.path().join("hosts/c/jwt.secret"), "other").unwrap();
     refused("--renew", 0, "would refuse new tokens");
-    fs::remove_dir_all(out.path().join("hosts/b")).unwrap();
-    refused("--renew", 0, "is missing");
     fs::write(out.path().join("ca.crt"), &files(installation("a"))["ca.crt"]).unwrap();
     refused("--renew", 0, "is not the key");
+    fs::remove_dir_all(out.path().join("hosts/b")).unwrap();
+    refused("--renew", 0, "is missing");
 }
 
 #[test]

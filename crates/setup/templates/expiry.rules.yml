@@ -1,4 +1,4 @@
-# The expiry of what `queen init` has issued. `queen init --renew` replaces this file.
+# The expiry of what `queen init` has issued. `queen init --renew` replaces the times here.
 # queen.rules.yml watches the certificates that the nodes have loaded.
 groups:
   - name: queen-expiry
