@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use queen_deployment::{PROGRAMS, Rig, SCENARIOS};
 
 use crate::test::Tally;
-use crate::{node, shell};
+use crate::{baseline, node, shell};
 
 /// Run the deployment guide on systemd and Compose hosts, and test the units and the proxies
 #[derive(clap::Args)]
@@ -32,8 +32,11 @@ pub(crate) fn deploy(args: Args) -> Result<()> {
 pub(crate) fn run(binary: &Path, only: &str, units: Option<&Path>) -> Result<Tally> {
     ensure!(rustix::process::geteuid().is_root(), "the containers need root");
     shell::need(&PROGRAMS)?;
-    let _images = shell::lock("deployment")?;
-    let rig = Rig::prepare(&shell::root(), &shell::target()?.join("deployment"))?;
+    let released = baseline::binary_in(baseline::LAST, "dev", None)?;
+    let images = shell::lock("deployment")?;
+    let rig = Rig::prepare(&shell::root(), &shell::target()?.join("deployment"), &released)?;
+    // Scenarios only read the images, so several runs can share them.
+    drop(images);
     let mut tally = Tally { passed: 0, failed: 0 };
     for scenario in SCENARIOS.into_iter().filter(|name| name.contains(only)) {
         if let Err(error) = rig.run(scenario, binary, units) {

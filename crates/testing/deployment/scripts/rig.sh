@@ -57,10 +57,24 @@ on() {
   )
 }
 
-# Stand-ins that log in as an ordinary user who may use sudo.
-ssh() {
-  local line="${*:2}"
-  on "$1" "cd ~admin; exec setpriv --reuid admin --regid admin --init-groups sh -c '${line//\'/\'\\\'\'}'"
+# The program `ssh` of the scenarios. It logs in as an ordinary user who may use sudo.
+ssh_stand_in() {
+  local host='' line
+  while [[ ${1:-} == -* || -z $host ]]; do
+    case ${1:?no host} in
+      -o) shift ;;
+      -T | --) ;;
+      -*) echo "ssh: unknown option $1" >&2; return 255 ;;
+      *) host=$1 ;;
+    esac
+    shift
+  done
+  if [[ ! -e $home/$host.pid || -z $(ip link show "to-$host" up) ]]; then
+    echo "ssh: connect to host $host port 22: No route to host" >&2
+    return 255
+  fi
+  line=$*
+  on "$host" "cd ~admin; HOME=\$PWD exec setpriv --reuid admin --regid admin --init-groups sh -c '${line//\'/\'\\\'\'}'"
 }
 scp() {
   [[ $1 == -r && $3 == *: ]] && tar -C "$(dirname "$2")" -c "$(basename "$2")" | ssh "${3%:}" tar -x
@@ -82,14 +96,29 @@ boot() {
   eventually on "$1" systemctl is-active basic.target
 }
 
-reboot() {
+# `boot` starts the host again.
+power_off() {
   # systemd's signal for an orderly power-off.
   kill -RTMIN+4 "$(<"$home/$1.pid")"
   # Removing a cgroup before systemd has moved its process there makes the shutdown hang.
   eventually grep -qx 'populated 0' "/sys/fs/cgroup/$1/cgroup.events"
   eventually find "/sys/fs/cgroup/$1" -depth -type d -delete
-  boot "$1"
+  rm "$home/$1.pid"
 }
+
+reboot() { power_off "$1"; boot "$1"; }
+
+# Destroys a host with its disks. Only the shared storage stays.
+destroy_host() {
+  if [ -e "$home/$1.pid" ]; then power_off "$1"; fi
+  ip link delete "to-$1"
+  ip netns delete "$1"
+  umount --lazy "$home/hosts/$1/fs"
+  rm -rf "$home/hosts/$1"
+}
+
+# Replaces a host with an empty one of the same name.
+replace_host() { destroy_host "$1"; new_host "$1"; }
 
 # Creates and boots an empty host.
 new_host() {
@@ -104,7 +133,8 @@ new_host() {
   ip netns add "$1"
   ip link add "to-$1" master lan up type veth peer name eth0 netns "$1"
   ip -n "$1" address add "$(awk -v host="$1" '$2 == host { print $1 }' /etc/hosts)/24" dev eth0
-  ip -n "$1" link set eth0 up
+  # A replacement has the same hardware address, which its neighbours have cached.
+  ip -n "$1" link set eth0 address "02:00:00:00:01:0$1" up
   ip -n "$1" link set lo up
   boot "$1"
   on "$1" useradd --create-home admin
@@ -150,6 +180,8 @@ ip link add lan address 02:00:00:00:00:01 up type bridge
 ip address add 10.77.0.1/24 dev lan
 # Each installation copies and hashes the program several times.
 strip -o bin/queen "$BINARY"
+printf '#!/bin/bash\nhome=%q\n%s\nssh_stand_in "$@"\n' "$home" "$(declare -f on ssh_stand_in)" >bin/ssh
+chmod +x bin/ssh
 PATH=$home/bin:$PATH
 
 . "$scripts/$scenario.sh"

@@ -20,7 +20,8 @@ use queen_testkit::scratch::Scratch;
 use crate::cgroup::Cgroup;
 
 /// The names of the scenarios.
-pub const SCENARIOS: [&str; 5] = ["units", "installer", "systemd", "compose", "proxies"];
+pub const SCENARIOS: [&str; 7] =
+    ["units", "installer", "systemd", "compose", "proxies", "restore", "year"];
 
 /// The programs that this machine needs, each with its Debian package.
 pub const PROGRAMS: [(&str, &str); 10] = [
@@ -44,11 +45,13 @@ const LIMIT: Duration = Duration::from_mins(30);
 pub struct Rig {
     repository: PathBuf,
     images: PathBuf,
+    released: PathBuf,
 }
 
 impl Rig {
     /// Builds the images in `images`, unless the same script has built them before.
-    pub fn prepare(repository: &Path, images: &Path) -> Result<Self> {
+    /// `released` is the program of the last release.
+    pub fn prepare(repository: &Path, images: &Path, released: &Path) -> Result<Self> {
         let script = repository.join(SCRIPTS).join("images.sh");
         let stamp = images.join("built-by");
         if fs::read(&stamp).ok() != Some(fs::read(&script)?) {
@@ -59,7 +62,7 @@ impl Rig {
             must(Command::new("bash").arg(&script).arg(images), LIMIT)?;
             fs::copy(script, stamp)?;
         }
-        Ok(Self { repository: repository.into(), images: images.into() })
+        Ok(Self { repository: repository.into(), images: images.into(), released: released.into() })
     }
 
     /// Runs one scenario, which prints a line for each step. `units` stands in for `deploy/`.
@@ -80,6 +83,7 @@ impl Rig {
                 .env("REPOSITORY", &self.repository)
                 .env("IMAGES", &self.images)
                 .env("BINARY", binary)
+                .env("RELEASED", &self.released)
                 .env("UNITS", units.unwrap_or(&self.repository.join("deploy")))
                 .stdin(Stdio::null())
                 .stderr(File::create(&log)?);

@@ -1,0 +1,102 @@
+# An installation of the last release is upgraded, and ends a token and its secret.
+
+with() ( set -a; . "./$1"; "${@:2}" )
+operate() { with prod/operator.env queen "$@"; }
+token_in() { sed -n 's/^QUEEN_TOKEN=//p' "$1"; }
+hand_out() { cp prod/app.env next.env; mv next.env client.env; }
+
+# Requires the status $1 from each host in $members, for the token $2. Nothing is retried.
+answers() {
+  local host
+  for host in $members; do
+    equal "$(curl -sS --max-time 30 -o /dev/null -w '%{http_code}' --cacert prod/ca.crt --oauth2-bearer "$2" \
+      "https://$host:6632/${3:-api/v1/resources/queues}")" "$1" || return
+  done
+}
+
+only_new_tokens_work() {
+  answers 401 "$(token_in leaked.env)"
+  answers 401 "$(token_in first/operator.env)"
+  answers 200 "$(token_in prod/app.env)"
+}
+
+# An application. While no node should restart, it also asks each of them.
+load() {
+  local number=0
+  while [ -e loading ]; do
+    with client.env queen push orders $((++number)) >/dev/null 2>>load.log || echo "push $number" >>failures
+    if [ -e steady ]; then answers 200 "$(token_in client.env)" >>failures || true; fi
+    echo $number >>pushed
+    sleep 0.3
+  done
+}
+
+# Waits until the application has read its file again.
+await_requests() {
+  eventually grep -qx $(($(wc -l <pushed) + 2)) pushed
+  equal "$(cat failures)" ''
+}
+
+empty_host() {
+  new_host "$1"
+  on "$1" 'mkdir /var/backups/queen; echo "/storage /var/backups/queen none bind" >>/etc/fstab
+    systemctl daemon-reload; mount /var/backups/queen'
+}
+
+install_alone() {
+  ssh "$2" rm -rf "$2"
+  scp -r "$1/hosts/$2" "$2:" && ssh "$2" sudo sh "$2/install.sh" "${@:3}"
+}
+
+step 'the last release installs three hosts'
+members='a b c'
+strip -o released "$RELEASED"
+./released init --hosts a,b,c --out prod
+for host in $members; do empty_host $host; install_alone prod $host; done
+operate cluster wait --healthy-for 1s
+cp -a prod first
+hand_out
+touch loading pushed failures
+load &
+loader=$!
+await_requests
+
+step 'an upgrade'
+guide 'Change settings or upgrade 1' | tee upgrade.log
+equal "$(grep Kept upgrade.log || true)" ''
+queen deploy prod
+for host in $members; do
+  on $host 'cat /proc/$(systemctl show -P MainPID queen)/exe' | cmp - bin/queen
+  on $host cat /etc/systemd/system/queen.service | cmp - prod/hosts/$host/queen.service
+done
+answers 200 "$(cat first/prometheus/token)" metrics/prometheus
+cp -a prod upgraded
+touch steady
+
+step 'a revocation'
+cp prod/app.env leaked.env
+guide 'End a leaked token 1'
+queen init --out prod --revoke - <prod/hosts/a/backup.env
+hand_out
+await_requests
+answers 200 "$(token_in leaked.env)"
+queen deploy prod
+answers 401 "$(token_in leaked.env)"
+answers 401 "$(token_in first/hosts/c/backup.env)"
+install_alone upgraded b
+on b cat /etc/queen/jwt.secret.revoked | sort | cmp - <(sort prod/authority/jwt.secret.revoked)
+
+step 'a rotation'
+rm prod/prometheus/token
+guide 'Rotate the secret 1'
+answers 200 "$(token_in first/operator.env)"
+hand_out
+await_requests
+guide 'Rotate the secret 2'
+only_new_tokens_work
+answers 200 "$(cat prod/prometheus/token)" metrics/prometheus
+
+await_requests
+rm loading
+wait $loader
+equal "$(cat failures)" ''
