@@ -139,7 +139,7 @@ fn parse(text: &str, revoked: &mut HashSet<String>) -> Result<(), InvalidCredent
             // The line is not quoted, because it may be a whole token.
             _ => {
                 return Err(InvalidCredentials(format!(
-                    "line {number} of the list of revocations (JWT_REVOKED_FILE) is invalid: \
+                    "line {number} of the list of revocations is invalid: \
                      `queen token hash` prints the line for a token"
                 )));
             }

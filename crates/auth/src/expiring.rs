@@ -29,10 +29,14 @@ impl Expiring {
         token.noted.store(minute, Ordering::Relaxed);
         let whole = |seconds| Some(Duration::try_from_secs_f64(seconds).ok()?.as_secs());
         let times = token.claims.times;
-        let Some((iat, exp)) = times.iat.and_then(whole).zip(times.exp.and_then(whole)) else {
-            return;
+        let is_near = |exp: &u64| exp.saturating_sub(now_s) <= NOTICE_S;
+        let Some(exp) = times.exp.and_then(whole).filter(is_near) else { return };
+        let is_long_lived = match times.iat.and_then(whole) {
+            Some(iat) => exp.saturating_sub(iat) >= LIFETIME_MIN_S,
+            // `queen init` of 0.5.0 wrote no `iat`. A use before the last day counts through it.
+            None => exp.saturating_sub(now_s) > DAY_S,
         };
-        if exp.saturating_sub(iat) < LIFETIME_MIN_S || exp.saturating_sub(now_s) > NOTICE_S {
+        if !is_long_lived {
             return;
         }
         let mut subject = token.claims.principal.sub.clone().unwrap_or_default();

@@ -78,6 +78,7 @@ pub struct Authenticator {
     /// That of `active`, so that a cached token needs no lock.
     generation: AtomicU64,
     expiring: Expiring,
+    is_outdated: AtomicBool,
     published: Option<PublishedKeys>,
     verified: VerifiedTokens,
     rules: Rules,
@@ -105,6 +106,7 @@ impl Authenticator {
             active: RwLock::new(Active::new(secret)),
             generation: AtomicU64::new(0),
             expiring: Expiring::default(),
+            is_outdated: AtomicBool::new(false),
             published,
             verified: verified::cache(),
             rules,
@@ -122,7 +124,18 @@ impl Authenticator {
         let mut active = self.active.write().unwrap_or_else(PoisonError::into_inner);
         *active = active.next(credentials)?;
         self.generation.store(active.generation, Ordering::Release);
+        self.is_outdated.store(false, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Records that newer credentials could not be loaded, until a reload succeeds.
+    pub fn set_outdated(&self) {
+        self.is_outdated.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the last attempt to load credentials has failed.
+    pub fn is_outdated(&self) -> bool {
+        self.is_outdated.load(Ordering::Relaxed)
     }
 
     /// The number of revoked tokens and retired secrets.

@@ -73,6 +73,10 @@ impl Watched for Files {
         tracing::info!(revocations = self.authenticator.revocations(), "reloaded {}", Self::NAME);
         Ok(())
     }
+
+    fn on_failure(&self) {
+        self.authenticator.set_outdated();
+    }
 }
 
 /// How tokens map to grants and tenants.

@@ -87,6 +87,8 @@ fn hash() -> anyhow::Result<String> {
     let mut text = String::new();
     std::io::stdin().take(KEY_BYTES_MAX).read_to_string(&mut text).context("standard input")?;
     queen_auth::token_revocation(text.trim_start_matches('\u{feff}').trim())
+        // The list that it is appended to may lack its last line ending.
+        .map(|line| format!("\n{line}"))
         .context("standard input must have one token, without a name or quotes")
 }
 

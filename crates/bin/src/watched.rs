@@ -24,6 +24,9 @@ pub(crate) trait Watched: Send + 'static {
 
     /// Changes nothing if it fails.
     fn apply(&mut self, content: Self::Content) -> anyhow::Result<()>;
+
+    /// A change could not be read or applied.
+    fn on_failure(&self) {}
 }
 
 /// The files are watched until this is dropped.
@@ -65,6 +68,7 @@ fn run<W: Watched>(mut files: W, active: W::Content, interval: Duration, request
             continue;
         }
         if let Err(error) = read.clone().and_then(|content| files.apply(content).map_err(text)) {
+            files.on_failure();
             warn!("cannot reload {}, so the previous ones stay in use: {error}", W::NAME);
         }
         handled = read;

@@ -23,6 +23,7 @@ pub(crate) struct Member {
     voter: bool,
     error: Option<String>,
     unreachable: Option<bool>,
+    credentials_outdated: Option<bool>,
     #[serde(default)]
     pub(crate) revocations: u64,
     #[serde(default)]
@@ -125,6 +126,14 @@ const RULES: &[Rule] = &[
         problem: "the disk is too full for pushes",
         fix: "enlarge the volume, or find what holds the space",
         command: Some("usage"),
+    },
+    Rule {
+        severity: Warning,
+        check: "revocations",
+        applies: |it| it.credentials_outdated == Some(true),
+        problem: "the secrets and revocations could not be reloaded",
+        fix: "correct the file that the node's log names, before the node restarts",
+        command: None,
     },
     Rule {
         severity: Warning,

@@ -63,7 +63,10 @@ pub fn credentials(settings: &NodeSettings) -> anyhow::Result<Credentials> {
     }
     let named = filled(settings.jwt_revoked_file.clone()).map(PathBuf::from);
     for path in named.into_iter().chain(beside(secret, ".revoked")?) {
-        credentials.revoked += &read(path).context("JWT_REVOKED_FILE")?;
+        let mut list = Credentials::default();
+        list.revoked = read(path.clone()).context("cannot read the list of revocations")?;
+        list.check().with_context(|| path.display().to_string())?;
+        credentials.revoked += &list.revoked;
         credentials.revoked.push('\n');
     }
     Ok(credentials)

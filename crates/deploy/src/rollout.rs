@@ -361,6 +361,8 @@ impl<'a> Rollout<'a> {
             } else if condition.serves() {
                 if *condition != Condition::Admitting {
                     say(&format!("warning: {name} {condition}"));
+                } else if !target.found.condition.serves() {
+                    say(&format!("{name} {condition}"));
                 }
             } else if is_replacement(target) {
                 say(&format!(

@@ -94,6 +94,7 @@ fn own<A: Api>(call: &Call<'_, A>) -> Result<SettingsRow, ApiError> {
         settings: call.options.stats.settings.clone(),
         encryption_key_fingerprint: call.options.stats.key_fingerprint.clone(),
         revocations: auth.map(|auth| auth.revocations() as u64),
+        credentials_outdated: auth.filter(|auth| auth.is_outdated()).map(|_| true),
         expiring_tokens: auth.map(|auth| auth.expiring_tokens(SystemTime::now())),
         metrics: metrics.collect(),
         ..SettingsRow::default()
@@ -141,6 +142,9 @@ pub(crate) struct SettingsRow {
     /// The revoked tokens and retired secrets that it has loaded. Absent without authentication.
     #[serde(skip_serializing_if = "Option::is_none")]
     revocations: Option<u64>,
+    /// True if it could not reload its secrets and revocations, and uses the previous ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    credentials_outdated: Option<bool>,
     /// By subject, the Unix time at which a [token in use](auth.md#expiring-tokens) expires soon.
     #[serde(skip_serializing_if = "Option::is_none")]
     expiring_tokens: Option<BTreeMap<String, u64>>,

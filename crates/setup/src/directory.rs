@@ -30,6 +30,11 @@ impl Directory {
         create_private(root).with_context(|| format!("cannot create {}", root.display()))?;
         let directory = Self::open(root)?;
         ensure!(
+            !directory.is_unfinished()? || directory.path(crate::plan::PLAN).try_exists()?,
+            "the first `queen init` in {} was interrupted: move that directory away, and repeat it",
+            root.display()
+        );
+        ensure!(
             fs::read_dir(root)?.next().is_none(),
             "{} is not empty. Choose another directory, or change the installation in this one \
              with --renew or --add-host",

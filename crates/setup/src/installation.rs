@@ -126,7 +126,7 @@ impl Installation {
             ensure!(
                 self.directory.read(&name)?.contains(REVOKED),
                 "{name} is from a version that cannot end a token: first run `queen init --out {} \
-                 --upgrade`, and follow its steps",
+                 --upgrade`. If that keeps the file because it was edited, merge new/{name} into it",
                 root(self)
             );
         }

@@ -143,11 +143,15 @@ pub(crate) fn revoked(installation: &Installation, tokens: &[String]) -> String 
         format!("There is a new token in {}. It works {when}.", issued.join(", "))
     };
     let root = root(installation);
+    let unless = authority
+        .secrets
+        .accepted()
+        .map_or("", |_| ", but after step 2 if the rotation is not deployed yet");
     format!(
         "\
 {listed}{replaced}
 
-1. Give its rightful users a new token.
+1. Give its rightful users a new token{unless}.
 2. Install the list. Until then, the nodes accept the old token. They keep running.
      queen deploy {root}
 3. Update your copy of {root}.

@@ -29,7 +29,11 @@ pub(crate) fn read_all(path: &Path) -> Result<Vec<String>> {
         queen_config::read_text(path).with_context(|| format!("cannot read {}", path.display()))?
     };
     let tokens: Vec<_> = find(&text).map(str::to_owned).collect();
-    ensure!(!tokens.is_empty(), "--revoke found no token: it must be whole, and on one line");
+    ensure!(
+        !tokens.is_empty(),
+        "--revoke found no token: it must be whole, and on one line. For a leaked secret, use \
+         --rotate-secret"
+    );
     Ok(tokens)
 }
 

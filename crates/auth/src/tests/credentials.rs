@@ -67,3 +67,14 @@ fn only_a_long_lived_token_of_the_own_secret_is_reported_in_its_last_week() {
     assert_eq!(after(DAY_S), BTreeMap::from([("old".to_owned(), NOW_S + 6 * DAY_S)]));
     assert!(after(DAY_S + 1).is_empty());
 }
+
+#[test]
+fn a_token_without_iat_is_long_lived_if_it_has_more_than_a_day_left() {
+    let node = with("HS256", Some(SECRET), None);
+    for (subject, hours) in [("app", 25), ("session", 24)] {
+        let claims = json!({"sub": subject, "exp": NOW_S + hours * 3600}).to_string();
+        check(&node, &sign(&json!({"alg": "HS256"}), &claims, &secret(SECRET), "HS256"), Ok(()));
+    }
+    let expiring = node.expiring_tokens(UNIX_EPOCH + Duration::from_secs(NOW_S));
+    assert_eq!(Vec::from_iter(expiring.keys()), ["app"]);
+}

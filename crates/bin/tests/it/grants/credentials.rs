@@ -30,13 +30,15 @@ fn a_running_node_obeys_a_revocation_and_a_rotation() {
     assert_eq!(statuses(&node), [200, 200, 401]);
 
     let line = run(&node.url(), &["token", "hash"], tokens[0].as_bytes()).out;
-    write(".revoked", &line);
+    write(".revoked", &format!("# This line has no ending.{line}"));
     eventually(|| statuses(&node) == [401, 200, 401]);
     write(".accept", "old");
     write("", "new");
     eventually(|| statuses(&node) == [401, 200, 200]);
     write("", "");
     node.wait_for_line("so the previous ones stay in use");
+    let checked = run(&node.url(), &["check", "--token", &tokens[2]], b"").out;
+    assert!(checked.contains("warning: the secrets and revocations could not"), "{checked}");
     assert_eq!(statuses(&node), [401, 200, 200]);
     write("", "new");
     let node = node.restarted(&settings);
