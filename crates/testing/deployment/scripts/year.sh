@@ -1,8 +1,9 @@
-# An installation of the last release is upgraded, and ends a token and its secret.
+# An installation of the last release is upgraded, ends a token and its secret, and loses its hosts.
 
 with() ( set -a; . "./$1"; "${@:2}" )
 operate() { with prod/operator.env queen "$@"; }
 token_in() { sed -n 's/^QUEEN_TOKEN=//p' "$1"; }
+node_pids() { for host in a b c; do on $host systemctl show -P MainPID queen; done; }
 hand_out() { cp prod/app.env next.env; mv next.env client.env; }
 
 # Requires the status $1 from each host in $members, for the token $2. Nothing is retried.
@@ -35,6 +36,13 @@ load() {
 await_requests() {
   eventually grep -qx $(($(wc -l <pushed) + 2)) pushed
   equal "$(cat failures)" ''
+}
+
+has_every_order() {
+  local batch
+  while batch=$(operate pop orders --group "$1" --from start --batch 1000) && [ -n "$batch" ]; do
+    cut -f 4 <<<"$batch"
+  done | cmp - pushed
 }
 
 empty_host() {
@@ -71,6 +79,7 @@ for host in $members; do
 done
 answers 200 "$(cat first/prometheus/token)" metrics/prometheus
 cp -a prod upgraded
+pids=$(node_pids)
 touch steady
 
 step 'a revocation'
@@ -95,8 +104,46 @@ await_requests
 guide 'Rotate the secret 2'
 only_new_tokens_work
 answers 200 "$(cat prod/prometheus/token)" metrics/prometheus
+answers 403 "$(cat prod/prometheus/token)" 'api/v1/messages?queue=orders'
+
+step 'older copies of the directory'
+refused 'is retired' queen deploy upgraded
+refused 'is retired' install_alone upgraded b --force
+refused --upgrade queen deploy first
+refused 'is installed' install_alone first b
+only_new_tokens_work
+equal "$(node_pids)" "$pids"
+rm steady
+refused 'b: ' install_alone first b --force
+eventually answers 200 "$(token_in prod/app.env)"
+only_new_tokens_work
+queen deploy prod
 
 await_requests
 rm loading
 wait $loader
 equal "$(cat failures)" ''
+has_every_order before
+
+step "$(wc -l <pushed) pushes without a failure; d takes the place of member 1"
+empty_host d
+queen init --out prod --add-host d
+queen deploy prod
+operate cluster add 4 --raft d:7400 --http d:6632
+operate cluster wait --healthy-for 1s
+operate cluster remove 1 --url https://b:6632 --yes
+destroy_host a
+members='b c d'
+sed -zi 's/\[\[hosts\]\]\nid = 1\nname = "a"\n//' prod/authority/plan.toml
+queen init --out prod --renew
+queen deploy prod
+ssh c sudo systemctl start queen-backup
+
+step 'a restore onto three empty hosts'
+for host in $members; do destroy_host $host; done
+for host in $members; do empty_host $host; done
+queen deploy prod --restore
+prints 'all 3 members' operate cluster wait --healthy-for 1s
+has_every_order after
+only_new_tokens_work
+with client.env queen push orders 0

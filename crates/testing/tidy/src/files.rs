@@ -84,7 +84,8 @@ fn series(files: &[SourceFile], findings: &mut Vec<Finding>) {
         ]
         .iter()
         .any(|dir| file.name.starts_with(dir));
-        let has_series = file.name.starts_with("crates/") && !has_none;
+        let is_test = file.name.contains("/src/tests/");
+        let has_series = file.name.starts_with("crates/") && !has_none && !is_test;
         has_series && file.name.contains("/src/") && file.is("rs")
     };
     let mut seen = BTreeSet::new();
