@@ -41,12 +41,13 @@ pub(crate) fn run(program: &str, args: &[String]) -> anyhow::Result<()> {
 
 /// Runs the single nodes and the clusters of the gate: each counts as one.
 pub(crate) fn simulations(seed: u64) -> anyhow::Result<Tally> {
-    let runs: [(u64, &[&str]); 5] = [
+    let runs: [(u64, &[&str]); 6] = [
         (SINGLE_SEEDS, &["--single", SINGLE_CUTS]),
         (ALONE_SEEDS, &["--alone", "--seconds", ALONE_SECONDS]),
         (GATE_SEEDS, &["--gate", "yes", "--seconds", GATE_SECONDS]),
         (UNEVEN_SEEDS, &["--gate", "yes", "--uneven"]),
         (LINKED_SEEDS, &["--gate", "yes", "--linked", "yes", "--seconds", LINKED_SECONDS]),
+        (2, &["--lost-pops", "--seconds", "20"]),
     ];
     let factor = if seed == 1 { 1 } else { OTHER_SEED_FACTOR };
     let runs = runs.map(|(seeds, arguments)| (seeds * factor, arguments));

@@ -155,7 +155,6 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "maxInFlight reached",
         "key delays",
         "jobs beside open ones",
-        "lost pops released",
         "filter matches",
         "missed occurrences fired once",
         "guarded writes refused",
@@ -176,7 +175,15 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
 /// # Panics
 /// When the runtime cannot be made.
 pub fn run(plan: &Plan) -> Report {
-    in_simulated_time(simulate(plan))
+    in_simulated_time(simulate(plan, false))
+}
+
+/// As [`run`], with one more worker, whose pops are lost, delayed and duplicated.
+///
+/// # Panics
+/// When the runtime cannot be made.
+pub fn run_losing_pops(plan: &Plan) -> Report {
+    in_simulated_time(simulate(plan, true))
 }
 
 fn in_simulated_time<T>(run: impl Future<Output = T>) -> T {
@@ -186,9 +193,10 @@ fn in_simulated_time<T>(run: impl Future<Output = T>) -> T {
     runtime.block_on(run)
 }
 
-async fn simulate(plan: &Plan) -> Report {
+async fn simulate(plan: &Plan, loses_pops: bool) -> Report {
     let mut rng = Rng::new(plan.seed);
-    let (watchers, sizes) = set_up(plan, &mut rng);
+    let (watchers, mut sizes) = set_up(plan, &mut rng);
+    sizes.loses_pops = loses_pops;
     let world = World::new(watchers, sizes, plan.nodes, rng.draw(), &plan.dropped);
     work_under_faults(&world, plan, &mut rng).await;
     if world.watchers.judge.violations().is_empty() {
@@ -276,7 +284,9 @@ fn begin_clients(world: &World, rng: &mut Rng) -> Vec<tokio::task::JoinHandle<()
         clients.push(tokio::spawn(next(rng).control(exhausted)));
     }
     clients.push(tokio::spawn(next(rng).work_unordered()));
-    clients.push(tokio::spawn(next(rng).lose_pops()));
+    if world.sizes.loses_pops {
+        clients.push(tokio::spawn(next(rng).lose_pops()));
+    }
     // Only a single node copies an LMDB store. A filled volume takes too long to examine that often.
     if world.sizes.is_alone && world.sizes.filling_bytes == 0 {
         clients.push(tokio::spawn(next(rng).back_up_regularly()));

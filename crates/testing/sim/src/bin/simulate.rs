@@ -56,6 +56,9 @@ struct Options {
     #[arg(long = "uneven")]
     #[arg(conflicts_with_all = ["seconds", "nodes", "is_linked", "is_alone", "single"])]
     is_uneven: bool,
+    /// Add a worker whose pops are lost, delayed and duplicated
+    #[arg(long = "lost-pops", conflicts_with_all = ["is_linked", "is_alone", "is_uneven", "single"])]
+    loses_pops: bool,
     /// Run a single node with its log thread and LMDB store instead, through this many power cuts
     #[arg(long, value_name = "CUTS")]
     #[arg(conflicts_with_all = ["seconds", "nodes", "trace", "is_gate", "is_linked", "is_alone", "only", "dropped"])]
@@ -106,6 +109,7 @@ fn simulate(options: &Options) -> Result<bool, String> {
                         Options { is_alone: true, .. } => run_alone,
                         Options { is_linked: true, .. } => run_linked,
                         Options { is_uneven: true, .. } => run_uneven,
+                        Options { loses_pops: true, .. } => queen_sim::cluster::run_losing_pops,
                         _ => run,
                     };
                     let report = run(&plan(options, options.seed + at));
@@ -126,6 +130,9 @@ fn simulate(options: &Options) -> Result<bool, String> {
         && !sum.counts.keys().any(|what| what.starts_with("fault ") && what.contains(word))
     {
         missing.push(format!("a fault whose name contains {word:?}"));
+    }
+    if options.loses_pops && !sum.counts.contains_key("lost pops released") {
+        missing.push("the release of a lost pop".to_owned());
     }
     for what in &missing {
         println!("never: {what}");
@@ -173,6 +180,9 @@ impl Sum {
             let seed = report.seed;
             let mut others = match options {
                 Options { is_uneven: true, .. } => " --uneven".to_owned(),
+                Options { loses_pops: true, seconds, nodes, .. } => {
+                    format!(" --lost-pops --seconds {seconds} --nodes {nodes}")
+                }
                 Options { is_alone: true, .. } => format!(" --seconds {seconds} --alone"),
                 _ => format!(" --seconds {seconds} --nodes {nodes}"),
             };

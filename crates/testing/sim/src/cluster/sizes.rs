@@ -26,6 +26,8 @@ pub(crate) struct Sizes {
     pub is_alone: bool,
     /// Whether the run is one of `uneven.rs`, whose members keep the shipped limits of their logs.
     pub is_uneven: bool,
+    /// Whether a worker loses and repeats its pops.
+    pub loses_pops: bool,
     /// The usual capacity of a disk. A node with less may stop by itself.
     pub volume_bytes: u64,
     /// The messages that the operator stores to fill it.
@@ -60,6 +62,7 @@ pub(crate) fn sizes(rng: &mut Rng) -> Sizes {
     Sizes {
         is_alone: false,
         is_uneven: false,
+        loses_pops: false,
         volume_bytes: 256 << 20,
         filling_bytes: 0,
         segment_bytes: 4096 << rng.below(3),
