@@ -76,5 +76,5 @@ fn a_token_without_iat_is_long_lived_if_it_has_more_than_a_day_left() {
         check(&node, &sign(&json!({"alg": "HS256"}), &claims, &secret(SECRET), "HS256"), Ok(()));
     }
     let expiring = node.expiring_tokens(UNIX_EPOCH + Duration::from_secs(NOW_S));
-    assert_eq!(Vec::from_iter(expiring.keys()), ["app"]);
+    assert_eq!(expiring.keys().collect::<Vec<_>>(), ["app"]);
 }
