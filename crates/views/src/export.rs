@@ -1,6 +1,7 @@
 //! The pages of an export. It goes through the partitions that existed at its start, each up to where it ended when its turn came.
 
 mod groups;
+mod letters;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,9 +13,10 @@ use queen_transfer::{End, Group, Header, Item, Kind};
 use serde::{Deserialize, Serialize};
 
 use self::groups::FilterExceptions;
+use self::letters::ReadAhead;
 use crate::Views;
 use crate::stored::{self, Shown};
-use crate::stored_letters::{LoadedLetter, WithMetadata, load_for_replay};
+use crate::stored_letters::{LoadedLetter, WithMetadata};
 
 /// A page ends after the line that reaches so many bytes, or after so many partitions and reads.
 const PAGE_BYTES: usize = 4 << 20;
@@ -65,6 +67,7 @@ struct Within {
 struct Page<'a> {
     views: &'a Views,
     source: ExportSource,
+    letters: ReadAhead<'a>,
     lines: Vec<u8>,
     incomplete: Vec<String>,
     counts: (u64, u64),
@@ -100,8 +103,15 @@ pub fn export_page(
     id: Uuid,
     cursor: Option<&str>,
 ) -> Result<Option<ExportPage>, CallError> {
-    let mut page =
-        Page { views, source, lines: Vec::new(), incomplete: Vec::new(), counts: (0, 0), steps: 0 };
+    let mut page = Page {
+        views,
+        source,
+        letters: ReadAhead::new(views, &selection.partitions),
+        lines: Vec::new(),
+        incomplete: Vec::new(),
+        counts: (0, 0),
+        steps: 0,
+    };
     let mut cursor: Cursor = if let Some(text) = cursor {
         serde_json::from_str(text)
             .map_err(|_| Refusal::BadRequest("the cursor is invalid".to_owned()))?
@@ -235,16 +245,17 @@ impl Source {
     }
 
     /// The next dead letter, if its offset is below `end`.
-    fn take_letter(&mut self, views: &Views, end: u64) -> Result<Option<WithMetadata>, CallError> {
+    fn take_letter(
+        &mut self,
+        page: &mut Page<'_>,
+        end: u64,
+    ) -> Result<Option<WithMetadata>, CallError> {
         while let Some(after) = self.loaded.filter(|_| self.letters.is_empty()) {
             let entries: Vec<_> = {
-                let (state, mut bytes) = (views.state.read(), 0);
-                let Some(queue) = queue_of(&state, self.id) else { return Ok(None) };
-                let rows = queue
-                    .dead_letters_at(self.id, after.0..=i64::MAX)
-                    .skip_while(|row| key_of(&row.letter) <= after);
-                let entries =
-                    rows.filter_map(|row| queue.letter_entry(row.letter.id)).take(PER_HOLD);
+                let (state, mut bytes) = (page.views.state.read(), 0);
+                let entries = letters::after(&state, self.id, after)
+                    .take_while(|entry| entry.header().partition == self.id)
+                    .take(PER_HOLD);
                 let fits = |entry: &&queen_state::LetterEntry| {
                     let before = bytes;
                     bytes += entry.payload_bytes();
@@ -253,7 +264,7 @@ impl Source {
                 entries.take_while(fits).cloned().collect()
             };
             self.loaded = entries.last().map(|entry| key_of(entry.header()));
-            self.letters = load_for_replay(views, &entries)?.into();
+            self.letters = page.letters.load(&entries)?.into();
         }
         Ok(self.letters.pop_front_if(|(found, _)| i128::from(found.letter.offset) < end.into()))
     }
@@ -338,7 +349,7 @@ impl Page<'_> {
     fn write_letters(&mut self, source: &mut Source, end: u64) -> Result<bool, CallError> {
         while !self.is_full() {
             let Some((LoadedLetter { letter, partition }, metadata)) =
-                source.take_letter(self.views, end)?
+                source.take_letter(self, end)?
             else {
                 return Ok(true);
             };
@@ -384,8 +395,10 @@ impl Page<'_> {
         };
         let past = source.at.done.iter().filter(|(_, done)| **done >= offset.0.cast_signed());
         let consumed_by: Vec<_> = past.map(|(group, _)| group.clone()).collect();
-        settled_by.retain(|group| !consumed_by.contains(group));
-        source.at.pinned.retain(|it| !consumed_by.contains(it) && !settled_by.contains(it));
+        // Both lists are sorted by name.
+        let lacks = |groups: &[String], group: &String| groups.binary_search(group).is_err();
+        settled_by.retain(|group| lacks(&consumed_by, group));
+        source.at.pinned.retain(|it| lacks(&consumed_by, it) && lacks(&settled_by, it));
         let item = queen_api::build!(Item {
             partition: source.name.clone(),
             offset: Some(offset.0),

@@ -37,7 +37,19 @@ pub fn load_for_replay(
     views: &Views,
     entries: &[LetterEntry],
 ) -> Result<Vec<WithMetadata>, CallError> {
-    let mut loaded = load_rows(views, entries)?;
+    load_from(views, entries, |keys| views.storage.letter_rows(keys))
+}
+
+/// The result of [`crate::Storage::letter_rows`].
+pub(crate) type Rows = Result<Vec<Option<Vec<u8>>>, CallError>;
+
+/// Like [`load_for_replay`], with the stored rows from `read`.
+pub(crate) fn load_from(
+    views: &Views,
+    entries: &[LetterEntry],
+    read: impl FnOnce(&[Vec<u8>]) -> Rows,
+) -> Result<Vec<WithMetadata>, CallError> {
+    let mut loaded = load_rows_from(views, entries, read)?;
     for of_partition in
         loaded.chunk_by_mut(|(a, _), (b, _)| a.letter.partition == b.letter.partition)
     {
@@ -111,6 +123,14 @@ fn read_missing_metadata(views: &Views, letters: &mut [WithMetadata]) {
 
 /// The dead letters with their payloads as they are stored.
 fn load_rows(views: &Views, entries: &[LetterEntry]) -> Result<Vec<WithMetadata>, CallError> {
+    load_rows_from(views, entries, |keys| views.storage.letter_rows(keys))
+}
+
+fn load_rows_from(
+    views: &Views,
+    entries: &[LetterEntry],
+    read: impl FnOnce(&[Vec<u8>]) -> Rows,
+) -> Result<Vec<WithMetadata>, CallError> {
     let _fatal = queen_api::panic::fatal();
     let keys: Vec<Vec<u8>> = entries.iter().filter_map(LetterEntry::stored_key).collect();
     let damaged = |error: &dyn std::fmt::Display| {
@@ -118,7 +138,7 @@ fn load_rows(views: &Views, entries: &[LetterEntry]) -> Result<Vec<WithMetadata>
     };
     let mut rows = Vec::new().into_iter();
     if !keys.is_empty() {
-        rows = views.storage.letter_rows(&keys)?.into_iter();
+        rows = read(&keys)?.into_iter();
     }
     let mut loaded = Vec::with_capacity(entries.len());
     for entry in entries {
