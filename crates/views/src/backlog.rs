@@ -8,7 +8,7 @@ use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Group, GroupBacklog, PartitionCounts, Queue};
 
 use super::focus::{Focus, Groups};
-use super::starts::{Starts, with_starts};
+use super::starts::{self, Starts, with_starts};
 use super::walk::{self, At, Target, Walked};
 use crate::Views;
 
@@ -20,12 +20,17 @@ pub(crate) struct Backlogs<'s> {
     starts: &'s Starts,
 }
 
-impl Backlogs<'_> {
+impl<'s> Backlogs<'s> {
+    /// The groups of the walk's [`Focus`].
+    pub(super) fn groups(self) -> impl Iterator<Item = &'s Group> {
+        self.groups.of(self.at.state, self.at.queue, self.at.id)
+    }
+
     /// The last offset that a group has consumed or started after; `None` if it does not read the partition.
     pub(super) fn done(self, group: &Group) -> Option<i64> {
         let At { state, queue, id, row } = self.at;
-        match group.start_time().and_then(|time| self.starts.get(&(id, time))) {
-            Some(start) if state.cursor(id, group.number).is_none() => {
+        match group.start_time().and_then(|time| starts::find(self.starts, (id, time))) {
+            Some((start, _)) if state.cursor(id, group.number).is_none() => {
                 Some(start.0.cast_signed() - 1)
             }
             _ => state.done_by(queue, group, (id, row)),
@@ -40,10 +45,8 @@ impl Backlogs<'_> {
 
     /// The partition's counts and its oldest pending offset.
     pub(super) fn counts(self, now: Micros) -> (PartitionCounts, Offset) {
-        let At { state, queue, id, row } = self.at;
-        state.counts_among(self.groups.of(state, queue, id), (id, row), now, |group| {
-            self.done(group)
-        })
+        let At { state, id, row, .. } = self.at;
+        state.counts_among(self.groups(), (id, row), now, |group| self.done(group))
     }
 }
 

@@ -3,16 +3,19 @@
 //! The count uses only replicated state. A rate counts with its burst, not with the tokens that are left, so the count does not
 //! drop to zero between two tokens.
 
-use std::collections::BTreeMap;
+mod keys;
+
 use std::ops::Range;
 use std::sync::Arc;
 
 use queen_api::{CallError, Demand, GroupDemand, LimitScope, Limited, StoredLimits};
-use queen_model::{DeliveryLimits, Limit, spread_prefix};
+use queen_model::{DeliveryLimits, Limit};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant};
-use queen_state::{Group, Next, Queue, State, Stop, Terms};
+use queen_state::{Group, Next, State, Stop, Terms};
 
+use self::keys::KeyCounts;
+pub(crate) use self::keys::KeyNumbers;
 use super::focus::Focus;
 use super::oldest::{ask, seconds_since};
 use super::parts::{CursorPart, CursorParts};
@@ -61,6 +64,23 @@ pub fn stored_limits(
     Limited::whole(rows)
 }
 
+/// Decodes the limits of one queue once, for all of its groups that have none of their own.
+#[derive(Default)]
+pub(crate) struct SharedLimits(Option<Arc<DeliveryLimits>>);
+
+impl SharedLimits {
+    pub(crate) fn of(
+        &mut self,
+        At { state, queue, .. }: At<'_>,
+        group: &str,
+    ) -> Arc<DeliveryLimits> {
+        if let Some(own) = state.own_limits(queue, group) {
+            return Arc::new(own);
+        }
+        self.0.get_or_insert_with(|| state.limits(queue, group).unwrap_or_default().into()).clone()
+    }
+}
+
 /// Live leases, and further ones that deliverable messages could have.
 #[derive(Clone, Copy, Default)]
 struct Count {
@@ -82,14 +102,16 @@ impl Count {
 #[derive(Default)]
 pub(super) struct DemandSum {
     group: String,
-    limits: DeliveryLimits,
+    limits: Arc<DeliveryLimits>,
     has_delays: bool,
     all: Count,
     /// Waiting partitions of delayed keys.
     delayed: u64,
     /// Keys that can have several leases and have a limit.
-    keys: BTreeMap<String, Count>,
+    keys: KeyCounts,
     unsure: Vec<Unsure>,
+    /// No more than this will be looked up, so no more are kept.
+    unsure_max: usize,
 }
 
 /// A waiting partition whose next message may be too young. Only the log knows its time.
@@ -101,8 +123,8 @@ struct Unsure {
     leases: u64,
     /// The same time for the jobs after the first, unless all are old enough.
     others_by: Option<Micros>,
-    /// Its key, if that is counted.
-    key: Option<String>,
+    /// The number of its key, if that is counted.
+    key: Option<usize>,
     is_delayed: bool,
 }
 
@@ -127,10 +149,16 @@ impl Unsure {
 }
 
 impl DemandSum {
-    pub(super) fn new(state: &State, queue: &Queue, group: &str) -> Self {
-        let has_delays = state.key_delays(queue, group).next().is_some();
+    pub(super) fn new(
+        at: At<'_>,
+        group: &str,
+        limits: &mut SharedLimits,
+        unsure_max: usize,
+    ) -> Self {
+        let has_delays = at.state.key_delays(at.queue, group).next().is_some();
         Self {
-            limits: state.limits(queue, group).unwrap_or_default(),
+            limits: limits.of(at, group),
+            unsure_max,
             has_delays,
             group: group.to_owned(),
             ..Self::default()
@@ -138,17 +166,24 @@ impl DemandSum {
     }
 
     /// Adds a partition in which the group has so many pending messages.
-    pub(super) fn visit(&mut self, at: At<'_>, parts: &CursorParts<'_>, pending: u64, now: Micros) {
+    pub(super) fn visit(
+        &mut self,
+        at: At<'_>,
+        numbers: &mut KeyNumbers,
+        parts: &CursorParts<'_>,
+        pending: u64,
+        now: Micros,
+    ) {
         let terms = Terms::of(now, &at.queue.options);
         if parts.is_ordered() {
-            return self.add_part(at, parts.head(), &terms, |_| pending.min(1));
+            return self.add_part(at, numbers, parts.head(), &terms, |_| pending.min(1));
         }
         let intake = parts.intake();
         let stop = intake.stop(parts.is_unordered);
         let mut room = intake.room() as u64;
         let mut starts = intake.starts_left() as u64;
         for part in parts.iter() {
-            self.add_part(at, &part, &terms, |offsets| {
+            self.add_part(at, numbers, &part, &terms, |offsets| {
                 if stop.is_some_and(|stop| part.obeys(stop, now)) {
                     return 0;
                 }
@@ -170,6 +205,7 @@ impl DemandSum {
     fn add_part(
         &mut self,
         at: At<'_>,
+        numbers: &mut KeyNumbers,
         part: &CursorPart<'_>,
         terms: &Terms,
         leases_in: impl FnOnce(Range<Offset>) -> u64,
@@ -191,22 +227,21 @@ impl DemandSum {
             return;
         }
         let is_leased = matches!(verdict.next, Next::Leased(_));
-        let key = self.limits.key_of(at.name());
+        let hash = || tx_hash(self.limits.key_of(at.name()));
         let is_delayed = !is_leased
             && self.has_delays
-            && at.state.key_delay(at.queue, &self.group, tx_hash(key)) > Some(now);
-        let is_keyed = (self.limits.separator.is_some() || spread_prefix(key).is_some())
-            && self.limits.of_key(key).limit != Limit::default();
+            && at.state.key_delay(at.queue, &self.group, hash()) > Some(now);
+        let key = numbers.of(at, &self.limits);
         let ago = |micros: i64| at.state.timestamp_at(Micros(now.0 - micros));
         let others_by = (leases > 1 && terms.delay_us > 0).then(|| ago(terms.delay_us));
         let others_by = others_by.filter(|time| *time < at.row.last_created);
-        if (wait_us > 0 || others_by.is_some()) && self.unsure.len() < LOOKUPS_MAX {
+        if (wait_us > 0 || others_by.is_some()) && self.unsure.len() < self.unsure_max {
             self.unsure.push(Unsure {
                 message: (at.id, verdict.first),
                 appended_by: ago(wait_us),
                 leases,
                 others_by,
-                key: is_keyed.then(|| key.into()),
+                key,
                 is_delayed,
             });
         }
@@ -218,11 +253,8 @@ impl DemandSum {
             *(if is_leased { &mut count.leased } else { &mut count.waiting }) += leases;
         };
         add(&mut self.all);
-        if is_keyed {
-            match self.keys.get_mut(key) {
-                Some(count) => add(count),
-                None => add(self.keys.entry(key.into()).or_default()),
-            }
+        if let Some(key) = key {
+            self.keys.update(key, add);
         }
     }
 
@@ -241,8 +273,8 @@ impl DemandSum {
                 continue;
             }
             self.all.waiting -= too_young;
-            if let Some(count) = part.key.and_then(|key| self.keys.get_mut(&key)) {
-                count.waiting -= too_young;
+            if let Some(key) = part.key {
+                self.keys.update(key, |count| count.waiting -= too_young);
             }
         }
         Ok(())
@@ -251,15 +283,21 @@ impl DemandSum {
     /// Scales the counts of a sample up.
     pub(super) fn scale(&mut self, scaled: impl Fn(&mut u64)) {
         scaled(&mut self.delayed);
-        for count in self.keys.values_mut().chain([&mut self.all]) {
+        let scale = |count: &mut Count| {
             scaled(&mut count.leased);
             scaled(&mut count.waiting);
+        };
+        scale(&mut self.all);
+        for (key, _) in self.keys.iter().collect::<Vec<_>>() {
+            self.keys.update(key, scale);
         }
     }
 
-    pub(super) fn finish(&self) -> Demand {
-        let kept_back = |(key, count): (&String, &Count)| {
-            count.waiting - count.allowed(&self.limits.of_key(key).limit)
+    pub(super) fn finish(&self, numbers: &KeyNumbers) -> Demand {
+        let kept_back = |(key, count): (usize, Count)| match count {
+            // Every limit allows one lease.
+            Count { leased: 0, waiting: 1 } => 0,
+            _ => count.waiting - count.allowed(&numbers.limit(key, &self.limits)),
         };
         let waiting = self.all.waiting.saturating_sub(self.keys.iter().map(kept_back).sum());
         let mut demand = Demand::default();
@@ -280,22 +318,19 @@ pub fn demand(
 ) -> Result<Option<Demand>, CallError> {
     let Some(target) = Target::find(views, tenant, queue) else { return Ok(None) };
     let (now, mut sum) = (views.clock.now(), None);
+    let mut numbers = KeyNumbers::default();
     backlog::all(views, &target.clone().focused(Focus::One(name.into())), |backlogs| {
         let at @ At { state, queue, id, row } = backlogs.at;
         let group = queue.group(name).filter(|group| Group::is_consumer(group));
         let Some(done) = group.map_or(Some(-1), |group| backlogs.done(group)) else { return };
         let parts = CursorParts::new(at, name, group.map(|group| group.number), done, now);
         let left = state.group_backlog(name, (id, row), done, None);
-        sum.get_or_insert_with(|| DemandSum::new(state, queue, name)).visit(
-            at,
-            &parts,
-            left.pending,
-            now,
-        );
+        let new = || DemandSum::new(at, name, &mut SharedLimits::default(), LOOKUPS_MAX);
+        sum.get_or_insert_with(new).visit(at, &mut numbers, &parts, left.pending, now);
     })?;
     let mut sum = sum.unwrap_or_default();
     sum.confirm(views, target.route(), LOOKUPS_MAX)?;
-    let (mut demand, state) = (sum.finish(), views.state.read());
+    let (mut demand, state) = (sum.finish(&numbers), views.state.read());
     demand.is_new_group =
         target.queue(&state).and_then(|it| it.group(name)).is_none_or(|it| !it.is_consumer());
     demand.is_recommended =

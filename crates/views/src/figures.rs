@@ -9,7 +9,7 @@ use queen_record::ids::{Micros, PartitionId};
 use queen_state::{GroupNumber, Partition, Queue};
 
 use super::backlog::{self, Backlogs};
-use super::demand::DemandSum;
+use super::demand::{DemandSum, KeyNumbers, SharedLimits};
 use super::oldest::Oldest;
 use super::parts::CursorParts;
 use super::reasons::{Head, Reasons};
@@ -103,6 +103,8 @@ struct GroupSum {
 pub(crate) struct Gathering {
     now: Micros,
     reasons: Reasons,
+    limits: SharedLimits,
+    keys: KeyNumbers,
     visited: u64,
     subscriptions: Option<u64>,
     counts: Counts,
@@ -131,7 +133,7 @@ impl Gathering {
         self.visited
     }
 
-    /// Adds one partition.
+    /// Adds one partition of a walk over all groups.
     pub(crate) fn visit(&mut self, views: &Views, backlogs: Backlogs<'_>) {
         let At { state, queue, id, row } = backlogs.at;
         let (counts, first) = backlogs.counts(self.now);
@@ -150,7 +152,7 @@ impl Gathering {
         if counts.pending > 0 {
             self.oldest.add(id, first, row);
         }
-        for group in queue.groups() {
+        for group in backlogs.groups() {
             let Some(done) = backlogs.done(group) else { continue };
             let sum = self.groups.entry(group.number).or_default();
             let left = state.group_backlog(&group.name, (id, row), done, None);
@@ -171,9 +173,9 @@ impl Gathering {
                 }
                 sum.with_lag += 1;
                 sum.oldest.add(id, left.first, row);
-                let demand =
-                    sum.demand.get_or_insert_with(|| DemandSum::new(state, queue, &group.name));
-                demand.visit(at, &parts, left.pending, self.now);
+                let new = || DemandSum::new(at, &group.name, &mut self.limits, DEMAND_LOOKUPS_MAX);
+                let demand = sum.demand.get_or_insert_with(new);
+                demand.visit(at, &mut self.keys, &parts, left.pending, self.now);
             }
         }
     }
@@ -216,7 +218,7 @@ impl Gathering {
             let oldest = oldest.find(views, route, lookups)?;
             let mut demand = demand.unwrap_or_default();
             demand.confirm(views, route, DEMAND_LOOKUPS_MAX.min(*lookups))?;
-            let demand = demand.finish();
+            let demand = demand.finish(&self.keys);
             let unexcused = match unexcused {
                 Some(rest) => rest.find(views, route, &mut DEMAND_LOOKUPS_MAX.min(*lookups))?,
                 None => oldest,

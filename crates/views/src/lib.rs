@@ -52,6 +52,8 @@ mod stored;
 mod stored_letters;
 mod stream_state;
 mod streams;
+#[cfg(test)]
+mod tests;
 pub mod timeline;
 mod timers;
 pub mod trace_queue;

@@ -40,14 +40,8 @@ impl Oldest {
         if known.is_some() {
             return;
         }
-        self.stale.push((row.last_created, (id, wanted)));
-        if self.stale.len() > ASKED_EACH {
-            self.stale.pop();
-        }
-        self.behind.push(Reverse((row.next_offset().0 - wanted.0, (id, wanted))));
-        if self.behind.len() > ASKED_EACH {
-            self.behind.pop();
-        }
+        keep_least(&mut self.stale, (row.last_created, (id, wanted)));
+        keep_least(&mut self.behind, Reverse((row.next_offset().0 - wanted.0, (id, wanted))));
     }
 
     /// The oldest time; asks the log at most `lookups` times and takes off what it used.
@@ -69,6 +63,14 @@ impl Oldest {
             }
         }
         Ok(oldest)
+    }
+}
+
+fn keep_least<T: Ord>(heap: &mut BinaryHeap<T>, item: T) {
+    if heap.len() < ASKED_EACH {
+        heap.push(item);
+    } else if let Some(mut greatest) = heap.peek_mut().filter(|greatest| item < **greatest) {
+        *greatest = item;
     }
 }
 

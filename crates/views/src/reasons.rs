@@ -10,9 +10,10 @@ use queen_api::{LagReason, Throttle, kafka};
 use queen_model::{DeliveryLimits, Failure};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset};
-use queen_state::{Group, GroupNumber, Next, QUEUE_MODE, QueueNumber, Stop, Terms};
+use queen_state::{Group, Next, QUEUE_MODE, QueueNumber, Stop, Terms};
 
 use crate::Views;
+use crate::demand::SharedLimits;
 use crate::parts::{CursorPart, CursorParts};
 use crate::reached::Reached;
 use crate::walk::At;
@@ -87,12 +88,19 @@ impl Wait<'_> {
 #[derive(Default)]
 pub(crate) struct Reasons {
     now: Micros,
-    groups: BTreeMap<(QueueNumber, Option<GroupNumber>), Throttles>,
+    queues: BTreeMap<QueueNumber, QueueThrottles>,
+}
+
+#[derive(Default)]
+struct QueueThrottles {
+    limits: SharedLimits,
+    /// By the number of the group, or 0 without one.
+    groups: BTreeMap<u32, Throttles>,
 }
 
 impl Reasons {
     pub(crate) fn new(now: Micros) -> Self {
-        Self { now, groups: BTreeMap::new() }
+        Self { now, queues: BTreeMap::new() }
     }
 
     /// Applies the delivery rule and then the limits, as a pop does. In an unordered partition it
@@ -128,9 +136,10 @@ impl Reasons {
         stop: Option<Stop>,
     ) -> Wait<'s> {
         let queue = at.queue;
-        let number = head.group.map(|group| group.number);
-        let read = || Throttles::new(views, at, head.group_name(), self.now);
-        let throttles = self.groups.entry((queue.number, number)).or_insert_with(read);
+        let number = head.group.map_or(0, |group| group.number.0.get());
+        let QueueThrottles { limits, groups } = self.queues.entry(queue.number).or_default();
+        let read = || Throttles::new(views, at, head.group_name(), limits, self.now);
+        let throttles = groups.entry(number).or_insert_with(read);
         let CursorPart { log, progress, .. } = part;
         let mut terms = Terms::of(self.now, &queue.options);
         terms.appended = head.appended.map(|time| (head.offset, time..=time));
@@ -169,14 +178,15 @@ struct Throttles {
     /// A Kafka fetch names no group, so neither a limit nor the pause of a group keeps it back.
     is_kafka: bool,
     /// For the separator. `None` if all keys are treated alike.
-    limits: Option<DeliveryLimits>,
+    limits: Option<Arc<DeliveryLimits>>,
     /// By the hash of the key.
     delays: BTreeMap<[u8; 16], Micros>,
     reached: Arc<Reached>,
 }
 
 impl Throttles {
-    fn new(views: &Views, At { state, queue, .. }: At<'_>, group: &str, now: Micros) -> Self {
+    fn new(views: &Views, at: At<'_>, group: &str, limits: &mut SharedLimits, now: Micros) -> Self {
+        let At { state, queue, .. } = at;
         let kafka_row = state.kv(queue.tenant, kafka::NAMESPACE, &kafka::group_key(group));
         if kafka_row.is_some_and(|row| row.expires().is_none_or(|at| at > now))
             && !views.polls.last(queue, group, None).is_polling
@@ -187,7 +197,7 @@ impl Throttles {
         let delays: BTreeMap<_, _> = delays.map(|(key, until)| (key.0, until)).collect();
         let reached = views.reached.of(queue, group);
         let has_keys = !(delays.is_empty() && reached.keys.is_empty());
-        let limits = has_keys.then(|| state.limits(queue, group).unwrap_or_default());
+        let limits = has_keys.then(|| limits.of(at, group));
         Self { is_kafka: false, limits, delays, reached }
     }
 

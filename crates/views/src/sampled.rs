@@ -3,6 +3,9 @@
 //! One read visits at most [`EXACT_PARTITIONS`] partitions, smallest queues first. A queue beyond that shows what its
 //! last walk found. The first such read walks itself, or estimates from some of the partitions when there are very many, and
 //! starts a walker that goes round the large queues at its own pace and ends when nobody has asked for a while.
+//!
+//! Figures are as old as the start of their walk. A walker with many groups to look at therefore
+//! saves CPU time by pausing between rounds, and not by walking more slowly.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -11,6 +14,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use queen_api::CallError;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
+use tokio::time::Instant;
 
 use super::figures::{self, Gathering, QueueFigures};
 use super::starts::StartCache;
@@ -24,6 +28,12 @@ pub(crate) const EXACT_PARTITIONS: u64 = 10_000;
 const GROUPS_PER_VISIT: u64 = 64;
 /// Visits that the walker makes in a second.
 const WALKED_PER_S: u32 = 20_000;
+/// Pairs of a partition and a group that it looks at in a second, including its pauses.
+const LOOKS_PER_S: u32 = 125_000;
+/// No pause lets figures become older than this, if the next round takes as long as the last.
+const AGE_MAX: Duration = Duration::from_secs(42);
+/// How often a pause is computed again, because reads add queues.
+const PAUSE_STEP: Duration = Duration::from_secs(1);
 /// Partitions of a queue that the first read walks whole, and with how many groups over all of them; that takes a fraction of a
 /// second. Of more it estimates.
 const FIRST_WALK_MAX: u64 = 2_000_000;
@@ -50,7 +60,10 @@ pub(crate) struct Extent {
 
 impl Extent {
     pub(crate) fn of(queue: &queen_state::Queue) -> Self {
-        let (partitions, groups) = (queue.partition_count(), 1 + queue.groups().count() as u64);
+        Self::new(queue.partition_count(), 1 + queue.groups().count() as u64)
+    }
+
+    fn new(partitions: u64, groups: u64) -> Self {
         let visits = partitions.max(partitions.saturating_mul(groups) / GROUPS_PER_VISIT);
         Self { visits, partitions, groups }
     }
@@ -65,10 +78,22 @@ impl Extent {
         (visits.saturating_mul(GROUPS_PER_VISIT) / self.groups).clamp(1, visits.max(1))
     }
 
-    fn is_walked_first(self) -> bool {
-        let looks = self.partitions.saturating_mul(self.groups);
-        self.partitions <= FIRST_WALK_MAX && looks <= FIRST_WALK_GROUPS_MAX
+    fn looks(self) -> u64 {
+        self.partitions.saturating_mul(self.groups)
     }
+
+    fn is_walked_first(self) -> bool {
+        self.partitions <= FIRST_WALK_MAX && self.looks() <= FIRST_WALK_GROUPS_MAX
+    }
+}
+
+/// The least time between the starts of two rounds over these queues.
+fn period(extents: &[Extent], last_round: Option<Duration>) -> Duration {
+    let paced = Duration::from_secs(extents.iter().map(|it| it.visits).sum()) / WALKED_PER_S;
+    // The work and the rounding of timers come on top of the pace.
+    let round = last_round.map_or(paced * 4, |last| last.max(paced));
+    let thrifty = Duration::from_secs(extents.iter().map(|it| it.looks()).sum()) / LOOKS_PER_S;
+    thrifty.min(AGE_MAX.saturating_sub(round))
 }
 
 /// What the walker found.
@@ -94,7 +119,7 @@ struct Large {
     target: Target,
     /// Of its last walk.
     figures: Option<Arc<QueueFigures>>,
-    /// From some of its partitions.
+    /// From some of its partitions, until the next walk ends.
     estimate: Option<Arc<QueueFigures>>,
 }
 
@@ -220,13 +245,38 @@ impl Drop for Walking {
 
 /// Goes round the large queues of all tenants until nobody has asked for a while, or the node is gone.
 async fn walk(walking: Walking) {
+    // The read that has started the walker makes the first round itself, unless it estimates.
+    let mut began = Instant::now();
+    let mut last_round = None;
     while let Some(queues) = walking.0.upgrade().and_then(|views| wanted(&views)) {
+        let period = walking.0.upgrade().map(|views| current_period(&views, last_round));
+        let pause = period.unwrap_or_default().saturating_sub(began.elapsed());
+        if !pause.is_zero() {
+            tokio::time::sleep(pause.min(PAUSE_STEP)).await;
+            continue;
+        }
+        began = Instant::now();
         for (id, target) in queues {
             if walk_queue(&walking.0, id, &target).await.is_none() {
                 return;
             }
         }
+        last_round = Some(began.elapsed());
     }
+}
+
+/// The [`period`] of the large queues; zero while one of them shows an estimate.
+fn current_period(views: &Views, last_round: Option<Duration>) -> Duration {
+    let _fatal = queen_api::panic::fatal();
+    let targets: Vec<Target> = {
+        let inner = views.sampled.inner.lock();
+        if inner.queues.values().any(|large| large.estimate.is_some()) {
+            return Duration::ZERO;
+        }
+        inner.queues.values().map(|large| large.target.clone()).collect()
+    };
+    let extent = |target: &Target| target.queue(&views.state.read()).map(Extent::of);
+    period(&targets.iter().filter_map(extent).collect::<Vec<_>>(), last_round)
 }
 
 /// The queues to walk, without those that are gone. `None`: nobody asks any more.
@@ -279,6 +329,7 @@ async fn walk_queue(views: &Weak<Views>, id: Uuid, target: &Target) -> Option<()
                 .is_none_or(|known| known.taken <= figures.taken || known.taken > node.clock.now())
         {
             large.figures = Some(Arc::new(figures));
+            large.estimate = None;
         }
     };
     tokio::task::spawn_blocking(finish).await.ok()
@@ -288,4 +339,24 @@ async fn walk_queue(views: &Weak<Views>, id: Uuid, target: &Target) -> Option<()
 pub(crate) fn age_seconds(figured: &[Figured], now: Micros) -> u64 {
     let taken = figured.iter().map(|queue| queue.figures.taken).min();
     taken.map_or(0, |taken| super::oldest::seconds_since(taken, now))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_needs_many_groups_and_never_makes_figures_too_old() {
+        let many_groups = Extent::new(20_000, 201);
+        let seconds = |extents: &[Extent], last: Option<u64>| {
+            period(extents, last.map(Duration::from_secs)).as_secs()
+        };
+        let rounds = [None, Some(7), Some(15), Some(60)];
+        assert_eq!(rounds.map(|last| seconds(&[many_groups], last)), [29, 32, 27, 0]);
+        for last in rounds {
+            assert_eq!(seconds(&[Extent::new(20_000, 6)], last), 0);
+            assert_eq!(seconds(&[Extent::new(1_000_000, 2)], last), 0);
+            assert_eq!(seconds(&[Extent::new(1_000_000, 2), many_groups], last), 0);
+        }
+    }
 }

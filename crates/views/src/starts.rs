@@ -2,7 +2,7 @@
 //!
 //! Such a subscription stores a time. In a partition with messages on both sides of that time and no cursor yet, only the log's
 //! index knows the offset. It is looked up without the state's lock. The result never changes, so it is cached until a walk finds
-//! that no group needs it.
+//! that no group needs it. Groups that start between the same two messages share one result.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,8 +21,37 @@ const CACHED_MAX: usize = 4_000_000;
 
 type Key = (PartitionId, Micros);
 
-/// The first offset of a partition at or after a time.
-pub(super) type Starts = BTreeMap<Key, Offset>;
+/// The first offset of a partition at or after a time, and the last time that has the same one.
+type Start = (Offset, Micros);
+pub(super) type Starts = BTreeMap<Key, Start>;
+
+pub(super) fn find(starts: &Starts, (id, time): Key) -> Option<Start> {
+    let ((of, _), &(offset, until)) = starts.range(..=(id, time)).next_back()?;
+    (*of == id && time <= until).then_some((offset, until))
+}
+
+/// Adds the starts of sorted keys, and returns the keys for which `ask` has none.
+fn fill(
+    starts: &mut Starts,
+    keys: Vec<Key>,
+    mut ask: impl FnMut(Key) -> Result<Option<Start>, CallError>,
+) -> Result<Vec<Key>, CallError> {
+    let mut missing = Vec::new();
+    let mut covered = None;
+    for key in keys {
+        if Some(key) <= covered {
+            continue;
+        }
+        match ask(key)? {
+            Some((offset, until)) => {
+                covered = Some((key.0, until));
+                starts.insert(key, (offset, until));
+            }
+            None => missing.push(key),
+        }
+    }
+    Ok(missing)
+}
 
 #[derive(Default)]
 pub(super) struct StartCache(Mutex<BTreeMap<QueueNumber, Starts>>);
@@ -65,13 +94,13 @@ pub(super) fn with_starts<T>(
         let groups = Groups::new(&target.focus, queue);
         let ids = select(queue, &groups);
         let keys = needed(&state, (queue, &groups), &ids);
-        let starts: Starts = {
+        let mut starts = Starts::new();
+        let missing = {
             let queues = views.sampled.starts.0.lock();
             let cached = queues.get(&queue.number);
-            let known = |key: &Key| Some((*key, *looked_up.get(key).or_else(|| cached?.get(key))?));
-            keys.iter().filter_map(known).collect()
+            fill(&mut starts, keys, |key| Ok(find(&looked_up, key).or_else(|| find(cached?, key))))?
         };
-        if starts.len() == keys.len() {
+        if missing.is_empty() {
             return Ok(Some(read(&state, (queue, &groups), &ids, &starts)));
         }
         let route = queue.route;
@@ -79,12 +108,14 @@ pub(super) fn with_starts<T>(
         drop(groups);
         drop(state);
         let qlog = views.reader.qlog();
-        for (id, time) in keys.into_iter().filter(|key| !starts.contains_key(key)) {
+        fill(&mut looked_up, missing, |(id, time)| {
             let found = qlog.first_at_or_after(qlog.log_of(route, Some(id)), id, time);
             let found = found.map_err(|error| views.damaged_read(error))?;
             // If retention has just removed the message, everything that remains is later.
-            looked_up.insert((id, time), found.map_or(Offset(0), |(offset, _)| offset));
-        }
+            Ok(Some(
+                found.map_or((Offset(0), time), |(offset, created)| (offset, created.max(time))),
+            ))
+        })?;
     }
 }
 
@@ -110,4 +141,33 @@ fn needed<'s>(
     keys.sort();
     keys.dedup();
     keys
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_that_start_between_the_same_messages_share_a_lookup_and_an_entry() {
+        // Partition `n` has a message every `50 * n` microseconds.
+        let in_log = |(id, time): Key| {
+            let offset = time.0.cast_unsigned().div_ceil(50 * id.0);
+            (Offset(offset), Micros((offset * 50 * id.0).cast_signed()))
+        };
+        let of = |id| (1..=200).map(move |time| (PartitionId(id), Micros(time)));
+        let keys: Vec<Key> = of(1).chain(of(4)).collect();
+        let mut starts = Starts::new();
+        let mut lookups = 0;
+        let missing = fill(&mut starts, keys.clone(), |key| {
+            lookups += 1;
+            Ok(Some(in_log(key)))
+        });
+        assert_eq!((missing.unwrap().len(), lookups, starts.len()), (0, 5, 5));
+        for key in keys {
+            assert_eq!(find(&starts, key), Some(in_log(key)));
+        }
+        for (id, time) in [(1, 0), (1, 201), (2, 1), (4, 0)] {
+            assert_eq!(find(&starts, (PartitionId(id), Micros(time))), None);
+        }
+    }
 }
