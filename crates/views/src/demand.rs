@@ -211,7 +211,7 @@ impl DemandSum {
         leases_in: impl FnOnce(Range<Offset>) -> u64,
     ) {
         let now = terms.now;
-        let verdict = part.log.next(&part.progress, terms);
+        let verdict = part.next(terms);
         let rest = verdict.first..part.log.end();
         let (leases, wait_us) = match verdict.next {
             Next::Leased(_) => (1, 0),

@@ -5,8 +5,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::ControlFlow;
 
 use queen_api::{CallError, Counts, Demand};
-use queen_record::ids::{Micros, PartitionId};
-use queen_state::{GroupNumber, Partition, Queue};
+use queen_record::ids::{Micros, Offset, PartitionId};
+use queen_state::{Group, GroupNumber, Partition, QUEUE_MODE, Queue, Terms};
 
 use super::backlog::{self, Backlogs};
 use super::demand::{DemandSum, KeyNumbers, SharedLimits};
@@ -123,6 +123,15 @@ pub(super) fn subscriptions_hash(queue: &Queue) -> u64 {
     hasher.finish()
 }
 
+/// Whether the backlog of a group without a cursor depends only on where it starts.
+fn has_only_a_start(At { state, id, .. }: At<'_>, group: &Group) -> bool {
+    group.filter().is_none()
+        && !group.conflates()
+        && &*group.name != QUEUE_MODE
+        && state.ahead(id, group.number).is_none()
+        && state.spans(id, group.number).is_none()
+}
+
 impl Gathering {
     pub(crate) fn new(now: Micros) -> Self {
         Self { now, reasons: Reasons::new(now), ..Self::default() }
@@ -136,7 +145,9 @@ impl Gathering {
     /// Adds one partition of a walk over all groups.
     pub(crate) fn visit(&mut self, views: &Views, backlogs: Backlogs<'_>) {
         let At { state, queue, id, row } = backlogs.at;
-        let (counts, first) = backlogs.counts(self.now);
+        let distinct = self.visit_groups(views, backlogs).into_iter();
+        let (counts, first) =
+            state.counts_among(distinct, (id, row), self.now, |group| backlogs.done(group));
         self.subscriptions.get_or_insert_with(|| subscriptions_hash(queue));
         self.visited += 1;
         self.writes.visit(row, self.now);
@@ -152,19 +163,48 @@ impl Gathering {
         if counts.pending > 0 {
             self.oldest.add(id, first, row);
         }
+    }
+
+    /// Adds a partition to the sum of each group. Consecutive groups that see it alike share one
+    /// result of the delivery rule. Returns the first group of each such run.
+    pub(super) fn visit_groups<'s>(
+        &mut self,
+        views: &Views,
+        backlogs: Backlogs<'s>,
+    ) -> Vec<&'s Group> {
+        let at @ At { state, queue, id, row } = backlogs.at;
+        let terms = Terms::of(self.now, &queue.options);
+        let treats_groups_alike = queue.pauses.is_empty()
+            && !state.is_unordered(QUEUE_MODE, row)
+            && state.addressed_from(id, Offset(0)).next().is_none();
+        let mut distinct = Vec::new();
+        let mut shared = None;
+        let mut shared_at = None;
         for group in backlogs.groups() {
             let Some(done) = backlogs.done(group) else { continue };
-            let sum = self.groups.entry(group.number).or_default();
-            let left = state.group_backlog(&group.name, (id, row), done, None);
-            sum.partitions += 1;
             let cursor = state.cursor(id, group.number);
+            let is_alike = treats_groups_alike && cursor.is_none() && has_only_a_start(at, group);
+            if !is_alike || shared_at != Some(done) {
+                shared = None;
+            }
+            shared_at = is_alike.then_some(done);
+            let (left, parts) = &*shared.get_or_insert_with(|| {
+                distinct.push(group);
+                let left = state.group_backlog(&group.name, (id, row), done, None);
+                let parts = (left.pending > 0).then(|| {
+                    let mut parts = CursorParts::of(at, group, left.first, self.now);
+                    parts.decide(&terms);
+                    parts
+                });
+                (left, parts)
+            });
+            let sum = self.groups.entry(group.number).or_default();
+            sum.partitions += 1;
             sum.consumed += cursor.map_or(0, |cursor| cursor.consumed);
             sum.lag += left.pending;
-            if left.pending > 0 {
-                let at = backlogs.at;
-                let parts = CursorParts::of(at, group, left.first, self.now);
+            if let Some(parts) = parts {
                 let head = Head::new(group, left.first);
-                let first = self.reasons.first_unexcused(views, at, head, &parts);
+                let first = self.reasons.first_unexcused(views, at, head, parts);
                 if first != Some(left.first) {
                     sum.unexcused.get_or_insert_with(|| sum.oldest.clone());
                 }
@@ -175,9 +215,10 @@ impl Gathering {
                 sum.oldest.add(id, left.first, row);
                 let new = || DemandSum::new(at, &group.name, &mut self.limits, DEMAND_LOOKUPS_MAX);
                 let demand = sum.demand.get_or_insert_with(new);
-                demand.visit(at, &mut self.keys, &parts, left.pending, self.now);
+                demand.visit(at, &mut self.keys, parts, left.pending, self.now);
             }
         }
+        distinct
     }
 
     /// Scales sums up when only some of the partitions were visited.

@@ -5,7 +5,8 @@ use queen_api::OpenJobs;
 use queen_model::{Failure, Lease};
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{
-    Cursor, Group, GroupLog, GroupNumber, Intake, NO_END, Progress, Spans, State, Stop,
+    Cursor, Group, GroupLog, GroupNumber, Intake, NO_END, Progress, Spans, State, Stop, Terms,
+    Verdict,
 };
 
 use crate::walk::At;
@@ -33,9 +34,16 @@ pub(crate) struct CursorPart<'s> {
     /// The row with its lease and its failures.
     pub(crate) cursor: Option<&'s Cursor>,
     pub(crate) is_head: bool,
+    /// See [`CursorParts::decide`].
+    verdict: Option<Verdict>,
 }
 
 impl<'s> CursorPart<'s> {
+    /// Applies the delivery rule.
+    pub(crate) fn next(&self, terms: &Terms) -> Verdict {
+        self.verdict.unwrap_or_else(|| self.log.next(&self.progress, terms))
+    }
+
     pub(crate) fn first(&self) -> Offset {
         self.log.first(self.progress.wanted)
     }
@@ -94,7 +102,8 @@ impl<'s> CursorParts<'s> {
         let is_unordered = queue.retry.unordered_spread && state.is_unordered(group, row);
         let mut progress = log.progress(cursor, done);
         progress.wanted = spans.map_or(progress.wanted, Spans::frontier);
-        let mut head = CursorPart { log: log.until(NO_END), progress, cursor, is_head: true };
+        let mut head =
+            CursorPart { log: log.until(NO_END), progress, cursor, is_head: true, verdict: None };
         let mut unconverted = None;
         let mut freed = None;
         if is_unordered && let Some(cut) = head.blocked_from(now) {
@@ -120,6 +129,11 @@ impl<'s> CursorParts<'s> {
         Self::new(at, &group.name, Some(group.number), first.0.cast_signed() - 1, now)
     }
 
+    /// Applies the delivery rule to the head once, for callers that all have these terms.
+    pub(crate) fn decide(&mut self, terms: &Terms) {
+        self.head.verdict = Some(self.head.next(terms));
+    }
+
     /// Whether the partition has one lease at most.
     pub(crate) fn is_ordered(&self) -> bool {
         !self.is_unordered && self.spans.is_empty()
@@ -136,6 +150,7 @@ impl<'s> CursorParts<'s> {
             log,
             progress,
             cursor: Some(span),
+            verdict: None,
             is_head: false,
         });
         spans.chain(self.freed).chain(self.unconverted).chain([self.head])

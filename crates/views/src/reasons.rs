@@ -140,10 +140,10 @@ impl Reasons {
         let QueueThrottles { limits, groups } = self.queues.entry(queue.number).or_default();
         let read = || Throttles::new(views, at, head.group_name(), limits, self.now);
         let throttles = groups.entry(number).or_insert_with(read);
-        let CursorPart { log, progress, .. } = part;
+        let progress = &part.progress;
         let mut terms = Terms::of(self.now, &queue.options);
         terms.appended = head.appended.map(|time| (head.offset, time..=time));
-        let verdict = log.next(progress, &terms);
+        let verdict = part.next(&terms);
         let first = verdict.first.max(head.offset);
         let failure = progress.failure(first);
         let reason = match verdict.next {

@@ -151,6 +151,26 @@ fn walked(views: &Views, target: &Target) -> (Gathering, u64) {
 }
 
 #[test]
+fn groups_that_see_a_partition_alike_share_one_result_of_the_rule() {
+    let mut effects = backlog_of(2, 9);
+    let Some(Effect::GroupUpsert(late)) = effects.last_mut() else { unreachable!() };
+    (late.mode, late.subscribe_at) = (SubscriptionMode::Timestamp, NOW);
+    effects.push(Effect::CursorSet(fixtures::cursor(PartitionId(1), "3")));
+    let (views, _) = node(effects);
+    let target = Target::find(&views, TENANT, "q").unwrap();
+    let mut gathering = Gathering::new(NOW);
+    let mut decided: Vec<String> = Vec::new();
+    backlog::all(&views, &target, |backlogs| {
+        decided.push(gathering.visit_groups(&views, backlogs).iter().map(|it| &*it.name).collect());
+    })
+    .unwrap();
+    assert_eq!(decided, ["0348", "08"]);
+    let groups = gathering.finish(&views, &target, &mut 0).unwrap().groups;
+    let found: Vec<_> = groups.iter().map(|it| (it.lag, it.demand.ready)).collect();
+    assert_eq!(found, [2, 2, 2, 2, 2, 2, 2, 2, 0].map(|it| (it, it)));
+}
+
+#[test]
 fn a_walk_keeps_only_the_delayed_messages_that_it_will_look_up() {
     let _turn = TURN.lock();
     let mut effects = backlog_of(2100, 40);
