@@ -127,4 +127,6 @@ pub enum HeldBy {
     Traces,
     /// Settled jobs of unordered partitions, behind an older job that this group has not settled.
     OpenJob(String),
+    /// The keys of a group with delivery limits, on the leader.
+    Scheduler(String),
 }

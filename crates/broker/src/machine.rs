@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use parking_lot::{RwLock, RwLockWriteGuard};
 use queen_clock::{Calendar, ClockReading};
-use queen_cycle::Budgets;
 use queen_cycle::{Command, Cycle, RetentionDone, wants_digest};
 use queen_lookup::{Lookup, Reader};
 use queen_model::Entry;
@@ -229,8 +228,15 @@ impl Machine {
         self.cycle.expire_hashes(&self.state.read(), reading);
     }
 
-    pub(crate) fn set_budgets(&mut self, budgets: Budgets) {
-        self.cycle.set_budgets(budgets);
+    pub(crate) fn set_budgets(&mut self, memory: &crate::memory::Memory) {
+        self.cycle.set_budgets(memory.budgets());
+        self.cycle.set_memory_short(memory.pressure() != queen_api::MemoryPressure::None);
+    }
+
+    /// See [`Cycle::set_fill_step`].
+    #[doc(hidden)]
+    pub fn set_fill_step(&mut self, partitions: Option<usize>) {
+        self.cycle.set_fill_step(partitions);
     }
 
     pub(crate) fn set_pipeline(&mut self, entries: Option<usize>) {

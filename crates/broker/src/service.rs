@@ -325,8 +325,8 @@ impl Api for Broker {
         patch: queen_model::LimitsPatch,
         deadline: Duration,
     ) -> Result<queen_api::LimitsPatched, CallError> {
-        let service = &self.shared.service;
-        service.call(deadline, |reply| Command::PatchLimits(scope, patch.into(), reply)).await
+        let command = |reply| Command::PatchLimitsEncoded(scope, patch.into(), reply);
+        Ok(self.shared.service.call(deadline, command).await?.decode())
     }
 
     async fn declare_group(
@@ -418,7 +418,8 @@ impl Api for Broker {
     async fn usage(&self) -> Result<queen_api::usage::Usage, CallError> {
         let laggard = self.laggard();
         let shared = self.shared.clone();
-        self.shared.service.read(move |_| usage::of_node(&shared, laggard)).await
+        let schedulers = self.scheduler_bytes().await;
+        self.shared.service.read(move |_| usage::of_node(&shared, laggard, schedulers)).await
     }
 
     fn suspended_expiry(&self) -> Vec<(Tenant, String)> {

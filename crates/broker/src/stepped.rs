@@ -135,6 +135,12 @@ impl SteppedCore {
         self
     }
 
+    /// See [`Machine::set_fill_step`].
+    #[doc(hidden)]
+    pub fn set_fill_step(&mut self, partitions: Option<usize>) {
+        self.core.machine.set_fill_step(partitions);
+    }
+
     /// Its state, logs and cycle.
     pub fn machine(&self) -> &Machine {
         &self.core.machine

@@ -140,6 +140,12 @@ pub enum Command {
     /// Stores events of jobs. If a partition that they are about is gone, it stores none, and the
     /// reply is empty.
     StoreEvents(Box<crate::EventPush>, Reply<Vec<super::PartAnswer>>),
+    /// `PatchLimits` with a reply that the core thread need not decode.
+    #[doc(hidden)]
+    PatchLimitsEncoded(LimitScope, Box<queen_model::LimitsPatch>, Reply<crate::EncodedPatched>),
+    /// Asks for the memory of the schedulers.
+    #[doc(hidden)]
+    SchedulerBytes(Reply<queen_planner::consume::SchedulerBytes>),
 }
 
 /// The pattern of every deprecated variant, so that matches stay exhaustive.
@@ -175,6 +181,7 @@ impl Command {
             | Self::DeclareGroup(..)
             | Self::SetFilter(..)
             | Self::PatchLimits(..)
+            | Self::PatchLimitsEncoded(..)
             | Self::SetLimits(..) => "configure",
             Self::Flags(_) => "flags",
             Self::DeleteQueue(_)
@@ -188,6 +195,7 @@ impl Command {
             | Self::GiveBack(_)
             | Self::ExplainLimits(..)
             | Self::ScanLimits(..)
+            | Self::SchedulerBytes(..)
             | Self::IsScanning(..)
             | Self::Retention(_)
             | Self::Compact(..)

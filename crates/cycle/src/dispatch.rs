@@ -58,8 +58,14 @@ impl Cycle {
             }
             Command::Pause(request, reply) => control::pause(cx, state, draft, request, reply),
             Command::PatchLimits(scope, patch, reply) => {
-                throttle::patch_limits(cx, state, draft, &scope, &patch, reply);
+                throttle::patch_limits(cx, state, draft, &scope, &patch, |result| {
+                    drop(reply.send(result.map(throttle::EncodedPatched::decode)));
+                });
             }
+            Command::PatchLimitsEncoded(scope, patch, reply) => {
+                throttle::patch_limits(cx, state, draft, &scope, &patch, |it| drop(reply.send(it)));
+            }
+            Command::SchedulerBytes(reply) => drop(reply.send(Ok(cx.engine.scheduler_bytes()))),
             Command::SetLimits(scope, limits, reply) => {
                 throttle::set_limits(cx, state, draft, (scope, limits), reply);
             }

@@ -106,6 +106,8 @@ pub use requests::RequestId;
 pub use spare_parts::take_spare_parts;
 pub use streams::RegisterCommand;
 pub use tallies::{Tallies, TimersFired};
+#[doc(hidden)]
+pub use throttle::EncodedPatched;
 pub use timers::TimerChanges;
 pub use transaction_outcome::{Missing, TransactionOutcome};
 pub use transactions::{PreparedTransaction, Writes};

@@ -21,6 +21,8 @@ struct Defaults {
     retention_s: i32,
     timeline: bool,
     raft_groups: usize,
+    is_memory_short: bool,
+    fill_step: Option<usize>,
 }
 
 #[derive(Default)]
@@ -56,6 +58,18 @@ impl Cycle {
         self.retries.defaults.raft_groups = count;
     }
 
+    /// While memory is short, schedulers take no more keys than they need to serve their groups.
+    #[doc(hidden)]
+    pub fn set_memory_short(&mut self, is_short: bool) {
+        self.retries.defaults.is_memory_short = is_short;
+    }
+
+    /// For tests: lets so few partitions of limited groups join their keys in one plan.
+    #[doc(hidden)]
+    pub fn set_fill_step(&mut self, partitions: Option<usize>) {
+        self.retries.defaults.fill_step = partitions;
+    }
+
     /// Sets the preset of queues that are created from now on. It has no effect below cluster version 8.
     pub fn set_default_preset(&mut self, preset: Preset) {
         self.retries.defaults.preset = preset;
@@ -83,7 +97,9 @@ impl Retries {
 
     /// Passes the node's settings and the cluster version on to this plan.
     pub(super) fn apply_defaults(&mut self, cx: &mut Context, state: &State) {
-        let Defaults { delay_ms, preset, retention_s, timeline, raft_groups } = self.defaults;
+        let Defaults { delay_ms, preset, retention_s, timeline, raft_groups, .. } = self.defaults;
+        cx.engine.set_memory_short(self.defaults.is_memory_short);
+        cx.engine.set_fill_step(self.defaults.fill_step);
         cx.engine.set_raft_groups(raft_groups);
         cx.overlay.set_default_timeline(timeline && cx.features.has(Feature::Timeline));
         let has_retention = cx.features.has(Feature::ConsumedRetention);

@@ -1,21 +1,52 @@
 //! Delivery limits in the cycle: stores them and the delays of keys.
 
+mod rows;
+
 use queen_api::{CallError, CursorName, LimitScope, LimitsChanged, LimitsPatched};
 use queen_model::{DeliveryLimits, Feature, INTERNAL_TENANT, LimitsPatch, Refusal, Share};
 use queen_planner::catalog::Catalog;
 use queen_planner::consume::{KeyDelay, Throttle};
 use queen_planner::draft::Draft;
-use queen_planner::kv::{self, Expiry, KvAction, KvOp, KvResult};
+use queen_planner::kv::{self, Expiry, KvAction, KvOp, KvRead, KvResult};
 use queen_planner::limits::check_names;
 use queen_record::ids::{Tenant, Uuid};
-use queen_state::{KEY_DELAYS_NAMESPACE, LIMITS_NAMESPACE, State, key_delay_row, limits_row};
+use queen_state::{
+    KEY_DELAYS_NAMESPACE, LIMIT_CHUNKS_NAMESPACE, LIMITS_NAMESPACE, State, key_delay_row,
+    limit_chunk_in, limits_row,
+};
 
 use super::kv::change_internal_rows;
 use super::{Context, Ready, Reply};
+use rows::{INLINE_KEYS_MAX, Rows};
 
-/// Groups of one queue that have limits of their own, and the bytes of one set of limits.
+/// Groups of one queue that have limits of their own.
 const SCOPES_MAX: usize = 256;
-const BYTES_MAX: usize = 1 << 20;
+
+/// The result of a patch. Its receiver decodes it, because that takes milliseconds with many keys.
+#[derive(Debug)]
+pub struct EncodedPatched {
+    found: LimitsChanged,
+    rows: Rows,
+}
+
+impl EncodedPatched {
+    /// Decodes the limits.
+    pub fn decode(self) -> LimitsPatched {
+        let mut patched = LimitsPatched::default();
+        patched.found = self.found;
+        patched.limits = self.rows.decode().unwrap_or_default();
+        patched
+    }
+}
+
+/// A change of the rows of a scope.
+#[derive(Clone, Copy)]
+struct Change<'a> {
+    before: &'a Rows,
+    after: &'a Rows,
+    /// The new limits with at least the keys that change; `None` if they are removed.
+    limits: Option<&'a DeliveryLimits>,
+}
 
 pub(super) fn set_limits(
     cx: &mut Context,
@@ -24,7 +55,12 @@ pub(super) fn set_limits(
     (scope, limits): (LimitScope, Option<Box<DeliveryLimits>>),
     reply: Reply<LimitsChanged>,
 ) {
-    let result = plan_limits(cx, state, draft, &scope, limits.as_deref()).map_err(CallError::from);
+    let group = scope.group.as_deref().unwrap_or_default();
+    let limits = limits.as_deref();
+    let before = &planned_rows(cx, state, draft, &scope, group);
+    let after = &limits.map(|limits| encode(cx, before, limits, group)).unwrap_or_default();
+    let result = plan_limits(cx, state, draft, &scope, Change { before, after, limits })
+        .map_err(CallError::from);
     cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(result)))));
 }
 
@@ -34,50 +70,101 @@ pub(super) fn patch_limits(
     draft: &mut Draft<'_>,
     scope: &LimitScope,
     patch: &LimitsPatch,
-    reply: Reply<LimitsPatched>,
+    respond: impl FnOnce(Result<EncodedPatched, CallError>) + Send + 'static,
 ) {
-    let queue = cx.overlay.queue(state, scope.tenant, &scope.queue).map(|view| view.id);
-    let planned = |group| planned_limits(cx, state, draft, limits_row(queue?, group));
-    let own = planned(scope.group.as_deref().unwrap_or_default());
-    let had_own = own.is_some();
-    let inherited = || planned("").filter(|_| patch.inherits)?.without_caps();
-    let before = own.or_else(inherited).unwrap_or_default();
-    let mut patched = LimitsPatched::default();
-    patched.limits = patch.apply(before.clone());
-    // A removal leaves no row that changes nothing. A group's empty row does: it hides the queue's.
-    let is_redundant = match scope.group {
-        None => patched.limits == DeliveryLimits::default(),
-        Some(_) => !had_own && patched.limits == before,
-    };
-    let stored = Some(&patched.limits).filter(|_| !(is_redundant && patch.only_removes()));
-    let result = plan_limits(cx, state, draft, scope, stored).map_err(CallError::from);
-    let result = result.map(|found| {
-        patched.found = found;
-        patched
-    });
-    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(result)))));
+    let result = plan_patch(cx, state, draft, scope, patch).map_err(CallError::from);
+    cx.plans.after_plan(draft, Ready::Done(Box::new(move || respond(result))));
 }
 
-/// The limits in a row, including changes in flight.
-fn planned_limits(
-    cx: &Context,
+fn plan_patch(
+    cx: &mut Context,
     state: &State,
-    draft: &Draft<'_>,
-    key: String,
-) -> Option<DeliveryLimits> {
-    let Some(KvResult::Got(row)) = read_rows(cx, state, draft, KvAction::Get { key }) else {
-        unreachable!("a read of a key returns its row")
+    draft: &mut Draft<'_>,
+    scope: &LimitScope,
+    patch: &LimitsPatch,
+) -> Result<EncodedPatched, Refusal> {
+    let group = scope.group.as_deref().unwrap_or_default();
+    let before = &planned_rows(cx, state, draft, scope, group);
+    if let Some(chunks) = before.chunks_changed_by(patch)
+        && let Some(part) = before.decode_part(chunks.iter())
+    {
+        let part = patch.apply(part);
+        let rows = before.with(&part, group, chunks.iter());
+        let change = Change { before, after: &rows, limits: Some(&part) };
+        return Ok(EncodedPatched { found: plan_limits(cx, state, draft, scope, change)?, rows });
+    }
+    let inherited = (before.head.is_none() && patch.inherits)
+        .then(|| planned_rows(cx, state, draft, scope, "").decode()?.without_caps());
+    let inherited = inherited.flatten().unwrap_or_default();
+    let limits = patch.apply(before.decode().unwrap_or_else(|| inherited.clone()));
+    // A removal leaves no row that changes nothing. A group's empty row does: it hides the queue's.
+    let is_redundant = match scope.group {
+        None => limits == DeliveryLimits::default(),
+        Some(_) => before.head.is_none() && limits == inherited,
     };
-    // The row's checksum was verified, and ignoring the row would lift the limits.
-    match DeliveryLimits::from_bytes(&row?.value.unwrap_or_default()) {
-        Ok((_, limits)) => Some(limits),
-        Err(error) => panic!("stored limits are invalid: {error}"),
+    let rows = encode(cx, before, &limits, group);
+    let none = Rows::default();
+    let change = if is_redundant && patch.only_removes() {
+        Change { before, after: &none, limits: None }
+    } else {
+        Change { before, after: &rows, limits: Some(&limits) }
+    };
+    Ok(EncodedPatched { found: plan_limits(cx, state, draft, scope, change)?, rows })
+}
+
+fn encode(cx: &Context, before: &Rows, limits: &DeliveryLimits, group: &str) -> Rows {
+    if limits.keys.len() > INLINE_KEYS_MAX && cx.features.has(Feature::LimitChunks) {
+        before.with(limits, group, before.chunks.keys())
+    } else {
+        Rows::inline(limits, group)
     }
 }
 
-fn read_rows(cx: &Context, state: &State, draft: &Draft<'_>, action: KvAction) -> Option<KvResult> {
-    let ops = [KvOp { namespace: LIMITS_NAMESPACE.to_owned(), action, is_required: false }];
-    kv::judge(state, &cx.kv, draft, INTERNAL_TENANT, &ops).ok()?.into_results().pop()
+/// The limits of a group on the scope's queue, including changes in flight.
+fn planned_rows(
+    cx: &Context,
+    state: &State,
+    draft: &Draft<'_>,
+    scope: &LimitScope,
+    group: &str,
+) -> Rows {
+    let Some(queue) = cx.overlay.queue(state, scope.tenant, &scope.queue) else {
+        return Rows::default();
+    };
+    let row = limits_row(queue.id, group);
+    let read = |namespace| read_rows(cx, state, draft, namespace, &row, false);
+    let chunks = read(LIMIT_CHUNKS_NAMESPACE).into_iter();
+    Rows {
+        head: read(LIMITS_NAMESPACE).pop().and_then(|head| head.value),
+        chunks: chunks.filter_map(|it| limit_chunk_in(&row, &it.key).zip(it.value)).collect(),
+    }
+}
+
+/// The rows with a prefix, including those in flight.
+fn read_rows(
+    cx: &Context,
+    state: &State,
+    draft: &Draft<'_>,
+    namespace: &str,
+    prefix: &str,
+    keys_only: bool,
+) -> Vec<KvRead> {
+    let mut all: Vec<KvRead> = Vec::new();
+    loop {
+        let after = all.last().map(|row| row.key.clone());
+        let action =
+            KvAction::GetPrefix { prefix: prefix.to_owned(), after, limit: usize::MAX, keys_only };
+        let ops = [KvOp { namespace: namespace.to_owned(), action, is_required: false }];
+        let judged = kv::judge(state, &cx.kv, draft, INTERNAL_TENANT, &ops);
+        let Ok(Some(KvResult::Page { rows, is_cut })) = judged.map(|it| it.into_results().pop())
+        else {
+            unreachable!("a read of a prefix returns a page")
+        };
+        all.extend(rows);
+        if !is_cut {
+            return all;
+        }
+    }
 }
 
 fn plan_limits(
@@ -85,7 +172,7 @@ fn plan_limits(
     state: &State,
     draft: &mut Draft<'_>,
     scope: &LimitScope,
-    limits: Option<&DeliveryLimits>,
+    Change { before, after, limits }: Change<'_>,
 ) -> Result<LimitsChanged, Refusal> {
     let (tenant, queue) = (scope.tenant, scope.queue.as_str());
     let group = scope.group.as_deref().unwrap_or_default();
@@ -99,16 +186,15 @@ fn plan_limits(
         return refuse(format!("limits need cluster version {version}: upgrade every node first"));
     }
     let view = cx.overlay.queue(state, tenant, queue);
-    let rows = view.map(|view| limit_rows(cx, state, draft, view.id)).unwrap_or_default();
     let mut found = LimitsChanged::default();
-    found.had_limits = view.is_some_and(|view| rows.contains(&limits_row(view.id, group)));
+    found.had_limits = before.head.is_some();
     found.is_queue_unknown = view.is_none();
     found.is_group_unknown = !group.is_empty()
         && state.queue(tenant, queue).is_none_or(|row| row.group(group).is_none());
     let plan = cx.plans.current();
-    let action = match (limits, view) {
+    let id = match (limits, view) {
         (None, None) => return Ok(found),
-        (None, Some(view)) => KvAction::Delete { key: limits_row(view.id, group), expect: None },
+        (None, Some(view)) => view.id,
         (Some(limits), _) => {
             limits.check().map_err(Refusal::BadRequest)?;
             if limits.share == Share::Time {
@@ -122,31 +208,37 @@ fn plan_limits(
                     );
                 }
             }
-            let value = limits.to_bytes(group);
-            if value.len() > BYTES_MAX {
-                return refuse(format!("keys take more than {BYTES_MAX} bytes"));
-            }
-            if !found.had_limits && rows.len() >= SCOPES_MAX {
+            after.check().map_err(Refusal::BadRequest)?;
+            let scopes = |id| rows_of_queue(cx, state, draft, LIMITS_NAMESPACE, id).len();
+            if !found.had_limits && view.is_some_and(|view| scopes(view.id) >= SCOPES_MAX) {
                 return refuse(format!("the queue already has {SCOPES_MAX} sets of limits"));
             }
             let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
-            let key = limits_row(catalog.queue_or_new(draft, (tenant, queue)).id, group);
-            KvAction::Put { key, value: value.into(), expires: Expiry::Never, expect: None }
+            catalog.queue_or_new(draft, (tenant, queue)).id
         }
     };
-    change_internal_rows(cx, state, draft, LIMITS_NAMESPACE, vec![action]);
-    cx.engine.limits_change(plan, tenant, queue);
+    let row = limits_row(id, group);
+    let head = after.head_change(before, &row).into_iter().collect();
+    change_internal_rows(cx, state, draft, LIMITS_NAMESPACE, head);
+    let chunks = after.chunk_changes(before, &row);
+    change_internal_rows(cx, state, draft, LIMIT_CHUNKS_NAMESPACE, chunks);
+    match after.key_changes(before) {
+        Some(keys) if keys.is_empty() => {}
+        Some(keys) => cx.engine.key_limits_change(plan, tenant, queue, group, keys),
+        None => cx.engine.limits_change(plan, tenant, queue),
+    }
     Ok(found)
 }
 
-/// The keys of a queue's limits, including those in flight.
-fn limit_rows(cx: &Context, state: &State, draft: &Draft<'_>, queue: Uuid) -> Vec<String> {
-    let (prefix, limit) = (queue.to_string(), SCOPES_MAX);
-    let action = KvAction::GetPrefix { prefix, after: None, limit, keys_only: true };
-    match read_rows(cx, state, draft, action) {
-        Some(KvResult::Page { rows, .. }) => rows.into_iter().map(|row| row.key).collect(),
-        _ => unreachable!("a read of a prefix returns a page"),
-    }
+/// The rows of a queue without their values, including those in flight.
+fn rows_of_queue(
+    cx: &Context,
+    state: &State,
+    draft: &Draft<'_>,
+    namespace: &str,
+    queue: Uuid,
+) -> Vec<KvRead> {
+    read_rows(cx, state, draft, namespace, &queue.to_string(), true)
 }
 
 /// Removes the limits of a queue that this plan deletes. The delays of its keys expire.
@@ -156,10 +248,12 @@ pub(super) fn delete_limits(
     draft: &mut Draft<'_>,
     (tenant, queue): (Tenant, &str),
 ) {
-    let Some(view) = cx.overlay.queue(state, tenant, queue) else { return };
-    let rows = limit_rows(cx, state, draft, view.id).into_iter();
-    let actions = rows.map(|key| KvAction::Delete { key, expect: None }).collect();
-    change_internal_rows(cx, state, draft, LIMITS_NAMESPACE, actions);
+    let Some(id) = cx.overlay.queue(state, tenant, queue).map(|view| view.id) else { return };
+    for namespace in [LIMITS_NAMESPACE, LIMIT_CHUNKS_NAMESPACE] {
+        let rows = rows_of_queue(cx, state, draft, namespace, id).into_iter();
+        let actions = rows.map(|row| KvAction::Delete { key: row.key, expect: None }).collect();
+        change_internal_rows(cx, state, draft, namespace, actions);
+    }
 }
 
 /// Adds the delays that the acks of this plan have set.

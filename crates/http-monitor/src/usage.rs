@@ -180,6 +180,7 @@ fn describe(holder: &HeldBy) -> (&'static str, Option<String>) {
         HeldBy::SuspendedExpiry => ("suspendedExpiry", None),
         HeldBy::Group(group) | HeldBy::KafkaGroup(group) => ("group", Some(group.clone())),
         HeldBy::OpenJob(group) => ("openJob", Some(group.clone())),
+        HeldBy::Scheduler(group) => ("scheduler", Some(group.clone())),
         HeldBy::Pause(group, partition) => ("pause", partition.clone().or_else(|| group.clone())),
         HeldBy::PrefixPause(scope) => {
             ("pause", scope.partition.clone().or_else(|| scope.prefix.clone()))

@@ -4,6 +4,7 @@
 //! version u8 | limit | opt separator | limit | keys: name, limit, opt u32 weight, opt i32 priority
 //! limit: opt f64 rate, opt u32 burst, opt u32 maxInFlight; from version 2 also opt u64 maxBacklog
 //! version 3 ends with share u8, which is 1 for time
+//! chunk: keys, as in version 2
 //! ```
 
 use std::collections::BTreeMap;
@@ -117,6 +118,19 @@ impl KeyLimits {
     pub fn new(limit: Limit, weight: Option<u32>, priority: Option<i32>) -> Self {
         Self { limit, weight, priority }
     }
+
+    /// With the fields that it inherits from [`DeliveryLimits::per_key`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn inheriting(self, per_key: Limit) -> Self {
+        Self { limit: self.limit.or(per_key), ..self }
+    }
+
+    /// The part that limits deliveries; `None` if it has only a cap.
+    #[doc(hidden)]
+    pub fn without_cap(mut self) -> Option<Self> {
+        (self.limit.max_backlog.take().is_none() || self != Self::default()).then_some(self)
+    }
 }
 
 /// What the keys of one priority share by weight.
@@ -162,8 +176,7 @@ impl DeliveryLimits {
 
     /// What applies to a key, including what it inherits.
     pub fn of_key(&self, key: &str) -> KeyLimits {
-        let own = self.keys.get(key).copied().unwrap_or_default();
-        KeyLimits { limit: own.limit.or(self.per_key), ..own }
+        self.keys.get(key).copied().unwrap_or_default().inheriting(self.per_key)
     }
 
     /// Whether anything has a `max_backlog`.
@@ -183,9 +196,7 @@ impl DeliveryLimits {
             return Some(self);
         }
         (self.total.max_backlog, self.per_key.max_backlog) = (None, None);
-        self.keys.retain(|_, key| {
-            key.limit.max_backlog.take().is_none() || *key != KeyLimits::default()
-        });
+        self.keys.retain(|_, key| key.without_cap().map(|rest| *key = rest).is_some());
         Some(self).filter(|rest| *rest != Self::default())
     }
 
@@ -200,21 +211,50 @@ impl DeliveryLimits {
         {
             return Err(format!("perKey.separator must have 1 to {SEPARATOR_BYTES_MAX} bytes"));
         }
-        if self.keys.len() > KEYS_MAX {
-            return Err(format!("keys can have at most {KEYS_MAX} entries"));
-        }
-        for name in self.keys.keys() {
-            let shown = name.get(..name.floor_char_boundary(64)).unwrap_or_default();
-            let (key, path) = (self.of_key(name), format!("keys[{shown:?}]"));
-            if self.key_of(name) != name {
-                return Err(format!("{path} contains the separator, so no partition has this key"));
-            }
-            if key.weight.is_some_and(|weight| !WEIGHTS.contains(&weight)) {
-                return Err(format!("{path}.weight must be from 1 to {}", WEIGHTS.end()));
-            }
-            key.limit.check(&format!("{path}."))?;
+        Self::check_key_count(self.keys.len())?;
+        for (name, own) in &self.keys {
+            self.check_key(name, own.inheriting(self.per_key)).map_err(|problem| {
+                let shown = name.get(..name.floor_char_boundary(64)).unwrap_or_default();
+                format!("keys[{shown:?}]{problem}")
+            })?;
         }
         Ok(())
+    }
+
+    fn check_key(&self, name: &str, key: KeyLimits) -> Result<(), String> {
+        if self.key_of(name) != name {
+            return Err(" contains the separator, so no partition has this key".to_owned());
+        }
+        if key.weight.is_some_and(|weight| !WEIGHTS.contains(&weight)) {
+            return Err(format!(".weight must be from 1 to {}", WEIGHTS.end()));
+        }
+        key.limit.check(".")
+    }
+
+    /// The part of [`DeliveryLimits::check`] that needs all named keys.
+    #[doc(hidden)]
+    pub fn check_key_count(count: usize) -> Result<(), String> {
+        if count > KEYS_MAX {
+            return Err(format!("keys can have at most {KEYS_MAX} entries"));
+        }
+        Ok(())
+    }
+
+    /// The stored form of some named keys. It starts with their number.
+    #[doc(hidden)]
+    pub fn chunk_to_bytes(keys: &[(&String, &KeyLimits)]) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_keys(&mut out, keys.iter().copied(), VERSION_CAPPED);
+        out
+    }
+
+    /// Reads what [`DeliveryLimits::chunk_to_bytes`] wrote.
+    #[doc(hidden)]
+    pub fn chunk_from_bytes(bytes: &[u8]) -> Result<Vec<(String, KeyLimits)>, DecodeError> {
+        let mut body = Take::new(bytes);
+        let keys = take_keys(&mut body, VERSION_CAPPED)?;
+        body.end("named keys")?;
+        Ok(keys)
     }
 
     /// The stored form, which also names the group. An empty name stands for every group.
@@ -229,13 +269,7 @@ impl DeliveryLimits {
         self.total.put(&mut out, version);
         out.put_opt_text(self.separator.as_deref());
         self.per_key.put(&mut out, version);
-        out.put_u32(length(self.keys.len()));
-        for (name, key) in &self.keys {
-            out.put_text(name);
-            key.limit.put(&mut out, version);
-            put_opt_u32(&mut out, key.weight);
-            put_opt_u32(&mut out, key.priority.map(i32::cast_unsigned));
-        }
+        put_keys(&mut out, self.keys.iter(), version);
         out.extend((self.share == Share::Time).then_some(SHARE_TIME));
         out
     }
@@ -254,12 +288,7 @@ impl DeliveryLimits {
         let separator =
             body.option("separator", |body| body.text("separator").map(str::to_owned))?;
         let per_key = Limit::take(&mut body, version)?;
-        let keys = body.list("keys", KEY_LEN_MIN, |body| {
-            let (name, limit) = (body.text("key")?.to_owned(), Limit::take(body, version)?);
-            let weight = body.option("weight", |body| body.u32("weight"))?;
-            let priority = body.option("priority", |body| body.i32("priority"))?;
-            Ok((name, KeyLimits { limit, weight, priority }))
-        })?;
+        let keys = take_keys(&mut body, version)?;
         let share = match (version == VERSION_SHARED).then(|| body.u8("share")).transpose()? {
             None => Share::Messages,
             Some(SHARE_TIME) => Share::Time,
@@ -268,6 +297,29 @@ impl DeliveryLimits {
         body.end("limits")?;
         Ok((group, Self { total, separator, per_key, keys: keys.into_iter().collect(), share }))
     }
+}
+
+fn put_keys<'a>(
+    out: &mut Vec<u8>,
+    keys: impl ExactSizeIterator<Item = (&'a String, &'a KeyLimits)>,
+    version: u8,
+) {
+    out.put_u32(length(keys.len()));
+    for (name, key) in keys {
+        out.put_text(name);
+        key.limit.put(out, version);
+        put_opt_u32(out, key.weight);
+        put_opt_u32(out, key.priority.map(i32::cast_unsigned));
+    }
+}
+
+fn take_keys(body: &mut Take<'_>, version: u8) -> Result<Vec<(String, KeyLimits)>, DecodeError> {
+    body.list("keys", KEY_LEN_MIN, |body| {
+        let (name, limit) = (body.text("key")?.to_owned(), Limit::take(body, version)?);
+        let weight = body.option("weight", |body| body.u32("weight"))?;
+        let priority = body.option("priority", |body| body.i32("priority"))?;
+        Ok((name, KeyLimits { limit, weight, priority }))
+    })
 }
 
 fn put_opt_u32(out: &mut Vec<u8>, value: Option<u32>) {

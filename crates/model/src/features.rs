@@ -119,6 +119,8 @@ pub enum Feature {
     TimeShare,
     /// The queue option `unorderedSpread`, and the spans of cursors.
     UnorderedSpread,
+    /// Limits whose named keys are stored in several rows.
+    LimitChunks,
 }
 
 impl Feature {
@@ -178,6 +180,7 @@ impl Feature {
             | Self::RetentionHolds
             | Self::ClockSteps
             | Self::TimeShare
+            | Self::LimitChunks
             | Self::UnorderedSpread => 12,
         }
     }

@@ -30,7 +30,9 @@ use queen_model::{
     Refusal, TransactionEffect,
 };
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
-use queen_state::{Group, LIMITS_NAMESPACE, Partition, QUOTAS_NAMESPACE, Queue, State};
+use queen_state::{
+    Group, LIMIT_CHUNKS_NAMESPACE, LIMITS_NAMESPACE, Partition, QUOTAS_NAMESPACE, Queue, State,
+};
 
 use crate::consume::Claim;
 use crate::overlay::Overlay;
@@ -219,6 +221,9 @@ impl Caps {
                 | Effect::KvDelete { tenant: INTERNAL_TENANT, namespace, key } => {
                     match (&**namespace, key.get(..36).and_then(Uuid::parse)) {
                         (LIMITS_NAMESPACE, Some(queue)) => self.backlogs.reload(state, queue),
+                        (LIMIT_CHUNKS_NAMESPACE, Some(queue)) => {
+                            self.backlogs.reload_chunk(state, queue, key);
+                        }
                         (QUOTAS_NAMESPACE, Some(id)) => self.quotas.load(state, Tenant(id)),
                         _ => {}
                     }

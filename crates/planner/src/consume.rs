@@ -35,6 +35,7 @@ mod letter;
 mod limited;
 mod named;
 mod order;
+mod pace;
 mod part;
 mod parts;
 mod poison;
@@ -83,6 +84,7 @@ use leases::Leases;
 pub use letter::DeadMessage;
 use letter::Letters;
 pub use order::{CursorMove, Unsettled};
+use pace::Pace;
 use part::Part;
 use parts::Parts;
 pub use poison::Exhausted;
@@ -97,6 +99,8 @@ pub use queen_state::QUEUE_MODE;
 pub use relief::Passes;
 use spans::CursorParts;
 use throttle::Throttles;
+#[doc(hidden)]
+pub use throttle::{KeyChanges, SchedulerBytes};
 pub use throttle::{KeyDelay, KeyUsage, LimitScan, NextPop, ReachedLimits, WorkerUsage};
 use view::{LogChanges, View};
 use waits::Waits;
@@ -123,6 +127,7 @@ pub struct Engine {
     features: Features,
     default_retry_delay_ms: u32,
     groups: Groups,
+    pace: Pace,
     parts: Parts,
     leases: Leases,
     waits: Waits,
@@ -251,7 +256,7 @@ impl Engine {
     pub fn fire_due(&mut self, now: Micros) {
         /// The rest is left to the next plan.
         const ENDED_MAX: usize = 8192;
-        self.groups.begin_plan();
+        self.pace.begin_plan();
         self.polls.turn(now);
         self.throttles.fire(now);
         for _ in 0..ENDED_MAX {
@@ -395,7 +400,9 @@ impl Engine {
     /// What an autopilot goes by: partitions that may be ready, consumers that hold some, messages settled per second
     /// of lease.
     pub fn load(&mut self, state: &State, overlay: &Overlay, group: EngineGroup) -> GroupLoad {
-        self.load_group(state, overlay, group);
+        if self.try_load_throttle(state, group) {
+            self.load_group(state, overlay, group);
+        }
         let known = self.groups.get(group);
         GroupLoad {
             ready: self.throttles.ready_count(group, known.ready().len()),
@@ -500,8 +507,9 @@ impl Engine {
         let subscription = overlay.subscription(state, tenant, &queue.name, &name);
         let number = queue.group(&name).map(|group| group.number);
         self.groups.get_mut(group).is_unordered = queue.retry.unordered_spread;
+        let walk = self.pace.walk(queue.partition_count(), self.is_limited(group));
         for id in queue.partitions_from(from) {
-            if !self.groups.spend(1) {
+            if !self.pace.spend(walk) {
                 self.groups.get_mut(group).filling = Some(id);
                 return self.groups.wake((ANY, group));
             }

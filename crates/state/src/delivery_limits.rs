@@ -3,13 +3,17 @@
 //! | namespace | key | value |
 //! | --- | --- | --- |
 //! | `limits` | queue id, hash of the group's name | see [`DeliveryLimits::to_bytes`] |
+//! | `limit-chunks` | the same, and a byte in hex | the named keys whose hash starts with that byte |
 //! | `key-delays` | queue id, hash of the group's name, hash of the key | the end of the delay, i64; the row expires after it |
 //!
 //! Each part of a key is written like a UUID. A queue that is created again has another id, so it inherits nothing.
+//!
+//! From cluster version 12, limits with many named keys have those in chunks, and none in their
+//! own row. A change of one key then writes one chunk.
 
 use std::ops::Bound;
 
-use queen_model::{DeliveryLimits, INTERNAL_TENANT};
+use queen_model::{DeliveryLimits, INTERNAL_TENANT, KeyLimits};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, TxHash, Uuid};
 
@@ -19,6 +23,8 @@ use crate::tables::State;
 
 /// The namespace of limits.
 pub const LIMITS_NAMESPACE: &str = "limits";
+/// The namespace of their chunks.
+pub const LIMIT_CHUNKS_NAMESPACE: &str = "limit-chunks";
 /// The namespace of the delays of keys.
 pub const KEY_DELAYS_NAMESPACE: &str = "key-delays";
 
@@ -32,11 +38,49 @@ pub fn key_delay_row(queue: Uuid, group: &str, key: TxHash) -> String {
     format!("{}{}", limits_row(queue, group), Uuid(key.0))
 }
 
+/// The chunk that has the key with this hash.
+pub fn limit_chunk_of(key: TxHash) -> u8 {
+    key.0[0]
+}
+
+/// The row of a chunk, given the [`limits_row`].
+pub fn limit_chunk_row(row: &str, chunk: u8) -> String {
+    format!("{row}{chunk:02x}")
+}
+
+/// The reverse of [`limit_chunk_row`]; `None` if the chunk belongs to other limits.
+pub fn limit_chunk_in(row: &str, chunk_row: &str) -> Option<u8> {
+    u8::from_str_radix(chunk_row.strip_prefix(row)?, 16).ok()
+}
+
+/// The named keys in the value of a chunk.
+///
 /// # Panics
-/// The row does not decode. Its checksum was verified, so that is a bug, and ignoring it would lift the limits.
-fn limits_in(row: KvView<'_>) -> (&str, DeliveryLimits) {
-    DeliveryLimits::from_bytes(row.value())
-        .unwrap_or_else(|error| panic!("the limits in row {} are invalid: {error}", row.key()))
+/// As [`decode_limits`].
+pub fn decode_limit_chunk(chunk: &[u8]) -> Vec<(String, KeyLimits)> {
+    DeliveryLimits::chunk_from_bytes(chunk)
+        .unwrap_or_else(|error| panic!("a stored chunk of limits is invalid: {error}"))
+}
+
+/// The group and the limits in the value of a row, with the keys of these chunks.
+///
+/// # Panics
+/// A value does not decode. Its checksum was verified, so that is a bug, and ignoring it would
+/// lift the limits.
+pub fn decode_limits<'a>(
+    row: &[u8],
+    chunks: impl Iterator<Item = &'a [u8]>,
+) -> (&str, DeliveryLimits) {
+    let (group, mut limits) = DeliveryLimits::from_bytes(row)
+        .unwrap_or_else(|error| panic!("stored limits are invalid: {error}"));
+    if limits.keys.is_empty() {
+        let mut chunks: Vec<_> = chunks.map(decode_limit_chunk).collect();
+        // References are cheaper to move than the keys.
+        let mut keys: Vec<_> = chunks.iter_mut().flatten().collect();
+        keys.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        limits.keys = keys.into_iter().map(std::mem::take).collect();
+    }
+    (group, limits)
 }
 
 fn delay_in(row: KvView<'_>) -> Option<Micros> {
@@ -49,6 +93,11 @@ impl State {
         rows.take_while(move |row| row.key().starts_with(&prefix))
     }
 
+    fn limits_in<'a>(&self, row: KvView<'a>) -> (&'a str, DeliveryLimits) {
+        let chunks = self.internal_rows(LIMIT_CHUNKS_NAMESPACE, row.key().to_owned());
+        decode_limits(row.value(), chunks.map(|chunk| chunk.value()))
+    }
+
     /// The limits that apply to a group: its own, or else the queue's without their caps.
     pub fn limits(&self, queue: &Queue, group: &str) -> Option<DeliveryLimits> {
         self.own_limits(queue, group).or_else(|| self.own_limits(queue, "")?.without_caps())
@@ -57,12 +106,12 @@ impl State {
     /// The limits that were set for exactly this group, or for every group if the name is empty.
     pub fn own_limits(&self, queue: &Queue, group: &str) -> Option<DeliveryLimits> {
         let row = self.kv(INTERNAL_TENANT, LIMITS_NAMESPACE, &limits_row(queue.id, group))?;
-        Some(limits_in(row).1)
+        Some(self.limits_in(row).1)
     }
 
     /// All limits of a queue, each with its group. An empty name stands for every group.
     pub fn all_limits(&self, queue: &Queue) -> impl Iterator<Item = (&str, DeliveryLimits)> {
-        self.internal_rows(LIMITS_NAMESPACE, queue.id.to_string()).map(limits_in)
+        self.internal_rows(LIMITS_NAMESPACE, queue.id.to_string()).map(|row| self.limits_in(row))
     }
 
     /// The delayed keys of a group, each with the end of its delay, which may have passed.

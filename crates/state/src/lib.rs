@@ -68,6 +68,11 @@ pub use counts::{GroupBacklog, PartitionCounts, QUEUE_MODE};
 pub use cursor::{Cursor, GroupNumber};
 pub use cut::StoredRow;
 pub use delivery_limits::{KEY_DELAYS_NAMESPACE, LIMITS_NAMESPACE, key_delay_row, limits_row};
+#[doc(hidden)]
+pub use delivery_limits::{
+    LIMIT_CHUNKS_NAMESPACE, decode_limit_chunk, decode_limits, limit_chunk_in, limit_chunk_of,
+    limit_chunk_row,
+};
 pub use describe::{
     Field, FieldValue, describe_ephemeral, describe_kv, describe_letter, describe_row,
 };

@@ -3,10 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use queen_api::usage::{HeldBy, Usage};
+use queen_api::usage::{HeldBy, Usage, UsagePart};
 use queen_api::{Api, CallError};
 use queen_cycle::{Command, KvCommand};
 use queen_model::INTERNAL_TENANT;
+use queen_planner::consume::SchedulerBytes;
 use queen_planner::kv::{KvAction, KvOp};
 use queen_record::ids::Tenant;
 use queen_service::Node;
@@ -16,7 +17,23 @@ use queen_views::NodeUsage;
 use super::Broker;
 use crate::shared::Shared;
 
+/// The report is needed most when the node is in trouble, so it does not wait long for the core.
+const CORE_DEADLINE: Duration = Duration::from_secs(2);
+
 impl Broker {
+    /// Only a leader has schedulers.
+    pub(super) async fn scheduler_bytes(&self) -> SchedulerBytes {
+        let lifecycle = &self.shared.node.lifecycle;
+        if !lifecycle.is_planning() || lifecycle.is_standby() {
+            return SchedulerBytes::new();
+        }
+        let asked = self.shared.service.call(CORE_DEADLINE, Command::SchedulerBytes).await;
+        asked.unwrap_or_else(|error| {
+            tracing::warn!("the usage report leaves out the memory of schedulers: {error}");
+            SchedulerBytes::new()
+        })
+    }
+
     /// The member or standby for which this node holds its log, if it knows one.
     pub(super) fn laggard(&self) -> Option<HeldBy> {
         let absent = self.members().and_then(|all| {
@@ -64,13 +81,23 @@ impl Broker {
     }
 }
 
-pub(super) fn of_node(shared: &Shared, laggard: Option<HeldBy>) -> Result<Usage, CallError> {
+pub(super) fn of_node(
+    shared: &Shared,
+    laggard: Option<HeldBy>,
+    mut schedulers: SchedulerBytes,
+) -> Result<Usage, CallError> {
     let mut node = NodeUsage::default();
     node.laggard = laggard;
     node.is_leader = shared.node.lifecycle.is_planning() && !shared.node.lifecycle.is_standby();
     node.id_bytes = shared.usage.id_bytes.by_log();
     node.filter_bytes = shared.usage.filter_bytes.load(Ordering::Relaxed);
     let mut usage = queen_views::usage(&shared.data.views, &node)?;
+    for row in &mut usage.queues {
+        let groups = schedulers.remove(&(row.tenant, row.queue.as_str().into()));
+        for (group, bytes) in groups.unwrap_or_default() {
+            row.parts.push(UsagePart::new(HeldBy::Scheduler(group.to_string()), 0, bytes));
+        }
+    }
     usage.window_min_s = shared.usage.hash_window_min_s;
     usage.volume = shared.node.disk_gate.volume();
     usage.store_bytes = shared.progress.store_bytes.load(Ordering::Relaxed);

@@ -20,6 +20,7 @@ mod given_up;
 mod growth;
 mod lead_again;
 mod letters;
+mod limits;
 mod member;
 mod model;
 mod moved;

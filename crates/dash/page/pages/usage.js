@@ -23,6 +23,7 @@ const HOLDERS = {
   noGroup: "No group",
   retention: "Retention",
   openJob: "Open job",
+  scheduler: "Scheduler",
   sinkHold: "Sink hold",
   suspendedExpiry: "Suspended expiry",
   group: "Group",

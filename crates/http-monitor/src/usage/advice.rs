@@ -70,7 +70,9 @@ impl Advice {
                 command("group delete", &[("queue", Some(queue))], group)
             }
             HeldBy::Group(group) => command("group info", &[("queue", Some(queue))], group),
-            HeldBy::OpenJob(group) => command("lag", &[("group", Some(group))], queue),
+            HeldBy::OpenJob(group) | HeldBy::Scheduler(group) => {
+                command("lag", &[("group", Some(group))], queue)
+            }
             HeldBy::PrefixPause(scope) => {
                 let selected = match &scope.partition {
                     Some(key) => ("key", Some(&**key)),

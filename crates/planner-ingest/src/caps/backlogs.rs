@@ -2,10 +2,15 @@
 //!
 //! A push only adds its messages. Any other change of a partition counts that partition again, and a change of the groups all of them.
 
-use queen_model::{DeliveryLimits, INTERNAL_TENANT, Refusal};
+use std::collections::BTreeMap;
+
+use queen_model::{DeliveryLimits, INTERNAL_TENANT, KeyLimits, Refusal};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
-use queen_state::{Group, LIMITS_NAMESPACE, Partition, QUEUE_MODE, Queue, QueueNumber, State};
+use queen_state::{
+    Group, LIMIT_CHUNKS_NAMESPACE, LIMITS_NAMESPACE, Partition, QUEUE_MODE, Queue, QueueNumber,
+    State, decode_limit_chunk, limit_chunk_in, limit_chunk_of, limits_row,
+};
 use smallvec::SmallVec;
 
 use super::{Addition, Earlier, Exemption, Table};
@@ -20,9 +25,25 @@ const PROBES_MAX: usize = 256;
 /// The start times of groups without a cursor in a partition, with their offsets once those are known.
 type Starts = SmallVec<[(Micros, Option<Offset>); 1]>;
 
+/// The caps of named keys, by the chunk that stores them. No table is empty.
+type KeyCaps = BTreeMap<u8, Table<TxHash, u64>>;
+
+fn caps_of(keys: impl IntoIterator<Item = (String, KeyLimits)>) -> KeyCaps {
+    let mut caps = KeyCaps::new();
+    for (name, own) in keys {
+        if let Some(max) = own.limit.max_backlog {
+            let key = tx_hash(&name);
+            caps.entry(limit_chunk_of(key)).or_default().insert(key, max);
+        }
+    }
+    caps
+}
+
 struct Capped {
     number: QueueNumber,
+    /// Without the named keys.
     limits: DeliveryLimits,
+    key_caps: KeyCaps,
     caps_keys: bool,
     total: u64,
     /// Neither table has zeros.
@@ -184,9 +205,9 @@ impl Backlogs {
         let limits = &capped.limits;
         if capped.caps_keys {
             let name = limits.key_of(addition.partition);
-            let own = limits.keys.get(name).and_then(|key| key.limit.max_backlog);
-            if let Some(max) = own.or(limits.per_key.max_backlog) {
-                let key = tx_hash(name);
+            let key = tx_hash(name);
+            let own = capped.key_caps.get(&limit_chunk_of(key)).and_then(|caps| caps.get(&key));
+            if let Some(max) = own.copied().or(limits.per_key.max_backlog) {
                 let backlog = capped.keys.get(&key).copied().unwrap_or(0);
                 let cap = Cap { counter: (id, Some(key)), backlog, max };
                 cap.check(addition.messages, earlier.as_deref_mut(), || format!("key {name:?}"))?;
@@ -237,21 +258,51 @@ impl Backlogs {
         }
     }
 
+    /// A chunk of named keys of the queue with this ID has changed.
+    pub(super) fn reload_chunk(&mut self, state: &State, id: Uuid, row: &str) {
+        // The limits of a group have no caps.
+        let Some(chunk) = limit_chunk_in(&limits_row(id, ""), row) else { return };
+        // An entry that deletes a chunk also changes the row of the limits, which reloads all.
+        let Some(stored) = state.kv(INTERNAL_TENANT, LIMIT_CHUNKS_NAMESPACE, row) else { return };
+        let caps = caps_of(decode_limit_chunk(stored.value()));
+        let counts_differently = match self.queues.get_mut(&id) {
+            None => !caps.is_empty(),
+            Some(capped) => {
+                capped.key_caps.remove(&chunk);
+                capped.key_caps.extend(caps);
+                let caps_keys = capped.limits.caps_keys() || !capped.key_caps.is_empty();
+                caps_keys != capped.caps_keys
+            }
+        };
+        if counts_differently {
+            self.reload(state, id);
+        }
+    }
+
     fn load(&mut self, state: &State, queue: &Queue) {
         let before = self.queues.remove(&queue.id);
-        let Some(limits) = state.own_limits(queue, "").filter(DeliveryLimits::has_caps) else {
+        let Some(mut limits) = state.own_limits(queue, "").filter(DeliveryLimits::has_caps) else {
             return;
         };
         let caps_keys = limits.caps_keys();
+        let key_caps = caps_of(std::mem::take(&mut limits.keys));
         let same = before
             .filter(|it| it.limits.separator == limits.separator && it.caps_keys == caps_keys);
         if let Some(same) = same {
-            self.queues.insert(queue.id, Capped { limits, ..same });
+            self.queues.insert(queue.id, Capped { limits, key_caps, ..same });
             return;
         }
         let (total, keys, partitions, starts) = Default::default();
-        let capped =
-            Capped { number: queue.number, limits, caps_keys, total, keys, partitions, starts };
+        let capped = Capped {
+            number: queue.number,
+            limits,
+            key_caps,
+            caps_keys,
+            total,
+            keys,
+            partitions,
+            starts,
+        };
         self.queues.insert(queue.id, capped);
         self.count_again(queue);
     }

@@ -106,6 +106,10 @@ impl Engine {
         per_partition: u32,
     ) -> Vec<Claim> {
         let request = &request.into();
+        if !self.try_load_throttle(state, group) {
+            self.cut_short(group);
+            return Vec::new();
+        }
         self.load_group(state, overlay, group);
         let mut claims = Vec::new();
         let known = self.groups.get_mut(group);

@@ -44,8 +44,49 @@ pub(super) struct GroupState {
     drain_rate: u64,
     /// What reads have found out, until their partition is delivered or waits.
     pub(super) findings: super::Table<PartitionId, Finding>,
-    ready: VecDeque<PartitionId>,
+    ready: ReadyList,
+}
+
+/// Partitions in order, each at most once.
+#[derive(Default)]
+pub(super) struct ReadyList {
+    order: VecDeque<PartitionId>,
     queued: SparseBitmap,
+}
+
+impl ReadyList {
+    #[inline]
+    pub(super) fn push_back(&mut self, partition: PartitionId) {
+        if self.queued.insert(partition) {
+            self.order.push_back(partition);
+        }
+    }
+
+    fn push_front(&mut self, partition: PartitionId) {
+        if self.queued.insert(partition) {
+            self.order.push_front(partition);
+        }
+    }
+
+    #[inline]
+    pub(super) fn pop_front(&mut self) -> Option<PartitionId> {
+        let partition = self.order.pop_front()?;
+        self.queued.remove(partition);
+        // A burst of a million ready partitions must not be paid for ever after.
+        if self.order.capacity() > 4096 && self.order.len() < self.order.capacity() / 8 {
+            self.order.shrink_to(self.order.len() * 2);
+            self.queued.0.shrink_to(self.queued.0.len() * 2);
+        }
+        Some(partition)
+    }
+
+    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = PartitionId> {
+        self.order.iter().copied()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.order.capacity() * size_of::<PartitionId>() + self.queued.0.allocation_size()
+    }
 }
 
 /// A set of partitions with a word for every 64 consecutive numbers, so that a large ready list still fits the CPU's caches.
@@ -87,8 +128,7 @@ impl GroupState {
             shared: BTreeSet::new(),
             drain_rate: 0,
             findings: super::Table::default(),
-            ready: VecDeque::new(),
-            queued: SparseBitmap::default(),
+            ready: ReadyList::default(),
         }
     }
 
@@ -99,16 +139,12 @@ impl GroupState {
 
     /// Puts a partition behind the others, unless it is there.
     pub(super) fn offer(&mut self, partition: PartitionId) {
-        if self.queued.insert(partition) {
-            self.ready.push_back(partition);
-        }
+        self.ready.push_back(partition);
     }
 
     /// Puts a partition before the others, unless it is in the list.
     pub(super) fn offer_first(&mut self, partition: PartitionId) {
-        if self.queued.insert(partition) {
-            self.ready.push_front(partition);
-        }
+        self.ready.push_front(partition);
     }
 
     /// A pop that shares partitions is about to take from the list.
@@ -121,19 +157,22 @@ impl GroupState {
 
     /// Takes the partition that waited longest.
     pub(super) fn take(&mut self) -> Option<PartitionId> {
-        let partition = self.ready.pop_front()?;
-        self.queued.remove(partition);
-        // A burst of a million ready partitions must not be paid for ever after.
-        if self.ready.capacity() > 4096 && self.ready.len() < self.ready.capacity() / 8 {
-            self.ready.shrink_to(self.ready.len() * 2);
-            self.queued.0.shrink_to(self.queued.0.len() * 2);
-        }
-        Some(partition)
+        self.ready.pop_front()
+    }
+
+    /// Puts these partitions before those in the list.
+    pub(super) fn prepend(&mut self, first: ReadyList) {
+        std::mem::replace(&mut self.ready, first).iter().for_each(|later| self.offer(later));
+        self.unsorted = None;
+    }
+
+    pub(super) fn ready_bytes(&self) -> usize {
+        self.ready.bytes()
     }
 
     /// The partitions in the list, in order.
     pub(super) fn ready(&self) -> impl ExactSizeIterator<Item = PartitionId> {
-        self.ready.iter().copied()
+        self.ready.iter()
     }
 
     pub(super) fn forget_finding(&mut self, partition: PartitionId) {
@@ -161,8 +200,7 @@ impl GroupState {
         (self.seen, self.filling, self.unsorted, self.is_cut_short) = (None, None, None, false);
         self.findings = super::Table::default();
         self.shared.clear();
-        self.ready = VecDeque::new();
-        self.queued = SparseBitmap::default();
+        self.ready = ReadyList::default();
     }
 }
 
@@ -188,7 +226,7 @@ mod tests {
                 }
             }
             prop_assert!(std::iter::from_fn(|| group.take()).eq(model));
-            prop_assert!(group.queued.0.is_empty());
+            prop_assert!(group.ready.queued.0.is_empty());
         }
     }
 }

@@ -13,8 +13,6 @@ use crate::names::{Name, Names};
 
 /// Groups on a queue whose places are compared each time one of them looks for work.
 const GROUPS_COMPARED_MAX: usize = 8;
-/// The work on ready lists that one plan may do, in visited partitions. It takes a few milliseconds.
-const PLAN_WORK: usize = 1 << 15;
 
 /// No partition has this number. It wakes a pop that takes any.
 pub(super) const ANY: PartitionId = PartitionId(0);
@@ -56,8 +54,6 @@ pub(super) struct Groups {
     index: Table<(Tenant, Arc<str>, Arc<str>), EngineGroup>,
     by_queue: Table<(Tenant, Arc<str>), QueueGroups>,
     woken: Vec<(EngineGroup, PartitionId)>,
-    /// The part of `PLAN_WORK` that this plan has done.
-    worked: usize,
 }
 
 impl Groups {
@@ -150,16 +146,6 @@ impl Groups {
             self.woken.retain(|(woken, _)| !gone.contains(woken));
         }
         gone
-    }
-
-    pub(super) fn begin_plan(&mut self) {
-        self.worked = 0;
-    }
-
-    /// Returns whether this plan may still do work of this cost.
-    pub(super) fn spend(&mut self, cost: usize) -> bool {
-        self.worked += cost;
-        self.worked <= PLAN_WORK
     }
 
     pub(super) fn wake(&mut self, (partition, group): CursorKey) {

@@ -5,8 +5,11 @@
 //! leader starts with full ones.
 
 mod gate;
+mod heap;
 mod key;
+mod keys;
 mod lines;
+mod paged;
 mod reached;
 mod scheduler;
 mod sharded;
@@ -15,14 +18,16 @@ mod tests;
 mod time_share;
 mod usage;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
 use std::sync::Arc;
 
+use queen_model::KeyLimits;
 use queen_ops::consume::Throttle;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash};
 use queen_state::State;
 
+use super::group::ReadyList;
 use super::groups::PerGroup;
 use super::{EngineGroup, PartKey, Table};
 use key::{KeyId, Lane};
@@ -50,6 +55,21 @@ pub struct KeyDelay {
     pub key: TxHash,
     /// The end of the delay; `None` ends it now.
     pub until: Option<Micros>,
+}
+
+/// The new settings of named keys, by the hash of their name. `None` removes them.
+pub type KeyChanges = Vec<(TxHash, Option<KeyLimits>)>;
+
+/// The memory of each group's scheduler, by tenant and queue.
+pub type SchedulerBytes = BTreeMap<(Tenant, Arc<str>), Vec<(Arc<str>, u64)>>;
+
+/// A change of a queue's limits by a plan in flight.
+pub(super) struct LimitsChange {
+    pub(super) plan: u64,
+    pub(super) tenant: Tenant,
+    pub(super) queue: Arc<str>,
+    /// If only named keys change: the group, which is empty for the queue's limits, and those keys.
+    pub(super) keys: Option<(String, KeyChanges)>,
 }
 
 /// What the end of a claim says about the time that it took.
@@ -88,13 +108,13 @@ pub(super) struct Throttles {
     groups: PerGroup<GroupThrottle>,
     due: BTreeSet<(Micros, EngineGroup)>,
     changed: Vec<EngineGroup>,
-    /// Queues whose limits a plan in flight changes.
-    changing: Vec<(u64, Tenant, Arc<str>)>,
+    changing: Vec<LimitsChange>,
     delays: Vec<KeyDelay>,
     keys: usize,
     idle_keys: usize,
     /// The Raft groups of this node, which share [`IDLE_KEYS_MAX`].
     pub(super) raft_groups: usize,
+    pub(super) is_memory_short: bool,
 }
 
 /// Returns the memory of a table that has lost most of its entries.
@@ -211,18 +231,62 @@ impl Throttles {
         }
     }
 
-    pub(super) fn note_change(&mut self, plan: u64, tenant: Tenant, queue: &str) {
-        self.changing.push((plan, tenant, queue.into()));
+    pub(super) fn note_change(&mut self, change: LimitsChange) {
+        self.changing.push(change);
     }
 
-    /// The queues whose limits the plans up to `plan` have changed.
-    pub(super) fn take_changes(&mut self, plan: u64) -> Vec<(u64, Tenant, Arc<str>)> {
-        self.changing.extract_if(.., |(changed, ..)| *changed <= plan).collect()
+    /// The changes of the plans up to `plan`.
+    pub(super) fn take_changes(&mut self, plan: u64) -> Vec<LimitsChange> {
+        self.changing.extract_if(.., |change| change.plan <= plan).collect()
+    }
+
+    /// Changes named keys of a group. Returns false if the group may have got its first limit or
+    /// lost its last, which only [`Throttles::read_limits`] can tell.
+    pub(super) fn change_keys(&mut self, group: EngineGroup, keys: &KeyChanges) -> bool {
+        let mut keys = keys.iter().map(|(id, own)| (*id, own.and_then(KeyLimits::without_cap)));
+        let Some((scheduler, now)) = self.scheduler_mut(group) else {
+            return keys.all(|(_, own)| own.is_none());
+        };
+        let mut has_changed = false;
+        for (id, own) in keys {
+            has_changed |= scheduler.set_key(id, own, now);
+        }
+        !(has_changed && scheduler.is_unlimited())
+    }
+
+    /// The memory of each scheduler.
+    pub(super) fn bytes(&self) -> impl Iterator<Item = (EngineGroup, usize)> {
+        self.groups.iter().filter_map(|(group, it)| Some((group, it.scheduler.as_ref()?.bytes())))
     }
 
     /// Queues a ready partition for pops that take any.
     pub(super) fn offer(&mut self, state: &State, key: PartKey) {
-        if let Some((scheduler, key, now)) = self.keyed(state, key) {
+        let is_memory_short = self.is_memory_short;
+        let Some((scheduler, key, now)) = self.keyed(state, key) else { return };
+        if is_memory_short {
+            scheduler.offer_sparingly(key, now);
+        } else {
+            scheduler.offer(Lane::Any, key, now);
+        }
+    }
+
+    /// Removes the partitions that have not joined their keys for lack of memory, if there are any.
+    pub(super) fn take_overflow(&mut self, group: EngineGroup) -> Option<ReadyList> {
+        self.scheduler(group)?.overflow.iter().next()?;
+        Some(std::mem::take(&mut self.scheduler_mut(group)?.0.overflow))
+    }
+
+    /// Whether one of those must join its key before the next pop is served.
+    pub(super) fn lacks_keys(&self, group: EngineGroup) -> bool {
+        self.scheduler(group).is_some_and(Scheduler::lacks_keys)
+    }
+
+    /// Lets the first of those join its key.
+    pub(super) fn offer_from_overflow(&mut self, state: &State, group: EngineGroup) {
+        if let Some((scheduler, now)) = self.scheduler_mut(group)
+            && let Some(partition) = scheduler.overflow.pop_front()
+            && let Some(key) = key_of(scheduler, state, partition)
+        {
             scheduler.offer(Lane::Any, key, now);
         }
     }

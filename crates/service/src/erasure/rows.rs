@@ -150,7 +150,7 @@ async fn remove_names(
     }
     for (group, patch) in limits {
         let scope = LimitScope::new(tenant, name.to_owned(), group);
-        service.ask(|reply| Command::PatchLimits(scope, Box::new(patch), reply)).await?;
+        service.ask(|reply| Command::PatchLimitsEncoded(scope, Box::new(patch), reply)).await?;
     }
     Some(())
 }

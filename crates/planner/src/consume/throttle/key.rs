@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use queen_model::Limit;
 use queen_record::ids::{Micros, TxHash};
 
 use super::gate::Gate;
@@ -10,6 +11,9 @@ use super::usage::Usage;
 
 /// The hash of a key's name.
 pub(super) type KeyId = TxHash;
+
+/// Where a key is stored, until any key is removed.
+pub(super) type Slot = u32;
 
 /// Which pops a partition is queued for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,49 +60,136 @@ pub(super) struct Turn {
 /// In which index a key is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// It has no partitions, or waits for a lease to end.
+    /// It waits for a lease to end.
     Nowhere,
     /// It may be served in these lanes.
     Turn(Turn, ByLane<bool>),
     /// It waits for tokens or for the end of its delay.
     Wake(Micros),
+    /// It is idle, and can be forgotten then.
+    Expiry(Micros),
 }
 
-pub(super) struct Key {
-    pub(super) lines: ByLane<Line>,
-    pub(super) gate: Gate,
+/// A [`Place`] without its turn or time, which only the index stores.
+#[derive(Clone, Copy)]
+pub(super) enum Listed {
+    Nowhere,
+    Turn(ByLane<bool>),
+    Wake,
+    Expiry,
+}
+
+/// What few keys have.
+#[derive(Clone, Copy)]
+pub(super) struct Rare {
+    /// Of [`Lane::Named`].
+    line: Line,
+    position: u32,
     pub(super) not_before: Micros,
-    pub(super) tag: u64,
-    pub(super) place: Place,
-    /// Whether it is in `expiring`.
-    pub(super) is_expiring: bool,
-    /// Whether its weight counts for its clock.
-    pub(super) is_active: bool,
-    pub(super) usage: Usage,
     /// The first expiry since one of its leases was acknowledged; the latest time without one.
     pub(super) first_expiry: Micros,
 }
 
+impl Rare {
+    pub(super) const NONE: Self = Self {
+        line: Line::EMPTY,
+        position: 0,
+        not_before: Micros(0),
+        first_expiry: Micros(i64::MAX),
+    };
+}
+
+pub(super) struct Key {
+    pub(super) id: KeyId,
+    /// Of [`Lane::Any`].
+    line: Line,
+    /// In the turns of that lane, or else in the wakes or the expiries.
+    position: u32,
+    pub(super) listed: Listed,
+    pub(super) gate: Gate,
+    pub(super) tag: u64,
+    /// Whether its weight counts for its clock.
+    pub(super) is_active: bool,
+    pub(super) usage: Usage,
+    rare: Option<Box<Rare>>,
+    /// Whether `rare` is in the count of [`Key::trim`].
+    is_rare_counted: bool,
+}
+
 impl Key {
-    pub(super) fn new(tag: u64, usage: Usage) -> Self {
+    pub(super) fn new(id: KeyId, tag: u64, usage: Usage) -> Self {
         Self {
-            lines: ByLane { any: Line::EMPTY, named: Line::EMPTY },
+            id,
+            line: Line::EMPTY,
+            position: 0,
+            listed: Listed::Nowhere,
             gate: Gate::default(),
-            not_before: Micros(0),
             tag,
-            place: Place::Nowhere,
-            is_expiring: false,
             is_active: false,
             usage,
-            first_expiry: Micros(i64::MAX),
+            rare: None,
+            is_rare_counted: false,
+        }
+    }
+
+    pub(super) fn rare(&self) -> &Rare {
+        self.rare.as_deref().unwrap_or(&Rare::NONE)
+    }
+
+    pub(super) fn rare_mut(&mut self) -> &mut Rare {
+        self.rare.get_or_insert_with(|| Box::new(Rare::NONE))
+    }
+
+    /// Frees a [`Rare`] that is no longer needed, and updates the count of those that are.
+    pub(super) fn trim(&mut self, now: Micros, count: &mut usize) {
+        self.rare.take_if(|rare| {
+            rare.line.is_empty()
+                && rare.not_before <= now
+                && rare.first_expiry == Rare::NONE.first_expiry
+        });
+        let was_counted = std::mem::replace(&mut self.is_rare_counted, self.rare.is_some());
+        *count = *count + usize::from(self.is_rare_counted) - usize::from(was_counted);
+    }
+
+    pub(super) fn is_rare_counted(&self) -> bool {
+        self.is_rare_counted
+    }
+
+    pub(super) fn forget_expiry(&mut self) {
+        if let Some(rare) = &mut self.rare {
+            rare.first_expiry = Rare::NONE.first_expiry;
+        }
+    }
+
+    pub(super) fn line(&self, lane: Lane) -> Line {
+        if lane == Lane::Any { self.line } else { self.rare().line }
+    }
+
+    pub(super) fn line_mut(&mut self, lane: Lane) -> &mut Line {
+        if lane == Lane::Any { &mut self.line } else { &mut self.rare_mut().line }
+    }
+
+    pub(super) fn position(&self, lane: Lane) -> u32 {
+        if lane == Lane::Any { self.position } else { self.rare().position }
+    }
+
+    pub(super) fn set_position(&mut self, lane: Lane, at: u32) {
+        match lane {
+            Lane::Any => self.position = at,
+            Lane::Named => self.rare_mut().position = at,
         }
     }
 
     pub(super) fn waiting(&self) -> ByLane<bool> {
-        ByLane { any: !self.lines.any.is_empty(), named: !self.lines.named.is_empty() }
+        ByLane { any: !self.line.is_empty(), named: !self.rare().line.is_empty() }
     }
 
     pub(super) fn is_idle(&self) -> bool {
         self.waiting() == ByLane::default() && self.gate.in_flight == 0
+    }
+
+    /// When it has a full bucket and no delay.
+    pub(super) fn rested_at(&self, limit: &Limit) -> Micros {
+        self.gate.refill_time(limit).max(self.rare().not_before)
     }
 }

@@ -21,44 +21,67 @@ impl Line {
     }
 }
 
-/// The successor of each partition. A partition is in at most one line, once.
+/// A partition always joins the same line, and is in it at most once.
 #[derive(Default)]
-pub(super) struct Lines(Sharded<PartitionId, PartitionId>);
+pub(super) struct Lines {
+    /// The last partition of a line has no entry, so a line of one takes no memory.
+    successors: Sharded<PartitionId, PartitionId>,
+    len: usize,
+}
 
 impl Lines {
     /// The partitions in all lines.
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.len
     }
 
-    /// The same, in no order.
-    pub(super) fn partitions(&self) -> impl Iterator<Item = PartitionId> {
-        self.0.iter().map(|(partition, _)| *partition)
+    pub(super) fn bytes(&self) -> usize {
+        self.successors.bytes()
+    }
+
+    pub(super) fn partitions(&self, line: Line) -> impl Iterator<Item = PartitionId> {
+        let first = (!line.is_empty()).then_some(line.first);
+        std::iter::successors(first, |partition| self.successors.get(partition).copied())
+    }
+
+    fn contains(&self, line: Line, partition: PartitionId) -> bool {
+        line.last == partition
+            || line.first != line.last && self.successors.get(&partition).is_some()
     }
 
     pub(super) fn push_back(&mut self, line: &mut Line, partition: PartitionId) {
-        let (_, true) = self.0.get_or_insert_with(partition, || NONE) else { return };
-        match self.0.get_mut(&line.last) {
-            Some(next) => *next = partition,
-            None => line.first = partition,
+        if self.contains(*line, partition) {
+            return;
+        }
+        if line.is_empty() {
+            line.first = partition;
+        } else {
+            self.successors.get_or_insert_with(line.last, || partition);
         }
         line.last = partition;
+        self.len += 1;
     }
 
     pub(super) fn push_front(&mut self, line: &mut Line, partition: PartitionId) {
-        let (_, true) = self.0.get_or_insert_with(partition, || line.first) else { return };
+        if self.contains(*line, partition) {
+            return;
+        }
         if line.is_empty() {
             line.last = partition;
+        } else {
+            self.successors.get_or_insert_with(partition, || line.first);
         }
         line.first = partition;
+        self.len += 1;
     }
 
     pub(super) fn pop_front(&mut self, line: &mut Line) -> Option<PartitionId> {
-        let first = line.first;
-        line.first = self.0.remove(&first)?;
-        if line.is_empty() {
-            line.last = NONE;
+        let first = (!line.is_empty()).then_some(line.first)?;
+        match self.successors.remove(&first) {
+            Some(next) => line.first = next,
+            None => *line = Line::EMPTY,
         }
+        self.len -= 1;
         Some(first)
     }
 }

@@ -85,12 +85,9 @@ impl<K: Eq + Hash, V> Sharded<K, V> {
         self.shards.get(at).or((at == 0).then_some(&self.small))
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
-        self.small.iter_mut().chain(self.shards.iter_mut().flatten())
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.small.iter().chain(self.shards.iter().flatten())
+    pub(super) fn bytes(&self) -> usize {
+        let shards = self.shards.iter().map(|shard| size_of_val(shard) + shard.allocation_size());
+        self.small.allocation_size() + shards.sum::<usize>()
     }
 }
 
@@ -106,7 +103,7 @@ mod tests {
             assert_eq!(table.get_or_insert_with(key / 2, || 0), (&mut (key / 2), false));
         }
         assert!(
-            table.iter().count() == count
+            table.shards.iter().flatten().count() == count
                 && table.shards.iter().all(|shard| shard.len() < count / 100)
         );
         for key in 0..count {

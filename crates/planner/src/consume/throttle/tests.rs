@@ -1,6 +1,7 @@
 //! The scheduler alone, with a clock that the tests move.
 
 mod loads;
+mod memory;
 mod time_share;
 
 use queen_model::{DeliveryLimits, KeyLimits, Limit};

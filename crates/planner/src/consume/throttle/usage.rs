@@ -94,6 +94,10 @@ impl IdleKeys {
         self.young.len() + self.old.len()
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.young.bytes() + self.old.bytes()
+    }
+
     pub(super) fn young_len(&self) -> usize {
         self.young.len()
     }

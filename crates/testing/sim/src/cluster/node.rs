@@ -274,6 +274,7 @@ pub(crate) async fn start(
         SteppedNode::start(&options, &extended, parts, draw(birth.seed), network, pace(&birth));
     let SteppedNode { api, mut core, jobs, member, .. } =
         started.await.map_err(|error| error.to_string())?;
+    core.set_fill_step(birth.sizes.loses_pops.then_some(2));
     let state = core.machine().state().clone();
     let qlog = core.machine().reader().qlog().clone();
     let applied = state.read().applied();

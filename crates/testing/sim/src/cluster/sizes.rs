@@ -26,7 +26,8 @@ pub(crate) struct Sizes {
     pub is_alone: bool,
     /// Whether the run is one of `uneven.rs`, whose members keep the shipped limits of their logs.
     pub is_uneven: bool,
-    /// Whether a worker loses and repeats its pops.
+    /// Whether a worker loses and repeats its pops. In such a run, schedulers also fill in small
+    /// steps, and limits are stored in chunks.
     pub loses_pops: bool,
     /// The usual capacity of a disk. A node with less may stop by itself.
     pub volume_bytes: u64,

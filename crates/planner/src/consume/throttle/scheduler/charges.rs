@@ -88,22 +88,23 @@ impl Scheduler {
         self.load.update(self.total.in_flight, now);
         self.total.in_flight -= 1;
         let (terms, shares_time) = (self.terms(taken.key), self.shares_time());
-        let Some(key) = self.keys.get_mut(&taken.key) else {
+        let Some(slot) = self.keys.find(taken.key) else {
             unreachable!("a key stays while it has a part in flight")
         };
+        let key = &mut self.keys[slot];
         key.usage.load.update(key.gate.in_flight, now);
         key.gate.in_flight -= 1;
         let used_us = (taken.messages > 0).then(|| match ended {
             Ended::Unmeasured => key.usage.lease_us,
             Ended::WithoutLease => CHARGE_MIN_US,
             // The leases of a crashed worker were all granted before the first of them expired.
-            Ended::Expired { lease_us } if now.0 - lease_us < key.first_expiry.0 => {
-                key.first_expiry = key.first_expiry.min(now);
+            Ended::Expired { lease_us } if now.0 - lease_us < key.rare().first_expiry.0 => {
+                key.rare_mut().first_expiry = key.rare().first_expiry.min(now);
                 key.usage.lease_us
             }
             Ended::After { lease_us } | Ended::Expired { lease_us } => {
                 if matches!(ended, Ended::After { .. }) {
-                    key.first_expiry = Micros(i64::MAX);
+                    key.forget_expiry();
                 }
                 #[expect(clippy::cast_precision_loss, reason = "seven digits are enough")]
                 let lease_us = lease_us.max(0) as f32;
@@ -119,7 +120,7 @@ impl Scheduler {
                 self.clocks.entry(priority(&terms)).or_default().advance(used_us);
             }
         }
-        self.place(taken.key, now);
+        self.place(slot, now);
         true
     }
 }

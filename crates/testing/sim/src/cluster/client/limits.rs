@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use queen_broker::api::{AckStatus, Api, LimitScope};
-use queen_model::{DeliveryLimits, EXTENSION_VERSION, Limit};
+use queen_model::{DeliveryLimits, EXTENSION_VERSION, KeyLimits, Limit};
 use queen_record::ids::{Micros, Tenant};
 use queen_state::State;
 use tokio::time::{Instant, sleep};
@@ -88,6 +88,10 @@ impl Client {
         limits.total = Limit::new(None, None, Some(IN_FLIGHT));
         limits.per_key = Limit::new(Some(RATE), Some(BURST), Some(KEY_IN_FLIGHT));
         limits.separator = Some("/".to_owned());
+        if self.world.sizes.loses_pops {
+            let own = KeyLimits::new(std::mem::take(&mut limits.per_key), None, None);
+            limits.keys = (0..300).map(|key| (key.to_string(), own)).collect();
+        }
         let scope = LimitScope::new(Tenant::DEFAULT, QUEUE.to_owned(), None);
         self.on_leader(State::catalogue) >= Some(EXTENSION_VERSION)
             && self

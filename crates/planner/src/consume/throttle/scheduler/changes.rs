@@ -1,0 +1,145 @@
+//! Changes of the limits. Buckets keep their contents, so that a change grants no extra burst.
+
+use queen_model::{DeliveryLimits, KeyLimits};
+use queen_record::hash::tx_hash;
+use queen_record::ids::{Micros, PartitionId};
+
+use super::{KeyId, LANES, Scheduler, priority, set_active};
+use crate::consume::Table;
+use crate::consume::throttle::lines::Line;
+use crate::consume::throttle::shrink;
+use crate::consume::throttle::usage::{IdleKeys, Load, Usage};
+
+impl Scheduler {
+    /// Sets or removes the settings of one named key. Returns whether that changes anything.
+    pub(in super::super) fn set_key(
+        &mut self,
+        id: KeyId,
+        own: Option<KeyLimits>,
+        now: Micros,
+    ) -> bool {
+        let new = own.map(|own| own.inheriting(self.limits.per_key));
+        let old = match new {
+            Some(new) => self.named.insert(id, new),
+            None => self.named.remove(&id),
+        };
+        if old == new {
+            return false;
+        }
+        shrink(&mut self.named);
+        let [old, new] = [old, new].map(|terms| terms.unwrap_or(self.unnamed));
+        self.priorities += usize::from(new.priority.is_some());
+        self.priorities -= usize::from(old.priority.is_some());
+        self.leave_clock(id, &old);
+        if let Some(slot) = self.keys.find(id) {
+            let gate = &mut self.keys[slot].gate;
+            gate.refill(&old.limit, now);
+            self.remembers_until = self.remembers_until.max(gate.refill_time(&new.limit));
+            self.place(slot, now);
+        }
+        true
+    }
+
+    /// Whether the limits set nothing.
+    pub(in super::super) fn is_unlimited(&self) -> bool {
+        self.named.is_empty() && self.limits == DeliveryLimits::default()
+    }
+
+    /// Takes a key's earlier weight off the clock of its earlier priority.
+    fn leave_clock(&mut self, id: KeyId, old: &KeyLimits) {
+        // Each priority has its own clock.
+        let is_moved = priority(old) != priority(&self.terms(id));
+        if let Some(slot) = self.keys.find(id) {
+            let key = &mut self.keys[slot];
+            set_active(&mut self.clocks, key, old, false);
+            key.tag = if is_moved { 0 } else { key.tag };
+        } else if let Some(idle) = self.idle.get_mut(id).filter(|_| is_moved) {
+            idle.tag = 0;
+        }
+    }
+
+    /// Replaces the limits.
+    ///
+    /// With another separator, returns the queued partitions. The caller must queue them again, and
+    /// count the leases again.
+    pub(in super::super) fn set_limits(
+        &mut self,
+        mut limits: DeliveryLimits,
+        now: Micros,
+    ) -> Option<Vec<PartitionId>> {
+        let named: Table<_, _> = std::mem::take(&mut limits.keys)
+            .into_iter()
+            .map(|(name, own)| (tx_hash(&name), own.inheriting(limits.per_key)))
+            .collect();
+        if limits == self.limits && named == self.named {
+            return None;
+        }
+        let changes_share = limits.share != self.limits.share;
+        let regroups = limits.separator != self.limits.separator;
+        self.priorities = named.values().filter(|key| key.priority.is_some()).count();
+        let before = std::mem::replace(&mut self.named, named);
+        // Until now, the buckets have refilled at the old rates.
+        self.total.refill(&self.limits.total, now);
+        self.remembers_until = self.remembers_until.max(self.total.refill_time(&limits.total));
+        let mut changed = Vec::new();
+        for key in self.keys.iter_mut() {
+            let [old, new] = [&before, &self.named].map(|named| named.get(&key.id));
+            key.gate.refill(&old.unwrap_or(&self.unnamed).limit, now);
+            let refilled = key.gate.refill_time(new.map_or(&limits.per_key, |new| &new.limit));
+            self.remembers_until = self.remembers_until.max(refilled);
+            if changes_share || regroups || old != new || key.gate.in_flight > 0 {
+                changed.push(key.id);
+            }
+        }
+        self.unnamed = KeyLimits::new(limits.per_key, None, None);
+        self.limits = limits;
+        if self.keys.len() + self.idle.len() > 0 {
+            let ids = before.keys().chain(self.named.keys()).copied();
+            let ids: Vec<_> = ids.filter(|id| before.get(id) != self.named.get(id)).collect();
+            for id in ids {
+                self.leave_clock(id, &before.get(&id).copied().unwrap_or_default());
+            }
+        }
+        if changes_share {
+            // Tags have another unit now.
+            self.clocks.clear();
+            self.idle = IdleKeys::default();
+            self.taken.values_mut().for_each(|taken| taken.charged = 0);
+            for key in self.keys.iter_mut() {
+                (key.tag, key.is_active) = (0, false);
+            }
+        }
+        let unsorted = regroups.then(|| self.take_partitions());
+        if regroups {
+            (self.taken, self.total.in_flight) = (Table::default(), 0);
+            (self.idle, self.load) = (IdleKeys::default(), Load::default());
+            for key in self.keys.iter_mut() {
+                key.gate.in_flight = 0;
+                key.usage = Usage::default();
+            }
+        }
+        changed.sort_unstable();
+        for id in changed {
+            if let Some(slot) = self.keys.find(id) {
+                self.place(slot, now);
+            }
+        }
+        // Their times were computed from the earlier limits.
+        self.keys.wake_all(now);
+        unsorted
+    }
+
+    /// Removes the queued partitions, oldest first. The places of the keys are invalid afterwards.
+    pub(in super::super) fn take_partitions(&mut self) -> Vec<PartitionId> {
+        let lines = std::mem::take(&mut self.lines);
+        let mut partitions: Vec<_> = std::mem::take(&mut self.overflow).iter().collect();
+        for lane in LANES {
+            for key in self.keys.iter_mut().filter(|key| !key.line(lane).is_empty()) {
+                let line = std::mem::replace(key.line_mut(lane), Line::EMPTY);
+                partitions.extend(lines[lane].partitions(line));
+            }
+        }
+        partitions.sort_unstable();
+        partitions
+    }
+}

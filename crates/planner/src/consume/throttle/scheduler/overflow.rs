@@ -1,0 +1,39 @@
+//! Keeps a scheduler from growing while the node is short of memory.
+//!
+//! The group must still drain. So once enough keys could be served, the partitions of further keys
+//! wait in one list, at a tenth of the memory, and join their keys as others are served. Named keys
+//! never wait there, so priorities hold. No bucket and no delay is dropped.
+
+use queen_record::ids::{Micros, PartitionId};
+
+use super::{KeyId, Lane, Scheduler};
+
+/// So many keys that are not named can have a turn.
+pub(in super::super) const WINDOW: usize = 4096;
+
+impl Scheduler {
+    fn is_window_full(&self) -> bool {
+        self.keys.turn_count(Lane::Any) >= WINDOW + self.named.len()
+    }
+
+    /// Queues a partition for any pop while memory is short.
+    pub(in super::super) fn offer_sparingly(
+        &mut self,
+        (id, partition): (KeyId, PartitionId),
+        now: Micros,
+    ) {
+        // A key that has just been served goes behind those in the list.
+        let has_room = self.overflow.iter().len() == 0 && !self.is_window_full();
+        let is_waiting = || self.keys.by_id(id).is_some_and(|key| key.waiting().any);
+        if has_room || self.named.contains_key(&id) || is_waiting() {
+            self.offer(Lane::Any, (id, partition), now);
+        } else {
+            self.overflow.push_back(partition);
+        }
+    }
+
+    /// Whether a partition of the list must join its key before the next pop is served.
+    pub(in super::super) fn lacks_keys(&self) -> bool {
+        self.overflow.iter().len() > 0 && !self.is_window_full()
+    }
+}
