@@ -71,6 +71,8 @@ struct Case {
     partitions: u32,
     /// They share the callers and the handlers.
     queues: u16,
+    /// Jobs of 1 kB that are pushed to each partition before the worker starts; none follow.
+    backlog: u16,
     /// Whether each server has a volume like [`SLOW_DISK`].
     is_slow: bool,
     systems: &'static [System],
@@ -99,11 +101,12 @@ const SYNCING: &[System] = NODE.split_at(2).0;
 const LAYOUTS: [System; 3] =
     [System::Queen("plain"), System::SharedLog, System::Redis("bullmq", "always")];
 const CELERY: [System; 2] = [System::Queen("celery"), System::Redis("celery", "always")];
-const CASES: [Case; 15] = [
+const CASES: [Case; 16] = [
     Case::new("node-1", 1, NODE.split_at(4).0),
     Case::new("node-16", 16, &NODE),
     Case::new("node-256", 256, NODE.split_at(4).0),
     Case { partitions: 1, ..Case::new("node-one-partition", 16, &ONE_PARTITION) },
+    Case { partitions: 200, backlog: 500, ..Case::new("node-backlog", 16, NODE.split_at(4).0) },
     Case::new("python-1", 1, &PYTHON),
     Case::new("python-16", 16, &PYTHON),
     Case::new("go-16", 16, &[System::Queen("plain")]),
@@ -121,7 +124,7 @@ const SLOW_DISK: [&str; 2] = ["-DDELAY_NS=1500000", "-DGAP_NS=333333"];
 
 impl Case {
     const fn new(name: &'static str, callers: u16, systems: &'static [System]) -> Self {
-        Self { name, callers, partitions: 10_000, queues: 1, is_slow: false, systems }
+        Self { name, callers, partitions: 10_000, queues: 1, backlog: 0, is_slow: false, systems }
     }
 }
 
@@ -257,7 +260,7 @@ impl Bench {
             warm_up /= 4;
         }
         let given = json!({"library": library, "style": style, "host": address.ip(), "port": address.port(),
-            "callers": case.callers, "partitions": case.partitions, "queues": case.queues,
+            "callers": case.callers, "partitions": case.partitions, "queues": case.queues, "backlog": case.backlog,
             "warmUp": warm_up, "seconds": seconds, "case": case.name, "binary": self.broker});
         let limit = SLACK + Duration::from_secs(u64::from(warm_up) + u64::from(seconds));
         let output = shell::must(command.arg(given.to_string()), limit)?;
