@@ -280,7 +280,7 @@ impl Core {
         let now = self.read_clock().now;
         #[expect(clippy::cast_precision_loss, reason = "a histogram sample")]
         self.shared.metrics.drain_commands.record(inputs.len() as f64);
-        self.machine.set_budgets(self.shared.node.memory.budgets());
+        self.machine.set_budgets(&self.shared.node.memory);
         self.machine.set_disk_room(self.shared.node.disk_room());
         let round = self.timed_round(now, inputs)?;
         let metrics = &self.shared.metrics;
@@ -443,6 +443,9 @@ impl Core {
         metrics.appended_bytes.increment(stats.appended_bytes - self.seen.appended);
         (self.seen.syncs, self.seen.appended) = (stats.syncs, stats.appended_bytes);
         metrics.groups.absolute(stats.groups);
+        let cache = self.shared.data.reader.unpacked().usage();
+        metrics.record_cache_bytes.set(cache.bytes as f64);
+        metrics.record_cache_loaded.absolute(cache.loaded_bytes);
         if self.shared.data.reader.qlog().layout().shards().number() == 0 {
             let is_advised = self.seen.spread.observe(Instant::now(), stats);
             self.metrics.shared_logs_advised.set(u8::from(is_advised));

@@ -2,7 +2,7 @@
 
 use queen_api::{CallError, ClaimedMessages, Consumed, FramedClaim, FramedRecord};
 use queen_cycle::{ClaimData, PopGranted};
-use queen_lookup::stored_message;
+use queen_lookup::{frames_of, stored_message};
 use queen_qlog::StoredRecord;
 use queen_record::frame::FrameReader;
 use queen_record::ids::Offset;
@@ -47,7 +47,7 @@ fn framed_record(record: StoredRecord) -> FramedRecord {
 /// Decodes the granted messages of a claim from their records.
 fn claim_of(shared: &Shared, data: ClaimData) -> Result<ClaimedMessages, CallError> {
     let mut messages = Vec::with_capacity(data.count);
-    let (vault, end) = (shared.data.reader.vault(), data.first.0 + data.count as u64);
+    let vault = shared.data.reader.vault();
     for record in &data.records {
         let undecodable = || {
             CallError::Internal(format!(
@@ -55,8 +55,7 @@ fn claim_of(shared: &Shared, data: ClaimData) -> Result<ClaimedMessages, CallErr
                 data.partition, record.base
             ))
         };
-        let frames = shared.data.reader.unpacked().up_to(data.partition, record, Offset(end));
-        let frames = frames.ok_or_else(undecodable)?;
+        let frames = frames_of(record).ok_or_else(undecodable)?;
         for (offset, frame) in (record.base.0..).zip(FrameReader::new(&frames)) {
             if messages.len() == data.count {
                 break;

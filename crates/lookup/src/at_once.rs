@@ -10,7 +10,7 @@ use queen_record::ids::Offset;
 
 use crate::claims::{plain_len, select};
 use crate::filtered::Source;
-use crate::{ClaimAnswer, ClaimLookup, ClaimRead, ClaimRoom, Reader, Weight, decrypt};
+use crate::{ClaimAnswer, ClaimLookup, ClaimRead, ClaimRoom, Reader, decrypt};
 
 /// The cost of one claim, beside its bytes.
 const CLAIM_COST: u64 = 4096;
@@ -89,21 +89,25 @@ impl Reader {
         if records.is_empty() {
             let log = self.log(claim.route, claim.partition);
             let limit = ReadLimit { messages: claim.messages_max, bytes: share };
-            records =
-                match self.qlog.try_read_within(log, claim.partition, (from, limit), allowance) {
-                    Ok(records) => records?,
-                    // Damage is looked at where there is time for it.
-                    Err(ReadError::Damage { .. }) => return None,
-                    Err(error) => {
-                        room.take(0);
-                        return Some(Some(Err(error.into())));
-                    }
-                };
+            let cached = self.cached(claim, *weight, from, limit);
+            if !allowance.take(cached.records.iter().map(plain_len).sum()) {
+                return None;
+            }
+            let read = |rest| self.qlog.try_read_within(log, claim.partition, rest, allowance);
+            records = match cached.rest.map_or(Ok(Some(Vec::new())), read) {
+                Ok(rest) => cached.followed_by(rest?),
+                // Damage is looked at where there is time for it.
+                Err(ReadError::Damage { .. }) => return None,
+                Err(error) => {
+                    room.take(0);
+                    return Some(Some(Err(error.into())));
+                }
+            };
         }
-        let cost = |record: &StoredRecord| match (*sealed, *weight) {
-            (true, _) => open_cost(record, claim),
-            (false, Weight::Json { .. }) if record.compressed => plain_len(record),
-            (false, _) => 0,
+        let cost = |record: &StoredRecord| match *sealed {
+            true => open_cost(record, claim),
+            false if record.compressed && weight.splits(claim, record) => plain_len(record),
+            false => 0,
         };
         if !allowance.take(records.iter().map(cost).fold(0, u64::saturating_add)) {
             return None;

@@ -9,9 +9,9 @@ use queen_record::compress::{content_size, has_headers};
 use queen_record::frame::FrameReader;
 use queen_record::ids::{LogId, Micros, Offset, PartitionId, TxHash};
 
-use super::{LookupError, Reader, frames_of, missing};
+use super::{LookupError, Reader, end_of, missing};
 use crate::decrypt;
-use crate::record_cache::Unpacked;
+use crate::record_cache::{Access, Unpacked, decompressed, detached};
 
 /// Records are not looked into while what they may take up in the answer at most, all together, is less than this, and than this
 /// part of the room: so much of it may stay empty.
@@ -19,6 +19,10 @@ const UNSEEN_MAX: u64 = 1 << 20;
 const UNSEEN_PART: u64 = 8;
 /// Bytes that one byte of a text has in a JSON string at most.
 const ESCAPE_BYTES: u64 = 6;
+/// A framed pop sends records as they are stored, unless its messages are at most this part of the
+/// stored size of one that decompresses to at least this many bytes.
+const FRAMED_PART: u64 = 4;
+const FRAMED_SPLIT_BYTES: u64 = 32 << 10;
 
 /// What a message counts against the room of its pop: what it takes up in the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,14 +37,22 @@ pub enum Weight {
 }
 
 impl Weight {
+    /// Whether a claim that ends inside this record decompresses it, and caches the rest.
+    pub(crate) fn splits(self, claim: &Claim, record: &StoredRecord) -> bool {
+        let Self::Stored = self else { return true };
+        let plain = plain_len(record);
+        let wanted = plain / u64::from(record.count.max(1)) * u64::from(claim.messages_max);
+        plain >= FRAMED_SPLIT_BYTES && wanted <= record.payload.len() as u64 / FRAMED_PART
+    }
+
     /// How many of `most` messages of a record, from the one at `skip` on, fit into `room`, and what they count; the first
     /// fits in any case if `must`. `None` when the record does not decode.
     ///
     /// Shape: a record that takes up less than `unseen`, whatever its texts are, is not decompressed for this.
+    /// Any other is left decompressed.
     fn fit(
         self,
-        (unpacked, partition): (Option<&Unpacked>, PartitionId),
-        record: &StoredRecord,
+        record: &mut StoredRecord,
         (skip, most): (u64, u64),
         (room, unseen): (u64, u64),
         must: bool,
@@ -58,13 +70,12 @@ impl Weight {
         if all <= room.min(unseen) {
             return Some((most, all));
         }
-        let frames = match unpacked {
-            Some(unpacked) => unpacked.ahead(partition, record)?,
-            None => frames_of(record)?,
-        };
+        if record.compressed {
+            *record = decompressed(record)?;
+        }
         let (mut count, mut bytes) = (0, 0_u64);
         let wanted = usize::try_from(skip).unwrap_or(usize::MAX);
-        for frame in FrameReader::new(&frames).skip(wanted) {
+        for frame in FrameReader::new(&record.payload).skip(wanted) {
             if count == most {
                 break;
             }
@@ -169,6 +180,24 @@ impl ClaimRead {
     }
 }
 
+/// The cached start of a claim.
+pub(crate) struct Cached {
+    pub(crate) records: Vec<StoredRecord>,
+    /// What remains to be read from the log.
+    pub(crate) rest: Option<(Offset, ReadLimit)>,
+}
+
+impl Cached {
+    /// The records of the claim. A record from the log replaces the cached parts of it.
+    pub(crate) fn followed_by(self, rest: Vec<StoredRecord>) -> Vec<StoredRecord> {
+        if self.records.is_empty() {
+            return rest;
+        }
+        let end = rest.first().map_or(Offset(u64::MAX), |record| record.base);
+        self.records.iter().filter(|it| end_of(it) <= end).map(detached).chain(rest).collect()
+    }
+}
+
 impl Reader {
     /// Reads and opens the claims of a pop.
     pub(super) fn claims(
@@ -188,8 +217,10 @@ impl Reader {
         allowance: Option<&Allowance>,
     ) -> Vec<Vec<StoredRecord>> {
         let mut by_log: BTreeMap<LogId, (Vec<usize>, Vec<_>)> = BTreeMap::new();
-        for (at, ClaimLookup { claim, .. }) in claims.iter().enumerate() {
-            if let ClaimFrom::Offset(from) = claim.from {
+        for (at, ClaimLookup { claim, weight, .. }) in claims.iter().enumerate() {
+            if let ClaimFrom::Offset(from) = claim.from
+                && self.peek(claim, *weight, from, ReadLimit { messages: 1, bytes: 1 }).is_none()
+            {
                 let end = Offset(from.0.saturating_add(claim.messages_max.into()));
                 let (owners, wanted) =
                     by_log.entry(self.log(claim.route, claim.partition)).or_default();
@@ -280,9 +311,50 @@ impl Reader {
             return Err(missing(claim.partition, Offset(0)));
         };
         let limit = ReadLimit { messages: claim.messages_max, bytes: bytes_max };
-        let (records, damage) = self.read_sound(log, claim.partition, from, limit)?;
+        let cached = self.cached(claim, weight, from, limit);
+        let rest =
+            cached.rest.map(|(next, left)| self.read_sound(log, claim.partition, next, left));
+        let (rest, damage) = match rest.transpose() {
+            Err(damage @ ReadError::Damage { .. }) if !cached.records.is_empty() => {
+                (Vec::new(), Some(damage.into()))
+            }
+            rest => rest?.unwrap_or_default(),
+        };
+        let records = cached.followed_by(rest);
         let read = select(Some(&self.unpacked), claim, from, records, (bytes_max, weight))?;
         Ok(ClaimRead { damage, ..read })
+    }
+
+    /// The start of a claim, as far as the cache has it.
+    pub(crate) fn cached(
+        &self,
+        claim: &Claim,
+        weight: Weight,
+        from: Offset,
+        limit: ReadLimit,
+    ) -> Cached {
+        let mut cached = Cached { records: Vec::new(), rest: Some((from, limit)) };
+        while let Some((next, left)) = cached.rest
+            && let Some(record) = self.peek(claim, weight, next, left)
+        {
+            let messages = left.messages.saturating_sub(record.count);
+            let bytes = left.bytes.saturating_sub(record.payload.len() as u64);
+            let left = ReadLimit { messages, bytes };
+            cached.rest = (messages > 0 && bytes > 0).then_some((end_of(&record), left));
+            cached.records.push(record);
+        }
+        cached
+    }
+
+    fn peek(
+        &self,
+        claim: &Claim,
+        weight: Weight,
+        from: Offset,
+        limit: ReadLimit,
+    ) -> Option<StoredRecord> {
+        let bytes_min = if weight == Weight::Stored { FRAMED_SPLIT_BYTES } else { 0 };
+        self.unpacked.peek(claim.partition, from, limit, bytes_min)
     }
 
     /// Reads records up to the first one that is damaged, which is the error when it is the first of all, and told otherwise.
@@ -351,7 +423,7 @@ impl Reader {
         if newest < last && records.first().is_none_or(|record| record.base > newest) {
             return Ok(nothing(newest));
         }
-        let mut read = select(Some(&self.unpacked), claim, newest, records, (u64::MAX, weight))?;
+        let mut read = select(None, claim, newest, records, (u64::MAX, weight))?;
         read.delivered.too_young = too_young;
         Ok(read)
     }
@@ -369,7 +441,7 @@ pub(crate) fn select(
     let mut kept = 0;
     let mut next = from;
     let mut bytes = 0;
-    for record in &records {
+    for record in &mut records {
         if claim.deliver_until.is_some_and(|until| record.created > until) {
             delivered.too_young = Some(record.created);
             break;
@@ -384,8 +456,7 @@ pub(crate) fn select(
         let most = left.min(u64::from(record.count).saturating_sub(skip));
         let left = |max: u64| max.saturating_sub(bytes);
         let room = (left(bytes_max), left(UNSEEN_MAX.min(bytes_max / UNSEEN_PART)));
-        let from = (unpacked, claim.partition);
-        let fitting = weight.fit(from, record, (skip, most), room, before == 0);
+        let fitting = weight.fit(record, (skip, most), room, before == 0);
         let (fitting, cost) = fitting.ok_or_else(|| missing(claim.partition, next))?;
         if fitting == 0 {
             break;
@@ -406,6 +477,13 @@ pub(crate) fn select(
     records.truncate(kept);
     if delivered.hashes.is_empty() && delivered.too_young.is_none() {
         return Err(missing(claim.partition, from));
+    }
+    // Only a claim from an offset is known to end within the applied messages.
+    if let (Some(cache), Some(last), ClaimFrom::Offset(_)) =
+        (unpacked, records.last_mut(), claim.from)
+        && (next == end_of(last) || weight.splits(claim, last))
+    {
+        cache.keep(claim.partition, from..next, last, Access::Sequential);
     }
     Ok(ClaimRead { delivered, records, bytes, damage: None })
 }

@@ -4,11 +4,11 @@
 use bytes::Bytes;
 use queen_api::Message;
 use queen_planner::consume::Claim;
-use queen_qlog::Allowance;
+use queen_qlog::{Allowance, StoredRecord};
 use queen_record::frame::FrameRef;
 use queen_record::ids::{LogId, Micros, Offset, PartitionId};
 
-use crate::{ClaimAnswer, ClaimLookup, ClaimRoom, LookupError, Reader, Weight, missing};
+use crate::{ClaimAnswer, ClaimLookup, ClaimRoom, LookupError, Reader, Unpacked, Weight, missing};
 
 /// A message as slices of its frames.
 #[deprecated(note = "use `stored_message`")]
@@ -19,6 +19,14 @@ pub fn message_of(
     created: Micros,
 ) -> Message {
     crate::stored_message(offset, frames, &(*frame).into(), created).into()
+}
+
+impl Unpacked {
+    /// A record's frames; `None` when they do not decompress.
+    #[deprecated(note = "use `frames_of`: the records of a claim already come from the cache")]
+    pub fn up_to(&self, _: PartitionId, record: &StoredRecord, _: Offset) -> Option<Bytes> {
+        crate::frames_of(record)
+    }
 }
 
 impl Reader {

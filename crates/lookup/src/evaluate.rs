@@ -11,7 +11,7 @@ use queen_record::ids::{LogId, Micros, Offset, PartitionId, QueueId};
 use queen_state::GroupFilter;
 
 use crate::claims::plain_len;
-use crate::{LookupError, Reader, frames_of, missing};
+use crate::{LookupError, Reader, end_of, frames_of, missing};
 
 /// A scan ends after it has evaluated this many bytes, so that other reads get their turn.
 const SCAN_BYTES: u64 = 8 << 20;
@@ -132,10 +132,6 @@ impl Subject for Message<'_> {
             .get(name)
             .or_else(|| own.find_map(|(_, value)| str::from_utf8(value.as_deref()?).ok()))
     }
-}
-
-fn end_of(record: &StoredRecord) -> Offset {
-    Offset(record.base.0 + u64::from(record.count))
 }
 
 /// The bytes that the evaluation of a record reads.

@@ -11,9 +11,10 @@ use queen_record::record::HASH_LEN;
 
 use crate::at_once::OPEN_COST;
 use crate::claims::plain_len;
+use crate::record_cache::{Access, decompressed};
 use crate::{
     ClaimAnswer, ClaimLookup, ClaimRead, ClaimRoom, Found, LookupError, Reader, Scan, Scanned,
-    Weight, missing,
+    Weight, end_of, missing,
 };
 
 /// The records that one pop reads to collect its matches, in decompressed bytes. Its batch ends there.
@@ -147,37 +148,68 @@ impl Reader {
         next: Offset,
         source: &mut Source<'_>,
     ) -> Result<Step, LookupError> {
-        let (partition, read) = (batch.claim.partition, &mut batch.read);
-        let log = self.log(batch.claim.route, partition);
-        let one = ReadLimit { messages: 1, bytes: 1 };
+        let (claim, taken) = (batch.claim, batch.read.records.len());
+        let Some(record) = self.record_of(claim, next, source)? else { return Ok(Step::GiveUp) };
+        if claim.deliver_until.is_some_and(|until| record.created > until) {
+            batch.read.delivered.too_young = Some(record.created);
+            return Ok(Step::End);
+        }
+        let mut record = decompressed(&record).ok_or_else(|| missing(claim.partition, next))?;
+        if let Source::Disk(left) = source {
+            *left = left.saturating_sub(record.payload.len() as u64);
+        }
+        let step = self.copy_matches(batch, &record, source)?;
+        let end = match (&step, batch.rest.first()) {
+            (Step::GiveUp, _) => None,
+            (Step::Continue, Some(later)) => Some(*later),
+            _ => batch.read.records.iter().skip(taken).next_back().map(end_of),
+        };
+        self.unpacked.keep(
+            claim.partition,
+            next..end.unwrap_or(next),
+            &mut record,
+            Access::Filtered,
+        );
+        Ok(step)
+    }
+
+    /// The message at `next` from the cache, or else its record. `None` if the source has neither.
+    fn record_of(
+        &self,
+        claim: &Claim,
+        next: Offset,
+        source: &Source<'_>,
+    ) -> Result<Option<StoredRecord>, LookupError> {
+        let (partition, one) = (claim.partition, ReadLimit { messages: 1, bytes: 1 });
+        if let Some(cached) = self.unpacked.peek(partition, next, one, 0) {
+            return Ok(Some(cached));
+        }
+        let log = self.log(claim.route, partition);
         let records = match source {
             Source::Disk(_) => self.qlog.read(log, partition, next, one)?,
             Source::Memory(allowance) => {
                 match self.qlog.try_read_within(log, partition, (next, one), allowance)? {
                     Some(records) if allowance.take(records.iter().map(plain_len).sum()) => records,
-                    _ => return Ok(Step::GiveUp),
+                    _ => return Ok(None),
                 }
             }
         };
-        let end_of = |record: &StoredRecord| Offset(record.base.0 + u64::from(record.count));
-        let record = records.first().filter(|record| (record.base..end_of(record)).contains(&next));
-        let record = record.ok_or_else(|| missing(partition, next))?;
-        if batch.claim.deliver_until.is_some_and(|until| record.created > until) {
-            read.delivered.too_young = Some(record.created);
-            return Ok(Step::End);
-        }
+        let record = records.into_iter().find(|it| (it.base..end_of(it)).contains(&next));
+        record.map(Some).ok_or_else(|| missing(partition, next))
+    }
+
+    /// Takes the batch's messages from an uncompressed record.
+    fn copy_matches(
+        &self,
+        batch: &mut Collecting<'_>,
+        record: &StoredRecord,
+        source: &Source<'_>,
+    ) -> Result<Step, LookupError> {
+        let (partition, read) = (batch.claim.partition, &mut batch.read);
         let (here, rest) =
             batch.rest.split_at(batch.rest.partition_point(|it| *it < end_of(record)));
         batch.rest = rest;
-        // The next batch may start in the last record of this one, so that stays in the cache.
-        let last = here.last().filter(|_| rest.is_empty());
-        let used = last.map_or(end_of(record), |last| Offset(last.0 + 1));
-        let frames = self.unpacked.up_to(partition, record, used);
-        let frames = frames.ok_or_else(|| missing(partition, next))?;
-        if let Source::Disk(left) = source {
-            *left = left.saturating_sub(frames.len() as u64);
-        }
-        let (mut frames, mut passed) = (FrameReader::new(&frames), 0);
+        let (mut frames, mut passed) = (FrameReader::new(&record.payload), 0);
         for &offset in here {
             let index = usize::try_from(offset.0 - record.base.0).unwrap_or(usize::MAX);
             let frame = frames.nth(index - passed).and_then(Result::ok);

@@ -18,7 +18,7 @@ pub use evaluate::{Scan, ScanRange, Scanned, ScannedRange};
 pub use filtered::{FilterAnswer, FilterRead};
 pub use message::stored_message;
 pub use overdue::{Overdue, overdue};
-pub use record_cache::Unpacked;
+pub use record_cache::{CacheUsage, Unpacked, decompressed};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -424,7 +424,10 @@ impl Reader {
         let mut wanted = offsets.iter().copied().peekable();
         while let Some(first) = wanted.peek().copied() {
             let limit = ReadLimit { messages: 1, bytes: 1 };
-            let records = self.qlog.read(log, partition, first, limit)?;
+            let records = match self.unpacked.peek(partition, first, limit, 0) {
+                Some(cached) => vec![cached],
+                None => self.qlog.read(log, partition, first, limit)?,
+            };
             let record = records.first().filter(|record| record.base <= first);
             let (Some(record), Some(frames)) = (record, record.and_then(frames_of)) else {
                 return Err(missing(partition, first));
@@ -450,6 +453,10 @@ fn ids_of(record: &StoredRecord) -> Option<Vec<Uuid>> {
         return Some(ids.collect());
     }
     Some(FrameReader::new(&frames_of(record)?).map_while(|frame| Some(frame.ok()?.id)).collect())
+}
+
+fn end_of(record: &StoredRecord) -> Offset {
+    Offset(record.base.0.saturating_add(record.count.into()))
 }
 
 fn missing(partition: PartitionId, offset: Offset) -> LookupError {

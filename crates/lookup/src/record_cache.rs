@@ -1,146 +1,131 @@
-//! Decompressed records of which a part was delivered: who takes the rest finds them here.
+//! Read-ahead for records that are consumed in several reads.
 //!
-//! A record holds what one push brought to a partition. Taken in smaller batches it would be decompressed for each of them.
+//! A record holds one push to one partition, and can only be verified and decompressed whole. A
+//! reader that stops inside one leaves a *window* with its next messages, and looks there first.
+//!
+//! Windows need no invalidation. They hold only applied messages, which never change, and the state
+//! decides which offsets are read. Encrypted payloads stay encrypted.
 
-use bytes::Bytes;
-use queen_qlog::StoredRecord;
-use queen_record::ids::{EntryIndex, Offset, PartitionId};
-use quick_cache::sync::{Cache, DefaultLifecycle};
-use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
+mod window;
+mod windows;
 
-use crate::frames_of;
+use std::ops::Range;
 
-/// Decompressed bytes that are kept at most.
-const BYTES_MAX: u64 = 32 * 1024 * 1024;
-/// Parts with locks of their own. A record larger than one of them is not kept.
-const SHARDS: usize = 4;
-/// Records that it is made for: it grows beyond.
-const RECORDS: usize = 256;
-/// What a record takes beside its bytes, about.
-const OVERHEAD_BYTES: usize = 200;
+use parking_lot::Mutex;
+use queen_qlog::{ReadLimit, StoredRecord};
+use queen_record::compress::COMPRESS_MIN;
+use queen_record::ids::{Offset, PartitionId};
 
-/// An applied entry has one record for a partition and offset. Compaction may shorten it, so the key has its count.
-type Key = (PartitionId, EntryIndex, Offset, u32);
+use crate::claims::plain_len;
+use crate::{end_of, frames_of};
+use window::Window;
+use windows::Windows;
 
-#[derive(Clone)]
-struct Length;
+const BYTES_MAX: u64 = 32 << 20;
 
-impl Weighter<Key, Bytes> for Length {
-    fn weight(&self, _: &Key, frames: &Bytes) -> u64 {
-        (frames.len() + OVERHEAD_BYTES) as u64
-    }
+/// How a reader moves through a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    Sequential,
+    /// It skips messages, so it may leave a window without reaching its end.
+    Filtered,
 }
 
-/// Records that are taken piece by piece. What was taken to its end is not kept.
-pub struct Unpacked(Cache<Key, Bytes, Length>);
+/// The counters of the cache.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CacheUsage {
+    /// The memory that it holds.
+    pub bytes: u64,
+    /// The decompressed size of all records that were loaded for a partial read.
+    pub loaded_bytes: u64,
+}
+
+/// The next messages of the readers that have stopped inside a record.
+pub struct Unpacked(Mutex<Windows>);
 
 impl Unpacked {
     pub(crate) fn new() -> Self {
-        Self::with(BYTES_MAX)
+        Self(Mutex::new(Windows::new(BYTES_MAX)))
     }
 
     /// Sets the capacity.
     pub fn resize(&self, bytes_max: u64) {
-        self.0.set_capacity(bytes_max);
+        self.0.lock().resize(bytes_max);
     }
 
-    fn with(bytes_max: u64) -> Self {
-        let mut options = OptionsBuilder::new();
-        options.estimated_items_capacity(RECORDS).weight_capacity(bytes_max).shards(SHARDS);
-        #[expect(clippy::expect_used, reason = "both of what it wants are set")]
-        let options = options.build().expect("capacities are given");
-        let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
-        Self(Cache::with_options(options, Length, hasher, lifecycle))
+    /// The current counters.
+    pub fn usage(&self) -> CacheUsage {
+        self.0.lock().usage()
     }
 
-    /// A record's frames, of which those before `end` are delivered; `None` when they do not decompress.
-    pub fn up_to(
+    /// A copy of the cached messages from `from` on, as an uncompressed record. It ends with the
+    /// window, or with the message that reaches a limit.
+    pub fn get(
         &self,
         partition: PartitionId,
-        record: &StoredRecord,
-        end: Offset,
-    ) -> Option<Bytes> {
-        if !record.compressed {
-            return frames_of(record);
-        }
-        let key = (partition, record.index, record.base, record.count);
-        let has_more = end.0 < record.base.0.saturating_add(u64::from(record.count));
-        let held = self.0.get(&key);
-        if let Some(frames) = held {
-            if !has_more {
-                self.0.remove(&key);
-            }
-            return Some(frames);
-        }
-        let frames = frames_of(record)?;
-        if has_more {
-            self.0.insert(key, frames.clone());
-        }
-        Some(frames)
+        from: Offset,
+        limit: ReadLimit,
+    ) -> Option<StoredRecord> {
+        self.peek(partition, from, limit, 0).as_ref().map(detached)
     }
 
-    /// A record's frames, which are looked at before any of them are delivered.
-    pub(crate) fn ahead(&self, partition: PartitionId, record: &StoredRecord) -> Option<Bytes> {
-        self.up_to(partition, record, record.base)
+    /// Like [`Unpacked::get`], for records of at least `record_bytes_min`. The result shares the
+    /// window's memory, so it must not be held for long.
+    pub(crate) fn peek(
+        &self,
+        partition: PartitionId,
+        from: Offset,
+        limit: ReadLimit,
+        record_bytes_min: u64,
+    ) -> Option<StoredRecord> {
+        let windows = self.0.lock();
+        let window = windows.at(partition, from)?;
+        (window.record_bytes >= record_bytes_min).then(|| window.slice_from(from, limit))
     }
+
+    /// Notes that a reader has taken the offsets `read`, the last of which is in `last`. They must
+    /// be applied. Frees the windows that it has finished, and keeps its next messages.
+    pub fn advance(&self, partition: PartitionId, read: Range<Offset>, mut last: StoredRecord) {
+        self.keep(partition, read, &mut last, Access::Sequential);
+    }
+
+    /// Like [`Unpacked::advance`]. If it loads `last`, it replaces that with the part that was read.
+    pub(crate) fn keep(
+        &self,
+        partition: PartitionId,
+        read: Range<Offset>,
+        last: &mut StoredRecord,
+        access: Access,
+    ) {
+        if read.is_empty() {
+            return;
+        }
+        let is_cached = self.0.lock().advance(partition, &read, access);
+        let is_inside = last.base < read.end && read.end < end_of(last);
+        if is_cached || !is_inside || plain_len(last) < COMPRESS_MIN as u64 {
+            return;
+        }
+        // A record that does not decode stays as it is, and its reader reports that.
+        let Some(whole) = decompressed(last).and_then(|it| Window::new(it, &read, access)) else {
+            return;
+        };
+        *last = detached(&whole.last_read());
+        self.0.lock().insert(partition, &whole);
+    }
+}
+
+/// The record with plain frames, or `None` if they do not decompress.
+pub fn decompressed(record: &StoredRecord) -> Option<StoredRecord> {
+    let (payload, hashes) = (frames_of(record)?, record.hashes.clone());
+    Some(StoredRecord { compressed: false, payload, hashes, ..*record })
+}
+
+/// A copy that does not keep a larger buffer alive.
+pub(crate) fn detached(record: &StoredRecord) -> StoredRecord {
+    let (hashes, payload) = (record.hashes.to_vec().into(), record.payload.to_vec().into());
+    StoredRecord { hashes, payload, ..*record }
 }
 
 #[cfg(test)]
-mod tests {
-    use queen_record::compress::PayloadCompressor;
-    use queen_record::ids::Micros;
-
-    use super::*;
-
-    /// Ten messages from offset 100 on; their frames are not looked at here.
-    fn record(fill: u8, len: usize) -> StoredRecord {
-        let packed = PayloadCompressor::new(1).unwrap().compress(&vec![fill; len]).unwrap();
-        StoredRecord {
-            base: Offset(100),
-            count: 10,
-            created: Micros(0),
-            index: EntryIndex(7),
-            compressed: true,
-            hashes: Bytes::new(),
-            payload: packed.into(),
-        }
-    }
-
-    fn take(unpacked: &Unpacked, record: &StoredRecord, to: u64) -> Option<Bytes> {
-        unpacked.up_to(PartitionId(1), record, Offset(to))
-    }
-
-    #[test]
-    fn a_record_is_kept_from_its_first_piece_to_its_last() {
-        let (unpacked, whole) = (Unpacked::new(), record(b'a', 2000));
-        assert_eq!(take(&unpacked, &whole, 110).unwrap().len(), 2000);
-        assert_eq!(unpacked.0.len(), 0, "nobody takes the rest");
-        let first = take(&unpacked, &whole, 103).unwrap();
-        let second = take(&unpacked, &whole, 106).unwrap();
-        assert_eq!(first.as_ptr(), second.as_ptr(), "decompressed once");
-        assert_eq!(unpacked.0.len(), 1);
-        assert_eq!(take(&unpacked, &whole, 200).unwrap(), first);
-        assert_eq!(unpacked.0.len(), 0);
-        let ahead = unpacked.ahead(PartitionId(1), &whole).unwrap();
-        assert_eq!(take(&unpacked, &whole, 110).unwrap().as_ptr(), ahead.as_ptr());
-        assert_eq!(unpacked.0.len(), 0);
-    }
-
-    #[test]
-    fn bytes_are_bounded_and_damage_is_not_kept() {
-        let unpacked = Unpacked::with(48_000);
-        for index in 0..100 {
-            let one = StoredRecord { index: EntryIndex(index), ..record(b'b', 2000) };
-            assert_eq!(take(&unpacked, &one, 101).unwrap().len(), 2000);
-        }
-        assert!(unpacked.0.weight() <= 48_000, "{}", unpacked.0.weight());
-        let large = record(b'c', 100_000);
-        assert_eq!(take(&unpacked, &large, 101).unwrap().len(), 100_000);
-        assert!(unpacked.0.weight() <= 48_000, "{}", unpacked.0.weight());
-        let broken = StoredRecord { payload: Bytes::from_static(b"no frame"), ..large };
-        let before = unpacked.0.len();
-        let broken = StoredRecord { index: EntryIndex(1000), ..broken };
-        assert!(take(&unpacked, &broken, 101).is_none());
-        assert_eq!(unpacked.0.len(), before);
-    }
-}
+mod tests;

@@ -6,6 +6,7 @@ use queen_api::{
     Bounds, CallError, FetchEntry, FetchError, FetchRequest, FetchedMessages, OffsetFound,
     OffsetQuery, Readable, StoredMessage, escaped_len,
 };
+use queen_lookup::decompressed;
 use queen_qlog::ReadLimit;
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
@@ -149,7 +150,7 @@ impl Fetch {
         let _fatal = queen_api::panic::fatal();
         let Some(reading) = self.readings.get_mut(at) else { return Ok(()) };
         let Some(id) = reading.id.filter(|_| reading.answer.error.is_none()) else { return Ok(()) };
-        let qlog = views.reader.qlog();
+        let (qlog, cache) = (views.reader.qlog(), views.reader.unpacked());
         let log = qlog.log_of(queue_id(self.tenant, &reading.entry.queue), Some(id));
         let end = reading.answer.bounds.high_watermark;
         while reading.next < end && !reading.full && !self.room.is_spent() {
@@ -166,7 +167,11 @@ impl Fetch {
                     bytes: reading.bytes_left.min(self.room.bytes).min(WINDOW_BYTES),
                 }
             };
-            let records = qlog.read_sparse(log, id, Offset(reading.next), limit);
+            let from = Offset(reading.next);
+            let records = match cache.get(id, from, limit) {
+                Some(cached) => Ok(vec![cached]),
+                None => qlog.read_sparse(log, id, from, limit),
+            };
             let records = match records {
                 Ok(records) => records,
                 // What retention removed while this read may look like a gap.
@@ -190,7 +195,8 @@ impl Fetch {
                 }
                 return Ok(());
             }
-            for record in &records {
+            let mut last = None;
+            for record in records {
                 // The next read reports offsets that are missing without being gaps.
                 if record.base.0 > reading.next
                     && record.base > views.state.read().skip_gap(id, Offset(reading.next))
@@ -198,6 +204,9 @@ impl Fetch {
                     break;
                 }
                 self.room.read = self.room.read.saturating_sub(record.payload.len() as u64);
+                // `messages_of` reports a record that does not decompress.
+                let plain = record.compressed.then(|| decompressed(&record)).flatten();
+                let record = last.insert(plain.unwrap_or(record));
                 let first = reading.answer.messages.len();
                 let raw_len = messages_of(views, id, record, reading.next..end, |shown| {
                     reading.take(shown.message, &mut self.room)
@@ -213,6 +222,9 @@ impl Fetch {
                     break;
                 }
                 reading.next = reading.next.max(end.min(record.base.0 + u64::from(record.count)));
+            }
+            if let Some(last) = last {
+                cache.advance(id, from..Offset(reading.next), last);
             }
         }
         Ok(())

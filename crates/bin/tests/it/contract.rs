@@ -4,6 +4,8 @@ mod ack_status;
 mod activity;
 mod backlog;
 mod bounds;
+#[cfg(target_os = "linux")]
+mod bulk;
 mod cancels;
 mod caps;
 mod compaction;

@@ -11,7 +11,7 @@ use super::{Rig, all_succeed};
 use crate::cluster::trio::wait_or;
 use crate::program::Program;
 
-const EAGER: [(&str, &str); 5] = [
+pub(super) const EAGER: [(&str, &str); 5] = [
     ("RETENTION_INTERVAL", "50"),
     ("QUEEN_RAFT_TXN_WINDOW_MIN_S", "0"),
     ("QUEEN_RAFT_SEGMENT_BYTES", "262144"),

@@ -53,8 +53,9 @@ macro_rules! check {
 use check;
 
 /// The cases that the script has reached, or the step that fails, and why.
-fn run(script: &Script) -> Result<Cases, (usize, String)> {
+fn run(script: &Script, fill_step: Option<usize>) -> Result<Cases, (usize, String)> {
     let mut world = world::World::new(script);
+    world.node.fill_step = fill_step;
     for (at, step) in script.steps.iter().enumerate() {
         let result = catch_unwind(std::panic::AssertUnwindSafe(|| world.step(step)));
         result.unwrap_or_else(|_| Err("panicked".to_owned())).map_err(|why| (at, why))?;
@@ -92,8 +93,14 @@ fn run_or_shrink<S: Clone + Debug, T>(
 }
 
 fn check_script(script: &Script) -> Result<Cases, String> {
-    run_or_shrink(&script.steps, |steps| run(&Script { steps: steps.to_vec(), ..*script }))
-        .map_err(|report| format!("version {}: {report}", script.version))
+    check_in_steps(script, None)
+}
+
+fn check_in_steps(script: &Script, fill_step: Option<usize>) -> Result<Cases, String> {
+    run_or_shrink(&script.steps, |steps| {
+        run(&Script { steps: steps.to_vec(), ..*script }, fill_step)
+    })
+    .map_err(|report| format!("version {}: {report}", script.version))
 }
 
 fn seeds_or(default: Range<u64>) -> Range<u64> {
@@ -141,6 +148,20 @@ fn the_cycle_agrees_with_the_model() {
     if seeds.end - seeds.start >= SEEDS.end - SEEDS.start {
         assert_eq!(cases.missing(), [], "no script has reached these cases");
     }
+}
+
+#[test]
+fn the_model_agrees_when_schedulers_fill_one_partition_at_a_time() {
+    check_seeds(&seeds_or(0..800), |seed| {
+        let mut script = Script::new(seed);
+        let has_limits = |step: &_| matches!(step, script::Step::Limits(Some(_)));
+        let Some(at) = script.steps.iter().position(has_limits) else { return Ok(()) };
+        // Half of the scripts have limits from their start.
+        if seed % 2 == 0 {
+            script.steps[..=at].rotate_right(1);
+        }
+        check_in_steps(&script, Some(1)).map(drop)
+    });
 }
 
 #[test]

@@ -115,6 +115,8 @@ pub(super) struct Node {
     now: i64,
     /// The time of the current step.
     began: i64,
+    /// The partitions of limited groups that one plan handles.
+    pub(super) fill_step: Option<usize>,
 }
 
 fn limits() -> CycleLimits {
@@ -152,6 +154,8 @@ impl Node {
         let vault =
             Vault::new(key.as_ref(), VaultCounters { sealed, opened: Counter::noop(), failed });
         let reader = Reader::new(opened.qlog.clone(), Arc::new(vault));
+        // Windows then end inside their records.
+        reader.unpacked().resize(6000);
         let (orders, last) = (Arc::<Mutex<_>>::default(), opened.state.last_time());
         let local = LocalReplicator::new(opened.qlog, opened.state.applied());
         let (state, clock) = (Arc::new(RwLock::new(opened.state)), Arc::new(ManualClock::new(now)));
@@ -172,6 +176,7 @@ impl Node {
             inputs: Vec::new(),
             unanswered: None,
             began: now,
+            fill_step: None,
             events,
             taken_events: Vec::new(),
             disk,
@@ -194,7 +199,8 @@ impl Node {
             cutting.write(&mut state.write(), &mut *self.store.lock(), qlog)?;
         }
         let (digest, has_key) = (self.state().digest(), self.has_key());
-        *self = Self::open(self.disk.clone(), version, has_key, self.now, is_restored);
+        let opened = Self::open(self.disk.clone(), version, has_key, self.now, is_restored);
+        *self = Self { fill_step: self.fill_step, ..opened };
         check!(self.state().digest() == digest, "the state differs after a restart");
         self.send(Command::Progress);
         self.settle()
@@ -271,6 +277,7 @@ impl Node {
 
     pub(super) fn round(&mut self) -> Result<(), String> {
         check!(self.now - self.began < ROUNDS_MAX, "the node does not come to rest");
+        self.machine.set_fill_step(self.fill_step);
         let (now, rng) = (Micros(self.now + 1), &mut self.rng);
         let round = self.machine.round_of(now, &mut || rng.draw(), &mut self.inputs)?;
         check!(round.damage.is_none(), "damage: {:?}", round.damage);

@@ -310,7 +310,12 @@ impl World {
     /// The payload and the headers, as a Kafka producer's are stored: in an encrypted queue, only
     /// the payload has the header.
     pub(super) fn content(&self, Message { color, bits, .. }: &Message) -> (String, Headers) {
-        let value = if bits % 8 == 0 { "null" } else { "\"dmFsdWU=\"" };
+        let value = match bits % 8 {
+            0 => "null".to_owned(),
+            // Its record is large enough for the record cache.
+            1 | 2 => format!("\"{}\"", "dmFs".repeat(100)),
+            _ => "\"dmFsdWU=\"".to_owned(),
+        };
         let (header, key) =
             (["MA==", "MQ=="][index(*color)], ["YQ==", "Yg==", "Yw=="][index(bits % 3)]);
         let payload =
