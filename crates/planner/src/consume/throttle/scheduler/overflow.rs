@@ -22,10 +22,10 @@ impl Scheduler {
         (id, partition): (KeyId, PartitionId),
         now: Micros,
     ) {
-        // A key that has just been served goes behind those in the list.
+        // A partition that has just been served goes behind those in the list, even if its key is
+        // in memory. A key with two busy partitions would otherwise never leave the window.
         let has_room = self.overflow.iter().len() == 0 && !self.is_window_full();
-        let is_waiting = || self.keys.by_id(id).is_some_and(|key| key.waiting().any);
-        if has_room || self.named.contains_key(&id) || is_waiting() {
+        if has_room || self.named.contains_key(&id) {
             self.offer(Lane::Any, (id, partition), now);
         } else {
             self.overflow.push_back(partition);

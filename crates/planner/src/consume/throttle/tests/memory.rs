@@ -71,6 +71,27 @@ fn without_memory_every_key_gets_its_turn_and_few_are_kept() {
     }
 }
 
+#[test]
+fn without_memory_keys_with_several_busy_partitions_make_room_for_the_others() {
+    const KEYS: usize = 2 * WINDOW;
+    let mut rig = Rig::new(DeliveryLimits::default(), []);
+    for partition in (1..=KEYS as u64).flat_map(|key| [key * 1000, key * 1000 + 1]) {
+        rig.scheduler.offer_sparingly(key(PartitionId(partition)), rig.now);
+    }
+    let mut served = BTreeSet::new();
+    for _ in 0..4 * KEYS {
+        while rig.scheduler.lacks_keys() {
+            let next = rig.scheduler.overflow.pop_front().unwrap();
+            rig.offer(next.0);
+        }
+        let partition = PartitionId(rig.lease(1).unwrap().0);
+        served.insert(partition);
+        rig.scheduler.release((partition, NO_END), Ended::Unmeasured, rig.now);
+        rig.scheduler.offer_sparingly(key(partition), rig.now);
+    }
+    assert_eq!(served.len(), 2 * KEYS);
+}
+
 proptest! {
     #[test]
     fn the_indexes_follow_moves_and_removals(
