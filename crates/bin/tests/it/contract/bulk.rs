@@ -115,7 +115,7 @@ impl Rig {
     fn pop_in_turns(&mut self, times_max: f64) {
         self.drain_in_turns(times_max, |rig, partition, wanted| {
             let popped = rig.pop_offsets(partition, &format!("consumerGroup=g&batch={STEP}"));
-            assert_eq!(popped, Vec::from_iter(wanted));
+            assert_eq!(popped, wanted.collect::<Vec<_>>());
         });
     }
 
@@ -149,7 +149,7 @@ fn pops_and_fetches_read_a_record_a_few_times() {
             "maxBytes": STEP * (VALUE_BYTES + 100)});
         let fetched = rig.client.post("/api/v1/fetch", &json!({"entries": [entry]}));
         let records = fetched["entries"][0]["records"].as_array().unwrap();
-        assert_eq!(offsets(partition, records), Vec::from_iter(wanted));
+        assert_eq!(offsets(partition, records), wanted.collect::<Vec<_>>());
     });
     let mut framed = http::Client::new(rig.node.address().parse().unwrap(), LIMIT);
     rig.drain_in_turns(5.0, |_, partition, mut wanted| {
