@@ -252,3 +252,26 @@ async fn a_group_with_many_keys_drains_while_memory_is_short() {
     }
     assert_eq!(delivered[4499..], ["0"]);
 }
+
+#[tokio::test]
+async fn a_filled_scheduler_keeps_its_shares_while_memory_is_short() {
+    const KEYS: usize = 4200;
+    let rig = Rig::new();
+    for partition in 0..3 {
+        let names: Vec<_> = (0..KEYS).map(|key| format!("{key}/{partition}")).collect();
+        let items: Vec<_> = names.iter().map(|name| item("q", name, Some(name))).collect();
+        rig.try_push(Pushes::Items(&items)).await.unwrap();
+    }
+    let mut limits = urgent("absent", 1);
+    limits.separator = Some(Some("/".to_owned()));
+    rig.patch_limits(None, limits).await;
+    let mut delivered = ids(&rig.pop("q", "g", 1).await);
+    rig.set_pressure(MemoryPressure::Soft);
+    rig.push("q", "new", &["new"]).await;
+    for _ in 0..=KEYS / 64 {
+        let mut request = pop("q", "g", 64);
+        request.partitions = Some(64);
+        delivered.extend(ids(&rig.consume(request).await));
+    }
+    assert!(delivered.contains(&"new".to_owned()), "a new key waits for more than one round");
+}

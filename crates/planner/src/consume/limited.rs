@@ -156,14 +156,15 @@ impl Engine {
         if !self.throttles.is_memory_short {
             self.sort_overflow_again(group);
         }
-        let sort = self.pace.sort(self.groups.get(group).ready().len());
+        let ready = self.groups.get(group).ready().len();
+        let (sort, unsorted) = (self.pace.sort(ready), if is_filling { usize::MAX } else { ready });
         let mut sorted = 0;
         while self.groups.get(group).ready().len() > 0
             && self.pace.spend(sort)
             && let Some(partition) = self.groups.get_mut(group).take()
         {
             sorted += 1;
-            self.throttles.offer(state, head((partition, group)));
+            self.throttles.offer(state, head((partition, group)), unsorted);
         }
         // The best key may be among those that are left, so the pop waits for them, but not for later arrivals.
         let known = self.groups.get_mut(group);

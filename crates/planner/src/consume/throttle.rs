@@ -260,10 +260,13 @@ impl Throttles {
     }
 
     /// Queues a ready partition for pops that take any.
-    pub(super) fn offer(&mut self, state: &State, key: PartKey) {
+    ///
+    /// It is one of `unsorted`. Only a large backlog makes a scheduler grow faster than the memory
+    /// guard can refuse pushes, so one that has all its keys keeps exact shares.
+    pub(super) fn offer(&mut self, state: &State, key: PartKey, unsorted: usize) {
         let is_memory_short = self.is_memory_short;
         let Some((scheduler, key, now)) = self.keyed(state, key) else { return };
-        if is_memory_short {
+        if is_memory_short && scheduler.must_spare(unsorted) {
             scheduler.offer_sparingly(key, now);
         } else {
             scheduler.offer(Lane::Any, key, now);

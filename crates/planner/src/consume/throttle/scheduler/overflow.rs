@@ -16,6 +16,11 @@ impl Scheduler {
         self.keys.turn_count(Lane::Any) >= WINDOW + self.named.len()
     }
 
+    /// Whether so many new partitions need [`Scheduler::offer_sparingly`] while memory is short.
+    pub(in super::super) fn must_spare(&self, unsorted: usize) -> bool {
+        unsorted > WINDOW || self.overflow.iter().len() > 0
+    }
+
     /// Queues a partition for any pop while memory is short.
     pub(in super::super) fn offer_sparingly(
         &mut self,
