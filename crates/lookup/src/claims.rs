@@ -19,9 +19,9 @@ const UNSEEN_MAX: u64 = 1 << 20;
 const UNSEEN_PART: u64 = 8;
 /// Bytes that one byte of a text has in a JSON string at most.
 const ESCAPE_BYTES: u64 = 6;
-/// A framed pop sends records as they are stored, unless its messages are at most this part of the
-/// stored size of one that decompresses to at least this many bytes.
+/// A framed pop splits a record only if that shrinks the response by this factor.
 const FRAMED_PART: u64 = 4;
+/// A framed pop never splits a record that decompresses to fewer bytes.
 const FRAMED_SPLIT_BYTES: u64 = 32 << 10;
 
 /// What a message counts against the room of its pop: what it takes up in the answer.

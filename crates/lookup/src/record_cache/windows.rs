@@ -12,7 +12,7 @@ use queen_record::ids::{Offset, PartitionId};
 use super::window::Window;
 use super::{Access, CacheUsage};
 
-/// The largest window is this part of the budget.
+/// The budget divided by this is the maximum size of a window.
 const WINDOW_PART: u64 = 4;
 /// A filtered reader has left its window if this many later ones were loaded without a read of it.
 const PASSES_MAX: usize = 2;
