@@ -69,7 +69,7 @@ test("retrying: when, and after which error", async () => {
   await ack("billing", await next("retrying"), "failed", ERROR);
   await ask("order-13-retrying");
   await assertState("retrying", /failed once.*the <b>bank<\/b> timed out.*\(in \d+ (min|h)\)/s);
-  assert.match(await shown(), /Failed attempts are not recorded/);
+  assert.match(await shown(), /Failures are not recorded/);
 });
 
 test("held: with its error", async () => {
@@ -80,7 +80,7 @@ test("held: with its error", async () => {
   await assertState("held", /timed out/);
 });
 
-test("completed after two failures: each attempt, with the traces between them", async () => {
+test("completed after two failures: each delivery, with the traces between them", async () => {
   await configure("orders", { timeline: true });
   await store("orders", "order-13");
   await ack("billing", await next("orders"), "failed", ERROR);
@@ -92,7 +92,7 @@ test("completed after two failures: each attempt, with the traces between them",
   await ask("order-13");
   await assertState("completed", /Completed/);
   const rows = await page.getByRole("table", { name: "Timeline" }).locator("tbody tr").allInnerTexts();
-  const expected = [/^\d{4}-.*billing.*Attempt 1 failed.*<b>bank/s, /Attempt 2 failed.*billing\.js:7/s, /<b>charged.*1200/s, /completed/i];
+  const expected = [/^\d{4}-.*billing.*Delivery 1 failed.*<b>bank/s, /Delivery 2 failed.*billing\.js:7/s, /<b>charged.*1200/s, /completed/i];
   expected.forEach((pattern, at) => assert.match(rows[at], pattern));
   assert.equal(await page.locator(".jobs b").count(), 0);
 });
@@ -153,6 +153,7 @@ test("key delays are shown as neither redeliveries nor failures", async () => {
     assert.doesNotMatch(await row.innerText(), /redeliver|failed/i);
     assert.match(await row.innerText(), /delayed 4 times/);
   }
+  await assertState("retrying", /0 failures \(retry limit 3\) · 4 deliveries/);
 });
 
 test("Timers lists those of all queues before one is named", async () => {

@@ -25,6 +25,7 @@ const PAGES = {
   key: ["key", "shop.orders", "customer"],
   consumers: ["consumers"],
   consumer: ["consumers", "packing"],
+  jobs: ["job"],
   job: ["job", "order-1"],
   messages: ["messages", "shop.orders"],
   "dead letters": ["dead-letters", "shop.orders"],
@@ -43,6 +44,7 @@ const DIALOGS = {
   message: [["messages", "shop.orders"], "order-2"],
   letter: [["dead-letters"], "order-1"],
   replay: [["dead-letters", "shop.orders"], "Replay matching"],
+  "cancel job": [["job", "order-2"], "Cancel job"],
   seek: [["consumers", "packing"], "Seek"],
   delete: [["queues", "shop.orders"], "Delete"],
 };

@@ -18,7 +18,7 @@ function token(role) {
 let dash, page;
 
 before(async () => {
-  await push([{ queue: "guarded", payload: 1 }], { token: token("write-only") });
+  await push([{ queue: "guarded", transactionId: "job-1", payload: 1 }], { token: token("write-only") });
   dash = await open({ expected: (_, text) => /status of (401|403)/.test(text) });
   page = dash.page;
 });
@@ -49,6 +49,15 @@ test("a token that may read shows everything and changes nothing", async () => {
   assert.match(await figure(page, "Stored").innerText(), /^1\b/);
   const { total } = await api("GET", "api/v1/messages?queue=guarded", undefined, { token: token("read-only") });
   assert.equal(total, 1);
+});
+
+test("it reads a job's payload, and is told which role cancels the job", async () => {
+  await dash.go("job", "job-1");
+  assert.equal(await page.locator(".payload pre").innerText(), "1");
+  await page.getByRole("button", { name: "Cancel job" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Cancel job" }).click();
+  await page.getByRole("dialog").getByText("requires the read-write role").waitFor();
+  await dash.go("queues", "guarded");
 });
 
 test("one that may write does", async () => {

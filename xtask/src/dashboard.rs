@@ -14,7 +14,7 @@ use crate::test::Tally;
 use crate::{demo, npm};
 
 /// Files that want a node alone, the longest first.
-pub(crate) const ALONE: [&str; 12] = [
+pub(crate) const ALONE: [&str; 13] = [
     "look",
     "figures",
     "names",
@@ -23,6 +23,7 @@ pub(crate) const ALONE: [&str; 12] = [
     "key",
     "on-call",
     "stalled",
+    "job-actions",
     "job",
     "keyboard",
     "cross-site",

@@ -76,7 +76,7 @@ export function query(parameters) {
   return set.length > 0 ? `?${new URLSearchParams(set)}` : "";
 }
 
-const READS_BY_POST = ["api/v1/resources/kv/list", "api/v1/export"];
+const READS_BY_POST = ["api/v1/resources/kv/list", "api/v1/export", "api/v1/fetch"];
 
 /** The role that a route asks for, to name it when it was refused. */
 function level(method, path) {

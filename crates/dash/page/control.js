@@ -25,6 +25,9 @@ import { watch } from "./watch.js";
  * @property {object} [unordered]
  */
 
+/** The reasons for a wait that a retry ends. */
+export const WAITS = ["held", "backoff", "waiting_for_room", "key_delayed"];
+
 /** @type {(route: string, body: object) => Promise<any>} */
 function post(route, body) {
   const options = { body, exact: false };
@@ -35,13 +38,13 @@ function post(route, body) {
  * The last error and the lease holder, where they are known.
  * @param {Blocker} blocker
  */
-export function blockerNotes({ lastError, leaseHolder, failures, keyDelays }) {
+export function blockerNotes({ lastError, leaseHolder, failures }) {
   // A retry or a key delay also leaves a last error, without being a failure.
-  const lead = (/** @type {LastError} */ { attempt }) => (failures && !keyDelays ? `Attempt ${count(attempt)} failed ` : "Last attempt ended ");
+  const lead = `${failures ? `${of(failures, "failure")}. ` : ""}Last unsuccessful delivery ended `;
   return [
     leaseHolder && h("small", null, `Lease holder: ${leaseHolder}`),
     lastError && [
-      h("small", null, lead(lastError), when(lastError.at), lastError.error ? ":" : "."),
+      h("small", null, lead, when(lastError.at), lastError.error ? ":" : "."),
       lastError.error !== "" && h("pre", { class: "error", tabindex: "0" }, lastError.error),
     ],
   ];
@@ -54,7 +57,7 @@ export function blockerNotes({ lastError, leaseHolder, failures, keyDelays }) {
  */
 export function unblockButtons(row, changed) {
   const { queue, consumerGroup, partition, offset, reason } = row;
-  const canRetry = ["held", "backoff", "waiting_for_room", "key_delayed"].includes(reason);
+  const canRetry = WAITS.includes(reason);
   const canGiveUp = Boolean(row.lastError || row.expiredLeases) || reason === "leased";
   /** @type {(action: string) => Promise<unknown>} */
   const send = (action) => post("unblock", { queue, consumerGroup, partition, action, offset });

@@ -58,7 +58,7 @@ function isInt64(value) {
  * @param {unknown} encoded
  * @returns {Field | undefined} Undefined unless `encoded` is null or padded standard base64.
  */
-function field(encoded) {
+export function field(encoded) {
   if (encoded === null) return null;
   if (typeof encoded !== "string") return undefined;
   const binary = attempt(() => atob(encoded));

@@ -2,7 +2,9 @@
 
 import { query } from "./api.js";
 import { h } from "./dom.js";
-import { group as named, local, pretty, utc } from "./format.js";
+import { count, group as named, local, of, pretty, utc } from "./format.js";
+import { cancelButton, groupButton } from "./job-actions.js";
+import { jobPayload } from "./job-payload.js";
 import { badge, facts, link, table, to, when } from "./parts.js";
 
 /**
@@ -14,6 +16,15 @@ import { badge, facts, link, table, to, when } from "./parts.js";
  * @property {string | null} until
  * @property {{ error: string, at: string } | null} lastError
  * @property {string | null} deadLetterId
+ * @property {string | null} reason
+ * @property {number | null} ahead
+ * @property {number | null} failures
+ * @property {number | null} deliveries
+ * @property {number | null} retryCount A dead letter's failures before its last delivery.
+ * @property {number | null} [retryLimit]
+ * @property {Blocker | null} [blockedBy]
+ *
+ * @typedef {{ transactionId: string, partition: string, lastError?: { error: string } | null }} Blocker
  *
  * @typedef {object} Entry
  * @property {string} type
@@ -28,6 +39,7 @@ import { badge, facts, link, table, to, when } from "./parts.js";
  * @typedef {object} Job
  * @property {string} queue
  * @property {string} partition
+ * @property {string | null} partitionId
  * @property {string} transactionId
  * @property {string} source
  * @property {string} status
@@ -79,12 +91,13 @@ const block = (text) => h("pre", { class: "error", tabindex: "0" }, text);
 
 /**
  * @param {Job} job
- * @param {Job[]} matches Those of one partition share a timeline.
+ * @param {{ changed: () => void, loadsPayload: boolean }} options
  */
-export function jobReport(job, matches) {
+export function jobReport(job, { changed, loadsPayload }) {
   const { queue, partition, transactionId, source, offset, createdAt, scheduledFor } = job;
-  const first = matches.find((it) => it.source !== "timer" && it.queue === queue && it.partition === partition);
   const message = to("messages", queue, partition) + query({ transactionId });
+  const links = source === "message" && [h("a", { href: message }, "View message"), link("View partition", "partitions", queue, partition)];
+  const cancel = cancelButton(job, changed);
   return h(
     "section",
     null,
@@ -94,18 +107,20 @@ export function jobReport(job, matches) {
       ["Status", [stateBadge(job.status), job.explanation && h("small", null, job.explanation)]],
       scheduledFor && ["Due", [time(scheduledFor), " (", when(scheduledFor), ")"]],
       job.timerKey && ["Timer", link(job.timerKey, "timers", queue)],
+      source === "timer" && ["Transaction ID", transactionId],
       createdAt && [source === "timer" ? "Created" : "Pushed", time(createdAt)],
       offset !== null && ["Offset", String(offset)],
     ]),
-    source === "message" &&
-      h("div", { class: "actions" }, h("a", { href: message }, "View message"), link("View partition", "partitions", queue, partition)),
-    (source === "message" || job.groups.length > 0) && groups(job),
-    (job === first || job.timeline.length > 0) && timeline(job),
+    (links || cancel) && h("div", { class: "actions" }, links, cancel),
+    (source === "message" || job.groups.length > 0) && groups(job, changed),
+    jobPayload(job, loadsPayload),
+    source !== "timer" && timeline(job),
   );
 }
 
-/** @param {Job} job */
-function groups({ queue, partition, groups: rows }) {
+/** @type {(job: Job, changed: () => void) => HTMLElement} */
+function groups(job, changed) {
+  const { queue, partition, groups: rows } = job;
   const letters = to("dead-letters", queue) + query({ partition });
   /** @type {{ title: string, cell: (row: Group) => unknown }[]} */
   const columns = [
@@ -113,19 +128,38 @@ function groups({ queue, partition, groups: rows }) {
     { title: "State", cell: (row) => stateBadge(row.state === "ended" ? row.status : row.state) },
     {
       title: "Details",
-      cell: ({ explanation, until, lastError, deadLetterId }) => [
-        withError(explanation, lastError?.error),
-        lastError && h("small", null, "Last attempt ended ", time(lastError.at)),
-        until && h("small", null, "Until ", time(until), " (", when(until), ")"),
-        deadLetterId && h("small", null, h("a", { href: letters }, "View dead letters")),
+      cell: (row) => [
+        withError(row.explanation, row.lastError?.error),
+        row.blockedBy && blocker(queue, row.blockedBy, row.explanation),
+        counts(row),
+        row.lastError && !row.deadLetterId && h("small", null, "Last unsuccessful delivery ended ", time(row.lastError.at)),
+        row.until && h("small", null, "Until ", time(row.until), " (", when(row.until), ")"),
+        h("div", { class: "actions" }, groupButton(job, row, changed), row.deadLetterId && h("a", { href: letters }, "View dead letters")),
       ],
     },
   ];
   return table({ label: "Consumer groups", columns, rows, key: undefined, empty: "No consumer group reads this partition." });
 }
 
+/** @type {(queue: string, blockedBy: Blocker, explanation: string) => unknown} */
+function blocker(queue, { transactionId, partition, lastError }, explanation) {
+  const [, error] = withError(explanation, lastError?.error);
+  return [h("p", null, "Waits for job ", jobLink(transactionId, { transactionId, queue, partition })), error];
+}
+
+/**
+ * Only failures count towards the retry limit. A key delay or an expired lease adds a delivery.
+ * @param {Group} group
+ */
+function counts({ failures, deliveries, retryCount, retryLimit }) {
+  if (failures === null && retryCount === null) return null;
+  const failed = failures === null ? `${of(retryCount, "failure")} before its last delivery` : of(failures, "failure");
+  const limit = typeof retryLimit === "number" && ` (retry limit ${count(retryLimit)})`;
+  return h("p", null, h("strong", null, failed), limit, deliveries !== null && ` · ${of(deliveries, "delivery", "deliveries")}`);
+}
+
 /** @param {Job} job */
-function timeline({ queue, timeline: rows, timelineEnabled }) {
+function timeline({ queue, groups: states, timeline: rows, timelineEnabled }) {
   /** @type {{ title: string, more?: boolean, cell: (row: Entry) => unknown }[]} */
   const columns = [
     { title: "Time", cell: (row) => row.type !== "gap" && time(row.at) },
@@ -133,12 +167,13 @@ function timeline({ queue, timeline: rows, timelineEnabled }) {
     { title: "Event", cell: describe },
     { title: "Worker", more: true, cell: (row) => row.worker },
   ];
-  const empty = "No failure or trace is recorded.";
+  const isReplayed = states.some(({ status }) => status === "replayed");
+  const empty = isReplayed ? "Any recorded events are shown with the replayed copy." : "No failure or trace is recorded.";
   return [
     h("h3", null, "Timeline"),
     (timelineEnabled || rows.length > 0) && table({ label: "Timeline", columns, rows, key: undefined, empty }),
     !timelineEnabled &&
-      h("p", { class: "note" }, "Failed attempts are not recorded. Turn on the timeline in the options of ", link(queue, "queues", queue), "."),
+      h("p", { class: "note" }, "Failures are not recorded. Turn on the timeline in the options of ", link(queue, "queues", queue), "."),
   ];
 }
 

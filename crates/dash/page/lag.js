@@ -4,6 +4,7 @@ import { get, query, segment } from "./api.js";
 import { blockerNotes, unblockButtons } from "./control.js";
 import { h, show } from "./dom.js";
 import { about, count, group, of } from "./format.js";
+import { jobLink } from "./job.js";
 import { keyOf, scopeOf } from "./key.js";
 import { badge, button, link, missing, section, table, when } from "./parts.js";
 import { watch } from "./watch.js";
@@ -22,6 +23,7 @@ import { watch } from "./watch.js";
  * @property {number} [failures]
  * @property {string} explanation
  * @property {number | null} [offset]
+ * @property {string} [transactionId] Only if the job has failed or was redelivered.
  * @property {import("./control.js").LastError | null} [lastError]
  * @property {string | null} [leaseHolder]
  * @property {number} [expiredLeases]
@@ -108,6 +110,33 @@ export function lagging(life, scope, title = "Lagging partitions") {
   return { element: section(title, form, list), look };
 }
 
+/**
+ * A section with the partitions whose next job has failed or was redelivered.
+ * @param {AbortSignal} life
+ */
+export function failing(life) {
+  const list = h("div");
+  watch(
+    life,
+    () => load({ limit: ROWS_MAX }, life),
+    (/** @type {{ data?: LagResponse, failure?: Error }} */ { data, failure }) => {
+      if (failure || !data) return show(list, missing(failure));
+      const found = data.partitions.filter((row) => row.lastError || row.expiredLeases || row.redeliveries);
+      const isPartial = data.truncated || found.length > ROWS_FIRST;
+      return show(
+        list,
+        rows(found.slice(0, ROWS_FIRST), {}, "No failing partitions found."),
+        h("p", { class: "note" }, isPartial && "Showing only the most urgent. ", link("All lagging partitions", "consumers")),
+      );
+    },
+  );
+  return section("Failing partitions", list);
+}
+
+/** @param {Row} row */
+const blockingJob = ({ transactionId, queue, partition }) =>
+  transactionId && h("p", null, "Job ", jobLink(transactionId, { transactionId, queue, partition }));
+
 /** @type {(parameters: Scope & { limit: number }, signal: AbortSignal) => Promise<LagResponse>} */
 const load = (parameters, signal) => get(`api/v1/resources/partition-lag${query(parameters)}`, { signal });
 
@@ -125,7 +154,7 @@ async function named(queue, name, signal) {
  * @param {Row[]} partitions
  * @param {Scope} scope
  * @param {string} empty
- * @param {() => void} changed
+ * @param {() => void} [changed] Without it, the rows have no actions.
  */
 function rows(partitions, scope, empty, changed) {
   /** @type {{ title: string, cell: (row: Row) => unknown, number?: boolean, more?: boolean }[]} */
@@ -140,7 +169,7 @@ function rows(partitions, scope, empty, changed) {
     },
     { title: "Lag", number: true, cell: (row) => count(row.lag) },
     { title: "Time lag", number: true, more: true, cell: (row) => about(row.lagSeconds) },
-    { title: "Why is it not moving?", cell: (row) => [reason(row), blockerNotes(row), unblockButtons(row, changed)] },
+    { title: "Why is it not moving?", cell: (row) => [reason(row), blockingJob(row), blockerNotes(row), changed && unblockButtons(row, changed)] },
   ];
   if (scope.consumerGroup === undefined) {
     columns.splice(1, 0, {

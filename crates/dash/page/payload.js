@@ -1,14 +1,16 @@
 // Shows a message's payload and headers. A Kafka record is decoded, and its stored envelope is one click away.
 
 import { read } from "./api.js";
-import { h } from "./dom.js";
-import { attempt, decode } from "./envelope.js";
-import { pretty } from "./format.js";
-import { facts, moment } from "./parts.js";
+import { h, show } from "./dom.js";
+import { attempt, decode, field as decodeField } from "./envelope.js";
+import { count, pretty } from "./format.js";
+import { button, facts, moment } from "./parts.js";
 
 /** @typedef {import("./envelope.js").Field} Field */
 
 const GLIMPSE_LENGTH = 200;
+/** Laying out megabytes of text freezes the page, so the rest is shown on request. */
+const BLOCK_LENGTH = 20_000;
 /** The start of the year 10000. */
 const MILLIS_END = 253_402_300_800_000n;
 const ENCODINGS = { json: "JSON", text: "text", base64: "base64" };
@@ -30,7 +32,7 @@ export function glimpse(payload) {
  * @param {unknown} payload
  */
 export function payloadSection(payload) {
-  const stored = h("pre", { tabindex: "0" }, pretty(payload));
+  const stored = block(attempt(() => pretty(payload)) ?? "The payload is nested too deeply to show.");
   const record = decode(payload);
   if (!record) return [h("h3", null, "Payload"), stored];
   const { key, value, headers, timestamp } = record;
@@ -48,6 +50,26 @@ export function payloadSection(payload) {
       h("details", null, h("summary", null, "Stored envelope"), stored),
     ),
   ];
+}
+
+/**
+ * A timer's payload as JSON or text, or in base64 if it is binary.
+ * @param {string} base64
+ */
+export const encodedPayload = (base64) => whole(decodeField(base64) ?? null);
+
+/** @param {string} text */
+function block(text) {
+  const shown = h("pre", { tabindex: "0" }, visible(text.slice(0, BLOCK_LENGTH)));
+  if (text.length <= BLOCK_LENGTH) return shown;
+  const expand = () => {
+    show(shown, visible(text));
+    shown.focus();
+    note.remove();
+  };
+  const extent = `Showing ${count(BLOCK_LENGTH)} of ${count(text.length)} characters. `;
+  const note = h("p", { class: "note" }, extent, button("Show all", expand, "quiet"));
+  return [shown, note];
 }
 
 /**
@@ -76,7 +98,7 @@ function whole(field) {
   // JSON that is nested too deeply to format is shown as it was sent.
   const value = field.encoding === "json" ? read(field.text, true) : undefined;
   const formatted = value === undefined ? undefined : attempt(() => pretty(value));
-  return [h("pre", { tabindex: "0" }, visible(formatted ?? field.text)), h("small", null, ENCODINGS[field.encoding])];
+  return [block(formatted ?? field.text), h("small", null, ENCODINGS[field.encoding])];
 }
 
 /**

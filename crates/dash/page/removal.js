@@ -34,12 +34,20 @@ function post(route, body) {
   return call("POST", `api/v1/${route}`, options);
 }
 
-/** @type {(message: Message, changed: () => void) => Promise<void>} */
-async function sendCancel({ queue, partition, transactionId }, changed) {
+/**
+ * Cancels the messages with an ID, and returns the outcome as text.
+ * @param {Message} message
+ */
+export async function cancelById({ queue, partition, transactionId }) {
   const { completedBy, heldBy } = await post("cancel", { queue, partition, transactionId });
   /** @type {(label: string, groups: string[]) => string} */
   const listed = (label, groups) => (groups.length > 0 ? ` ${label} ${groups.map(group).join(", ")}.` : "");
-  say(`Cancelled ${transactionId}.${listed("Already completed by", completedBy)}${listed("Still leased to", heldBy)}`);
+  return `Cancelled ${transactionId}.${listed("Already completed by", completedBy)}${listed("Still leased to", heldBy)}`;
+}
+
+/** @type {(message: Message, changed: () => void) => Promise<void>} */
+async function sendCancel(message, changed) {
+  say(await cancelById(message));
   changed();
 }
 

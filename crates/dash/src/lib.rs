@@ -82,6 +82,8 @@ static EMBEDDED: &[(&str, &[u8])] = embedded! {
     "forms.js"
     "groups.js"
     "history.js"
+    "job-actions.js"
+    "job-payload.js"
     "job.js"
     "key.js"
     "lag.js"

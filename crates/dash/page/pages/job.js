@@ -1,4 +1,5 @@
 // What happened to one job: every match of its ID, its state in each group, and its timeline.
+// Without an ID, the page lists the jobs that are failing, dead or scheduled.
 
 import { Failure, get, query } from "../api.js";
 import { queueNames } from "../browse.js";
@@ -6,7 +7,10 @@ import { h, show } from "../dom.js";
 import { count, of } from "../format.js";
 import { known, label, text, values } from "../forms.js";
 import { jobAddress, jobReport } from "../job.js";
-import { button, head, missing, to } from "../parts.js";
+import { failing } from "../lag.js";
+import { button, head, missing, say, section, to } from "../parts.js";
+import { newestLetters } from "./letters.js";
+import { someTimers } from "./timers.js";
 
 /**
  * @typedef {{ transactionId: string, queue?: string, partition?: string }} Wanted
@@ -22,6 +26,10 @@ import { button, head, missing, to } from "../parts.js";
 const REQUESTS_PER_RUN = 100;
 /** Matches that are shown at first, and that each press of "Show more" adds. */
 const MATCHES_PER_PAGE = 50;
+/** A payload can have megabytes, so later matches load theirs on request. */
+const PAYLOADS_LOADED = 3;
+/** Dead letters and timers on the page without an ID. */
+const ROWS_LISTED = 10;
 
 /** @param {string[]} names */
 export const title = ([id]) => (id ? `Job ${id}` : "Find a job");
@@ -66,7 +74,10 @@ export function open(root, [transactionId = ""], life, { queue, partition }) {
     searchForm(fields, search.start),
   );
   queueNames(life, queues.fill);
-  if (!transactionId) return;
+  if (!transactionId) {
+    root.append(failing(life), section("Dead letters", newestLetters(life, ROWS_LISTED)), section("Timers", someTimers(life, ROWS_LISTED)));
+    return;
+  }
   root.append(...search.elements);
   search.start();
 }
@@ -82,10 +93,19 @@ function lookup(wanted, life) {
   /** @type {AbortController | undefined} */
   let running;
   let shown = MATCHES_PER_PAGE;
+  let hasMatched = false;
   const meter = h("progress", { "aria-label": "Search progress" });
   const status = h("span", { role: "status" });
   const toggle = button("Stop", () => (running ? stop() : scan.cursor === null ? start() : run()));
-  const results = h("div", { class: "jobs" });
+  const [problem, reports, footer] = [h("div"), h("div"), h("div")];
+  const results = h("div", { class: "jobs" }, problem, reports, footer);
+
+  function changed() {
+    if (life.aborted) return;
+    start();
+    // The button that had the focus is gone.
+    toggle.focus();
+  }
 
   /** @param {Error} [failure] */
   function paint(failure) {
@@ -104,13 +124,12 @@ function lookup(wanted, life) {
       shown += MATCHES_PER_PAGE;
       paint(failure);
     };
-    show(
-      results,
-      failure && missing(failure),
-      jobs.slice(0, shown).map((job) => jobReport(job, jobs)),
-      jobs.length > shown && button("Show more", more),
-      isDone && jobs.length === 0 && notFound(wanted),
-    );
+    // Each report is drawn once, because it loads its payload.
+    for (const job of jobs.slice(reports.childElementCount, shown)) {
+      reports.append(jobReport(job, { changed, loadsPayload: reports.childElementCount < PAYLOADS_LOADED }));
+    }
+    show(problem, failure && missing(failure));
+    show(footer, jobs.length > shown && button("Show more", more), isDone && jobs.length === 0 && notFound(wanted));
   }
 
   /** @param {Error} [failure] */
@@ -133,8 +152,14 @@ function lookup(wanted, life) {
         scan.scanned += step.scanned;
         scan.total ??= step.total;
         scan.cursor = step.nextCursor;
+        hasMatched ||= step.jobs.length > 0;
       }
-      stop();
+      // An ID can have outer spaces, so the exact one comes first.
+      const trimmed = wanted.transactionId.trim();
+      if (scan.cursor === null && !hasMatched && trimmed && trimmed !== wanted.transactionId) {
+        say("Removed the spaces around the ID, because no job matches it with them.");
+        location.replace(jobAddress({ ...wanted, transactionId: trimmed }));
+      } else stop();
     } catch (failure) {
       if (signal.aborted) return;
       if (!(failure instanceof Failure)) throw failure;
@@ -144,6 +169,7 @@ function lookup(wanted, life) {
 
   function start() {
     scan = { jobs: [], scanned: 0 };
+    reports.replaceChildren();
     run();
   }
 
@@ -157,7 +183,7 @@ function notFound({ transactionId, queue = "", partition = "" }) {
   return h(
     "p",
     { class: "empty" },
-    "No job with this ID is stored. It was never pushed, or it is no longer stored. The ID must match exactly. ",
+    "No job with this ID is stored. It was never pushed, its timer was cancelled, or it is no longer stored. The ID must match exactly. ",
     h("a", { href }, "Search payloads for this text"),
   );
 }

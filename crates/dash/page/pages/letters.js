@@ -7,7 +7,7 @@ import { count, group as named, of } from "../format.js";
 import { confirm, field, form, known, label, open as dialog, text, values } from "../forms.js";
 import { jobLink } from "../job.js";
 import { keyLink } from "../key.js";
-import { bar, button, facts, fill, head, moment, say, table, when } from "../parts.js";
+import { bar, button, facts, fill, head, link, moment, say, table, when } from "../parts.js";
 import { headersSection, payloadSection } from "../payload.js";
 import { filterFacts, isGroupOnly, recipients, replayMatching } from "../replay.js";
 
@@ -80,6 +80,20 @@ export function open(root, [queue = ""], life, given) {
   list.again();
 }
 
+/** The newest dead letters of all queues, for the Jobs page. */
+export function newestLetters(life, limit) {
+  const load = async (_, signal) => {
+    const { messages, total } = await get(`api/v1/dlq${query({ limit })}`, { signal, exact: true });
+    return { rows: messages, total };
+  };
+  const list = pages(life, load, (rows, { total }) => [
+    letters(rows, list.look),
+    h("p", { class: "note" }, total > rows.length && `Showing the newest ${rows.length} of ${count(total)}. `, link("All dead letters", "dead-letters")),
+  ]);
+  list.look();
+  return list.element;
+}
+
 /** Errors that differ in numbers and ids only, counted together. */
 const signatures = ({ signatures: found, sample }) =>
   table({
@@ -120,6 +134,7 @@ export const letters = (rows, changed) =>
           h(
             "div",
             { class: "row-actions" },
+            jobLink("View job", row),
             button("Replay", () => replay(row, changed), "quiet"),
           ),
       },
@@ -153,7 +168,7 @@ function inspect(row, changed) {
         ["Partition", row.partition],
         ["Offset", String(row.offset)],
         ["Consumer group", named(row.consumerGroup)],
-        ["Retries", count(row.retryCount)],
+        ["Failures", `${count(row.retryCount)} before its last delivery`],
         ["Failed at", moment(row.failedAt)],
         ["Pushed at", moment(row.createdAt)],
         ["Dead letter ID", row.id],

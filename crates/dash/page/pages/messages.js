@@ -200,7 +200,7 @@ function read({ consumerGroups, status, errorMessage, retryCount }) {
         "p",
         { class: "missing" },
         errorMessage || "Dead-lettered without an error message.",
-        h("small", null, `After ${of(retryCount, "retry", "retries")}.`),
+        h("small", null, `${of(retryCount, "failure")} before its last delivery.`),
       ),
   ];
 }

@@ -1,13 +1,14 @@
 // Timers of one queue or of all: messages that will be pushed later.
 
-import { Failure, call, get, query, read, segment } from "../api.js";
+import { Failure, call, get, query, segment } from "../api.js";
 import { pages, queueNames, share } from "../browse.js";
 import { h } from "../dom.js";
-import { of, pretty } from "../format.js";
+import { of } from "../format.js";
 import { confirm, known, label, open as dialog, text, values } from "../forms.js";
+import { seriesId } from "../job-payload.js";
 import { jobLink } from "../job.js";
 import { button, facts, fill, head, link, moment, say, table, when } from "../parts.js";
-import { headersSection } from "../payload.js";
+import { encodedPayload, headersSection } from "../payload.js";
 
 export const title = () => "Timers";
 
@@ -35,7 +36,7 @@ export function open(root, [queue = ""], life) {
     const counted = prefix ? await get(`${path}${query({ mode: "count", prefix })}`, { signal }) : undefined;
     return { rows: page.rows, name, counted, next: page.nextAfter ?? undefined };
   };
-  const list = pages(life, load, (rows, { name, counted, notes }) => [
+  const list = pages(life, load, (rows, { name, counted, notes = [], failures = [] }) => [
     counted &&
       h(
         "p",
@@ -43,7 +44,7 @@ export function open(root, [queue = ""], life) {
         `${of(counted.count, "timer")} in ${name} with the key prefix “${counted.prefix}”.`,
       ),
     timers(rows, name, list.look),
-    notes?.map((note) => h("p", { class: "note" }, note)),
+    [...failures, ...notes].map((note) => h("p", { class: "note" }, note)),
   ]);
   filters.oninput = () => {
     queues.input.required = values(filters).prefix !== "";
@@ -69,6 +70,7 @@ async function loadAll(first, signal) {
   const end = Math.min(queues.length, first + QUEUES_PER_PAGE);
   const rows = [];
   const notes = [];
+  const failures = [];
   const add = async ({ name }) => {
     try {
       const page = await get(`api/v1/timers/${segment(name)}${query({ limit: ROWS_PER_QUEUE })}`, { signal });
@@ -76,7 +78,7 @@ async function loadAll(first, signal) {
       if (page.truncated) notes.push([link(name, "timers", name), " has more timers, which may be due earlier."]);
     } catch (failure) {
       if (!(failure instanceof Failure)) throw failure;
-      notes.push(`Cannot list the timers of ${name}: ${failure.message}`);
+      failures.push(`Cannot list the timers of ${name}: ${failure.message}`);
     }
   };
   let next = first;
@@ -86,8 +88,25 @@ async function loadAll(first, signal) {
   const isLast = next >= queues.length;
   notes.push(isLast ? "To see the timers of a queue that does not exist yet, enter its name." : "The next page covers more queues.");
   rows.sort((a, b) => a.deliverAt.localeCompare(b.deliverAt));
-  return { rows, notes, next: isLast ? undefined : next };
+  return { rows, notes, failures, next: isLast ? undefined : next };
 }
+
+/** The first timers of all queues, for the Jobs page. */
+export function someTimers(life, limit) {
+  const load = async (_, signal) => {
+    const { rows, next, failures } = await loadAll(0, signal);
+    return { rows: rows.slice(0, limit), isPartial: rows.length > limit || next !== undefined, failures };
+  };
+  const list = pages(life, load, (rows, { isPartial, failures }) => [
+    timers(rows, "", list.look),
+    failures.map((failure) => h("p", { class: "note" }, failure)),
+    h("p", { class: "note" }, isPartial ? "This list is incomplete. " : "Queues that do not exist yet are left out. ", link("All timers", "timers")),
+  ]);
+  list.look();
+  return list.element;
+}
+
+const timerJob = (text, row) => jobLink(text, { ...row, transactionId: row.cron ? seriesId(row.txn) : row.txn });
 
 const schedule = (row) => (row.cron ? `${row.cron} (${row.timezone})` : "Once");
 
@@ -100,13 +119,16 @@ const timers = (rows, queue, changed) =>
     columns: [
       {
         title: "Key",
-        cell: (row) => h("button", { type: "button", class: "link", onclick: () => inspect(row) }, row.timerKey),
+        cell: (row) => [
+          h("button", { type: "button", class: "link", onclick: () => inspect(row) }, row.timerKey),
+          h("small", { class: "less" }, timerJob("View job", row)),
+        ],
       },
       ...(queue ? [] : [{ title: "Queue", cell: (row) => link(row.queue, "timers", row.queue) }]),
       { title: "Due", cell: (row) => when(row.deliverAt) },
       { title: "Schedule", cell: schedule },
       { title: "Partition", more: true, cell: (row) => row.partition },
-      { title: "Transaction ID", more: true, cell: (row) => (row.cron ? row.txn : jobLink(row.txn, { ...row, transactionId: row.txn })) },
+      { title: "Transaction ID", more: true, cell: (row) => timerJob(row.txn, row) },
       {
         title: h("span", { class: "unseen" }, "Actions"),
         cell: (row) =>
@@ -146,17 +168,9 @@ function inspect(row) {
     () => get(`api/v1/timers/${segment(row.queue)}/${segment(row.timerKey)}`),
     (timer) =>
       timer.found
-        ? h("pre", { tabindex: "0" }, decoded(timer.payload))
+        ? encodedPayload(timer.payload)
         : h("p", { class: "note" }, "This timer has already fired or been deleted."),
   );
-}
-
-/** A payload in base64, as JSON where it is some. */
-function decoded(base64) {
-  const bytes = Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0));
-  const found = new TextDecoder().decode(bytes);
-  const value = read(found, true);
-  return value === undefined ? found : pretty(value);
 }
 
 function cancel(row, changed) {
