@@ -2,7 +2,8 @@
 
 use serde_json::json;
 
-use super::trio::{Trio, until_taken};
+use super::trio::{Trio, eventually};
+use crate::client::call_at;
 
 #[test]
 fn newer_features_get_503_until_a_new_cluster_has_set_its_version() {
@@ -28,8 +29,14 @@ fn newer_features_get_503_until_a_new_cluster_has_set_its_version() {
         for (path, body) in &requests {
             for address in [trio.http(0), trio.http(1)] {
                 scope.spawn(move || {
-                    let response = until_taken(&address, "POST", path, body);
-                    assert!(!response.contains("upgrade"), "{path}: {response}");
+                    eventually(|| {
+                        let (status, text) = call_at(&address, "", ("POST", path, body));
+                        // The pause can overtake the requests that create its queue.
+                        let is_early = status == 503 || status == 404 && path.ends_with("pause");
+                        let is_taken = (200..300).contains(&status) && !text.contains("upgrade");
+                        assert!(is_early || is_taken, "{path}: {status} {text}");
+                        is_taken
+                    });
                 });
             }
         }
