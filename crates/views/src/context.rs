@@ -11,6 +11,7 @@ use queen_qlog::Damage;
 use queen_state::State;
 
 use crate::polls::{Poll, Polls};
+use crate::second_run::Warned;
 use crate::recent::{PageLimits, Recent};
 use crate::sampled::Sampled;
 
@@ -34,6 +35,7 @@ pub struct Views {
     pub(crate) reached: crate::reached::ReachedByGroup,
     pub(crate) recent: Recent,
     pub(crate) polls: Polls,
+    pub(crate) warned: Warned,
     /// On the monotonic clock.
     pub(crate) started_us: i64,
     pub(crate) last_lag: crate::lag_report::LastReport,
@@ -52,6 +54,7 @@ impl Views {
             state,
             reader,
             polls: Polls::new(clock.clone()),
+            warned: Warned::default(),
             started_us: clock.monotonic_us(),
             last_lag: crate::lag_report::LastReport::default(),
             clock,

@@ -2,7 +2,11 @@
 //!
 //! That is right for a new subscriber, but with a misspelt group name it runs every job again.
 
+use std::convert::Infallible;
+use std::hash::{BuildHasher, RandomState};
 use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use queen_api::{
     CallError, ConsumeRequest, DeliveryStatus, PopTarget, QUEUE_MODE, SecondRun, Subscribe,
@@ -10,6 +14,7 @@ use queen_api::{
 use queen_model::Preset;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Group, Queue};
+use quick_cache::sync::Cache;
 
 use crate::Views;
 use crate::walk::{self, At, Target, Walked};
@@ -18,10 +23,28 @@ use crate::walk::{self, At, Target, Walked};
 const PROBES_MAX: usize = 64;
 /// Partitions in which the log is asked for the offset of a start time.
 const LOOKUPS_MAX: usize = 256;
+/// Entries in [`Warned`]. An evicted group is warned again.
+const WARNED_MAX: usize = 4096;
+
+/// Whether each group that does not exist yet was warned. A pop of a partition by name creates no
+/// group while that partition is paused.
+pub(crate) struct Warned {
+    hasher: RandomState,
+    groups: Cache<u64, Arc<AtomicBool>>,
+}
+
+impl Default for Warned {
+    fn default() -> Self {
+        Self { hasher: RandomState::new(), groups: Cache::new(WARNED_MAX) }
+    }
+}
 
 /// A group that a pop is about to create beside existing groups.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct NewGroup {
+    /// Its entry in [`Warned`], which concurrent pops share.
+    key: u64,
+    is_warned: Arc<AtomicBool>,
     target: Target,
     /// The only partition that the pop reads.
     partition: Option<PartitionId>,
@@ -50,7 +73,10 @@ pub fn new_groups(views: &Views, request: &ConsumeRequest) -> Vec<NewGroup> {
             Some(name) => Some(state.partition_named(queue, name)?),
             None => None,
         };
-        Some(NewGroup { target: Target::of(queue), partition, start })
+        let Warned { hasher, groups } = &views.warned;
+        let key = hasher.hash_one((queue.tenant, &queue.name, queue.number, &pop.group));
+        let Ok(is_warned) = groups.get_or_insert_with(&key, || Ok::<_, Infallible>(Arc::default()));
+        Some(NewGroup { key, is_warned, target: Target::of(queue), partition, start })
     };
     let named = |queue: &str, partition: Option<&str>| -> Vec<NewGroup> {
         state.queue(pop.tenant, queue).and_then(|it| new_on(it, partition)).into_iter().collect()
@@ -82,6 +108,9 @@ struct Candidate {
 impl NewGroup {
     /// Looks for one partition in which the group `name` would repeat completed messages.
     pub fn second_run(&self, views: &Views, name: &str) -> Result<Option<SecondRun>, CallError> {
+        if self.is_warned.load(Relaxed) {
+            return Ok(None);
+        }
         let candidates = self.candidates(views, name);
         let _fatal = queen_api::panic::fatal();
         let qlog = views.reader.qlog();
@@ -101,6 +130,16 @@ impl NewGroup {
             }
         }
         Ok(None)
+    }
+
+    /// Ends a successful pop: removes this queue from `runs` if another pop has reported it.
+    pub fn report_once(&self, views: &Views, name: &str, runs: &mut Vec<SecondRun>) {
+        runs.retain(|run| *run.queue != *self.target.name || !self.is_warned.swap(true, Relaxed));
+        let state = views.state.read();
+        // If it is deleted later, it is new again.
+        if self.target.queue(&state).and_then(|it| it.group(name)).is_some_and(Group::is_consumer) {
+            views.warned.groups.remove(&self.key);
+        }
     }
 
     /// Stops at the first candidate that needs no lookup in the log.
@@ -149,9 +188,9 @@ fn newest_completed(at: At<'_>, group: &Group, now: Micros) -> Option<Offset> {
             offset = retained(span.committed)?.min(offset);
         }
         let message = (offset, row.last_created);
-        if state.delivery_status((queue, id), (group, done), message, now).0
-            == DeliveryStatus::Completed
-        {
+        let (status, _) = state.delivery_status((queue, id), (group, done), message, now);
+        // Completed messages are unknown after an import.
+        if matches!(status, DeliveryStatus::Completed | DeliveryStatus::Unknown) {
             break;
         }
         let range = passed.get(passed.partition_point(|range| range.last < offset));

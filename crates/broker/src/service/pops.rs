@@ -103,12 +103,12 @@ impl Broker {
 
     pub(super) async fn pop_guarded(&self, request: ConsumeRequest) -> Result<Consumed, CallError> {
         self.check_new_group(&request.pop)?;
-        let mut second_runs = Vec::new();
-        if !request.follows_write
-            && let new = queen_views::new_groups(&self.shared.data.views, &request)
-            && !new.is_empty()
-        {
-            second_runs = Box::pin(self.second_runs(new, request.pop.group.clone())).await;
+        let (mut new, mut second_runs) = (Vec::new(), Vec::new());
+        if !request.follows_write {
+            new = queen_views::new_groups(&self.shared.data.views, &request);
+        }
+        if !new.is_empty() {
+            second_runs = Box::pin(self.second_runs(new.clone(), request.pop.group.clone())).await;
         }
         let (tenant, names_lease) = (request.pop.tenant, request.lease.is_some());
         let token = self.tokens.fetch_add(1, Ordering::Relaxed);
@@ -163,6 +163,9 @@ impl Broker {
             }
         }?;
         (consumed.is_filtered, consumed.is_suspect) = (filtered.is_some(), is_suspect);
+        for new_group in new {
+            new_group.report_once(&self.shared.data.views, &group, &mut second_runs);
+        }
         for SecondRun { queue, completed_by, .. } in &second_runs {
             tracing::warn!(
                 %tenant, ?queue, ?group, ?completed_by,

@@ -35,6 +35,27 @@ fn a_group_that_starts_on_completed_messages_is_warned_once() {
 }
 
 #[test]
+fn a_group_whose_pops_get_nothing_is_warned_once_until_it_is_deleted() {
+    let mut rig = Rig::with_queue("q", &json!({"preset": "recommended"}));
+    rig.push("q", "p", 0..2);
+    rig.pop("q", "consumerGroup=billing&autoAck=true");
+    let warnings = |rig: &mut Rig| -> usize {
+        let pop = |_| {
+            rig.client.get("/api/v1/pop/queue/q/partition/p?consumerGroup=biling");
+            rig.client.warnings.len()
+        };
+        (0..30).map(pop).sum()
+    };
+    let scope = json!({"queue": "q", "partition": "p"});
+    rig.client.post("/api/v1/pause", &scope);
+    assert_eq!(warnings(&mut rig), 1);
+    rig.client.post("/api/v1/resume", &scope);
+    assert_eq!(warnings(&mut rig), 0);
+    assert_eq!(rig.client.send("DELETE", "/api/v1/consumer-groups/biling", "").0, 200);
+    assert_eq!(warnings(&mut rig), 1);
+}
+
+#[test]
 fn messages_that_no_group_has_completed_cause_no_warning() {
     let mut rig = Rig::with_messages("q", 0..1);
     let popped = rig.pop("q", &format!("consumerGroup=failing&{ALL}"));
