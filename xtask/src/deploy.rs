@@ -34,7 +34,8 @@ pub(crate) fn run(binary: &Path, only: &str, units: Option<&Path>) -> Result<Tal
     shell::need(&PROGRAMS)?;
     let released = baseline::binary_in(baseline::LAST, "dev", None)?;
     let images = shell::lock("deployment")?;
-    let rig = Rig::prepare(&shell::root(), &shell::target()?.join("deployment"), &released)?;
+    let rig =
+        Rig::prepare(&shell::root(), &shell::target()?.join("deployment"))?.with_release(&released);
     // Scenarios only read the images, so several runs can share them.
     drop(images);
     let mut tally = Tally { passed: 0, failed: 0 };

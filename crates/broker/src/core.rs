@@ -444,8 +444,8 @@ impl Core {
         (self.seen.syncs, self.seen.appended) = (stats.syncs, stats.appended_bytes);
         metrics.groups.absolute(stats.groups);
         let cache = self.shared.data.reader.unpacked().usage();
-        metrics.record_cache_bytes.set(cache.bytes as f64);
-        metrics.record_cache_loaded.absolute(cache.loaded_bytes);
+        self.metrics.record_cache_bytes.set(cache.bytes as f64);
+        self.metrics.record_cache_loaded.absolute(cache.loaded_bytes);
         if self.shared.data.reader.qlog().layout().shards().number() == 0 {
             let is_advised = self.seen.spread.observe(Instant::now(), stats);
             self.metrics.shared_logs_advised.set(u8::from(is_advised));

@@ -97,10 +97,6 @@ series! {
             "filtered groups with messages that await evaluation, which their lag omits";
         pub filter_bytes: Gauge = gauge("queen_raft_dedup_filter_bytes"),
             "bytes of the duplicate filter";
-        pub record_cache_bytes: Gauge = gauge("queen_record_cache_bytes"),
-            "bytes of messages that were read ahead";
-        pub record_cache_loaded: Counter = counter("queen_record_cache_loaded_bytes_total"),
-            "decompressed bytes of the records that were loaded for a partial read";
         pub log_storage: [Gauge; 2] = gauge("queen_raft_log_storage", kind: ["files", "bytes"]),
             "queue-log storage by kind: files, bytes";
         pub storage_full: Gauge = gauge("queen_raft_storage_full"),

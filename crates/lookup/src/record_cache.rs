@@ -44,6 +44,9 @@ pub struct CacheUsage {
 /// The next messages of the readers that have stopped inside a record.
 pub struct Unpacked(Mutex<Windows>);
 
+// The released type has this trait, which the lock does not implement.
+impl std::panic::RefUnwindSafe for Unpacked {}
+
 impl Unpacked {
     pub(crate) fn new() -> Self {
         Self(Mutex::new(Windows::new(BYTES_MAX)))

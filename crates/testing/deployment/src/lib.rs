@@ -45,13 +45,12 @@ const LIMIT: Duration = Duration::from_mins(30);
 pub struct Rig {
     repository: PathBuf,
     images: PathBuf,
-    released: PathBuf,
+    released: Option<PathBuf>,
 }
 
 impl Rig {
     /// Builds the images in `images`, unless the same script has built them before.
-    /// `released` is the program of the last release.
-    pub fn prepare(repository: &Path, images: &Path, released: &Path) -> Result<Self> {
+    pub fn prepare(repository: &Path, images: &Path) -> Result<Self> {
         let script = repository.join(SCRIPTS).join("images.sh");
         let stamp = images.join("built-by");
         if fs::read(&stamp).ok() != Some(fs::read(&script)?) {
@@ -62,7 +61,13 @@ impl Rig {
             must(Command::new("bash").arg(&script).arg(images), LIMIT)?;
             fs::copy(script, stamp)?;
         }
-        Ok(Self { repository: repository.into(), images: images.into(), released: released.into() })
+        Ok(Self { repository: repository.into(), images: images.into(), released: None })
+    }
+
+    /// Names the program of the last release, which the scenario `year` needs.
+    #[must_use]
+    pub fn with_release(self, program: &Path) -> Self {
+        Self { released: Some(program.into()), ..self }
     }
 
     /// Runs one scenario, which prints a line for each step. `units` stands in for `deploy/`.
@@ -83,7 +88,7 @@ impl Rig {
                 .env("REPOSITORY", &self.repository)
                 .env("IMAGES", &self.images)
                 .env("BINARY", binary)
-                .env("RELEASED", &self.released)
+                .envs(self.released.iter().map(|program| ("RELEASED", program)))
                 .env("UNITS", units.unwrap_or(&self.repository.join("deploy")))
                 .stdin(Stdio::null())
                 .stderr(File::create(&log)?);

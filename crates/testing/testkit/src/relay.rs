@@ -32,8 +32,6 @@ pub enum Action {
     BadGateway,
     /// The broker carries it out, and the connection is closed.
     Drop,
-    /// The broker carries it out twice, and it gets the second response.
-    Repeat,
     /// It waits in the relay until the gate is open.
     Hold(Gate),
     /// The JSON of the response is changed.
@@ -67,7 +65,8 @@ struct Step {
     /// Which of the route's requests it applies to. The first after the step was added is 1.
     numbers: RangeInclusive<usize>,
     counted: usize,
-    action: Action,
+    /// `None` sends the request to the broker again.
+    action: Option<Action>,
     is_after_broker: bool,
 }
 
@@ -115,13 +114,20 @@ impl Relay {
 
     /// Adds a step to the script. If several apply to a request, the earliest counts.
     pub fn on(&self, route: &'static str, numbers: RangeInclusive<usize>, action: Action) {
-        let step = Step { route, numbers, counted: 0, action, is_after_broker: false };
+        let step =
+            Step { route, numbers, counted: 0, action: Some(action), is_after_broker: false };
         lock(&self.state).script.push(step);
     }
 
     /// The same, but the broker first carries the request out: the action applies to the response.
     pub fn after(&self, route: &'static str, numbers: RangeInclusive<usize>, action: Action) {
-        let step = Step { route, numbers, counted: 0, action, is_after_broker: true };
+        let step = Step { route, numbers, counted: 0, action: Some(action), is_after_broker: true };
+        lock(&self.state).script.push(step);
+    }
+
+    /// The broker carries out the route's next request twice, and it gets the second response.
+    pub fn repeat(&self, route: &'static str) {
+        let step = Step { route, numbers: 1..=1, counted: 0, action: None, is_after_broker: true };
         lock(&self.state).script.push(step);
     }
 
@@ -196,7 +202,7 @@ impl State {
 fn serve(mut stream: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
     let mut reader = BufReader::new(stream);
     let hold = |step: Option<&Step>| {
-        if let Some(Step { action: Action::Hold(gate), .. }) = step {
+        if let Some(Step { action: Some(Action::Hold(gate)), .. }) = step {
             let is_over = || gate.0.load(Ordering::SeqCst) || lock(state).is_closed;
             poll(LIMIT, || is_over().then_some(()));
         }
@@ -240,7 +246,7 @@ fn respond(
     let call = || Client::new(broker, LIMIT).with_headers(headers).call(method, path, body);
     let early = step.as_ref().is_some_and(|step| step.is_after_broker).then(call).transpose()?;
     let forward = || early.map_or_else(call, Ok);
-    Ok(Some(match step.map(|step| step.action) {
+    Ok(Some(match step.and_then(|step| step.action) {
         // The location matters only to a client that follows redirects.
         Some(Action::Respond(status, body)) => {
             let text = body.as_str().map_or_else(|| body.to_string(), str::to_owned);
@@ -253,7 +259,6 @@ fn respond(
         Some(Action::BadGateway) => {
             forward().map(|_| own(502, ("via", "relay"), "<h1>502</h1>"))?
         }
-        Some(Action::Repeat) => forward().and_then(|_| call())?,
         Some(Action::Drop) => return forward().map(|_| None),
         Some(Action::Reshape(change)) => {
             let answer = forward()?;
@@ -269,6 +274,7 @@ fn respond(
             answer.headers.push((name.to_owned(), value.to_owned()));
             answer
         }
-        Some(Action::Hold(_) | Action::Forbid(_)) | None => forward()?,
+        Some(Action::Hold(_) | Action::Forbid(_)) => forward()?,
+        None => call()?,
     }))
 }

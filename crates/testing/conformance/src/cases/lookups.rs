@@ -44,7 +44,8 @@ fn ack(case: &mut Case<'_>, group: &str, messages: &[Value], status: &str) -> Re
 
 fn lookup(case: &mut Case<'_>) -> Result<()> {
     case.configure(
-        &json!({"retryDelay": 3_600_000, "retryBackoff": 1, "retryDelayMax": 3_600_000}),
+        &json!({"retryDelay": 3_600_000, "retryBackoff": 1, "retryDelayMax": 3_600_000,
+            "retryLimit": 7}),
     )?;
     case.store("p", 1, json!({}))?;
     let messages = pop_next(case, "workers")?;
@@ -53,8 +54,10 @@ fn lookup(case: &mut Case<'_>) -> Result<()> {
     let mut driver = case.producer(json!({}))?;
     let find = |id: &str| json!({"op": "find", "id": id});
     let found = driver.call(with(find("m1"), json!({"partition": "p"})))?;
-    same(&found["jobs"][0]["groups"], json!([["workers", "retrying", 1, "declined"]]))?;
+    same(&found["jobs"][0]["groups"], json!([["workers", "retrying", 1, "declined", 7, null]]))?;
     same(&found["jobs"][1], Value::Null)?;
+    case.store("p", 2, json!({}))?;
+    same(&driver.call(find("m2"))?["jobs"][0]["groups"][0][5], "m1")?;
     has(&driver.call(find("absent"))?, &json!({"jobs": []}))?;
 
     let later = json!({"op": "later", "data": 1, "partition": "a/b"});

@@ -54,8 +54,8 @@ fn lost_pop_of_a_commit(case: &mut Case<'_>) -> Result<()> {
 
 /// A proxy sends a poll twice, and then an ack that pops.
 fn repeated_pop(case: &mut Case<'_>) -> Result<()> {
-    case.relay.on(POP, 1..=1, Action::Repeat);
-    case.relay.on("/ack/pop/", 1..=1, Action::Repeat);
+    case.relay.repeat(POP);
+    case.relay.repeat("/ack/pop/");
     runs_both(case, "")
 }
 
