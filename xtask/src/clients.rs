@@ -25,7 +25,7 @@ const DRAIN_LIMIT: Duration = Duration::from_mins(4);
 /// A pause that begins or ends this long after a kill is explained by it.
 const FELT_S: f64 = 10.0;
 
-/// Run two workloads through the published client while the leader of three nodes is killed repeatedly
+/// Run two workloads through Queen MQ's Python client while the leader of three nodes is killed repeatedly
 #[derive(clap::Args)]
 pub(crate) struct ClientsOptions {
     /// Duration of the workloads

@@ -24,7 +24,7 @@ const STALL_LIMIT: Duration = Duration::from_mins(3);
 const GROUPS: [&str; 2] = ["boards", "billing"];
 const ROLES: usize = 1 + GROUPS.len();
 
-/// Send a month of flight departures through the published client, killing the node midway
+/// Send a month of flight departures through Queen MQ's Python client, killing the node midway
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Send only the first N departures

@@ -206,7 +206,7 @@ mod tests {
         Cli::command().debug_assert();
         assert!(Cli::command().get_subcommands().all(|command| command.get_about().is_some()));
         let chaos = parse("xtask chaos --help").err().unwrap().to_string();
-        assert!(chaos.contains("--kill") && !chaos.contains("published client"), "{chaos}");
+        assert!(chaos.contains("--kill") && !chaos.contains("Python client"), "{chaos}");
     }
 
     #[test]
