@@ -27,7 +27,7 @@ type JobReport struct {
 	CreatedAt, ScheduledFor time.Time
 	TimerKey                string
 	Groups                  []GroupReport
-	// Timeline has the oldest entry first. Of the matches in one partition, only one has it.
+	// Timeline has the oldest entry first. After a replay, it continues in the copy.
 	Timeline        []JobEvent
 	TimelineEnabled bool
 }
@@ -49,6 +49,18 @@ type GroupReport struct {
 	LastError                                          *LastError
 	// LetterID is the argument of [Client.Replay].
 	LetterID string `json:"deadLetterId"`
+	// RetryLimit is the number of failures that are retried.
+	RetryLimit *int64
+	// BlockedBy is the job that it waits for.
+	BlockedBy *BlockingJob
+}
+
+// A BlockingJob is a job for which another one waits.
+type BlockingJob struct {
+	ID        string `json:"transactionId"`
+	Partition string
+	Offset    int64
+	LastError *LastError
 }
 
 // LastError is the most recent error of a job in one group.
@@ -70,6 +82,8 @@ type JobEvent struct {
 	Data          json.RawMessage
 	// Missing is the number of attempts that a "gap" stands for.
 	Missing int
+	// After is "cancellation" or "removal" if a "completed" job committed writes after that.
+	After string
 }
 
 // FindJob reports what has happened to each job with an ID. An empty result means that the job was

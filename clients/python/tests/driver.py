@@ -248,8 +248,13 @@ def watch_lock(lock):
     emit("lockLost")
 
 
+def group_summary(it):
+    blocker = it.blocked_by and it.blocked_by.transaction_id
+    return [it.name, it.state, it.failures, it.last_error and it.last_error.error, it.retry_limit, blocker]
+
+
 def summary(job):
-    groups = [[it.name, it.state, it.failures, it.last_error and it.last_error.error] for it in job.groups]
+    groups = [group_summary(it) for it in job.groups]
     timeline = [[it.type, it.group, it.error, it.data] for it in job.timeline]
     return {"partition": job.partition, "status": job.status, "groups": groups, "timeline": timeline}
 

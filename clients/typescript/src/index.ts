@@ -25,7 +25,7 @@ export type { Lock, LockOptions, Locks } from "./locks.js";
 export type { ClientOptions, Logger, QueueOptions, TlsOptions } from "./options.js";
 export type { Middleware, OutgoingMessage } from "./outgoing.js";
 export type { Pushed } from "./producer.js";
-export type { FindOptions, GroupReport, JobEvent, JobReport, TraceOptions } from "./reports.js";
+export type { BlockingJob, FindOptions, GroupReport, JobEvent, JobReport, TraceOptions } from "./reports.js";
 export type { LaterOptions, Schedule, Scheduled, TimerOptions, Timers } from "./timers.js";
 export type { Worker, WorkerOptions } from "./worker.js";
 export type { CommitOptions, Transaction } from "./writes.js";

@@ -22,7 +22,7 @@ export interface JobReport {
   scheduledFor: string | null;
   timerKey: string | null;
   groups: GroupReport[];
-  /** The oldest entry first. Of the matches in one partition, only one has it. */
+  /** The oldest entry first. After a replay, it continues in the copy. */
   timeline: JobEvent[];
   timelineEnabled: boolean;
 }
@@ -49,6 +49,17 @@ export interface GroupReport {
   keyDelays: number | null;
   lastError: { error: string; attempt: number | null; at: string } | null;
   deadLetterId: string | null;
+  /** The number of failures that are retried. Brokers before 0.6 send neither this nor `blockedBy`. */
+  retryLimit?: number;
+  blockedBy?: BlockingJob | null;
+}
+
+/** A job for which another one waits. */
+export interface BlockingJob {
+  transactionId: string;
+  partition: string;
+  offset: number;
+  lastError: GroupReport["lastError"];
 }
 
 /** An entry of a timeline. */
@@ -65,6 +76,8 @@ export interface JobEvent {
   retryAt: string | null;
   /** For a `gap`, the number of attempts that have no entry. */
   missing: number | null;
+  /** `cancellation` or `removal`, if a `completed` job committed writes after that. */
+  after?: string | null;
   /** Only a trace has this and `data`. */
   eventType: string | null;
   data: unknown;

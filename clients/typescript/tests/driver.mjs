@@ -135,7 +135,7 @@ async function work(jobs) {
 const summary = ({ partition, status, groups, timeline }) => ({
   partition,
   status,
-  groups: groups.map((it) => [it.name, it.state, it.failures, it.lastError?.error]),
+  groups: groups.map((it) => [it.name, it.state, it.failures, it.lastError?.error, it.retryLimit, it.blockedBy?.transactionId]),
   timeline: timeline.map((it) => [it.type, it.consumerGroup, it.error, it.data]),
 });
 

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use queen_model::Partitions;
+use queen_model::{Failure, Partitions};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
 use crate::{DeliveryStatus, GroupReport, JobEvent, LagReason, LastPoll};
@@ -23,7 +23,7 @@ pub trait ReadFilter: Debug + Send + Sync {
 pub struct JobQuery {
     /// The tenant.
     pub tenant: Tenant,
-    /// The exact transaction ID, or the ID of a Celery task.
+    /// The exact transaction ID, or the ID of a Celery task. Without a match, a timer's key.
     pub transaction_id: String,
     /// Only this queue. It need not exist, because its timers can.
     pub queue: Option<String>,
@@ -52,6 +52,10 @@ pub struct JobCursor {
     pub below: Option<u64>,
     /// Whether a match in that partition has been returned.
     pub has_matched: bool,
+    /// The traces from this time on belong to those matches.
+    pub traces_until: Option<Micros>,
+    /// Whether a timer has the ID as its key, and is left out because the ID itself has matched.
+    pub skips_timer_key: bool,
 }
 
 /// The result of one step.
@@ -92,10 +96,12 @@ pub struct JobMatch {
     pub groups: Vec<GroupReport>,
     /// Its dead letters, oldest first. They outlive the message and their group.
     pub dead_letters: Vec<JobDeadLetter>,
-    /// The events of the ID in the partition. Only its first match that is not a timer has them.
+    /// Its events and traces. The copy of a replay takes over those of the group that failed.
     pub timeline: Vec<JobEvent>,
     /// Whether the queue records events.
     pub records_events: bool,
+    /// The queue's `retryLimit`. It is not set for a timer.
+    pub retry_limit: u32,
     /// The message's own ID, if it was found by that of its Celery task.
     pub transaction_id: Option<String>,
 }
@@ -152,11 +158,25 @@ pub struct JobWait {
     pub reason: LagReason,
     /// When the group last polled for the partition.
     pub last_poll: LastPoll,
+    /// The job that it waits for.
+    pub blocked_by: Option<JobBlocker>,
+}
+
+/// A job for which another of the same partition and group waits.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JobBlocker {
+    /// Its ID.
+    pub transaction_id: String,
+    /// Its offset.
+    pub offset: Offset,
+    /// Its last error in the group.
+    pub last_failure: Option<Failure>,
 }
 
 impl JobWait {
     /// The arguments are the fields of the same names.
     pub fn new(ahead: u64, reason: LagReason, last_poll: LastPoll) -> Self {
-        Self { ahead, reason, last_poll }
+        Self { ahead, reason, last_poll, blocked_by: None }
     }
 }

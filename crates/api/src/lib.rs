@@ -101,8 +101,8 @@ pub use groups::{
 };
 pub use health::{Health, MemoryPressure, Place};
 pub use job_lookup::{
-    DuplicateOf, JobCursor, JobDeadLetter, JobMatch, JobPage, JobQuery, JobTimer, JobWait,
-    ReadFilter,
+    DuplicateOf, JobBlocker, JobCursor, JobDeadLetter, JobMatch, JobPage, JobQuery, JobTimer,
+    JobWait, ReadFilter,
 };
 pub use keys::{KeyOrder, KeyPage, KeyQuery, KeyRow, QueueCounters};
 pub use kv::{KvNamespace, KvPage, KvQuery, KvRow};

@@ -16,7 +16,7 @@ pub struct JobEvent {
     pub group: Option<String>,
     /// The offset of the message.
     pub offset: Option<Offset>,
-    /// The attempt, from 1. For a gap, the first that is missing.
+    /// The delivery, from 1. For a gap, the first that is missing.
     pub attempt: Option<u32>,
     /// The consumer that held the lease.
     pub worker: Option<String>,
@@ -28,12 +28,32 @@ pub struct JobEvent {
     pub missing: Option<u32>,
     /// The [`crate::Trace::body`] of a trace.
     pub trace: Option<Bytes>,
+    /// For a failure, the message's `failed` acks including this one.
+    pub failures: Option<u32>,
+    /// For a replay, the offset of the copy, if that is in the same partition.
+    pub copy: Option<Offset>,
+    /// For a commit with writes, what had ended the message before: `cancellation` or `removal`.
+    pub after: Option<String>,
 }
 
 impl JobEvent {
     /// An entry without details.
     pub fn new(kind: JobEventKind, at: Micros) -> Self {
         let (group, offset, attempt, worker, error, retry_at, missing, trace) = Default::default();
-        Self { kind, at, group, offset, attempt, worker, error, retry_at, missing, trace }
+        Self {
+            kind,
+            at,
+            group,
+            offset,
+            attempt,
+            worker,
+            error,
+            retry_at,
+            missing,
+            trace,
+            failures: None,
+            copy: None,
+            after: None,
+        }
     }
 }

@@ -33,7 +33,7 @@ pub struct Args {
     /// Queue name.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     queue: String,
-    /// The job's transactionId, or its timer's txn.
+    /// The job's transactionId, or the txn or key of its pending timer.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     id: String,
     #[command(flatten)]
@@ -133,8 +133,13 @@ fn run(args: &Args) -> Result<(), Failure> {
     }
     let place = args.partitions.describe(&args.queue, None);
     let hidden = if names::is_limited(&node) { ", or this token may not see it" } else { "" };
+    let hint = if args.id.contains('/') {
+        ". A timer's key finds a job only until the timer fires"
+    } else {
+        ""
+    };
     Err(Failure::said(format!(
-        "no job {} in {place}: it was never pushed, or it is no longer stored{hidden}",
+        "no job {} in {place}: it was never pushed, or it is no longer stored{hidden}{hint}",
         args.id
     )))
 }

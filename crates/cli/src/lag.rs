@@ -67,6 +67,7 @@ struct Row {
     lease_holder: Option<String>,
     #[serde(default)]
     key_delays: u32,
+    failures: Option<u32>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -86,11 +87,17 @@ impl Row {
                     .split_once('.')
                     .map_or_else(|| at.clone(), |(seconds, _)| format!("{seconds}Z"));
                 let error = if error.is_empty() { ".".to_owned() } else { format!(": {error}") };
-                // The attempt does not count key delays, and a delay is not a failure.
-                if self.key_delays > 0 {
-                    return format!("Offset {offset} was last returned at {at}{error}");
+                // The error can be that of a `retry` ack, unless every delivery has failed.
+                let failures = self.failures.unwrap_or(*attempt);
+                if self.key_delays == 0 && failures == *attempt {
+                    return format!("Offset {offset} failed on delivery {attempt} at {at}{error}");
                 }
-                format!("Offset {offset} failed on attempt {attempt} at {at}{error}")
+                let failed = match failures {
+                    0 => String::new(),
+                    1 => " has failed once, and".to_owned(),
+                    _ => format!(" has failed {failures} times, and"),
+                };
+                format!("Offset {offset}{failed} was last returned at {at}{error}")
             },
         );
         let message = self.transaction_id.as_ref().map(|id| format!("The message is {id:?}."));

@@ -55,7 +55,7 @@ pub use locks::{Lock, Locks};
 pub use middleware::Middleware;
 pub use producer::receipt::{Pushed, Receipt};
 pub use push::Push;
-pub use reports::{GroupReport, JobEvent, JobReport, LastError};
+pub use reports::{BlockingJob, GroupReport, JobEvent, JobReport, LastError};
 pub use timers::{Timers, When};
 #[cfg(feature = "reqwest")]
 pub use tokio_rustls::rustls;

@@ -39,7 +39,7 @@ pub struct JobReport {
     pub timer_key: Option<String>,
     /// Its state in each consumer group.
     pub groups: Vec<GroupReport>,
-    /// The oldest entry first. Of the matches in one partition, only one has it.
+    /// The oldest entry first. After a replay, it continues in the copy.
     pub timeline: Vec<JobEvent>,
     /// Whether the queue records failures.
     pub timeline_enabled: bool,
@@ -64,12 +64,16 @@ pub struct GroupReport {
     pub reason: Option<String>,
     /// The number of messages before it.
     pub ahead: Option<u64>,
+    /// The job that it waits for.
+    pub blocked_by: Option<BlockingJob>,
     /// The due time, the time of the retry or the end of the lease.
     pub until: Option<String>,
     /// The worker that runs it.
     pub worker: Option<String>,
     /// The number of failed acks.
     pub failures: Option<u64>,
+    /// The number of failures that are retried.
+    pub retry_limit: Option<u64>,
     /// The `retryCount` of its dead letter.
     pub retry_count: Option<u64>,
     /// The number of deliveries.
@@ -82,6 +86,21 @@ pub struct GroupReport {
     pub dead_letter_id: Option<String>,
 }
 
+/// A job for which another one waits.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct BlockingJob {
+    /// The ID that its producer chose.
+    pub transaction_id: String,
+    /// The name of the partition.
+    pub partition: String,
+    /// The position in the partition.
+    pub offset: i64,
+    /// Its most recent error in the group.
+    pub last_error: Option<LastError>,
+}
+
 /// The most recent error of a job in one group.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -89,7 +108,7 @@ pub struct GroupReport {
 pub struct LastError {
     /// The text of the error.
     pub error: String,
-    /// The number of the attempt, from 1.
+    /// The number of the delivery, from 1, not counting key delays.
     pub attempt: Option<u64>,
     /// The time of the failure.
     pub at: String,
@@ -111,7 +130,7 @@ pub struct JobEvent {
     pub consumer_group: Option<String>,
     /// The worker that had the job.
     pub worker: Option<String>,
-    /// The number of the attempt, from 1.
+    /// The number of the delivery, from 1.
     pub attempt: Option<u64>,
     /// Tells apart the messages of a partition that have the same ID.
     pub offset: Option<i64>,
@@ -121,6 +140,8 @@ pub struct JobEvent {
     pub retry_at: Option<String>,
     /// For a `gap`, the number of attempts that have no entry.
     pub missing: Option<u64>,
+    /// `cancellation` or `removal`, if a `completed` job committed writes after that.
+    pub after: Option<String>,
     /// The type of a trace.
     pub event_type: Option<String>,
     /// The data of a trace.

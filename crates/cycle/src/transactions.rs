@@ -16,10 +16,10 @@ use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::OpenTransactionId;
 use queen_planner::catalog::{Catalog, GroupTerms};
 use queen_planner::consume::{
-    AckFacts, BundleStep, BundleVerdict, GroupAcks, ItemResult, Passes, Place, QUEUE_MODE,
+    AckFacts, BundleStep, BundleVerdict, GroupAcks, ItemResult, Passes, QUEUE_MODE,
 };
 use queen_planner::draft::Draft;
-use queen_planner::kv::{self, KvOp};
+use queen_planner::kv::{self, KvAction, KvOp};
 use queen_planner::limits::{check_names, check_note};
 use queen_planner::overlay::Original;
 use queen_planner::push::{PushFacts, PushPart};
@@ -81,6 +81,13 @@ struct PendingTransaction {
 }
 
 impl PendingTransaction {
+    fn has_writes(&self) -> bool {
+        let changes_key = |op: &KvOp| op.is_write() && !matches!(op.action, KvAction::Check { .. });
+        !(self.parts.is_empty() && self.timers.is_empty() && self.positions.is_empty())
+            || self.cycle.is_some()
+            || self.kv.iter().any(changes_key)
+    }
+
     /// The open transaction that its pushes and positions are added to.
     fn adds_to(&self) -> Option<OpenTransactionId> {
         self.step.as_ref().filter(|(_, step)| *step == TransactionStep::Add).map(|(id, _)| *id)
@@ -514,9 +521,12 @@ fn carry_out_transaction(
     state: &State,
     draft: &mut Draft<'_>,
     pending: &mut PendingTransaction,
-    (acks, steps): (&[(GroupAcks, AckFacts)], Vec<BundleStep>),
+    (acks, mut steps): (&[(GroupAcks, AckFacts)], Vec<BundleStep>),
     duplicates: &Duplicates,
 ) -> TransactionOutcome {
+    if pending.has_writes() {
+        steps.iter_mut().for_each(BundleStep::note_writes);
+    }
     let (tenant, ops) = (pending.tenant, std::mem::take(&mut pending.kv));
     // First, while nothing is changed: what was judged a moment ago is judged the same.
     let judged = pending.cycle.take().map(|cycle| {
@@ -588,16 +598,14 @@ fn set_position(
     let Some(view) = cx.overlay.queue(state, tenant, &queue) else { return };
     let known = cx.overlay.partition(state, tenant, &queue, &view, &partition);
     let engine_group = cx.engine.group(tenant, &queue, &group);
-    let now = draft.now();
     match (offset, known) {
         (Some(offset), known) => {
             #[expect(clippy::disallowed_methods, reason = "`pushes::judge` has checked it")]
             let id = known.unwrap_or_else(|| {
                 cx.push_context(state).make_partition(draft, tenant, (&queue, &view), &partition)
             });
-            let place = (Place::Next(offset), note);
             cx.engine.count_commit(state, (id, engine_group), offset);
-            cx.engine.move_cursor(state, (id, engine_group), view.route, place, now);
+            cx.engine.commit_position(state, (id, engine_group), view.route, (offset, note));
         }
         (None, Some(id)) => {
             cx.engine.forget_cursor(state, draft, (id, engine_group), plan);

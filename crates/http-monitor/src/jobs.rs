@@ -13,8 +13,8 @@ use queen_http_core::scope::{Purpose, ScopeFields, ScopeParameters};
 use queen_http_core::shared::{MessageStatus, shown_status};
 use queen_http_core::wire::{ErrorResponse, Id, TimeMicros};
 use queen_http_core::{routes, warning};
-use queen_record::ids::PartitionId;
-use serde::Serialize;
+use queen_record::ids::{Micros, PartitionId};
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::activity::time;
@@ -39,7 +39,7 @@ routes! {
 #[utoipa::path(
     get, path = "/api/v1/jobs", tag = "messages", operation_id = "Job",
     params(
-        ("transactionId" = String, Query, description = "Exact transaction ID, the `txn` of a timer, or the ID of a Celery task"),
+        ("transactionId" = String, Query, description = "Exact transaction ID, the `txn` of a timer, or the ID of a Celery task. If none matches, the key of a pending timer"),
         ("queue" = Option<String>, Query, description = "Filter by queue"),
         ScopeParameters,
         ("consumerGroup" = Option<String>, Query, description = "Filter by consumer group"),
@@ -75,19 +75,41 @@ async fn find<A: Api>(call: &Call<'_, A>) -> Handled {
     .await
 }
 
+/// The fields of [`JobCursor`]. The last two are left out if possible, because 0.5 refuses them.
+#[derive(Serialize, Deserialize)]
+struct CursorFields(
+    String,
+    Option<String>,
+    u64,
+    Option<u64>,
+    bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")] Option<(Option<i64>, bool)>,
+);
+
 /// JSON, because a queue's name and a timer's key can contain any separator.
 fn cursor_text(cursor: &JobCursor) -> String {
-    let JobCursor { queue, timer, partition, below, has_matched, .. } = cursor;
-    serde_json::json!([queue, timer, partition.0, below, has_matched]).to_string()
+    let JobCursor { queue, timer, partition, below, has_matched, .. } = cursor.clone();
+    let more = (cursor.traces_until.map(|at| at.0), cursor.skips_timer_key);
+    let more = (more != (None, false)).then_some(more);
+    serde_json::json!(CursorFields(queue, timer, partition.0, below, has_matched, more)).to_string()
 }
 
 fn parse_cursor(text: &str) -> Result<JobCursor, ApiError> {
-    let (queue, timer, partition, below, has_matched) =
+    let CursorFields(queue, timer, partition, below, has_matched, more) =
         serde_json::from_str(text).map_err(|_| {
             let text = warning::quoted(text);
             ApiError::bad_request(format!("invalid cursor {text}: use the previous nextCursor"))
         })?;
-    Ok(build!(JobCursor { queue, timer, partition: PartitionId(partition), below, has_matched }))
+    let (traces_until, skips_timer_key) = more.unwrap_or_default();
+    Ok(build!(JobCursor {
+        queue,
+        timer,
+        partition: PartitionId(partition),
+        below,
+        has_matched,
+        traces_until: traces_until.map(Micros),
+        skips_timer_key
+    }))
 }
 
 fn row<'a, A: Api>(
@@ -125,6 +147,9 @@ fn row<'a, A: Api>(
 fn explanation(job: &JobMatch) -> String {
     match (&job.timer, job.replay_for.as_deref()) {
         (Some(timer), _) => format!("Scheduled for {}.", time(timer.due)),
+        _ if job.status.is_none() && job.dead_letters.is_empty() => {
+            format!("The message is no longer stored.{}", groups::MAY_HAVE_RUN)
+        }
         _ if job.status.is_none() => "The message is no longer stored.".to_owned(),
         (_, Some(QUEUE_MODE)) => "A replay for the consumers without a group.".to_owned(),
         (_, Some(group)) => format!("A replay for the group {group}."),
@@ -188,7 +213,7 @@ pub(crate) struct JobRow<'a> {
     #[schema(required)]
     warning: Option<String>,
     groups: Vec<JobGroupRow<'a>>,
-    /// Oldest first. Only the partition's first match that is not a timer has it.
+    /// Oldest first. The copy of a replay takes over the entries of the group that failed.
     timeline: Vec<JobEventRow<'a>>,
     /// The queue option `timeline`.
     timeline_enabled: bool,

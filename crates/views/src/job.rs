@@ -6,6 +6,7 @@
 //! Only what the caller may read counts as work. Otherwise the end of a step would disclose the
 //! rest.
 
+mod history;
 mod matches;
 mod tasks;
 mod timers;
@@ -14,13 +15,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow, Range};
 
 use queen_api::{CallError, JobCursor, JobEvent, JobMatch, JobPage, JobQuery, build};
+use queen_lookup::frames_of;
 use queen_qlog::{FoundHash, SeqRange};
+use queen_record::frame::FrameReader;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, TxHash, Uuid};
 
 use crate::backlog::only_name;
+use crate::stored::record_at;
 use crate::walk::{self, At, Target, Walked};
 use crate::{Views, timeline};
+use history::History;
 
 /// The work of one step, in hashes, timers and dead letters that it compares.
 const STEP: u64 = 1 << 18;
@@ -47,11 +52,13 @@ struct Partition {
     has_tasks: bool,
 }
 
-/// The group that wrote a trace.
+/// The group that wrote a trace, and the message that it had.
 #[derive(serde::Deserialize)]
 struct TraceOrigin {
     #[serde(rename = "consumerGroup")]
     group: Option<String>,
+    #[serde(rename = "messageId")]
+    message_id: Option<String>,
 }
 
 struct Step<'a> {
@@ -69,6 +76,7 @@ pub fn find_job(views: &Views, query: &JobQuery) -> Result<JobPage, CallError> {
     if query.cursor.is_none() {
         step.page.total = Some(queues.iter().map(|queue| step.total(queue)).sum());
     }
+    let keyed = step.timers_with_key(&queues);
     for queue in queues {
         let from = match &query.cursor {
             Some(cursor) if cursor.queue > queue => continue,
@@ -78,6 +86,15 @@ pub fn find_job(views: &Views, query: &JobQuery) -> Result<JobPage, CallError> {
         step.page.next = step.scan_queue(from)?;
         if step.page.next.is_some() {
             break;
+        }
+    }
+    let has_matched =
+        !step.page.jobs.is_empty() || query.cursor.as_ref().is_some_and(|it| it.skips_timer_key);
+    if let Some(next) = &mut step.page.next {
+        next.skips_timer_key = has_matched && !keyed.is_empty();
+    } else if !has_matched {
+        for (job, timer) in keyed {
+            step.add_timers(&job.queue.clone(), vec![(job, timer)])?;
         }
     }
     Ok(step.page)
@@ -193,6 +210,7 @@ impl<'a> Step<'a> {
                 partition: at.name().to_owned(),
                 partition_uuid: Some(at.row.uuid),
                 records_events: at.queue.retry.timeline,
+                retry_limit: u32::try_from(at.queue.options.retry_limit).unwrap_or(0),
             }),
             has_tasks: tasks::may_name_task(self.query, at.queue),
         }
@@ -266,31 +284,56 @@ impl<'a> Step<'a> {
         positions.extend(hits.iter().map(|hit| (hit.offset.0.cast_signed(), Some(hit.created))));
 
         let mut events = Vec::new();
-        if !cursor.has_matched && (has_events || !positions.is_empty()) {
+        if has_events || !positions.is_empty() {
             events = self.events(partition)?;
         }
+        let mut history = History::new(events, &hits);
+        for position in history.positions().filter(|it| (first..end.cast_signed()).contains(it)) {
+            positions.entry(position).or_default();
+        }
+        let mut matches = Vec::new();
         let mut was_removed = false;
         for (&position, &created) in positions.iter().rev() {
-            let Some(mut found) = self.describe(target, partition, position, created)? else {
+            let Some(found) = self.describe(target, partition, position, created)? else {
                 continue;
             };
-            if found.status.is_none() && found.dead_letters.is_empty() {
-                was_removed = true;
-                continue;
+            let is_left = found.status.is_some() || !found.dead_letters.is_empty();
+            let mut message_id = None;
+            if is_left && history.names_messages() {
+                message_id = self.message_id(partition, position, &found)?;
             }
-            found.timeline = std::mem::take(&mut events);
-            self.add(found);
-            cursor.has_matched = true;
-            if self.is_full() && position >= 0 {
-                rest = Some(position.cast_unsigned());
-                break;
+            history.add_message(position, created, message_id);
+            was_removed |= !is_left;
+            if is_left {
+                self.work += match_cost(&found);
+                matches.push((position, found));
+                if self.is_full() && position >= 0 {
+                    rest = Some(position.cast_unsigned());
+                    break;
+                }
             }
         }
+        let (mut timelines, unclaimed) = history.divide(&mut cursor.traces_until, rest.is_none());
+        for (position, mut found) in matches {
+            found.timeline = timelines.remove(&position).unwrap_or_default();
+            self.work += timeline_cost(&found.timeline);
+            self.page.jobs.push(found);
+            cursor.has_matched = true;
+        }
         self.add_tasks(target, partition, &tasks, rest.map_or(i64::MIN, u64::cast_signed))?;
+
+        let mut removed: Vec<_> = timelines.into_values().rev().collect();
         // A trace alone proves nothing, because its message need not have existed.
-        was_removed |= rest.is_none() && events.iter().any(|event| event.trace.is_none());
-        if was_removed && !cursor.has_matched {
-            self.add(build!(JobMatch { timeline: events, ..partition.blank.clone() }));
+        let has_existed =
+            was_removed || cursor.has_matched || unclaimed.iter().any(|it| it.trace.is_none());
+        if rest.is_none() && has_existed && !unclaimed.is_empty() {
+            removed.push(unclaimed);
+        }
+        if was_removed && !cursor.has_matched && removed.is_empty() {
+            removed.push(Vec::new());
+        }
+        for timeline in removed {
+            self.add(build!(JobMatch { timeline, ..partition.blank.clone() }));
             cursor.has_matched = true;
         }
         let examined = rest.unwrap_or(start)..end;
@@ -322,6 +365,28 @@ impl<'a> Step<'a> {
         let _fatal = queen_api::panic::fatal();
         let place = self.views.reader.qlog().place_of(partition.log, partition.id, offset);
         Ok(place.map_err(|error| self.views.damaged_read(error))?.map(|place| place.created))
+    }
+
+    /// The message ID and the transaction ID at an offset, if the log still has the message.
+    fn ids_at(
+        &self,
+        partition: &Partition,
+        offset: Offset,
+    ) -> Result<Option<(Uuid, String)>, CallError> {
+        let record = record_at(self.views, partition.log, partition.id, offset)?;
+        let Some(record) = record.filter(|it| it.base <= offset) else { return Ok(None) };
+        let ids = frames_of(&record).and_then(|frames| {
+            let index = usize::try_from(offset.0 - record.base.0).ok()?;
+            let frame = FrameReader::new(&frames).nth(index)?.ok()?;
+            Some((frame.id, frame.transaction_id.to_owned()))
+        });
+        let is_stored =
+            |at: At<'_>| offset >= at.row.log_start() && !at.state.is_gap(at.id, offset);
+        if ids.is_none() && self.with(partition.id, is_stored) == Some(true) {
+            let place = format!("offset {offset} of partition {}", partition.id);
+            return Err(self.views.damaged_read(format!("the message at {place} is damaged")));
+        }
+        Ok(ids)
     }
 
     /// The positions in a range that have a selected dead letter with the ID.
@@ -369,10 +434,17 @@ impl<'a> Step<'a> {
     }
 
     fn add(&mut self, found: JobMatch) {
-        let rows = found.groups.len() + found.dead_letters.len() + found.timeline.len();
-        let traces = found.timeline.iter().filter_map(|event| event.trace.as_ref());
-        let bytes: u64 = traces.map(|trace| trace.len() as u64).sum();
-        self.work += MATCH_COST + ROW_COST * rows as u64 + bytes / TRACE_BYTES_PER_COST;
+        self.work += match_cost(&found) + timeline_cost(&found.timeline);
         self.page.jobs.push(found);
     }
+}
+
+fn match_cost(found: &JobMatch) -> u64 {
+    MATCH_COST + ROW_COST * (found.groups.len() + found.dead_letters.len()) as u64
+}
+
+fn timeline_cost(events: &[JobEvent]) -> u64 {
+    let traces = events.iter().filter_map(|event| event.trace.as_ref());
+    let bytes: u64 = traces.map(|trace| trace.len() as u64).sum();
+    ROW_COST * events.len() as u64 + bytes / TRACE_BYTES_PER_COST
 }

@@ -33,6 +33,7 @@ pub struct EncodedEvent {
     pub body: String,
 }
 
+/// Every release ignores the fields that it does not know.
 #[derive(Deserialize)]
 struct Body {
     kind: String,
@@ -43,6 +44,9 @@ struct Body {
     worker: Option<String>,
     error: Option<String>,
     retry_at: Option<i64>,
+    failures: Option<u32>,
+    copy: Option<u64>,
+    after: Option<String>,
 }
 
 /// Encodes the events whose partitions exist, and whose messages can still be identified.
@@ -66,6 +70,9 @@ pub fn encode(views: &Views, events: &[DeliveryEvent]) -> Result<Vec<EncodedEven
             "worker": event.worker.as_deref(),
             "error": event.error.as_deref(),
             "retry_at": event.retry_at.map(|at| at.0),
+            "failures": event.failures,
+            "copy": event.copy.map(|offset| offset.0),
+            "after": event.after,
         });
         let tenant = queue.tenant;
         drop(state);
@@ -164,6 +171,9 @@ fn decode(body: &[u8]) -> Result<Option<JobEvent>, CallError> {
     event.worker = body.worker;
     event.error = body.error;
     event.retry_at = body.retry_at.map(Micros);
+    event.failures = body.failures;
+    event.copy = body.copy.map(Offset);
+    event.after = body.after;
     Ok(Some(event))
 }
 

@@ -184,7 +184,11 @@ func (c command) call() (fields, error) {
 func summary(job queen.JobReport) fields {
 	groups, timeline := [][]any{}, [][]any{}
 	for _, it := range job.Groups {
-		groups = append(groups, []any{it.Name, it.State, it.Failures, cmp.Or(it.LastError, &queen.LastError{}).Error})
+		var blocker *string
+		if it.BlockedBy != nil {
+			blocker = &it.BlockedBy.ID
+		}
+		groups = append(groups, []any{it.Name, it.State, it.Failures, cmp.Or(it.LastError, &queen.LastError{}).Error, it.RetryLimit, blocker})
 	}
 	for _, it := range job.Timeline {
 		timeline = append(timeline, []any{it.Type, it.Group, it.Error, it.Data})

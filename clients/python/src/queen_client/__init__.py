@@ -22,7 +22,7 @@ from ._keys import KeyBacklog, KeyLimits, KeySettings, Purged
 from ._message import Json, Message, Middleware
 from ._options import ClientOptions, WorkerOptions
 from ._pushes import Pushed
-from ._reports import GroupReport, JobEvent, JobReport, LastError
+from ._reports import BlockingJob, GroupReport, JobEvent, JobReport, LastError
 from ._state import AsyncDeadLetters, AsyncKv, AsyncLock, AsyncLocks, AsyncTimers, Entry, FailedMessage
 from ._sync import Client, DeadLetters, Kv, Lock, Locks, Timers
 from ._sync_worker import Worker
@@ -36,6 +36,7 @@ __all__ = [
     "AsyncLocks",
     "AsyncTimers",
     "AsyncWorker",
+    "BlockingJob",
     "Cancellation",
     "Cancelled",
     "Client",

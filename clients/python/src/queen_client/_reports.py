@@ -15,6 +15,16 @@ class LastError:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class BlockingJob:
+    """A job for which another one waits."""
+
+    transaction_id: str
+    partition: str
+    offset: int
+    last_error: LastError | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class GroupReport:
     """A job's state in one consumer group. A field is None if it does not apply or is unknown.
 
@@ -37,11 +47,16 @@ class GroupReport:
     key_delays: int | None
     last_error: LastError | None
     dead_letter_id: str | None
+    retry_limit: int | None = None
+    blocked_by: BlockingJob | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobEvent:
-    """An entry of a timeline, which `text` describes. Only a trace has `event_type` and `data`."""
+    """An entry of a timeline, which `text` describes. Only a trace has `event_type` and `data`.
+
+    `after` is "cancellation" or "removal" if a "completed" job committed writes after that.
+    """
 
     type: str
     text: str
@@ -55,13 +70,14 @@ class JobEvent:
     missing: int | None
     event_type: str | None
     data: Any
+    after: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobReport:
     """One match of a lookup. `source` is "message", "timer", "dead_letter" or "history".
 
-    Of the matches in one partition, only one has the `timeline`, with the oldest entry first.
+    The `timeline` has the oldest entry first. After a replay, it continues in the copy.
     """
 
     queue: str
@@ -105,7 +121,6 @@ def _job(row: Any) -> JobReport:
 
 
 def _group(row: Any) -> GroupReport:
-    last = row.get("lastError")
     return GroupReport(
         name=row["name"],
         state=row["state"],
@@ -120,8 +135,27 @@ def _group(row: Any) -> GroupReport:
         retry_count=row.get("retryCount"),
         deliveries=row.get("deliveries"),
         key_delays=row.get("keyDelays"),
-        last_error=last and LastError(error=last["error"], attempt=last.get("attempt"), at=_time(last.get("at"))),
+        last_error=_error(row.get("lastError")),
         dead_letter_id=row.get("deadLetterId"),
+        retry_limit=row.get("retryLimit"),
+        blocked_by=_blocker(row.get("blockedBy")),
+    )
+
+
+def _error(row: Any) -> LastError | None:
+    if row is None:
+        return None
+    return LastError(error=row["error"], attempt=row.get("attempt"), at=_time(row.get("at")))
+
+
+def _blocker(row: Any) -> BlockingJob | None:
+    if row is None:
+        return None
+    return BlockingJob(
+        transaction_id=row["transactionId"],
+        partition=row["partition"],
+        offset=row["offset"],
+        last_error=_error(row.get("lastError")),
     )
 
 
@@ -139,6 +173,7 @@ def _event(row: Any) -> JobEvent:
         missing=row.get("missing"),
         event_type=row.get("eventType"),
         data=row.get("data"),
+        after=row.get("after"),
     )
 
 

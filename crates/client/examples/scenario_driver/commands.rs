@@ -233,10 +233,11 @@ async fn call_for_key(driver: &Driver, command: &Command) -> Result<Value, Error
 }
 
 fn summary(job: JobReport) -> Value {
-    let groups = job
-        .groups
-        .into_iter()
-        .map(|it| json!([it.name, it.state, it.failures, it.last_error.map(|it| it.error)]));
+    let groups = job.groups.into_iter().map(|it| {
+        let error = it.last_error.map(|it| it.error);
+        let blocker = it.blocked_by.map(|it| it.transaction_id);
+        json!([it.name, it.state, it.failures, error, it.retry_limit, blocker])
+    });
     let timeline =
         job.timeline.iter().map(|it| json!([it.kind, it.consumer_group, it.error, it.data]));
     json!({"partition": job.partition, "status": job.status,

@@ -2,15 +2,22 @@
 
 use queen_access::Scoped;
 use queen_api::{
-    Api, Attempts, CursorName, DeliveryStatus, GroupReport, JobDeadLetter, JobMatch, SkipReason,
+    Api, Attempts, CursorName, DeliveryStatus, GroupReport, JobDeadLetter, JobMatch, JobWait,
+    SkipReason,
 };
 use queen_http_core::shared::{MessageStatus, shown_status};
 use queen_http_core::wire::{Id, TimeMicros};
+use queen_model::Failure;
 use queen_record::ids::{Micros, Tenant};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::activity::{Cause, Reason, cause, delays, repeated, time};
+
+/// For a job that was ended by someone other than its handler.
+pub(super) const MAY_HAVE_RUN: &str = " A handler that was already running may have taken effect.";
+/// The error of a dead letter that an unblock has made of a message without a failure.
+const BY_OPERATOR: &str = "dead-lettered by an operator";
 
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -26,6 +33,9 @@ pub(crate) struct JobGroupRow<'a> {
     /// only those that start before it.
     #[schema(required)]
     ahead: Option<u64>,
+    /// The job that this one waits for.
+    #[schema(required)]
+    blocked_by: Option<BlockingJob<'a>>,
     /// Why the first of them waits, or else this one: a `reason` of the partition lag.
     #[schema(required, value_type = Option<String>)]
     reason: Option<Reason>,
@@ -37,6 +47,8 @@ pub(crate) struct JobGroupRow<'a> {
     /// The `failed` acks so far. Null once the job has ended.
     #[schema(required)]
     failures: Option<u32>,
+    /// The queue's `retryLimit`: the number of `failures` that are retried.
+    retry_limit: u32,
     /// All deliveries so far. They are counted only for the first message of a batch.
     #[schema(required)]
     deliveries: Option<u32>,
@@ -56,10 +68,26 @@ pub(crate) struct JobGroupRow<'a> {
 pub(crate) struct JobError<'a> {
     /// At most 1,024 bytes.
     error: &'a str,
-    /// Null for a dead letter.
+    /// The delivery, not counting `keyDelays`. Null for a dead letter.
     #[schema(required)]
     attempt: Option<u32>,
     at: TimeMicros,
+}
+
+impl<'a> JobError<'a> {
+    fn of(failure: &'a Failure) -> Self {
+        Self { error: &failure.error, attempt: Some(failure.attempt), at: TimeMicros(failure.at) }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct BlockingJob<'a> {
+    transaction_id: &'a str,
+    partition: &'a str,
+    offset: u64,
+    #[schema(required)]
+    last_error: Option<JobError<'a>>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -92,32 +120,41 @@ pub(super) fn rows<'a, A: Api>(
                 name.job = Some(report.offset);
                 let status = api.cursor_status(&name).unwrap_or_default();
                 let cause = cause(api, &name, &status, wait.reason, wait.last_poll.at);
-                row.set_waiting(wait.ahead, cause, attempts);
+                row.set_waiting(&job.partition, wait, cause, attempts);
             } else {
                 row.set_running(attempts.worker.as_deref(), report.group.lease_expires);
             }
             row.add_attempts(attempts);
+            row.add_errors();
         }
         rows.push(row);
     }
     rows.extend(job.dead_letters.iter().rev().map(JobGroupRow::of_dead_letter));
+    for row in &mut rows {
+        row.retry_limit = job.retry_limit;
+    }
     rows.sort_by_key(|row| row.name);
     rows
 }
 
 impl<'a> JobGroupRow<'a> {
     fn ended(name: &'a str, status: DeliveryStatus, skip: Option<SkipReason>) -> Self {
+        let is_imposed = matches!(status, DeliveryStatus::Cancelled | DeliveryStatus::Dropped)
+            || skip == Some(SkipReason::Seek);
         Self {
             name,
             status: shown_status(status),
             skip_reason: skip.map(SkipReason::code),
             state: State::Ended,
-            explanation: ending(status, skip).to_owned(),
+            explanation: ending(status, skip).to_owned()
+                + if is_imposed { MAY_HAVE_RUN } else { "" },
             ahead: None,
+            blocked_by: None,
             reason: None,
             until: None,
             worker: None,
             failures: None,
+            retry_limit: 0,
             deliveries: None,
             key_delays: None,
             last_error: None,
@@ -128,10 +165,11 @@ impl<'a> JobGroupRow<'a> {
 
     fn of_dead_letter(letter: &'a JobDeadLetter) -> Self {
         let JobDeadLetter { id, group, error, retries, at, .. } = letter;
-        let retried = repeated("Retried", *retries);
+        let failed = repeated("Before that, it had failed", *retries);
+        let caveat = if error == BY_OPERATOR { MAY_HAVE_RUN } else { "" };
         Self {
             explanation: format!(
-                "A dead letter since {}.{retried}{}",
+                "A dead letter since {}.{failed}{caveat}{}",
                 time(*at),
                 last_error(error)
             ),
@@ -151,7 +189,14 @@ impl<'a> JobGroupRow<'a> {
         self.until = expires.map(TimeMicros);
     }
 
-    fn set_waiting(&mut self, ahead: u64, cause: Cause, attempts: &Attempts) {
+    fn set_waiting(
+        &mut self,
+        partition: &'a str,
+        wait: &'a JobWait,
+        cause: Cause,
+        attempts: &Attempts,
+    ) {
+        let ahead = wait.ahead;
         let Cause { reason, until, explanation, .. } = cause;
         self.state = match &attempts.last_failure {
             Some(failure) if failure.is_held => State::Held,
@@ -160,10 +205,21 @@ impl<'a> JobGroupRow<'a> {
             None if ahead == 0 && matches!(reason, Reason::Delayed) => State::Scheduled,
             None => State::Waiting,
         };
-        self.explanation = match ahead {
-            0 => explanation,
-            1 => format!("Waiting behind 1 message. That one: {explanation}"),
-            _ => format!("Waiting behind {ahead} messages. The first: {explanation}"),
+        self.blocked_by = wait.blocked_by.as_ref().map(|blocker| BlockingJob {
+            transaction_id: &blocker.transaction_id,
+            partition,
+            offset: blocker.offset.0,
+            last_error: blocker.last_failure.as_ref().map(JobError::of),
+        });
+        let behind = match ahead {
+            0 => String::new(),
+            1 => "Waiting behind 1 message. ".to_owned(),
+            _ => format!("Waiting behind {ahead} messages. "),
+        };
+        self.explanation = match &self.blocked_by {
+            Some(it) => format!("{behind}It waits for {:?}: {explanation}", it.transaction_id),
+            None if ahead == 0 => explanation,
+            None => format!("{behind}The first: {explanation}"),
         };
         self.ahead = Some(ahead);
         self.reason = Some(reason);
@@ -174,15 +230,25 @@ impl<'a> JobGroupRow<'a> {
         let failure = attempts.last_failure.as_ref();
         self.explanation += &repeated("This job has failed", attempts.failures);
         self.explanation += &delays(attempts.key_delays, failure);
-        self.explanation += &last_error(failure.map_or("", |failure| &failure.error));
+        let implied = attempts.failures.saturating_add(matches!(self.state, State::Running).into());
+        if let Some(deliveries) = attempts.deliveries.filter(|it| *it > implied) {
+            self.explanation += &repeated("In all, it was delivered", deliveries);
+        }
         self.failures = Some(attempts.failures);
         self.deliveries = attempts.deliveries;
         self.key_delays = Some(attempts.key_delays);
-        self.last_error = failure.map(|failure| JobError {
-            error: &failure.error,
-            attempt: Some(failure.attempt),
-            at: TimeMicros(failure.at),
-        });
+        self.last_error = failure.map(JobError::of);
+    }
+
+    /// They come last, because an error need not end like a sentence.
+    fn add_errors(&mut self) {
+        self.explanation += &last_error(self.last_error.as_ref().map_or("", |it| it.error));
+        if let Some(BlockingJob { transaction_id, last_error: Some(last), .. }) = &self.blocked_by
+            && !last.error.is_empty()
+        {
+            let sentence = format!(" Last error of {transaction_id:?}: {}", last.error);
+            self.explanation += &sentence;
+        }
     }
 }
 
@@ -203,6 +269,6 @@ fn ending(status: DeliveryStatus, skip: Option<SkipReason>) -> &'static str {
         (_, Some(SkipReason::Conflated)) => "Skipped: a newer message took its place.",
         (_, Some(SkipReason::Filtered)) => "Skipped: it does not match the group's filter.",
         (DeliveryStatus::Skipped, _) => "Skipped.",
-        _ => "The group is past it, and how it ended is no longer stored.",
+        _ => "The group is past it, and how it ended is not stored.",
     }
 }

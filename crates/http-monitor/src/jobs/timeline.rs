@@ -22,8 +22,12 @@ pub(crate) struct JobEventRow<'a> {
     worker: Option<String>,
     #[schema(required)]
     offset: Option<u64>,
+    /// The delivery, counting those that were no failures, such as key delays.
     #[schema(required)]
     attempt: Option<u32>,
+    /// `cancellation` or `removal`, if a `completed` job committed writes after that.
+    #[schema(required)]
+    after: Option<&'a str>,
     #[schema(required)]
     error: Option<&'a str>,
     #[schema(required)]
@@ -57,6 +61,7 @@ pub(super) fn row(event: &JobEvent) -> Result<JobEventRow<'_>, ApiError> {
         worker: event.worker.clone().or(trace.worker),
         offset: event.offset.map(|offset| offset.0),
         attempt: event.attempt,
+        after: event.after.as_deref(),
         error: event.error.as_deref(),
         retry_at: event.retry_at.map(TimeMicros),
         missing: event.missing,
@@ -66,21 +71,32 @@ pub(super) fn row(event: &JobEvent) -> Result<JobEventRow<'_>, ApiError> {
 }
 
 fn text(event: &JobEvent) -> String {
-    let attempt = event.attempt.map_or("An attempt".to_owned(), |it| format!("Attempt {it}"));
+    let delivery = event.attempt.map_or("A delivery".to_owned(), |it| format!("Delivery {it}"));
     let what = match event.kind {
-        JobEventKind::Failed => format!("{attempt} failed"),
-        JobEventKind::Retried => format!("{attempt} asked for a retry"),
-        JobEventKind::LeaseExpired => format!("{attempt} ended with an expired lease"),
-        JobEventKind::Completed => format!("{attempt} completed"),
+        JobEventKind::Failed => match event.failures.filter(|it| Some(*it) != event.attempt) {
+            Some(failures) => format!("{delivery} failed (failure {failures})"),
+            None => format!("{delivery} failed"),
+        },
+        JobEventKind::Retried => format!("{delivery} asked for a retry (not a failure)"),
+        JobEventKind::LeaseExpired => format!("{delivery} ended with an expired lease"),
+        JobEventKind::Completed => match &event.after {
+            Some(end) => {
+                format!("{delivery} completed after its {end}, and its writes were committed")
+            }
+            None => format!("{delivery} completed"),
+        },
         JobEventKind::DeadLettered => "Became a dead letter".to_owned(),
         JobEventKind::Dropped => "Dropped without a dead letter".to_owned(),
-        JobEventKind::Replayed => "Its dead letter was replayed".to_owned(),
+        JobEventKind::Replayed => match event.offset.zip(event.copy) {
+            Some((from, to)) => format!("Its dead letter was replayed, from offset {from} to {to}"),
+            None => "Its dead letter was replayed".to_owned(),
+        },
         JobEventKind::Gap => match event.attempt.zip(event.missing) {
             Some((first, missing @ 2..)) => {
                 let last = first.saturating_add(missing - 1);
-                format!("Attempts {first} to {last} are not recorded")
+                format!("Deliveries {first} to {last} are not recorded")
             }
-            _ => format!("{attempt} is not recorded"),
+            _ => format!("{delivery} is not recorded"),
         },
         kind => kind.name().to_owned(),
     };

@@ -86,6 +86,18 @@ impl BundleStep {
         pieces.iter().map(|piece| (piece.offsets.clone(), &piece.settlement)).chain(ordered)
     }
 
+    /// Notes, for the timeline, that its transaction does more than acknowledge.
+    pub fn note_writes(&mut self) {
+        match &mut self.change {
+            Change::Ordered(settlement) => settlement.late.has_writes = true,
+            Change::Spans(acks) => {
+                for piece in &mut acks.pieces {
+                    piece.settlement.late.has_writes = true;
+                }
+            }
+        }
+    }
+
     /// The offsets that are behind a cursor afterwards, because of it.
     pub fn passed(&self) -> impl Iterator<Item = Range<Offset>> {
         self.settlements().map(|(part, settlement)| part.start..settlement.next_offset())

@@ -3,6 +3,7 @@
 //! A completion is an event only after another one. The state shows that for a message that has
 //! failed, was delayed, was the first of an expired lease, or was replayed to one group, so any
 //! leader records it. The other cases are in `Events::followed`, which a new leader does not have.
+//! A commit with writes is also an event if its message was cancelled or removed meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -49,6 +50,42 @@ pub struct DeliveryEvent {
     pub error: Option<Arc<str>>,
     /// When the next attempt is due, if it is delayed.
     pub retry_at: Option<Micros>,
+    /// For a failure, the message's `failed` acks including this one.
+    pub failures: Option<u32>,
+    /// For a replay, the offset of the copy, if that is in the same partition.
+    pub copy: Option<Offset>,
+    /// For a commit with writes, what had ended the message before: `cancellation` or `removal`.
+    pub after: Option<&'static str>,
+}
+
+/// The messages that a call completes although they were cancelled or removed. Empty in a queue
+/// without `timeline`.
+#[derive(Debug, Default)]
+pub(super) struct LateCompletions {
+    messages: BTreeMap<Offset, TxHash>,
+    /// Without writes, the ack does not show that the handler has run.
+    pub(super) has_writes: bool,
+}
+
+impl LateCompletions {
+    #[inline]
+    pub(super) fn of(view: &View<'_>, items: &[MessageAck], places: &[Place]) -> Self {
+        let mut late = Self::default();
+        if view.has_timeline() {
+            for (item, place) in items.iter().zip(places) {
+                if let (Verdict::Completed, Place::InRange(offset)) = (item.verdict, *place)
+                    && (offset < view.start || view.is_cancelled(offset))
+                {
+                    late.messages.insert(offset, item.hash);
+                }
+            }
+        }
+        late
+    }
+
+    fn recorded(&self) -> Option<&BTreeMap<Offset, TxHash>> {
+        self.has_writes.then_some(&self.messages)
+    }
 }
 
 /// The strongest negative ack of each message of a call. Empty in a queue without `timeline`.
@@ -136,6 +173,9 @@ impl Subject<'_> {
             worker: part.holder.clone(),
             error: None,
             retry_at: None,
+            failures: None,
+            copy: None,
+            after: None,
         }
     }
 }
@@ -191,11 +231,16 @@ impl Events {
         now: Micros,
         retry_at: Option<Micros>,
     ) {
+        let subject = Subject { partition: view.key.0, group: &view.group, part, at: now };
         if !settlement.rejections.0.is_empty() || self.may_follow(view, part) && view.has_timeline()
         {
-            let subject = Subject { partition: view.key.0, group: &view.group, part, at: now };
             self.note_rejections(&subject, settlement, retry_at);
             self.note_steps(view, &subject, settlement);
+        }
+        for (&offset, &hash) in settlement.late.recorded().into_iter().flatten() {
+            let after = Some(if view.is_cancelled(offset) { "cancellation" } else { "removal" });
+            let event = subject.event(Kind::Completed, offset);
+            self.add(DeliveryEvent { hash: Some(hash), after, ..event });
         }
     }
 
@@ -210,7 +255,7 @@ impl Events {
     ) {
         if self.may_follow(view, part) && view.has_timeline() {
             let subject = Subject { partition: view.key.0, group: &view.group, part, at: now };
-            self.note_completions(view, &subject, offsets);
+            self.note_completions(view, &subject, offsets, &LateCompletions::default());
         }
     }
 
@@ -230,6 +275,8 @@ impl Events {
             };
             let mut event = subject.event(kind, *offset);
             event.error.clone_from(error);
+            let earlier = subject.part.failure_counts().of(*offset);
+            event.failures = (kind == Kind::Failed).then_some(earlier.saturating_add(1));
             event.retry_at = retry_at.filter(|_| settlement.decided.leaves(*offset));
             self.add(event);
             if kind == Kind::Retried && error.is_none() {
@@ -251,7 +298,7 @@ impl Events {
             }
             next = offsets.end;
             if reason == Some(Reason::Completed) {
-                self.note_completions(view, subject, offsets);
+                self.note_completions(view, subject, offsets, &settlement.late);
             } else if matches!(reason, Some(Reason::DeadLettered | Reason::Dropped)) {
                 let offset = Offset(offsets.end.0 - 1);
                 let dead = &settlement.decided.decision.dead;
@@ -264,7 +311,13 @@ impl Events {
         }
     }
 
-    fn note_completions(&mut self, view: &View<'_>, subject: &Subject<'_>, offsets: Range<Offset>) {
+    fn note_completions(
+        &mut self,
+        view: &View<'_>,
+        subject: &Subject<'_>,
+        offsets: Range<Offset>,
+        late: &LateCompletions,
+    ) {
         let Subject { partition, group, part, .. } = *subject;
         let key = |offset| (partition, group.clone(), offset);
         let mut found = BTreeSet::new();
@@ -287,7 +340,8 @@ impl Events {
             self.followed.remove(&key(offset));
             // A message that was removed is completed only if its consumer still has it.
             let start = if part.lease.is_some() { part.lease_low } else { view.start };
-            if view.log_from(start, part).skip(offset).is_none() {
+            let is_late = late.recorded().is_some_and(|it| it.contains_key(&offset));
+            if !is_late && view.log_from(start, part).skip(offset).is_none() {
                 let mut event = subject.event(Kind::Completed, offset);
                 event.attempt = event.attempt.filter(|_| part.lease.is_some());
                 self.add(event);
@@ -348,6 +402,9 @@ impl Engine {
             worker: None,
             error: None,
             retry_at: None,
+            failures: None,
+            copy,
+            after: None,
         });
     }
 

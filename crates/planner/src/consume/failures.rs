@@ -10,7 +10,7 @@ use queen_model::{Failure, FailureCounts, Feature, Features, OnRetriesExhausted}
 use queen_record::ids::{Micros, Offset};
 
 use super::disk::{LetterRoom, retry_delay_min_us};
-use super::events::Rejections;
+use super::events::{LateCompletions, Rejections};
 use super::part::Part;
 use super::view::View;
 use super::{Engine, MessageAck, PartitionAcks};
@@ -92,6 +92,7 @@ pub(super) struct Settlement {
     /// Whether it retries messages because the disk has no room to give them up.
     pub(super) waits_for_disk: bool,
     pub(super) rejections: Rejections,
+    pub(super) late: LateCompletions,
 }
 
 impl From<Decided> for Settlement {
@@ -106,6 +107,7 @@ impl From<Decided> for Settlement {
             rejects_removed: false,
             waits_for_disk: false,
             rejections: Rejections::default(),
+            late: LateCompletions::default(),
         }
     }
 }

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use super::ack::{Judged, RECOGNISED_BELOW, signed};
 use super::disk::as_failures;
+use super::events::LateCompletions;
 use super::failures::{FailureRules, Settlement};
 use super::letter::{check_letters, no_room};
 use super::named::Named;
@@ -79,6 +80,7 @@ pub(super) fn judge_places(
     let (live, row, end) = (part.lease, view.row, last_named(view, part));
     let conflated = live.is_some_and(|lease| lease.conflated);
     let is_withdrawn = conflated && is_withdrawn(view, part);
+    let late = LateCompletions::of(view, &call.items, places);
     let call = &*without_cancelled_verdicts(view, (call, places), is_withdrawn);
     // The holder may be about to start on a cancelled message, so an ack of the one before must not end the lease.
     // That cannot be so for one before a message that the call fails.
@@ -150,7 +152,10 @@ pub(super) fn judge_places(
     let offsets: Vec<Offset> =
         decided.decision.dead.iter().filter(missing).map(|dead| dead.0).collect();
     if offsets.is_empty() {
-        Judged::Decided(Settlement::new((view, part), (call, places), decided, (queue, rules), now))
+        let mut settlement =
+            Settlement::new((view, part), (call, places), decided, (queue, rules), now);
+        settlement.late = late;
+        Judged::Decided(settlement)
     } else {
         Judged::NeedLog(AckQuestion::Messages { route: part.route, offsets })
     }

@@ -1,16 +1,19 @@
 //! Describes one offset that has a job's ID: its status for each group, and its dead letters.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use queen_api::{
-    CallError, DeliveryStatus, GroupReport, JobDeadLetter, JobMatch, JobWait, LagReason, build,
+    CallError, DeliveryStatus, GroupReport, JobBlocker, JobDeadLetter, JobMatch, JobWait,
+    LagReason, build,
 };
 use queen_record::ids::{Micros, Offset, Uuid};
 use queen_state::{Group, LetterEntry};
 
 use super::{Partition, Step};
 use crate::backlog::{self, Backlogs};
+use crate::control::attempts;
 use crate::message::group_report;
 use crate::parts::CursorParts;
 use crate::reasons::{Head, Reasons};
@@ -73,6 +76,7 @@ impl Step<'_> {
             described = Some((found, letters));
         })?;
         let Some((mut found, letters)) = described else { return Ok(None) };
+        self.name_blockers(partition, &mut found.groups)?;
         for entry in &letters {
             let Some(error) = load_error(self.views, entry)? else { continue };
             let (shown, _) = error.split_at(error.floor_char_boundary(ERROR_BYTES_MAX));
@@ -86,6 +90,41 @@ impl Step<'_> {
             }));
         }
         Ok(Some(found))
+    }
+
+    /// Reads their IDs from the log. One that has been removed meanwhile blocks no longer.
+    fn name_blockers(
+        &self,
+        partition: &Partition,
+        groups: &mut [GroupReport],
+    ) -> Result<(), CallError> {
+        let mut known = BTreeMap::new();
+        for wait in groups.iter_mut().filter_map(|group| group.wait.as_mut()) {
+            let Some(blocker) = &mut wait.blocked_by else { continue };
+            let ids = match known.entry(blocker.offset) {
+                Entry::Occupied(entry) => entry.into_mut(),
+                Entry::Vacant(entry) => entry.insert(self.ids_at(partition, blocker.offset)?),
+            };
+            match ids {
+                Some((_, id)) => blocker.transaction_id.clone_from(id),
+                None => wait.blocked_by = None,
+            }
+        }
+        Ok(())
+    }
+
+    /// The message ID of a match, from the log or from a dead letter.
+    pub(super) fn message_id(
+        &self,
+        partition: &Partition,
+        position: i64,
+        found: &JobMatch,
+    ) -> Result<Option<Uuid>, CallError> {
+        if let Some(offset) = found.status.and(found.offset) {
+            return Ok(self.ids_at(partition, offset)?.map(|(id, _)| id));
+        }
+        let of_letter = |at: At<'_>| self.letters_at(at, position).first()?.header().message_id;
+        Ok(self.with(partition.id, of_letter).flatten())
     }
 
     fn letters_at(&self, at: At<'_>, position: i64) -> Vec<LetterEntry> {
@@ -158,7 +197,31 @@ impl Step<'_> {
                     reason => reason,
                 };
                 let ahead = part.log.count(first..offset);
-                report.wait = Some(JobWait::new(ahead, reason, last_poll));
+                // A lease outlives the cancellation of its messages.
+                let is_all_cancelled = part.live_lease(now).is_some_and(|it| it.batch_end < first);
+                let blocker = match reason {
+                    _ if is_all_cancelled => {
+                        at.state.cancelled_in(at.id, part.progress.wanted..first).next()
+                    }
+                    LagReason::Stopped(_) => Some(parts.shown().first()),
+                    _ if ahead > 0 => {
+                        let failed = part.log.blocker(&part.progress, group.conflates());
+                        Some(failed.filter(|it| (first..offset).contains(it)).unwrap_or(first))
+                    }
+                    _ => None,
+                };
+                // Readers must not see an uncommitted message.
+                let is_shown = |it: &Offset| {
+                    let mut hidden = at.state.hidden_in(at.id, *it..Offset(it.0 + 1));
+                    *it != offset && (hidden.next().is_none() || at.state.is_cancelled(at.id, *it))
+                };
+                let mut wait = JobWait::new(ahead, reason, last_poll);
+                // The grant that shows this job covers the other: they share partition and group.
+                wait.blocked_by = blocker.filter(is_shown).map(|offset| {
+                    let last_failure = attempts(at, group, offset).last_failure;
+                    build!(JobBlocker { offset, last_failure })
+                });
+                report.wait = Some(wait);
             }
             Some(report)
         };

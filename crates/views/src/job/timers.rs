@@ -1,6 +1,6 @@
 //! The timers that will push a job, and whether deduplication will drop their messages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use queen_api::{CallError, DuplicateOf, JobMatch, JobTimer, build};
@@ -15,7 +15,36 @@ use crate::walk::Target;
 /// The hashes that the timers of one step are compared with.
 const COMPARED_MAX: u64 = 4 * STEP;
 
+fn timer_match(queue: &str, stored: &StoredTimer<'_>, shows_key: bool) -> (JobMatch, JobTimer) {
+    let view = &stored.view;
+    let timer = build!(JobTimer {
+        key: shows_key.then(|| view.key.to_owned()),
+        transaction_id: view.transaction_id.to_owned(),
+        due: view.due,
+    });
+    let job = build!(JobMatch {
+        queue: queue.to_owned(),
+        partition: view.partition.to_owned(),
+        created: Some(view.created),
+    });
+    (job, timer)
+}
+
 impl Step<'_> {
+    /// The selected timers that have the ID as their key.
+    pub(super) fn timers_with_key(&self, queues: &BTreeSet<String>) -> Vec<(JobMatch, JobTimer)> {
+        let key = &self.query.transaction_id;
+        let find = |queue: &String| {
+            let state = self.views.state.read();
+            let timer = state.stored_timer(self.query.tenant, queue, key)?;
+            let shows_key =
+                self.query.filter.as_ref().is_none_or(|it| it.may_read_timer_key(queue, key));
+            (shows_key && self.selects(queue, timer.view.partition))
+                .then(|| timer_match(queue, &timer, true))
+        };
+        queues.iter().filter_map(find).collect()
+    }
+
     /// Returns the key to continue with if the step ends within the queue's timers.
     pub(super) fn scan_timers(
         &mut self,
@@ -40,17 +69,7 @@ impl Step<'_> {
                 self.work += 1;
                 if self.has_id(&timer) && self.query.scope.covers(view.partition) {
                     self.work += MATCH_COST;
-                    let timer = build!(JobTimer {
-                        key: shows_key.then(|| view.key.to_owned()),
-                        transaction_id: view.transaction_id.to_owned(),
-                        due: view.due,
-                    });
-                    let job = build!(JobMatch {
-                        queue: queue.to_owned(),
-                        partition: view.partition.to_owned(),
-                        created: Some(view.created),
-                    });
-                    found.push((job, timer));
+                    found.push(timer_match(queue, &timer, shows_key));
                 }
             }
             let Some(next) = timers.next() else { break None };
@@ -71,7 +90,7 @@ impl Step<'_> {
                 && id.rsplit_once('@').is_some_and(|(txn, _)| txn == self.query.transaction_id)
     }
 
-    fn add_timers(
+    pub(super) fn add_timers(
         &mut self,
         queue: &str,
         mut found: Vec<(JobMatch, JobTimer)>,

@@ -20,7 +20,7 @@ fn held_partitions_are_explained_and_unblocked() {
     }
     let lag = rig.cli("lag jobs --partition a");
     assert!(
-        lag.printed().contains("Offset 0 failed on attempt 1 at 20")
+        lag.printed().contains("Offset 0 failed on delivery 1 at 20")
             && lag.out.contains(r"card \u{1b}[31mdeclined"),
         "{lag:?}"
     );

@@ -1,5 +1,8 @@
 //! The lookup of one job, over HTTP and with `queen job`.
 
+mod explanations;
+mod reused_ids;
+
 use serde_json::{Value, json};
 
 use super::{Rig, all_succeed};
@@ -44,6 +47,16 @@ fn settle(rig: &mut Rig, mut ack: Value) -> Value {
     }
     assert_eq!(rig.client.post("/api/v1/ack", &ack)[0]["success"], true);
     message
+}
+
+#[track_caller]
+fn assert_says(text: &Value, part: &str) {
+    assert!(text.as_str().unwrap().contains(part), "{text} lacks {part:?}");
+}
+
+/// Waits until the node has stored this many events.
+fn await_events(rig: &Rig, count: u32) {
+    eventually(|| rig.node.metric("queen_timeline_events_total") >= Some(count.into()));
 }
 
 fn timer(key: &str, id: &str, minutes: u64) -> Value {
@@ -106,6 +119,22 @@ fn timers_and_dead_letters_are_found_without_a_message() {
         assert_has(&job(&mut rig, id), &json!({"status": "not_stored", "groups": []}));
     }
     assert!(cli(&rig, "job q p-3").failed().contains("never pushed, or it is no longer stored"));
+}
+
+#[test]
+fn a_timer_is_found_by_its_key_unless_that_is_an_id() {
+    let mut rig = Rig::with_messages("q", 0..1);
+    rig.client.post("/api/v1/timers", &json!([timer("p/later", "later", 10)]));
+    assert!(cli(&rig, "job q p/later").warned("").contains("later: scheduled"));
+    cli(&rig, "job q p/later --partition other").failed();
+
+    // These fill the first step, so the second has no match.
+    let mut timers: Vec<_> = (0..64).map(|n| timer(&n.to_string(), "p/later", 10)).collect();
+    timers.push(timer("same", "same", 10));
+    rig.client.post("/api/v1/timers", &json!(timers));
+    let (jobs, count) = steps(&mut rig, "p/later");
+    assert_eq!((jobs.len(), count), (64, 2));
+    assert_eq!(steps(&mut rig, "same").0.len(), 1);
 }
 
 #[test]

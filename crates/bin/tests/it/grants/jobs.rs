@@ -28,6 +28,17 @@ fn a_job_lookup_does_not_change_with_other_groups_and_keys() {
     assert_eq!(before["jobs"][1]["status"], "completed");
     assert!(!before.to_string().contains("globex"), "{before}");
 
+    let keyed = [timer("acme/1".into(), "acme"), timer("acme/2".into(), "globex")].map(|mut it| {
+        it["txn"] = json!("other");
+        it
+    });
+    admin.ok(&format!("POST /api/v1/timers {}", json!(keyed)));
+    for (key, is_shown) in [("acme/1", true), ("acme/2", false), ("globex/own", false)] {
+        let lookup = format!("GET /api/v1/jobs?transactionId={key}");
+        assert_eq!(admin.ok(&lookup)["jobs"][0]["timerKey"], key);
+        assert_eq!(narrow.ok(&lookup)["jobs"][0].is_object(), is_shown, "{key}");
+    }
+
     push("q", "globex");
     push("r", "acme");
     for status in ["failed", "dlq"] {
@@ -52,4 +63,23 @@ fn a_job_lookup_does_not_change_with_other_groups_and_keys() {
     for other in ["queue=r", "partition=globex", "queue=q&consumerGroup=h"] {
         narrow.refused(&format!("{LOOKUP}&{other}"));
     }
+}
+
+#[test]
+fn a_blocking_job_shows_only_the_errors_of_readable_groups() {
+    const LOOKUP: &str = "GET /api/v1/jobs?transactionId=second";
+    let node = start(&[]);
+    let admin = Caller::admin(node.address());
+    let item = |id| json!({"queue": "q", "transactionId": id, "payload": 1});
+    admin.ok(&format!("POST /api/v1/push {}", json!({"items": [item("first"), item("second")]})));
+    for (group, error) in [("g", "shown"), ("h", "secret")] {
+        let pop = format!("GET /api/v1/pop/queue/q?consumerGroup={group}&subscriptionMode=all");
+        let mut message = admin.ok(&format!("{pop}&batch=1"))["messages"][0].take();
+        message["status"] = json!("failed");
+        message["error"] = json!(error);
+        admin.ok(&format!("POST /api/v1/ack {message}"));
+    }
+    assert!(admin.ok(LOOKUP).to_string().contains("secret"));
+    let seen = Caller::granted(node.address(), "read queue=q group=g").ok(LOOKUP).to_string();
+    assert!(seen.contains("shown") && !seen.contains("secret"), "{seen}");
 }

@@ -1,0 +1,121 @@
+//! What the lookup says of jobs that were interrupted, delayed or blocked.
+
+use serde_json::{Value, json};
+
+use super::{NEXT, Rig, assert_has, assert_says, await_events, cli, job, rows, settle};
+
+const CAVEAT: &str = "running may have taken effect";
+
+/// Completes a message in a transaction. Returns whether that has committed.
+fn commit(rig: &Rig, message: &Value, pays: bool) -> bool {
+    let mut operations = vec![json!({"type": "ack", "status": "completed", "consumerGroup": "g",
+        "transactionId": message["transactionId"], "partitionId": message["partitionId"],
+        "leaseId": message["leaseId"]})];
+    let payment = json!({"type": "push", "items": [{"queue": "payments", "payload": 1}]});
+    operations.extend(pays.then_some(payment));
+    let body = json!({"operations": operations}).to_string();
+    crate::client::parse(&rig.node.call("POST", "/api/v1/transaction", &body).1)["success"] == true
+}
+
+fn cancel(rig: &mut Rig, message: &Value) {
+    let body = json!({"queue": "q", "partition": message["partition"],
+        "transactionId": message["transactionId"]});
+    rig.client.post("/api/v1/cancel", &body);
+}
+
+#[test]
+fn a_commit_with_writes_after_a_cancellation_is_an_event() {
+    for partition in ["p", "spread-0"] {
+        let mut rig = Rig::with_queue("q", &json!({"timeline": true}));
+        if partition != "p" {
+            rig.configure("q", &json!({"timeline": true, "unorderedSpread": true}));
+        }
+        rig.push("q", partition, 0..3);
+        for (cancels, pays) in [(false, true), (true, false), (true, true)] {
+            let message = rig.pop("q", NEXT).remove(0);
+            if cancels {
+                cancel(&mut rig, &message);
+            }
+            assert!(commit(&rig, &message, pays));
+        }
+        let [plain, unpaid, paid] = [0, 1, 2].map(|n| format!("{partition}-{n}"));
+        assert_says(&job(&mut rig, &unpaid)["groups"][0]["explanation"], CAVEAT);
+        await_events(&rig, 1);
+        assert_has(&job(&mut rig, &plain), &json!({"status": "completed", "timeline": []}));
+        assert_has(&job(&mut rig, &unpaid), &json!({"status": "cancelled", "timeline": []}));
+        let paid = job(&mut rig, &paid);
+        assert_eq!(paid["status"], "cancelled");
+        assert_has(&paid["timeline"][0], &json!({"type": "completed", "after": "cancellation"}));
+        assert_says(&paid["timeline"][0]["text"], "completed after its cancellation");
+    }
+}
+
+#[test]
+fn a_job_that_an_operator_ends_while_it_runs_may_have_taken_effect() {
+    let mut rig = Rig::with_queue("q", &json!({"timeline": true}));
+    rig.push("q", "p", 0..1);
+    settle(&mut rig, json!({"status": "failed"}));
+    let purged = rig.pop("q", NEXT).remove(0);
+    rig.client.post("/api/v1/purge", &json!({"queue": "q", "partition": "p"}));
+    assert!(commit(&rig, &purged, true));
+    await_events(&rig, 2);
+    let found = job(&mut rig, "p-0");
+    assert_says(&found["explanation"], CAVEAT);
+    let after: Value = rows(&found["timeline"]).map(|it| it["after"].clone()).collect();
+    assert_eq!(after, json!([null, "removal"]));
+
+    let unblock = json!({"queue": "q", "consumerGroup": "g", "partition": "b", "offset": 0,
+        "action": "dlq"});
+    let seek = ("a", "consumer-groups/g/queues/q/seek", json!({"toEnd": true}));
+    for (partition, path, body) in [seek, ("b", "unblock", unblock)] {
+        rig.push("q", partition, 0..1);
+        let message = rig.pop("q", NEXT).remove(0);
+        rig.client.post(&format!("/api/v1/{path}"), &body);
+        assert!(!commit(&rig, &message, true), "{path} ends the lease");
+        assert_says(&job(&mut rig, &format!("{partition}-0"))["groups"][0]["explanation"], CAVEAT);
+    }
+}
+
+#[test]
+fn the_texts_tell_failures_from_deliveries() {
+    let mut rig = Rig::with_queue("q", &json!({"timeline": true}));
+    rig.push("q", "p", 0..1);
+    for _ in 0..4 {
+        settle(&mut rig, json!({"status": "retry", "delayMs": 1, "delayKey": true}));
+    }
+    settle(&mut rig, json!({"status": "failed", "error": "503", "delayMs": 600_000}));
+    await_events(&rig, 5);
+    let found = job(&mut rig, "p-0");
+    assert_eq!(found["groups"][0]["lastError"]["attempt"], 1);
+    assert_eq!(found["timeline"][4]["attempt"], 5);
+    let text = json!(cli(&rig, "job q p-0").warned(""));
+    assert_says(&text, "failed once. Its key was delayed 4 times. In all, it was delivered 5");
+    assert_says(&text, "Delivery 4 asked for a retry (not a failure)");
+    assert_says(&text, "Delivery 5 failed (failure 1): 503");
+    assert_says(&json!(cli(&rig, "lag q").warned("")), "has failed once, and was last returned");
+
+    rig.push("q", "busy", 0..1);
+    settle(&mut rig, json!({"status": "retry", "error": "busy", "delayMs": 600_000}));
+    assert!(!cli(&rig, "lag q --partition busy").warned("").contains("failed"));
+}
+
+#[test]
+fn a_waiting_job_names_the_job_before_it_and_its_error() {
+    let mut rig = Rig::with_queue("q", &json!({"retryLimit": 7}));
+    rig.push("q", "p", 0..4);
+    let running = rig.pop("q", NEXT).remove(0);
+    let blocker = json!({"transactionId": "p-0", "partition": "p", "offset": 0, "lastError": null});
+    assert_eq!(job(&mut rig, "p-3")["groups"][0]["blockedBy"], blocker);
+    cancel(&mut rig, &running);
+    for id in ["p-1", "p-3"] {
+        assert_eq!(job(&mut rig, id)["groups"][0]["blockedBy"], blocker, "it keeps its lease");
+    }
+    assert!(commit(&rig, &running, false));
+
+    settle(&mut rig, json!({"status": "failed", "error": "503", "delayMs": 600_000}));
+    let failing = job(&mut rig, "p-1")["groups"][0].take();
+    assert_has(&failing, &json!({"blockedBy": null, "retryLimit": 7}));
+    let blocker = json!({"transactionId": "p-1", "lastError": failing["lastError"]});
+    assert_has(&job(&mut rig, "p-3")["groups"][0]["blockedBy"], &blocker);
+    assert_says(&json!(cli(&rig, "job q p-3").warned("")), r#"Last error of "p-1": 503"#);
+}
