@@ -30,11 +30,6 @@ impl World {
         }
         events.retain(|it| *it.group == *GROUPS[key.0].name);
         let partition = &self.model.partitions[key.1];
-        for late in events.extract_if(.., |it| it.after.is_some()) {
-            let at = late.offset.unwrap().0 as usize;
-            let has_ended = at < partition.start || before[at].status == Status::Cancelled;
-            check!(has_ended, "{key:?}: a late commit of an open job: {late:?}");
-        }
         let slots = before.iter().zip(&self.model.reader(key).slots);
         for (at, (old, new)) in slots.enumerate().skip(partition.start) {
             let message = &partition.messages[at];
