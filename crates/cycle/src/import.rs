@@ -13,7 +13,6 @@ use queen_model::{
     DlqInsert, Effect, Evaluated, ExtensionEffect, Feature, MessageMetadata, PassReason, Refusal,
 };
 use queen_planner::caps::Earlier;
-use queen_planner::consume::Place;
 use queen_planner::draft::{Draft, Route};
 use queen_planner::limits::check_names;
 use queen_planner::overlay::QueueView;
@@ -298,15 +297,14 @@ fn carry_out(
         consumed.into_iter().filter_map(|(item, group)| Some((place(item)?, group)))
     {
         let group = cx.engine.group(tenant, &queue, &group);
-        let next = Place::Next(Offset(last.0 + 1));
-        cx.engine.move_cursor(state, (id, group), route, (next, None), now);
+        cx.engine.pass_imported(state, (id, group), route, Offset(last.0 + 1));
     }
     for ((part, group), runs) in settled {
         let group = cx.engine.group(tenant, &queue, &group);
         let places =
             runs.into_iter().filter_map(|run| place((part, run.0)).zip(place((part, run.1))));
         for ((id, first), (_, last)) in places {
-            cx.engine.complete_appended(state, (id, group), route, first..Offset(last.0 + 1));
+            cx.engine.settle_imported(state, (id, group), route, first..Offset(last.0 + 1));
         }
     }
     let partition = |cx: &mut Context, draft: &mut Draft<'_>, name: &str| {

@@ -121,6 +121,8 @@ pub enum Feature {
     UnorderedSpread,
     /// Limits whose named keys are stored in several rows.
     LimitChunks,
+    /// A cursor that moves back forgets that it had settled the cancelled messages above it.
+    RewoundCancels,
 }
 
 impl Feature {
@@ -181,6 +183,7 @@ impl Feature {
             | Self::ClockSteps
             | Self::TimeShare
             | Self::LimitChunks
+            | Self::RewoundCancels
             | Self::UnorderedSpread => 12,
         }
     }

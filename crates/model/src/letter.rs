@@ -40,7 +40,7 @@ impl MessageMetadata {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PassReason {
-    /// The ranges were merged to save memory, and may include completed messages.
+    /// Some may be completed: ranges were merged, or an import or a position did not tell.
     Unknown = 0,
     /// The group started after them.
     BeforeStart = 1,

@@ -107,6 +107,8 @@ pub(crate) enum Reason {
     Conflated,
     BeforeStart,
     Seek,
+    /// An import or a position has moved the cursor, and does not tell how they ended.
+    Unknown,
 }
 
 /// One change of a cursor.

@@ -62,7 +62,19 @@ impl State {
         ahead: &Arc<Ahead>,
     ) -> Option<()> {
         let group = self.queue_by_number(self.partitions.get(id)?.queue)?.group(group)?.number;
-        self.cursor(id, group)?;
+        let wanted = self.cursor(id, group)?.wanted();
+        if !self.cancelled.is_empty()
+            && let Some(before) = self.ahead(id, group).cloned()
+        {
+            let frontier = self.spans(id, group).map_or(wanted, crate::Spans::frontier);
+            let is_reopened = |offset: &Offset| {
+                *offset >= frontier
+                    && ahead.settled.binary_search_by_key(offset, |it| it.first).is_err()
+            };
+            for offset in before.settled.iter().map(|it| it.first).filter(is_reopened) {
+                self.unsettle_cancelled(id, group, offset..Offset(offset.0 + 1));
+            }
+        }
         self.drop_ahead(id, group);
         if !ahead.is_empty() {
             self.touch(&RowKey::Ahead(id, group));

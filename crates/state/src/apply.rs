@@ -296,6 +296,7 @@ impl State {
         let group = self.group_number(queue, &set.group)?;
         let mut cursor = Cursor::from_effect(group, set);
         self.drop_passed_above(set.id, group, set.committed);
+        self.rewind_cancelled(set.id, group, set.committed);
         self.unindex_cursor(set.id, group);
         self.set_frontier(set.id, &mut cursor)?;
         let inline = self.partitions.get(set.id).is_some_and(|row| {
@@ -332,6 +333,7 @@ impl State {
         let queue = self.partitions.get(id).ok_or("the partition does not exist")?.queue;
         let owner = self.queue_by_number(queue).ok_or("the queue does not exist")?;
         let number = owner.group(group).ok_or("the group does not exist")?.number;
+        self.unsettle_cancelled(id, number, Offset(0)..Offset(u64::MAX));
         self.drop_cursor(id, number);
         Ok(())
     }

@@ -89,6 +89,40 @@ impl State {
         Ok(())
     }
 
+    /// Call it before a cursor is put at `committed`.
+    #[inline]
+    pub(crate) fn rewind_cancelled(&mut self, id: PartitionId, group: GroupNumber, committed: i64) {
+        if !self.cancelled.is_empty()
+            && let Some(cursor) = self.cursor(id, group)
+        {
+            let end = self.spans(id, group).map_or(cursor.wanted(), crate::Spans::frontier);
+            let first = Offset(committed.saturating_add(1).max(0).cast_unsigned());
+            if first < end {
+                self.unsettle_cancelled(id, group, first..end);
+            }
+        }
+    }
+
+    /// The group forgets how these messages ended. It never receives the cancelled ones again, so
+    /// they would show as completed when its cursor passes them.
+    pub(crate) fn unsettle_cancelled(
+        &mut self,
+        id: PartitionId,
+        group: GroupNumber,
+        offsets: Range<Offset>,
+    ) {
+        if !self.features().has(Feature::RewoundCancels) {
+            return;
+        }
+        for offset in self.cancellations_in(id, offsets).collect::<Vec<_>>() {
+            if let Some(by) = self.cancelled.get(&(id, offset)).filter(|by| by.contains(&group)) {
+                let others = by.iter().copied().filter(|it| *it != group).collect();
+                self.touch(&RowKey::Cancelled(id, offset));
+                self.cancelled.insert((id, offset), others);
+            }
+        }
+    }
+
     /// No cancellation is kept below this offset.
     pub(crate) fn cancellations_start(&self, row: &Partition) -> Offset {
         if self.features().has(Feature::LeasedCancels) { row.txns_start() } else { row.log_start() }

@@ -27,7 +27,7 @@ pub enum DeliveryStatus {
     Dropped,
     /// It is not delivered.
     Skipped,
-    /// The cursor is past it, and the reason is no longer stored.
+    /// The cursor is past it, and the reason is not stored.
     Unknown,
     /// It was cancelled.
     Cancelled,

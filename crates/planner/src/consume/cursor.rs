@@ -39,6 +39,7 @@ fn recorded(reason: Reason) -> Option<PassReason> {
         Reason::Conflated => PassReason::Conflated,
         Reason::BeforeStart => PassReason::BeforeStart,
         Reason::Seek => PassReason::Seek,
+        Reason::Unknown => PassReason::Unknown,
     })
 }
 

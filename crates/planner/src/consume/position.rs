@@ -64,6 +64,47 @@ impl Engine {
         self.put_cursor(state, (key, route), (place, None), Reason::Seek);
     }
 
+    /// Like [`Engine::move_cursor`], for a consumer's commit. That completes the messages since its
+    /// last position, unless they may include some that it never read.
+    #[doc(hidden)]
+    pub fn commit_position(
+        &mut self,
+        state: &State,
+        key: (PartitionId, EngineGroup),
+        route: QueueId,
+        (next, note): (Offset, Option<String>),
+    ) {
+        let has_read = self.has_read_up_to(state, key, next) == Some(true);
+        let reason = if has_read { Reason::Completed } else { Reason::Unknown };
+        self.put_cursor(state, (key, route), (Place::Next(next), note), reason);
+    }
+
+    /// `None` without an earlier position: the consumer may have started anywhere.
+    fn has_read_up_to(&mut self, state: &State, key: CursorKey, next: Offset) -> Option<bool> {
+        let (id, row) = (key.0, state.partition(key.0)?);
+        let parts = self.load_parts(state, key, Start::All, None)?;
+        let first = parts.head.is_written().then_some(parts.head.wanted().max(row.log_start()))?;
+        let group = queue_of(state, id)?.group(&self.groups.get(key.1).name)?;
+        let selection = state.selection(id, &group.name);
+        let is_evaluated = selection.is_none_or(|it| it.unevaluated(first..next).is_empty());
+        // Without any range, a lookup would take such messages for ones that the start has skipped.
+        let may_precede_start = state.passed(id, group.number).is_empty()
+            && group.start_time().is_some_and(|start| !row.is_all_since(start));
+        Some(next <= row.next_offset() && is_evaluated && !may_precede_start)
+    }
+
+    /// Puts a cursor behind imported messages. An export does not say how they ended.
+    #[doc(hidden)]
+    pub fn pass_imported(
+        &mut self,
+        state: &State,
+        key: (PartitionId, EngineGroup),
+        route: QueueId,
+        next: Offset,
+    ) {
+        self.put_cursor(state, (key, route), (Place::Next(next), None), Reason::Unknown);
+    }
+
     /// Gives a group a cursor before the oldest message, unless it has one. The partition may be
     /// made by this same plan.
     pub fn ensure_cursor(
@@ -84,10 +125,10 @@ impl Engine {
         self.offer_rest(state, key);
     }
 
-    /// Completes messages that this plan appends. The open ones before them become spans. The
+    /// Settles messages that this plan imports. The open ones before them become spans. The
     /// partition may be made by this same plan.
     #[doc(hidden)]
-    pub fn complete_appended(
+    pub fn settle_imported(
         &mut self,
         state: &State,
         key: (PartitionId, EngineGroup),
@@ -115,7 +156,7 @@ impl Engine {
         }
         self.end_lease(head(key));
         if let Some(head) = self.parts.get_mut(head(key)) {
-            head.move_to(offsets.end.max(head.wanted()), Reason::Completed);
+            head.move_to(offsets.end.max(head.wanted()), Reason::Unknown);
         }
         self.mark_dirty(head(key));
     }

@@ -2,6 +2,7 @@
 
 mod files;
 mod groups;
+mod outcomes;
 mod random;
 
 use std::process::Command;

@@ -92,12 +92,28 @@ fn a_seek_skips_messages_until_the_group_is_moved_back() {
     assert_eq!(listed(&mut rig.restarted(&[])), ["completed"; 3]);
 }
 
-#[test]
-fn a_committed_position_counts_as_completed() {
-    let mut rig = Rig::with_messages("q", 0..2);
-    let position = json!({"queue": "q", "partition": "p", "consumerGroup": "g", "offset": 1});
+fn commit(rig: &mut Rig, offset: u32) {
+    let position = json!({"queue": "q", "partition": "p", "consumerGroup": "g", "offset": offset});
     rig.client.post("/api/v1/transaction", &json!({"positions": [position]}));
-    assert_eq!(listed(&mut rig), ["completed", "pending"]);
+}
+
+#[test]
+fn a_committed_position_completes_the_messages_since_the_last_one() {
+    let mut rig = Rig::with_messages("q", 0..3);
+    commit(&mut rig, 1);
+    commit(&mut rig, 2);
+    assert_eq!(listed(&mut rig), ["unknown", "completed", "pending"]);
+}
+
+#[test]
+fn a_position_completes_no_message_that_was_not_stored_yet() {
+    let mut rig = Rig::with_messages("q", 0..1);
+    settle(&mut rig, "g", "completed");
+    let push = json!({"type": "push", "items": [{"queue": "q", "partition": "p", "payload": 1}]});
+    let position = json!({"queue": "q", "partition": "p", "consumerGroup": "g", "offset": 2});
+    rig.client.post("/api/v1/transaction", &json!({"operations": [push], "positions": [position]}));
+    rig.push("q", "p", 2..3);
+    assert_eq!(listed(&mut rig), ["completed", "unknown", "pending"]);
 }
 
 #[test]
