@@ -61,7 +61,7 @@ fn run(script: &Script, fill_step: Option<usize>) -> Result<Cases, (usize, Strin
         result.unwrap_or_else(|_| Err("panicked".to_owned())).map_err(|why| (at, why))?;
     }
     let last = script.steps.len().saturating_sub(1);
-    world.for_each_tenant(|world| world.look_up_all()).map_err(|why| (last, why))?;
+    world.for_each_tenant(world::World::look_up_all).map_err(|why| (last, why))?;
     Ok(world.cases)
 }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::lookup::STATUSES;
+
 /// A way in which a tenant's bytes or partitions grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Way {
@@ -48,6 +50,10 @@ pub(super) enum Case {
     HandoverWithoutCursor,
     HandoverEncrypted,
     HandoverPlainWithKey,
+    /// A lookup has reported this status, or this reason for a skip.
+    LookedUp(&'static str),
+    /// An import has moved a group past a message that had this status.
+    Imported(&'static str),
 }
 
 /// How often each case has occurred.
@@ -105,6 +111,11 @@ impl Cases {
             all.extend((way != Position).then_some(Case::RefusedForBytes(way)));
             all.extend((way != Replay).then_some(Case::RefusedForPartitions(way)));
         }
+        all.extend(STATUSES.map(|(_, name)| Case::LookedUp(name)));
+        all.extend(["before_start", "seek", "conflated", "filtered"].map(Case::LookedUp));
+        all.extend(
+            ["completed", "dead_letter", "purged", "replayed", "skipped"].map(Case::Imported),
+        );
         all.retain(|case| !self.0.contains_key(case));
         all
     }

@@ -119,8 +119,10 @@ impl World {
             // What the group had done with it before may still show.
             let is_shown = found.0 == Status::Cancelled || found.1 == Some(SkipReason::OtherGroup);
             let is_open = matches!(found.0, Status::Pending | Status::Processing);
-            let is_kept = reader.closed_at_cancel.get(&offset).is_some_and(|was_received| {
-                found.0 != Status::Completed || *was_received || reader.was_positioned
+            let is_kept = reader.closed_at_cancel.get(&offset).is_some_and(|before| {
+                // Below version 12, a seek back loses how it had ended.
+                let is_lost = self.first_version < 12 && *before != Status::Skipped;
+                found.0 != Status::Completed || *before == Status::Completed || is_lost
             });
             check!(is_shown || !is_open && is_kept, "{key:?}: the cancelled {offset} is {found:?}");
             return Ok(());
@@ -132,14 +134,15 @@ impl World {
             _ if model.letters.contains(&Letter { key, offset, life }) => {
                 (Status::DeadLetter, None)
             }
-            status => (status, slot.skipped.filter(|it| *it == SkipReason::Conflated)),
+            status => (status, slot.skipped),
         };
         let is_settled = !matches!(expected.0, Status::Pending | Status::Processing);
-        // A cursor keeps a limited number of reasons, and none for a committed position.
+        // An ack stays completed until later messages can have filled the cursor's ranges.
+        let ranges = if GROUPS[key.0].conflates { 8 } else { 64 };
         let is_forgotten = found.0 == Status::Unknown
-            || reader.was_positioned
-                && (found.1 == Some(SkipReason::BeforeStart)
-                    || !model.receives(key, offset) && found.0 == Status::Completed);
+            && (reader.slots.len() - offset >= ranges
+                || slot.is_committed
+                || reader.was_positioned && !model.receives(key, offset));
         let is_same = found.0 == expected.0 && expected.1.is_none_or(|it| found.1 == Some(it));
         check!(
             is_same || is_settled && is_forgotten,

@@ -1,16 +1,52 @@
-//! Compares the lookup of a job with the model's record: one ID after each step, and every ID at
-//! the end of a script.
+//! Compares the lookup of a job with the model's record: one ID after each step, and every ID after
+//! a transfer and at the end of a script.
 
 use std::collections::BTreeSet;
 
 use queen_broker::api::{GroupReport, JobMatch, JobQuery};
+use queen_record::ids::Tenant;
 use queen_state::DeliveryStatus as Status;
 
+use super::cases::Case;
 use super::check;
 use super::compare::{explains, is_near};
 use super::model::{GROUPS, Key, PARTITIONS, Presence};
+use super::node::Node;
 use super::timers::Timer;
 use super::world::{QUEUE, STEP, World};
+
+pub(super) const STATUSES: [(Status, &str); 10] = [
+    (Status::Pending, "pending"),
+    (Status::Processing, "processing"),
+    (Status::Completed, "completed"),
+    (Status::DeadLetter, "dead_letter"),
+    (Status::Replayed, "replayed"),
+    (Status::Purged, "purged"),
+    (Status::Dropped, "dropped"),
+    (Status::Skipped, "skipped"),
+    (Status::Unknown, "unknown"),
+    (Status::Cancelled, "cancelled"),
+];
+
+pub(super) fn name_of(status: Status) -> &'static str {
+    STATUSES.iter().find(|it| it.0 == status).unwrap().1
+}
+
+pub(super) fn find_job(node: &Node, tenant: Tenant, id: &str) -> Vec<JobMatch> {
+    let mut query = JobQuery::default();
+    query.tenant = tenant;
+    query.queue = Some(QUEUE.to_owned());
+    id.clone_into(&mut query.transaction_id);
+    let mut jobs = Vec::new();
+    loop {
+        let page = queen_views::find_job(&node.views, &query).unwrap();
+        jobs.extend(page.jobs);
+        query.cursor = page.next;
+        if query.cursor.is_none() {
+            return jobs;
+        }
+    }
+}
 
 fn offset_of(job: &JobMatch) -> Option<usize> {
     job.offset.map(|offset| usize::try_from(offset.0).unwrap())
@@ -21,30 +57,25 @@ impl World {
         self.model.partitions.iter().flat_map(|it| &it.messages).map(|message| &*message.id)
     }
 
-    pub(super) fn look_up_one(&self) -> Result<(), String> {
+    pub(super) fn look_up_one(&mut self) -> Result<(), String> {
         let turn = usize::try_from(self.model.now / STEP).unwrap();
         let id = self.job_ids().nth(turn % self.job_ids().count().max(1));
-        self.look_up(id.unwrap_or("never pushed"))
+        let id = id.unwrap_or("never pushed").to_owned();
+        self.look_up(&id)
     }
 
-    pub(super) fn look_up_all(&self) -> Result<(), String> {
+    pub(super) fn look_up_all(&mut self) -> Result<(), String> {
         let timers = self.timers.values().map(Timer::id);
         let ids: BTreeSet<String> = self.job_ids().map(str::to_owned).chain(timers).collect();
         ids.iter().try_for_each(|id| self.look_up(id))
     }
 
-    fn look_up(&self, id: &str) -> Result<(), String> {
-        let mut query = JobQuery::default();
-        query.tenant = self.tenant;
-        query.queue = Some(QUEUE.to_owned());
-        id.clone_into(&mut query.transaction_id);
-        let mut jobs = Vec::new();
-        loop {
-            let page = queen_views::find_job(&self.node.views, &query).unwrap();
-            jobs.extend(page.jobs);
-            query.cursor = page.next;
-            if query.cursor.is_none() {
-                break;
+    fn look_up(&mut self, id: &str) -> Result<(), String> {
+        let jobs = find_job(&self.node, self.tenant, id);
+        for report in jobs.iter().flat_map(|job| &job.groups) {
+            self.cases.note(Case::LookedUp(name_of(report.status)));
+            if let Some(reason) = report.skip_reason {
+                self.cases.note(Case::LookedUp(reason.code()));
             }
         }
         for (partition, name) in PARTITIONS.iter().enumerate() {
@@ -98,6 +129,13 @@ impl World {
 
         for (job, offset) in stored().zip(found) {
             let message = &record.messages[offset];
+            let is_founded = match job.status {
+                Some(Status::Cancelled) => record.cancelled.contains(&offset),
+                Some(Status::DeadLetter) => !job.dead_letters.is_empty(),
+                Some(Status::Pending | Status::Skipped) if job.groups.is_empty() => true,
+                status => job.groups.iter().any(|it| Some(it.status) == status),
+            };
+            check!(is_founded, "nothing gives {job:?} its status");
             for (group, kind) in GROUPS.iter().enumerate() {
                 let key = (group, partition);
                 let report = job.groups.iter().find(|it| it.group.name == kind.name);

@@ -101,6 +101,8 @@ pub(super) struct Slot {
     pub(super) matches: Option<bool>,
     /// Whether it is a replay that the group gets in any case.
     pub(super) is_own_replay: bool,
+    /// Whether a committed position has completed it, and no ack.
+    pub(super) is_committed: bool,
 }
 
 impl Slot {
@@ -112,6 +114,7 @@ impl Slot {
         waits: 0,
         matches: None,
         is_own_replay: false,
+        is_committed: false,
     };
 
     pub(super) fn skip(&mut self, reason: SkipReason) {
@@ -160,8 +163,8 @@ pub(super) struct Reader {
     pub(super) was_positioned: bool,
     /// The newest message that a pop has returned.
     pub(super) newest_delivered: Option<usize>,
-    /// The cancelled messages that were not open for the group, and whether it had received them.
-    pub(super) closed_at_cancel: BTreeMap<usize, bool>,
+    /// The cancelled messages that were not open for the group, and their status then.
+    pub(super) closed_at_cancel: BTreeMap<usize, Status>,
     pub(super) progress: Progress,
 }
 

@@ -162,8 +162,13 @@ impl World {
         }
         self.check_admitted(&write)?;
         self.model.partitions[key.1].was_created_empty |= write.partitions > 0;
-        self.model.move_to(key, offset, None);
-        self.model.reader_mut(key).was_positioned = true;
+        // Without an earlier position, the consumer may have started anywhere.
+        let is_first = !self.model.reader(key).has_cursor;
+        self.model.position(
+            key,
+            offset,
+            if is_first { Status::Unknown } else { Status::Completed },
+        );
         Ok(())
     }
 
@@ -401,6 +406,19 @@ impl World {
 }
 
 impl Model {
+    /// A commit or an import, which gives the open messages before `offset` this status.
+    pub(super) fn position(&mut self, key: Key, offset: usize, status: Status) {
+        self.place(key, i64::MIN);
+        let passed: Vec<_> = (0..offset).filter(|at| self.is_open(key, *at)).collect();
+        self.move_to(key, offset, None);
+        let reader = self.reader_mut(key);
+        reader.was_positioned = true;
+        for at in passed {
+            reader.slots[at].status = status;
+            reader.slots[at].is_committed = status == Status::Completed;
+        }
+    }
+
     /// A seek, or with no reason a committed position.
     pub(super) fn move_to(&mut self, key: Key, offset: usize, skipped: Option<SkipReason>) {
         self.place(key, i64::MIN);

@@ -49,8 +49,8 @@ impl World {
             for key in keys().filter(|key| key.1 == partition) {
                 let is_closed = !self.model.is_open(key, offset);
                 let reader = self.model.reader_mut(key);
-                let was_received = reader.slots[offset].status != Status::Skipped;
-                reader.closed_at_cancel.extend(is_closed.then_some((offset, was_received)));
+                let status = reader.slots[offset].status;
+                reader.closed_at_cancel.extend(is_closed.then_some((offset, status)));
             }
             let partition = &mut self.model.partitions[partition];
             partition.messages[offset].presence = Presence::Gone;
@@ -176,8 +176,7 @@ impl World {
         check!(self.model.pending(key).is_empty(), "{key:?} has skipped a message");
         let first = self.model.partitions[key.1].messages.len();
         self.model.append_all(key.1, messages, write.bytes);
-        self.model.move_to(key, first + 1, None);
-        self.model.reader_mut(key).was_positioned = true;
+        self.model.position(key, first + 1, Status::Unknown);
         Ok(())
     }
 

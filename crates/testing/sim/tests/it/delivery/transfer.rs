@@ -9,8 +9,9 @@ use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::DeliveryStatus as Status;
 use queen_transfer::{Header, Item, Kind};
 
-use super::cases::Way;
+use super::cases::{Case, Way};
 use super::check;
+use super::lookup::name_of;
 use super::model::{GROUPS, Key, Letter, Message, Model, PARTITIONS, Presence, Slot, keys};
 use super::pops::wanted;
 use super::quotas::{APPEND_BYTES, bytes_of};
@@ -80,6 +81,11 @@ impl World {
             self.import_lines(&lines, copies)?;
             for key in keys().filter(|key| key.1 == partition && old.reads(*key)) {
                 self.model.inherit(&old, key, &lines.messages)?;
+                for (at, offset) in offsets.iter().enumerate() {
+                    let before = &old.reader(key).slots[*offset];
+                    let is_passed = self.model.reader(key).slots[at].status == Status::Unknown;
+                    self.cases.note_if(is_passed, Case::Imported(name_of(before.status)));
+                }
             }
         }
         Ok(())
@@ -210,11 +216,15 @@ impl Model {
             let is_consumed = line.consumed_by.iter().any(|name| name == GROUPS[key.0].name);
             let is_open = old.is_open(key, offset);
             check!(
-                if is_consumed { !is_open } else { before.status != Status::Completed },
+                if is_consumed {
+                    !is_open
+                } else {
+                    !matches!(before.status, Status::Completed | Status::Unknown)
+                },
                 "{key:?}: {before:?} is exported as {line:?}"
             );
             if is_consumed {
-                (slot.status, reader.has_cursor) = (Status::Completed, true);
+                (slot.status, reader.has_cursor) = (Status::Unknown, true);
             } else if old.receives(key, offset) {
                 let matches = slot.matches.map(|_| true);
                 *slot = Slot { matches, is_own_replay: before.is_own_replay, ..Slot::PENDING };

@@ -31,6 +31,9 @@ enum Case {
     RetentionBelowSpans,
     RepeatedCompletion,
     Unblocked,
+    /// A lookup has found a job that ended before an earlier one.
+    FoundCompletedEarly,
+    FoundDroppedEarly,
     Breaker,
 }
 

@@ -30,6 +30,8 @@ pub(super) const STEP: i64 = 1000;
 pub(super) struct World {
     pub(super) node: Node,
     pub(super) cases: Cases,
+    /// The cluster version at the start.
+    pub(super) first_version: u32,
     /// How often the time may still move without a step, before a deadline could coincide with one.
     spare_ticks: usize,
     pub(super) idle: Option<IdleTenant>,
@@ -52,6 +54,7 @@ impl World {
         let mut world = Self {
             node: Node::new(script.version, script.has_key, EPOCH),
             cases: Cases::default(),
+            first_version: script.version,
             spare_ticks: 99 - script.steps.len(),
             idle: None,
             tenant: TENANTS[0],
@@ -102,7 +105,7 @@ impl World {
         self.for_each_tenant(|world| {
             let lags = world.explained_lag()?;
             world.compare(&lags)?;
-            world.look_up_one()?;
+            if matches!(step, Step::Transfer) { world.look_up_all() } else { world.look_up_one() }?;
             world.check_reasons(&lags)
         })
     }

@@ -21,7 +21,9 @@ pub(super) enum Fate {
     Completed,
     Dead,
     Dropped,
-    /// By a seek or a position.
+    /// By a seek.
+    Skipped,
+    /// By a position, or in a storm.
     Passed,
 }
 
@@ -248,11 +250,11 @@ impl Model {
     }
 
     /// Passes the jobs before `first`, and opens all others anew.
-    pub(super) fn move_to(&mut self, key: Key, first: usize) {
+    pub(super) fn move_to(&mut self, key: Key, first: usize, fate: Fate) {
         self.leases.retain(|lease| lease.key != key);
         let mut jobs = std::mem::take(&mut self.reader_mut(key).jobs);
         for job in jobs.iter_mut().filter(|job| job.fate == Fate::Open) {
-            job.fate = Fate::Passed;
+            job.fate = fate;
         }
         jobs[first..].fill(Job::default());
         *self.reader_mut(key) = Reader { jobs, ..Reader::default() };

@@ -9,7 +9,7 @@ use queen_planner::consume::Place;
 use queen_record::ids::{Micros, Offset, PartitionId};
 
 use super::client::{QUEUE, TENANT};
-use super::model::{GROUPS, Key, PARTITIONS, Partition};
+use super::model::{Fate, GROUPS, Key, PARTITIONS, Partition};
 use super::script::Limits;
 use super::world::{World, chosen};
 use super::{Case, check};
@@ -85,7 +85,7 @@ impl World {
     pub(super) fn seek(&mut self, key: Key, pick: u64) -> Result<(), String> {
         let found = self.offset_in(key.1, pick, 1).filter(|_| self.model.reads(key));
         let Some((id, offset)) = found else { return Ok(()) };
-        self.model.move_to(key, offset);
+        self.model.move_to(key, offset, Fate::Skipped);
         let places = vec![(id, Place::Next(Offset(offset as u64)))];
         let (queue, group) = (QUEUE.into(), GROUPS[key.0].into());
         let seek =
@@ -112,7 +112,7 @@ impl World {
             "the position ended as {result:?}"
         );
         if is_set {
-            self.model.move_to(key, offset);
+            self.model.move_to(key, offset, Fate::Passed);
         }
         Ok(())
     }
@@ -170,7 +170,7 @@ impl World {
     pub(super) fn delete_cursors(&mut self, group: usize) -> Result<(), String> {
         self.abandon_polls()?;
         for partition in 0..PARTITIONS.len() {
-            self.model.move_to((group, partition), 0);
+            self.model.move_to((group, partition), 0, Fate::Skipped);
         }
         let (group, queue) = (GROUPS[group].into(), Some(QUEUE.into()));
         let command =

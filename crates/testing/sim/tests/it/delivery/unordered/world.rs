@@ -14,6 +14,7 @@ use super::model::{Fate, GROUPS, Job, Key, Model, PARTITIONS};
 use super::pops::Poll;
 use super::script::{Limits, Options, Pop, Route, Step, Verdict};
 use super::{Case, check};
+use crate::delivery::lookup::find_job;
 use crate::delivery::node::{Node, Pending};
 use crate::delivery::script::index;
 use crate::delivery::world::{STEP, TENTH};
@@ -100,6 +101,7 @@ impl World {
         self.responses.drain(..).try_for_each(|check| check())?;
         self.check_polls()?;
         self.model.keys().into_iter().try_for_each(|key| self.compare(key))?;
+        self.look_up_one()?;
         (0..GROUPS.len()).try_for_each(|group| self.compare_sums(group))
     }
 
@@ -255,15 +257,41 @@ impl World {
                 (_, Status::DeadLetter) => {
                     model.partitions[key.1].letters.contains(&(offset, GROUPS[key.0]))
                 }
-                // A cursor keeps a limited number of reasons.
                 (Fate::Completed, Status::Completed)
                 | (Fate::Dropped, Status::Dropped)
-                | (Fate::Passed, _)
-                | (_, Status::Unknown) => true,
+                | (Fate::Skipped, Status::Skipped)
+                | (Fate::Passed, _) => true,
+                // A cursor keeps a limited number of reasons.
+                (_, Status::Unknown) => statuses.len() - offset >= 64,
                 _ => false,
             };
             check!(agrees, "{key:?}: {offset} is {found:?}, expected {job:?}");
         }
+        Ok(())
+    }
+
+    /// The lookup must report the statuses that `compare` has checked.
+    fn look_up_one(&mut self) -> Result<(), String> {
+        let turn = (self.model.now / STEP).cast_unsigned();
+        // Every fifth step is enough, and keeps the test short.
+        if !turn.is_multiple_of(5) {
+            return Ok(());
+        }
+        let Some(key) = chosen(&self.model.keys(), turn / 5) else { return Ok(()) };
+        let partition = &self.model.partitions[key.1];
+        let retained: Vec<_> = (partition.start..partition.pushed.len()).collect();
+        let Some(offset) = chosen(&retained, turn / 40) else { return Ok(()) };
+        let jobs = find_job(&self.node, TENANT, &offset.to_string());
+        let mut reports = jobs
+            .iter()
+            .filter(|job| job.partition == PARTITIONS[key.1])
+            .flat_map(|job| &job.groups);
+        let found = reports.find(|it| it.group.name == GROUPS[key.0]).map(|it| it.status);
+        let expected = self.statuses(key)[offset];
+        check!(found == Some(expected), "{key:?}: {offset} is {expected:?}, but found as {jobs:?}");
+        let is_early = self.model.open(key).first().is_some_and(|first| *first < offset);
+        self.note_if(is_early && expected == Status::Completed, Case::FoundCompletedEarly);
+        self.note_if(is_early && expected == Status::Dropped, Case::FoundDroppedEarly);
         Ok(())
     }
 
