@@ -11,7 +11,8 @@ use queen_state::State;
 
 use super::{Context, Ready, Reply, Table};
 
-/// Pauses of one queue. They are stored in its row.
+/// Pauses of one queue, which are stored in its row. The whole queue, or an existing group, can
+/// always be paused.
 const PAUSES_MAX: usize = 10_000;
 
 /// The unblock requests whose message is being read, by ticket.
@@ -191,9 +192,12 @@ fn plan_pause(
                 .partition
                 .as_ref()
                 .is_some_and(|name| state.partition_named(row, name).is_none());
-        if is_paused && !found.was_paused && row.pauses.len() >= PAUSES_MAX {
+        let is_exempt =
+            scope.partition.is_none() && scope.prefix.is_none() && !found.is_group_unknown;
+        if is_paused && !is_exempt && !found.was_paused && row.pauses.len() >= PAUSES_MAX {
             return Err(Refusal::BadRequest(format!(
-                "the queue already has {PAUSES_MAX} pauses: resume some, or pause a whole group"
+                "the queue already has {PAUSES_MAX} pauses: resume some, or pause the whole queue \
+                 or an existing group"
             )));
         }
     }

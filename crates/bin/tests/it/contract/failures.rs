@@ -297,6 +297,36 @@ fn a_pause_stops_its_scope_only_and_survives_a_restart() {
 }
 
 #[test]
+fn a_queue_at_its_limit_of_pauses_can_still_be_paused() {
+    let mut rig = Rig::with_messages("q", 0..1);
+    rig.pop("q", "consumerGroup=g");
+    let limits = r#"{"perKey":{"separator":"/"}}"#;
+    assert_eq!(rig.client.send("PUT", "/api/v1/limits/q", limits).0, 200);
+    thread::scope(|scope| {
+        for first in 0..20 {
+            let mut client = rig.another();
+            scope.spawn(move || {
+                for key in (first..10_000).step_by(20) {
+                    client.post("/api/v1/pause", &json!({"queue": "q", "key": format!("k{key}")}));
+                }
+            });
+        }
+    });
+    for (body, status) in [
+        (json!({"queue": "q", "partition": "p"}), 400),
+        (json!({"queue": "q", "consumerGroup": "unknown"}), 400),
+        (json!({"queue": "q"}), 200),
+        (json!({"queue": "q", "consumerGroup": "g"}), 200),
+    ] {
+        assert_eq!(rig.try_post("pause", &body).0, status, "{body}");
+    }
+    let mut rig = rig.restarted(&[]);
+    assert_eq!(rig.pop("q", "").len(), 0);
+    rig.client.post("/api/v1/resume", &json!({"queue": "q"}));
+    assert_eq!(rig.pop("q", "").len(), 1);
+}
+
+#[test]
 fn a_mistake_never_widens_a_pause() {
     let mut rig = Rig::with_messages("q", 0..1);
     for (body, status) in [
