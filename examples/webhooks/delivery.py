@@ -1,20 +1,20 @@
 """The handler: sends one signed request, and turns its response into the job's outcome."""
 
+import asyncio
 import hmac
 import json
-import socket
+import logging
 import time
-from contextlib import closing
 from email.utils import parsedate_to_datetime
-from http.client import HTTPConnection, HTTPSConnection
-from threading import Timer
 from typing import NamedTuple
-from urllib.parse import urlsplit, urlunsplit
 
+import aiohttp
 from endpoints import ENDPOINTS
-from queen_client import DeadLetter, Job, Retry
+from queen_client import AsyncClient, DeadLetter, Job, Retry
 
+USER_AGENT = "example-webhooks/1.0"
 TIMEOUT_S = 15
+TRACE_TIMEOUT_S = 5
 RETRY_AFTER_DEFAULT_S = 60
 RETRY_AFTER_MAX_S = 3600
 # The broker does not limit the retries that delay a key, so the handler must.
@@ -30,7 +30,7 @@ class DeliveryError(Exception):
     """The endpoint did not accept the event."""
 
 
-def deliver(job: Job) -> None:
+async def deliver(client: AsyncClient, job: Job) -> None:
     # An unknown endpoint is retried, because a newer worker may have it during a deploy.
     endpoint = ENDPOINTS[job.partition]
     body = json.dumps(job.data).encode()
@@ -41,7 +41,9 @@ def deliver(job: Job) -> None:
         "Webhook-Timestamp": timestamp,
         "Webhook-Signature": sign(endpoint.secret(), job.transaction_id, timestamp, body),
     }
-    response = post(endpoint.url, headers, body)
+    started = time.monotonic()
+    response = await post(endpoint.url, headers, body)
+    await record(client, job, response.status, time.monotonic() - started)
     if 200 <= response.status < 300:
         return
     error = DeliveryError(f"HTTP {response.status}")
@@ -50,6 +52,15 @@ def deliver(job: Job) -> None:
     if response.status == 410:
         raise DeadLetter("HTTP 410: the endpoint is gone")
     raise error  # The queue's backoff applies.
+
+
+async def record(client: AsyncClient, job: Job, status: int, duration_s: float) -> None:
+    """Adds a response to the job's timeline. A lost trace must not repeat the delivery."""
+    try:
+        async with asyncio.timeout(TRACE_TIMEOUT_S):
+            await client.trace(job, "response", {"status": status, "ms": round(duration_s * 1000)})
+    except TimeoutError:
+        logging.warning("the trace of %s timed out", job)
 
 
 def sign(secret: bytes, event_id: str, timestamp: str, body: bytes) -> str:
@@ -68,22 +79,20 @@ def retry_delay_s(retry_after: str) -> float:
     return min(max(delay_s, 1), RETRY_AFTER_MAX_S)
 
 
-def post(url: str, headers: dict[str, str], body: bytes) -> Response:
+async def post(url: str, headers: dict[str, str], body: bytes) -> Response:
     """Verifies the certificate, follows no redirect, and does not read the response's body."""
-    parts = urlsplit(url)
-    target = urlunsplit(("", "", parts.path or "/", parts.query, ""))
-    connect = HTTPSConnection if parts.scheme == "https" else HTTPConnection
-    with closing(connect(parts.netloc, timeout=TIMEOUT_S)) as connection:
-        connection.connect()
-        # A socket's timeout restarts with each read, so it cannot end a response that trickles in.
-        deadline = Timer(TIMEOUT_S, connection.sock.shutdown, [socket.SHUT_RDWR])
-        started = time.monotonic()
-        deadline.start()
-        try:
-            connection.request("POST", target, body, headers)
-            with connection.getresponse() as response:
-                return Response(response.status, response.getheader("Retry-After", ""))
-        finally:
-            deadline.cancel()
-            if time.monotonic() - started >= TIMEOUT_S:
-                raise TimeoutError(f"no response within {TIMEOUT_S} s")
+    try:
+        # With a session for each request, customers share no cookies and no connection limit.
+        async with (
+            asyncio.timeout(TIMEOUT_S),
+            aiohttp.ClientSession(headers={"User-Agent": USER_AGENT}, auto_decompress=False) as http,
+            http.post(url, headers=headers, data=body, allow_redirects=False) as response,
+        ):
+            return Response(response.status, response.headers.get("Retry-After", ""))
+    except TimeoutError:
+        raise TimeoutError(f"no response within {TIMEOUT_S} s") from None
+    except aiohttp.ClientConnectorError as error:
+        raise DeliveryError(str(error)) from None  # It names only the host and the port.
+    except (aiohttp.ClientError, ValueError) as error:
+        # The dashboard shows a job's error. These can quote the URL, with its password or token.
+        raise DeliveryError(type(error).__name__) from None

@@ -1,41 +1,53 @@
 """Tests without a broker. Run them with `python -m unittest`."""
 
+import asyncio
 import time
+import traceback
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from threading import Thread
-from unittest import TestCase
-from unittest.mock import patch
+from unittest import IsolatedAsyncioTestCase
+from unittest.mock import ANY, AsyncMock, patch
 
-from delivery import DeliveryError, Response, deliver, post, retry_delay_s
+from delivery import USER_AGENT, DeliveryError, Response, deliver, post, retry_delay_s
 from endpoints import ENDPOINTS, Endpoint
 from queen_client import Retry
 from queen_client.testing import make_job
 
 
-class HandlerTest(TestCase):
+class HandlerTest(IsolatedAsyncioTestCase):
     def setUp(self) -> None:
         self.enterContext(patch.dict("os.environ", ACME_SECRET="x" * 32))
         self.post = self.enterContext(patch("delivery.post", return_value=Response(200)))
+        self.client = AsyncMock()
 
-    def test_a_429_delays_the_customer(self) -> None:
+    async def test_a_429_delays_the_customer(self) -> None:
         self.post.return_value = Response(429, retry_after="30")
         with self.assertRaises(Retry) as raised:
-            deliver(make_job({}, partition="acme/orders"))
+            await deliver(self.client, make_job({}, partition="acme/orders"))
         self.assertEqual(raised.exception.delay, 30)
         self.assertTrue(raised.exception.whole_key)
 
-    def test_endless_429s_become_failures(self) -> None:
+    async def test_endless_429s_become_failures(self) -> None:
         self.post.return_value = Response(429)
         with self.assertRaises(DeliveryError):
-            deliver(make_job({}, partition="acme/orders", attempt=21))
+            await deliver(self.client, make_job({}, partition="acme/orders", attempt=21))
+
+    async def test_a_stalled_trace_does_not_fail_a_delivery(self) -> None:
+        self.client.trace = lambda *_: asyncio.Event().wait()
+        with patch("delivery.TRACE_TIMEOUT_S", 0), self.assertLogs():
+            await deliver(self.client, make_job({}, partition="acme/orders"))
+
+    async def test_a_success_is_traced(self) -> None:
+        await deliver(self.client, make_job({}, partition="acme/orders"))
+        self.client.trace.assert_awaited_once_with(ANY, "response", {"status": 200, "ms": ANY})
 
     def test_retry_after_is_bounded(self) -> None:
         cases = {"0": 1, "9" * 400: 3600, "Fri, 01 Jan 2100 00:00:00 GMT": 3600, "": 60, "nan": 60}
         self.assertEqual({header: retry_delay_s(header) for header in cases}, cases)
 
-    def test_an_event_cannot_choose_its_url(self) -> None:
-        deliver(make_job({"url": "https://other.invalid"}, partition="acme/orders"))
+    async def test_an_event_cannot_choose_its_url(self) -> None:
+        await deliver(self.client, make_job({"url": "https://other.invalid"}, partition="acme/orders"))
         self.assertEqual(self.post.call_args.args[0], ENDPOINTS["acme/orders"].url)
 
     def test_a_remote_endpoint_needs_https(self) -> None:
@@ -47,25 +59,44 @@ class HandlerTest(TestCase):
             Endpoint("https://acme.invalid", "ACME_SECRET", "Webhooks")
 
 
-class BadEndpoint(BaseHTTPRequestHandler):
+class FakeEndpoint(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
-        self.wfile.write(b"HTTP/1.0 302 Found\r\nLocation: /elsewhere")
-        with suppress(ConnectionError):  # The client hangs up at its deadline.
-            while self.path == "/trickle":
+        sender = (self.headers["User-Agent"], self.headers["Authorization"])
+        status = 200 if sender == (USER_AGENT, "Basic YWNtZTpodW50ZXIy") else 403
+        responses = {
+            "/checked": b"HTTP/1.0 %d -\r\n\r\n" % status,
+            "/redirect": b"HTTP/1.0 302 Found\r\nLocation: /elsewhere\r\n\r\n",
+            "/endless-header": b"HTTP/1.0 200 OK\r\nServer: ",
+            "/endless-body": b"HTTP/1.0 200 OK\r\n\r\n",
+        }
+        self.wfile.write(responses.get(self.path, b"not HTTP\r\n\r\n"))
+        with suppress(ConnectionError):  # The client hangs up.
+            while self.path.startswith("/endless"):
                 self.wfile.write(b"x")
                 time.sleep(0.05)
-            self.wfile.write(b"\r\n\r\n")
 
 
-class RequestTest(TestCase):
+class RequestTest(IsolatedAsyncioTestCase):
     def setUp(self) -> None:
-        server = self.enterContext(HTTPServer(("127.0.0.1", 0), BadEndpoint))
+        server = self.enterContext(HTTPServer(("127.0.0.1", 0), FakeEndpoint))
         Thread(target=server.handle_request, daemon=True).start()
-        self.url = f"http://127.0.0.1:{server.server_port}"
+        self.url = f"http://acme:hunter2@127.0.0.1:{server.server_port}"
 
-    def test_a_redirect_is_not_followed(self) -> None:
-        self.assertEqual(post(self.url, {}, b"").status, 302)
+    async def test_the_user_agent_and_the_password_are_sent(self) -> None:
+        self.assertEqual(await post(f"{self.url}/checked", {}, b""), Response(200))
 
-    def test_an_endless_response_times_out(self) -> None:
+    async def test_no_error_quotes_the_url(self) -> None:
+        for url in [f"{self.url}/?token=hunter2", f"{self.url}-is-no-port"]:
+            with self.assertRaises(DeliveryError) as raised:
+                await post(url, {}, b"")
+            self.assertNotIn("hunter2", "".join(traceback.format_exception(raised.exception)))
+
+    async def test_a_redirect_is_not_followed(self) -> None:
+        self.assertEqual(await post(f"{self.url}/redirect", {}, b""), Response(302))
+
+    async def test_the_body_is_not_read(self) -> None:
+        self.assertEqual(await post(f"{self.url}/endless-body", {}, b""), Response(200))
+
+    async def test_an_endless_header_times_out(self) -> None:
         with patch("delivery.TIMEOUT_S", 0.3), self.assertRaises(TimeoutError):
-            post(f"{self.url}/trickle", {}, b"")
+            await post(f"{self.url}/endless-header", {}, b"")
