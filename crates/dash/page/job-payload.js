@@ -44,7 +44,8 @@ async function content(job) {
     const { payload, headers } = await pendingTimer(job);
     return [h("h3", null, "Payload"), encodedPayload(payload), headersSection(headers)];
   }
-  const { payload, headers } = await (job.source === "message" ? message(job) : deadLetter(job));
+  const failed = job.groups.find(({ deadLetterId }) => deadLetterId);
+  const { payload, headers } = await (failed ? deadLetter(job, failed) : message(job));
   return [payloadSection(payload), headersSection(headers)];
 }
 
@@ -60,8 +61,8 @@ async function message({ queue, partition, partitionId, transactionId, offset })
   return newest;
 }
 
-/** @type {(job: Job) => Promise<Content>} */
-async function deadLetter({ queue, partition, groups: [{ name, deadLetterId, lastError }] }) {
+/** @type {(job: Job, group: import("./job.js").Group) => Promise<Content>} */
+async function deadLetter({ queue, partition }, { name, deadLetterId, lastError }) {
   // No route reads one dead letter, so this lists those of its millisecond.
   const failed = Date.parse(lastError?.at ?? "");
   const [from, to] = [failed, failed + 1].map((time) => new Date(time).toISOString());

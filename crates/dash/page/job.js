@@ -168,7 +168,7 @@ function timeline({ queue, groups: states, timeline: rows, timelineEnabled }) {
     { title: "Worker", more: true, cell: (row) => row.worker },
   ];
   const isReplayed = states.some(({ status }) => status === "replayed");
-  const empty = isReplayed ? "Any recorded events are shown with the replayed copy." : "No failure or trace is recorded.";
+  const empty = isReplayed ? "Any recorded events are shown with the replayed copy." : "No recent failure or trace was found.";
   return [
     h("h3", null, "Timeline"),
     (timelineEnabled || rows.length > 0) && table({ label: "Timeline", columns, rows, key: undefined, empty }),

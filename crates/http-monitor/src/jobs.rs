@@ -148,7 +148,9 @@ fn explanation(job: &JobMatch) -> String {
     match (&job.timer, job.replay_for.as_deref()) {
         (Some(timer), _) => format!("Scheduled for {}.", time(timer.due)),
         _ if job.status.is_none() && job.dead_letters.is_empty() => {
-            format!("The message is no longer stored.{}", groups::MAY_HAVE_RUN)
+            "The message is no longer stored. A job that is removed while running may have taken \
+             effect."
+                .to_owned()
         }
         _ if job.status.is_none() => "The message is no longer stored.".to_owned(),
         (_, Some(QUEUE_MODE)) => "A replay for the consumers without a group.".to_owned(),

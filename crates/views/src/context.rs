@@ -11,9 +11,9 @@ use queen_qlog::Damage;
 use queen_state::State;
 
 use crate::polls::{Poll, Polls};
-use crate::second_run::Warned;
 use crate::recent::{PageLimits, Recent};
 use crate::sampled::Sampled;
+use crate::second_run::Warned;
 
 /// What reads need from the node besides its state and logs.
 pub trait Storage: Send + Sync {

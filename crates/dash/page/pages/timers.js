@@ -100,7 +100,7 @@ export function someTimers(life, limit) {
   const list = pages(life, load, (rows, { isPartial, failures }) => [
     timers(rows, "", list.look),
     failures.map((failure) => h("p", { class: "note" }, failure)),
-    h("p", { class: "note" }, isPartial ? "This list is incomplete. " : "Queues that do not exist yet are left out. ", link("All timers", "timers")),
+    h("p", { class: "note" }, isPartial ? "This list is incomplete. " : "For a queue that has only timers, or that you may not list, enter its name in ", link("All timers", "timers")),
   ]);
   list.look();
   return list.element;

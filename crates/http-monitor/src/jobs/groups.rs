@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 use crate::activity::{Cause, Reason, cause, delays, repeated, time};
 
 /// For a job that was ended by someone other than its handler.
-pub(super) const MAY_HAVE_RUN: &str = " A handler that was already running may have taken effect.";
+const MAY_HAVE_RUN: &str = " A handler that was already running may have taken effect.";
 /// The error of a dead letter that an unblock has made of a message without a failure.
 const BY_OPERATOR: &str = "dead-lettered by an operator";
 
@@ -218,7 +218,7 @@ impl<'a> JobGroupRow<'a> {
         };
         self.explanation = match &self.blocked_by {
             Some(it) => format!("{behind}It waits for {:?}: {explanation}", it.transaction_id),
-            None if ahead == 0 => explanation,
+            None if ahead == 0 || attempts.last_failure.is_some() => explanation,
             None => format!("{behind}The first: {explanation}"),
         };
         self.ahead = Some(ahead);

@@ -29,6 +29,12 @@ const LETTERS_MAX: usize = 1000;
 /// When the next messages of a partition's groups were appended.
 type HeadTimes = BTreeMap<Offset, Micros>;
 
+/// Whether the groups that received a cancelled message had all finished it before.
+fn had_ended(groups: &[GroupReport]) -> bool {
+    groups.iter().all(|it| it.status != DeliveryStatus::Cancelled)
+        && groups.iter().any(|it| it.status != DeliveryStatus::Skipped)
+}
+
 impl Step<'_> {
     /// `None` for a replay to a group that is not selected, and if the partition is gone.
     /// `created` is known if the log has the hash of the message.
@@ -65,7 +71,8 @@ impl Step<'_> {
                 for report in &found.groups {
                     tally.add(&report.group.name, (report.status, report.skip_reason));
                 }
-                let status = tally.status(state.is_cancelled(id, offset), !letters.is_empty());
+                let is_cancelled = state.is_cancelled(id, offset) && !had_ended(&found.groups);
+                let status = tally.status(is_cancelled, !letters.is_empty());
                 // A group outside this lookup may have ended it.
                 let is_open = found.groups.is_empty()
                     && status == DeliveryStatus::Pending
@@ -199,13 +206,17 @@ impl Step<'_> {
                 let ahead = part.log.count(first..offset);
                 // A lease outlives the cancellation of its messages.
                 let is_all_cancelled = part.live_lease(now).is_some_and(|it| it.batch_end < first);
+                let failed = part.log.blocker(&part.progress, group.conflates());
                 let blocker = match reason {
                     _ if is_all_cancelled => {
                         at.state.cancelled_in(at.id, part.progress.wanted..first).next()
                     }
                     LagReason::Stopped(_) => Some(parts.shown().first()),
+                    // A failure also delays the earlier messages of its batch.
+                    LagReason::Held | LagReason::Backoff(_) | LagReason::WaitingForRoom(_) => {
+                        failed
+                    }
                     _ if ahead > 0 => {
-                        let failed = part.log.blocker(&part.progress, group.conflates());
                         Some(failed.filter(|it| (first..offset).contains(it)).unwrap_or(first))
                     }
                     _ => None,

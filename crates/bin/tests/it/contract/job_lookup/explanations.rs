@@ -119,3 +119,25 @@ fn a_waiting_job_names_the_job_before_it_and_its_error() {
     assert_has(&job(&mut rig, "p-3")["groups"][0]["blockedBy"], &blocker);
     assert_says(&json!(cli(&rig, "job q p-3").warned("")), r#"Last error of "p-1": 503"#);
 }
+
+#[test]
+fn a_failure_late_in_a_batch_blocks_the_jobs_before_it() {
+    let mut rig = Rig::with_queue("q", &json!({"retryLimit": 0, "onRetriesExhausted": "hold"}));
+    rig.push("q", "p", 0..2);
+    let batch = rig.pop("q", "consumerGroup=g&subscriptionMode=all&batch=2");
+    rig.ack(Some("g"), &batch[1..], "failed");
+    assert_eq!(job(&mut rig, "p-0")["groups"][0]["blockedBy"]["transactionId"], "p-1");
+    let held = job(&mut rig, "p-1")["groups"][0].take();
+    assert_has(&held, &json!({"state": "held", "blockedBy": null}));
+    assert!(held["explanation"].as_str().unwrap().starts_with("Held"), "{held}");
+}
+
+#[test]
+fn a_cancellation_leaves_the_status_of_finished_jobs() {
+    let mut rig = Rig::with_messages("q", 0..2);
+    for (id, ack, status) in [("p-0", "completed", "completed"), ("p-1", "dlq", "dead_letter")] {
+        settle(&mut rig, json!({"status": ack}));
+        cancel(&mut rig, &json!({"partition": "p", "transactionId": id}));
+        assert_eq!(job(&mut rig, id)["status"], status);
+    }
+}
