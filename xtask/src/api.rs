@@ -54,7 +54,8 @@ pub(crate) fn run(only: &[String]) -> Result<Tally> {
     for name in only {
         ensure!(crates.iter().any(|(known, _)| known == name), "{name} is not a released library");
     }
-    let list = fs::read_to_string(shell::root().join(moved::LIST))?;
+    let lists = moved::LISTS.iter().map(|path| fs::read_to_string(shell::root().join(path)));
+    let list = lists.collect::<Result<String, _>>()?;
     let moves = Moves::parse(&list)?;
     let mut tally = Tally::default();
     for (name, file) in crates.iter().filter(|(name, _)| only.is_empty() || only.contains(name)) {

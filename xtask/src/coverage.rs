@@ -52,8 +52,8 @@ fn llvm_tools() -> Result<PathBuf> {
 fn build() -> Result<PathBuf> {
     let mut cargo = shell::cargo();
     cargo.env("RUSTC_BOOTSTRAP", "1").args(["build", "-Zprofile-rustflags", "-p", "queen-sim"]);
-    cargo.args(["-p", "queen-sim-age", "--profile=checked"]);
-    for name in CRATES.into_iter().chain(["sim", "sim-age"]) {
+    cargo.arg("--profile=checked");
+    for name in CRATES.into_iter().chain(["sim", "sim-node"]) {
         let flags =
             format!(r#"profile.checked.package.queen-{name}.rustflags=["-Cinstrument-coverage"]"#);
         cargo.args(["--config", &flags]);

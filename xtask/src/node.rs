@@ -57,7 +57,6 @@ pub(crate) fn build() -> anyhow::Result<PathBuf> {
 pub(crate) fn released(program: &str) -> anyhow::Result<PathBuf> {
     let mut command = shell::cargo();
     command.args(["build", "--release", "-p", "queen", "-p", "queen-bench", "-p", "queen-sim"]);
-    command.args(["-p", "queen-sim-age"]);
     ensure!(command.status().context("cargo does not run")?.success(), "the build failed");
     let binary = shell::target()?.join("release").join(program);
     ensure!(binary.is_file(), "{} was not built", binary.display());

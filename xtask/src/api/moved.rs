@@ -10,8 +10,9 @@ use serde_json::Value;
 
 use crate::json::{items, text};
 
-/// The test that lists the moved paths.
-pub(super) const LIST: &str = "crates/broker/tests/it/moved.rs";
+/// The tests that list the moved paths.
+pub(super) const LISTS: [&str; 2] =
+    ["crates/broker/tests/it/moved.rs", "crates/testing/sim/tests/it/moved.rs"];
 
 pub(super) struct Moves<'a>(Vec<Move<'a>>);
 
@@ -28,9 +29,9 @@ impl<'a> Moves<'a> {
             if let Some(name) = line.strip_prefix("mod to_") {
                 new_crate = name.strip_suffix(" {");
             } else if let Some(path) = line.strip_prefix("use ") {
-                ensure!(!path.contains(['{', '*', ' ']), "{LIST}: not a single path: {line}");
-                let new_crate =
-                    new_crate.with_context(|| format!("{LIST}: outside `mod to_CRATE`: {line}"))?;
+                ensure!(!path.contains(['{', '*', ' ']), "moved.rs: not a single path: {line}");
+                let new_crate = new_crate
+                    .with_context(|| format!("moved.rs: outside `mod to_CRATE`: {line}"))?;
                 moves.push(Move { path: path.trim_end_matches(';'), new_crate });
             }
         }

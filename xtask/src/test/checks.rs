@@ -106,7 +106,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
             row!(Extended, format!("{name}, long"), Deadlines(90), [TESTS, TOOLS], move |run| target.test(run, true));
         }
         let (suite, built) = if target.is_in(&workspace::EXTENDED) { (Extended, MORE_TESTS) } else { (Standard, TESTS) };
-        let load = if target.is_in(&["sim", "sim-age", "relayout"]) { Batch(200) } else { Deadlines(80) };
+        let load = if target.is_in(&["sim", "sim-node", "relayout"]) { Batch(200) } else { Deadlines(80) };
         row!(suite, name, load, [built], move |run| target.test(run, false));
     }
 

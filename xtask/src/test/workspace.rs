@@ -24,9 +24,9 @@ pub(super) const EXTENDED: [&str; 14] = [
     "relayout",
     "rollout",
     "sim",
-    "sim-age",
     "sim-env",
     "sim-judge",
+    "sim-node",
     "tidy",
     "xtask",
 ];

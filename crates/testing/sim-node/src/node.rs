@@ -45,11 +45,11 @@ pub const DATA: &str = queen_sim_env::DATA;
 /// When the first node starts, µs.
 pub const EPOCH: i64 = queen_sim_env::EPOCH;
 /// Walks after which retention must have come to rest.
-pub const WALKS_MAX: usize = 64;
+pub(crate) const WALKS_MAX: usize = 64;
 /// Time between two walks, µs: what was not done in one step is looked at again.
-pub const AGAIN_US: i64 = 50_000;
+pub(crate) const AGAIN_US: i64 = 50_000;
 /// Time between two rounds, µs.
-pub const ROUND_US: i64 = 1_000;
+pub(crate) const ROUND_US: i64 = 1_000;
 
 /// How the logs of a node are laid out.
 #[derive(Clone, Copy, Debug)]
@@ -115,11 +115,11 @@ pub fn open(disk: &SimDisk, setup: &Setup) -> Result<Bare, String> {
 }
 
 /// Ids that ascend from the start of the node.
-pub struct SimIds(AtomicU64);
+pub(crate) struct SimIds(AtomicU64);
 
 impl SimIds {
     /// For a node that starts at this time.
-    pub fn starting_at(now_us: i64) -> Self {
+    pub(crate) fn starting_at(now_us: i64) -> Self {
         Self(AtomicU64::new(u64::try_from(now_us / 1000).unwrap_or(0) << 12))
     }
 }
@@ -168,7 +168,7 @@ fn limits() -> CycleLimits {
 ///
 /// # Errors
 /// The directory cannot be read.
-pub fn machine(
+pub(crate) fn machine(
     opened: Opened,
     limits: CycleLimits,
     now_us: i64,
@@ -191,7 +191,7 @@ pub fn machine(
 ///
 /// # Errors
 /// A log cannot be read.
-pub fn walk(
+pub(crate) fn walk(
     scanner: &mut Scanner,
     machine: &Machine,
     now: Micros,

@@ -116,7 +116,10 @@ pub fn open_and_check(
 }
 
 /// As [`open_and_check`], and the doctor must have predicted the start.
-pub(crate) fn examine_and_open(
+///
+/// # Errors
+/// The first violation.
+pub fn examine_and_open(
     disk: &SimDisk,
     setup: &Setup,
     history: &History,
@@ -270,14 +273,18 @@ fn read_from(bare: &Bare, id: PartitionId, from: Offset) -> Result<Vec<(u64, Fou
 }
 
 /// O9: examines a disk as a crash left it.
-pub(crate) fn check_doctor(disk: &SimDisk) -> Result<Report, String> {
+///
+/// # Errors
+/// The first violation.
+pub fn check_doctor(disk: &SimDisk) -> Result<Report, String> {
     check_doctor_with(disk, None)
 }
 
-pub(crate) fn check_doctor_with(
-    disk: &SimDisk,
-    key: Option<EncryptionKey>,
-) -> Result<Report, String> {
+/// The same with an encryption key.
+///
+/// # Errors
+/// The first violation.
+pub fn check_doctor_with(disk: &SimDisk, key: Option<EncryptionKey>) -> Result<Report, String> {
     let store = if lmdb::is_on(disk) { StoreKind::Lmdb } else { StoreKind::Plain };
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     let target = target(store, key, EPOCH);

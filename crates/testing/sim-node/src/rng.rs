@@ -25,12 +25,12 @@ impl Rng {
     }
 
     /// [`Rng::below`] as a function that owns the generator.
-    pub(crate) fn into_below(mut self) -> impl FnMut(u64) -> u64 + Send + 'static {
+    pub fn into_below(mut self) -> impl FnMut(u64) -> u64 + Send + 'static {
         move |bound| self.below(bound)
     }
 
     /// One of the items; `None` when there is none.
-    pub(crate) fn pick<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
+    pub fn pick<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
         items.get(usize::try_from(self.below(items.len() as u64)).ok()?)
     }
 

@@ -17,17 +17,18 @@ const BURSTS_MAX: u64 = 4 * BURSTS;
 const QUEUES: [&str; 4] = ["orders", "mail", "t3", "t7"];
 
 /// Opens an empty directory and works through the script.
-pub(crate) fn run(disk: &SimDisk, setup: &Setup, seed: u64) -> Result<Run, String> {
+///
+/// # Errors
+/// The node did not start.
+pub fn run(disk: &SimDisk, setup: &Setup, seed: u64) -> Result<Run, String> {
     resume(disk, open(disk, setup)?, Start { now: EPOCH, seed }, History::new())
 }
 
 /// Works through the script on a recovered directory. The run stops with an error if it has missed a path that it is to test.
-pub(crate) fn resume(
-    disk: &SimDisk,
-    bare: Bare,
-    start: Start,
-    history: History,
-) -> Result<Run, String> {
+///
+/// # Errors
+/// The node did not start.
+pub fn resume(disk: &SimDisk, bare: Bare, start: Start, history: History) -> Result<Run, String> {
     let mut node = SimNode::start_with(disk, (bare, true), start, history)?;
     let mut script = Script::new(start.seed, (start.now - EPOCH).unsigned_abs() << 8);
     let done = script.repeat_some(&mut node).and_then(|()| script.bursts(&mut node));

@@ -15,15 +15,16 @@ use queen_state::State;
 use crate::rng::Rng;
 
 /// The compacted queue.
-pub(crate) const QUEUE: &str = "changelog";
+pub const QUEUE: &str = "changelog";
 const KEYS: u64 = 7;
 
-pub(crate) fn options() -> OptionChanges {
+/// The options of that queue.
+pub fn options() -> OptionChanges {
     OptionChanges::default().compaction(true).tombstone_retention_seconds(2).dedup_window_seconds(1)
 }
 
 /// An envelope with one of a few keys. Every fifth is a tombstone.
-pub(crate) fn record(rng: &mut Rng) -> Vec<u8> {
+pub fn record(rng: &mut Rng) -> Vec<u8> {
     let key = rng.below(KEYS);
     let value = match rng.below(5) {
         0 => "null".to_owned(),
@@ -49,7 +50,7 @@ pub(crate) fn step(
 
 /// Whether a reader of the messages that remain ends with the same values as a reader of all. Each item is a payload of
 /// [`record`] and whether it was removed, in the order of the offsets.
-pub(crate) fn keeps_values<'a>(messages: impl Iterator<Item = (&'a [u8], bool)>) -> bool {
+pub fn keeps_values<'a>(messages: impl Iterator<Item = (&'a [u8], bool)>) -> bool {
     let (mut all, mut remaining) = (BTreeMap::new(), BTreeMap::new());
     for (payload, is_removed) in messages {
         let key = payload.split(|byte| *byte == b',').next();

@@ -29,14 +29,14 @@ use tokio::sync::oneshot::channel;
 
 use super::model::Model;
 use super::traffic::Life;
-use queen_sim::calls::{self, ready};
-use queen_sim::history::Digest;
-use queen_sim::node::{AGAIN_US, Cutting, ROUND_US, SimIds, WALKS_MAX, machine, walk};
-use queen_sim::oracle::messages_of;
-use queen_sim::rng::Rng;
+use crate::calls::{self, ready};
+use crate::history::Digest;
+use crate::node::{AGAIN_US, Cutting, ROUND_US, SimIds, WALKS_MAX, machine, walk};
+use crate::oracle::messages_of;
+use crate::rng::Rng;
 
 /// When the first node starts, µs.
-pub(super) const EPOCH: i64 = queen_sim::node::EPOCH;
+pub(super) const EPOCH: i64 = crate::node::EPOCH;
 /// Passes of reclaim in one step: what one plans, the next carries out, and what that uncovers goes with the one after.
 const PASSES: usize = 4;
 /// Partitions without messages are removed after three days.

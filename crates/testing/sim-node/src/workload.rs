@@ -5,7 +5,7 @@
 mod compaction;
 mod later;
 mod open_transactions;
-pub(crate) mod overlap;
+pub mod overlap;
 mod strip;
 
 use std::path::Path;

@@ -7,7 +7,7 @@ use queen_model::OptionChanges;
 use super::model::Model;
 use super::node::{Aging, Item};
 use super::{PERIOD_DAYS, STEPS_PER_DAY};
-use queen_sim::rng::Rng;
+use crate::rng::Rng;
 
 const DAY_S: i32 = 86_400;
 /// The last steps of each day have no pushes.

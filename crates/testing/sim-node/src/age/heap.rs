@@ -134,7 +134,7 @@ fn measure(shape: Shape) -> (f64, u64) {
 fn old_messages_take_almost_no_heap() {
     if std::env::var_os(IS_ALONE).is_none() {
         let output = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "heap::old_messages_take_almost_no_heap"])
+            .args(["--exact", "age::heap::old_messages_take_almost_no_heap"])
             .env(IS_ALONE, "1")
             .output()
             .unwrap();

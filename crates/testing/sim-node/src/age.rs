@@ -3,7 +3,6 @@
 //!
 //! After each step, disk use is held against what a naive model says must still be there; at the end, and over every restart,
 //! the state against itself and all content against the model.
-#![forbid(unsafe_code)]
 
 mod costs;
 #[cfg(test)]
@@ -17,11 +16,11 @@ use std::time::Instant;
 
 use queen_record::layout::Shards;
 
+use crate::rng::Rng;
 pub use costs::Costs;
 use costs::Meter;
 use model::Model;
 use node::Aging;
-use queen_sim::rng::Rng;
 use traffic::{QUEUES, Traffic};
 
 /// Simulated time of one step, µs.

@@ -77,7 +77,7 @@ pub fn framed<'a>(
 }
 
 /// Sets a timer that pushes this message.
-pub(crate) fn timer(key: &str, delay_us: i64, message: NewMessage<'_>) -> TimerChange {
+pub fn timer(key: &str, delay_us: i64, message: NewMessage<'_>) -> TimerChange {
     let action = TimerAction::Set {
         delay_us,
         partition: message.partition.to_owned(),
