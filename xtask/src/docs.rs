@@ -17,7 +17,7 @@ use crate::{node, shell, tutorial};
 /// Build the manual as a site in target/site, with search and API references, and check its links
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// First regenerate the benchmark chart and the screenshots in docs/images
+    /// First regenerate the benchmark charts and the screenshots in docs/images
     #[arg(long)]
     pictures: bool,
     /// Leave out the libraries' API references, which need Node.js, Python and Go
@@ -35,7 +35,9 @@ pub(crate) enum Extent {
 /// The command.
 pub(crate) fn docs(args: &Args) -> Result<()> {
     if args.pictures {
-        fs::write(image("benchmark.svg"), chart::draw(&shell::root())?)?;
+        for (name, svg) in charts()? {
+            fs::write(image(name), svg)?;
+        }
         let binary = node::tested("queen")?;
         let browser = Browser::set_up(false)?;
         browser.picture_under_load(&binary, &image("dashboard.png"))?;
@@ -48,11 +50,19 @@ pub(crate) fn docs(args: &Args) -> Result<()> {
 
 /// The site as a part of the tests.
 pub(crate) fn check(extent: Extent) -> Result<Tally> {
-    ensure!(
-        fs::read_to_string(image("benchmark.svg"))? == chart::draw(&shell::root())?,
-        "the chart does not match docs/benchmarks.md: run `cargo xtask docs --pictures`"
-    );
+    for (name, svg) in charts()? {
+        ensure!(
+            fs::read_to_string(image(name))? == svg,
+            "{name} does not match docs/benchmarks.md: run `cargo xtask docs --pictures`"
+        );
+    }
     build(extent).map(|_| Tally::one(true))
+}
+
+/// Each file's name and SVG.
+fn charts() -> Result<[(&'static str, String); 2]> {
+    let root = shell::root();
+    Ok([("benchmark.svg", chart::draw(&root)?), ("isolation.svg", chart::draw_isolation(&root)?)])
 }
 
 pub(crate) fn image(name: &str) -> PathBuf {
