@@ -1,4 +1,4 @@
-//! Items of earlier releases that have been superseded. They still work, and nothing else in the workspace uses them.
+//! Items of earlier releases that have been superseded. They still work, and only tests use them.
 #![expect(deprecated, reason = "this module implements the deprecated items")]
 
 use std::collections::BTreeMap;
@@ -79,6 +79,20 @@ fn group_acks<'d>(
 }
 
 impl Engine {
+    /// Like [`Engine::seek_cursor`], but the messages that the cursor passes count as completed.
+    /// `note` replaces the cursor's own when given.
+    #[deprecated(note = "use `commit_position` or `seek_cursor`")]
+    pub fn move_cursor(
+        &mut self,
+        state: &State,
+        key: (PartitionId, EngineGroup),
+        route: queen_record::ids::QueueId,
+        (place, note): (crate::consume::Place, Option<String>),
+        _now: Micros,
+    ) {
+        self.put_cursor(state, (key, route), (place, note), crate::ack::Reason::Completed);
+    }
+
     /// Whether a reserved partition must be the only one of its pop.
     #[deprecated(note = "use `is_claim_isolated`")]
     pub fn is_isolated(&self, state: &State, key: (PartitionId, EngineGroup)) -> bool {

@@ -16,7 +16,7 @@ impl Engine {
     }
 
     /// Counts the messages that a consumer completes by committing the position `next`. Call it
-    /// right before [`Engine::move_cursor`].
+    /// right before the cursor moves.
     pub fn count_commit(&mut self, state: &State, key: (PartitionId, EngineGroup), next: Offset) {
         let key = head(key);
         let Some(view) = self.view(state, key) else {

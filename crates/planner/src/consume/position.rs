@@ -38,21 +38,9 @@ pub enum Place {
 }
 
 impl Engine {
-    /// Puts a group's cursor somewhere; a live lease there ends. The partition may be made by this same plan.
+    /// Moves a group's cursor and ends its lease. The messages that it passes count as skipped.
     ///
-    /// Shape: a place below the oldest retained message is that message. `note` replaces the cursor's own when given.
-    pub fn move_cursor(
-        &mut self,
-        state: &State,
-        (partition, group): (PartitionId, EngineGroup),
-        route: QueueId,
-        (place, note): (Place, Option<String>),
-        _now: Micros,
-    ) {
-        self.put_cursor(state, ((partition, group), route), (place, note), Reason::Completed);
-    }
-
-    /// Like [`Engine::move_cursor`], but the messages that the cursor passes count as skipped instead of completed.
+    /// The partition may be created by this plan. A place below the oldest message is that message.
     pub fn seek_cursor(
         &mut self,
         state: &State,
@@ -64,7 +52,7 @@ impl Engine {
         self.put_cursor(state, (key, route), (place, None), Reason::Seek);
     }
 
-    /// Like [`Engine::move_cursor`], for a consumer's commit. That completes the messages since its
+    /// Like [`Engine::seek_cursor`], for a consumer's commit. That completes the messages since its
     /// last position, unless they may include some that it never read.
     #[doc(hidden)]
     pub fn commit_position(
@@ -161,7 +149,7 @@ impl Engine {
         self.mark_dirty(head(key));
     }
 
-    fn put_cursor(
+    pub(crate) fn put_cursor(
         &mut self,
         state: &State,
         (key, route): (CursorKey, QueueId),

@@ -290,6 +290,7 @@ impl World {
                 let to = to.min(self.model.end(partition));
                 let place = (Place::Next(Offset(to)), None);
                 let route = self.view().route;
+                #[expect(deprecated, reason = "the released method must keep its results")]
                 self.engine.move_cursor(&self.state, key, route, place, self.now);
                 let start = self.state.partition(id).unwrap().log_start().0;
                 self.model.wanted.insert((partition, group), to.max(start));

@@ -136,6 +136,7 @@ impl World {
             offset => Place::Next(Offset(offset.parse().unwrap())),
         };
         self.seen.place(&to);
+        #[expect(deprecated, reason = "the released method must keep its results")]
         self.engine.move_cursor(&self.state, (id, group), view.route, (to, None), draft.now());
     }
 

@@ -211,6 +211,7 @@ impl World {
                 let place = Place::Next(offset);
                 self.seen.place(&place);
                 let to = (place, note);
+                #[expect(deprecated, reason = "the released method must keep its results")]
                 self.engine.move_cursor(&self.state, (id, group), view.route, to, draft.now());
             }
             (None, Some(id)) => {
