@@ -82,7 +82,7 @@ type JobEvent struct {
 	Data          json.RawMessage
 	// Missing is the number of attempts that a "gap" stands for.
 	Missing int
-	// After is "cancellation" or "removal" if a "completed" job committed writes after that.
+	// After is "cancellation" or "removal" if the delivery ended after that.
 	After string
 }
 

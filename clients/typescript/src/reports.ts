@@ -76,7 +76,7 @@ export interface JobEvent {
   retryAt: string | null;
   /** For a `gap`, the number of attempts that have no entry. */
   missing: number | null;
-  /** `cancellation` or `removal`, if a `completed` job committed writes after that. */
+  /** `cancellation` or `removal`, if the delivery ended after that. */
   after?: string | null;
   /** Only a trace has this and `data`. */
   eventType: string | null;

@@ -32,7 +32,7 @@ pub struct JobEvent {
     pub failures: Option<u32>,
     /// For a replay, the offset of the copy, if that is in the same partition.
     pub copy: Option<Offset>,
-    /// For a commit with writes, what had ended the message before: `cancellation` or `removal`.
+    /// What had ended the message before this delivery did: `cancellation` or `removal`.
     pub after: Option<String>,
 }
 

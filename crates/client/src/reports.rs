@@ -140,7 +140,7 @@ pub struct JobEvent {
     pub retry_at: Option<String>,
     /// For a `gap`, the number of attempts that have no entry.
     pub missing: Option<u64>,
-    /// `cancellation` or `removal`, if a `completed` job committed writes after that.
+    /// `cancellation` or `removal`, if the delivery ended after that.
     pub after: Option<String>,
     /// The type of a trace.
     pub event_type: Option<String>,

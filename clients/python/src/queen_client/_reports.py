@@ -55,7 +55,7 @@ class GroupReport:
 class JobEvent:
     """An entry of a timeline, which `text` describes. Only a trace has `event_type` and `data`.
 
-    `after` is "cancellation" or "removal" if a "completed" job committed writes after that.
+    `after` is "cancellation" or "removal" if the delivery ended after that.
     """
 
     type: str

@@ -25,7 +25,7 @@ pub(crate) struct JobEventRow<'a> {
     /// The delivery, counting those that were no failures, such as key delays.
     #[schema(required)]
     attempt: Option<u32>,
-    /// `cancellation` or `removal`, if a `completed` job committed writes after that.
+    /// `cancellation` or `removal`, if the delivery ended after that.
     #[schema(required)]
     after: Option<&'a str>,
     #[schema(required)]
@@ -73,6 +73,12 @@ pub(super) fn row(event: &JobEvent) -> Result<JobEventRow<'_>, ApiError> {
 fn text(event: &JobEvent) -> String {
     let delivery = event.attempt.map_or("A delivery".to_owned(), |it| format!("Delivery {it}"));
     let what = match event.kind {
+        JobEventKind::Failed if event.after.is_some() => {
+            format!("{delivery} failed after its cancellation")
+        }
+        JobEventKind::Retried if event.after.is_some() => {
+            format!("{delivery} was returned after its cancellation")
+        }
         JobEventKind::Failed => match event.failures.filter(|it| Some(*it) != event.attempt) {
             Some(failures) => format!("{delivery} failed (failure {failures})"),
             None => format!("{delivery} failed"),

@@ -4,6 +4,7 @@
 //! failed, was delayed, was the first of an expired lease, or was replayed to one group, so any
 //! leader records it. The other cases are in `Events::followed`, which a new leader does not have.
 //! A commit with writes is also an event if its message was cancelled or removed meanwhile.
+//! A negative ack of a cancelled message is recorded as it was sent, although it has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -54,7 +55,7 @@ pub struct DeliveryEvent {
     pub failures: Option<u32>,
     /// For a replay, the offset of the copy, if that is in the same partition.
     pub copy: Option<Offset>,
-    /// For a commit with writes, what had ended the message before: `cancellation` or `removal`.
+    /// What had ended the message before this delivery did: `cancellation` or `removal`.
     pub after: Option<&'static str>,
 }
 
@@ -234,7 +235,7 @@ impl Events {
         let subject = Subject { partition: view.key.0, group: &view.group, part, at: now };
         if !settlement.rejections.0.is_empty() || self.may_follow(view, part) && view.has_timeline()
         {
-            self.note_rejections(&subject, settlement, retry_at);
+            self.note_rejections(view, &subject, settlement, retry_at);
             self.note_steps(view, &subject, settlement);
         }
         for (&offset, &hash) in settlement.late.recorded().into_iter().flatten() {
@@ -261,20 +262,28 @@ impl Events {
 
     fn note_rejections(
         &mut self,
+        view: &View<'_>,
         subject: &Subject<'_>,
         settlement: &Settlement,
         retry_at: Option<Micros>,
     ) {
         for (at, Rejection { offset, verdict, error }) in settlement.rejections.0.iter().enumerate()
         {
+            let is_cancelled = view.is_cancelled(*offset);
             let kind = match verdict {
                 Verdict::Failed => Kind::Failed,
+                // A cancelled message does not become a dead letter.
+                Verdict::Dead if is_cancelled => Kind::Failed,
                 // A later `retry` only returns the rest of the batch, and counts no attempt.
                 Verdict::Retry if at == 0 && subject.part.lease.is_some() => Kind::Retried,
                 _ => continue,
             };
             let mut event = subject.event(kind, *offset);
             event.error.clone_from(error);
+            if is_cancelled {
+                self.add(DeliveryEvent { after: Some("cancellation"), ..event });
+                continue;
+            }
             let earlier = subject.part.failure_counts().of(*offset);
             event.failures = (kind == Kind::Failed).then_some(earlier.saturating_add(1));
             event.retry_at = retry_at.filter(|_| settlement.decided.leaves(*offset));

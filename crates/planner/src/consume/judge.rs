@@ -1,5 +1,7 @@
 //! Decides the acks of one call without changing anything: where its messages are, and what follows.
 
+use std::borrow::Cow;
+
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_record::ids::{Micros, Offset, TxHash, Uuid};
@@ -8,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::ack::{Judged, RECOGNISED_BELOW, signed};
 use super::disk::as_failures;
-use super::events::LateCompletions;
+use super::events::{LateCompletions, Rejections};
 use super::failures::{FailureRules, Settlement};
 use super::letter::{check_letters, no_room};
 use super::named::Named;
@@ -81,7 +83,9 @@ pub(super) fn judge_places(
     let conflated = live.is_some_and(|lease| lease.conflated);
     let is_withdrawn = conflated && is_withdrawn(view, part);
     let late = LateCompletions::of(view, &call.items, places);
-    let call = &*without_cancelled_verdicts(view, (call, places), is_withdrawn);
+    let sent = call;
+    let effective = without_cancelled_verdicts(view, (sent, places), is_withdrawn);
+    let call = &*effective;
     // The holder may be about to start on a cancelled message, so an ack of the one before must not end the lease.
     // That cannot be so for one before a message that the call fails.
     let failed = places.iter().zip(&call.items).filter_map(|(place, item)| match place {
@@ -155,6 +159,9 @@ pub(super) fn judge_places(
         let mut settlement =
             Settlement::new((view, part), (call, places), decided, (queue, rules), now);
         settlement.late = late;
+        if matches!(effective, Cow::Owned(_)) {
+            settlement.rejections = Rejections::of(view, &sent.items, places);
+        }
         Judged::Decided(settlement)
     } else {
         Judged::NeedLog(AckQuestion::Messages { route: part.route, offsets })

@@ -51,6 +51,34 @@ fn a_commit_with_writes_after_a_cancellation_is_an_event() {
 }
 
 #[test]
+fn a_negative_ack_after_a_cancellation_keeps_its_kind_and_its_error() {
+    for partition in ["p", "spread-0"] {
+        let mut rig = Rig::with_queue("q", &json!({"timeline": true}));
+        if partition != "p" {
+            rig.configure("q", &json!({"timeline": true, "unorderedSpread": true}));
+        }
+        rig.push("q", partition, 0..3);
+        let cases = [("failed", "failed"), ("dlq", "failed"), ("retry", "retried")];
+        for (status, _) in cases {
+            let message = rig.pop("q", NEXT).remove(0);
+            cancel(&mut rig, &message);
+            let ack = json!({"status": status, "error": "half charged", "consumerGroup": "g",
+                "transactionId": message["transactionId"], "partitionId": message["partitionId"],
+                "leaseId": message["leaseId"]});
+            rig.client.post("/api/v1/ack", &ack);
+        }
+        await_events(&rig, 3);
+        for (n, (_, kind)) in cases.into_iter().enumerate() {
+            let found = job(&mut rig, &format!("{partition}-{n}"));
+            assert_eq!(found["status"], "cancelled");
+            let expected = json!({"type": kind, "after": "cancellation", "retryAt": null});
+            assert_has(&found["timeline"][0], &expected);
+            assert_says(&found["timeline"][0]["text"], "after its cancellation: half charged");
+        }
+    }
+}
+
+#[test]
 fn a_job_that_an_operator_ends_while_it_runs_may_have_taken_effect() {
     let mut rig = Rig::with_queue("q", &json!({"timeline": true}));
     rig.push("q", "p", 0..1);
