@@ -2,7 +2,7 @@
 
 use queen_api::{CallError, LeaseRelease, PauseChange, PauseChanged, Retried, Unblock, Unblocked};
 use queen_lookup::{Known, Lookup, LookupError};
-use queen_model::{ExtensionEffect, Feature, Refusal};
+use queen_model::{ExtensionEffect, Feature, PauseScope, Refusal};
 use queen_planner::consume::{AckQuestion, DeadMessage, EngineGroup, NotUnblocked, UnblockAction};
 use queen_planner::draft::{Draft, Route};
 use queen_planner::limits::check_names;
@@ -11,8 +11,8 @@ use queen_state::State;
 
 use super::{Context, Ready, Reply, Table};
 
-/// Pauses of one queue, which are stored in its row. The whole queue, or an existing group, can
-/// always be paused.
+/// Pauses of one queue, which are stored in its row. Those of the whole queue and of its existing
+/// groups do not count.
 const PAUSES_MAX: usize = 10_000;
 
 /// The unblock requests whose message is being read, by ticket.
@@ -192,9 +192,15 @@ fn plan_pause(
                 .partition
                 .as_ref()
                 .is_some_and(|name| state.partition_named(row, name).is_none());
-        let is_exempt =
-            scope.partition.is_none() && scope.prefix.is_none() && !found.is_group_unknown;
-        if is_paused && !is_exempt && !found.was_paused && row.pauses.len() >= PAUSES_MAX {
+        let counts = |scope: &PauseScope| {
+            let is_group_unknown = scope.group.as_ref().is_some_and(|it| row.group(it).is_none());
+            scope.partition.is_some() || scope.prefix.is_some() || is_group_unknown
+        };
+        let is_full = || {
+            row.pauses.len() >= PAUSES_MAX
+                && row.pauses.all().filter(|(scope, _)| counts(scope)).count() >= PAUSES_MAX
+        };
+        if is_paused && !found.was_paused && counts(&scope) && is_full() {
             return Err(Refusal::BadRequest(format!(
                 "the queue already has {PAUSES_MAX} pauses: resume some, or pause the whole queue \
                  or an existing group"

@@ -320,6 +320,10 @@ fn a_queue_at_its_limit_of_pauses_can_still_be_paused() {
     ] {
         assert_eq!(rig.try_post("pause", &body).0, status, "{body}");
     }
+    rig.client.post("/api/v1/resume", &json!({"queue": "q", "key": "k1"}));
+    for (key, status) in [("k1", 200), ("extra", 400)] {
+        assert_eq!(rig.try_post("pause", &json!({"queue": "q", "key": key})).0, status, "{key}");
+    }
     let mut rig = rig.restarted(&[]);
     assert_eq!(rig.pop("q", "").len(), 0);
     rig.client.post("/api/v1/resume", &json!({"queue": "q"}));
