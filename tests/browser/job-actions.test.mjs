@@ -184,7 +184,7 @@ test("cancelling a recurring timer says that it ends the schedule", async () => 
   await page.getByRole("link", { name: "a@b" }).click();
   await ask("Cancel timer", "all its future jobs");
   await confirm("Cancel timer", "Cancelled timer yearly");
-  await sees("its timer was cancelled");
+  await sees("A cancelled timer leaves nothing");
 });
 
 test("a pasted ID is trimmed, unless a job has those spaces", async () => {
@@ -197,6 +197,18 @@ test("a pasted ID is trimmed, unless a job has those spaces", async () => {
     await page.getByText("1 match.").waitFor();
     await payload(found);
   }
+});
+
+test("a search without a match names its queue, and the limit of a timer's key", async () => {
+  await store("scoped", "id-8", "found");
+  await dash.go("job");
+  await page.getByLabel("Transaction ID").fill("id-8");
+  await page.getByLabel("Queue", { exact: true }).fill("scoped ");
+  await page.keyboard.press("Enter");
+  await payload("found");
+  await page.getByLabel("Transaction ID").fill("acme/id-8");
+  await page.keyboard.press("Enter");
+  await page.getByText(`stored in queue "scoped". A timer's key finds a job only until the timer fires.`).waitFor();
 });
 
 test("payloads that are large, binary, damaged or only in a dead letter", async () => {

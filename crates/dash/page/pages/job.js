@@ -154,11 +154,11 @@ function lookup(wanted, life) {
         scan.cursor = step.nextCursor;
         hasMatched ||= step.jobs.length > 0;
       }
-      // An ID can have outer spaces, so the exact one comes first.
-      const trimmed = wanted.transactionId.trim();
-      if (scan.cursor === null && !hasMatched && trimmed && trimmed !== wanted.transactionId) {
-        say("Removed the spaces around the ID, because no job matches it with them.");
-        location.replace(jobAddress({ ...wanted, transactionId: trimmed }));
+      // A name can have outer spaces, so the exact ones come first.
+      const trimmed = jobAddress(withoutSpaces(wanted));
+      if (scan.cursor === null && !hasMatched && trimmed !== jobAddress(wanted)) {
+        say("Removed the outer spaces, because no job matches with them.");
+        location.replace(trimmed);
       } else stop();
     } catch (failure) {
       if (signal.aborted) return;
@@ -177,13 +177,21 @@ function lookup(wanted, life) {
   return { elements: [h("div", { class: "progress" }, meter, status, toggle), results], start };
 }
 
+/** @type {(wanted: Wanted) => Wanted} */
+function withoutSpaces({ transactionId, queue, partition }) {
+  return { transactionId: transactionId.trim() || transactionId, queue: queue?.trim() || queue, partition: partition?.trim() || partition };
+}
+
 /** @param {Wanted} wanted */
 function notFound({ transactionId, queue = "", partition = "" }) {
   const href = to("messages", queue, partition) + query({ text: transactionId, since: "all" });
+  const scope = [queue && `queue "${queue}"`, partition && `partition "${partition}"`].filter(Boolean).join(", ");
   return h(
     "p",
     { class: "empty" },
-    "No job with this ID is stored. It was never pushed, its timer was cancelled, or it is no longer stored. The ID must match exactly. ",
+    `No job with this ID is stored${scope && ` in ${scope}`}. `,
+    transactionId.includes("/") && "A timer's key finds a job only until the timer fires. ",
+    `The job has another ID, was never pushed${scope && " there"}, or is no longer stored. A cancelled timer leaves nothing. `,
     h("a", { href }, "Search payloads for this text"),
   );
 }
