@@ -14,10 +14,13 @@ class Endpoint:
     queue: str
 
     def __post_init__(self) -> None:
-        url = urlsplit(self.url)
+        try:
+            url = urlsplit(self.url)
+        except ValueError:  # Its text can quote the password.
+            raise ValueError(f"the URL beside {self.secret_variable} is invalid") from None
         is_local = url.scheme == "http" and url.hostname == "127.0.0.1"
         if url.scheme != "https" and not is_local:
-            raise ValueError(f"the URL for {url.hostname} must use https")
+            raise ValueError(f"the URL beside {self.secret_variable} must use https")
         if self.queue not in {"webhooks", "webhooks-bulk"}:
             raise ValueError(f"no worker reads the queue {self.queue!r}")
 

@@ -54,6 +54,12 @@ class HandlerTest(IsolatedAsyncioTestCase):
         with self.assertRaises(ValueError):
             Endpoint("http://acme.invalid", "ACME_SECRET", "webhooks")
 
+    def test_a_refused_url_is_not_quoted(self) -> None:
+        for url in ("https://acme:[hunter2]@acme.invalid", "https://acme:hunter2\u2100@acme.invalid", "http://hunter2/@acme.invalid"):
+            with self.assertRaises(ValueError) as raised:
+                Endpoint(url, "ACME_SECRET", "webhooks")
+            self.assertNotIn("hunter2", str(raised.exception))
+
     def test_a_misspelt_queue_is_refused(self) -> None:
         with self.assertRaises(ValueError):
             Endpoint("https://acme.invalid", "ACME_SECRET", "Webhooks")
