@@ -364,9 +364,16 @@ impl Core {
                 standing(&self.shared, self.shared.progress.applied.load(Ordering::Relaxed));
             if standing.has_leader && standing.reason.is_none() {
                 self.machine.expire_hashes(reading);
+                self.drop_removed_from_cache();
                 self.report_counters();
             }
         }
+    }
+
+    /// No reader returns for removed messages, and they would take the room of those that do.
+    fn drop_removed_from_cache(&self) {
+        let (state, reader) = (self.shared.data.state.read(), &self.shared.data.reader);
+        reader.unpacked().drop_removed(|id| Some(state.partition(id)?.log_start()));
     }
 
     fn is_time_in_doubt(&self) -> bool {

@@ -57,6 +57,12 @@ impl Unpacked {
         self.0.lock().resize(bytes_max);
     }
 
+    /// Frees the windows of removed messages. `log_start` gives a partition's oldest offset, or
+    /// `None` if the partition is gone.
+    pub fn drop_removed(&self, log_start: impl Fn(PartitionId) -> Option<Offset>) {
+        self.0.lock().retain(|partition, end| log_start(partition).is_some_and(|it| it < end));
+    }
+
     /// The current counters.
     pub fn usage(&self) -> CacheUsage {
         self.0.lock().usage()

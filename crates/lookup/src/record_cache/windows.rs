@@ -55,6 +55,14 @@ impl Windows {
         while self.usage.bytes > bytes_max && self.free_some(0) {}
     }
 
+    /// Keeps the windows whose partition and end pass the test.
+    pub(super) fn retain(&mut self, is_kept: impl Fn(PartitionId, Offset) -> bool) {
+        let keys = self.entries.keys().filter(|(partition, end)| !is_kept(*partition, *end));
+        for key in keys.copied().collect::<Vec<_>>() {
+            self.remove(key);
+        }
+    }
+
     pub(super) fn usage(&self) -> CacheUsage {
         self.usage
     }

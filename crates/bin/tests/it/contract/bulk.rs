@@ -211,6 +211,21 @@ fn compaction_removes_cached_messages() {
 }
 
 #[test]
+fn removed_messages_leave_the_cache() {
+    let removals = [
+        ("DELETE", "/api/v1/resources/queues/q", ""),
+        ("POST", "/api/v1/purge", r#"{"queue":"q","partition":"p"}"#),
+        ("POST", "/api/v1/erasures", r#"{"queue":"q","partition":"p"}"#),
+    ];
+    let rigs = removals.map(|(method, path, body)| {
+        let mut rig = Rig::with_warm_cache();
+        assert!((200..300).contains(&rig.client.send(method, path, body).0), "{path}");
+        rig
+    });
+    eventually(|| rigs.iter().all(|rig| rig.cached_bytes() < 1.0));
+}
+
+#[test]
 fn an_erased_message_is_not_served_from_the_cache() {
     let mut rig = Rig::with_warm_cache();
     let begun = rig.client.post("/api/v1/erasures", &json!({"queue": "q", "partition": "p"}));
