@@ -86,12 +86,12 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     if !matches!(args.action, Action::Status { .. } | Action::Wait(_) | Action::Locate { .. }) {
         crate::standby::require_one_cluster(&node)?;
     }
-    // A node that leaves cannot report the result, so another one of the list is used.
+    // A node that leaves cannot report the result, so only the others of the list are used. Each is
+    // asked for its ID, because the client can move to the leader at any time.
     if let Action::Remove(membership::Remove { id, .. })
     | Action::Replace(membership::Replace { id, .. }) = &args.action
         && node.is_list()
-        && View::fetch(&node)?.contacted == Some(*id)
-        && let Some(others) = node.others()?
+        && let Some(others) = node.without(|one| view::node_id(one) == Some(*id))?
     {
         node = others;
     }

@@ -201,9 +201,17 @@ impl Node {
         Self::over(http.without_token().into(), Arc::clone(&self.runtime))
     }
 
-    /// The same nodes without [`Node::url`], or `None` if there is no other.
-    pub(super) fn others(&self) -> Result<Option<Self>, Failure> {
-        let urls: Vec<String> = self.urls().skip(1).map(str::to_owned).collect();
+    /// The same nodes without those that pass the test, or `None` if all do.
+    pub(super) fn without(
+        &self,
+        is_excluded: impl Fn(&Self) -> bool,
+    ) -> Result<Option<Self>, Failure> {
+        let mut urls = Vec::new();
+        for url in self.urls() {
+            if !is_excluded(&self.only(url)?) {
+                urls.push(url.to_owned());
+            }
+        }
         let http = (!urls.is_empty()).then(|| self.http.with_urls(urls));
         http.map(|http| Self::over(http.into(), Arc::clone(&self.runtime))).transpose()
     }

@@ -14,6 +14,8 @@ use crate::node::{Call, Node, Reply};
 
 /// The timeout of each of the two requests.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
+/// The node that is asked for its ID may be one that hangs.
+const ID_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -71,6 +73,17 @@ struct Report {
     state: String,
     reason: Option<String>,
     version: Option<String>,
+}
+
+/// The ID of the node at one URL. `None` if it has failed, or is not part of a cluster.
+pub(super) fn node_id(node: &Node) -> Option<u64> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Status {
+        node_id: u64,
+    }
+    let reply = node.call(&Call::get(&["api", "v1", "raft", "status"]).within(ID_TIMEOUT)).ok()?;
+    Some(reply.read::<Status>().ok()?.node_id)
 }
 
 impl View {

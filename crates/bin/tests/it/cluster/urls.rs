@@ -39,12 +39,18 @@ fn commands_pass_over_a_dead_or_hung_node() {
 
 #[test]
 fn a_member_is_removed_through_another_node_of_the_list() {
-    let trio = Trio::start(&[]);
-    let [leader, leaving, _] = trio.leader_first();
-    let urls = [leaving, leader].map(|node| trio.url(node)).join(",");
-    wait(|| queen(&urls, "cluster status").code == Some(0), || "not healthy".to_owned());
-    let done = queen(&urls, &format!("cluster remove {} --yes", leaving + 1));
-    assert!(done.code == Some(0) && done.out.starts_with("removed node"), "{done:?}");
+    // The client starts at the first URL, and may then move to the leader.
+    for is_leader_leaving in [false, true] {
+        let trio = Trio::start(&[]);
+        let [leader, follower, _] = trio.leader_first();
+        let leaving = if is_leader_leaving { leader } else { follower };
+        // A proxy or a second name gives one node several URLs.
+        let alias = trio.url(leaving).replace("127.0.0.1", "localhost");
+        let urls = [trio.url(follower), alias, trio.url(leader)].join(",");
+        wait(|| queen(&urls, "cluster status").code == Some(0), || "not healthy".to_owned());
+        let done = queen(&urls, &format!("cluster remove {} --yes", leaving + 1));
+        assert!(done.code == Some(0) && done.out.starts_with("removed node"), "{done:?}");
+    }
 }
 
 #[test]
