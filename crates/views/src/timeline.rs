@@ -99,7 +99,9 @@ fn hash_of(
         let index = usize::try_from(offset.0.checked_sub(record.base.0)?).ok()?;
         record.hashes.as_chunks::<16>().0.get(index).filter(|_| *of == id).copied().map(TxHash)
     };
-    if last.as_ref().and_then(find).is_none() && is_retained(views, id, offset.0) {
+    let is_stored =
+        || is_retained(views, id, offset.0) || views.state.read().is_cancelled(id, offset);
+    if last.as_ref().and_then(find).is_none() && is_stored() {
         let route = {
             let state = views.state.read();
             state.partition(id).and_then(|row| Some(state.queue_by_number(row.queue)?.route))

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use queen_model::JobEventKind as Kind;
 use queen_record::ids::{Micros, Offset, PartitionId, TxHash, Uuid};
-use queen_state::{LetterEntry, State};
+use queen_state::{LetterEntry, Skip, State};
 
 use super::failures::Settlement;
 use super::part::Part;
@@ -63,28 +63,53 @@ pub struct DeliveryEvent {
 /// without `timeline`.
 #[derive(Debug, Default)]
 pub(super) struct LateCompletions {
-    messages: BTreeMap<Offset, TxHash>,
+    /// With the hash of each that the call names.
+    messages: BTreeMap<Offset, Option<TxHash>>,
     /// Without writes, the ack does not show that the handler has run.
     pub(super) has_writes: bool,
 }
 
 impl LateCompletions {
     #[inline]
-    pub(super) fn of(view: &View<'_>, items: &[MessageAck], places: &[Place]) -> Self {
+    pub(super) fn of(view: &View<'_>, part: &Part, items: &[MessageAck], places: &[Place]) -> Self {
         let mut late = Self::default();
         if view.has_timeline() {
+            let mut last = Offset(0);
             for (item, place) in items.iter().zip(places) {
-                if let (Verdict::Completed, Place::InRange(offset)) = (item.verdict, *place)
-                    && (offset < view.start || view.is_cancelled(offset))
-                {
-                    late.messages.insert(offset, item.hash);
+                if let (Verdict::Completed, Place::InRange(offset)) = (item.verdict, *place) {
+                    last = last.max(offset);
+                    if offset < view.start || view.is_cancelled(offset) {
+                        late.messages.insert(offset, Some(item.hash));
+                    }
                 }
+            }
+            if last > part.wanted() && items.iter().all(|it| it.verdict == Verdict::Completed) {
+                late.add_unnamed(view, part, part.wanted()..last);
             }
         }
         late
     }
 
-    fn recorded(&self) -> Option<&BTreeMap<Offset, TxHash>> {
+    /// An ack also completes the earlier messages of its batch.
+    fn add_unnamed(&mut self, view: &View<'_>, part: &Part, earlier: Range<Offset>) {
+        if part.lease.is_none_or(|lease| lease.conflated) {
+            return;
+        }
+        let log = view.log_from(Offset(0), part);
+        // Only the batch of a filtered group has holes, and a new leader does not know them.
+        let was_delivered = |offset: &Offset| match &part.offsets {
+            Some(offsets) => offsets.binary_search(offset).is_ok(),
+            None => log.selection().is_none() && *offset >= part.lease_low,
+        };
+        let removed = (earlier.start.0..earlier.end.min(view.start).0).map(Offset);
+        for offset in removed.chain(view.cancelled_in(earlier)).filter(was_delivered) {
+            if !matches!(log.skip(offset), Some((_, Skip::Settled))) {
+                self.messages.entry(offset).or_default();
+            }
+        }
+    }
+
+    fn recorded(&self) -> Option<&BTreeMap<Offset, Option<TxHash>>> {
         self.has_writes.then_some(&self.messages)
     }
 }
@@ -241,7 +266,7 @@ impl Events {
         for (&offset, &hash) in settlement.late.recorded().into_iter().flatten() {
             let after = Some(if view.is_cancelled(offset) { "cancellation" } else { "removal" });
             let event = subject.event(Kind::Completed, offset);
-            self.add(DeliveryEvent { hash: Some(hash), after, ..event });
+            self.add(DeliveryEvent { hash: hash.or(event.hash), after, ..event });
         }
     }
 

@@ -82,7 +82,7 @@ pub(super) fn judge_places(
     let (live, row, end) = (part.lease, view.row, last_named(view, part));
     let conflated = live.is_some_and(|lease| lease.conflated);
     let is_withdrawn = conflated && is_withdrawn(view, part);
-    let late = LateCompletions::of(view, &call.items, places);
+    let late = LateCompletions::of(view, part, &call.items, places);
     let sent = call;
     let effective = without_cancelled_verdicts(view, (sent, places), is_withdrawn);
     let call = &*effective;

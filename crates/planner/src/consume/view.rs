@@ -99,6 +99,15 @@ impl<'s> View<'s> {
             || self.first_cancelled(offset..Offset(offset.0 + 1)).is_some()
     }
 
+    /// The messages of a range whose cancellation is applied or in flight, in any order.
+    pub(super) fn cancelled_in(
+        &self,
+        offsets: std::ops::Range<Offset>,
+    ) -> impl Iterator<Item = Offset> {
+        let applied = self.state.cancellations_in(self.key.0, offsets.clone());
+        applied.chain(self.cancelling.iter().copied().filter(move |it| offsets.contains(it)))
+    }
+
     /// The first message of a range whose cancellation is applied, whether or not it is retained.
     pub(super) fn first_cancelled(&self, offsets: std::ops::Range<Offset>) -> Option<Offset> {
         self.state.cancellations_in(self.key.0, offsets).next()

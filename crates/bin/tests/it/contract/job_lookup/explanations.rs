@@ -51,6 +51,33 @@ fn a_commit_with_writes_after_a_cancellation_is_an_event() {
 }
 
 #[test]
+fn a_commit_covers_the_cancelled_jobs_that_its_batch_had() {
+    for (partition, restarts) in [("p", false), ("p", true), ("spread-0", false)] {
+        let options = json!({"timeline": true, "unorderedSpread": partition != "p"});
+        let mut rig = Rig::with_queue("q", &options);
+        rig.push("q", partition, 0..5);
+        cancel(
+            &mut rig,
+            &json!({"partition": partition, "transactionId": format!("{partition}-0")}),
+        );
+        let batch = rig.pop("q", &NEXT.replace("batch=1", "batch=4"));
+        assert_eq!(batch.len(), 4);
+        cancel(&mut rig, &batch[1]);
+        cancel(&mut rig, &batch[3]);
+        if restarts {
+            rig = rig.restarted(&[]);
+        }
+        assert!(commit(&rig, &batch[2], true));
+        await_events(&rig, 1);
+        let events = [0, 1, 2, 3, 4].map(|n| {
+            let found = job(&mut rig, &format!("{partition}-{n}"));
+            rows(&found["timeline"]).map(|it| it["after"].clone()).collect::<Value>()
+        });
+        assert_eq!(json!(events), json!([[], [], ["cancellation"], [], []]), "{partition}");
+    }
+}
+
+#[test]
 fn a_negative_ack_after_a_cancellation_keeps_its_kind_and_its_error() {
     for partition in ["p", "spread-0"] {
         let mut rig = Rig::with_queue("q", &json!({"timeline": true}));
