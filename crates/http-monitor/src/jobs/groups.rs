@@ -16,6 +16,8 @@ use crate::activity::{Cause, Reason, cause, delays, repeated, time};
 
 /// For a job that was ended by someone other than its handler.
 const MAY_HAVE_RUN: &str = " A handler that was already running may have taken effect.";
+/// A seek back erases a group's outcomes, and the cursor does not show that there was one.
+const MAY_HAVE_ENDED: &str = " So may one that ran before a seek back.";
 /// The error of a dead letter that an unblock has made of a message without a failure.
 const BY_OPERATOR: &str = "dead-lettered by an operator";
 
@@ -139,15 +141,19 @@ pub(super) fn rows<'a, A: Api>(
 
 impl<'a> JobGroupRow<'a> {
     fn ended(name: &'a str, status: DeliveryStatus, skip: Option<SkipReason>) -> Self {
-        let is_imposed = matches!(status, DeliveryStatus::Cancelled | DeliveryStatus::Dropped)
-            || skip == Some(SkipReason::Seek);
+        let caveats: &[&str] = match (status, skip) {
+            (DeliveryStatus::Cancelled, _) | (_, Some(SkipReason::Seek)) => {
+                &[MAY_HAVE_RUN, MAY_HAVE_ENDED]
+            }
+            (DeliveryStatus::Dropped, _) => &[MAY_HAVE_RUN],
+            _ => &[],
+        };
         Self {
             name,
             status: shown_status(status),
             skip_reason: skip.map(SkipReason::code),
             state: State::Ended,
-            explanation: ending(status, skip).to_owned()
-                + if is_imposed { MAY_HAVE_RUN } else { "" },
+            explanation: ending(status, skip).to_owned() + &caveats.concat(),
             ahead: None,
             blocked_by: None,
             reason: None,

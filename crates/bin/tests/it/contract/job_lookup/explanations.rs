@@ -78,6 +78,22 @@ fn a_commit_covers_the_cancelled_jobs_that_its_batch_had() {
 }
 
 #[test]
+fn a_job_that_is_passed_over_after_a_seek_back_may_have_run_before() {
+    let mut rig = Rig::with_queue("q", &json!({}));
+    rig.push("q", "p", 0..2);
+    let [_, second] = [0, 1].map(|_| settle(&mut rig, json!({"status": "completed"})));
+    cancel(&mut rig, &second);
+    for target in [json!({"timestamp": "2000-01-01T00:00:00Z"}), json!({"toEnd": true})] {
+        rig.client.post("/api/v1/consumer-groups/g/queues/q/seek", &target);
+    }
+    for (id, status) in [("p-0", "skipped"), ("p-1", "cancelled")] {
+        let found = job(&mut rig, id);
+        assert_eq!(found["groups"][0]["status"], status);
+        assert_says(&found["groups"][0]["explanation"], "ran before a seek back");
+    }
+}
+
+#[test]
 fn a_negative_ack_after_a_cancellation_keeps_its_kind_and_its_error() {
     for partition in ["p", "spread-0"] {
         let mut rig = Rig::with_queue("q", &json!({"timeline": true}));
