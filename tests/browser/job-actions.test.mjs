@@ -12,7 +12,7 @@ const HOLD = { retryLimit: 0, onRetriesExhausted: "hold" };
 let dash, page, dialog;
 
 before(async () => {
-  dash = await open({ expected: (from, text) => /unblock|replay/.test(from) && /status of (404|409)/.test(text) });
+  dash = await open({ expected: (from, text) => /unblock|replay/.test(from) && /status of (400|404|409)/.test(text) });
   page = dash.page;
   dialog = page.getByRole("dialog");
 });
@@ -104,6 +104,7 @@ test("a retry ends the delay of the whole key", async () => {
 });
 
 test("a dead letter leads to its job, which is replayed only for the failed group", async () => {
+  await configure("mails", { timeline: true });
   await store("mails", "mail-1");
   await ack("billing", await next("mails"), "dlq", "bounced");
   await ack("audit", await next("mails", "audit"), "completed");
@@ -113,8 +114,24 @@ test("a dead letter leads to its job, which is replayed only for the failed grou
   assert.deepEqual(await page.locator(".jobs button").allInnerTexts(), ["Replay"]);
   await confirm("Replay", "Replayed mail-1 for billing.");
   await page.getByText("2 matches.").waitFor();
+  await sees("Its dead letter was replayed, from offset 0 to 1");
   assert.equal(await next("mails", "audit"), undefined);
   assert.equal((await next("mails")).transactionId, "mail-1");
+});
+
+test("a long ID leaves room for its error, and a replay for a deleted group names the page that can do it", async () => {
+  const id = "x".repeat(250);
+  await store("orphans", id);
+  await ack("gone", await next("orphans", "gone"), "dlq", "the group will be deleted");
+  await api("DELETE", "api/v1/consumer-groups/gone/queues/orphans");
+  await dash.go("job");
+  const row = page.getByRole("row", { name: /will be deleted/ });
+  assert.ok((await row.locator(".brief").boundingBox()).width >= 150);
+  await row.getByRole("link", { name: "View job" }).click();
+  await ask("Replay", "Only gone receives");
+  await button("Replay", dialog).click();
+  await dialog.getByText("replay it for all groups, from the Dead letters page").waitFor();
+  await button("Close", dialog).click();
 });
 
 test("a replay that a conflating group skips is not called a replay", async () => {

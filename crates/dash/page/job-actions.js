@@ -23,6 +23,9 @@ import { cancelById } from "./removal.js";
 
 /** The statuses with which an action is refused because the job has moved on. */
 const STALE = [404, 409];
+/** The broker writes an event shortly after its action, or drops it. */
+const EVENT_POLLS = 10;
+const EVENT_POLL_MS = 150;
 
 /**
  * The button that applies to a job's state in one group, if any.
@@ -108,8 +111,36 @@ function retry({ queue, partition, transactionId, offset }, { name, state }) {
   };
 }
 
+/**
+ * Waits briefly for the event of a replay, so that the page does not reload without it.
+ * @type {(job: Job, group: string) => Promise<void>}
+ */
+async function replayRecorded({ queue, partition, transactionId, offset, timelineEnabled }, group) {
+  /** @param {import("./job.js").Entry} entry */
+  const isReplay = (entry) => entry.type === "replayed" && entry.offset === offset && entry.consumerGroup === group;
+  for (let polls = 0; timelineEnabled && polls < EVENT_POLLS; polls += 1) {
+    await new Promise((resolve) => setTimeout(resolve, EVENT_POLL_MS));
+    try {
+      /** @type {{ jobs: Job[], nextCursor: string | null }} */
+      const { jobs, nextCursor } = await get(`api/v1/jobs${query({ queue, partition, transactionId })}`);
+      if (nextCursor !== null || jobs.some(({ timeline }) => timeline.some(isReplay))) return;
+    } catch (failure) {
+      // The replay has succeeded, and the reload reports a failure of the lookup.
+      if (failure instanceof Failure) return;
+      throw failure;
+    }
+  }
+}
+
+/** @type {(failure: Failure) => never} */
+function withoutApiOption(failure) {
+  failure.message = failure.message.replace("with failedGroupOnly=false", "for all groups, from the Dead letters page");
+  throw failure;
+}
+
 /** @type {(job: Job, group: Group) => Action} */
-function replay({ partition, transactionId, offset }, { name, deadLetterId }) {
+function replay(job, { name, deadLetterId }) {
+  const { partition, transactionId, offset } = job;
   return {
     name: "Replay",
     kind: "main",
@@ -120,8 +151,9 @@ function replay({ partition, transactionId, offset }, { name, deadLetterId }) {
       "If the group conflates and has a newer message, the dead letter is deleted without a copy.",
     ],
     async send() {
-      const { result, replayedAs } = await post(`dlq/${segment(deadLetterId)}/replay`, { failedGroupOnly: true });
+      const { result, replayedAs } = await post(`dlq/${segment(deadLetterId)}/replay`, { failedGroupOnly: true }).catch(withoutApiOption);
       if (result === "duplicate") throw new Failure(409, "The partition already has a replay of this job. The dead letter was kept.");
+      await replayRecorded(job, name);
       // Without a copy, the response has the offset of the original.
       if (replayedAs.offset === offset) return `Deleted the dead letter of ${transactionId}. A newer message has taken its place.`;
       return `Replayed ${transactionId} for ${named(name)}.`;

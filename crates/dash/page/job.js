@@ -31,6 +31,7 @@ import { badge, facts, link, table, to, when } from "./parts.js";
  * @property {string} text
  * @property {string} at
  * @property {string | null} consumerGroup
+ * @property {number | null} offset
  * @property {string | null} worker
  * @property {string | null} error
  * @property {string | null} eventType
