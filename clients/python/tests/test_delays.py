@@ -23,6 +23,13 @@ async def test_a_delayed_push_arrives_after_its_delay(connect, queue):
     assert min(arrived) - began >= 0.29
 
 
+async def test_its_key_finds_the_job_after_the_timer_has_fired(connect, queue):
+    client = connect()
+    key = await client.push_later(queue, 1, delay=0)
+    [job] = await consume(client, queue, 1)
+    assert [report.transaction_id for report in await client.find_job(queue, key)] == [job.transaction_id]
+
+
 async def test_its_key_cancels_it(connect, queue):
     client = connect()
     keys = [await client.push_later(queue, 1, delay=3600) for _ in range(2)]

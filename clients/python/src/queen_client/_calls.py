@@ -90,7 +90,8 @@ class Calls(KeyCalls):
     async def find_job(self, queue: str, transaction_id: str, *, partition: str | None = None) -> list[JobReport]:
         """Reports what has happened to each job with this ID. `partition` shortens the search.
 
-        An empty list means that the job was never pushed, or is no longer stored.
+        It also takes the key that `push_later` has returned. An empty list means that the job was never pushed, or is
+        no longer stored.
         """
         query = {
             "queue": name("queue", queue),
@@ -103,7 +104,11 @@ class Calls(KeyCalls):
             found, query["cursor"] = await self._transport.call(request)
             jobs += found
             if query["cursor"] is None:
-                return jobs
+                break
+        # The broker knows a timer's key only until the timer fires.
+        if not jobs and isinstance(transaction_id, TimerKey):
+            return await self.find_job(queue, transaction_id.transaction_id, partition=partition)
+        return jobs
 
     async def trace(self, job: Job, event_type: str, data: object = None, *, names: Sequence[str] = ()) -> bool:
         """Adds an entry to the job's timeline now. `names` are further terms to find it by.
