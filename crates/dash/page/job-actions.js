@@ -24,7 +24,7 @@ import { cancelById } from "./removal.js";
 /** The statuses with which an action is refused because the job has moved on. */
 const STALE = [404, 409];
 /** The broker writes an event shortly after its action, or drops it. */
-const EVENT_POLLS = 10;
+const EVENT_POLLS = 20;
 const EVENT_POLL_MS = 150;
 
 /**
