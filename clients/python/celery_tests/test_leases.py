@@ -19,6 +19,11 @@ def has_ended(pid):
     return False
 
 
+def ask_worker(site, command):
+    [reply] = until(getattr(site.app.control.inspect(limit=1), command)).values()
+    return reply
+
+
 def test_the_ack_comes_when_celery_sends_it(site):
     early, late = site.send("early", "ack-early", "ack", queen_key="a"), site.send("step", "ack-late", "ack")
     site.wait("ack", count=2)
@@ -88,7 +93,8 @@ def test_a_worker_takes_only_its_slots_and_releases_them_at_shutdown(new_site, p
     for n in range(10):
         site.send("step", f"task-{n}", "gate", queen_order=n)
     worker = site.worker(pool=pool)
-    site.wait("task")
+    # Celery shuts down inside its signal handler, which must not interrupt the start of a task.
+    until(lambda: len(ask_worker(site, "active")) == 2)
     assert site.depth()["processing"] == 4
     worker.send_signal(signal.Signals[f"SIG{stop}"])
     if stop == "TERM":
@@ -97,6 +103,27 @@ def test_a_worker_takes_only_its_slots_and_releases_them_at_shutdown(new_site, p
     worker.wait(PATIENCE)
     depth = site.depth()
     assert (depth["processing"], depth["pending"]) == (0, 10 - len(site.journal("task", "end")))
+
+
+@pytest.mark.parametrize(("task", "gate"), [("step", "never"), ("early", "gate")])
+def test_a_cold_shutdown_releases_or_finishes_a_task_whose_start_is_reported_late(new_site, task, gate):
+    site = new_site()
+    worker = site.worker(concurrency=1)
+    site.send("step", "first")
+    [first] = site.wait("first")
+    site.drain()
+    os.kill(first["pid"], signal.SIGSTOP)
+    site.send(task, "late", gate)
+    until(lambda: ask_worker(site, "stats")["pool"]["writes"]["total"] == 2)
+    worker.send_signal(signal.SIGQUIT)
+    until(lambda: "terminate all running tasks" in site.log())
+    os.kill(first["pid"], signal.SIGCONT)
+    if task == "early":
+        until(lambda: len(site.journal("late")) == 1)
+        site.open(gate)
+    worker.wait(PATIENCE)
+    depth = site.depth()
+    assert (depth["processing"], depth["pending"] + len(site.journal("late", "end"))) == (0, 1)
 
 
 def test_a_sequence_continues_after_a_purge_of_its_running_task(site):
@@ -124,7 +151,7 @@ def test_a_stopping_worker_kills_a_task_that_loses_its_lease(new_site):
     worker = site.worker(concurrency=1)
     site.send("step", "last", "never", queen_order="a")
     [run] = site.wait("last")
-    until(lambda: any((site.app.control.inspect(limit=1).active() or {}).values()))
+    until(lambda: ask_worker(site, "active"))
     worker.terminate()
     until(lambda: "Warm shutdown" in site.log())
     site.admin.request("POST", "/api/v1/pause", json={"queue": site.name})

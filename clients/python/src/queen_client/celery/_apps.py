@@ -50,6 +50,10 @@ def discards_message_count() -> bool:
     return ("kombu.entity", "_create_queue") in _callers()
 
 
+def is_in_cold_shutdown() -> bool:
+    return ("celery.apps.worker", "on_cold_shutdown") in _callers()
+
+
 def has_connection_timeout(seconds: float) -> bool:
     apps = list(_state._get_active_apps())
     return any(app.configured and app.conf.broker_connection_timeout == seconds for app in apps)

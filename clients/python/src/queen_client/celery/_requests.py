@@ -8,7 +8,9 @@ from functools import partial
 from time import monotonic
 from typing import Any, NoReturn
 
+from billiard.common import TERM_SIGNAME
 from billiard.einfo import ExceptionWithTraceback
+from celery import VERSION
 from celery.concurrency.prefork import TaskPool as PreforkPool
 from celery.concurrency.solo import TaskPool as SoloPool
 from celery.exceptions import Reject, TaskPredicate, TaskRevokedError, Terminated
@@ -16,6 +18,7 @@ from celery.worker import state
 
 from .._job import DeadLetter, Retry
 from .._runtime import log
+from . import _apps
 from ._delivery import Abandon, AckEarly, Delivery
 from ._placement import order_refusal
 
@@ -40,7 +43,10 @@ def note_revocation(delivery: Delivery) -> None:
 
 def is_terminating() -> bool:
     """Whether a cold shutdown has begun. The variable can hold the exit code 0."""
-    return state.should_terminate is not None and state.should_terminate is not False
+    if state.should_terminate is not None and state.should_terminate is not False:
+        return True
+    # Celery 5.5 sets it only after its signal handler has stopped the pool.
+    return VERSION < (5, 6) and _apps.is_in_cold_shutdown()
 
 
 def _on_failure(reference: Any, exc_info: Any, *arguments: object, **options: object) -> Any:
@@ -216,24 +222,28 @@ class _Execution:
         request.on_accepted(pid, time_accepted)
         if self._is_prefork and request.task.acks_late:
             self._kill()
+            if is_terminating() and self.is_running():
+                # Celery has cancelled only the tasks whose start it had seen, and would wait for this one.
+                # One that is already acked may finish, because it would not be delivered again.
+                self._cancel(TERM_SIGNAME)
 
     def _kill(self) -> None:
         if not self._delivery.is_lost() or self.may_outlive_lease():
             return
         if self.is_running() and not self._request.acknowledged and self._killing.acquire(blocking=False):
             log.error("task %s has lost its lease, so its process is killed", self._name())
-            self._cancel()
+            self._cancel("KILL")
             self._delivery.end(Abandon())
 
-    def _cancel(self) -> None:
+    def _cancel(self, signal: str) -> None:
         """Stores no `RETRY`, which could replace the result of the task's next run."""
         request, pool = self._request, self._consumer.pool
         if "emit_retry" in inspect.signature(request.cancel).parameters:
-            request.cancel(pool, signal="KILL", emit_retry=False)
+            request.cancel(pool, signal=signal, emit_retry=False)
             return
         request._already_cancelled = True
         request._announce_cancelled = lambda **_: state.task_ready(request)
-        request.cancel(pool, signal="KILL")
+        request.cancel(pool, signal=signal)
         request.send_event("task-cancelled")
 
     def _skip_lost(self) -> NoReturn:
