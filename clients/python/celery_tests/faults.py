@@ -259,8 +259,12 @@ def test_a_warm_shutdown_keeps_the_task_that_was_written_to_an_exiting_child(ser
         site.send("early", name)
     worker = site.worker("--max-tasks-per-child=1", concurrency=1)
     site.wait("task", "end")
-    # The child takes a second to exit, and the next task is acked meanwhile.
-    until(lambda: not server.is_queen or site.depth()["pending"] <= 2)
+    if server.is_queen:
+        # The child takes a second to exit, and the next task is acked meanwhile.
+        until(lambda: site.depth()["pending"] <= 2)
+    else:
+        # On Redis a task can end before Celery's loop has acked it. This command passes through that loop.
+        until(lambda: site.app.control.ping(limit=1, timeout=5))
     worker.terminate()
     worker.wait(PATIENCE)
     site.worker(pool="solo")
