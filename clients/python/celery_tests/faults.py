@@ -263,7 +263,7 @@ def test_a_warm_shutdown_keeps_the_task_that_was_written_to_an_exiting_child(ser
         # The child takes a second to exit, and the next task is acked meanwhile.
         until(lambda: site.depth()["pending"] <= 2)
     else:
-        # On Redis a task can end before Celery's loop has acked it. This command passes through that loop.
+        # On Redis a task can end before it is acked. The worker's event loop sends acks and answers pings.
         until(lambda: site.app.control.ping(limit=1, timeout=5))
     worker.terminate()
     worker.wait(PATIENCE)
