@@ -66,6 +66,8 @@ enum Fixture {
     FailedMetaWrite,
     ScheduledBackups,
     Installation,
+    DoubtedClock,
+    AdoptedClock,
 }
 
 impl Fixture {
@@ -75,7 +77,7 @@ impl Fixture {
 }
 
 /// Each with its name, and the versions that can write it.
-const FIXTURES: [(Fixture, &str, RangeInclusive<u64>); 12] = [
+const FIXTURES: [(Fixture, &str, RangeInclusive<u64>); 14] = [
     (Fixture::Stopped, "stopped", 6..=u64::MAX),
     (Fixture::Killed, "killed", 6..=u64::MAX),
     (Fixture::SharedLogs, "shared-logs", 6..=u64::MAX),
@@ -88,6 +90,8 @@ const FIXTURES: [(Fixture, &str, RangeInclusive<u64>); 12] = [
     (Fixture::FailedMetaWrite, "failed-meta-write", 8..=8),
     (Fixture::ScheduledBackups, "scheduled-backups", 10..=u64::MAX),
     (Fixture::Installation, "installation", 11..=u64::MAX),
+    (Fixture::DoubtedClock, "doubted-clock", 12..=u64::MAX),
+    (Fixture::AdoptedClock, "adopted-clock", 12..=u64::MAX),
 ];
 
 /// Open and check the data directories and the backups written by each released commit
@@ -99,7 +103,7 @@ pub(crate) struct Args {
     /// Regenerate the fixtures of --release
     #[arg(long, requires = "release")]
     generate: bool,
-    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3, 0d7ee4e2 or cf84d292
+    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3, 0d7ee4e2, cf84d292 or a7c11b46
     #[arg(long, value_name = "COMMIT", requires = "generate")]
     release: Option<Release>,
     /// Use this binary of the release instead of building it

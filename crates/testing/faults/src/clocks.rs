@@ -42,6 +42,14 @@ pub fn run(binary: &Path) -> Result<Tally> {
     Ok(tally)
 }
 
+/// Starts a single node whose clock is `behind_s` slow, and corrects the clock. The node then doubts
+/// it until a restart with [`Node::options`].
+pub fn start_doubting(options: NodeOptions, behind_s: i64) -> Result<Node> {
+    let node = Node::start(&with_clock(options, -behind_s)?)?;
+    step(node.options(), 0)?;
+    Ok(node)
+}
+
 fn corrected_follower(base: &Path, binary: &Path) -> Result<()> {
     let mut cluster = start(base, binary, [0; 3])?;
     let at = (cluster.leader()? + 1) % 3;
