@@ -73,15 +73,23 @@ pub(crate) fn chaos(args: ChaosArgs) -> Result<()> {
     if options.has_power_cuts {
         shell::need_devices()?;
     }
+    if options.nodes > 1 && options.only.is_empty() {
+        need_cluster_tools()?;
+    }
     let tally = chaos::run(&binary, &options)?;
     ensure!(tally.failed == 0, "chaos found something wrong");
     Ok(())
 }
 
+/// Installs the programs that cut the network and slow the disks of three nodes.
+pub(crate) fn need_cluster_tools() -> Result<()> {
+    shell::need(&[("ip", "iproute2"), ("iptables", "iptables"), ("strace", "strace")])
+}
+
 /// Test a rolling upgrade under load from each released commit
 #[derive(clap::Args)]
 pub(crate) struct UpgradeArgs {
-    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3, 0d7ee4e2 or cf84d292
+    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3, 0d7ee4e2, cf84d292 or a7c11b46
     #[arg(long, value_name = "COMMIT")]
     release: Option<baseline::Release>,
     /// Use this binary of the release instead of building it

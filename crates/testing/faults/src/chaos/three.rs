@@ -1,6 +1,6 @@
 //! Three real nodes that are one broker, and everything that can happen to them.
 //!
-//! Each runs in a network of its own where we may make one, else on one address of loopback, where networks cannot be cut.
+//! Each runs in a network namespace of its own. A run without network faults can also use loopback.
 //! The load and the rules are those of one node; its clients go to another member when one does not answer.
 
 use std::collections::BTreeMap;
@@ -41,7 +41,7 @@ const DUMP_LIMIT: Duration = Duration::from_mins(2);
 pub(super) fn run(binary: &Path, options: &ChaosOptions) -> Result<Tally> {
     println!("chaos: three nodes, seed {}, {} s", options.seed, options.seconds);
     let network = Network::new(MEMBERS)
-        .inspect_err(|reason| println!("no networks of our own, none is cut: {reason:#}"))
+        .inspect_err(|reason| println!("cannot create network namespaces: {reason:#}"))
         .ok();
     match &network {
         Some(inside) => inside.hub().run(|| run_in(binary, options, network.as_ref()))?,
@@ -190,30 +190,37 @@ fn report(verdict: &Verdict, stalls: usize, unexplained: usize, options: &ChaosO
     );
 }
 
-/// What can be done here, of what was asked for.
+/// The requested faults. It is an error if this machine cannot inject one of them.
 fn kinds(options: &ChaosOptions, network: Option<&Network>) -> Result<Vec<Kind>> {
-    let can_deafen = network.is_some_and(Network::can_deafen);
-    let has_strace =
-        Command::new("strace").arg("-V").output().is_ok_and(|done| done.status.success());
-    let can = |kind: &Kind| match kind {
-        Kind::Cut | Kind::CutOneWay => network.is_some(),
-        Kind::Deaf => can_deafen,
-        Kind::SlowDisk => has_strace,
-        Kind::Power | Kind::PowerAll => options.has_power_cuts,
-        _ => true,
-    };
-    let wanted = |kind: &Kind| options.only.is_empty() || options.only.contains(&kind.name());
     let all = Kind::value_variants().iter().copied();
     let names: Vec<String> = all.clone().map(Kind::name).collect();
     if let Some(unknown) = options.only.iter().find(|name| !names.contains(name)) {
         bail!("there is no fault {unknown:?}; there are {}", names.join(", "));
     }
-    let (kinds, not): (Vec<Kind>, Vec<Kind>) = all.filter(wanted).partition(can);
-    if !not.is_empty() {
-        let names: Vec<String> = not.into_iter().map(Kind::name).collect();
-        println!("not done here: {}", names.join(", "));
-    }
-    ensure!(!kinds.is_empty(), "nothing of that can be done here");
+    let lacks_disks =
+        |kind| matches!(kind, Kind::Power | Kind::PowerAll) && !options.has_power_cuts;
+    let is_wanted = |kind: &Kind| {
+        if options.only.is_empty() {
+            !lacks_disks(*kind)
+        } else {
+            options.only.contains(&kind.name())
+        }
+    };
+    let has_strace =
+        || Command::new("strace").arg("-V").output().is_ok_and(|done| done.status.success());
+    let unmet = |kind: &Kind| {
+        let need = match kind {
+            Kind::Cut | Kind::CutOneWay if network.is_none() => "root, unshare and ip",
+            Kind::Deaf if !network.is_some_and(Network::can_deafen) => "root and iptables",
+            Kind::SlowDisk if !has_strace() => "strace",
+            _ if lacks_disks(*kind) => "--power",
+            _ => return None,
+        };
+        Some(format!("the fault {} needs {need}", kind.name()))
+    };
+    let kinds: Vec<Kind> = all.filter(is_wanted).collect();
+    let unmet: Vec<String> = kinds.iter().filter_map(unmet).collect();
+    ensure!(unmet.is_empty(), "{}; --only selects other faults", unmet.join("; "));
     Ok(kinds)
 }
 
@@ -337,4 +344,24 @@ pub(super) fn compare_rows(mut cluster: Cluster, binary: &Path) -> Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_that_cannot_be_injected_fails_the_run() {
+        let without_network = |only: &[&str]| {
+            let only = only.iter().map(ToString::to_string).collect();
+            kinds(&ChaosOptions { only, has_power_cuts: false, ..ChaosOptions::default() }, None)
+        };
+        let error = without_network(&[]).unwrap_err().to_string();
+        assert!(
+            error.contains("deaf needs root and iptables") && !error.contains("power"),
+            "{error}"
+        );
+        assert!(without_network(&["kill", "power"]).unwrap_err().to_string().contains("--power"));
+        assert_eq!(without_network(&["kill"]).unwrap(), [Kind::Kill]);
+    }
 }
