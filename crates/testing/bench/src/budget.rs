@@ -41,7 +41,8 @@ const PASSES: usize = 4;
 const STEPS: [&str; 3] = ["push", "pop", "ack"];
 
 /// The histograms of the metrics are drained on the HTTP thread, at times that do not depend on the requests.
-const FLAGS: &str = "--separate-threads=yes '--toggle-collect=*::drain_histograms_to_distributions' --collect-atstart=yes";
+const FLAGS: &str = "--separate-threads=yes '--toggle-collect=*::drain_histograms_to_distributions' --collect-atstart=yes \
+                     --dump-instr=yes --dump-line=no --compress-pos=no";
 
 /// The threads that serve requests, each with a function that only it runs. Background threads do not count.
 const THREADS: [(&str, &str); 3] =
@@ -214,7 +215,7 @@ fn instructions(counted: &Counted) -> u64 {
     counted.values().map(|[cost, _]| cost).sum()
 }
 
-/// A thread's lowest counts. They may be of different passes: callgrind counts the calls of excluded code, but not its instructions.
+/// A thread's lowest counts. They may be of different passes.
 struct Lowest {
     /// The pass with the fewest instructions.
     counted: Counted,

@@ -168,6 +168,9 @@ pub(crate) fn wrapper(
 }
 
 /// Reads callgrind's file: names are given once and then by number, and the line behind a call is what it cost the caller.
+///
+/// Callgrind counts the calls of code that `--toggle-collect` excludes, but not its instructions. So if
+/// the file has absolute addresses, an allocator's calls are the executions of its first instruction.
 pub(crate) fn read(text: &str) -> Counted {
     let (mut names, mut counted) = (BTreeMap::new(), Counted::new());
     let mut named = |text: &str| -> String {
@@ -178,6 +181,7 @@ pub(crate) fn read(text: &str) -> Counted {
         names.get(number).cloned().unwrap_or_else(|| text.to_owned())
     };
     let (mut function, mut callee, mut is_call) = (String::new(), String::new(), false);
+    let mut allocator_costs = BTreeMap::<&str, BTreeMap<u64, u64>>::new();
     for line in text.lines() {
         if let Some(name) = line.strip_prefix("fn=") {
             function = named(name);
@@ -188,10 +192,24 @@ pub(crate) fn read(text: &str) -> Counted {
             counted.entry(callee.clone()).or_default()[1] += calls;
             is_call = true;
         } else if line.starts_with(|first: char| first.is_ascii_digit() || "+-*".contains(first)) {
-            let cost = line.split(' ').nth(1).and_then(|cost| cost.parse::<u64>().ok());
-            if !std::mem::take(&mut is_call) {
-                counted.entry(function.clone()).or_default()[0] += cost.unwrap_or(0);
+            if std::mem::take(&mut is_call) {
+                continue;
             }
+            let mut words = line.split(' ');
+            let address = words.next().and_then(|word| word.strip_prefix("0x"));
+            let cost = words.next().and_then(|cost| cost.parse::<u64>().ok()).unwrap_or(0);
+            counted.entry(function.clone()).or_default()[0] += cost;
+            if let Some(name) = ALLOCATORS.into_iter().find(|name| *name == function)
+                && let Some(Ok(address)) = address.map(|hex| u64::from_str_radix(hex, 16))
+            {
+                *allocator_costs.entry(name).or_default().entry(address).or_default() += cost;
+            }
+        }
+    }
+    if text.contains("\npositions: instr\n") {
+        for name in ALLOCATORS {
+            let first = allocator_costs.get(name).and_then(|costs| costs.values().next());
+            counted.entry(name.to_owned()).and_modify(|it| it[1] = first.copied().unwrap_or(0));
         }
     }
     counted
@@ -258,6 +276,13 @@ fn show(line: &Line, counted: &Counted, messages: f64, shown: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_allocations_of_excluded_code_are_not_counted() {
+        let text = "\npositions: instr\nfn=(1) main\n0x10 2\ncfn=(2) mi_malloc_aligned\ncalls=9 0x80\n\
+                    0x10 5\ncfn=(3) mi_realloc_aligned\ncalls=4 0x200\n0x18\nfn=(2)\n0x100 3\n0x80 2\n";
+        assert_eq!(allocations(&read(text)), 2);
+    }
 
     #[test]
     fn costs_are_the_functions_own_and_calls_those_of_it() {
