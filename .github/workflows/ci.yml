@@ -5,12 +5,16 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+    inputs:
+      full:
+        description: Run all checks, also those whose subject is unchanged
+        type: boolean
 
 permissions:
   contents: read
 
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
@@ -31,8 +35,8 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          # The upgrade tests build the releases from the history.
+          # The history has the base of the selection, and the releases of the upgrade tests.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/set-up
-      - run: .ci/run --suite ${{ matrix.suite }}
+      - run: .ci/run --suite ${{ matrix.suite }} ${{ inputs.full && '--full' || '' }}

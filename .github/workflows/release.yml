@@ -19,6 +19,8 @@ jobs:
   ci:
     needs: tag
     uses: ./.github/workflows/ci.yml
+    with:
+      full: true
 
   pack:
     needs: tag

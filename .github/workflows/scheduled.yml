@@ -9,6 +9,11 @@ permissions:
   contents: read
 
 jobs:
+  full:
+    uses: ./.github/workflows/ci.yml
+    with:
+      full: true
+
   slow:
     strategy:
       fail-fast: false

@@ -36,7 +36,10 @@ pub(crate) fn workflows() -> anyhow::Result<()> {
     must(actionlint.arg("-shellcheck").arg(bin.join("shellcheck")).current_dir(shell::root()))?;
     let mut shellcheck = Command::new(bin.join("shellcheck"));
     for script in std::fs::read_dir(shell::root().join(".ci"))? {
-        shellcheck.arg(script?.path());
+        let path = script?.path();
+        if std::fs::read(&path)?.starts_with(b"#!") {
+            shellcheck.arg(path);
+        }
     }
     must(&mut shellcheck)
 }
@@ -108,6 +111,8 @@ mod tests {
             if let Some(word) = word {
                 write("word", word);
             }
+            write(".gitignore", "/build.rs");
+            write("build.rs", "an ignored file must not reach the copy");
             let mut script = Command::new(shell::root().join(".ci/in-copy"));
             script.arg(cache.path().join("copy")).args(["cargo", "run", "--target-dir=target"]);
             shell::capture(script.current_dir(clone.path()), STEP_LIMIT).unwrap()

@@ -4,9 +4,12 @@ mod checks;
 mod long;
 mod process;
 mod schedule;
+mod selection;
 mod shard;
+mod subjects;
 mod workspace;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
@@ -20,7 +23,9 @@ use checks::Check;
 pub(crate) use checks::Suite;
 use process::Outcome;
 pub(crate) use process::Run;
+use selection::{Decision, Selection};
 use shard::Shard;
+pub(crate) use subjects::check as check_subjects;
 pub(crate) use workspace::libtest;
 
 /// Lines of a failed check's output that are repeated at the end.
@@ -42,6 +47,12 @@ pub(crate) struct Args {
     /// Run --all, the lints, the request budget and the fault tests
     #[arg(long)]
     ci: bool,
+    /// Skip each check whose subject is unchanged since it passed; .ci/run passes this
+    #[arg(long, requires = "ci")]
+    changed: bool,
+    /// Skip only the checks that have passed here on exactly these files, to resume a run
+    #[arg(long, requires = "changed")]
+    full: bool,
     /// Run --all and the fault tests at full length, with fuzzing, the operator and schema tests
     #[arg(long)]
     slow: bool,
@@ -60,7 +71,7 @@ pub(crate) struct Args {
     /// Divide the selected checks into N parts, and run part K
     #[arg(long, value_name = "K/N")]
     shard: Option<Shard>,
-    /// List the selected checks with their CPU weights and needs, and run nothing
+    /// List the checks with their CPU weights and needs, or with their reasons, and run nothing
     #[arg(long)]
     list: bool,
     /// Test this broker binary instead of building one
@@ -84,25 +95,38 @@ pub(crate) fn test(args: Args) -> anyhow::Result<()> {
 
 /// Runs all checks of these suites, also after one has failed.
 pub(crate) fn run_suites(suites: &[Suite], args: Args) -> anyhow::Result<()> {
-    let Args { slow: is_slow, seed, only, suite, shard, list, binary, .. } = args;
+    let Args { slow: is_slow, changed, full, seed, only, suite, shard, list, binary, .. } = args;
     let table = checks::table(is_slow)?;
     let matching = table.iter().filter(|check| {
         suites.contains(&check.suite)
             && suite.is_none_or(|suite| suite == check.suite)
             && (only.is_empty() || only.iter().any(|word| check.name.contains(word)))
     });
-    let names: Vec<_> =
-        shard.unwrap_or_default().take(matching).map(|check| check.name.clone()).collect();
-    let checks = checks::select(table, |check| names.contains(&check.name));
+    // Another broker says nothing about these files.
+    let selection = (changed && binary.is_none())
+        .then(|| Selection::new(&shell::root(), shell::target()?.join("checks"), full))
+        .transpose()?;
+    let (mut reasons, mut skipped) = (BTreeMap::new(), 0);
+    for check in shard.unwrap_or_default().take(matching) {
+        let decision = match &selection {
+            Some(selection) if only.is_empty() => selection.decide(check)?,
+            _ => Decision::Run("it was requested".to_owned()),
+        };
+        match decision {
+            Decision::Run(reason) => drop(reasons.insert(check.name.clone(), reason)),
+            Decision::Skip(reason) => {
+                println!("{:<44} skipped: {reason}", check.name);
+                skipped += 1;
+            }
+        }
+    }
     ensure!(
-        !checks.is_empty(),
+        reasons.len() + skipped > 0,
         "no check of {suites:?} matches these options: choose another suite, such as --all, or use --list"
     );
+    let checks = checks::select(table, |check| reasons.contains_key(&check.name));
     if list {
-        println!("{:<44} {:<24} NEEDS", "CHECK", "SUITE, LOAD");
-        for Check { suite, name, load, needs, .. } in checks {
-            println!("{name:<44} {:<24} {}", format!("{suite:?}, {load:?}"), needs.join("; "));
-        }
+        print_list(&checks, selection.is_some().then_some(&reasons));
         return Ok(());
     }
     let seed = seed.unwrap_or_else(|| if is_slow { Rng::fresh_seed() } else { 1 });
@@ -115,14 +139,37 @@ pub(crate) fn run_suites(suites: &[Suite], args: Args) -> anyhow::Result<()> {
     let is_given = binary.is_some();
     let built = node::directory(if is_slow { "release" } else { profile })?.join("queen");
     let binary = binary.unwrap_or(built);
-    run_checks(&checks, &Run { profile: profile.to_owned(), seed, binary, is_given, is_slow })
+    let run = Run { profile: profile.to_owned(), seed, binary, is_given, is_slow };
+    let started = Instant::now();
+    let Tally { passed, failed } = run_checks(&checks, &run, selection.as_ref())?;
+    let is_whole = only.is_empty() && suite.is_none() && shard.is_none();
+    if let Some(advice) = selection.and_then(|it| it.advice()).filter(|_| is_whole && failed == 0) {
+        println!("{advice}");
+    }
+    let skipped = if skipped > 0 { format!(", {skipped} skipped") } else { String::new() };
+    println!("finished in {}\n{passed} passed, {failed} failed{skipped}", shell::seconds(started));
+    ensure!(failed == 0, "the tests failed");
+    Ok(())
 }
 
-fn run_checks(checks: &[Check], run: &Run) -> anyhow::Result<()> {
-    let started = Instant::now();
+fn print_list(checks: &[Check], reasons: Option<&BTreeMap<String, String>>) {
+    if let Some(reasons) = reasons {
+        for Check { name, .. } in checks {
+            println!("{name:<44} runs: {}", reasons.get(name).map_or("a check needs it", |it| it));
+        }
+        return;
+    }
+    println!("{:<44} {:<24} NEEDS", "CHECK", "SUITE, LOAD");
+    for Check { suite, name, load, needs, .. } in checks {
+        println!("{name:<44} {:<24} {}", format!("{suite:?}, {load:?}"), needs.join("; "));
+    }
+}
+
+/// Runs the checks, repeats their failures, and returns the sum. One that cannot start has failed.
+fn run_checks(checks: &[Check], run: &Run, selection: Option<&Selection>) -> anyhow::Result<Tally> {
     let outcomes = Mutex::new(Vec::new());
     let results = schedule::run(checks, std::thread::available_parallelism()?.get(), |check| {
-        let outcome = run_check(check, run);
+        let outcome = run_check(check, run, selection);
         let has_passed = outcome.tally.failed == 0;
         outcomes.lock().unwrap_or_else(PoisonError::into_inner).push((check.name.clone(), outcome));
         has_passed
@@ -145,20 +192,21 @@ fn run_checks(checks: &[Check], run: &Run) -> anyhow::Result<()> {
             }
         }
     }
-    let Tally { passed, failed } = sum;
-    println!("finished in {}\n{passed} passed, {failed} failed", shell::seconds(started));
-    ensure!(failed == 0, "the tests failed");
-    Ok(())
+    Ok(sum)
 }
 
 /// Runs a check and prints its result. An error counts as one failure.
-fn run_check(check: &Check, run: &Run) -> Outcome {
+fn run_check(check: &Check, run: &Run, selection: Option<&Selection>) -> Outcome {
     let started = Instant::now();
     let is_set_up = check.suite == Suite::SetUp;
     if is_set_up {
         println!("{} ...", check.name);
     }
-    let outcome = run.spawn(check).unwrap_or_else(|error| Outcome {
+    let outcome = match selection {
+        Some(selection) => selection.record(check, || run.spawn(check)),
+        None => run.spawn(check),
+    };
+    let outcome = outcome.unwrap_or_else(|error| Outcome {
         tally: Tally::one(false),
         cpu_seconds: None,
         output: format!("{error:#}\n"),

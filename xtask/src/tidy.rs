@@ -30,7 +30,8 @@ pub(crate) fn tidy(args: &Args) -> anyhow::Result<()> {
 
 /// All checks that need no build.
 pub(crate) fn check() -> anyhow::Result<()> {
-    report(queen_tidy::check(&shell::root(), shell::metadata()?)?)
+    report(queen_tidy::check(&shell::root(), shell::metadata()?)?)?;
+    crate::test::check_subjects()
 }
 
 /// A directory that contains only generated pages.

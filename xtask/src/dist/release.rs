@@ -10,8 +10,10 @@ use crate::shell;
 
 /// The heading of what no version has yet.
 const UNRELEASED: &str = "## Unreleased";
+/// Begins a line that is true only until the release.
+const ANNOUNCEMENT: &str = "These changes will be in ";
 
-/// Update the changelog and the versions of the broker, operator and libraries, then commit and tag
+/// Run .ci/run --full, update the changelog and all versions, then commit and tag
 #[derive(clap::Args)]
 pub(crate) struct ReleaseArgs {
     /// The new version, such as 1.4.0
@@ -52,6 +54,8 @@ pub(crate) fn release(args: ReleaseArgs) -> anyhow::Result<()> {
         git(&["status", "--porcelain"])?.trim().is_empty(),
         "there are changes without a commit"
     );
+    let full_run = shell::as_cargo(shell::root().join(".ci/run")).arg("--full").status()?;
+    ensure!(full_run.success(), "`.ci/run --full` failed, so nothing was released");
     fs::write(&path, released)?;
     for file in versions::set(files::read(&shell::root())?, &version) {
         fs::write(shell::root().join(file.name), file.text)?;
@@ -67,6 +71,8 @@ pub(crate) fn release(args: ReleaseArgs) -> anyhow::Result<()> {
 fn named(changes: &str, heading: &str) -> anyhow::Result<String> {
     let (before, after) =
         changes.split_once(UNRELEASED).context("the changelog has nothing unreleased")?;
+    let lines = after.split_inclusive('\n');
+    let after: String = lines.filter(|line| !line.starts_with(ANNOUNCEMENT)).collect();
     let next = after.find("\n## ").unwrap_or(after.len());
     let is_empty = after.get(..next).unwrap_or_default().trim().is_empty();
     ensure!(!is_empty, "the changelog says nothing of what is unreleased");
@@ -86,5 +92,7 @@ mod tests {
         );
         assert_eq!(named("## Unreleased\n\n## 0.9.0\n- b\n"), None);
         assert_eq!(named("# C\n"), None);
+        let announced = named("## Unreleased\n\nThese changes will be in 1.0.0.\n- a\n");
+        assert_eq!(announced.as_deref(), Some("## Unreleased\n\n## 1.0.0, 2026-12-21\n\n- a\n"));
     }
 }

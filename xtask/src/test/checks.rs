@@ -6,7 +6,7 @@ use queen_faults::volumes;
 
 use super::schedule::Load::{self, Alone, Batch, Build, Deadlines};
 use super::{Run, Tally, long, workspace};
-use crate::baseline::{self, RELEASES};
+use crate::baseline::{self, RELEASES, SECOND};
 use crate::clients::{self, ClientsOptions};
 use crate::dashboard::{self, Browser};
 use crate::device::FileSystem;
@@ -63,6 +63,7 @@ const BROWSER: &str = "install the browser";
 const JAVA: &str = "install Java";
 const TOOLS: &str = "install curl and openssl";
 const ROOT: &str = "find root, FUSE and loop devices";
+const NETWORK: &str = "install ip, iptables and strace";
 const BROKER: &str = "build the broker";
 const PROGRAMS: &str = "build the simulators and drivers";
 const LIBRARIES: &str = "build the libraries";
@@ -93,6 +94,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(SetUp, JAVA, Deadlines(20), [], |_| shell::need(&[("javac", "default-jdk-headless"), ("mvn", "maven")]));
     row!(SetUp, TOOLS, Deadlines(20), [], |_| shell::need(&[("curl", "curl"), ("openssl", "openssl")]));
     row!(SetUp, ROOT, Deadlines(20), [], |_| shell::need_devices());
+    row!(SetUp, NETWORK, Deadlines(20), [], |_| faults::need_cluster_tools());
     row!(SetUp, BROKER, Build, [], Run::build_broker);
     row!(SetUp, PROGRAMS, Build, [], |_| node::build_tools());
     row!(SetUp, LIBRARIES, Deadlines(100), [PROGRAMS], |_| libraries::installed().map(drop));
@@ -100,27 +102,30 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(SetUp, MORE_TESTS, Build, [], |run| workspace::build(run, Extended));
 
     for target in workspace::targets()? {
-        let name = format!("workspace tests, {}", target.label);
-        if !long::filters(&target.label, true).is_empty() {
-            let target = target.clone();
-            row!(Extended, format!("{name}, long"), Deadlines(90), [TESTS, TOOLS], move |run| target.test(run, true));
-        }
         let (suite, built) = if target.is_in(&workspace::EXTENDED) { (Extended, MORE_TESTS) } else { (Standard, TESTS) };
         let load = if target.is_in(&["sim", "sim-node", "relayout"]) { Batch(200) } else { Deadlines(80) };
-        row!(suite, name, load, [built], move |run| target.test(run, false));
+        for (part, filters) in long::parts(&target.label) {
+            let (name, target) = (format!("workspace tests, {}{part}", target.label), target.clone());
+            if part.starts_with(", long") {
+                row!(Extended, name, Deadlines(90), [TESTS, TOOLS], move |run| target.test(run, &filters));
+            } else {
+                row!(suite, name, load, [built], move |run| target.test(run, &filters));
+            }
+        }
     }
 
-    let old_profile = if is_slow { "release" } else { "dev" };
-    let old = move |release| baseline::binary_in(release, old_profile, None);
+    let old = |run: &Run, release| {
+        baseline::binary_in(release, if run.is_slow && !run.is_given { "release" } else { "dev" }, None)
+    };
     for (age, release) in RELEASES.into_iter().rev().enumerate() {
         let built = format!("build {}", release.commit);
-        let suite = if age < 2 { Faults } else { Slow };
-        row!(SetUp, built, Build, [], move |_| old(release).map(drop));
+        let suite = if age < 3 { Faults } else { Slow };
+        row!(SetUp, built, Build, [], move |run| old(run, release).map(drop));
         row!(suite, format!("rolling upgrade from {}", release.commit), Deadlines(100), [BROKER, &built],
-            move |run| chaos::upgrade::run(&old(release)?, &run.binary, run.seed));
+            move |run| chaos::upgrade::run(&old(run, release)?, &run.binary, run.seed));
         if release.commit == volumes::FILLING_RELEASE {
             row!(Faults, "small volumes", Deadlines(80), [BROKER, ROOT, &built],
-                move |run| Ok(volumes::run(&run.binary, &old(release)?, [run.seed], "")));
+                move |run| Ok(volumes::run(&run.binary, &old(run, release)?, [run.seed], "")));
         }
     }
     let (one, three) = if is_slow { (120, 180) } else { (30, 60) };
@@ -128,12 +133,12 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Faults, "cache flushes", Deadlines(60), [BROKER, ROOT], |run| faults::run_flush(&run.binary));
     row!(Faults, "wrong clocks", Deadlines(30), [BROKER], |run| faults::run_clocks(&run.binary));
     row!(Faults, "chaos", Deadlines(80), [BROKER, ROOT], move |run| chaos::run(&run.binary, &options(run, one)));
-    row!(Faults, "chaos, three nodes", Deadlines(90), [BROKER, ROOT], move |run| {
+    row!(Faults, "chaos, three nodes", Deadlines(90), [BROKER, ROOT, NETWORK], move |run| {
         chaos::run(&run.binary, &ChaosOptions { nodes: 3, file_system: FileSystem::Xfs, ..options(run, three) })
     });
     row!(Faults, "crash enumeration", Batch(200), [PROGRAMS], move |run| sim::crashes(is_slow, run.seed));
     row!(Extended, "simulations", Batch(200), [PROGRAMS], |run| sim::simulations(run.seed));
-    // On a busy host, it counts more allocations.
+    // The core thread's periodic wakeups add a few instructions to a slow run.
     row!(Budget, "request budget", Alone, [PROGRAMS], |_| bench::budget(Vec::new()));
 
     row!(Extended, "libraries, conformance", Deadlines(150), [BROKER, LIBRARIES], |run| libraries::conformance(&run.binary));
@@ -148,7 +153,8 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
             move |run| libraries::scenarios::run(scenario, &run.binary, &libraries::installed()?));
     }
     if is_slow {
-        row!(Slow, "Kafka, all clients", Deadlines(100), [BROKER, JAVA], |run| kafka::run(&run.binary, kafka::Tier::Slow));
+        row!(Slow, "Kafka, all clients", Deadlines(100), [BROKER, JAVA, &format!("build {}", SECOND.commit)],
+            move |run| kafka::run(&run.binary, kafka::Tier::Slow { released: &old(run, SECOND)? }));
     } else {
         row!(Extended, "Kafka, one node", Deadlines(40), [BROKER], |run| kafka::run(&run.binary, kafka::Tier::Standard));
         row!(Extended, "Kafka, Java and clusters", Deadlines(60), [BROKER, JAVA], |run| kafka::run(&run.binary, kafka::Tier::Extended));

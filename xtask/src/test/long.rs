@@ -1,7 +1,7 @@
-//! Divides the tests of an executable between the standard and the extended suite.
+//! Divides the tests of an executable into checks: the short and the long ones, and some by subject.
 //!
-//! A word selects each test whose name contains it. One suite gets the words as filters and the
-//! other skips them, so every test runs exactly once, also after it is renamed.
+//! A word selects each test whose name contains it. A part gets its words as filters and skips those
+//! of the parts before it, so every test runs exactly once, also after it is renamed.
 
 pub(super) const PROGRAM: &str = "bin (it)";
 
@@ -36,10 +36,26 @@ const LONG: &[(&str, &[&str])] = &[
     ]),
 ];
 
-/// The arguments for the long or the other tests of an executable. None, if it is not divided.
-pub(super) fn filters(label: &str, is_long: bool) -> Vec<String> {
-    let long = LONG.iter().find(|(known, _)| *known == label).map(|(_, words)| *words);
-    let (words, are_skipped) =
-        if label == PROGRAM { (SHORT, is_long) } else { (long.unwrap_or_default(), !is_long) };
-    words.iter().map(|word| format!("{}{word}", if are_skipped { "--skip=" } else { "" })).collect()
+/// The end of each check's name, and its arguments. The part with the empty name is not long.
+pub(super) fn parts(label: &str) -> Vec<(&'static str, Vec<String>)> {
+    let parts: &[(&str, &[&str])] = match LONG.iter().find(|(known, _)| *known == label) {
+        Some((_, words)) => &[(", long", words), ("", &[])],
+        None if label == PROGRAM => &[
+            ("", SHORT),
+            (", long, clusters", &["cluster::", "standby::", "groups::"]),
+            (", long, commands", &["commands::", "tls::", "host::", "service::"]),
+            (", long", &[]),
+        ],
+        None if label == "sim (it)" => {
+            &[(", delivery", &["delivery::"]), (", clusters", &["cluster::"]), ("", &[])]
+        }
+        None => &[("", &[])],
+    };
+    let mut skipped = Vec::new();
+    let with_arguments = |&(name, words): &(&'static str, &[&str])| {
+        let arguments = words.iter().map(ToString::to_string).chain(skipped.clone()).collect();
+        skipped.extend(words.iter().map(|word| format!("--skip={word}")));
+        (name, arguments)
+    };
+    parts.iter().map(with_arguments).collect()
 }

@@ -1,5 +1,6 @@
 //! The Rust tests: one build for each suite, and one check for each test executable.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,6 +11,7 @@ use queen_testkit::rng::Rng;
 use serde_json::Value;
 
 use super::{Run, Suite, Tally, long};
+use crate::json::{items, text};
 use crate::node;
 use crate::shell::{self, capture, tail};
 
@@ -47,6 +49,31 @@ pub(super) fn targets() -> Result<Vec<Target>> {
         let targets = package["targets"].as_array().context("no targets")?;
         for target in targets.iter().filter(|target| target["test"] == true) {
             found.push(Target::new(package, target).context("unexpected cargo metadata")?);
+        }
+    }
+    Ok(found)
+}
+
+/// The directories of the crate in the directory `name`, and of the workspace's crates that it and
+/// its tests use. They are relative to the workspace, and end in a slash.
+pub(super) fn with_dependencies(name: &str) -> Result<BTreeSet<String>> {
+    let packages = items(shell::metadata()?, "/packages");
+    let mut found = BTreeSet::new();
+    let mut pending = vec![Path::new(name)];
+    while let Some(wanted) = pending.pop() {
+        let manifest = wanted.join("Cargo.toml");
+        let is_wanted = |it: &&Value| Path::new(text(it, "/manifest_path")).ends_with(&manifest);
+        let package =
+            packages.iter().find(is_wanted).with_context(|| format!("no crate {name}"))?;
+        let directory = Path::new(text(package, "/manifest_path")).with_file_name("");
+        let is_first = found.is_empty();
+        if found.insert(format!("{}/", directory.strip_prefix(shell::root())?.display())) {
+            // `unify` only selects features, so the crates that it names are not used.
+            let is_used = |it: &&Value| {
+                text(it, "/name") != "queen-unify" && (is_first || text(it, "/kind") != "dev")
+            };
+            let used = items(package, "/dependencies").iter().filter(is_used);
+            pending.extend(used.filter_map(|it| it.get("path")?.as_str().map(Path::new)));
         }
     }
     Ok(found)
@@ -112,7 +139,7 @@ impl Target {
         anyhow::bail!("the tests of {} were not built", self.label)
     }
 
-    pub(super) fn test(&self, run: &Run, is_long: bool) -> Result<Tally> {
+    pub(super) fn test(&self, run: &Run, filters: &[String]) -> Result<Tally> {
         let mut command = Command::new(self.executable(run)?);
         command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package).arg("--quiet");
         if self.label == long::PROGRAM {
@@ -125,7 +152,7 @@ impl Target {
             println!("{}: PROPTEST_RNG_SEED={seed}", self.label);
             command.env("QUEEN_TEST_SLOW", "1").env("PROPTEST_RNG_SEED", seed);
         }
-        libtest(command.args(long::filters(&self.label, is_long)))
+        libtest(command.args(filters))
     }
 }
 
