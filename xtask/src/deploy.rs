@@ -8,6 +8,9 @@ use queen_deployment::{PROGRAMS, Rig, SCENARIOS};
 use crate::test::Tally;
 use crate::{baseline, node, shell};
 
+/// The scenario `year` tests what the files of 0.5.0 cannot do before their upgrade.
+const YEAR_RELEASE: &str = "cf84d292";
+
 /// Run the deployment guide on systemd and Compose hosts, and test the units and the proxies
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -32,7 +35,7 @@ pub(crate) fn deploy(args: Args) -> Result<()> {
 pub(crate) fn run(binary: &Path, only: &str, units: Option<&Path>) -> Result<Tally> {
     ensure!(rustix::process::geteuid().is_root(), "the containers need root");
     shell::need(&PROGRAMS)?;
-    let released = baseline::binary_in(baseline::LAST, "dev", None)?;
+    let released = baseline::binary_in(YEAR_RELEASE.parse()?, "dev", None)?;
     let images = shell::lock("deployment")?;
     let rig =
         Rig::prepare(&shell::root(), &shell::target()?.join("deployment"))?.with_release(&released);

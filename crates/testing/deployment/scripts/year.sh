@@ -1,4 +1,4 @@
-# An installation of the last release is upgraded, ends a token and its secret, and loses its hosts.
+# An installation of 0.5.0 is upgraded, ends a token and its secret, and loses its hosts.
 
 with() ( set -a; . "./$1"; "${@:2}" )
 operate() { with prod/operator.env queen "$@"; }
@@ -56,7 +56,7 @@ install_alone() {
   scp -r "$1/hosts/$2" "$2:" && ssh "$2" sudo sh "$2/install.sh" "${@:3}"
 }
 
-step 'the last release installs three hosts'
+step '0.5.0 installs three hosts'
 members='a b c'
 strip -o released "$RELEASED"
 ./released init --hosts a,b,c --out prod

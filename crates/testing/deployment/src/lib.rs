@@ -64,7 +64,7 @@ impl Rig {
         Ok(Self { repository: repository.into(), images: images.into(), released: None })
     }
 
-    /// Names the program of the last release, which the scenario `year` needs.
+    /// Names the program of 0.5.0, which the scenario `year` needs.
     #[must_use]
     pub fn with_release(self, program: &Path) -> Self {
         Self { released: Some(program.into()), ..self }
