@@ -1,6 +1,6 @@
 //! Decides which checks `.ci/run` may skip, and records the results that allow it.
 //!
-//! A check is skipped only if it has passed with the same files in its subject: in its last run in
+//! A check is skipped only if it has passed with the same files in its subject: in a recent run in
 //! this target directory, or at the *base*, the commit in `.ci/passed`. A file that no subject lists
 //! counts as part of every subject.
 
@@ -20,11 +20,13 @@ use crate::shell::Scratch;
 const BASE_FILE: &str = ".ci/passed";
 /// These and the standard suite run even if nothing has changed.
 const ALWAYS: [&str; 3] = ["format", "tidy", "clippy"];
+/// More than one, so that a full run can resume after runs on other files.
+const PASSES_MAX: usize = 32;
 
 /// The mode and the Git object ID of each file, by its path.
 type Files = BTreeMap<String, String>;
 
-/// A check's last pass: the hash of its subject, the hash of all files, and the commit.
+/// A run in which a check passed: the hash of its subject, the hash of all files, and the commit.
 type Pass = (u64, u64, String);
 
 /// What happens to a check, and why.
@@ -42,7 +44,7 @@ pub(super) struct Selection {
     commit: Option<String>,
     /// `None` if the repository does not have that commit.
     base: Option<(String, Files)>,
-    /// Has a file for each check, with its last result.
+    /// Has a file for each check, with a line for each recent pass.
     records: PathBuf,
     is_full: bool,
 }
@@ -77,11 +79,13 @@ impl Selection {
             return run("it always runs");
         }
         let Some(subject) = self.subjects.of(&check.name)? else { return run("it has no subject") };
-        if let Ok(record) = fs::read(self.record_path(check)) {
-            let Ok((own, all, at)) = serde_json::from_slice::<Pass>(&record) else {
+        if let Some(passes) = self.passes(check) {
+            if passes.is_empty() {
                 return run("its last run did not pass");
-            };
-            if all == self.hash(None) || (own == self.hash(Some(&subject)) && !self.is_full) {
+            }
+            let (own, all) = (self.hash(Some(&subject)), self.hash(None));
+            let is_same = |pass: &&Pass| if self.is_full { pass.1 == all } else { pass.0 == own };
+            if let Some((.., at)) = passes.iter().find(is_same) {
                 return Ok(Decision::Skip(format!("it passed here with the same files, {at}")));
             }
         }
@@ -107,6 +111,7 @@ impl Selection {
         run: impl FnOnce() -> Result<Outcome>,
     ) -> Result<Outcome> {
         let path = self.record_path(check);
+        let earlier = self.passes(check).unwrap_or_default();
         fs::write(&path, "")?;
         let outcome = run()?;
         if outcome.tally.failed == 0 {
@@ -114,7 +119,9 @@ impl Selection {
                 self.commit.as_ref().map_or("uncommitted".to_owned(), |id| format!("at {id:.8}"));
             let subject = self.subjects.of(&check.name)?;
             let pass: Pass = (self.hash(subject.as_ref()), self.hash(None), at);
-            fs::write(path, serde_json::to_vec(&pass)?)?;
+            let passes = [&pass].into_iter().chain(earlier.iter().filter(|it| it.1 != pass.1));
+            let lines = passes.take(PASSES_MAX).map(|it| format!("{}\n", serde_json::json!(it)));
+            fs::write(path, lines.collect::<String>())?;
         }
         Ok(outcome)
     }
@@ -141,6 +148,12 @@ impl Selection {
             .filter(|(path, _)| is_wanted(path))
             .for_each(|file| file.hash(&mut hasher));
         hasher.finish()
+    }
+
+    /// The passes since the check last failed, newest first. `None` if it has not run here.
+    fn passes(&self, check: &Check) -> Option<Vec<Pass>> {
+        let record = fs::read_to_string(self.record_path(check)).ok()?;
+        Some(record.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
     }
 
     fn record_path(&self, check: &Check) -> PathBuf {

@@ -151,6 +151,9 @@ fn a_full_run_resumes_only_on_the_same_files() {
     repository.write("README.md", "changed");
     assert_eq!(repository.selected(true), all);
     assert_eq!(repository.selection(true).advice(), None, "the change has no commit");
+    repository.finish(CRASHES, true);
+    repository.sh("rm README.md");
+    assert_eq!(repository.selected(true).len(), all.len() - 1);
 }
 
 #[test]
