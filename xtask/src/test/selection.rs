@@ -93,7 +93,7 @@ impl Selection {
             return run("this is a full run");
         }
         let Some((base, old)) = &self.base else {
-            return run(&format!("{BASE_FILE} names no commit of this repository"));
+            return run(&format!("{BASE_FILE} is not the full ID of a commit in this repository"));
         };
         let paths = self.files.keys().chain(old.keys());
         let mut changed = paths.filter(|path| self.files.get(*path) != old.get(*path));

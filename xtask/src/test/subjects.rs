@@ -32,11 +32,15 @@ pub(super) struct Subjects {
 
 impl Subjects {
     pub(super) fn parse(text: &str) -> Result<Self> {
-        let lines: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
+        let text = text.trim_start_matches('\u{feff}').replace('\t', " ");
+        let lines: Vec<_> = text
+            .lines()
+            .filter_map(|line| line.split('#').next())
+            .filter(|line| !line.trim().is_empty())
+            .collect();
         let mut groups = BTreeMap::<String, Vec<String>>::new();
         let mut subjects = Self { checks: Vec::new(), listed: Subject(BTreeSet::new()) };
-        for entry in lines.join("\n").replace("\n ", " ").lines().filter(|it| !it.trim().is_empty())
-        {
+        for entry in lines.join("\n").replace("\n ", " ").lines() {
             let (name, list) =
                 entry.split_once(':').with_context(|| format!("no colon in {entry:?}"))?;
             let mut words = Vec::new();

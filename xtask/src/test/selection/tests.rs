@@ -66,7 +66,7 @@ fn each_subject_selects_its_checks_and_no_unrelated_one() {
     let upgrade = format!("upgrade from {}", LAST.commit);
     let clients = ["conformance", "Celery"];
     #[rustfmt::skip]
-    let cases: [(&str, &[&str], &[&str]); 15] = [
+    let cases: [(&str, &[&str], &[&str]); 16] = [
         ("crates/qlog/src/x.rs", &[CRASHES, "cache flushes", "qlog (it), long"], &["dashboard", "Celery"]),
         ("crates/broker/src/recover.rs", &[CRASHES, "small volumes"], &["operator"]),
         ("crates/raft/src/x.rs", &["chaos, three nodes", "long, clusters", &upgrade], &[CRASHES]),
@@ -76,6 +76,7 @@ fn each_subject_selects_its_checks_and_no_unrelated_one() {
         ("crates/model/src/x.rs", &[&upgrade], &["upgrade from cf84d292"]),
         ("crates/kafka/src/x.rs", &["Kafka, one node", "Kafka, Java"], &["Celery"]),
         ("crates/dash/page/x.js", &["dashboard, look", "scripts"], &["Kafka"]),
+        ("crates/cli/src/x.rs", &["procedures", "libraries, switchover"], &["chaos"]),
         ("crates/setup/src/x.rs", &["long, commands", "tutorial"], &["chaos"]),
         ("clients/python/src/x.py", &["libraries, Python", "Celery", "wheels"], &["libraries, Go"]),
         ("clients/typescript/src/x.ts", &["TypeScript", "conformance", "scripts"], &["Celery"]),
@@ -98,7 +99,7 @@ fn each_subject_selects_its_checks_and_no_unrelated_one() {
 #[test]
 fn a_file_without_a_subject_or_an_unknown_base_selects_everything() {
     for change in [
-        "mkdir crates/new && echo > crates/new/lib.rs",
+        "mkdir crates/workers && echo > crates/workers/lib.rs",
         "echo > Cargo.lock",
         "rm .ci/passed",
         "echo HEAD > .ci/passed",
@@ -157,7 +158,10 @@ fn a_full_run_resumes_only_on_the_same_files() {
 }
 
 #[test]
-fn a_mistake_in_the_subjects_is_an_error() {
+fn only_a_mistake_in_the_subjects_is_an_error() {
+    let saved = Subjects::parse("\u{feff}chaos: docs/ # note\r\n# note\r\n\tdata/\r\n").unwrap();
+    saved.check(&shell::root()).unwrap();
+    assert!(saved.of("chaos").unwrap().unwrap().contains("data/x"));
     for text in ["chaos crates/", "chaos: @x", "chaos: crates/gone", "chaos: +gone", "gone: docs/"]
     {
         assert!(Subjects::parse(text).and_then(|it| it.check(&shell::root())).is_err(), "{text}");
