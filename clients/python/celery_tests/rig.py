@@ -145,11 +145,12 @@ class Site:
             self.processes.append(subprocess.Popen([sys.executable, *arguments], env=variables, **options))
         return self.processes[-1]
 
-    def worker(self, *arguments, pool="prefork", concurrency=2, mingle=False, all_queues=False):
+    def worker(self, *arguments, pool="prefork", concurrency=2, mingle=False, all_queues=False, prelude=None):
         name = f"w{len(self.processes)}@test"
         arguments += ("-P", pool, "-c", str(concurrency), "-n", name, "-l", "INFO")
         arguments += (() if mingle else ("--without-mingle",)) + (() if all_queues else ("-Q", self.name))
-        process = self.python("-m", "celery", "-A", "shop", "worker", *arguments)
+        program = ("-c", f"{prelude}; import celery.__main__; celery.__main__.main()") if prelude else ("-m", "celery")
+        process = self.python(*program, "-A", "shop", "worker", *arguments)
         until(lambda: self.journal(name, "ready") or process.poll() is not None)
         assert process.returncode is None
         return process

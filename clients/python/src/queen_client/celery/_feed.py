@@ -41,7 +41,7 @@ class Feed:
         self.deliveries: dict[Claim, Delivery] = {}
         self._namespace = broker.names.kv
         self.slots = slots
-        self._wake = wake
+        self.wake = wake
         self.check = QueueCheck(broker, queue)
         self.traces = Traces(broker.settings)
         self._missing_hooks = _versions.missing_order_hooks()
@@ -152,7 +152,7 @@ class Feed:
             warn(self._core.runtime, "the consumer of %r failed while it stopped: %r", self._settings.queue, error)
         self._error = self._error or error
         self.stop()
-        self._wake()
+        self.wake()
 
     def receive(self, popped: Popped | None, requested: float) -> None:
         if popped and popped.partitions:
@@ -163,7 +163,7 @@ class Feed:
             deliveries = [self._admit(claim, popped.is_suspect) for claim in claims]
             if loading := [it for it in deliveries if it.stage is Stage.LOADING]:
                 self._tasks.queue(self._load(lease, loading))
-            self._wake()
+            self.wake()
         self.slots.offer()
 
     def settled(self, ack: Ack, is_accepted: bool) -> None:
@@ -185,7 +185,7 @@ class Feed:
         self._finish(delivery, is_acked=is_confirmed)
         if not is_confirmed:
             self.slots.offer()
-        self._wake()
+        self.wake()
 
     def committed(self, ack: Ack) -> None:
         self.settled(ack, True)
@@ -295,7 +295,7 @@ class Feed:
                 self._settle(delivery, outcome)
             else:
                 self._make_ready(delivery)
-        self._wake()
+        self.wake()
 
     def _give_up(self, deliveries: list[Delivery], error: QueenError) -> None:
         if not isinstance(error, Unavailable):
@@ -317,7 +317,7 @@ class Feed:
             elif delivery.stage is Stage.DETACHED:
                 self._detached.end(delivery, outcome)
         if any(feed._ready for feed in self.slots.feeds):
-            self._wake()
+            self.wake()
 
     def _settle(self, delivery: Delivery, outcome: Exception | None) -> None:
         claim, job = delivery.claim, delivery.job
@@ -330,6 +330,8 @@ class Feed:
                 self._early.add(delivery, execution)
                 return
             execution.decide(may_start=False)
+            if isinstance(outcome, AckEarly):
+                self.wake()
         if claim.lease.is_withdrawn(job):
             self._acks.settle(claim, None, drops_writes=True)
         elif isinstance(outcome, Abandon):

@@ -1,10 +1,11 @@
-"""Ties a worker's request to its lease. All uses of the internals of Celery's worker are here."""
+"""Ties a worker's request to its lease, through the internals of Celery's worker."""
 
 import inspect
 import sys
 import threading
 import weakref
-from functools import partial
+from contextlib import nullcontext
+from functools import cache, partial
 from time import monotonic
 from typing import Any, NoReturn
 
@@ -20,10 +21,12 @@ from .._job import DeadLetter, Retry
 from .._runtime import log
 from . import _apps
 from ._delivery import Abandon, AckEarly, Delivery
+from ._gate import Gate
 from ._placement import order_refusal
 
 # The fraction of a lease for which a kill waits for Celery's loop.
 _LOOP_WAIT = 0.05
+_gate_of = cache(Gate)
 
 
 def on_received(sender: Any, request: Any, **_: object) -> None:
@@ -88,7 +91,6 @@ class _Execution:
         self.has_started = False
         self._decided = threading.Event()
         self._may_start = False
-        self._is_deferred = False
         # After an early ack, whoever takes it starts the task or publishes it again.
         self._turn = threading.Lock()
         self._pool_job: Any = None
@@ -109,8 +111,6 @@ class _Execution:
     def decide(self, *, may_start: bool) -> None:
         self._may_start = may_start
         self._decided.set()
-        if self._is_deferred:
-            self._consumer.call_soon(self._resume)
 
     def is_pool_closed(self) -> bool:
         """Other pools than prefork finish a task that waits in `_accepted`."""
@@ -143,6 +143,15 @@ class _Execution:
     def _execute(self, pool: Any, **options: object) -> Any:
         request = self._request
         del request.execute_using_pool
+        if self._is_prefork:
+            return _gate_of(self._consumer).add(self._step)
+        self._enter_pool()
+        request.on_accepted = self._accepted
+        with self._delivery.feed.slots.blocking() if isinstance(pool, SoloPool) else nullcontext():
+            return request.execute_using_pool(pool, **options)
+
+    def _enter_pool(self) -> None:
+        request = self._request
         self._is_in_pool = True
         if self._is_too_late():
             self._skip_lost()
@@ -150,45 +159,44 @@ class _Execution:
             backend = request.task.backend
             backend.mark_as_failure(request.id, refusal, request=request._context, store_result=request.store_errors)
             self._skip(DeadLetter(str(refusal)))
-        if self._is_prefork and not request.task.acks_late:
-            if self._consumer.hub:
-                self._defer()
-                return None
-            self._await_ack()
-        request.on_accepted = self._accepted
-        if isinstance(pool, SoloPool):
-            with self._delivery.feed.slots.blocking():
-                return request.execute_using_pool(pool, **options)
-        job = request.execute_using_pool(pool, **options)
-        return _keep_once_written(job) if self._is_prefork else job
 
     def _is_too_late(self) -> bool:
         return self._delivery.is_at_risk() if self._request.task.acks_late else self._delivery.is_lost()
 
-    def _defer(self) -> None:
-        """The task keeps its share of the pool's semaphore, and the loop goes on."""
-        self._is_deferred = True
-        self._delivery.end(AckEarly())
-        if self._decided.is_set():
-            self._consumer.call_soon(self._resume)
+    def _step(self) -> bool:
+        """See `_gate.Step`. Every end, also by a time limit or a lost child, makes the job ready."""
+        if not self._is_in_pool:
+            self._enter_pool()
+            if self._request.task.acks_late:
+                self.decide(may_start=True)
+            elif self._consumer.hub:
+                self._delivery.end(AckEarly())
+            else:
+                self._await_ack()
+        if self._pool_job is None:
+            if self._decided.is_set() and not self.is_pool_closed():
+                self._submit()
+        elif self._pool_job.ready():
+            # The job refers to this object, and holds the task's arguments.
+            self._pool_job = None
+            return False
+        # A consumer that restarts makes the pool forget the tasks that have not started.
+        return self.has_started or not self._delivery.feed.is_stopping()
 
-    def _resume(self) -> None:
-        if not self.is_pool_closed() and self._turn.acquire(blocking=False):
-            self._request.execute_using_pool = self._submit
-            self._consumer.controller._process_task(self._request)
-
-    def _submit(self, pool: Any) -> None:
-        request = self._request
-        del request.execute_using_pool
-        if not self._may_start:
-            self._skip_lost()
-        request.on_accepted = self._accepted
+    def _submit(self) -> None:
+        self._take_turn()
+        self._request.on_accepted = self._accepted
         try:
-            self._pool_job = _keep_once_written(request.execute_using_pool(pool))
+            self._pool_job = _keep_once_written(self._request.execute_using_pool(self._consumer.pool))
         except TaskRevokedError:
-            # Nothing is left to start or to publish again.
+            # Nothing is left to start or to publish again. The loop must send Celery's ack.
             self.has_started = True
+            self._delivery.feed.wake()
             raise
+
+    def _take_turn(self) -> None:
+        if not (self._may_start and self._turn.acquire(blocking=False)):
+            self._skip_lost()
 
     def _await_ack(self) -> None:
         self._delivery.end(AckEarly())
@@ -202,8 +210,6 @@ class _Execution:
                 self._decided.wait(1)
             except timeout_type as timeout:
                 expired = timeout
-        if not (self._may_start and self._turn.acquire(blocking=False)):
-            self._skip_lost()
         if expired is not None:
             expired.cancel()
             expired.start()
@@ -217,8 +223,9 @@ class _Execution:
                 self._skip_lost()
             if not request.task.acks_late:
                 self._await_ack()
+                self._take_turn()
                 time_accepted = monotonic()
-        self.has_started, self._pool_job = True, None
+        self.has_started = True
         request.on_accepted(pid, time_accepted)
         if self._is_prefork and request.task.acks_late:
             self._kill()
