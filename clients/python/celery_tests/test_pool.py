@@ -2,8 +2,10 @@
 
 import os
 import signal
+import sys
 
 import pytest
+from kombu import Queue
 from rig import PATIENCE, kill, until
 
 # A prefork worker has no event loop if the application has applied gevent's patches.
@@ -102,3 +104,21 @@ def test_a_worker_goes_on_after_640_prefetched_tasks_have_lost_their_leases(serv
     assert "RecursionError" not in site.log()
     until(lambda: len({row["name"] for row in site.journal("task", "end")}) == 640)
     assert worker.poll() is None
+
+
+def test_the_work_for_a_delivery_does_not_grow_with_the_prefetch(new_site):
+    site = new_site(task_ignore_result=True)
+    for n in range(300):
+        site.send("step", "task", queen_order=n)
+    calls, totals = [], []
+    with site.app.connection() as connection:
+        options = {"on_message": lambda _: totals.append(len(calls)), "prefetch_count": 300}
+        with connection.Consumer([Queue(site.name)], **options):
+            until(lambda: site.depth()["processing"] == 300)
+            sys.setprofile(lambda *_: calls.append(None))
+            try:
+                while len(totals) < 300:
+                    connection.drain_events(timeout=PATIENCE)
+            finally:
+                sys.setprofile(None)
+    assert totals[-1] - totals[-51] < 1.5 * (totals[51] - totals[1])

@@ -80,6 +80,11 @@ class Delivery(Received):
         return ORDER in self.envelope.get("properties", ())
 
     @property
+    def sequence(self) -> object:
+        """Celery has one delivery of a sequence at a time. An unordered task is its own sequence."""
+        return self.claim.partition_id if self.is_ordered else self
+
+    @property
     def secret(self) -> str:
         return str(self.job.data["properties"].get(SECRET, ""))
 

@@ -6,6 +6,7 @@ and that loop waits for the broker only with the solo pool.
 
 import threading
 from collections import deque
+from collections.abc import Iterator
 from time import monotonic, sleep
 
 from .._acks import Ack, Acks
@@ -34,6 +35,7 @@ _THREADS_MAX = 8
 _SURPLUS_WAIT = 0.5
 # A retry that is due this soon is not worth waking.
 _SHORT_WAIT = 1.0
+_SWEEP_PAUSE = 0.01
 
 
 class Feed:
@@ -57,10 +59,12 @@ class Feed:
         self._polling: Poll | None = None
         # By partition and offset.
         self._latest: dict[tuple[str, int], Claim] = {}
-        self._leases: set[Lease] = set()
+        # Oldest first, so that a sweep finds its deliveries near the front of `_ready`.
+        self._leases: dict[Lease, None] = {}
         # Whichever thread removes a delivery from here owns it.
         self._ready: deque[Delivery] = deque()
-        self._taken: set[Delivery] = set()
+        # By `Delivery.sequence`.
+        self._taken: dict[object, Delivery] = {}
         self._outcomes: deque[tuple[Delivery, Exception | None]] = deque()
         self._has_room = core.runtime.signal()
         self._wakeup = core.runtime.signal()
@@ -82,9 +86,9 @@ class Feed:
         if self._error:
             raise self._error
         if self._ready and not self._is_stopped and self.slots.may_deliver():
-            for delivery in self._ready.copy():
+            for delivery in _scan(self._ready):
                 if self._may_start(delivery) and self._remove_ready(delivery):
-                    self._taken.add(delivery)
+                    self._taken[delivery.sequence] = delivery
                     delivery.stage = Stage.IN_CELERY
                     return delivery
         return None
@@ -111,8 +115,7 @@ class Feed:
         if delivery.claim.lease.is_due() or delivery.is_lost() or self.slots.suspects.delays(delivery):
             return False
         # A run that has lost its lease may still be going on in this worker.
-        partition = delivery.claim.partition_id
-        return not (delivery.is_ordered and any(it.claim.partition_id == partition for it in self._taken.copy()))
+        return delivery.sequence not in self._taken
 
     def _remove_ready(self, delivery: Delivery) -> bool:
         try:
@@ -159,7 +162,7 @@ class Feed:
             lease = Lease(popped.lease_id, self._settings.lease, requested)
             claims = [Claim(partition, lease, jobs) for partition, jobs in popped.partitions.items()]
             lease.claims.update(claims)
-            self._leases.add(lease)
+            self._leases[lease] = None
             deliveries = [self._admit(claim, popped.is_suspect) for claim in claims]
             if loading := [it for it in deliveries if it.stage is Stage.LOADING]:
                 self._tasks.queue(self._load(lease, loading))
@@ -209,6 +212,8 @@ class Feed:
                 if self._is_stopped or monotonic() >= sweep_at:
                     sweep_at = monotonic() + tick / 2
                     self._sweep()
+                    # Each lease wakes a stopped feed, and each sweep visits all leases.
+                    await self._core.runtime.sleep(_SWEEP_PAUSE if self._is_stopped else 0)
             except Exception as error:
                 self.fail(error)
         self.slots.feeds.remove(self)
@@ -250,7 +255,7 @@ class Feed:
         if running := self._detached.take_running(job):
             running.attach(claim)
             self.deliveries[claim] = running
-            self._taken.add(running)
+            self._taken[running.sequence] = running
             warn(self._core.runtime, "%r has a lease again", job)
             return running
         delivery = self.deliveries[claim] = Delivery(claim, self)
@@ -324,7 +329,8 @@ class Feed:
         delivery.stage = Stage.SETTLING
         delivery.is_completed = outcome is None
         execution, delivery.execution = delivery.execution, None
-        self._taken.discard(delivery)
+        if self._taken.get(delivery.sequence) is delivery:
+            del self._taken[delivery.sequence]
         if execution:
             if isinstance(outcome, AckEarly) and not claim.lease.is_withdrawn(job):
                 self._early.add(delivery, execution)
@@ -367,7 +373,7 @@ class Feed:
         lease.has_leftovers |= not is_acked
         if not lease.claims:
             lease.end()
-            self._leases.discard(lease)
+            self._leases.pop(lease, None)
             # The lease of an interrupted task expires instead, so that its delivery is counted.
             if lease.has_leftovers and not lease.has_cancelled_handler:
                 self._tasks.spawn(lease.release(self._core.transport))
@@ -429,7 +435,7 @@ class Feed:
         """Frees the run's slot, because only a pop can bring its redelivery."""
         warn(self._core.runtime, "%r has lost its lease and goes on: another worker may repeat it", delivery.job)
         self._detached.add(delivery)
-        self._taken.discard(delivery)
+        del self._taken[delivery.sequence]
         self._finish(delivery, is_acked=False)
         self.slots.offer()
 
@@ -441,3 +447,12 @@ class Feed:
         self._wakeup.set()
         if not lease.is_ended:
             await self.check.refresh(self._core.transport)
+
+
+def _scan(ready: deque[Delivery]) -> Iterator[Delivery]:
+    """Most callers need only the first. The rest is copied, because another thread changes it."""
+    try:
+        yield ready[0]
+    except IndexError:
+        return
+    yield from ready.copy()

@@ -27,6 +27,7 @@ class Gate:
         if self._has_loop:
             # Looking at each turn of the loop misses no end of a task, and no change of the size.
             consumer.hub.on_tick.add(self._on_tick)
+            consumer.hub.on_tick.discard(self._pool.on_poll_start)
 
     def add(self, step: Step) -> None:
         """With an event loop it only queues, so a skipped task never recurses into the next one."""
@@ -38,10 +39,9 @@ class Gate:
             self._advance()
 
     def _on_tick(self) -> None:
+        """The hub's callbacks have no order, and the pool must look for work after the gate."""
         self._advance()
-        if self._pool.outbound_buffer:
-            # The pool may already have looked for work in this turn.
-            self._pool.on_poll_start()
+        self._pool.on_poll_start()
 
     def _advance(self) -> None:
         self._admitted = [step for step in self._admitted if self._holds_slot(step)]
