@@ -19,6 +19,7 @@ type health struct{ Raft *raftStatus }
 
 type raftStatus struct {
 	Role                  string
+	Leader                *bool
 	Term                  uint64
 	Kinds, ClusterVersion int
 	Link                  struct{ Role string }
@@ -27,6 +28,8 @@ type raftStatus struct {
 
 func (s *raftStatus) serves() bool { return s != nil && s.isHealthy }
 func (s *raftStatus) leads() bool  { return s != nil && strings.Contains(s.Role, "leader") }
+
+func (s *raftStatus) knowsLeader() bool { return s.Leader == nil || *s.Leader }
 
 // health is the check before a write, so its failure means that nothing was written.
 func (t *transport) health(ctx context.Context) (node health, _ error) {
@@ -63,10 +66,13 @@ func (t *transport) lookForLeader(from int) {
 	}
 	t.searchAt = time.Now().Add(searchInterval)
 	go func() {
-		own := t.statusOf(from, healthTimeout)
+		own := t.statusOf(from)
 		for step := 1; own.serves() && step < len(t.urls); step++ {
 			index := (from + step) % len(t.urls)
-			other := t.statusOf(index, healthTimeout)
+			if t.nodes[index].contact.isRecentlyLeft() {
+				continue
+			}
+			other := t.statusOf(index)
 			if other.serves() && other.leads() && other.Term == own.Term && other.Link == own.Link {
 				t.mu.Lock()
 				defer t.mu.Unlock()
@@ -80,13 +86,17 @@ func (t *transport) lookForLeader(from int) {
 }
 
 // statusOf is nil for a node that does not respond. Calls report that, if they ever reach it.
-func (t *transport) statusOf(index int, timeout time.Duration) *raftStatus {
-	ctx, cancel := context.WithTimeout(t.alive, timeout)
+func (t *transport) statusOf(index int) *raftStatus {
+	ctx, cancel := context.WithTimeout(t.alive, healthTimeout)
 	defer cancel()
 	var body health
 	response, text, err := t.exchange(ctx, index, request{method: http.MethodGet, path: "/health"}, nil)
-	if err != nil || json.Unmarshal(text, &body) != nil || body.Raft == nil {
+	if err != nil {
 		return nil
+	}
+	if json.Unmarshal(text, &body) != nil || body.Raft == nil {
+		// A proxy's page tells nothing about the node's role.
+		return &raftStatus{}
 	}
 	status := body.Raft
 	status.isHealthy, status.Link.Role = response.StatusCode == http.StatusOK, cmp.Or(status.Link.Role, "primary")

@@ -36,7 +36,7 @@ const (
 	forever = 100 * 365 * 24 * time.Hour
 )
 
-// transport sends a request until a node carries it out (rules R1 to R10).
+// transport sends a request until a node carries it out (rules R1 to R11).
 type transport struct {
 	Options
 	urls     []string
@@ -50,6 +50,8 @@ type transport struct {
 	// canEndPolls tells whether the response to the latest poll said so.
 	canEndPolls   atomic.Bool
 	ownsTransport bool
+	// failures counts how often a failure has moved the client since its last success.
+	failures atomic.Int64
 
 	mu      sync.Mutex
 	current int
@@ -87,6 +89,8 @@ type request struct {
 	failed func(*Error)
 	// shared is set if the request runs for callers whose contexts it does not have.
 	shared *sharedAttempt
+	// moved counts the bytes of the running attempt, in a client with several URLs.
+	moved *transfer
 }
 
 // A sharedAttempt lets a caller's deadline start a probe of a shared request's node (rule R3).
@@ -224,6 +228,7 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 		sentAt, timeout := time.Now(), cmp.Or(r.timeout, t.Timeout)
 		var ending error
 		if last, ending = t.timedAttempt(ctx, index, r, min(timeout, share)); last == nil {
+			t.failures.Store(0)
 			return reply{sentAt, isUncertain}, nil
 		}
 		isUncertain = isUncertain || last.MayHaveTakenEffect
@@ -275,7 +280,13 @@ func (t *transport) choose(way *detour) (int, time.Time) {
 	if way.from != t.current {
 		*way = detour{from: t.current}
 	}
-	index := (way.from + way.steps) % len(t.urls)
+	index := way.from
+	for range way.steps {
+		index = (index + 1) % len(t.urls)
+		for index != way.from && t.nodes[index].contact.isAvoided() {
+			index = (index + 1) % len(t.urls)
+		}
+	}
 	return index, t.openAt[index]
 }
 
@@ -287,12 +298,17 @@ func (t *transport) moveOn(from int) {
 		return
 	}
 	wait := func(index int) time.Duration { return max(time.Until(t.openAt[index]), 0) }
-	t.current = (from + 1) % len(t.urls)
-	for step := 2; step <= len(t.urls); step++ {
-		if index := (from + step) % len(t.urls); wait(index) < wait(t.current) {
-			t.current = index
+	var all, usable []int
+	for step := 1; step <= len(t.urls); step++ {
+		index := (from + step) % len(t.urls)
+		if all = append(all, index); !t.nodes[index].contact.isAvoided() {
+			usable = append(usable, index)
 		}
 	}
+	if t.failures.Add(1) >= int64(len(usable)) {
+		usable = all
+	}
+	t.current = slices.MinFunc(usable, func(a, b int) int { return cmp.Compare(wait(a), wait(b)) })
 }
 
 // timedAttempt also returns what has ended an attempt early: errNodeLeft, or a context's error.
@@ -301,7 +317,8 @@ func (t *transport) timedAttempt(ctx context.Context, index int, r request, time
 	defer cancel()
 	if len(t.urls) > 1 {
 		var end func()
-		ctx, end = t.watch(ctx, index, r.wait)
+		r.moved = &transfer{}
+		ctx, end = t.watch(ctx, index, r.wait, r.moved)
 		defer end()
 		if r.shared != nil {
 			probe := func() { t.startProbe(index) }
@@ -382,11 +399,18 @@ func (t *transport) exchange(ctx context.Context, index int, r request, token *t
 	if token != nil {
 		call.Header["Authorization"] = []string{"Bearer " + token.text}
 	}
+	if r.moved != nil && len(r.body) > countedBytesMin {
+		call.Body = countedBody{call.Body, r.moved}
+	}
 	response, err := t.Transport.RoundTrip(call)
 	if err == nil {
 		defer response.Body.Close()
+		if r.moved != nil {
+			response.Body = countedBody{response.Body, r.moved}
+		}
 		var text []byte
 		if text, err = readBody(response); err == nil {
+			t.nodes[index].contact.hear()
 			return response, text, nil
 		}
 	}

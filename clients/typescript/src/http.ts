@@ -2,6 +2,7 @@
 
 import http from "node:http";
 import https from "node:https";
+import type { Socket } from "node:net";
 import type { Client, Dispatcher } from "undici";
 import { rememberingLookup } from "./lookup.js";
 import modules from "./modules.cjs";
@@ -33,6 +34,8 @@ export interface Exchange {
   /** Set by the connector. */
   isWritten: boolean;
   abort?: (reason: Error) => void;
+  /** A number that changes while bytes move in either direction. `fetch` has none. */
+  position?: () => number | undefined;
 }
 
 /** Talks to one node. */
@@ -61,6 +64,27 @@ function hasOwnDispatcher(): boolean {
   if (!options || dispatcher.constructor.name !== "Agent") return true;
   const isComposed = dispatcher.dispatch !== (Object.getPrototypeOf(dispatcher) as typeof dispatcher).dispatch;
   return isComposed || Boolean((dispatcher[options] as { connect?: unknown }).connect);
+}
+
+interface Handle {
+  writeQueueSize?: number;
+  /** The TCP handle below a TLS one. */
+  _parent?: Handle;
+}
+
+/**
+ * Only a socket's handle shows the progress of one write. Writing in pieces would show it too, but
+ * a piece that fails would hide the response to an oversized body (rule R9).
+ */
+function positionOf(socket: Socket | null | undefined): number | undefined {
+  if (!socket) return undefined;
+  const handle = (socket as { _handle?: Handle | null })._handle;
+  return socket.bytesRead - (handle?.writeQueueSize ?? 0) - (handle?._parent?.writeQueueSize ?? 0);
+}
+
+function socketOf(connection: Client): Socket | undefined {
+  const key = Object.getOwnPropertySymbols(connection).find((symbol) => symbol.description === "socket");
+  return key && (connection as unknown as Record<symbol, Socket | undefined>)[key];
 }
 
 const withdrawn = () => new Error("the request was withdrawn");
@@ -99,6 +123,7 @@ class Connections implements Connector {
         sockets.abort();
       });
       const { method, path, headers, body } = exchange;
+      exchange.position = () => positionOf(socketOf(connection));
       connection.dispatch(
         { method: method as Dispatcher.HttpMethod, path: this.#prefix + path, headers, body, idempotent: false },
         {
@@ -162,6 +187,7 @@ class BuiltIn implements Connector {
         reject(error);
         request.destroy(error);
       });
+      exchange.position = () => positionOf(request.socket);
       const write = () => {
         exchange.isWritten = exchange.mayWrite();
         if (exchange.isWritten) request.end(body);

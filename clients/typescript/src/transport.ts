@@ -1,6 +1,7 @@
 // Sends a request until it succeeds, is refused or reaches its deadline: failover, backoff, tokens and warnings.
 
 import { hostname } from "node:os";
+import { Contact, Transfer } from "./contact.js";
 import { copy, describe, InvalidError, isFull, type QueenError, refusal, UnavailableError } from "./errors.js";
 import { type Connector, connectorFor, type Exchange, type HttpResponse, usesFetch } from "./http.js";
 import { findLeader } from "./leader.js";
@@ -15,7 +16,7 @@ const PAUSE_MIN_MS = 50;
 const PAUSE_MAX_MS = 5000;
 const ATTEMPT_MIN_MS = 1000;
 const OVERDUE_MS = 1000;
-/** How often an overdue attempt asks for a probe. */
+/** How often an overdue attempt samples its transfer, and asks for a probe. */
 const OVERDUE_STEP_MS = 100;
 /** The routes that a follower always forwards. */
 const LEADER_ROUTES = /^\/api\/v1\/(?:push|pop\/|ack|transaction)/;
@@ -152,6 +153,8 @@ export class Transport {
   /** Whether the response to the latest poll said so. */
   canEndPolls = false;
   #current = 0;
+  /** How often a failure has moved the client since its last success. */
+  #failures = 0;
   #token: Token | undefined;
   #tokensFetched = 0;
   #hasIdempotency = false;
@@ -161,7 +164,7 @@ export class Transport {
   constructor(urls: string | readonly string[], settings: Settings) {
     const list = typeof urls === "string" ? urls.split(",").map((url) => url.trim()) : urls;
     if (!list?.length) throw new InvalidError("a client needs at least one URL");
-    this.#endpoints = list.map((url) => ({ url: baseUrl(url), notBefore: 0, attempts: new Set() }));
+    this.#endpoints = list.map((url) => ({ url: baseUrl(url), notBefore: 0, attempts: new Set(), contact: new Contact() }));
     this.#probe = new Probe(this.#endpoints, (endpoint) => this.#connector(endpoint), (from, to) => this.#leave(from, to));
     this.settings = settings;
   }
@@ -205,6 +208,7 @@ export class Transport {
       const fullMs = call.attemptTimeoutMs ?? this.settings.attemptTimeoutMs;
       const popKey = call.popKeys?.next();
       const outcome = await this.#attempt(call, endpoint, token, Math.min(fullMs, share), popKey);
+      if ("body" in outcome) this.#failures = 0;
       if ("body" in outcome) return { body: outcome.body as T, text: outcome.text, sentAt, isRepeated: mayHaveTakenEffect };
       failure = outcome;
       if (popKey && failure.isUnknown && failure.status !== 429) call.popKeys!.lost(popKey);
@@ -216,15 +220,14 @@ export class Transport {
         throw refusal(failure.status!, failure.reason, { code: failure.code, mayHaveTakenEffect });
       }
       const isWithdrawn = stop?.aborted || progress?.isWanted() === false;
-      const next = (index + 1) % this.#endpoints.length;
       // The node is at fault for a full timeout, also if the caller has given up meanwhile.
       const movesOn = isWithdrawn ? failure.isTimeout : failure.status !== 429;
       const isCutShort = failure.isTimeout && (share < fullMs || call.isOptional);
       if (isCutShort) this.#probe.start(endpoint);
       if (failure.isLeft) detour = undefined;
-      else if (isCutShort || (movesOn && index !== current)) detour = { from: current, to: next };
+      else if (isCutShort || (movesOn && index !== current)) detour = { from: current, to: this.#following(index, current) };
       // Concurrent calls that fail at the same URL move on by one URL together.
-      else if (movesOn && this.#current === index) this.#current = next;
+      else if (movesOn && this.#current === index) this.#moveOn();
       if (isWithdrawn) break;
       // A timer can fire early, and the next node must not be blamed for the rest of a millisecond.
       if (failure.isTimeout && deadline() - now() < TIMER_SLACK_MS) await sleepUntil(deadline());
@@ -264,9 +267,27 @@ export class Transport {
     const [time, first] = [now(), this.#current];
     for (let step = 1; step < this.#endpoints.length && !isThrottled; step++) {
       const index = (first + step) % this.#endpoints.length;
-      if (freeAt(index) < freeAt(this.#current)) this.#current = index;
+      if (freeAt(index) < freeAt(this.#current) && this.#isEligible(index)) this.#current = index;
     }
     return this.#current;
+  }
+
+  /** An avoided node is eligible only after all others have failed (rule R11). */
+  #isEligible(index: number): boolean {
+    const isUsable = ({ contact }: Endpoint) => !contact.isAvoided;
+    return isUsable(this.#endpoints[index]!) || this.#failures >= this.#endpoints.filter(isUsable).length;
+  }
+
+  #moveOn(): void {
+    this.#failures++;
+    do this.#current = (this.#current + 1) % this.#endpoints.length;
+    while (!this.#isEligible(this.#current));
+  }
+
+  /** The next URL of a detour. It skips avoided nodes, except for the client's current one. */
+  #following(index: number, current: number): number {
+    const next = (index + 1) % this.#endpoints.length;
+    return next !== current && this.#endpoints[next]!.contact.isAvoided ? this.#following(next, current) : next;
   }
 
   #currentToken(): Token | undefined {
@@ -301,7 +322,9 @@ export class Transport {
     };
     const expiresAt = now() + timeoutMs;
     const watch = (delayMs: number, leftMs: number) => (delayMs < leftMs ? setTimeout(overdue, delayMs) : setTimeout(expire, Math.ceil(leftMs)));
+    let transfer: Transfer | undefined;
     const overdue = (): void => {
+      if ((transfer ??= new Transfer()).isMoving(exchange.isWritten ? exchange.position?.() : undefined)) endpoint.contact.hear();
       this.#probe.start(endpoint);
       timer = watch(OVERDUE_STEP_MS, Math.max(expiresAt - now(), 0));
     };
@@ -321,6 +344,7 @@ export class Transport {
       if (popKey) exchange.headers = { ...common, ...call.headers, "queen-pop-key": popKey };
       else if (call.headers) exchange.headers = { ...common, ...call.headers };
       const response = await this.#connector(endpoint).send(exchange);
+      if (hasOthers) endpoint.contact.hear();
       if (response.isForwarded && this.#endpoints.length > 1 && !this.#search && now() >= this.#searchAt) void this.#moveToLeader();
       const outcome = this.#read(call, endpoint, response);
       if ("body" in outcome && hasOthers && LEADER_ROUTES.test(path)) endpoint.hasLed = !response.isForwarded;
@@ -341,7 +365,7 @@ export class Transport {
 
   #leave(from: Endpoint, to: Endpoint): void {
     if (this.#endpoints[this.#current] === from) this.#current = this.#endpoints.indexOf(to);
-    if (this.route?.urls[0] === from.url) this.#noteRoute(to.url, this.route.headers);
+    if (this.route) this.#setRoute(this.route.urls[0] === from.url ? to.url : this.route.urls[0]!, this.route.headers);
     for (const leave of from.attempts) leave();
   }
 
@@ -349,14 +373,20 @@ export class Transport {
   async #moveToLeader(): Promise<void> {
     const [first, all] = [this.#current, this.#endpoints];
     const { signal } = (this.#search = new AbortController());
-    const steps = await findLeader([...all.slice(first), ...all.slice(0, first)], (endpoint) => this.#probe.read(endpoint, signal));
+    const read = async (it: Endpoint) => (it !== all[first] && it.contact.isRecentlyLeft ? undefined : this.#probe.read(it, signal));
+    const steps = await findLeader([...all.slice(first), ...all.slice(0, first)], read);
     if (steps !== undefined && this.#current === first) this.#current = (first + steps) % all.length;
     [this.#search, this.#searchAt] = [undefined, now() + SEARCH_INTERVAL_MS];
   }
 
   #noteRoute(first: string, headers: Record<string, string>): void {
-    if (this.route?.urls[0] === first && this.route.headers === headers) return;
-    const others = this.#endpoints.map(({ url }) => url).filter((url) => url !== first);
+    if (this.route?.urls[0] !== first || this.route.headers !== headers) this.#setRoute(first, headers);
+  }
+
+  /** The renewal thread tries the URLs in turn, so avoided ones come last. */
+  #setRoute(first: string, headers: Record<string, string>): void {
+    const ordered = [...this.#endpoints].sort((a, b) => Number(a.contact.isAvoided) - Number(b.contact.isAvoided));
+    const others = ordered.map(({ url }) => url).filter((url) => url !== first);
     this.route = { urls: [first, ...others], headers, tls: this.settings.tls };
   }
 

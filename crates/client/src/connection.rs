@@ -1,6 +1,8 @@
 //! Chooses the URL of each attempt, and repeats requests after transient failures.
 
+mod contact;
 mod leader;
+mod node;
 mod probe;
 #[cfg(test)]
 mod tests;
@@ -54,12 +56,24 @@ struct Route {
     search_at: Moment,
     /// The earliest time of the next probe.
     probe_at: Moment,
-    nodes: Vec<probe::Node>,
+    nodes: Vec<node::Node>,
+    /// How often a failure has moved the client since its last success.
+    failures: usize,
 }
 
 impl Route {
     fn wait_for(&self, index: usize) -> Duration {
         self.open_at.get(index).map(|time| time.remaining()).unwrap_or_default()
+    }
+
+    fn is_avoided(&self, index: usize) -> bool {
+        self.nodes.get(index).is_some_and(|node| node.contact.is_avoided(Moment::now()))
+    }
+
+    fn hear(&mut self, index: usize) {
+        if let Some(node) = self.nodes.get_mut(index) {
+            node.contact.hear(Moment::now());
+        }
     }
 
     fn record_failure(&mut self, index: usize, error: &Error) {
@@ -74,8 +88,11 @@ impl Route {
 
     fn move_on(&mut self) {
         let count = self.open_at.len();
+        self.failures = self.failures.saturating_add(1);
+        let has_untried = self.failures < (0..count).filter(|&it| !self.is_avoided(it)).count();
         let following = (1..=count).map(|step| (self.current + step) % count);
-        self.current = following.min_by_key(|&other| self.wait_for(other)).unwrap_or(self.current);
+        let cost = |&other: &usize| (has_untried && self.is_avoided(other), self.wait_for(other));
+        self.current = following.min_by_key(cost).unwrap_or(self.current);
     }
 }
 
@@ -107,7 +124,7 @@ impl Connection {
             url.truncate(url.trim_end_matches('/').len());
         }
         let open_at = vec![Moment::PAST; urls.len()];
-        let nodes = urls.iter().map(|_| probe::Node::default()).collect();
+        let nodes = urls.iter().map(|_| node::Node::default()).collect();
         let departures = urls.iter().map(|_| Notify::new()).collect();
         let route = Mutex::new(Route {
             current: 0,
@@ -115,6 +132,7 @@ impl Connection {
             search_at: Moment::PAST,
             probe_at: Moment::PAST,
             nodes,
+            failures: 0,
         });
         let (tokens, has_idempotency, can_end_polls, background) = Default::default();
         Ok(Arc::new_cyclic(|this| {
@@ -223,7 +241,7 @@ impl Connection {
         let is_cut_short = failed == route.current && error.status.is_none();
         let goes_on = is_cut_short || earlier == Some((route.current, failed));
         let mut following = (failed + 1..self.urls.len()).chain(0..failed);
-        let next = following.find(|&index| route.wait_for(index).is_zero());
+        let next = following.find(|&it| route.wait_for(it).is_zero() && !route.is_avoided(it));
         next.filter(|&next| goes_on && next != route.current).map(|next| (route.current, next))
     }
 
@@ -257,15 +275,19 @@ impl Connection {
         self.exchange(current, (request, timeout, Mode::Aside), |body| parse(&body, |_| true)).await
     }
 
-    /// Tries the URLs in turn from the current one, each at most once.
+    /// Tries the URLs in turn from the current one, each at most once. Avoided ones come last.
     pub(crate) async fn try_each_url(
         &self,
         request: &Request,
         timeout: Duration,
     ) -> Result<Vec<u8>, Error> {
-        let (first, count) = (lock(&self.route).current, self.urls.len());
+        let (avoided, usable): (Vec<_>, Vec<_>) = {
+            let route = lock(&self.route);
+            let order = (route.current..self.urls.len()).chain(0..route.current);
+            order.partition(|&index| index != route.current && route.is_avoided(index))
+        };
         let mut failed: Option<Error> = None;
-        for index in (first..count).chain(0..first) {
+        for index in usable.into_iter().chain(avoided) {
             let attempt = (request, timeout, Mode::Unwatched);
             let error = match self.exchange(|| Some(index), attempt, Ok).await {
                 Ok(body) => {
@@ -316,7 +338,10 @@ impl Connection {
                 self.look_for_leader();
             }
             let error = match body.and_then(&read) {
-                Ok(response) => return Ok(response),
+                Ok(response) => {
+                    lock(&self.route).failures = 0;
+                    return Ok(response);
+                }
                 Err(error) => error,
             };
             if let Some(token) = token.filter(|_| error.status == Some(401)) {

@@ -1,6 +1,9 @@
 //! The default transport, on reqwest and rustls.
 
+mod upload;
+
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -112,8 +115,9 @@ impl HttpTransport {
         if let Some(token) = token {
             builder = builder.bearer_auth(token);
         }
+        let transferred = &attempt.reported.transferred;
         let response = match &request.body {
-            Some(body) => upload(builder, body, Moment::now().plus(timeout)).await,
+            Some(body) => upload(builder, body, transferred, Moment::now().plus(timeout)).await,
             None => builder.send().await,
         };
         let response = response.map_err(|error| no_response(url, error))?;
@@ -127,14 +131,14 @@ impl HttpTransport {
         let status = response.status();
         let retry_after = response.headers().get(RETRY_AFTER);
         let retry_after = retry_after.and_then(|value| parse_retry_after(value.to_str().ok()?));
-        let body = match response.bytes().await {
+        let body = match download(response, transferred).await {
             Ok(body) => body,
             // The broken upload can cut off the text, which adds nothing to the status.
             Err(_) if status == StatusCode::PAYLOAD_TOO_LARGE => "the body is too large".into(),
             Err(error) => return Err(no_response(url, error)),
         };
         if status.is_success() {
-            return Ok(body.into());
+            return Ok(body);
         }
         Err(Error { retry_after, ..refusal(url, status.as_u16(), &body) })
     }
@@ -163,10 +167,15 @@ impl Transport for HttpTransport {
 ///
 /// A node closes the connection of an oversized body, and the failed write hides its 413. Since
 /// reqwest cannot wait for `100 Continue`, a broken upload is followed by its head alone.
-async fn upload(head: RequestBuilder, body: &[u8], deadline: Moment) -> reqwest::Result<Response> {
+async fn upload(
+    head: RequestBuilder,
+    body: &[u8],
+    transferred: &Arc<AtomicU64>,
+    deadline: Moment,
+) -> reqwest::Result<Response> {
     let head = head.header(CONTENT_TYPE, "application/json");
     let probe = if body.len() > LARGE_BODY_BYTES { head.try_clone() } else { None };
-    match (head.body(body.to_vec()).send().await, probe) {
+    match (head.body(upload::counted(body, transferred)).send().await, probe) {
         (Err(error), Some(probe)) if !error.is_connect() && !error.is_timeout() => {
             let probe = probe
                 .header(CONTENT_LENGTH, body.len())
@@ -179,6 +188,15 @@ async fn upload(head: RequestBuilder, body: &[u8], deadline: Moment) -> reqwest:
         }
         (result, _) => result,
     }
+}
+
+async fn download(mut response: Response, transferred: &AtomicU64) -> reqwest::Result<Vec<u8>> {
+    let mut chunks = Vec::new();
+    while let Some(chunk) = response.chunk().await? {
+        transferred.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+        chunks.push(chunk);
+    }
+    Ok(chunks.concat())
 }
 
 fn pool(tls: ClientConfig) -> Result<reqwest::Client, Error> {

@@ -2,7 +2,8 @@
 
 use std::fmt::Display;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
@@ -43,11 +44,13 @@ pub struct Attempt<'a> {
     pub(crate) reported: &'a Reported,
 }
 
-/// What a transport has found in the headers of a response.
+/// What a transport has observed during an attempt.
 #[derive(Default)]
 pub(crate) struct Reported {
     pub(crate) is_forwarded: AtomicBool,
     pub(crate) can_end_polls: AtomicBool,
+    /// The bytes of both bodies so far. Only the default transport counts them.
+    pub(crate) transferred: Arc<AtomicU64>,
 }
 
 impl Attempt<'_> {

@@ -1,5 +1,6 @@
 """HTTP/1.1 for both transports: opens connections, and parses responses with httptools."""
 
+import copy
 import functools
 import os
 import re
@@ -45,6 +46,8 @@ class Endpoint:
         self.is_secure = url.scheme == "https"
         self._port = port or (443 if self.is_secure else 80)
         self._tls = tls
+        # The file descriptor of the latest TCP connection that `dial` has opened.
+        self.descriptor: int | None = None
         self._bracketed_host = f"[{self.host}]" if ":" in self.host else self.host
         authority = self._bracketed_host + (f":{port}" if port else "")
         self._prefix = escape(url.path.rstrip("/"))
@@ -55,6 +58,10 @@ class Endpoint:
         if self._proxy and not self.is_secure:
             self._prefix = f"http://{authority}{self._prefix}"
             self._headers += self._proxy.headers
+
+    def for_one_connection(self) -> "Endpoint":
+        """A copy whose `descriptor` no other connection overwrites."""
+        return copy.copy(self)
 
     def tls(self) -> ssl.SSLContext:
         return self._tls or _default_tls()
@@ -70,6 +77,7 @@ class Endpoint:
         """Opens a TCP connection, through the proxy if there is one."""
         proxy = self._proxy
         opened = connect((proxy.host, proxy.port) if proxy else (self.host, self._port), timeout)
+        self.descriptor = opened.fileno()
         try:
             opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if proxy and proxy.is_secure:

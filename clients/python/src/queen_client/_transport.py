@@ -1,4 +1,4 @@
-"""Sends a request until a node carries it out: failover, backoff, tokens and warnings (rules R1 to R10)."""
+"""Sends a request until a node carries it out: failover, backoff, tokens and warnings (rules R1 to R11)."""
 
 import math
 import os
@@ -6,6 +6,7 @@ import random
 import re
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from email.utils import mktime_tz, parsedate_tz
 from time import monotonic
@@ -14,7 +15,7 @@ from typing import Any, Generic, TypeVar
 from ._decoding import decode
 from ._errors import FULL_CODES, Closed, Full, Invalid, NotFound, QueenError, Unavailable, refusal
 from ._http import ConnectError, Endpoint, HttpResponse, consumer_header
-from ._nodes import Node, Status
+from ._nodes import Channel, Node, Status
 from ._probe import Probe
 from ._runtime import Attempt, Connection, Runtime, warn
 from ._tokens import Token, Tokens
@@ -113,6 +114,8 @@ class Transport:
         self.can_end_polls: bool | None = None
         self._nodes = [Node(endpoint) for endpoint in endpoints]
         self._current = 0
+        # How often a failure has moved the client since its last success.
+        self._failures = 0
         self._probe = Probe(runtime, self._nodes, self._status, self._move)
         self._consumer = consumer_header()
         self._warnings: dict[str, None] = {}
@@ -129,14 +132,15 @@ class Transport:
             self.tokens.close()
         for node in self._nodes:
             while node.idle:
-                node.idle.pop().close()
+                node.idle.pop().connection.close()
 
     def current(self) -> Endpoint:
         return self._nodes[self._current].endpoint
 
     def endpoints(self) -> list[Endpoint]:
         """In the order in which they would be tried."""
-        return [node.endpoint for node in self._nodes[self._current :] + self._nodes[: self._current]]
+        current, *others = self._nodes[self._current :] + self._nodes[: self._current]
+        return [node.endpoint for node in (current, *sorted(others, key=lambda node: node.contact.is_avoided()))]
 
     async def call(self, request: Request[T]) -> T:
         return (await self.send(request)).value
@@ -219,7 +223,7 @@ class Transport:
                     self.check_soon(progress)
                 raise
             else:
-                backoff.failures = 0
+                backoff.failures = self._failures = 0
                 return Response(value, sent_at, is_uncertain)
             request = request.then or request
         outcome = "it may have taken effect" if is_uncertain else "it had no effect"
@@ -233,20 +237,26 @@ class Transport:
     async def _next_node(
         self, deadline: float, backoff: Backoff, progress: Progress, passed: list[Node]
     ) -> Node | None:
-        if len(passed) == len(self._nodes):
-            passed.clear()
         while (now := monotonic()) < deadline and progress.is_wanted():
             if self._is_closed:
                 return self._nodes[0]
             node = self._nodes[self._current]
-            while node in passed:
-                node = self._nodes[(self._nodes.index(node) + 1) % len(self._nodes)]
+            if node in passed:
+                node = self._detour(passed)
             start = max(node.not_before, backoff.resume_at)
             if start <= now:
                 return node
             # In steps, because another call can select another node meanwhile.
             await self.runtime.sleep(min(start - now, deadline - now, 0.25))
         return None
+
+    def _detour(self, passed: list[Node]) -> Node:
+        """The next node that a call has not passed and the client does not avoid, or else the current one."""
+        for node in self._nodes[self._current :] + self._nodes[: self._current]:
+            if node not in passed and not node.contact.is_avoided():
+                return node
+        passed.clear()
+        return self._nodes[self._current]
 
     def _report(self, node: Node, reason: object) -> None:
         if (now := monotonic()) >= node.report_at and not self._is_closed:
@@ -267,7 +277,10 @@ class Transport:
         backoff.fail(total)
         if node is self._nodes[self._current]:
             following = [(self._current + step) % total for step in range(1, total + 1)]
-            self._current = min(following, key=lambda index: max(self._nodes[index].not_before, now))
+            usable = [index for index in following if not self._nodes[index].contact.is_avoided()]
+            self._failures += 1
+            eligible = usable if self._failures < len(usable) else following
+            self._current = min(eligible, key=lambda index: max(self._nodes[index].not_before, now))
 
     async def _attempt(
         self, node: Node, request: Request[T], timeout: float, progress: Progress, attempt: Attempt
@@ -319,22 +332,29 @@ class Transport:
 
     async def _find_leader(self, first: int) -> None:
         """Moves to the next URL that leads the same cluster, unless a failure has moved the client meanwhile."""
-        own = await self._status(self._nodes[first])
+        own = await self._status_if_any(self._nodes[first])
         for index in [(first + step) % len(self._nodes) for step in range(1, len(self._nodes))] if own else ():
-            status = await self._status(self._nodes[index])
+            node = self._nodes[index]
+            status = None if node.contact.is_recently_left() else await self._status_if_any(node)
             if own and status and status.is_leader and (status.term, status.link_role) == (own.term, own.link_role):
                 self._current = index if self._current == first else self._current
                 return
 
-    async def _status(self, node: Node, is_doubted: bool = False) -> Status | None:
-        """None for a node that does not serve. Calls report that, if they ever reach it."""
+    async def _status_if_any(self, node: Node) -> Status | None:
+        """Calls report a node that does not respond, if they ever reach it."""
+        with suppress(Unavailable):
+            return await self._status(node)
+        return None
+
+    async def _status(self, node: Node) -> Status | None:
+        """None for a node that does not serve. Raises `Unavailable` if it does not respond."""
         data = node.endpoint.request("GET", "/health", self._consumer, None)
-        timeout = _SEARCH_TIMEOUT / 2 if is_doubted else _SEARCH_TIMEOUT
+        response = await self._exchange(node, data, _SEARCH_TIMEOUT, Progress(lambda: not self._is_closed), Attempt())
         try:
-            response = await self._exchange(node, data, timeout, Progress(lambda: not self._is_closed), Attempt())
             raft = decode(response.body().decode())["raft"]
-            status = Status("leader" in raft["role"], int(raft["term"]), raft.get("link", {}).get("role", "primary"))
-        except (Unavailable, LookupError, TypeError, ValueError, AttributeError, RecursionError):
+            link_role = raft.get("link", {}).get("role", "primary")
+            status = Status("leader" in raft["role"], raft.get("leader") is not False, int(raft["term"]), link_role)
+        except (LookupError, TypeError, ValueError, AttributeError, RecursionError):
             return None
         node.last_status, node.is_leader = status, status.is_leader
         return status if response.status == 200 else None
@@ -346,31 +366,34 @@ class Transport:
     async def _exchange(
         self, node: Node, data: bytes, timeout: float, progress: Progress, attempt: Attempt
     ) -> HttpResponse:
-        connection, is_kept = node.take_idle(), False
+        channel, is_kept = node.take_idle(), False
         try:
-            if connection is None:
-                began = monotonic()
+            if channel is None:
+                began, endpoint = monotonic(), node.endpoint.for_one_connection()
                 try:
-                    connection = await self.runtime.connect(node.endpoint, min(timeout, self.timeout) * 0.9, attempt)
+                    connection = await self.runtime.connect(endpoint, min(timeout, self.timeout) * 0.9, attempt)
                 except OSError as error:
                     raise ConnectError(str(error) or "timed out") from error
+                channel = Channel(connection, endpoint.descriptor)
                 timeout = max(timeout - (monotonic() - began), timeout / 10)
             if attempt.is_aborted or not progress.is_wanted():
                 raise Unavailable("the request was withdrawn")
-            progress.connection, progress.is_uncertain = connection, True
-            attempt.on_abort(connection.abort)
-            response = await connection.exchange(data, timeout)
+            progress.connection, progress.is_uncertain = channel.connection, True
+            attempt.on_abort(channel.connection.abort)
+            self._probe.note_socket(attempt, channel.descriptor)
+            response = await channel.connection.exchange(data, timeout)
+            node.contact.hear()
             is_kept = response.keeps_alive and len(node.idle) < _IDLE_CONNECTIONS_MAX and not self._is_closed
             return response
         except OSError as error:
             message = f"no response from {node.endpoint.url}: {error!r}"
-            raise Unavailable(message, may_have_taken_effect=connection is not None) from error
+            raise Unavailable(message, may_have_taken_effect=channel is not None) from error
         finally:
             progress.connection = None
-            if connection and is_kept:
-                node.idle.append(connection)
-            elif connection:
-                connection.close()
+            if channel and is_kept:
+                node.idle.append(channel)
+            elif channel:
+                channel.connection.close()
 
     def _warn(self, warning: str) -> None:
         if warning not in self._warnings:

@@ -1,14 +1,19 @@
-//! Leaves a node that does not respond, before its attempts time out (rule R10).
+//! Leaves a node that does not respond, before its attempts time out (rules R10 and R11).
 
 use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::runtime::Handle;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::leader::{self, Status};
+use super::contact::Transfer;
+use super::leader::Health;
+use super::node::{self, Node};
 use super::{Connection, Mode};
 use crate::clock::Moment;
 use crate::error::Error;
@@ -17,35 +22,11 @@ use crate::transport::{Attempt, Request};
 
 /// An attempt is overdue after this time plus its poll length.
 const OVERDUE: Duration = Duration::from_secs(1);
+/// How often an overdue attempt samples its transfer, and asks for a probe.
+const OVERDUE_STEP: Duration = Duration::from_millis(100);
 const INTERVAL: Duration = Duration::from_secs(1);
-const SUSPECT_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// What the client knows about the node at one URL.
-#[derive(Default)]
-pub(super) struct Node {
-    last_status: Option<Status>,
-    /// According to its last `/health`, or to a later response that only a leader can produce.
-    is_leader: bool,
-    /// Since the last probe, one of its attempts was overdue or cut short.
-    is_suspect: bool,
-}
-
-impl Node {
-    pub(super) fn record(&mut self, status: Status) {
-        self.is_leader = status.is_leader;
-        self.last_status = Some(status);
-    }
-
-    fn yields_to(&self, other: &Status, is_healthy: bool) -> bool {
-        let (term, has_same_role) = match &self.last_status {
-            Some(own) => (own.term, own.link_role == other.link_role),
-            None => (0, matches!(&*other.link_role, "primary" | "promoted")),
-        };
-        let is_better =
-            if self.is_leader { other.is_leader && other.term > term } else { !is_healthy };
-        has_same_role && is_better
-    }
-}
+/// How long a probe waits for a leader that has a successor.
+const SUCCESSION_WAIT: Duration = Duration::from_millis(500);
 
 /// Starts a probe if an attempt is dropped, which is how a caller's timeout ends it.
 struct InFlight<'a> {
@@ -82,71 +63,117 @@ impl Connection {
                 let url = attempt.url;
                 Err(Error::no_response(format!("no response from {url}: left for another node")))
             }
-            never = self.probe_while_overdue(index, request), if is_watched => match never {},
+            never = self.probe_while_overdue(index, attempt), if is_watched => match never {},
         };
         in_flight.index.take();
+        let mut route = lock(&self.route);
+        if body.as_ref().err().is_none_or(|error| error.status.is_some()) {
+            route.hear(index);
+        }
         if body.is_ok()
             && needs_leader(request)
-            && let Some(node) = lock(&self.route).nodes.get_mut(index)
+            && let Some(node) = route.nodes.get_mut(index)
         {
             node.is_leader = !attempt.reported.is_forwarded.load(Ordering::Relaxed);
         }
         body
     }
 
-    async fn probe_while_overdue(&self, index: usize, request: &Request) -> Infallible {
-        sleep(OVERDUE + request.poll_length).await;
+    async fn probe_while_overdue(&self, index: usize, attempt: Attempt<'_>) -> Infallible {
+        sleep(OVERDUE + attempt.request.poll_length).await;
+        let overdue_at = Instant::now();
+        let mut transfer = Transfer::default();
         loop {
+            let bytes = attempt.reported.transferred.load(Ordering::Relaxed);
+            if transfer.is_moving(bytes, overdue_at.elapsed()) {
+                lock(&self.route).hear(index);
+            }
             self.suspect(index);
-            let next = lock(&self.route).probe_at;
-            sleep(next.remaining()).await;
+            sleep(OVERDUE_STEP).await;
         }
     }
 
     /// Starts a probe that judges this node, or leaves it to the next if there has just been one.
     pub(super) fn suspect(&self, index: usize) {
-        let mut route = lock(&self.route);
-        if let Some(node) = route.nodes.get_mut(index) {
+        if let Some(node) = lock(&self.route).nodes.get_mut(index) {
             node.is_suspect = true;
         }
+        self.start_probe();
+    }
+
+    fn start_probe(&self) {
+        let mut route = lock(&self.route);
         if self.urls.len() == 1 || !route.probe_at.has_passed() {
             return;
         }
-        route.probe_at = Moment::now().plus(INTERVAL);
-        let suspects: Vec<bool> =
-            route.nodes.iter_mut().map(|node| std::mem::take(&mut node.is_suspect)).collect();
+        let now = Moment::now();
+        let is_due =
+            |it: &mut Node| std::mem::take(&mut it.is_suspect) || it.contact.is_in_doubt(now);
+        let due = route.nodes.iter_mut().map(is_due).enumerate();
+        let suspects: Vec<usize> = due.filter_map(|(at, is_due)| is_due.then_some(at)).collect();
+        if suspects.is_empty() {
+            return;
+        }
+        route.probe_at = now.plus(INTERVAL);
         drop(route);
         // A future can be dropped outside any runtime.
         if let (Some(connection), Ok(runtime)) = (self.this.upgrade(), Handle::try_current()) {
-            runtime.spawn(async move { connection.probe(&suspects).await });
+            runtime.spawn(connection.probe_and_continue(suspects));
+        }
+    }
+
+    /// The next probe needs no call, because calls may be short and rare.
+    async fn probe_and_continue(self: Arc<Self>, suspects: Vec<usize>) {
+        self.probe(suspects).await;
+        let next = lock(&self.route).probe_at;
+        let connection = Arc::downgrade(&self);
+        drop(self);
+        sleep(next.remaining()).await;
+        if let Some(connection) = connection.upgrade() {
+            connection.start_probe();
         }
     }
 
     /// A suspect need not be the current node: attempts stay behind when another one fails.
-    async fn probe(&self, suspects: &[bool]) {
-        let reads = suspects.iter().enumerate().map(|(index, &is_suspect)| {
-            self.status(index, if is_suspect { SUSPECT_TIMEOUT } else { leader::TIMEOUT })
-        });
-        let statuses = join_all(reads).await;
-        for (index, (&is_suspect, departure)) in suspects.iter().zip(&self.departures).enumerate() {
-            if is_suspect && self.leave(index, &statuses) {
-                departure.notify_waiters();
+    async fn probe(&self, mut suspects: Vec<usize>) {
+        let began = Moment::now();
+        let mut healths = vec![Health::Silent; self.urls.len()];
+        let read = |index| async move { (index, self.health(index).await) };
+        let mut reads: FuturesUnordered<_> = (0..self.urls.len()).map(read).collect();
+        let mut succession = pin!(sleep(SUCCESSION_WAIT));
+        let mut is_early = true;
+        while !reads.is_empty() {
+            tokio::select! {
+                biased;
+                Some((index, health)) = reads.next() => {
+                    if let Some(place) = healths.get_mut(index) {
+                        *place = health;
+                    }
+                }
+                () = &mut succession, if is_early => {
+                    is_early = false;
+                    suspects.retain(|&at| !self.leave(at, |all| node::successor(all, at, &healths)));
+                }
             }
+        }
+        for at in suspects {
+            self.leave(at, |all| {
+                node::successor(all, at, &healths)
+                    .or_else(|| node::substitute(all, at, &healths, began))
+            });
         }
     }
 
-    /// Returns whether there is a better node, and moves there if this is the current one.
-    fn leave(&self, index: usize, statuses: &[Option<Status>]) -> bool {
+    /// If `choose` finds a better node, ends this one's attempts, and moves if it is the current one.
+    fn leave(&self, index: usize, choose: impl FnOnce(&mut [Node]) -> Option<usize>) -> bool {
         let mut route = lock(&self.route);
-        let Some((node, own)) = route.nodes.get(index).zip(statuses.get(index)) else {
-            return false;
-        };
-        let healthy = statuses.iter().enumerate().filter_map(|(at, it)| Some((at, it.as_ref()?)));
-        let better = healthy.filter(|(_, other)| node.yields_to(other, own.is_some()));
-        let best = better.rev().max_by_key(|(_, other)| (other.is_leader, other.term));
-        let Some((best, _)) = best else { return false };
+        let Some(better) = choose(&mut route.nodes) else { return false };
         if route.current == index {
-            route.current = best;
+            route.current = better;
+        }
+        drop(route);
+        if let Some(departure) = self.departures.get(index) {
+            departure.notify_waiters();
         }
         true
     }

@@ -1,6 +1,8 @@
-//! Rule R10: when a client leaves a node that does not respond.
+//! Rules R10 and R11: when a client leaves a node that does not respond.
 //!
 //! Two relays to one node play a cluster. Attempts outlast a case, so only a probe moves a client.
+
+mod unreachable;
 
 use anyhow::{Result, ensure};
 use queen_testkit::wait::until;
@@ -20,6 +22,17 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("leader of a standby", leader_of_a_standby),
     ("single URL", single_url),
     ("impatient caller", impatient_caller),
+    ("unreachable leader", unreachable::leader),
+    ("unreachable poll", unreachable::poll),
+    ("unreachable with short deadlines", unreachable::short_deadlines),
+    ("no return", unreachable::no_return),
+    ("no return in a detour", unreachable::no_detour),
+    ("return from a failed node", unreachable::return_from_failed),
+    ("return from a silent node", unreachable::return_from_silent),
+    ("follower without a leader", follower_without_a_leader),
+    ("distant node", unreachable::distant_node),
+    ("long upload", unreachable::long_upload),
+    ("stalled upload", unreachable::stalled_upload),
 ];
 
 const HEALTH: &str = "/health";
@@ -30,6 +43,12 @@ fn as_follower(health: &mut Value) {
 
 fn as_next_leader(health: &mut Value) {
     health["raft"]["term"] = json!(99);
+}
+
+/// Only its term makes a client move there: the rule for an unreachable node does not apply.
+fn as_successor(health: &mut Value) {
+    as_next_leader(health);
+    health["raft"]["leader"] = json!(false);
 }
 
 /// Starts a second node, and returns it with the options of a client of both. It is silent at
@@ -47,6 +66,17 @@ fn connected(case: &mut Case<'_>, options: Value) -> Result<Driver> {
     has(&driver.call(push("p"))?, &json!({"offset": 0})).map(|()| driver)
 }
 
+/// Fails once a client has had more than enough probes to move.
+fn is_still_early(other: &Relay) -> Result<()> {
+    ensure!(other.seen(HEALTH).len() < 20, "the client has not moved after 20 probes");
+    Ok(())
+}
+
+/// Waits until a client has moved to `other`, and sent a request of this route.
+fn arrives(other: &Relay, route: &str) -> Result<()> {
+    until("the move", || is_still_early(other).map(|()| !other.seen(route).is_empty()))
+}
+
 /// The push in flight is repeated unchanged, before its successor.
 fn moves_on(case: &mut Case<'_>, role: fn(&mut Value)) -> Result<()> {
     let (other, options) = pair(case, role)?;
@@ -56,13 +86,14 @@ fn moves_on(case: &mut Case<'_>, role: fn(&mut Value)) -> Result<()> {
     let first = driver.ask(push("p"))?;
     let lost = &case.relay.wait_for("/push", 2)?[1];
     let second = driver.ask(push("p"))?;
+    arrives(&other, "/push")?;
     has(&driver.answer(first)?, &json!({"offset": 1}))?;
     has(&driver.answer(second)?, &json!({"offset": 2}))?;
     same(&other.seen("/push")[0].body, &lost.body)
 }
 
 fn frozen_leader(case: &mut Case<'_>) -> Result<()> {
-    moves_on(case, as_next_leader)
+    moves_on(case, as_successor)
 }
 
 fn frozen_follower(case: &mut Case<'_>) -> Result<()> {
@@ -84,18 +115,18 @@ fn frozen_poll(case: &mut Case<'_>) -> Result<()> {
     same(starts(&mut driver)?, [[1, 1]])
 }
 
-/// Two requests stay at a silent leader through three probes, which they share.
-fn stays(case: &mut Case<'_>, role: fn(&mut Value)) -> Result<()> {
+/// Two requests stay at a leader that holds the route `held`, through five probes that they share.
+fn stays(case: &mut Case<'_>, held: &'static str, role: fn(&mut Value)) -> Result<()> {
     let ((other, options), gate) = (pair(case, role)?, Gate::default());
     let mut driver = connected(case, options)?;
     other.set_silent(false);
-    case.relay.on("/", EVERY, Action::Hold(gate.clone()));
+    case.relay.on(held, EVERY, Action::Hold(gate.clone()));
     let (began, before) = (std::time::Instant::now(), other.seen(HEALTH).len());
     let first = driver.ask(push("p"))?;
     case.relay.wait_for("/push", 2)?;
     let second = driver.ask(push("q"))?;
-    other.wait_for(HEALTH, before + 3)?;
-    ensure!(began.elapsed().as_millis() >= 1000, "three probes took {:?}", began.elapsed());
+    other.wait_for(HEALTH, before + 5)?;
+    ensure!(began.elapsed().as_millis() >= 3000, "five probes took {:?}", began.elapsed());
     gate.open();
     has(&driver.answer(first)?, &json!({"offset": 1}))?;
     has(&driver.answer(second)?, &json!({"offset": 0}))?;
@@ -103,11 +134,18 @@ fn stays(case: &mut Case<'_>, role: fn(&mut Value)) -> Result<()> {
 }
 
 fn slow_leader(case: &mut Case<'_>) -> Result<()> {
-    stays(case, as_follower)
+    stays(case, "/push", as_follower)
+}
+
+fn follower_without_a_leader(case: &mut Case<'_>) -> Result<()> {
+    stays(case, "/", |health| {
+        as_follower(health);
+        health["raft"]["leader"] = json!(false);
+    })
 }
 
 fn leader_of_a_standby(case: &mut Case<'_>) -> Result<()> {
-    stays(case, |health| {
+    stays(case, "/", |health| {
         as_next_leader(health);
         health["raft"]["link"] = json!({"role": "standby"});
     })
