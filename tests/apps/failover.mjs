@@ -1,7 +1,7 @@
 // How late jobs start while a cluster fails, for `cargo xtask bench isolation`. Its argument and
 // its output are JSON objects. Jobs arrive at a fixed rate until its input ends.
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client } from "queen-client";
+import { Client, UnavailableError } from "queen-client";
 import { report } from "./waits.mjs";
 
 const RATE = 200;
@@ -9,8 +9,9 @@ const CUSTOMERS = 200;
 // Longer than a lease, so that a job whose pop was not given back is seen with its second attempt.
 const DRAIN_MS = 40_000;
 
-const { urls, options } = JSON.parse(process.argv[2]);
-const [producer, consumer] = [new Client(urls), new Client(urls)];
+const { urls, options, deadlineMs } = JSON.parse(process.argv[2]);
+const limits = deadlineMs ? { timeoutMs: deadlineMs } : {};
+const [producer, consumer] = [new Client(urls, limits), new Client(urls, limits)];
 await producer.configure("jobs", { preset: "recommended", ...options });
 
 const pushedAt = [];
@@ -23,6 +24,22 @@ async function handler({ data: n, attempt }) {
 }
 consumer.worker("jobs", "g", handler, { concurrency: 64 }).run();
 
+// From the start of the first call that failed to the end of the last one.
+let firstFailedAt = Infinity;
+let outage = 0;
+async function pushUntilStored(n, partition) {
+  for (;;) {
+    const calledAt = performance.now();
+    try {
+      return await producer.push("jobs", n, { partition, transactionId: `job-${n}` });
+    } catch (error) {
+      if (!(error instanceof UnavailableError)) throw error;
+      firstFailedAt = Math.min(firstFailedAt, calledAt);
+      outage = performance.now() - firstFailedAt;
+    }
+  }
+}
+
 let isOver = false;
 process.stdin.on("end", () => (isOver = true)).resume();
 console.log("ready");
@@ -30,8 +47,10 @@ const start = performance.now();
 for (let n = 0; !isOver; n++) {
   pushedAt.push(start + (n * 1000) / RATE);
   if (pushedAt[n] > performance.now()) await sleep(pushedAt[n] - performance.now());
-  producer.push("jobs", n, { partition: `customer-${n % CUSTOMERS}` });
+  const partition = `customer-${n % CUSTOMERS}`;
+  if (deadlineMs) pushUntilStored(n, partition);
+  else producer.push("jobs", n, { partition });
 }
 const end = performance.now();
 while (waits.size < pushedAt.length && performance.now() - end < DRAIN_MS) await sleep(100);
-report(pushedAt.entries(), waits, { lostAttempts });
+report(pushedAt.entries(), waits, { lostAttempts, ...(deadlineMs && { outage }) });

@@ -74,9 +74,11 @@ enum Goal {
     P99(f64),
     /// No job may lose an attempt either.
     All(f64),
+    /// The time during which calls fail, instead of a wait.
+    Outage(f64),
 }
 
-const CASES: [Case; 8] = [
+const CASES: [Case; 9] = [
     Case { name: "failing", trouble: Trouble::Jobs("bullmq"), goal: Goal::P99(250.0) },
     Case { name: "long", trouble: Trouble::Jobs("bullmq"), goal: Goal::P99(250.0) },
     Case { name: "flood", trouble: Trouble::Jobs("bullmq"), goal: Goal::P99(250.0) },
@@ -97,6 +99,11 @@ const CASES: [Case; 8] = [
         trouble: Trouble::Faults(Fault::FreezeLeader, 5),
         goal: Goal::All(5000.0),
     },
+    Case {
+        name: "unreachable",
+        trouble: Trouble::Faults(Fault::CutOffLeader, 1),
+        goal: Goal::Outage(7000.0),
+    },
 ];
 
 /// The waits of a run's healthy jobs.
@@ -106,6 +113,8 @@ struct Waits {
     longest_ms: f64,
     /// Jobs that started twice, or with a later attempt. Only the failover cases count them.
     lost_attempts: Option<u64>,
+    /// From the start of the first failed call to the end of the last, if calls may fail.
+    outage_ms: Option<f64>,
     late_percent: f64,
     unstarted_percent: f64,
 }
@@ -119,6 +128,7 @@ impl Waits {
             p99_ms: number("p99")?,
             longest_ms: number("longest")?,
             lost_attempts: result.get("lostAttempts").and_then(Value::as_u64),
+            outage_ms: number("outage"),
             late_percent: number("late")? * 100.0,
             unstarted_percent: number("unstarted")? * 100.0,
         })
@@ -129,19 +139,21 @@ impl Waits {
             Goal::Median(most) => self.median_ms <= most,
             Goal::P99(most) => self.p99_ms <= most,
             Goal::All(most) => self.longest_ms <= most && self.lost_attempts == Some(0),
+            Goal::Outage(most) => self.outage_ms.is_some_and(|outage| outage <= most),
         }
     }
 
     fn print(&self, case: Case, system: &str) {
         println!(
-            "| {} | {system} | {:.0} ms | {:.0} ms | {:.0} ms | {:.1}% | {:.1}% | {} |",
+            "| {} | {system} | {:.0} ms | {:.0} ms | {:.0} ms | {:.1}% | {:.1}% | {} | {} |",
             case.name,
             self.median_ms,
             self.p99_ms,
             self.longest_ms,
             self.late_percent,
             self.unstarted_percent,
-            self.lost_attempts.map(|count| count.to_string()).unwrap_or_default()
+            self.lost_attempts.map(|count| count.to_string()).unwrap_or_default(),
+            self.outage_ms.map(|outage| format!("{outage:.0} ms")).unwrap_or_default()
         );
     }
 }
@@ -156,7 +168,9 @@ pub(super) fn run(words: &[String]) -> Result<()> {
     let is_wanted =
         |case: &Case| args.cases.is_empty() || args.cases.iter().any(|name| name == case.name);
     let mut missed = Vec::new();
-    println!("| case | system | median | p99 | longest | over 1 s | not started | lost attempts |");
+    println!(
+        "| case | system | median | p99 | longest | over 1 s | not started | lost attempts | calls fail for |"
+    );
     for case in CASES.into_iter().filter(is_wanted) {
         let waits = match case.trouble {
             Trouble::Jobs(_) => bench.on_queen(case, &broker)?,
@@ -223,6 +237,10 @@ mod tests {
         }
         assert!(waits.meet(Goal::Median(500.0)) && waits.meet(Goal::P99(901.0)));
         assert!(!waits.meet(Goal::Median(499.0)) && !waits.meet(Goal::P99(900.0)));
+        for (outage, is_met) in [(None, false), (Some(7000.0), true), (Some(7001.0), false)] {
+            waits.outage_ms = outage;
+            assert_eq!(waits.meet(Goal::Outage(7000.0)), is_met);
+        }
         assert!(Waits::parse(r#"{"late":null,"unstarted":null}"#).is_none());
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use queen_testkit::cluster::Cluster;
 use queen_testkit::process::Running;
-use queen_testkit::proxy::Proxy;
+use queen_testkit::proxy::{Mode, Proxy};
 use queen_testkit::wait::{pause, until};
 use rustix::process::Signal;
 use serde_json::json;
@@ -20,6 +20,10 @@ use crate::shell::Scratch;
 const CALM: Duration = Duration::from_secs(6);
 /// Longer than an attempt, so that only leaving the node helps.
 const FROZEN: Duration = Duration::from_secs(12);
+/// Longer than the 30 s for which a client avoids a node, with time for two searches after them.
+const UNREACHABLE: Duration = Duration::from_secs(45);
+/// The deadline of each call while the leader is unreachable.
+const SHORT_DEADLINE_MS: u64 = 1000;
 
 #[derive(Clone, Copy)]
 pub(super) enum Fault {
@@ -27,6 +31,22 @@ pub(super) enum Fault {
     /// All connections of the clients are closed at once.
     DropConnections,
     FreezeLeader,
+    /// The path from the clients to the leader drops all bytes. The cluster stays healthy.
+    CutOffLeader,
+}
+
+impl Fault {
+    /// The link between the clients and one node, if the fault needs one.
+    fn proxy(self) -> Option<Proxy> {
+        match self {
+            Self::KillLeader | Self::FreezeLeader => None,
+            // Its delay keeps responses in flight, where a cut loses them.
+            Self::DropConnections => {
+                Some(Proxy::slow(Duration::from_millis(10), Duration::ZERO, None))
+            }
+            Self::CutOffLeader => Some(Proxy::default()),
+        }
+    }
 }
 
 impl Bench<'_> {
@@ -34,18 +54,19 @@ impl Bench<'_> {
         let scratch = Scratch::new("failover")?;
         let mut cluster = Cluster::new(scratch.path(), broker)?;
         cluster.start_all()?;
-        // Its delay keeps responses in flight, where a cut loses them.
-        let mut proxy = Proxy::slow(Duration::from_millis(10), Duration::ZERO, None);
+        let mut proxies = Vec::new();
         let mut urls = Vec::new();
         for mut address in cluster.addresses() {
-            if matches!(fault, Fault::DropConnections) {
+            if let Some(mut proxy) = fault.proxy() {
                 address = proxy.listen(address)?;
+                proxies.push(proxy);
             }
             urls.push(format!("http://{address}"));
         }
         let log = scratch.path().join("application.log");
         let (mut command, file) = (Command::new("node"), File::create(&log)?);
-        let given = json!({"urls": urls, "options": self.args.options});
+        let deadline_ms = matches!(fault, Fault::CutOffLeader).then_some(SHORT_DEADLINE_MS);
+        let given = json!({"urls": urls, "options": self.args.options, "deadlineMs": deadline_ms});
         command.arg("failover.mjs").arg(given.to_string()).current_dir(&self.home);
         command.stdin(Stdio::piped()).stdout(file.try_clone()?).stderr(file);
         let mut application = Running::start(&mut command)?;
@@ -56,7 +77,7 @@ impl Bench<'_> {
         })?;
         for _ in 0..times {
             pause(CALM);
-            inject(fault, &mut cluster, &proxy)?;
+            inject(fault, &mut cluster, &proxies)?;
         }
         pause(CALM);
         drop(application.child().stdin.take());
@@ -68,7 +89,7 @@ impl Bench<'_> {
 }
 
 /// Returns when all members serve again.
-fn inject(fault: Fault, cluster: &mut Cluster, proxy: &Proxy) -> Result<()> {
+fn inject(fault: Fault, cluster: &mut Cluster, proxies: &[Proxy]) -> Result<()> {
     let leader = cluster.leader()?;
     match fault {
         Fault::KillLeader => {
@@ -76,11 +97,18 @@ fn inject(fault: Fault, cluster: &mut Cluster, proxy: &Proxy) -> Result<()> {
             cluster.leader()?;
             cluster.launch(leader)?;
         }
-        Fault::DropConnections => proxy.cut(),
+        Fault::DropConnections => proxies.iter().for_each(Proxy::cut),
         Fault::FreezeLeader => {
             cluster.signal(leader, Signal::STOP)?;
             pause(FROZEN);
             cluster.signal(leader, Signal::CONT)?;
+        }
+        Fault::CutOffLeader => {
+            let proxy = proxies.get(leader).context("the leader has no proxy")?;
+            proxy.set(Mode::Drop);
+            pause(UNREACHABLE);
+            ensure!(cluster.leader()? == leader, "the leader changed while it was unreachable");
+            proxy.set(Mode::Pass);
         }
     }
     cluster.wait("the old leader", |it| it.health(leader).is_ok_and(|health| health.is_serving))
