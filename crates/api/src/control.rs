@@ -1,10 +1,11 @@
 //! Requests with which an operator explains and changes deliveries, and their results.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use queen_model::{Failure, PauseScope};
 use queen_ops::consume::{NotUnblocked, UnblockAction};
-use queen_record::ids::{Micros, Offset, Tenant, Uuid};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 pub use queen_state::Stop;
 
 use crate::PartitionFilter;
@@ -217,11 +218,13 @@ pub struct LeaseRelease {
     pub lease: Uuid,
     /// Only partitions that this filter allows are released.
     pub filter: Option<Arc<dyn PartitionFilter>>,
+    /// If set, the lease keeps all partitions but these.
+    pub partitions: Option<BTreeSet<PartitionId>>,
 }
 
 impl LeaseRelease {
     /// Releases every partition of the lease.
     pub fn new(tenant: Tenant, lease: Uuid) -> Self {
-        Self { tenant, lease, filter: None }
+        Self { tenant, lease, filter: None, partitions: None }
     }
 }

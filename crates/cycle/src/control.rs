@@ -244,7 +244,8 @@ pub(super) fn release_lease(
             .as_ref()
             .is_none_or(|filter| filter.may_consume(queue, Some(partition), group))
     };
-    let released = cx.engine.release_where(state, (request.tenant, request.lease), is_allowed);
+    let (lease, partitions) = ((request.tenant, request.lease), request.partitions.as_ref());
+    let released = cx.engine.release_partitions(state, lease, partitions, is_allowed);
     cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(released))))));
 }
 

@@ -131,6 +131,18 @@ impl Engine {
         self.release_held(tenant, queue);
     }
 
+    /// Ends the parts of a lease whose queue, partition and group names `is_allowed` accepts, without counting their delivery.
+    /// Returns how many there were.
+    #[deprecated(note = "use `release_partitions`")]
+    pub fn release_where(
+        &mut self,
+        state: &State,
+        (tenant, lease): (Tenant, Uuid),
+        is_allowed: impl Fn(&str, &str, &str) -> bool,
+    ) -> u32 {
+        self.release_partitions(state, (tenant, lease), None, is_allowed)
+    }
+
     /// Reserves partitions of a queue for a pop.
     #[deprecated(note = "use `claim_any`")]
     pub fn claim(

@@ -158,6 +158,10 @@ fn a_device_reaches_only_its_own_partition() {
             .clone()
     };
     assert_eq!((extend(&own), extend(&other)), (json!(true), json!(false)));
+    let (lease, id) = (other["leaseId"].as_str().unwrap(), &other["partitionId"]);
+    let release =
+        format!("POST /api/v1/lease/{lease}/release-partitions {{\"partitionIds\":[{id}]}}");
+    assert_eq!(device.ok(&release)["released"], 0);
     let refusal = device.refused(&format!("POST /api/v1/ack {}", ack_of(&other)));
     assert!(!refusal.contains("other"), "{refusal}");
     let missing = json!({"transactionId": "t", "partitionId": "999", "consumerGroup": "g"});

@@ -1,13 +1,14 @@
-//! `POST /api/v1/lease/:leaseId/extend` and `/release`.
+//! `POST /api/v1/lease/:leaseId/extend`, `/release` and `/release-partitions`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use queen_api::{Api, LeaseExtension, LeaseRelease, Renewed};
 use queen_http_core::call::Call;
-use queen_http_core::error::Handled;
+use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Lenient};
 use queen_http_core::routes;
-use queen_http_core::wire::{self, Digits, TimeMillis};
+use queen_http_core::wire::{self, Digits, ErrorResponse, TimeMillis};
 use queen_record::ids::{Offset, PartitionId, Uuid};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -15,7 +16,7 @@ use utoipa::ToSchema;
 const SECONDS_DEFAULT: i64 = 60;
 
 routes! {
-    extend(lease, body).await, release(lease).await {
+    extend(lease, body).await, release(lease).await, release_partitions(lease, body).await {
         access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Light,
     }
 }
@@ -115,9 +116,50 @@ pub(crate) struct ExtendRequest {
     responses((status = 200, body = ReleaseResponse, description = "`released` is 0 if the lease is expired, fully acknowledged or unknown")),
 )]
 async fn release<A: Api>(call: &Call<'_, A>, lease: String) -> Handled {
-    let released = match Uuid::parse(&lease) {
+    release_selected(call, &lease, None).await
+}
+
+/// Release some partitions of a lease.
+///
+/// Releases only the listed partitions, and counts neither a failure nor an attempt for them. The lease keeps its other partitions.
+/// Use it when the consumer stops while it cannot end a job in one of those.
+///
+/// A node of release 0.6 or earlier responds with 404, and releases nothing.
+#[utoipa::path(
+    post, path = "/api/v1/lease/{lease}/release-partitions", tag = "messages", operation_id = "ReleasePartitions",
+    request_body = ReleasePartitionsRequest,
+    responses(
+        (status = 200, body = ReleaseResponse, description = "`released` counts the listed partitions that the lease still had"),
+        (status = 400, body = ErrorResponse, description = "Invalid request"),
+    ),
+)]
+async fn release_partitions<A: Api>(call: &Call<'_, A>, lease: String, body: &[u8]) -> Handled {
+    let ReleasePartitionsRequest { partition_ids } = read::body(body)?;
+    let parse = |id: &String| id.parse().map(PartitionId).ok();
+    let partitions = partition_ids.iter().map(parse).collect::<Option<_>>().ok_or_else(|| {
+        ApiError::bad_request("partitionIds must be strings of digits, as in the pop's response")
+    })?;
+    release_selected(call, &lease, Some(partitions)).await
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", expecting = "an object with \"partitionIds\"")]
+pub(crate) struct ReleasePartitionsRequest {
+    /// The `partitionId` of each, as the pop returned it.
+    #[schema(value_type = Vec<Digits>)]
+    partition_ids: Vec<String>,
+}
+
+async fn release_selected<A: Api>(
+    call: &Call<'_, A>,
+    lease: &str,
+    partitions: Option<BTreeSet<PartitionId>>,
+) -> Handled {
+    let released = match Uuid::parse(lease) {
         Some(id) => {
-            call.api()?.release_lease(LeaseRelease::new(call.tenant, id), call.deadline()).await?
+            let mut request = LeaseRelease::new(call.tenant, id);
+            request.partitions = partitions;
+            call.api()?.release_lease(request, call.deadline()).await?
         }
         None => 0,
     };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use queen_model::Lease;
-use queen_record::ids::{Micros, Tenant, Uuid};
+use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::State;
 use smallvec::SmallVec;
 
@@ -111,15 +111,17 @@ impl Engine {
         (renewed, (renewed > 0).then_some(expires))
     }
 
-    /// Ends the parts of a lease whose queue, partition and group names `is_allowed` accepts, without counting their delivery.
-    /// Returns how many there were.
-    pub fn release_where(
+    /// Releases the parts of a lease that are in `partitions`, if that is given, and whose queue, partition and group names
+    /// `is_allowed` accepts. Their delivery is not counted. Returns how many there were.
+    pub fn release_partitions(
         &mut self,
         state: &State,
         (tenant, lease): (Tenant, Uuid),
+        partitions: Option<&BTreeSet<PartitionId>>,
         is_allowed: impl Fn(&str, &str, &str) -> bool,
     ) -> u32 {
-        let keys = self.leased_where(state, (tenant, lease), is_allowed);
+        let mut keys = self.leased_where(state, (tenant, lease), is_allowed);
+        keys.retain(|key| partitions.is_none_or(|partitions| partitions.contains(&key.0)));
         for key in &keys {
             self.revoke_part(state, *key, lease);
         }

@@ -366,6 +366,30 @@ fn a_released_lease_counts_no_delivery() {
 }
 
 #[test]
+fn releasing_some_partitions_leaves_the_others_leased() {
+    let mut rig = Rig::with_queue("q", &json!({"maxDeliveries": 1}));
+    for (partition, n) in [("a", 0), ("b", 1), ("c", 2)] {
+        rig.push("q", partition, n..n + 1);
+    }
+    let popped = rig.pop("q", "partitions=3&batch=3");
+    let path = format!("lease/{}/release-partitions", popped[0]["leaseId"].as_str().unwrap());
+    let ids = [&popped[0]["partitionId"], &popped[1]["partitionId"]];
+    for invalid in
+        [json!({}), json!({"partitionIds": null}), json!({"partitionIds": [ids[0], "a"]})]
+    {
+        assert_eq!(rig.try_post(&path, &invalid).0, 400, "{invalid}");
+    }
+    let mut release = |ids| rig.try_post(&path, &json!({"partitionIds": ids})).1["released"].take();
+    assert_eq!([json!([]), json!(["999"]), json!(ids), json!(ids)].map(&mut release), [0, 0, 2, 0]);
+
+    let mut rig = rig.restarted(&[]);
+    let again = rig.pop("q", "partitions=3&batch=3");
+    assert_eq!(again.len(), 2);
+    assert!(again.iter().all(|it| it["deliveryAttempt"] == 1 && ids.contains(&&it["partitionId"])));
+    assert_eq!(rig.try_post("ack", &popped[2]).1[0]["success"], true);
+}
+
+#[test]
 fn the_recommended_preset_comes_from_the_queue_or_the_node() {
     let mut rig = Rig::with_messages("old", 0..1);
     rig.configure("q", &json!({"preset": "recommended", "retryLimit": 5}));

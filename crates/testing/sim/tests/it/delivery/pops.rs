@@ -354,9 +354,15 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn release(&mut self, key: Key) -> Result<(), String> {
-        let Some((id, covered)) = self.lease_of(key) else { return Ok(()) };
-        self.node.ask(|reply| Command::ReleaseLease(LeaseRelease::new(self.tenant, id), reply))?;
+    /// Releases the lease that holds `key`: all of it, or only that partition.
+    pub(super) fn release(&mut self, key: Key, is_partial: bool) -> Result<(), String> {
+        let Some((id, mut covered)) = self.lease_of(key) else { return Ok(()) };
+        let mut request = LeaseRelease::new(self.tenant, id);
+        if is_partial {
+            request.partitions = Some(self.id_of(key.1).into_iter().collect());
+            covered.retain(|other| other.1 == key.1);
+        }
+        self.node.ask(|reply| Command::ReleaseLease(request, reply))?;
         for key in covered {
             self.model.give_back(key);
         }

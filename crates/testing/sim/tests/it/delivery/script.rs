@@ -181,6 +181,7 @@ pub(super) enum Step {
     Fire(u64),
     Extend(Target),
     Release(Target),
+    ReleasePartition(Target),
     ClaimQuiet(Target),
     /// Tenths of a second.
     Advance(u64),
@@ -565,6 +566,7 @@ impl Dice {
             5 => Step::EndTransaction { commits: self.chance(2) },
             6 => Step::AbandonPoll,
             7 => Step::Extend(self.target()),
+            8 if self.chance(2) => Step::ReleasePartition(self.target()),
             8 => Step::Release(self.target()),
             9 => Step::ClaimQuiet(self.target()),
             10 | 11 if self.chance(2) => Step::Resume(number),

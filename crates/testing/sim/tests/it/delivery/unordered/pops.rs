@@ -166,10 +166,14 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn release(&mut self, pick: u64) -> Result<(), String> {
-        let Some(Lease { id, .. }) = chosen(&self.model.leases, pick) else { return Ok(()) };
-        self.node.ask(|reply| Command::ReleaseLease(LeaseRelease::new(TENANT, id), reply))?;
-        for lease in self.model.leases.extract_if(.., |it| it.id == id).collect::<Vec<_>>() {
+    /// Releases a lease: all of it, or only one of its partitions.
+    pub(super) fn release(&mut self, pick: u64, is_partial: bool) -> Result<(), String> {
+        let Some(Lease { id, key, .. }) = chosen(&self.model.leases, pick) else { return Ok(()) };
+        let mut request = LeaseRelease::new(TENANT, id);
+        request.partitions = is_partial.then(|| self.id_of(key.1).into_iter().collect());
+        self.node.ask(|reply| Command::ReleaseLease(request, reply))?;
+        let is_released = |it: &mut Lease| it.id == id && (!is_partial || it.key.1 == key.1);
+        for lease in self.model.leases.extract_if(.., is_released).collect::<Vec<_>>() {
             for offset in lease.jobs {
                 let job = &mut self.model.reader_mut(lease.key).jobs[offset];
                 job.deliveries -= 1;
