@@ -347,3 +347,17 @@ async def test_a_job_is_killed_at_the_stop_timeout_and_then_released(programs, c
     if "cannot release" not in runner.errors():
         [job] = await consume(connect(), queue, 1)
         assert (job.attempt, were_running) == (1, [False])
+
+
+@pytest.mark.parametrize("options", ["-u -OO -X utf8 -Wignore -m", "-OO -Xutf8 -W ignore -um"])
+async def test_a_process_gets_the_options_of_the_interpreter(programs, options):
+    programs.write(
+        "app.py",
+        """
+        import sys
+        print("options", sys.flags.optimize, sys._xoptions, sys.warnoptions, sys.stdout.write_through, flush=True)
+        """,
+    )
+    runner = programs.start(*options.split(), "queen_client", "app:missing")
+    await exit_code(runner)
+    assert runner.lines()[0] == "options 2 {'utf8': True} ['ignore'] True"

@@ -55,6 +55,29 @@ def main() -> int:
     return _Supervisor(arguments.stop_timeout).run(arguments.targets * arguments.processes)
 
 
+def _interpreter_options() -> list[str]:
+    """The options that precede `-m`, `-c` or the script on this interpreter's command line."""
+    options: list[str] = []
+    arguments = iter(sys.orig_argv[1:])
+    for argument in arguments:
+        if argument in ("-", "--") or not argument.startswith("-"):
+            break
+        if argument == "--check-hash-based-pycs":
+            options += [argument, next(arguments)]
+            continue
+        # Letters can share one argument, as in `-um`. Those that take a value end it.
+        for at, letter in enumerate(argument[1:], 2):
+            if letter in "mc":
+                return options
+            if letter in "WX":
+                options += [f"-{letter}", argument[at:] or next(arguments)]
+                break
+            # A child must not enter the interactive mode when it ends.
+            if letter != "i":
+                options.append(f"-{letter}")
+    return options
+
+
 class _Child(NamedTuple):
     process: subprocess.Popen[bytes]
     target: str
@@ -102,7 +125,8 @@ class _Supervisor:
     def _start(self, target: str) -> None:
         keeper = Keeper(self._stop_timeout)
         passed = [self._lifeline, keeper.table, keeper.reporter]
-        command = [sys.executable, "-m", "queen_client", target, "--descriptors", *map(str, passed)]
+        command = [sys.executable, *_interpreter_options(), "-m", "queen_client", target]
+        command += ["--descriptors", *map(str, passed)]
         command += [] if self._stop_timeout is None else [f"--stop-timeout={self._stop_timeout}"]
         # In a session of its own, so that Ctrl-C does not interrupt the programs that its jobs have started.
         child = subprocess.Popen(command, pass_fds=passed, start_new_session=True)
