@@ -92,7 +92,7 @@ func (l *lane) leave() {
 	l.isLeaving.Store(true)
 	// A partition that was taken from a live lease has nothing to release.
 	if len(l.jobs) > 0 && (l.ctx.Err() == nil || l.lease.ctx.Err() != nil || context.Cause(l.ctx) == ErrStopTimeout) {
-		l.hasLeftovers.Store(true)
+		l.addLeftover(l.partitionID)
 	}
 	l.vacate()
 }
@@ -151,7 +151,7 @@ func (l *lane) step() {
 
 // invoke runs the middleware and the handler.
 func (l *lane) invoke(ctx context.Context, batch []*Delivery) error {
-	job := &jobContext{Context: ctx, tx: batch[0].Tx}
+	job := &jobContext{Context: ctx, tx: batch[0].Tx, attempt: batch[0].Attempt}
 	defer job.close()
 	return surround(job, l.client.options.Middleware, l.handle, batch)
 }
@@ -162,6 +162,9 @@ func (l *lane) settle(batch []*Delivery, added writes, err error) bool {
 		added, err = l.withResult(added, batch[0])
 	}
 	isWithdrawn, first := l.finish(), l.jobs[0]
+	if len(batch) == 1 && err == nil && !isWithdrawn && l.ctx.Err() != nil {
+		l.noteReturn(first)
+	}
 	switch {
 	case len(batch) == 0 || (isWithdrawn && len(batch) == 1):
 		l.note("the message was cancelled, so its job and its writes are dropped", first, nil)
@@ -309,4 +312,15 @@ func (l *lane) note(text string, job *Delivery, err error) {
 		attributes = append(attributes, "error", err)
 	}
 	l.log.Warn("queen: "+text, attributes...)
+}
+
+// noteReturn warns of a cancelled handler that has reported success.
+func (l *lane) noteReturn(job *Delivery) {
+	cause := context.Cause(l.ctx)
+	if cause == ErrStopTimeout {
+		cause = fmt.Errorf("%w (%v)", cause, l.options.StopTimeout)
+	}
+	const text = "the handler was cancelled but has returned nil, so the job counts as completed: " +
+		"a handler that leaves work undone must return an error"
+	l.note(text, job, cause)
 }

@@ -31,6 +31,10 @@ type lease struct {
 	sentAt time.Time
 	// renewed is closed at the next renewal.
 	renewed chan struct{}
+	// leftovers has the IDs of the partitions that wait for a release.
+	leftovers []string
+	// releasing is held during the release of some partitions.
+	releasing sync.Mutex
 }
 
 // renewal is the response to one. An earlier release has no Held.
@@ -69,7 +73,9 @@ func (l *lease) run() {
 	l.running.Wait()
 	keeper.Stop()
 	l.end(nil)
-	if l.hasLeftovers.Load() && !l.isAbandoned.Load() {
+	if l.isAbandoned.Load() {
+		l.releasePartitions()
+	} else if l.hasLeftovers.Load() {
 		l.release()
 	}
 }
@@ -159,16 +165,4 @@ func (l *lease) apply(response renewal, sentAt time.Time) bool {
 	close(l.renewed)
 	l.sentAt, l.renewed = sentAt, make(chan struct{})
 	return true
-}
-
-// release returns the unacknowledged messages without counting their delivery.
-func (l *lease) release() {
-	var response struct{ Released *int }
-	call := renewalLimits(l.transport, l.options.Lease)
-	call.path, call.failed = "/api/v1/lease/"+segment(l.id)+"/release", l.report
-	call.deadline = time.Now().Add(min(max(time.Until(l.expiry()), lastAttempt), l.transport.Deadline))
-	call.accept = into(&response, func() bool { return response.Released != nil })
-	if _, err := l.transport.call(l.requests, call); err != nil {
-		l.log.Warn("queen: cannot release a lease, so its messages return when it expires", "error", err)
-	}
 }

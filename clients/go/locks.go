@@ -12,11 +12,7 @@ import (
 	"time"
 )
 
-const (
-	releaseGrace = 5 * time.Second
-	// deadlockDelay lets the other job take the locks first.
-	deadlockDelay = 500 * time.Millisecond
-)
+const releaseGrace = 5 * time.Second
 
 // LockOptions configure [Client.Lock].
 type LockOptions struct {
@@ -25,8 +21,9 @@ type LockOptions struct {
 	// Limit is the number of permits of a semaphore. The default is 1.
 	Limit int
 	// Wait makes the call wait for a permit until its context ends.
-	// A job that another lock guards waits for at most the TTL, so that two jobs cannot deadlock.
-	// The error then wraps a [Retry], and the handler should return it.
+	// A job that another lock guards gives way after at most the TTL, so that two jobs cannot deadlock.
+	// The error then wraps a [Retry] that does not count towards maxDeliveries, and the handler should return it.
+	// That time doubles with each delivery, until the context ends first.
 	Wait bool
 	// Renew renews the lock in the background until it is released or lost, or the client is closed.
 	Renew bool
@@ -80,7 +77,13 @@ func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*L
 	job, _ := ctx.Value(jobKey{}).(*jobContext)
 	// A handler that is already cancelled takes the lock to clean up.
 	followsJob := job != nil && job.Err() == nil
-	retryAt := time.Now().Add(lock.ttl - rand.N(lock.ttl/2))
+	attempt := 1
+	if job != nil {
+		attempt = job.attempt
+	}
+	_, hasDeadline := ctx.Deadline()
+	limit, givesWay := patience(lock.ttl, attempt, hasDeadline)
+	retryAt := time.Now().Add(limit)
 	for {
 		granted, err := c.acquire(ctx, lock, fields)
 		if err != nil {
@@ -96,7 +99,7 @@ func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*L
 		pause := 50*time.Millisecond + rand.N(200*time.Millisecond)
 		if options.Wait && job != nil && time.Until(retryAt) < pause && job.tx.isGuarded() {
 			const text = "the lock %q is held, perhaps by a job that waits for a guard of this one"
-			return nil, newError(ErrConflict, text, name).withCode("held").withCause(Retry(deadlockDelay))
+			return nil, newError(ErrConflict, text, name).withCode("held").withCause(givesWay)
 		}
 		if !options.Wait || !sleep(ctx, pause) {
 			return nil, newError(ErrConflict, "the lock %q is held", name).withCode("held").withCause(ctx.Err())

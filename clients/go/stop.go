@@ -32,7 +32,7 @@ func (c *consumer) limitStop() {
 	}
 }
 
-// abandon ends the lane if its handler still runs. The lease is then left to expire.
+// abandon ends the lane if its handler still runs. Its partition stays leased until the lease expires.
 func (l *lane) abandon() {
 	if job := l.handling.Swap(nil); job != nil {
 		l.note("the handler is still running after the stop timeout, so its message returns when the lease expires", job, nil)

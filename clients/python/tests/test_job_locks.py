@@ -65,3 +65,22 @@ async def test_a_lock_outlives_a_job_that_is_not_cancelled(client, queue):
     await consume(client, queue, 1, take)
     assert not locks[0].is_lost
     await locks[0].release()
+
+
+@pytest.mark.parametrize("kind", ["sync"])
+async def test_a_guarded_job_gives_way_until_its_own_wait_is_shorter(connect, admin, queue):
+    client, results = connect(), []
+
+    def handle(job):
+        with client.inner.locks.acquire(f"{queue}-guard", ttl=600) as guard:
+            job.guard(guard)
+        results.append((job.attempt, client.inner.locks.acquire(queue, ttl=1, wait=1.9)))
+
+    await admin.configure(queue, {"retryLimit": 0, "maxDeliveries": 1})
+    await admin.locks.acquire(queue, ttl=600)
+    await client.push(queue, 1)
+    async with working(client.worker(queue, "g", handle)):
+        await until(lambda: results)
+    # The deliveries give way after 0.5 to 1 s, 1 to 2 s, and 2 to 4 s. A stall can end any of them.
+    assert results in ([(1, None)], [(2, None)], [(3, None)])
+    assert not await admin.dead_letters.list(queue)

@@ -130,7 +130,7 @@ export class Consumer<T> implements Owner {
     const { signal } = this.#ended;
     await sleepUntil(now() + timeoutMs, signal);
     this.#isStopOverdue = true;
-    for (const lane of [...this.#lanes.values()].flat()) lane.cancel("its worker has reached the stop timeout");
+    for (const lane of [...this.#lanes.values()].flat()) lane.cancel(`its worker has reached the stop timeout of ${timeoutMs} ms`);
     await sleepUntil(now() + STOP_GRACE_MS, signal);
     for (const lane of [...this.#lanes.values()].flat()) if (lane.running) this.#abandon(lane, lane.running);
     this.#changed();
@@ -147,6 +147,8 @@ export class Consumer<T> implements Owner {
     this.#report(message, "has a handler that is still running after the stop timeout, so it returns when its lease expires");
     this.hasLeftWork = lane.lease.isAbandoned = writes.isClosed = true;
     lane.running = undefined;
+    // They stay leased.
+    lane.next = lane.messages.length;
     for (const lock of writes.locks ?? []) void lock.leave(writes);
     lane.lease.end("its worker has stopped");
     this.#finish(lane);
@@ -194,6 +196,7 @@ export class Consumer<T> implements Owner {
       else if (lease.isDue(time)) void this.#renew(lease);
       if (lease.isEnded) this.#reserve?.remove(lease);
       if (lease.isEnded || this.#stoppedAt !== undefined) this.#resume(lease);
+      if (lease.lanes.size > 0) this.#releaseDue(lease, time);
       if (this.#plan.pipelineAcks) for (const lane of lease.lanes) this.#flush(lane);
       if (this.#plan.timeLimitMs) for (const lane of lease.lanes) this.#enforceLimit(lane, this.#plan.timeLimitMs, time);
     }
@@ -353,6 +356,10 @@ export class Consumer<T> implements Owner {
       return this.#changed();
     }
     if (outcome.status !== "completed") return this.#reject(lane, outcome, Boolean(followers?.length));
+    if (lane.cancellation !== undefined) {
+      const advice = "a handler that leaves work undone must throw";
+      this.#report(message, `counts as completed: its handler has returned, although it was cancelled because ${lane.cancellation}; ${advice}`);
+    }
     const hasWrites = writes.pushes.length + writes.keys.length > 0 || writes.timers !== undefined;
     const isOnlyResult = Boolean(this.#plan.resultTtlSeconds) && writes.pushes.length + writes.keys.length === 1 && !writes.timers;
     const last = followers?.at(-1) ?? message;
@@ -477,19 +484,25 @@ export class Consumer<T> implements Owner {
     if (others.length === 0) this.#lanes.delete(lane.partition);
     if (this.#suspect?.lane === lane) this.#suspect = undefined;
     lease.lanes.delete(lane);
-    lease.hasLeftovers ||= lane.next < lane.messages.length;
+    if (lane.next < lane.messages.length) lease.addLeftover(lane.messages[0]!.partitionId);
     if (lease.lanes.size === 0) {
       lease.end("its lease has ended");
       this.#leases.delete(lease);
       this.#reserve?.remove(lease);
-      if (lease.hasLeftovers && !lease.isAbandoned) void this.#release(lease);
+      if (lease.isAbandoned) this.#releaseDue(lease, now());
+      else if (lease.hasLeftovers) void this.#release(lease);
     }
     for (const successor of lane.successors) if (--successor.predecessors === 0) this.#advance(successor);
   }
 
-  async #release(lease: Lease): Promise<void> {
+  #releaseDue(lease: Lease, time: number): void {
+    const partitionIds = lease.takeDueLeftovers(time);
+    if (partitionIds) void this.#release(lease, partitionIds);
+  }
+
+  async #release(lease: Lease, partitionIds?: string[]): Promise<void> {
     this.#releases += 1;
-    await lease.release(this.#transport, this.attemptFailed, this.signal);
+    await lease.release(this.#transport, this.attemptFailed, this.signal, partitionIds);
     this.#releases -= 1;
     this.#changed();
   }

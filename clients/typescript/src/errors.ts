@@ -124,6 +124,8 @@ export class Retry extends Error {
   readonly delayMs: number;
   /** Whether every partition of the message's key waits. */
   readonly wholeKey: boolean;
+  /** @internal Whether it does not count towards `maxDeliveries`. */
+  declare readonly isUncounted?: boolean;
 
   /** `cause` is stored as the job's last error. */
   constructor(delayMs: number, options: { wholeKey?: boolean; cause?: unknown } = {}) {

@@ -56,7 +56,7 @@ export async function invoke<T>(given: Handler<T> | BatchHandler<T>, delivery: D
   } catch (error) {
     if (isOutcome(error, Retry)) {
       const cause = error.cause === undefined ? undefined : failure(explain(error.cause)).error;
-      return { status: "retry", delayMs: error.delayMs, delayKey: error.wholeKey || undefined, error: cause };
+      return { status: "retry", delayMs: error.delayMs, delayKey: error.wholeKey || undefined, waitingForRoom: error.isUncounted || undefined, error: cause };
     }
     if (!isOutcome(error, DeadLetter)) return failure(explain(error));
     return failure(describe(error) + (error.cause === undefined ? "" : `\ncaused by ${explain(error.cause)}`), "dlq");

@@ -3,16 +3,18 @@
 // The broker starts a lease at some time between a request and its response. The worker therefore counts from before it sent
 // the request, and compares no times with the broker.
 
-import { describe, UnavailableError } from "./errors.js";
+import { describe, type QueenError, UnavailableError } from "./errors.js";
 import type { Delivery, Message } from "./job.js";
 import { now, sleepUntil } from "./time.js";
-import { having, type Transport } from "./transport.js";
+import { having, NO_ROUTE, type Transport } from "./transport.js";
 import type { Writes } from "./writes.js";
 
 /** Fractions of the lease's length. */
 const RENEW_AFTER = 1 / 3;
 const CANCEL_AFTER = 0.8;
 const ATTEMPT_TIMEOUT_MIN_MS = 500;
+/** How long a partition waits for the release of its whole lease, before it is released alone (rule W26). */
+const RELEASE_AFTER_MS = 1000;
 
 /** Names a message in the response to a renewal. */
 export interface Place {
@@ -90,7 +92,9 @@ export class Lease {
   waiting: Lane[] = [];
   /** Whether a lane ended with messages that the broker may still hold under this lease. */
   hasLeftovers = false;
-  /** Whether a handler has outlasted the stop timeout. The lease is then left to expire. */
+  /** The IDs of such partitions that wait for a release, and since when. */
+  #leftovers: { partitionIds: string[]; since: number } | undefined;
+  /** Whether a handler has outlasted the stop timeout. Its partition stays leased until the lease expires. */
   isAbandoned = false;
   isRenewing = false;
   isEnded = false;
@@ -137,6 +141,19 @@ export class Lease {
     this.#cancelAt = sentAt + this.#lengthMs * CANCEL_AFTER;
   }
 
+  addLeftover(partitionId: string): void {
+    this.hasLeftovers = true;
+    (this.#leftovers ??= { partitionIds: [], since: now() }).partitionIds.push(partitionId);
+  }
+
+  /** The partitions that must no longer wait for the lease's other handlers, if any. */
+  takeDueLeftovers(time: number): string[] | undefined {
+    const leftovers = this.#leftovers;
+    if (!leftovers || (!this.isAbandoned && time < leftovers.since + RELEASE_AFTER_MS)) return undefined;
+    this.#leftovers = undefined;
+    return leftovers.partitionIds;
+  }
+
   /** Stops the renewals, and cancels the handlers. */
   end(reason: string): void {
     this.isEnded = true;
@@ -161,13 +178,20 @@ export class Lease {
     }
   }
 
-  /** Returns the unacknowledged messages without counting their delivery. */
-  async release(transport: Transport, onFailure: (reason: string) => void, signal?: AbortSignal): Promise<void> {
+  /** Returns the unacknowledged messages without counting their delivery: all, or those of some partitions. */
+  async release(transport: Transport, onFailure: (reason: string) => void, signal?: AbortSignal, partitionIds?: string[]): Promise<void> {
     const end = Math.max(this.expiry, now() + ATTEMPT_TIMEOUT_MIN_MS);
+    const call = partitionIds
+      ? { ...this.#call(transport, "release-partitions"), body: JSON.stringify({ partitionIds }), isOptional: true }
+      : this.#call(transport, "release");
     try {
-      await transport.send({ ...this.#call(transport, "release"), accepts: having("released"), deadline: () => end, onFailure, signal });
+      await transport.send({ ...call, accepts: having("released"), deadline: () => end, onFailure, signal });
     } catch (error) {
-      transport.log(`cannot release a lease, so its messages return when it expires: ${describe(error)}`);
+      if (!partitionIds) transport.log(`cannot release a lease, so its messages return when it expires: ${describe(error)}`);
+      // An earlier release lacks the route.
+      else if (!NO_ROUTE.includes((error as QueenError).status ?? 0)) {
+        transport.log(`cannot release some partitions, so they wait for the end of their lease: ${describe(error)}`);
+      }
     }
   }
 

@@ -108,7 +108,8 @@ impl Locks<'_> {
     /// If the future is dropped, a lock that is granted later is released in the background.
     ///
     /// A job that another lock guards may ask repeatedly for at most `ttl`. The call then fails with
-    /// the code `lock_wait`. Pass that on, and the job is retried without counting a failure.
+    /// the code `lock_wait`. Pass that on, and the job is retried without counting a failure or a
+    /// delivery. That time doubles with each delivery.
     pub async fn acquire(self, name: &str, ttl: Duration) -> Result<Option<Lock>, Error> {
         self.acquire_permit(name, 1, ttl).await
     }

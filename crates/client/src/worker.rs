@@ -23,6 +23,7 @@ mod invoke;
 pub(crate) mod job;
 mod lane;
 pub(crate) mod lease;
+mod leftovers;
 mod line;
 pub(crate) mod locks;
 mod pipeline;

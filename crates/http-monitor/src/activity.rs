@@ -79,7 +79,7 @@ pub(crate) struct ActivityRow<'a> {
 /// - `held`: it has run out of retries, and waits to be unblocked.
 /// - `paused`: an operator has paused the queue, the group, the key, a prefix or the partition.
 /// - `open_transaction`: the message is in or behind an open Kafka transaction, which times out at `until`.
-/// - `waiting_for_room`: its consumer postponed it to `until`, usually because a cap or quota refused its writes.
+/// - `waiting_for_room`: its consumer postponed it to `until`, usually because a cap or quota refused its writes, or to avoid a deadlock.
 /// - `backoff`: the message failed and is retried at `until`.
 /// - `delayed`: `delayedProcessing` or `windowBuffer` holds it until `until`.
 /// - `key_delayed`: a consumer has delayed its key until `until`.
@@ -263,7 +263,7 @@ pub(crate) fn repeated(what: &str, count: u32) -> String {
 pub(crate) fn delays(count: u32, last: Option<&Failure>) -> String {
     let what = match last {
         Some(failure) if is_celery_retry(failure) => "Retried",
-        Some(failure) if failure.waits_for_room => "Waited for room",
+        Some(failure) if failure.waits_for_room => "Postponed",
         _ => "Its key was delayed",
     };
     repeated(what, count)

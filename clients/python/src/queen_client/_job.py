@@ -40,7 +40,7 @@ class SplitBatch(Retry):
 
 
 class WaitForRoom(Retry):
-    """The retry of a job whose writes a cap or quota has refused. It does not count towards `maxDeliveries`."""
+    """The retry of a job that a cap, a quota or a lock has refused. It does not count towards `maxDeliveries`."""
 
     def __init__(self, delay: float, refusal: str) -> None:
         super().__init__(delay)

@@ -6,13 +6,13 @@ sent the request, and compares no times with the broker.
 
 import math
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from time import monotonic
 from typing import Any
 
 from ._encoding import encode, route
-from ._errors import Closed, QueenError
+from ._errors import Closed, NotFound, QueenError
 from ._job import Job
 from ._lease_table import Slot
 from ._permits import Permit
@@ -21,6 +21,8 @@ from ._transport import Backoff, Progress, Request, Response, Transport
 
 _RENEW_AFTER = 1 / 3
 _CANCEL_AFTER = 0.8
+# How long a partition waits for the release of its whole lease, before it is released alone (rule W26).
+_RELEASE_AFTER = 1.0
 
 
 @dataclass(slots=True, eq=False)
@@ -85,6 +87,9 @@ class Lease:
         self.waiting: list[Claim] = []
         # Whether a claim ended with messages that the broker may still hold under this lease.
         self.has_leftovers = False
+        # The IDs of such partitions that wait for a release, and since when.
+        self._leftovers: list[str] = []
+        self._leftovers_since = 0.0
         self.has_cancelled_handler = False
         self.is_renewing = False
         self.is_ended = False
@@ -130,6 +135,19 @@ class Lease:
                 claim.cancel_handler()
             elif claim.running and self.is_withdrawn(claim.running):
                 claim.cancel_handler()
+
+    def add_leftover(self, partition_id: str) -> None:
+        if not self._leftovers:
+            self._leftovers_since = monotonic()
+        self._leftovers.append(partition_id)
+        self.has_leftovers = True
+
+    def take_due_leftovers(self) -> list[str]:
+        """The partitions that must no longer wait for the lease's other handlers."""
+        if not self._leftovers or not (self.is_ended or monotonic() >= self._leftovers_since + _RELEASE_AFTER):
+            return []
+        due, self._leftovers = self._leftovers, []
+        return due
 
     def end(self) -> None:
         """Stops the renewals, and cancels the handlers."""
@@ -185,8 +203,23 @@ class Lease:
         return True
 
     async def release(self, transport: Transport) -> None:
-        deadline = max(self._requested + self._length, monotonic() + 1)
-        await release(transport, self.id, min(deadline, monotonic() + transport.deadline))
+        await release(transport, self.id, self._release_deadline(transport))
+
+    async def release_partitions(self, transport: Transport, partition_ids: Collection[str]) -> bool:
+        """Returns whether the broker has confirmed it. The lease keeps its other partitions."""
+        path, body = route("lease", self.id, "release-partitions"), encode({"partitionIds": list(partition_ids)})
+        request = Request("POST", path, body, lambda body: int(body["released"]), is_optional=True)
+        try:
+            await transport.send(request, self._release_deadline(transport))
+        except NotFound:
+            return False  # An earlier release lacks the route.
+        except QueenError as error:
+            warn(transport.runtime, "cannot release some partitions, so they wait for their lease to end: %s", error)
+            return False
+        return True
+
+    def _release_deadline(self, transport: Transport) -> float:
+        return min(max(self._requested + self._length, monotonic() + 1), monotonic() + transport.deadline)
 
 
 # The number of partitions that were renewed, the cancelled messages, and the IDs of those partitions.

@@ -30,7 +30,7 @@ class StopTimeout:
             return
         self._requests_until = monotonic() + REQUEST_WAIT
         for claim in running:
-            fate = "is killed" if claim.lease.is_left_to_supervisor else "keeps its lease until that expires"
+            fate = "is killed" if claim.lease.is_left_to_supervisor else "keeps its message until the lease expires"
             warn(self._runtime, "the handler of %r is still running at the stop timeout, and %s", claim.running, fate)
             claim.lease.end()
 

@@ -39,6 +39,10 @@ _REFUSED_PARTITIONS = 3
 _REFUSAL_DELAY = 1.0
 # After a cap has refused a job's writes, that delay doubles with each delivery, so many times at most.
 _FULL_DOUBLINGS_MAX = 6
+_RETURNED = (
+    "the handler of %r was cancelled %s, but has returned, so the job counts as completed:"
+    " a handler that leaves work undone must raise an exception"
+)
 
 
 class Consumer:
@@ -195,6 +199,8 @@ class Consumer:
             lease.cancel_withdrawn()
             if lease.is_ended or self.is_stopping():
                 self._resume(lease)
+            if self._may_release(lease) and (partition_ids := lease.take_due_leftovers()):
+                self._tasks.spawn(self._release_partitions(lease, partition_ids))
             for claim in lease.claims if self._settings.pipeline_acks else ():
                 self._flush(claim)
         if self._settings.time_limit:
@@ -388,6 +394,10 @@ class Consumer:
             self._finish(claim)
             self._offer_slots()
             return
+        if claim.is_cancelled:
+            timeout = self._settings.stop_timeout
+            reason = f"at the stop timeout of {timeout} s" if self._timed_out else "because its lease is ending"
+            warn(self._runtime, _RETURNED, job, reason)
         self._settle(claim, outcome)
 
     def _pass_withdrawn(self, claim: Claim) -> None:
@@ -538,18 +548,24 @@ class Consumer:
             self._suspect = None
             self._has_room.set()
         lease.claims.discard(claim)
-        lease.has_leftovers |= bool(claim.jobs)
+        if claim.jobs:
+            lease.add_leftover(claim.partition_id)
         if not lease.claims:
             lease.end()
             self.leases.discard(lease)
-            # A cancelled handler's lease expires instead, so that its attempt counts towards `maxDeliveries`.
-            may_release = self.is_stopping() or not lease.has_cancelled_handler
-            if lease.has_leftovers and may_release and not lease.is_left_to_supervisor:
+            if lease.has_leftovers and self._may_release(lease):
                 self._tasks.spawn(lease.release(self._core.transport))
         for successor in claim.successors:
             successor.predecessors -= 1
             if not successor.predecessors:
                 self._advance(successor)
+
+    def _may_release(self, lease: Lease) -> bool:
+        # A cancelled handler's lease expires instead, so that its attempt counts towards `maxDeliveries`.
+        return (self.is_stopping() or not lease.has_cancelled_handler) and not lease.is_left_to_supervisor
+
+    async def _release_partitions(self, lease: Lease, partition_ids: list[str]) -> None:
+        await lease.release_partitions(self._core.transport, partition_ids)
 
 
 def _context(job: Job) -> dict[str, str]:

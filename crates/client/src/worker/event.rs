@@ -67,9 +67,12 @@ pub enum Event<'a> {
     /// The stop timeout has ended a job, and its message is to be released.
     #[non_exhaustive]
     StopTimedOut { message: &'a Message },
-    /// A handler has outlasted the stop timeout. Its lease is neither released nor renewed.
+    /// A handler has outlasted the stop timeout. Its partition is neither released nor renewed.
     #[non_exhaustive]
     StillRunning { message: &'a Message },
+    /// A cancelled handler has returned `Ok`, so its message is completed. `stop_timeout` is set if that has cancelled it.
+    #[non_exhaustive]
+    CompletedAfterCancellation { message: &'a Message, stop_timeout: Option<Duration> },
 }
 
 impl fmt::Display for Event<'_> {
@@ -115,6 +118,17 @@ impl fmt::Display for Event<'_> {
                 "warning: the handler of {message} is still running after the stop timeout, so \
                  the message waits for its lease"
             ),
+            Self::CompletedAfterCancellation { message, stop_timeout } => {
+                write!(f, "warning: the handler of {message} was cancelled ")?;
+                match stop_timeout {
+                    Some(timeout) => write!(f, "at the stop timeout of {timeout:?}")?,
+                    None => f.write_str("by an abort or because its lease is ending")?,
+                }
+                f.write_str(
+                    ", but has returned Ok, so the job counts as completed: a handler that \
+                     leaves work undone must return an error",
+                )
+            }
             Self::WaitingForBacklog { reason } => {
                 write!(f, "waiting for the remaining messages: {reason}")
             }

@@ -306,6 +306,11 @@ impl Job {
         self.0.time_limit.get().is_some_and(|limit| limit.cancel_at.has_passed())
     }
 
+    /// Whether [`Job::is_cancelled`] has returned true.
+    pub(super) fn was_seen_cancelled(&self) -> bool {
+        self.0.is_cancelled.load(SeqCst)
+    }
+
     /// Whether the job is cancelled for another reason than its time limit.
     pub(super) fn is_lease_ending(&self) -> bool {
         self.control().has_cancelled_jobs() || self.0.lease.cancel_at(self.partition()).has_passed()

@@ -15,19 +15,13 @@ use super::event::Event;
 use super::handler::JobError;
 use super::job::{Job, Message};
 use super::lease::Lease;
+use super::leftovers::{self, Leftover};
 use super::pipeline::Pipeline;
 use super::poll::{Popped, Slot};
 use super::settle::{self, Settled};
 use super::{Running, Style, invoke, stop, wait_for};
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
-
-/// The first message of a partition that is still leased when its lane ends.
-struct Leftover {
-    job: Job,
-    /// The reason for which the worker ends.
-    fault: Option<String>,
-}
 
 /// Starts the tasks for a pop's response. Each partition takes one of the slots.
 pub(super) fn start(
@@ -103,7 +97,7 @@ async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<Lane>) 
                 stop::unless_given_up(&worker, lane).await
             };
             let Some(leftover) = ended else {
-                return holdings.latest_job.take().map(|job| Leftover { job, fault: None });
+                return holdings.latest_job.take().map(|job| Leftover::new(job, None));
             };
             lease.leave(&partition);
             let leftover = leftover.inspect(|_| lease.close());
@@ -111,13 +105,13 @@ async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<Lane>) 
             leftover
         });
     }
-    let mut finished = pin!(tasks.join_all());
+    let mut finished = pin!(leftovers::collect(worker, tasks));
     let leftovers = tokio::select! {
         leftovers = &mut finished => leftovers,
         () = lease.keep(worker) => finished.await,
     };
-    let leftovers: Vec<Leftover> = leftovers.into_iter().flatten().collect();
-    let jobs: Vec<&Job> = leftovers.iter().map(|leftover| &leftover.job).collect();
+    let jobs: Vec<&Job> =
+        leftovers.iter().filter(|leftover| !leftover.is_released).map(|it| &it.job).collect();
     // Once the worker has given up, a handler of this lease may still run.
     let mut released = None;
     if !*worker.has_given_up.borrow() {
@@ -130,9 +124,10 @@ async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<Lane>) 
         }
         Ok(false)
     });
-    let fault = leftovers.iter().find_map(|it| Some((it.fault.as_ref()?, it.job.message())));
-    if let Some((reason, message)) = fault {
-        let result = match released {
+    let fault = leftovers.iter().find_map(|it| Some((it.fault.as_ref()?, it)));
+    if let Some((reason, leftover)) = fault {
+        let message = leftover.job.message();
+        let result = match released.map(|is_released| is_released || leftover.is_released) {
             Ok(true) => format!("{message} was released"),
             Ok(false) => format!("{message} will be redelivered"),
             Err(error) => error.message,
@@ -184,6 +179,15 @@ async fn run_lane<'a>(
             Err(JobError::Released | JobError::Fault(_)) => result,
             // The handler of a cancelled batch may have returned before its last job.
             Ok(()) if covered > 0 && job.is_lease_ending() => Err(JobError::Cancelled),
+            Ok(()) if job.withdrawn_at().is_none() && job.was_seen_cancelled() => {
+                let stop_timeout =
+                    worker.options.stop_timeout.filter(|_| worker.control.is_timed_out());
+                worker.emit(&Event::CompletedAfterCancellation {
+                    message: job.message(),
+                    stop_timeout,
+                });
+                result
+            }
             _ if job.withdrawn_at().is_none() => result,
             _ if covered == 0 => {
                 pipeline.flush(worker).await;
@@ -207,30 +211,30 @@ async fn run_lane<'a>(
             }
         }
         let result = match result {
-            Err(JobError::Released) => return Some(Leftover { job, fault: None }),
+            Err(JobError::Released) => return Some(Leftover::new(job, None)),
             Err(JobError::Cancelled) => {
                 if worker.control.is_timed_out() {
                     worker.emit(&Event::StopTimedOut { message: job.message() });
                 } else if !worker.control.is_aborted() {
                     worker.emit(&Event::LeaseLost { message: job.message() });
                 }
-                return Some(Leftover { job, fault: None });
+                return Some(Leftover::new(job, None));
             }
             Err(JobError::Fault(reason)) => {
                 // Before the release, so that no other lane starts on this message.
                 worker.control.stop();
-                return Some(Leftover { job, fault: Some(reason) });
+                return Some(Leftover::new(job, Some(reason)));
             }
             result => result,
         };
         match settle::settle(worker, &job, result, is_last, &mut slot).await {
             Ok(Settled::Completed) => drop(worker.control.0.completed.fetch_add(covered, SeqCst)),
             Ok(Settled::LeaseEnded) => break,
-            Ok(Settled::Unacknowledged) => return Some(Leftover { job, fault: None }),
+            Ok(Settled::Unacknowledged) => return Some(Leftover::new(job, None)),
             Ok(Settled::StillLeased) => {
                 let next = messages.next().map(|next| new_job((next, Vec::new())));
                 let next = next.or_else(|| (job.followers() > 0).then_some(job));
-                return next.map(|job| Leftover { job, fault: None });
+                return next.map(|job| Leftover::new(job, None));
             }
             Err(error) => {
                 worker.fail(error);

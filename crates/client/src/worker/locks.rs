@@ -19,6 +19,8 @@ use crate::locks::{DeferredRelease, Held};
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Lets the other job take the locks of the one that has given way.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Ends the doubling of a wait, so that a deadlock of two jobs with many deliveries still ends.
+const PATIENCE_MAX: Duration = Duration::from_hours(1);
 
 tokio::task_local! {
     /// The job whose handler runs in this task.
@@ -37,6 +39,10 @@ pub(super) struct JobLocks {
     waits: BTreeMap<String, Wait>,
     /// One of those waits has reached its limit.
     gives_way: bool,
+    /// That limit has stopped growing, so only `maxDeliveries` can end the repetitions.
+    is_counted: bool,
+    /// The job's failure has become a retry that does not count towards `maxDeliveries`.
+    has_free_retry: bool,
 }
 
 /// No call waits for a lock, so a wait is a series of refused calls.
@@ -53,6 +59,12 @@ impl JobLocks {
     }
 }
 
+/// The longest wait of a guarded job for a lock. It doubles with each delivery.
+fn patience(ttl: Duration, attempt: u64) -> Duration {
+    let doublings = u32::try_from(attempt.saturating_sub(1)).unwrap_or(u32::MAX);
+    ttl.saturating_mul(2_u32.saturating_pow(doublings)).min(PATIENCE_MAX).max(ttl)
+}
+
 impl Job {
     /// Fails if the job has a guard, and has waited so long that the lock's holder may need that.
     pub(crate) fn note_refused_lock(&self, name: &str, ttl: Duration) -> Result<(), Error> {
@@ -60,7 +72,8 @@ impl Job {
         if locks.guards.as_ref().is_none_or(Vec::is_empty) {
             return Ok(());
         }
-        let new = Wait { limit: now.plus(clock::jittered(ttl)), lapses_at: now.plus(ttl) };
+        let longest = patience(ttl, self.attempt());
+        let new = Wait { limit: now.plus(clock::jittered(longest)), lapses_at: now.plus(ttl) };
         let earlier = locks.waits.get(name).filter(|wait| wait.lapses_at > now);
         let limit = earlier.map_or(new.limit, |wait| wait.limit);
         locks.waits.insert(name.to_owned(), Wait { limit, ..new });
@@ -68,6 +81,7 @@ impl Job {
             return Ok(());
         }
         locks.gives_way = true;
+        locks.is_counted = self.attempt() > 1 && patience(ttl, self.attempt() - 1) == longest;
         let message = format!(
             "the lock {name:?} is still held, and its holder may need a lock that guards this job"
         );
@@ -84,12 +98,18 @@ impl Job {
 
     /// Turns the failure of a job that gives way into a retry, however its error was wrapped.
     pub(super) fn after_lock_wait(&self, error: JobError) -> JobError {
+        let mut locks = self.locks();
         match error {
-            JobError::Failed(cause) if self.locks().gives_way => {
+            JobError::Failed(cause) if locks.gives_way => {
+                locks.has_free_retry = !locks.is_counted;
                 JobError::retry(RETRY_DELAY).caused_by(cause)
             }
             error => error,
         }
+    }
+
+    pub(super) fn has_free_retry(&self) -> bool {
+        self.locks().has_free_retry
     }
 
     pub(super) fn begin_deferring_releases(&self) {
@@ -140,5 +160,17 @@ impl Job {
             };
             tracing::warn!("cannot release a lock, so it is held until it expires: {reason}");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_doubles_with_each_delivery_up_to_an_hour_or_the_ttl() {
+        let seconds = |ttl, attempt| patience(Duration::from_secs(ttl), attempt).as_secs();
+        assert_eq!([1, 2, 3, 8, u64::MAX].map(|it| seconds(30, it)), [30, 60, 120, 3600, 3600]);
+        assert_eq!([1, 2].map(|it| seconds(7200, it)), [7200, 7200]);
     }
 }

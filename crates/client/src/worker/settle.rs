@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
+use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::Running;
@@ -96,6 +97,7 @@ pub(super) async fn settle(
     if no_room.is_some() {
         (ack.error, ack.waits_for_room) = (no_room, true);
     }
+    ack.waits_for_room |= ack.delay_ms.is_some() && job.has_free_retry();
     let Some(acked) = send(worker, (job, &ack), is_last || result.is_err(), slot).await? else {
         return Ok(Settled::LeaseEnded);
     };
@@ -182,14 +184,41 @@ pub(super) async fn release(worker: &Running, jobs: &[&Job]) -> Result<bool, Err
     }
 }
 
-async fn release_once(worker: &Running, lease: &str, jobs: &[&Job]) -> Result<u64, Error> {
-    #[derive(Deserialize)]
-    struct Response {
-        released: u64,
+/// Releases only the partitions of these jobs. Returns whether the broker has confirmed that.
+pub(super) async fn release_partitions(worker: &Running, jobs: &[Job]) -> bool {
+    let Some(lease) = jobs.first().map(|job| &job.lease().id) else { return false };
+    let ids: Vec<_> = jobs.iter().map(|job| &job.message().partition_id).collect();
+    let request =
+        Request::post(&["lease", lease, "release-partitions"]).json(&json!({"partitionIds": ids}));
+    let mut backoff = Backoff::default();
+    loop {
+        match worker.attempt(&request, attempt_timeout(worker)).await {
+            Ok(Released { released }) => {
+                worker.control.0.released.fetch_add(released, SeqCst);
+                return true;
+            }
+            // They are released with the whole lease.
+            Err(error) if error.is_unknown_route() => return false,
+            Err(error) => {
+                worker.report_failure(&error);
+                if !error.is_transient() {
+                    return false;
+                }
+                sleep(backoff.pause(&worker.connection, &error)).await;
+            }
+        }
     }
+}
+
+#[derive(Deserialize)]
+struct Released {
+    released: u64,
+}
+
+async fn release_once(worker: &Running, lease: &str, jobs: &[&Job]) -> Result<u64, Error> {
     let request = Request::post(&["lease", lease, "release"]);
     match worker.attempt(&request, attempt_timeout(worker)).await {
-        Ok(Response { released }) => return Ok(released),
+        Ok(Released { released }) => return Ok(released),
         // A node responds 503 if its leader is too old for a release. After any other 503, the ack normally fails too,
         // and the next attempt is a release again.
         Err(it) if it.is_unknown_route() || (it.is_from_broker && it.status == Some(503)) => {}

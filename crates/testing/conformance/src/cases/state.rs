@@ -24,6 +24,7 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("lock after a cancellation", lock_after_a_cancellation),
     ("abandoned lock", abandoned_lock),
     ("opposite locks", opposite_locks),
+    ("long wait for a lock", long_wait_for_a_lock),
 ];
 
 /// Pushes a message whose handler does `action`. Returns the end of the push.
@@ -246,6 +247,33 @@ fn opposite_locks(case: &mut Case<'_>) -> Result<()> {
     case.create_file()?;
     case.drained()?;
     same(case.value("k")?, 2)
+}
+
+/// The lock's TTL is 6 s, so the job gives way after 3 to 6 s, and then after 6 to 12 s.
+fn long_wait_for_a_lock(case: &mut Case<'_>) -> Result<()> {
+    case.configure(&json!({"retryLimit": 0, "maxDeliveries": 1}))?;
+    let (guard, busy) = (case.key("guard"), case.key("busy"));
+    let held = case.post("locks", json!([{"op": "acquire", "name": busy, "ttlSeconds": 600}]))?;
+    let writes = [case.increment("k")];
+    case.store(
+        "p",
+        1,
+        json!({"locks": [guard, busy], "lockedUntil": case.file(), "writes": writes}),
+    )?;
+    case.create_file()?;
+    let mut driver = case.worker(json!({}))?;
+    until("the second delivery", || {
+        ensure!(case.letters()?.is_empty(), "giving way has made a dead letter");
+        Ok(case.relay.seen("/ack").len() > 1)
+    })?;
+    let token = &held["results"][0]["token"];
+    case.post("locks", json!([{"op": "release", "name": busy, "token": token}]))?;
+    case.drained()?;
+    let acks = case.relay.seen("/ack");
+    let waited = acks[1].at.duration_since(acks[0].at);
+    ensure!(waited.as_secs() >= 6, "the second delivery gave way after {waited:?}");
+    driver.stop()?;
+    same(case.value("k")?, 1)
 }
 
 fn invalid_result(case: &mut Case<'_>) -> Result<()> {

@@ -1,16 +1,26 @@
-//! Rule W25: the stop timeout.
+//! Rules W25 and W26: the stop timeout, and the release of some partitions of a lease.
 
 use anyhow::{Result, ensure};
+use queen_testkit::wait::until;
 use serde_json::{Value, json};
 
+use super::leases::SHORT_LEASE;
 use super::{Case, Check, has, same, with};
 use crate::driver::Driver;
+use crate::relay::{Action, EVERY};
 
 pub(super) const CASES: &[(&str, Check)] = &[
     ("stop timeout", stop_timeout),
     ("handler beyond the stop timeout", handler_beyond_the_stop_timeout),
     ("stop timeout in an outage", stop_timeout_in_an_outage),
+    ("return at the stop timeout", return_at_the_stop_timeout),
+    ("return without a renewal", return_without_a_renewal),
+    ("shared lease at the stop timeout", shared_lease_at_the_stop_timeout),
+    ("shared lease at a stop", shared_lease_at_a_stop),
+    ("shared lease on an old broker", shared_lease_on_an_old_broker),
 ];
+
+const RELEASE_PARTITIONS: &str = "/release-partitions";
 
 fn worker(case: &mut Case<'_>) -> Result<Driver> {
     case.worker(json!({"concurrency": 3, "stopTimeoutMs": 200, "timeoutMs": 600_000}))
@@ -57,4 +67,85 @@ fn stop_timeout_in_an_outage(case: &mut Case<'_>) -> Result<()> {
     start(case, &mut driver, 2, json!({"do": "return"}))?;
     case.relay.set_silent(true);
     driver.stop()
+}
+
+/// Fails unless a line of the log says that the job `m1` counts as completed, and has `reason`.
+fn warns_of_completion(driver: &Driver, reason: &str) -> Result<()> {
+    let words = ["m1", "counts as completed", reason];
+    let is_logged = driver.log().lines().any(|line| words.iter().all(|it| line.contains(it)));
+    ensure!(is_logged, "no warning has {words:?}: {}", driver.log_tail());
+    Ok(())
+}
+
+fn return_at_the_stop_timeout(case: &mut Case<'_>) -> Result<()> {
+    let mut driver = worker(case)?;
+    start(case, &mut driver, 1, json!({"do": "return"}))?;
+    driver.stop()?;
+    case.drained()?;
+    warns_of_completion(&driver, "stop timeout")
+}
+
+/// The broker renews the lease, but the worker does not learn that.
+fn return_without_a_renewal(case: &mut Case<'_>) -> Result<()> {
+    case.relay.after("/extend", EVERY, Action::Respond(503, json!({"error": "no leader"})));
+    let mut driver = case.worker(json!({"leaseSeconds": SHORT_LEASE}))?;
+    start(case, &mut driver, 1, json!({"do": "return"}))?;
+    has(&driver.event("end", 1)?, &json!({"cancelled": true}))?;
+    driver.stop()?;
+    warns_of_completion(&driver, "lease")
+}
+
+/// One pop takes twelve jobs. The first ignores its cancellation.
+fn shared_lease_at_the_stop_timeout(case: &mut Case<'_>) -> Result<()> {
+    for n in 1..=12 {
+        case.store(&format!("p{n}"), n, json!({"waitFor": case.file(), "ignoreCancel": n == 1}))?;
+    }
+    let mut driver = case.worker(json!({"concurrency": 12, "stopTimeoutMs": 200}))?;
+    (1..=12).try_for_each(|n| driver.event("start", n).map(drop))?;
+    driver.end_input();
+    driver.wait_for("stopped")?;
+    // Rust drops a handler that ignores its cancellation, so none goes on.
+    let first = if case.library.name == "rust" { 1 } else { 2 };
+    same(case.pop_rest()?, (first..=12).map(|n| [n, 1]).collect::<Vec<_>>())
+}
+
+/// Stops a worker whose lease has the long job 1, and the job 3 that it will not start.
+fn stop_beside_a_long_job(case: &mut Case<'_>) -> Result<Driver> {
+    let short = case.file().with_extension("short");
+    case.store("long", 1, json!({"waitFor": case.file()}))?;
+    case.store("short", 2, json!({"waitFor": short}))?;
+    case.store("short", 3, json!({}))?;
+    let mut driver = case.worker(json!({"concurrency": 2, "prefetch": 2}))?;
+    driver.event("start", 1).and_then(|_| driver.event("start", 2))?;
+    driver.end_input();
+    driver.wait_for("closing")?;
+    std::fs::write(short, "")?;
+    Ok(driver)
+}
+
+fn shared_lease_at_a_stop(case: &mut Case<'_>) -> Result<()> {
+    let mut driver = stop_beside_a_long_job(case)?;
+    let mut rest = json!([]);
+    until("the release of the short partition", || {
+        rest = case.pop_rest()?;
+        Ok(rest != json!([]))
+    })?;
+    same(rest, [[3, 1]])?;
+    case.create_file()?;
+    driver.stop()?;
+    same(case.pop_rest()?, json!([]))
+}
+
+/// The partition is released with the whole lease.
+fn shared_lease_on_an_old_broker(case: &mut Case<'_>) -> Result<()> {
+    let missing = Action::Respond(404, json!({"error": "no such route"}));
+    case.relay.on(RELEASE_PARTITIONS, EVERY, missing);
+    let mut driver = stop_beside_a_long_job(case)?;
+    case.relay.wait_for(RELEASE_PARTITIONS, 1)?;
+    same(case.pop_rest()?, json!([]))?;
+    case.create_file()?;
+    driver.stop()?;
+    ensure!(!driver.log().contains("cannot release"), "{}", driver.log_tail());
+    same(case.relay.seen(RELEASE_PARTITIONS).len(), 1)?;
+    same(case.pop_rest()?, [[3, 1]])
 }

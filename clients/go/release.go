@@ -1,0 +1,54 @@
+package queen
+
+import "time"
+
+// releaseAfter is how long a partition waits for the release of its whole lease, before it is released alone (rule W26).
+const releaseAfter = time.Second
+
+// addLeftover records that a lane has ended with messages that the broker may still hold.
+func (l *lease) addLeftover(partitionID string) {
+	l.hasLeftovers.Store(true)
+	l.state.Lock()
+	defer l.state.Unlock()
+	if l.leftovers = append(l.leftovers, partitionID); len(l.leftovers) == 1 {
+		go func() {
+			if sleep(l.ctx, releaseAfter) {
+				l.releasePartitions()
+			}
+		}()
+	}
+}
+
+// release returns the unacknowledged messages without counting their delivery.
+func (l *lease) release() {
+	if _, err := l.transport.call(l.requests, l.releaseCall("release")); err != nil {
+		l.log.Warn("queen: cannot release a lease, so its messages return when it expires", "error", err)
+	}
+}
+
+// releasePartitions does that for the leftovers only. It returns after any earlier call has.
+func (l *lease) releasePartitions() {
+	l.releasing.Lock()
+	defer l.releasing.Unlock()
+	l.state.Lock()
+	partitionIDs := l.leftovers
+	l.leftovers = nil
+	l.state.Unlock()
+	if len(partitionIDs) == 0 {
+		return
+	}
+	call := l.releaseCall("release-partitions")
+	call.body, call.isOptional = mustEncode(map[string][]string{"partitionIds": partitionIDs}), true
+	if _, err := l.transport.call(l.requests, call); err != nil && !err.lacksRoute() {
+		l.log.Warn("queen: cannot release some partitions, so they wait for the end of their lease", "error", err)
+	}
+}
+
+func (l *lease) releaseCall(action string) request {
+	var response struct{ Released *int }
+	call := renewalLimits(l.transport, l.options.Lease)
+	call.path, call.failed = "/api/v1/lease/"+segment(l.id)+"/"+action, l.report
+	call.deadline = time.Now().Add(min(max(time.Until(l.expiry()), lastAttempt), l.transport.Deadline))
+	call.accept = into(&response, func() bool { return response.Released != nil })
+	return call
+}
