@@ -53,6 +53,9 @@ class Execution(Protocol):
 
     def is_pool_closed(self) -> bool: ...
 
+    def is_dropped(self) -> bool:
+        """Whether a shutdown has removed the task from the pool's queue."""
+
     def may_still_start(self) -> bool: ...
 
     def take_back(self) -> bool:
@@ -69,6 +72,8 @@ class Delivery(Received):
         self.arrived_at = monotonic()
         # The stored retry that this delivery runs.
         self.record: Entry | None = None
+        # Celery has one delivery of a sequence at a time. An unordered task is its own sequence.
+        self.sequence: int | str = id(self)
         self.is_revoked = False
         self.is_interrupted = False
         self.is_completed = False
@@ -78,11 +83,6 @@ class Delivery(Received):
     @property
     def is_ordered(self) -> bool:
         return ORDER in self.envelope.get("properties", ())
-
-    @property
-    def sequence(self) -> object:
-        """Celery has one delivery of a sequence at a time. An unordered task is its own sequence."""
-        return self.claim.partition_id if self.is_ordered else self
 
     @property
     def secret(self) -> str:

@@ -25,6 +25,7 @@ from ._detached import DetachedRuns
 from ._early_acks import EarlyAcks
 from ._lookups import Lookup, keys_of
 from ._names import GROUP
+from ._releases import Releases
 from ._setup import QueueCheck
 from ._slots import Slots
 from ._source import POLL_INTERVAL, Wake
@@ -56,6 +57,7 @@ class Feed:
         self._acks = Acks(core, self._settings, self._pops, self._lost, self._tasks, self)
         self._early = EarlyAcks(core.transport, self._namespace, self._pops, self._lost, self._tasks, self)
         self._detached = DetachedRuns()
+        self._releases = Releases(core.transport, self._tasks)
         self._polling: Poll | None = None
         # By partition and offset.
         self._latest: dict[tuple[str, int], Claim] = {}
@@ -64,7 +66,7 @@ class Feed:
         # Whichever thread removes a delivery from here owns it.
         self._ready: deque[Delivery] = deque()
         # By `Delivery.sequence`.
-        self._taken: dict[object, Delivery] = {}
+        self._taken: dict[int | str, Delivery] = {}
         self._outcomes: deque[tuple[Delivery, Exception | None]] = deque()
         self._has_room = core.runtime.signal()
         self._wakeup = core.runtime.signal()
@@ -311,6 +313,8 @@ class Feed:
 
     def _make_ready(self, delivery: Delivery) -> None:
         delivery.annotate()
+        if delivery.is_ordered:
+            delivery.sequence = delivery.claim.partition_id
         delivery.stage = Stage.READY
         self._ready.append(delivery)
 
@@ -344,6 +348,8 @@ class Feed:
             claim.cancel()
             self._finish(delivery, is_acked=False)
             self.slots.offer()
+            if not (delivery.is_interrupted and execution and execution.has_started):
+                self._releases.abandon(claim)
         else:
             if isinstance(outcome, DeadLetter):
                 warn(self._core.runtime, "%r becomes a dead letter: %s", job, outcome.reason)
@@ -374,9 +380,7 @@ class Feed:
         if not lease.claims:
             lease.end()
             self._leases.pop(lease, None)
-            # The lease of an interrupted task expires instead, so that its delivery is counted.
-            if lease.has_leftovers and not lease.has_cancelled_handler:
-                self._tasks.spawn(lease.release(self._core.transport))
+            self._releases.finish(lease)
 
     def _sweep(self) -> None:
         self._early.sweep()
@@ -397,21 +401,35 @@ class Feed:
             deliveries = [self.deliveries[claim] for claim in lease.claims]
             is_unwanted = self._is_stopped or self._is_surplus(deliveries)
             if is_blocked and not lease.is_ended:
-                self._give_back(deliveries)
+                self._give_back(lease, deliveries)
             for delivery in deliveries:
                 self._review(delivery, is_unwanted)
         if self._is_closed and not self._has_requests() and all(it.is_running() for it in self.deliveries.values()):
             self._drained.set()
 
-    def _give_back(self, deliveries: list[Delivery]) -> None:
-        """A lease that covers a task in Celery cannot be released, so its others get an ack."""
+    def _give_back(self, lease: Lease, deliveries: list[Delivery]) -> None:
+        """If the broker cannot release a part of a lease, the tasks get an uncounted `retry`."""
+
+        async def release() -> None:
+            partitions = [it.claim.partition_id for it in leaving]
+            is_released = await lease.release_partitions(self._core.transport, partitions)
+            for delivery in leaving:
+                if is_released:
+                    self._finish(delivery, is_acked=True)
+                else:
+                    self._settle(delivery, WaitForRoom(0.001, "Celery worker is busy"))
+            self.slots.offer()
+
         is_needed = any(it.stage in (Stage.IN_CELERY, Stage.LOADING) for it in deliveries)
-        for delivery in deliveries:
-            if self._remove_ready(delivery):
-                self._settle(delivery, WaitForRoom(0.001, "Celery worker is busy") if is_needed else Abandon())
+        leaving = [it for it in deliveries if it.stage is Stage.READY and self._remove_ready(it)]
+        if is_needed and leaving:
+            self._tasks.spawn(release())
+            return
+        for delivery in leaving:
+            self._settle(delivery, Abandon())
 
     def _is_surplus(self, deliveries: list[Delivery]) -> bool:
-        """Only a whole lease can be released."""
+        """Only a whole lease is given back, which every release of the broker supports."""
         limit = monotonic() - _SURPLUS_WAIT
         return self.slots.free() < 0 and all(it.stage is Stage.READY and it.arrived_at < limit for it in deliveries)
 
@@ -420,7 +438,8 @@ class Feed:
             if (is_unwanted or delivery.is_lost()) and self._remove_ready(delivery):
                 self._settle(delivery, Abandon())
         elif delivery.stage is Stage.IN_CELERY:
-            if self._is_closed and not delivery.is_running():
+            is_dropped = self._is_stopped and delivery.execution and delivery.execution.is_dropped()
+            if is_dropped or (self._is_closed and not delivery.is_running()):
                 # Behind the outcomes that Celery has already reported.
                 delivery.end(Abandon())
             elif delivery.is_lost() and delivery.execution:

@@ -4,6 +4,7 @@ import inspect
 import sys
 import threading
 import weakref
+from concurrent.futures import Future
 from contextlib import nullcontext
 from functools import cache, partial
 from time import monotonic
@@ -17,7 +18,7 @@ from celery.concurrency.solo import TaskPool as SoloPool
 from celery.exceptions import Reject, TaskPredicate, TaskRevokedError, Terminated
 from celery.worker import state
 
-from .._job import DeadLetter, Retry
+from .._job import DeadLetter, WaitForRoom
 from .._runtime import log
 from . import _apps
 from ._delivery import Abandon, AckEarly, Delivery
@@ -37,6 +38,8 @@ def on_received(sender: Any, request: Any, **_: object) -> None:
         delivery.feed.check.check_task(request.task, delivery.envelope["properties"])
         # Weak, so that a request and its arguments are freed without the garbage collector.
         request.on_failure = partial(_on_failure, weakref.ref(request))
+        if sender.pool.is_green and request.task.acks_late:
+            request.on_success = partial(_on_success, weakref.ref(request))
 
 
 def note_revocation(delivery: Delivery) -> None:
@@ -64,6 +67,14 @@ def _on_failure(reference: Any, exc_info: Any, *arguments: object, **options: ob
     if isinstance(cause, BaseException) and not isinstance(cause, Terminated):
         delivery.feed.traces.add(delivery.job, request.hostname, cause)
     return result
+
+
+def _on_success(reference: Any, result: Any, **options: object) -> Any:
+    """gevent's pool reports a task that a shutdown has killed as a success, which Celery would ack."""
+    request = reference()
+    if result == (False, None, None) and result[0] is False and request.id not in state.revoked:
+        return request.message.received.end(Abandon())
+    return type(request).on_success(request, result, **options)
 
 
 def _keep_once_written(job: Any) -> Any:
@@ -94,6 +105,7 @@ class _Execution:
         # After an early ack, whoever takes it starts the task or publishes it again.
         self._turn = threading.Lock()
         self._pool_job: Any = None
+        self._future: Future[None] | None = None
         request.execute_using_pool = self._execute
         if not self._is_prefork:
             # Celery leaves acks to its loop, which a solo task or a shutdown blocks. With prefork
@@ -115,6 +127,11 @@ class _Execution:
     def is_pool_closed(self) -> bool:
         """Other pools than prefork finish a task that waits in `_accepted`."""
         return self._is_prefork and not self._consumer.pool.active
+
+    def is_dropped(self) -> bool:
+        if self._future:
+            return self._future.cancelled()
+        return self.is_pool_closed() and not self._is_in_pool
 
     def may_still_start(self) -> bool:
         """Whether it was written to a process of the pool, which may exit without reading it."""
@@ -148,7 +165,10 @@ class _Execution:
         self._enter_pool()
         request.on_accepted = self._accepted
         with self._delivery.feed.slots.blocking() if isinstance(pool, SoloPool) else nullcontext():
-            return request.execute_using_pool(pool, **options)
+            job = request.execute_using_pool(pool, **options)
+        # Only the thread pool has futures.
+        self._future = getattr(job, "f", None)
+        return job
 
     def _enter_pool(self) -> None:
         request = self._request
@@ -255,7 +275,7 @@ class _Execution:
 
     def _skip_lost(self) -> NoReturn:
         log.warning("task %s is not started, because its lease was not renewed: it is delivered again", self._name())
-        self._skip(Abandon() if self._delivery.is_lost() else Retry(0))
+        self._skip(Abandon() if self._delivery.is_lost() else WaitForRoom(0.001, "Celery worker's renewal is late"))
 
     def _skip(self, outcome: Exception) -> NoReturn:
         """The worker frees the task's place in the pool when it gets this exception."""
