@@ -97,6 +97,24 @@ def nap(self, seconds):
     time.sleep(seconds)
 
 
+def work(self, name, seconds):
+    start(self, name)
+    if not Path("hurry").exists():
+        time.sleep(seconds)
+    note(name, "end")
+
+
+def mishap(self, kind):
+    """Only its first run fails, and none after the first worker."""
+    if Path(kind).exists() or Path("hurry").exists():
+        return
+    Path(kind).touch()
+    if kind == "death":
+        os.kill(os.getpid(), signal.SIGKILL)
+    wait_for("never" if kind == "timeout" else None)
+    raise ValueError(kind)
+
+
 def kill_worker(self):
     time.sleep(0.5)
     os.killpg(0, signal.SIGKILL)
@@ -118,13 +136,16 @@ def create(settings):
         Queue(f"{queue}-eu", Exchange(f"{queue}-regions", "topic"), "eu.#"),
         Broadcast(f"{queue}-all"),
     ]
-    common = {"bind": True, "shared": False, "lazy": False}
+    # A spawned child of the pool unpickles an application, which gets only shared tasks.
+    common = {"bind": True, "shared": "SHOP" in os.environ, "lazy": False}
     app.task(step, name="early", **common)
     app.task(step, name="keyed", queen_key=lambda name: name.upper(), queen_order=True, **common, **LATE)
     app.task(die_once, name="die_and_retry", retry_on_worker_lost=True, default_retry_delay=0.1, **common, **LATE)
     for function in (step, again, swap, send, refuse, die_once):
         app.task(function, name=function.__name__, max_retries=30, **common, **LATE)
-    app.task(spin, name="spin", **common)
+    for function in (spin, work, mishap):
+        app.task(function, name=function.__name__, **common)
+    app.task(work, name="late_work", **common, **LATE)
     for function in (requeue, fail, block_first, nap, kill_worker):
         app.task(function, name=function.__name__, **common, **LATE)
     return app

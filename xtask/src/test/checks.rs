@@ -214,6 +214,11 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Slow, "deployment", Alone, [BROKER, ROOT], |run| crate::deploy::run(&run.binary, "", None));
     row!(Slow, "outbox", Alone, [BROKER], |run| outbox::run(&run.binary));
     row!(Slow, "Celery, faults", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "faults.py", Some(bench::redis()?)));
+    row!(Slow, "Celery, random settings", Alone, [BROKER], |run| {
+        let mut python = libraries::python::environment("celery-requirements.txt", "celery-venv")?.command();
+        python.env("REDIS_BIN", bench::redis()?).env("CELERY_TEST_SEED", run.seed.to_string());
+        libraries::python::pytest(&mut python, &["celery_tests/random_settings.py"], &run.binary)
+    });
     row!(Slow, "Celery, upstream", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "upstream.py", Some(bench::redis()?)));
     row!(Slow, "Celery, Django", Alone, [BROKER], |run| libraries::python::celery_with("django", &run.binary, "flights.py"));
     row!(Slow, "Celery, Airflow", Alone, [BROKER], |run| libraries::python::celery_with("airflow", &run.binary, "on_airflow.py"));
