@@ -211,7 +211,7 @@ impl Dice {
             5 => Step::Race((0..2 + pick % 4).map(|_| self.racer()).collect()),
             6 => Step::AbandonPolls,
             7 if self.chance(3) => Step::Extend(pick),
-            7 if self.chance(2) => Step::ReleasePartition(pick),
+            7 if pick % 2 == 1 => Step::ReleasePartition(pick),
             7 => Step::Release(pick),
             8 if self.chance(2) => Step::Retry(key),
             8 => Step::GiveUp(key, self.chance(2).then_some(pick)),
