@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from conftest import answer, consume, dead_letters, exit_code, until
 
+import queen_client
+
 pytestmark = pytest.mark.anyio
 
 HEAD = """
@@ -361,3 +363,11 @@ async def test_a_process_gets_the_options_of_the_interpreter(programs, options):
     runner = programs.start(*options.split(), "queen_client", "app:missing")
     await exit_code(runner)
     assert runner.lines()[0] == "options 2 {'utf8': True} ['ignore'] True"
+
+
+async def test_the_application_is_found_with_a_safe_path(programs):
+    programs.write("app.py", "print('found', flush=True)")
+    source = str(Path(queen_client.__file__).parents[1])
+    runner = programs.start("-P", "-m", "queen_client", "app:missing", PYTHONPATH=source)
+    await exit_code(runner)
+    assert runner.lines() == ["found"]

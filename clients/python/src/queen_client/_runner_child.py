@@ -51,6 +51,9 @@ def run(module: str, name: str, stop_timeout: float | None, lifeline: int, table
 
 
 def _load(module: str, name: str) -> _Workers:
+    if sys.flags.safe_path:
+        # With `-P` or `-I`, the application's directory comes last, so that it shadows no other module.
+        sys.path.append(os.getcwd())
     found = functools.reduce(getattr, name.split("."), importlib.import_module(module))
     made: object = found() if callable(found) else found
     items = list(made) if isinstance(made, list | tuple) else [made]
