@@ -2,17 +2,8 @@ package queen
 
 import (
 	"context"
-	"math/rand/v2"
 	"slices"
 	"sync"
-	"time"
-)
-
-const (
-	// deadlockDelay lets the other job take the locks first.
-	deadlockDelay = 500 * time.Millisecond
-	// patienceMax ends the doubling for a caller without a deadline, so that a deadlock still ends.
-	patienceMax = time.Hour
 )
 
 type jobKey struct{}
@@ -21,8 +12,8 @@ type jobKey struct{}
 // handler takes, but not its normal end, which a lock may outlive (rule L1).
 type jobContext struct {
 	context.Context
-	tx      *Tx
-	attempt int
+	tx        *Tx
+	messageID string
 
 	mu       sync.Mutex
 	locks    []*Lock
@@ -115,23 +106,6 @@ func (tx *Tx) isGuarded() bool {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	return !tx.isClosed && len(tx.pins) > 0
-}
-
-// patience returns how long a guarded job waits for a lock before it gives way, and the retry with which it does (rule L3).
-func patience(ttl time.Duration, attempt int, hasDeadline bool) (time.Duration, *retry) {
-	limit, longest := ttl, max(ttl, patienceMax)
-	if hasDeadline {
-		longest = max(ttl, forever)
-	}
-	for ; attempt > 1 && limit < longest; attempt-- {
-		limit = min(limit, longest/2) * 2
-	}
-	givesWay := &retry{delay: deadlockDelay}
-	// Once the wait has stopped growing, only maxDeliveries can end the repetitions.
-	if limit < longest || attempt <= 1 {
-		givesWay.refusal = "the job gave up its locks, because it has waited too long for another"
-	}
-	return limit - rand.N(limit/2), givesWay
 }
 
 // defersRelease reports whether a job that waited for this lock would wait for its own commit.

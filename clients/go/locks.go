@@ -21,9 +21,9 @@ type LockOptions struct {
 	// Limit is the number of permits of a semaphore. The default is 1.
 	Limit int
 	// Wait makes the call wait for a permit until its context ends.
-	// A job that another lock guards gives way after at most the TTL, so that two jobs cannot deadlock.
+	// A job that another lock guards gives way after at most the TTL, which ends a deadlock.
 	// The error then wraps a [Retry] that does not count towards maxDeliveries, and the handler should return it.
-	// That time doubles with each delivery, until the context ends first.
+	// That time doubles whenever it happens, until the context ends first.
 	Wait bool
 	// Renew renews the lock in the background until it is released or lost, or the client is closed.
 	Renew bool
@@ -77,13 +77,11 @@ func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*L
 	job, _ := ctx.Value(jobKey{}).(*jobContext)
 	// A handler that is already cancelled takes the lock to clean up.
 	followsJob := job != nil && job.Err() == nil
-	attempt := 1
+	wait := lockWait{lock: name}
 	if job != nil {
-		attempt = job.attempt
+		wait.messageID = job.messageID
 	}
-	_, hasDeadline := ctx.Deadline()
-	limit, givesWay := patience(lock.ttl, attempt, hasDeadline)
-	retryAt := time.Now().Add(limit)
+	limit, retryAt := wait.begin(lock.ttl)
 	for {
 		granted, err := c.acquire(ctx, lock, fields)
 		if err != nil {
@@ -99,7 +97,7 @@ func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*L
 		pause := 50*time.Millisecond + rand.N(200*time.Millisecond)
 		if options.Wait && job != nil && time.Until(retryAt) < pause && job.tx.isGuarded() {
 			const text = "the lock %q is held, perhaps by a job that waits for a guard of this one"
-			return nil, newError(ErrConflict, text, name).withCode("held").withCause(givesWay)
+			return nil, newError(ErrConflict, text, name).withCode("held").withCause(wait.giveWay(limit))
 		}
 		if !options.Wait || !sleep(ctx, pause) {
 			return nil, newError(ErrConflict, "the lock %q is held", name).withCode("held").withCause(ctx.Err())

@@ -38,7 +38,9 @@ func (l *lease) releasePartitions() {
 		return
 	}
 	call := l.releaseCall("release-partitions")
-	call.body, call.isOptional = mustEncode(map[string][]string{"partitionIds": partitionIDs}), true
+	call.body = mustEncode(map[string][]string{"partitionIds": partitionIDs})
+	// A missing route is no failure, so only the result of the call is logged.
+	call.isOptional, call.failed = true, nil
 	if _, err := l.transport.call(l.requests, call); err != nil && !err.lacksRoute() {
 		l.log.Warn("queen: cannot release some partitions, so they wait for the end of their lease", "error", err)
 	}

@@ -25,7 +25,7 @@ export interface LockOptions {
   /**
    * If this job is cancelled after the call, the lock counts as lost and is no longer renewed. If
    * another lock guards the job, calls that are refused for up to a TTL end with a `Retry`, which
-   * does not count towards `maxDeliveries`. That time doubles with each delivery.
+   * does not count towards `maxDeliveries`. That time doubles whenever it happens.
    */
   job?: { readonly signal: AbortSignal };
 }

@@ -109,7 +109,7 @@ impl Locks<'_> {
     ///
     /// A job that another lock guards may ask repeatedly for at most `ttl`. The call then fails with
     /// the code `lock_wait`. Pass that on, and the job is retried without counting a failure or a
-    /// delivery. That time doubles with each delivery.
+    /// delivery. That time doubles whenever it happens.
     pub async fn acquire(self, name: &str, ttl: Duration) -> Result<Option<Lock>, Error> {
         self.acquire_permit(name, 1, ttl).await
     }

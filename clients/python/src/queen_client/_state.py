@@ -7,7 +7,7 @@ from datetime import datetime
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Self
 
-from . import _permits, _transaction
+from . import _lock_waits, _permits, _transaction
 from ._encoding import DEFAULT_PARTITION, Query, count, encode, name, present, route, seconds, with_query
 from ._errors import Conflict, NotFound, QueenError
 from ._job import RUNNING, WaitForRoom
@@ -21,8 +21,6 @@ if TYPE_CHECKING:
 _PAGE_MAX = 1000
 # Longer than the pauses of a job that waits for the locks which the retry frees.
 _DEADLOCK_DELAY = 0.5
-# 2 to this power, in seconds, is longer than any wait.
-_DOUBLINGS_MAX = 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,15 +169,15 @@ class AsyncLocks(_Api):
         With `renew`, it is renewed until it is released. Leaving its `with` block raises `Conflict` if it was lost.
         In a handler, it also counts as lost when the job is cancelled afterwards.
         A job that another lock guards gets `Retry` after at most `ttl` seconds, which prevents a deadlock and does not
-        count towards `maxDeliveries`. That time doubles with each delivery, until it exceeds `wait`.
+        count towards `maxDeliveries`. That time doubles whenever it happens, until it exceeds `wait`.
         """
         # With the same owner, a repetition gets the permit of the first attempt.
         owner = new_id()
         fields = {"name": name, "owner": owner, "ttlSeconds": count("ttl", ttl), "limit": count("limit", limit)}
         end = monotonic() + seconds("wait", wait, allow_zero=True)
         job = None if (running := RUNNING.get()) is None or running._is_closed else running
-        doublings = min(job.attempt - 1, _DOUBLINGS_MAX) if job else 0
-        retry_at = monotonic() + random.uniform(ttl / 2, ttl) * 2**doublings
+        given_way = _lock_waits.take(job.message_id, name) if job else 0
+        retry_at = monotonic() + _lock_waits.patience(ttl, given_way)
         fields["op"] = "acquire"
         while True:
             core, progress = self._cores(), Progress()
@@ -200,6 +198,7 @@ class AsyncLocks(_Api):
             if is_own or monotonic() >= end:
                 return None
             if job and monotonic() >= retry_at and job._is_guarded():
+                _lock_waits.give_way(job.message_id, name, given_way)
                 cause = TimeoutError(f"the job gave up its locks, because it has waited too long for the lock {name!r}")
                 raise WaitForRoom(_DEADLOCK_DELAY, str(cause)) from cause
             await self._transport.runtime.sleep(min(random.uniform(0.05, 0.25), end - monotonic()))

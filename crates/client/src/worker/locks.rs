@@ -2,7 +2,7 @@
 //! guards waits for its commit (rule L2). A guarded job does not wait long for a lock (rule L3).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -13,14 +13,18 @@ use super::handler::JobError;
 use super::job::Job;
 use crate::clock::{self, Moment};
 use crate::error::{Error, ErrorKind};
+use crate::lock;
 use crate::locks::{DeferredRelease, Held};
 
 /// How long a deferred release may delay the partition's next job.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Lets the other job take the locks of the one that has given way.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Ends the doubling of a wait, so that a deadlock of two jobs with many deliveries still ends.
-const PATIENCE_MAX: Duration = Duration::from_hours(1);
+const LIMITS_MAX: usize = 10_000;
+
+/// The length of the next wait of each message that has given way for a lock in this process, by
+/// its ID and the lock's name. A wait that ends in any other way starts anew.
+static LIMITS: Mutex<BTreeMap<(String, String), Duration>> = Mutex::new(BTreeMap::new());
 
 tokio::task_local! {
     /// The job whose handler runs in this task.
@@ -39,8 +43,6 @@ pub(super) struct JobLocks {
     waits: BTreeMap<String, Wait>,
     /// One of those waits has reached its limit.
     gives_way: bool,
-    /// That limit has stopped growing, so only `maxDeliveries` can end the repetitions.
-    is_counted: bool,
     /// The job's failure has become a retry that does not count towards `maxDeliveries`.
     has_free_retry: bool,
 }
@@ -49,6 +51,8 @@ pub(super) struct JobLocks {
 #[derive(Debug)]
 struct Wait {
     limit: Moment,
+    /// Its longest time, which doubles whenever the job gives way.
+    length: Duration,
     /// A call after this time begins a new wait.
     lapses_at: Moment,
 }
@@ -59,12 +63,6 @@ impl JobLocks {
     }
 }
 
-/// The longest wait of a guarded job for a lock. It doubles with each delivery.
-fn patience(ttl: Duration, attempt: u64) -> Duration {
-    let doublings = u32::try_from(attempt.saturating_sub(1)).unwrap_or(u32::MAX);
-    ttl.saturating_mul(2_u32.saturating_pow(doublings)).min(PATIENCE_MAX).max(ttl)
-}
-
 impl Job {
     /// Fails if the job has a guard, and has waited so long that the lock's holder may need that.
     pub(crate) fn note_refused_lock(&self, name: &str, ttl: Duration) -> Result<(), Error> {
@@ -72,8 +70,11 @@ impl Job {
         if locks.guards.as_ref().is_none_or(Vec::is_empty) {
             return Ok(());
         }
-        let longest = patience(ttl, self.attempt());
-        let new = Wait { limit: now.plus(clock::jittered(longest)), lapses_at: now.plus(ttl) };
+        let (mut limits, key) = (lock(&LIMITS), (self.message().id.clone(), name.to_owned()));
+        let stored = limits.remove(&key);
+        let length = locks.waits.get(name).map(|wait| wait.length).or(stored).unwrap_or(ttl);
+        let new =
+            Wait { limit: now.plus(clock::jittered(length)), length, lapses_at: now.plus(ttl) };
         let earlier = locks.waits.get(name).filter(|wait| wait.lapses_at > now);
         let limit = earlier.map_or(new.limit, |wait| wait.limit);
         locks.waits.insert(name.to_owned(), Wait { limit, ..new });
@@ -81,7 +82,10 @@ impl Job {
             return Ok(());
         }
         locks.gives_way = true;
-        locks.is_counted = self.attempt() > 1 && patience(ttl, self.attempt() - 1) == longest;
+        if limits.len() >= LIMITS_MAX {
+            limits.pop_first();
+        }
+        limits.insert(key, length.saturating_mul(2));
         let message = format!(
             "the lock {name:?} is still held, and its holder may need a lock that guards this job"
         );
@@ -92,6 +96,7 @@ impl Job {
     }
 
     pub(crate) fn note_granted_lock(&self, name: &str) {
+        lock(&LIMITS).remove(&(self.message().id.clone(), name.to_owned()));
         let mut locks = self.locks();
         locks.gives_way &= locks.waits.remove(name).is_none();
     }
@@ -101,7 +106,7 @@ impl Job {
         let mut locks = self.locks();
         match error {
             JobError::Failed(cause) if locks.gives_way => {
-                locks.has_free_retry = !locks.is_counted;
+                locks.has_free_retry = true;
                 JobError::retry(RETRY_DELAY).caused_by(cause)
             }
             error => error,
@@ -160,17 +165,5 @@ impl Job {
             };
             tracing::warn!("cannot release a lock, so it is held until it expires: {reason}");
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_wait_doubles_with_each_delivery_up_to_an_hour_or_the_ttl() {
-        let seconds = |ttl, attempt| patience(Duration::from_secs(ttl), attempt).as_secs();
-        assert_eq!([1, 2, 3, 8, u64::MAX].map(|it| seconds(30, it)), [30, 60, 120, 3600, 3600]);
-        assert_eq!([1, 2].map(|it| seconds(7200, it)), [7200, 7200]);
     }
 }

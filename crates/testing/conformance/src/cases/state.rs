@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::leases::SHORT_LEASE;
 use super::{Case, Check, has, same, starts, table};
+use crate::broker::ok;
 use crate::driver::Driver;
 use crate::relay::{Action, EVERY, Gate};
 
@@ -24,6 +25,7 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("lock after a cancellation", lock_after_a_cancellation),
     ("abandoned lock", abandoned_lock),
     ("opposite locks", opposite_locks),
+    ("opposite locks after retries", opposite_locks_after_retries),
     ("long wait for a lock", long_wait_for_a_lock),
 ];
 
@@ -235,12 +237,27 @@ fn abandoned_lock(case: &mut Case<'_>) -> Result<()> {
 }
 
 fn opposite_locks(case: &mut Case<'_>) -> Result<()> {
+    deadlock(case, 0)
+}
+
+/// Deliveries that had nothing to do with locks do not prolong the deadlock.
+fn opposite_locks_after_retries(case: &mut Case<'_>) -> Result<()> {
+    deadlock(case, 10)
+}
+
+fn deadlock(case: &mut Case<'_>, retries: usize) -> Result<()> {
     case.configure(&json!({"retryLimit": 0}))?;
     let (a, b) = (case.key("a"), case.key("b"));
     for (n, locks) in [(1, [&a, &b]), (2, [&b, &a])] {
         let writes = [case.increment("k")];
         let orders = json!({"locks": locks, "lockedUntil": case.file(), "writes": writes});
         case.store(&format!("p{n}"), n, orders)?;
+    }
+    let pop = format!("pop/queue/{}?consumerGroup=workers&subscriptionMode=all", case.queue);
+    for _ in 0..2 * retries {
+        let mut ack = ok(&mut case.broker, &pop, None)?["messages"][0].take();
+        ack["status"] = json!("retry");
+        has(&case.post("ack", ack)?[0], &json!({"success": true}))?;
     }
     let mut driver = case.worker(json!({"concurrency": 2}))?;
     driver.event("locked", 1).and_then(|_| driver.event("locked", 2))?;

@@ -145,7 +145,8 @@ fn shared_lease_on_an_old_broker(case: &mut Case<'_>) -> Result<()> {
     same(case.pop_rest()?, json!([]))?;
     case.create_file()?;
     driver.stop()?;
-    ensure!(!driver.log().contains("cannot release"), "{}", driver.log_tail());
+    let log = driver.log();
+    ensure!(!log.contains("cannot release") && !log.contains("no such route"), "{log}");
     same(case.relay.seen(RELEASE_PARTITIONS).len(), 1)?;
     same(case.pop_rest()?, [[3, 1]])
 }
