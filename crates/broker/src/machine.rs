@@ -239,6 +239,16 @@ impl Machine {
         self.cycle.set_fill_step(partitions);
     }
 
+    /// Checks the engine's invariants between two rounds. Only a node that plans keeps its engine current.
+    ///
+    /// # Errors
+    /// The first invariant that does not hold.
+    #[cfg(feature = "invariants")]
+    #[doc(hidden)]
+    pub fn check_engine(&self) -> Result<(), String> {
+        if self.is_planning { self.cycle.check_engine(&self.state.read()) } else { Ok(()) }
+    }
+
     pub(crate) fn set_pipeline(&mut self, entries: Option<usize>) {
         self.replicator.set_pipeline(entries);
     }

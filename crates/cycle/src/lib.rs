@@ -423,6 +423,16 @@ impl Cycle {
         self.cx.engine.stats()
     }
 
+    /// Checks the engine's invariants between two plans.
+    ///
+    /// # Errors
+    /// The first invariant that does not hold.
+    #[cfg(feature = "invariants")]
+    #[doc(hidden)]
+    pub fn check_engine(&self, state: &State) -> Result<(), String> {
+        self.cx.engine.check(state, &self.cx.overlay)
+    }
+
     /// The keys of delivery limits that are in memory.
     pub fn limit_keys(&self) -> usize {
         self.cx.engine.limit_keys()

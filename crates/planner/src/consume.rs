@@ -17,6 +17,8 @@ mod arrivals;
 mod backoff;
 mod batch;
 mod bundle;
+#[cfg(feature = "invariants")]
+mod check;
 mod claim;
 mod clock;
 mod compaction;

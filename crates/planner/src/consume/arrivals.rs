@@ -26,7 +26,7 @@ pub(super) struct QueueGroups {
 /// Partitions in the order in which they got messages, numbered.
 #[derive(Default)]
 pub(super) struct Arrivals {
-    log: VecDeque<(u64, PartitionId)>,
+    pub(super) log: VecDeque<(u64, PartitionId)>,
     /// The newest number of each partition in `log`.
     newest: Table<PartitionId, u64>,
     /// The number that the next one gets.

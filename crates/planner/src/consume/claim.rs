@@ -362,7 +362,7 @@ impl Engine {
 
     /// Where the group starts in a partition that it has no cursor in; and whether only this pop says so, which must
     /// then be stored: the next pop would say something later.
-    fn start(
+    pub(super) fn start(
         &self,
         state: &State,
         overlay: &Overlay,

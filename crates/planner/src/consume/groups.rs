@@ -51,8 +51,8 @@ pub(super) struct Groups {
     states: Vec<GroupState>,
     /// Numbers of collected groups, to be used again.
     free: Vec<EngineGroup>,
-    index: Table<(Tenant, Arc<str>, Arc<str>), EngineGroup>,
-    by_queue: Table<(Tenant, Arc<str>), QueueGroups>,
+    pub(super) index: Table<(Tenant, Arc<str>, Arc<str>), EngineGroup>,
+    pub(super) by_queue: Table<(Tenant, Arc<str>), QueueGroups>,
     woken: Vec<(EngineGroup, PartitionId)>,
 }
 

@@ -19,10 +19,10 @@ pub(super) fn over(expires: Micros) -> Micros {
 /// The leases of all parts.
 #[derive(Default)]
 pub(super) struct Leases {
-    by_id: Table<Uuid, SmallVec<[PartKey; 1]>>,
-    due: BTreeSet<(Micros, PartKey)>,
+    pub(super) by_id: Table<Uuid, SmallVec<[PartKey; 1]>>,
+    pub(super) due: BTreeSet<(Micros, PartKey)>,
     /// The leases that hold a part of each group.
-    holders: PerGroup<usize>,
+    pub(super) holders: PerGroup<usize>,
 }
 
 impl Leases {

@@ -11,18 +11,18 @@ use super::spans::{CursorParts, Ends};
 use super::{CursorKey, EngineGroup, PartKey, Table, cursor_key};
 use crate::draft::Draft;
 
-struct Slot {
-    parts: CursorParts,
-    is_dirty: bool,
-    rows_in_flight: u32,
+pub(super) struct Slot {
+    pub(super) parts: CursorParts,
+    pub(super) is_dirty: bool,
+    pub(super) rows_in_flight: u32,
 }
 
 #[derive(Default)]
 pub(super) struct Parts {
-    slots: Table<CursorKey, Slot>,
-    counts: PerGroup<usize>,
-    dirty: Vec<CursorKey>,
-    in_flight: VecDeque<(u64, Vec<CursorKey>)>,
+    pub(super) slots: Table<CursorKey, Slot>,
+    pub(super) counts: PerGroup<usize>,
+    pub(super) dirty: Vec<CursorKey>,
+    pub(super) in_flight: VecDeque<(u64, Vec<CursorKey>)>,
     /// Groups whose stored cursors a plan in flight deletes.
     deleted_groups: Table<EngineGroup, u64>,
     /// The same for single cursors.

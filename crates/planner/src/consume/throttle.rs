@@ -4,6 +4,8 @@
 //! scheduler's order. Leases are counted from the parts, so a new leader counts exactly. Buckets are only in memory, so a new
 //! leader starts with full ones.
 
+#[cfg(feature = "invariants")]
+mod check;
 mod gate;
 mod heap;
 mod key;

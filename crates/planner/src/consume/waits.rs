@@ -13,11 +13,11 @@ use super::{EngineGroup, PartKey, Table};
 
 #[derive(Default)]
 pub(super) struct Waits {
-    ends: Table<PartKey, Micros>,
-    due: BTreeSet<(Micros, PartKey)>,
+    pub(super) ends: Table<PartKey, Micros>,
+    pub(super) due: BTreeSet<(Micros, PartKey)>,
     /// Those that wait for a resume, by name, so that a resume visits only its own.
-    paused: BTreeSet<(EngineGroup, Arc<str>, PartitionId, Offset)>,
-    paused_names: Table<PartKey, Arc<str>>,
+    pub(super) paused: BTreeSet<(EngineGroup, Arc<str>, PartitionId, Offset)>,
+    pub(super) paused_names: Table<PartKey, Arc<str>>,
 }
 
 impl Waits {

@@ -13,6 +13,8 @@
 
 mod changes;
 mod charges;
+#[cfg(feature = "invariants")]
+mod check;
 pub(super) mod overflow;
 
 use std::cmp::Reverse;

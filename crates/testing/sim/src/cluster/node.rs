@@ -41,6 +41,9 @@ use crate::node::DATA;
 use crate::rng::Rng;
 
 pub(crate) const FULL_ROUNDS: &str = "rounds with a closed disk gate";
+/// The steps after a change of role in which the engine's invariants are checked. A new leader
+/// fills its ready lists and schedulers only when pops arrive.
+const CHECKED_STEPS: u32 = 200;
 
 /// What a life of a node is begun with.
 pub(crate) struct Birth {
@@ -364,6 +367,7 @@ impl Driver {
     async fn run(mut self) {
         let alarm = Arc::<Alarm>::default();
         let waker = Waker::from(alarm.clone());
+        let mut checks_left = 0;
         let reason = loop {
             let step = match self.core.step(&waker) {
                 Ok(step) => step,
@@ -373,6 +377,13 @@ impl Driver {
             self.check_window(step.role_changed);
             if step.role_changed {
                 self.note_role();
+                checks_left = CHECKED_STEPS;
+            }
+            if checks_left > 0 {
+                checks_left -= 1;
+                if let Err(fault) = self.core.machine().check_engine() {
+                    self.watchers.judge.violated(format!("node {}: {fault}", self.node));
+                }
             }
             if step.was_full && self.core.machine().is_planning() {
                 self.watchers.judge.count(FULL_ROUNDS);

@@ -281,6 +281,7 @@ impl Node {
         let (now, rng) = (Micros(self.now + 1), &mut self.rng);
         let round = self.machine.round_of(now, &mut || rng.draw(), &mut self.inputs)?;
         check!(round.damage.is_none(), "damage: {:?}", round.damage);
+        self.machine.check_engine()?;
         self.move_clock(2);
         for read in self.machine.take_filter_reads() {
             self.inputs.push(Command::FilterAnswer(self.machine.reader().read_filtered(read)));

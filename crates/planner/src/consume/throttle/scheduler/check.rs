@@ -1,0 +1,43 @@
+//! The invariants of one scheduler.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use queen_record::ids::PartitionId;
+
+use super::{Key, LANES, PartId, Scheduler};
+use crate::consume::check::{Checked, same};
+
+impl Scheduler {
+    fn all_keys(&self) -> impl Iterator<Item = &Key> {
+        (0..).map_while(|shard| self.keys.shard(shard)).flatten()
+    }
+
+    /// The parts that it counts as in flight.
+    pub(in super::super) fn slots(&self) -> BTreeSet<PartId> {
+        self.taken.keys().copied().collect()
+    }
+
+    /// The partitions in its lines and its overflow.
+    pub(in super::super) fn queued(&self) -> BTreeSet<PartitionId> {
+        let lines = self.all_keys().flat_map(|key| {
+            LANES.into_iter().flat_map(|lane| self.lines[lane].partitions(key.line(lane)))
+        });
+        lines.chain(self.overflow.iter()).collect()
+    }
+
+    /// Compares the counts of the group and of each key with the slots and the lines.
+    pub(in super::super) fn check(&self) -> Checked {
+        same("the slots of a group", &(self.total.in_flight as usize), &self.taken.len())?;
+        let mut expected = BTreeMap::new();
+        for taken in self.taken.values() {
+            *expected.entry(taken.key).or_insert(0) += 1;
+        }
+        let busy = self.all_keys().filter(|key| key.gate.in_flight > 0);
+        let kept: BTreeMap<_, _> = busy.map(|key| (key.id, key.gate.in_flight)).collect();
+        same("the slots of each key", &kept, &expected)?;
+        LANES.into_iter().try_for_each(|lane| {
+            let lines = self.all_keys().map(|key| self.lines[lane].partitions(key.line(lane)));
+            same("the length of a lane", &self.lines[lane].len(), &lines.flatten().count())
+        })
+    }
+}
