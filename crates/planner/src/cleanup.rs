@@ -117,7 +117,7 @@ impl<'a> RetentionContext<'a> {
         if !is_current {
             return None;
         }
-        let mut used = self.engine.in_use(self.state, (queue, id), now);
+        let mut used = self.engine.holders(self.state).in_use(queue, id, now);
         used.sort_unstable_by_key(|range| range.start);
         let mut used = used.into_iter().peekable();
         let (mut effect, mut done) = (Compaction::default(), Compacted::default());

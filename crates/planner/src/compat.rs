@@ -90,7 +90,7 @@ impl Engine {
         (place, note): (crate::consume::Place, Option<String>),
         _now: Micros,
     ) {
-        self.put_cursor(state, (key, route), (place, note), crate::ack::Reason::Completed);
+        self.put_cursor(state, key, route, place, note, crate::ack::Reason::Completed);
     }
 
     /// Whether a reserved partition must be the only one of its pop.

@@ -326,8 +326,11 @@ impl<'a> RetentionContext<'a> {
         (log_start, expired): (Offset, Option<Offset>),
         now: Micros,
     ) -> (Offset, Offset) {
-        let unused =
-            self.engine.lowest_leased((queue, id), now).map_or(log_start, |at| at.min(log_start));
+        let unused = self
+            .engine
+            .holders(self.state)
+            .lowest_leased(queue, id, now)
+            .map_or(log_start, |at| at.min(log_start));
         let hashes = expired.map_or(Offset(0), |at| at.min(unused)).max(row.hashes_start());
         let payloads =
             if self.state.features().has(Feature::StrippedRecords) { unused } else { hashes };
@@ -376,10 +379,10 @@ impl<'a> RetentionContext<'a> {
         if !is_disused(self.state, (queue, id), row, self.state.timestamp_at(cutoff)) {
             return Err(Dropped::NotDue);
         }
-        if self.engine.may_be_asked_for(self.state, self.overlay, (queue, id), draft.now()) {
+        if self.engine.holders(self.state).may_be_asked_for(self.overlay, queue, id, draft.now()) {
             return Err(Dropped::NotDue);
         }
-        if self.overlay.is_appended(id) || self.engine.is_touched(queue, id) {
+        if self.overlay.is_appended(id) || self.engine.holders(self.state).is_touched(queue, id) {
             return Err(Dropped::InFlight);
         }
         self.delete(draft, (queue, id), row);
@@ -433,7 +436,7 @@ pub fn holds(
 ) -> Holds {
     let mut holds = Holds::default();
     let idle = Engine::default();
-    engine.unwrap_or(&idle).add_holds(state, overlay, (queue, id), &mut holds);
+    engine.unwrap_or(&idle).holders(state).add_holds(overlay, queue, id, &mut holds);
     holds
 }
 

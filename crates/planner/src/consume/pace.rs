@@ -22,17 +22,21 @@ impl Task {
 
 /// What the current plan has done.
 #[derive(Default)]
-pub(super) struct Pace {
+pub(crate) struct Pace {
     small: usize,
     large: usize,
     has_decoded: bool,
     /// The partitions of limited groups that a plan handles, if a test has lowered that.
-    pub(super) fill_step: Option<usize>,
+    fill_step: Option<usize>,
 }
 
 impl Pace {
     pub(super) fn begin_plan(&mut self) {
         *self = Self { fill_step: self.fill_step, ..Self::default() };
+    }
+
+    pub(super) fn set_fill_step(&mut self, partitions: Option<usize>) {
+        self.fill_step = partitions;
     }
 
     /// A visit of every partition of a queue, for one group.

@@ -14,7 +14,7 @@ type Partitions = HashSet<PartitionId, FixedState>;
 
 /// Partitions that were asked for on this day and the one before.
 #[derive(Default)]
-pub(super) struct Polls {
+pub(crate) struct Polls {
     /// When the first day began; `None` before the first plan.
     since: Option<Micros>,
     /// When this day began.

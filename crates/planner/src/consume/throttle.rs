@@ -1,8 +1,9 @@
-//! Applies delivery limits to claims. A group has a [`Scheduler`] only if it has limits or delayed keys.
+//! Owns the delivery limits. A group has a [`Scheduler`] only if it has limits or delayed keys.
 //!
-//! The group's ready list then only collects partitions. A claim moves them to their keys, and takes them from there in the
-//! scheduler's order. Leases are counted from the parts, so a new leader counts exactly. Buckets are only in memory, so a new
-//! leader starts with full ones.
+//! The group's ready list then only collects partitions. A claim moves them to their keys, and takes
+//! them from there in the scheduler's order. For that, a [`Limiter`] reads the cursors and calls
+//! `readiness`. Leases are counted from the parts, so a new leader counts exactly. Buckets are only
+//! in memory, so a new leader starts with full ones.
 
 #[cfg(feature = "invariants")]
 mod check;
@@ -10,6 +11,7 @@ mod gate;
 mod heap;
 mod key;
 mod keys;
+mod limiter;
 mod lines;
 mod paged;
 mod reached;
@@ -29,10 +31,10 @@ use queen_ops::consume::Throttle;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash};
 use queen_state::State;
 
-use super::group::ReadyList;
-use super::groups::PerGroup;
-use super::{EngineGroup, PartKey, Table};
+use super::readiness::Readiness;
+use super::{Cursors, EngineGroup, GroupName, Groups, Part, PartKey, PerGroup, Table};
 use key::{KeyId, Lane};
+pub(super) use limiter::Limiter;
 pub use reached::{KeyUsage, LimitScan, ReachedLimits, WorkerUsage};
 use scheduler::Scheduler;
 use usage::IDLE_KEYS_MAX;
@@ -66,12 +68,12 @@ pub type KeyChanges = Vec<(TxHash, Option<KeyLimits>)>;
 pub type SchedulerBytes = BTreeMap<(Tenant, Arc<str>), Vec<(Arc<str>, u64)>>;
 
 /// A change of a queue's limits by a plan in flight.
-pub(super) struct LimitsChange {
-    pub(super) plan: u64,
-    pub(super) tenant: Tenant,
-    pub(super) queue: Arc<str>,
+struct LimitsChange {
+    plan: u64,
+    tenant: Tenant,
+    queue: Arc<str>,
     /// If only named keys change: the group, which is empty for the queue's limits, and those keys.
-    pub(super) keys: Option<(String, KeyChanges)>,
+    keys: Option<(String, KeyChanges)>,
 }
 
 /// What the end of a claim says about the time that it took.
@@ -85,6 +87,17 @@ pub(super) enum Ended {
     After { lease_us: i64 },
     /// It is its job's first expired lease, so its worker may have crashed.
     Expired { lease_us: i64 },
+}
+
+impl Ended {
+    /// For a part whose lease has just been counted as expired.
+    pub(super) fn by_expiry(part: &Part) -> Self {
+        let lease_us = part.lease.map_or(0, |lease| lease.expires.0 - lease.acquired.0);
+        match part.retry.expired_leases {
+            1 => Self::Expired { lease_us },
+            _ => Self::After { lease_us },
+        }
+    }
 }
 
 /// A group's share of the throttle.
@@ -104,7 +117,7 @@ struct GroupThrottle {
 
 /// The limits of all groups.
 #[derive(Default)]
-pub(super) struct Throttles {
+pub(crate) struct Throttles {
     /// The time of the current plan.
     now: Micros,
     groups: PerGroup<GroupThrottle>,
@@ -115,8 +128,8 @@ pub(super) struct Throttles {
     keys: usize,
     idle_keys: usize,
     /// The Raft groups of this node, which share [`IDLE_KEYS_MAX`].
-    pub(super) raft_groups: usize,
-    pub(super) is_memory_short: bool,
+    raft_groups: usize,
+    is_memory_short: bool,
 }
 
 /// Returns the memory of a table that has lost most of its entries.
@@ -160,7 +173,7 @@ impl Throttles {
         self.scheduler(group).is_some()
     }
 
-    pub(super) fn is_loaded(&self, group: EngineGroup) -> bool {
+    fn is_loaded(&self, group: EngineGroup) -> bool {
         self.groups.get(group).is_some_and(|throttle| throttle.is_loaded)
     }
 
@@ -180,16 +193,17 @@ impl Throttles {
 
     /// Reads a group's stored limits. With `is_needed`, it gets a scheduler even without any.
     ///
-    /// If it returns partitions, the caller offers them again and calls [`Throttles::count_lease`] for each lease of the group.
-    pub(super) fn read_limits(
+    /// If it returns partitions, the caller offers them again and counts the leases of the group.
+    fn read_limits(
         &mut self,
         state: &State,
-        (group, (tenant, queue, name)): (EngineGroup, (Tenant, Arc<str>, Arc<str>)),
+        group: EngineGroup,
+        known: &GroupName,
         is_needed: bool,
     ) -> Option<Vec<PartitionId>> {
-        let (queue, now) = (state.queue(tenant, &queue), self.now);
-        let limits = queue.and_then(|queue| state.limits(queue, &name));
-        let stored = queue.into_iter().flat_map(|queue| state.key_delays(queue, &name));
+        let (queue, name, now) = (known.queue_in(state), &known.name, self.now);
+        let limits = queue.and_then(|queue| state.limits(queue, name));
+        let stored = queue.into_iter().flat_map(|queue| state.key_delays(queue, name));
         let mut delays = stored.filter(|(_, until)| *until > now).peekable();
         let is_new = !self.is_limited(group);
         self.groups.get_mut(group).is_loaded = true;
@@ -226,25 +240,28 @@ impl Throttles {
         self.groups.get_mut(group).is_loaded = false;
     }
 
-    pub(super) fn count_lease(&mut self, key: PartKey, name: &str, messages: u32) {
-        if let Some((scheduler, now)) = self.scheduler_mut(key.1) {
-            scheduler.charge((scheduler.key_of(name), (key.0, key.2)), 0, now);
-            scheduler.delivered((key.0, key.2), messages, now);
-        }
+    /// `plan` changes the limits of a queue. `keys` is as in [`LimitsChange`].
+    pub(super) fn note_change(
+        &mut self,
+        plan: u64,
+        tenant: Tenant,
+        queue: &str,
+        keys: Option<(String, KeyChanges)>,
+    ) {
+        self.changing.push(LimitsChange { plan, tenant, queue: queue.into(), keys });
     }
 
-    pub(super) fn note_change(&mut self, change: LimitsChange) {
-        self.changing.push(change);
+    pub(super) fn set_raft_groups(&mut self, count: usize) {
+        self.raft_groups = count;
     }
 
-    /// The changes of the plans up to `plan`.
-    pub(super) fn take_changes(&mut self, plan: u64) -> Vec<LimitsChange> {
-        self.changing.extract_if(.., |change| change.plan <= plan).collect()
+    pub(super) fn set_memory_short(&mut self, is_short: bool) {
+        self.is_memory_short = is_short;
     }
 
     /// Changes named keys of a group. Returns false if the group may have got its first limit or
     /// lost its last, which only [`Throttles::read_limits`] can tell.
-    pub(super) fn change_keys(&mut self, group: EngineGroup, keys: &KeyChanges) -> bool {
+    fn change_keys(&mut self, group: EngineGroup, keys: &KeyChanges) -> bool {
         let mut keys = keys.iter().map(|(id, own)| (*id, own.and_then(KeyLimits::without_cap)));
         let Some((scheduler, now)) = self.scheduler_mut(group) else {
             return keys.all(|(_, own)| own.is_none());
@@ -256,16 +273,23 @@ impl Throttles {
         !(has_changed && scheduler.is_unlimited())
     }
 
-    /// The memory of each scheduler.
-    pub(super) fn bytes(&self) -> impl Iterator<Item = (EngineGroup, usize)> {
-        self.groups.iter().filter_map(|(group, it)| Some((group, it.scheduler.as_ref()?.bytes())))
+    /// The memory of the schedulers, each with its group's ready list.
+    pub(super) fn bytes(&self, groups: &Groups, readiness: &Readiness) -> SchedulerBytes {
+        let mut queues = SchedulerBytes::new();
+        for (group, throttle) in self.groups.iter() {
+            let Some(scheduler) = &throttle.scheduler else { continue };
+            let GroupName { tenant, queue, name } = groups.get(group);
+            let bytes = (scheduler.bytes() + readiness.bytes(group)) as u64;
+            queues.entry((*tenant, queue.clone())).or_default().push((name.clone(), bytes));
+        }
+        queues
     }
 
     /// Queues a ready partition for pops that take any.
     ///
     /// It is one of `unsorted`. Only a large backlog makes a scheduler grow faster than the memory
     /// guard can refuse pushes, so one that has all its keys keeps exact shares.
-    pub(super) fn offer(&mut self, state: &State, key: PartKey, unsorted: usize) {
+    fn offer(&mut self, state: &State, key: PartKey, unsorted: usize) {
         let is_memory_short = self.is_memory_short;
         let Some((scheduler, key, now)) = self.keyed(state, key) else { return };
         if is_memory_short && scheduler.must_spare(unsorted) {
@@ -275,42 +299,9 @@ impl Throttles {
         }
     }
 
-    /// Removes the partitions that have not joined their keys for lack of memory, if there are any.
-    pub(super) fn take_overflow(&mut self, group: EngineGroup) -> Option<ReadyList> {
-        self.scheduler(group)?.overflow.iter().next()?;
-        Some(std::mem::take(&mut self.scheduler_mut(group)?.0.overflow))
-    }
-
-    /// Whether one of those must join its key before the next pop is served.
-    pub(super) fn lacks_keys(&self, group: EngineGroup) -> bool {
-        self.scheduler(group).is_some_and(Scheduler::lacks_keys)
-    }
-
-    /// Lets the first of those join its key.
-    pub(super) fn offer_from_overflow(&mut self, state: &State, group: EngineGroup) {
-        if let Some((scheduler, now)) = self.scheduler_mut(group)
-            && let Some(partition) = scheduler.overflow.pop_front()
-            && let Some(key) = key_of(scheduler, state, partition)
-        {
-            scheduler.offer(Lane::Any, key, now);
-        }
-    }
-
-    /// The next of those that the limits allow.
-    pub(super) fn take(&mut self, group: EngineGroup) -> Option<PartitionId> {
-        self.scheduler_mut(group).and_then(|(scheduler, now)| scheduler.take(Lane::Any, now))
-    }
-
-    /// Returns the partition that was taken last, so that it is also taken next.
-    pub(super) fn put_back(&mut self, state: &State, key: PartKey) {
-        if let Some((scheduler, key, now)) = self.keyed(state, key) {
-            scheduler.put_back(key, now);
-        }
-    }
-
     /// Counts a partition that is about to be reserved or leased, and returns how many of `messages` it may deliver.
     /// `None` if a limit refuses it.
-    pub(super) fn admit(&mut self, part: PartKey, name: &str, messages: u32) -> Option<u32> {
+    fn admit(&mut self, part: PartKey, name: &str, messages: u32) -> Option<u32> {
         let Some((scheduler, now)) = self.scheduler_mut(part.1) else { return Some(messages) };
         let key = (scheduler.key_of(name), (part.0, part.2));
         // Its lease may just have expired.
@@ -353,6 +344,20 @@ impl Throttles {
         }
     }
 
+    /// The same unless the part is taken. Every change of a part ends with this.
+    pub(super) fn release_if_free(&mut self, cursors: &Cursors, key: PartKey) {
+        if self.is_limited(key.1) && !cursors.is_taken(key) {
+            self.release(key, Ended::Unmeasured);
+        }
+    }
+
+    /// Wakes the groups that can be served again.
+    pub(super) fn wake_opened(&mut self, readiness: &mut Readiness) {
+        while let Some(group) = self.next_opened() {
+            readiness.wake_any(group);
+        }
+    }
+
     pub(super) fn next_pop(&mut self, group: EngineGroup, has_any_waiter: bool) -> Option<NextPop> {
         match self.scheduler(group)?.next_lane(has_any_waiter, self.now)? {
             Lane::Any => Some(NextPop::Any),
@@ -363,16 +368,6 @@ impl Throttles {
         }
     }
 
-    /// Delays the key of a partition, unless it is already delayed for longer.
-    pub(super) fn delay_key(&mut self, state: &State, part: PartKey, until: Micros) {
-        if let Some((scheduler, (key, _), now)) = self.keyed(state, part)
-            && scheduler.delay_of(key, now).unwrap_or(now) < until
-        {
-            scheduler.delay(key, until, now);
-            self.delays.push(KeyDelay { group: part.1, key, until: Some(until) });
-        }
-    }
-
     /// A group without a scheduler reads its stored delays when it gets one.
     pub(super) fn move_key_delay(&mut self, group: EngineGroup, key: TxHash, until: Micros) {
         if let Some((scheduler, now)) = self.scheduler_mut(group) {
@@ -380,29 +375,8 @@ impl Throttles {
         }
     }
 
-    /// Ends the delay of the key that a partition of this name has. Returns whether it had one.
-    pub(super) fn end_key_delay(&mut self, group: EngineGroup, partition: &str) -> bool {
-        let Some((scheduler, now)) = self.scheduler_mut(group) else { return false };
-        let key = scheduler.key_of(partition);
-        let is_delayed = scheduler.delay_of(key, now).is_some();
-        if is_delayed {
-            scheduler.delay(key, Micros(0), now);
-            self.delays.push(KeyDelay { group, key, until: None });
-        }
-        is_delayed
-    }
-
     pub(super) fn take_key_delays(&mut self) -> Vec<KeyDelay> {
         std::mem::take(&mut self.delays)
-    }
-
-    pub(super) fn throttle_of(
-        &self,
-        state: &State,
-        (partition, group, _): PartKey,
-    ) -> Option<Throttle> {
-        let scheduler = self.scheduler(group)?;
-        scheduler.throttle_of(key_of(scheduler, state, partition)?.0, self.now)
     }
 
     pub(super) fn next_due(&self) -> Option<Micros> {
@@ -455,7 +429,7 @@ impl Throttles {
     }
 
     /// Sets the timers of the groups that have changed, until it finds one that can be served again.
-    pub(super) fn next_opened(&mut self) -> Option<EngineGroup> {
+    fn next_opened(&mut self) -> Option<EngineGroup> {
         while let Some(group) = self.changed.pop() {
             let throttle = self.groups.get_mut(group);
             throttle.is_changed = false;

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use queen_model::OnRetriesExhausted;
 use queen_record::ids::{Offset, PartitionId};
 use queen_state::{Group, GroupLog, Partition, Queue, State};
 
-use super::part::Part;
-use super::{Engine, PartKey, Table};
+use super::{Groups, Part, PartKey, Table};
 
 /// What plans in flight do to the messages of partitions. Each value starts with its plan.
 #[derive(Default)]
-pub(super) struct LogChanges {
+pub(crate) struct LogChanges {
     starts: Table<PartitionId, (u64, Offset)>,
     /// The ends of the messages that compaction or a cancellation removes.
     removals: Table<PartitionId, (u64, Offset)>,
@@ -43,8 +43,25 @@ impl LogChanges {
         Some(state.partition_name(row))
     }
 
+    pub(super) fn note_created(&mut self, plan: u64, id: PartitionId, row: Partition) {
+        self.created.insert(id, (plan, Arc::new(row)));
+    }
+
+    pub(super) fn raise_start(&mut self, plan: u64, id: PartitionId, start: Offset) {
+        self.starts.insert(id, (plan, start));
+    }
+
+    pub(super) fn begin_removal(&mut self, plan: u64, id: PartitionId, end: Offset) {
+        self.removals.insert(id, (plan, end.max(self.removing(id))));
+    }
+
+    pub(super) fn withhold(&mut self, plan: u64, id: PartitionId) {
+        self.withheld.insert(id, plan);
+    }
+
     pub(super) fn begin_cancel(&mut self, plan: u64, id: PartitionId, offset: Offset) {
         self.cancelled.push((plan, id, offset));
+        self.begin_removal(plan, id, Offset(offset.0 + 1));
     }
 
     fn cancelling(&self, id: PartitionId) -> impl Iterator<Item = Offset> {
@@ -63,10 +80,26 @@ impl LogChanges {
     pub(super) fn is_withheld(&self, id: PartitionId) -> bool {
         self.withheld.contains_key(&id)
     }
+
+    /// Uses the row `created` if the partition is not applied yet.
+    #[inline]
+    pub(super) fn view<'s>(
+        &self,
+        state: &'s State,
+        groups: &Groups,
+        key: PartKey,
+        created: Option<&'s Partition>,
+    ) -> Option<View<'s>> {
+        let row = state.partition(key.0).or(created)?;
+        let start = self.starts.get(&key.0).map_or(row.log_start(), |(_, start)| *start);
+        let group = groups.get(key.1).name.clone();
+        let cancelling = self.cancelling(key.0).collect();
+        Some(View { state, key, row, start, is_conflating_pop: false, group, cancelling })
+    }
 }
 
 /// It does not borrow the engine.
-pub(super) struct View<'s> {
+pub(crate) struct View<'s> {
     pub(super) state: &'s State,
     pub(super) key: PartKey,
     pub(super) row: &'s Partition,
@@ -117,6 +150,15 @@ impl<'s> View<'s> {
         self.state.queue_by_number(self.row.queue)
     }
 
+    /// Whether the state has the group's dead letter of a message.
+    pub(super) fn is_dead_letter(&self, offset: Offset) -> bool {
+        let at = i64::try_from(offset.0).unwrap_or(i64::MAX);
+        self.queue().is_some_and(|queue| {
+            let group = queue.group(&self.group).map(|group| group.number);
+            queue.dead_letters_at(self.key.0, at..=at).any(|row| Some(row.group) == group)
+        })
+    }
+
     pub(super) fn conflates(&self) -> bool {
         self.is_conflating_pop
             || self.queue().and_then(|it| it.group(&self.group)).is_some_and(Group::conflates)
@@ -133,6 +175,11 @@ impl<'s> View<'s> {
         self.queue().map(|queue| queue.retry.max_deliveries).filter(|max| *max > 0)
     }
 
+    /// Whether a message that is out of retries holds its partition.
+    pub(super) fn holds_exhausted(&self) -> bool {
+        self.queue().is_some_and(|it| it.retry.on_retries_exhausted == OnRetriesExhausted::Hold)
+    }
+
     pub(super) fn has_timeline(&self) -> bool {
         self.queue().is_some_and(|queue| queue.retry.timeline)
     }
@@ -147,52 +194,5 @@ impl<'s> View<'s> {
         let (state, id) = (self.state, self.key.0);
         state.addressed_from(id, Offset(0)).next().is_some()
             || state.hidden_in(id, Offset(0)..Offset(u64::MAX)).next().is_some()
-    }
-}
-
-impl Engine {
-    #[inline]
-    pub(super) fn view<'s>(&self, state: &'s State, key: PartKey) -> Option<View<'s>> {
-        self.view_or(state, key, None)
-    }
-
-    /// Uses the row `created` if the partition is not applied yet.
-    #[inline]
-    pub(super) fn view_or<'s>(
-        &self,
-        state: &'s State,
-        key: PartKey,
-        created: Option<&'s Partition>,
-    ) -> Option<View<'s>> {
-        let row = state.partition(key.0).or(created)?;
-        let start = self.log.starts.get(&key.0).map_or(row.log_start(), |(_, start)| *start);
-        let group = self.groups.get(key.1).name.clone();
-        let cancelling = self.log.cancelling(key.0).collect();
-        Some(View { state, key, row, start, is_conflating_pop: false, group, cancelling })
-    }
-
-    /// Records that this plan creates a partition, so that [`Engine::claim_appended`] can claim it.
-    pub fn note_created(&mut self, plan: u64, id: PartitionId, row: Partition) {
-        self.log.created.insert(id, (plan, Arc::new(row)));
-    }
-
-    /// The name of a partition that is applied, or was passed to [`Engine::note_created`].
-    pub fn partition_name<'a>(&'a self, state: &'a State, id: PartitionId) -> Option<&'a str> {
-        self.log.name(state, id)
-    }
-
-    /// Records that this plan removes a partition's messages below `start`. Later plans do not deliver them (T4).
-    pub fn raise_log_start(&mut self, plan: u64, id: PartitionId, start: Offset) {
-        self.log.starts.insert(id, (plan, start));
-    }
-
-    /// Records that this plan removes messages below `end`. Until it is applied, no claim starts below that offset.
-    pub fn begin_removal(&mut self, plan: u64, id: PartitionId, end: Offset) {
-        self.log.removals.insert(id, (plan, end.max(self.log.removing(id))));
-    }
-
-    /// Keeps the messages that this plan appends to a partition from being handed to a waiting pop before they are applied.
-    pub fn withhold(&mut self, plan: u64, id: PartitionId) {
-        self.log.withheld.insert(id, plan);
     }
 }

@@ -4,10 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_record::ids::{Micros, Tenant, TxHash};
-use queen_state::State;
 
-use super::{Scheduler, Throttle};
-use crate::consume::Engine;
+use super::{Limiter, Scheduler, Throttle};
 
 /// Groups and keys after which a step ends, so that it does not delay a plan.
 const VISITED_MAX: usize = 8192;
@@ -48,7 +46,7 @@ pub struct WorkerUsage {
     pub keys: Vec<(TxHash, KeyUsage)>,
 }
 
-/// A search for reached limits. [`Engine::scan_limits`] takes one step of it.
+/// A search for reached limits. [`scan_limits`](crate::consume::Engine::scan_limits) takes one step of it.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct LimitScan {
@@ -62,9 +60,8 @@ pub struct LimitScan {
     shard: usize,
 }
 
-impl Engine {
-    /// Continues a scan. It has ended when no group is left.
-    pub fn scan_limits(&mut self, state: &State, scan: &mut LimitScan) {
+impl Limiter<'_> {
+    pub(crate) fn scan(&mut self, scan: &mut LimitScan) {
         let mut visited = 0;
         while visited < VISITED_MAX
             && let Some(names) = scan.groups.last()
@@ -72,9 +69,9 @@ impl Engine {
             visited += 1;
             // A group that the engine does not know has no leases, and full buckets.
             let group = self.groups.find(names.0, &names.1, &names.2);
-            if let Some(group) = group.filter(|group| self.has_parts(*group)) {
+            if let Some(group) = group.filter(|group| self.cursors.has_any(*group)) {
                 // A new leader may not have counted its leases yet.
-                self.load_throttle(state, group);
+                self.load(group);
             }
             let scheduler = group.and_then(|group| self.throttles.scheduler(group));
             if let Some(keys) = scheduler.and_then(|it| scan.copy_shard(it, self.throttles.now)) {

@@ -31,7 +31,7 @@ use super::lines::Lines;
 use super::time_share::{Clock, Durations, cost};
 use super::usage::{IdleKey, IdleKeys, Load, Usage};
 use crate::consume::Table;
-use crate::consume::group::ReadyList;
+use crate::consume::readiness::ReadyList;
 use charges::{PartId, Taken};
 
 /// What one message adds to the tag of a key with weight 1.

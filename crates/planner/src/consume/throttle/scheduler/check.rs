@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use queen_record::ids::PartitionId;
 
 use super::{Key, LANES, PartId, Scheduler};
-use crate::consume::check::{Checked, same};
+use crate::consume::engine::check::{Checked, same};
 
 impl Scheduler {
     fn all_keys(&self) -> impl Iterator<Item = &Key> {

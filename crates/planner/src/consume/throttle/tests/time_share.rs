@@ -4,7 +4,8 @@ use queen_model::Share;
 use queen_record::ids::Tenant;
 
 use super::*;
-use crate::consume::Engine;
+use crate::consume::groups::Groups;
+use crate::consume::throttle::Throttles;
 
 fn timed(keys: &[(u64, KeyLimits)]) -> DeliveryLimits {
     let mut limits = limits(Limit::default(), Limit::default(), keys);
@@ -71,10 +72,9 @@ fn a_key_brings_no_debt_from_other_limits() {
 
 #[test]
 fn the_bound_on_idle_keys_spares_delays_buckets_and_small_groups() {
-    let mut engine = Engine::default();
-    engine.set_raft_groups(100);
-    let groups = ["small", "a", "b"].map(|name| engine.group(Tenant::DEFAULT, "q", name));
-    let throttles = &mut engine.throttles;
+    let (mut known, mut throttles) = (Groups::default(), Throttles::default());
+    throttles.set_raft_groups(100);
+    let groups = ["small", "a", "b"].map(|name| known.find_or_add(Tenant::DEFAULT, "q", name));
     let [limited, delayed] = ["0", "1"].map(tx_hash);
     for group in groups {
         let scheduler = throttles.groups.get_mut(group).scheduler.insert(Box::default());

@@ -1,0 +1,328 @@
+//! Decides what a pop may read, and what becomes of that read. It owns nothing and changes nothing.
+//!
+//! A pop has two steps, because its payloads must be read before it is committed. A *claim* reserves
+//! a part and says what to read. Its *grant* turns the result into a lease. A *probe* is a claim
+//! that delivers nothing: it reads the next message for its time or offset, which only the log has.
+
+mod grants;
+
+use std::sync::Arc;
+
+use queen_model::{Feature, Features};
+use queen_record::ids::{Micros, Offset};
+use queen_state::{Intake, NO_END, Next, State, Stop, Terms, Verdict};
+
+use super::readiness::Finding;
+use super::{
+    Claim, ClaimFrom, CursorParts, Ends, GroupName, Part, QUEUE_MODE, Reservation, Start, View,
+};
+use crate::overlay::{Overlay, QueueView};
+pub use grants::{Delivered, Grant, LeaseTerms, Taken};
+pub(super) use grants::{Read, Reading, quiet_start, start_probe};
+
+/// What a pop may take.
+#[derive(Clone, Copy, Debug)]
+pub struct ClaimRequest {
+    /// The pop's token: only it can grant or give back what it reserved.
+    pub token: u64,
+    /// Messages at most over all partitions.
+    pub messages_max: u32,
+    /// Partitions at most.
+    pub partitions_max: u32,
+    /// The queue's options.
+    pub queue: QueueView,
+    /// Now.
+    pub now: Micros,
+    /// Where an unregistered group starts in a pinned partition.
+    pub pinned_start: Start,
+    /// Whether only the newest message is taken, for all before it.
+    pub conflates: bool,
+}
+
+/// A [`ClaimRequest`] with its optional parts.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Claimant<'r> {
+    request: &'r ClaimRequest,
+    shares_partitions: bool,
+}
+
+impl ClaimRequest {
+    /// Says whether the pop may take an unordered partition that other leases hold.
+    pub fn sharing_partitions(&self, shares: bool) -> Claimant<'_> {
+        Claimant { request: self, shares_partitions: shares && !self.conflates }
+    }
+}
+
+impl<'r> From<&'r ClaimRequest> for Claimant<'r> {
+    fn from(request: &'r ClaimRequest) -> Self {
+        request.sharing_partitions(false)
+    }
+}
+
+impl std::ops::Deref for Claimant<'_> {
+    type Target = ClaimRequest;
+
+    fn deref(&self) -> &ClaimRequest {
+        self.request
+    }
+}
+
+impl Claimant<'_> {
+    pub(super) fn shares_partitions(&self) -> bool {
+        self.shares_partitions
+    }
+
+    /// A lease has at most one span of a partition.
+    pub(super) fn may_take(&self, parts: &CursorParts) -> bool {
+        if self.shares_partitions {
+            parts.reserved_by(self.token).is_none()
+        } else {
+            !parts.is_taken()
+        }
+    }
+}
+
+/// Where a group starts in a partition in which it has no cursor.
+#[derive(Clone, Copy)]
+pub(super) struct GroupStart {
+    pub(super) at: Start,
+    /// Only this pop says so. That must be stored, because the next pop would say something later.
+    pub(super) is_unregistered: bool,
+}
+
+impl GroupStart {
+    pub(super) fn of(state: &State, overlay: &Overlay, group: &GroupName, pinned: Start) -> Self {
+        let stored = match &*group.name {
+            QUEUE_MODE => Some(Start::All),
+            name => overlay.subscription(state, group.tenant, &group.queue, name).map(Start::from),
+        };
+        Self { at: stored.unwrap_or(pinned), is_unregistered: stored.is_none() }
+    }
+}
+
+/// One pop's attempt on one partition.
+#[derive(Clone, Copy)]
+pub(super) struct Pop<'r> {
+    pub(super) request: Claimant<'r>,
+    pub(super) start: GroupStart,
+    /// The most messages that it takes from the partition.
+    pub(super) messages_max: u32,
+}
+
+/// What the other components know about a part.
+pub(super) struct Circumstances {
+    /// Whether a wait keeps it out of the ready list.
+    pub(super) is_waiting: bool,
+    pub(super) is_limited: bool,
+    pub(super) finding: Finding,
+    /// The end of the messages that a plan in flight removes.
+    pub(super) removing: Offset,
+}
+
+/// What the rule allows a pop to read.
+#[derive(Clone, Copy)]
+pub(super) struct Readable {
+    from: ClaimFrom,
+    /// Only messages below this offset.
+    end: Offset,
+    pub(super) probe_us: Option<i64>,
+    /// Whether the first message is known to be old enough.
+    is_due: bool,
+}
+
+/// The size of a claim before the limits apply.
+pub(super) struct Batch {
+    pub(super) messages: u32,
+    /// Their offsets, if the group has a filter.
+    offsets: Option<Vec<Offset>>,
+    pub(super) reservation: Reservation,
+    /// Whether it becomes a span at once. If the read decides its size, the grant splits it.
+    pub(super) is_span: bool,
+}
+
+impl Batch {
+    pub(super) fn offsets(&self, messages: u32) -> Option<Arc<[Offset]>> {
+        Some(self.offsets.as_ref()?.iter().copied().take(messages as usize).collect())
+    }
+}
+
+impl Pop<'_> {
+    fn terms(&self, removing: Offset) -> Terms {
+        let queue = &self.request.queue;
+        let mut terms = Terms::new(self.request.now, queue.delay_us, queue.window_us);
+        terms.removing = removing;
+        terms
+    }
+
+    /// Asks the delivery rule about a part that nobody holds.
+    pub(super) fn examine(
+        &self,
+        view: &View<'_>,
+        part: &Part,
+        known: &Circumstances,
+    ) -> (Verdict, Option<Readable>) {
+        let (request, log, mut terms) = (&self.request, view.log(part), self.terms(known.removing));
+        terms.appended = known.finding.appended_by.map(|(at, time)| (at, Micros(0)..=time));
+        let verdict @ Verdict { first, next, .. } = log.next(&part.progress(), &terms);
+        let from = ClaimFrom::Offset(first);
+        let readable = match next {
+            Next::NeedsStart(time) => {
+                // One read finds the start and delivers, unless the batch's end depends on the start.
+                let mut progress = part.progress();
+                progress.since = None;
+                let is_one_read = !(known.is_limited
+                    || request.conflates
+                    || terms.window_us > 0
+                    || view.is_interrupted()
+                    || view.is_unordered())
+                    && log.selection().is_none()
+                    && matches!(log.next(&progress, &terms).next, Next::Deliver { .. });
+                let (from, end) = (ClaimFrom::Time(time), view.row.next_offset());
+                Some(Readable { from, end, probe_us: (!is_one_read).then_some(0), is_due: false })
+            }
+            _ if known.is_waiting => None,
+            Next::Deliver { end, is_due } if request.conflates => {
+                let found = known.finding.newest_below.filter(|(_, until)| request.now < *until);
+                let newest = log.newest(first..found.map_or(end, |(below, _)| end.min(below)));
+                let last = newest.unwrap_or(first);
+                let from = ClaimFrom::Newest { wanted: first, last, since: None };
+                Some(Readable { from, end, probe_us: None, is_due })
+            }
+            Next::Deliver { end, is_due } => Some(Readable { from, end, probe_us: None, is_due }),
+            Next::NeedsTime => {
+                Some(Readable { from, end: first, probe_us: Some(terms.window_us), is_due: false })
+            }
+            _ => None,
+        };
+        (verdict, readable)
+    }
+
+    /// Whether a part must be written even without a delivery, so that its group starts no later.
+    pub(super) fn fixes_start(&self, part: &Part) -> bool {
+        self.start.is_unregistered
+            && self.start.at != Start::All
+            && part.end == NO_END
+            && !part.is_written()
+    }
+
+    /// As much of what is readable as the pop asks for.
+    pub(super) fn batch(
+        &self,
+        view: &View<'_>,
+        part: &Part,
+        readable: &Readable,
+        features: Features,
+    ) -> Batch {
+        let (request, first, log) = (&self.request, part.wanted(), view.log(part));
+        let (messages, offsets) = if readable.probe_us.is_some() || request.conflates {
+            (1, None)
+        } else if part.is_isolated(view.state, view.key.0) {
+            (1, log.selection().map(|_| vec![first]))
+        } else {
+            let end = part.before_exhausted(view, &request.queue, readable.end);
+            if let Some(matches) = log.selection() {
+                let offsets = matches.batch(first..log.batch_end(first..end), self.messages_max);
+                (offsets.len() as u64, Some(offsets))
+            } else {
+                let end = end.min(Offset(first.0 + u64::from(self.messages_max)));
+                (log.batch_end(first..end).0 - first.0, None)
+            }
+        };
+        let opens_window = request.queue.window_us > 0
+            && first >= part.window_end()
+            && features.has(Feature::Lookahead);
+        let window_end = opens_window.then_some(view.row.next_offset());
+        let has_size = readable.is_due && !opens_window && !request.conflates;
+        Batch {
+            messages: u32::try_from(messages).unwrap_or(u32::MAX),
+            offsets,
+            reservation: Reservation {
+                token: request.token,
+                probe_us: readable.probe_us,
+                window_end,
+            },
+            is_span: has_size && (part.end != NO_END || view.is_unordered()),
+        }
+    }
+
+    pub(super) fn claim(&self, view: &View<'_>, readable: &Readable, messages_max: u32) -> Claim {
+        let (state, request) = (view.state, &self.request);
+        let age_us = readable.probe_us.unwrap_or(request.queue.delay_us);
+        Claim {
+            partition: view.key.0,
+            route: request.queue.route,
+            from: readable.from,
+            start: state.next_stored(view.key.0, view.start),
+            messages_max,
+            deliver_until: (age_us > 0).then(|| state.timestamp_at(Micros(request.now.0 - age_us))),
+        }
+    }
+
+    /// How many of the messages that the current plan appends behind all applied ones it may take.
+    /// The group must have passed the earlier messages, or start after them.
+    pub(super) fn appended(
+        &self,
+        view: &View<'_>,
+        parts: &CursorParts,
+        count: u64,
+        removing: Offset,
+    ) -> Option<u32> {
+        let (part, now, mut terms) = (&parts.head, self.request.now, self.terms(removing));
+        terms.appending = count;
+        let mut wanted = u32::try_from(count).unwrap_or(u32::MAX).min(self.messages_max);
+        if parts.uses_spans(view) {
+            let intake = parts.intake(view, now);
+            if !self.request.may_take(parts) || intake.stop(view.is_unordered()).is_some() {
+                return None;
+            }
+            wanted = messages_max(&intake, wanted);
+        }
+        // No message of this plan is older than the plan.
+        let has_started = match self.start.at {
+            Start::All => true,
+            Start::From(time) => time <= now,
+            Start::Stored | Start::End => false,
+        };
+        let next = || view.log(part).next(&part.progress(), &terms).next;
+        let is_next = (part.is_written() || has_started)
+            && part.wanted() == view.row.next_offset()
+            && !part.is_taken()
+            && matches!(next(), Next::Deliver { is_due: true, .. });
+        is_next.then_some(wanted)
+    }
+}
+
+/// The spans of an unordered partition that a pop may try.
+#[derive(Default)]
+pub(super) struct FreeSpans {
+    retries: Ends,
+    /// Those that were given back.
+    others: Ends,
+}
+
+impl FreeSpans {
+    pub(super) fn of(
+        parts: &CursorParts,
+        now: Micros,
+        is_waiting: impl Fn(Offset) -> bool,
+    ) -> Self {
+        let mut free = Self::default();
+        for span in parts.spans().filter(|span| !span.is_taken() && !is_waiting(span.end)) {
+            let is_retry = span.progress().is_retry(now);
+            if is_retry { &mut free.retries } else { &mut free.others }.push(span.end);
+        }
+        free
+    }
+
+    /// The ends of the parts that `stop` allows: retries, then jobs that were given back, then the head.
+    pub(super) fn in_order(&self, stop: Option<Stop>) -> impl Iterator<Item = Offset> {
+        let others = self.others.iter().filter(move |_| stop != Some(Stop::Failing));
+        self.retries.iter().chain(others).copied().chain(stop.is_none().then_some(NO_END))
+    }
+}
+
+/// While its jobs fail, a partition gives one to each claim.
+pub(super) fn messages_max(intake: &Intake, wanted: u32) -> u32 {
+    if intake.is_probing() { 1 } else { wanted }
+}

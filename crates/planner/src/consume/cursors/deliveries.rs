@@ -1,0 +1,199 @@
+//! The changes of a part from a claim to its ack: reserve, lease or commit, and advance.
+
+use std::sync::Arc;
+
+use queen_model::{Lease, Released};
+use queen_record::ids::{Micros, Offset};
+use queen_state::NO_END;
+
+use super::{CursorParts, Cursors, Part, Reservation};
+use crate::ack::{Marker, Reason, Step};
+use crate::consume::settling::{Acks, RECOGNISED_BELOW, Settlement};
+use crate::consume::{Delivered, PartKey, View, cursor_key};
+
+/// What a settlement has done to a part.
+#[derive(Clone, Copy)]
+pub(crate) struct Advanced {
+    pub(crate) is_changed: bool,
+    /// The number of messages that it has completed.
+    pub(crate) completed: u64,
+    /// The lease that it has ended.
+    pub(crate) ended: Option<Lease>,
+}
+
+impl Cursors {
+    /// Moves a cursor over the offsets below `end` that its group does not receive. If only the log
+    /// could tell its start, it then starts at `first`. Returns whether it has skipped any.
+    pub(crate) fn skip(&mut self, view: &View<'_>, end: Offset, first: Offset) -> bool {
+        let Some(part) = self.get_mut(view.key) else { return false };
+        let has_moved = part.step(view, Step::Skip(end));
+        if part.cursor().since().is_some() {
+            part.step(view, Step::Pass(first, Reason::BeforeStart));
+        }
+        has_moved
+    }
+
+    /// Reserves a part for a pop. `offsets` lists the claimed messages of a filtered group.
+    pub(crate) fn reserve(
+        &mut self,
+        key: PartKey,
+        reservation: Reservation,
+        offsets: Option<Arc<[Offset]>>,
+    ) -> Option<&Part> {
+        let part = self.get_mut(key)?;
+        debug_assert!(!part.is_taken(), "{key:?} has one holder");
+        (part.reserved, part.offsets) = (Some(reservation), offsets);
+        Some(part)
+    }
+
+    /// Ends a part's reservation. With a token, only that pop's.
+    pub(crate) fn unreserve(
+        &mut self,
+        key: PartKey,
+        token: Option<u64>,
+    ) -> Option<(Reservation, &Part)> {
+        let part = self.get_mut(key)?;
+        Some((part.reserved.take_if(|it| token.is_none_or(|token| it.token == token))?, part))
+    }
+
+    /// The messages below `end` have waited for `windowBuffer`.
+    pub(crate) fn open_window(&mut self, key: PartKey, end: Offset) {
+        self.get_mut(key).into_iter().for_each(|part| part.cursor.open_window(end));
+    }
+
+    /// Leases the delivered messages, and returns their attempt.
+    pub(crate) fn lease(&mut self, view: &View<'_>, lease: Lease, delivered: &Delivered) -> u32 {
+        let Some(part) = self.get_mut(view.key) else { return 0 };
+        debug_assert!(part.lease.is_none() && lease.batch_end < part.end, "{:?}", view.key);
+        let offsets = (delivered.first, lease.batch_end);
+        let attempt = part.count_delivery(offsets, lease.conflated, view.max_deliveries());
+        (part.lease, part.lease_low) = (Some(lease), delivered.first);
+        part.keys = Some(Arc::from(&*delivered.hashes));
+        self.leases.insert(view.key, &lease);
+        // A lease that covers several partitions is no message's final delivery (D2).
+        if let &[first, .., last] = self.leased_by(lease.worker) {
+            self.clear_final_delivery(first);
+            self.clear_final_delivery(last);
+        }
+        attempt
+    }
+
+    /// Leases a part without a message, at the offset `first` that follows all of them.
+    pub(crate) fn lease_quietly(&mut self, view: &View<'_>, first: Offset, lease: Lease) {
+        let Some(part) = self.get_mut(view.key) else { return };
+        part.step(view, Step::Skip(first));
+        // If the group's start was unknown, it is here.
+        part.step(view, Step::Pass(first, Reason::BeforeStart));
+        (part.lease, part.lease_low) = (Some(lease), part.wanted());
+        self.leases.insert(view.key, &lease);
+    }
+
+    /// Completes the messages up to `last` at their delivery.
+    pub(crate) fn commit(&mut self, view: &View<'_>, last: Offset, now: Micros) {
+        let Some(parts) = self.of_mut(cursor_key(view.key)) else { return };
+        let Some(part) = parts.get_mut(view.key.2) else { return };
+        if view.is_conflating_pop {
+            part.step(view, Step::Pass(last, Reason::Conflated));
+        }
+        part.step(view, Step::Pass(Offset(last.0 + 1), Reason::Completed));
+        (part.retry.not_before, part.offsets) = (None, None);
+        parts.note_success(view, Offset(last.0 + 1), now);
+    }
+
+    /// Carries a settlement out, ends the lease if it says so, and stores the time of a retry.
+    pub(crate) fn advance(
+        &mut self,
+        view: &View<'_>,
+        settlement: &Settlement,
+        now: Micros,
+        retry_at: Option<Micros>,
+    ) -> Option<Advanced> {
+        let parts = self.of_mut(cursor_key(view.key))?;
+        if view.key.2 != NO_END && settlement.gives_up() {
+            parts.note_give_up(view, now);
+        }
+        let part = parts.get_mut(view.key.2)?;
+        let advanced = advance(view, part, settlement);
+        if let Some(until) = retry_at {
+            // Where no failure is stored, this says which message waits.
+            part.attempt_offset = part.attempt_offset.or(Some(part.wanted()));
+            (part.retry.not_before, part.reserved) = (Some(until), None);
+        }
+        if advanced.completed > 0 {
+            let next = part.wanted();
+            parts.note_success(view, next, now);
+        }
+        if advanced.ended.is_some() {
+            self.end_lease(view.key);
+        }
+        Some(advanced)
+    }
+}
+
+impl CursorParts {
+    /// Carries acks out on a copy of a cursor, so that a later call can be decided on that copy.
+    pub(crate) fn preview(&mut self, view: &View<'_>, acks: &Acks) {
+        for cut in &acks.cuts {
+            self.split(view, *cut);
+        }
+        for piece in &acks.pieces {
+            if let Some(part) = self.get_mut(piece.offsets.end)
+                && advance(view, part, &piece.settlement).ended.is_some()
+            {
+                (part.lease, part.keys) = (None, None);
+            }
+        }
+    }
+}
+
+/// Carries a settlement out on a part that has no expired lease. A lease that ends stays on it.
+fn advance(view: &View<'_>, part: &mut Part, settlement: &Settlement) -> Advanced {
+    let decision = &settlement.decided.decision;
+    let (before, retries) = (part.wanted(), part.retries);
+    let (mut is_changed, mut completed) = (false, 0);
+    for step in &settlement.decided.steps {
+        let consumed = part.consumed;
+        is_changed |= part.step(view, *step);
+        if let Step::Pass(_, Reason::Completed) | Step::Alone(_, Reason::Completed) = step {
+            completed += part.consumed - consumed;
+        }
+    }
+    if part.lease.is_some() && part.wanted() > before && decision.marker != Some(Marker::Reset) {
+        // The next message is in its own first delivery, unless it has failed before.
+        let mut next = part.wanted();
+        if view.is_cancelled(next) {
+            let is_leased = |it: &Offset| part.lease.is_some_and(|lease| *it <= lease.batch_end);
+            next = Some(view.log(part).first(next)).filter(is_leased).unwrap_or(next);
+        }
+        let attempts = part.failure_counts().of(next).saturating_add(1);
+        (part.attempt_offset, part.attempts) = (Some(next), attempts);
+    }
+    part.retries = decision.retries;
+    is_changed |= part.record_failures(view, settlement) || part.retries != retries;
+    let Some(Lease { worker, batch_end: high, conflated, .. }) =
+        part.lease.filter(|_| decision.release)
+    else {
+        return Advanced { is_changed, completed, ended: None };
+    };
+    if let Some(raises_attempt) = settlement.deferral {
+        part.uncount_delivery();
+        let first = if conflated { high } else { view.log(part).first(part.wanted()) };
+        // A purge may have removed the whole batch.
+        if raises_attempt && first <= high {
+            part.count_delay(view, (first, conflated));
+        }
+    } else {
+        part.note_incomplete_batch();
+    }
+    if decision.settled {
+        let low = match &part.keys {
+            // A conflated message has settled all those that it stands for.
+            _ if conflated => before,
+            Some(_) => part.lease_low,
+            // The start of the batch is unknown after a restart. Earlier messages are settled too.
+            None => Offset(part.lease_low.0.saturating_sub(RECOGNISED_BELOW)),
+        };
+        part.released = Some(Released { worker, low, high });
+    }
+    Advanced { is_changed: true, completed, ended: part.lease }
+}

@@ -1,0 +1,140 @@
+//! Extends and releases leases, and ends those that have expired.
+
+use std::collections::BTreeSet;
+
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
+use queen_state::State;
+
+use super::Engine;
+use crate::consume::throttle::Ended;
+use crate::consume::{CursorKey, EngineGroup, PartKey, holds};
+
+impl Engine {
+    /// Moves the expiry of the live parts under a lease id whose queue, partition and group names `is_allowed` accepts. Returns how
+    /// many there are, and the new expiry.
+    pub fn extend_where(
+        &mut self,
+        state: &State,
+        (tenant, lease): (Tenant, Uuid),
+        (now, seconds): (Micros, i64),
+        is_allowed: impl Fn(&str, &str, &str) -> bool,
+    ) -> (u32, Option<Micros>) {
+        let expires = now.plus_seconds(seconds.max(1));
+        let mut renewed = 0;
+        for key in self.holders(state).leased_where(tenant, lease, is_allowed) {
+            if self.cursors.extend(key, now, expires) {
+                renewed += 1;
+                self.mark_dirty(key);
+            }
+        }
+        (renewed, (renewed > 0).then_some(expires))
+    }
+
+    /// Releases the parts of a lease that are in `partitions`, if that is given, and whose queue, partition and group names
+    /// `is_allowed` accepts. Their delivery is not counted. Returns how many there were.
+    pub fn release_partitions(
+        &mut self,
+        state: &State,
+        (tenant, lease): (Tenant, Uuid),
+        partitions: Option<&BTreeSet<PartitionId>>,
+        is_allowed: impl Fn(&str, &str, &str) -> bool,
+    ) -> u32 {
+        let mut keys = self.holders(state).leased_where(tenant, lease, is_allowed);
+        keys.retain(|key| partitions.is_none_or(|partitions| partitions.contains(&key.0)));
+        self.revoke_parts(state, keys.iter().copied(), lease);
+        u32::try_from(keys.len()).unwrap_or(u32::MAX)
+    }
+
+    /// Takes back a lease whose response was not delivered, without counting an attempt.
+    pub fn revoke_lease(&mut self, state: &State, lease: Uuid) {
+        self.revoke_parts(state, self.cursors.leased_by(lease).to_vec(), lease);
+    }
+
+    /// The same for one partition.
+    pub(crate) fn revoke_cursor(&mut self, state: &State, key: CursorKey, lease: Uuid) {
+        self.revoke_parts(state, self.cursors.keys_of(key), lease);
+    }
+
+    fn revoke_parts(
+        &mut self,
+        state: &State,
+        keys: impl IntoIterator<Item = PartKey>,
+        lease: Uuid,
+    ) {
+        for key in keys {
+            if self.cursors.revoke(key, lease) {
+                self.mark_dirty(key);
+                self.offer_rest(state, key);
+            }
+        }
+    }
+
+    /// Names the consumer that was granted a lease in this plan.
+    pub fn name_holder(&mut self, lease: Uuid, holder: &std::sync::Arc<str>) {
+        self.cursors.name_holder(lease, holder);
+    }
+
+    /// The stored row keeps an expired lease, so loading it again leads to the same part.
+    pub(super) fn expire_lease(&mut self, key: PartKey) {
+        if let Some(part) = self.cursors.count_expiry(key) {
+            self.events.lease_expired(key.0, &self.groups.get(key.1).name, part);
+            self.throttles.release(key, Ended::by_expiry(part));
+        }
+        self.cursors.end_lease(key);
+        self.queue_if_final(key);
+    }
+
+    /// Whether any partition is held under this lease.
+    pub fn has_lease(&self, lease: Uuid) -> bool {
+        !self.cursors.leased_by(lease).is_empty()
+    }
+
+    /// Whether a group has a live lease on a partition.
+    pub fn is_leased(&self, key: (PartitionId, EngineGroup), now: Micros) -> bool {
+        self.cursors.of(key).and_then(|it| it.find(|part| part.live_lease(now).is_some())).is_some()
+    }
+
+    /// The name of another group that holds a partition: under `lease`, or under any lease if that is `None`.
+    pub fn other_holder(
+        &self,
+        (partition, group): (PartitionId, EngineGroup),
+        lease: Option<Uuid>,
+    ) -> Option<&str> {
+        holds::other_holder(&self.groups, &self.cursors, (partition, group), lease)
+    }
+
+    /// How many leases on a leased message have expired since its cursor last moved.
+    pub fn expired_leases_at(&self, key: (PartitionId, EngineGroup), offset: Offset) -> u32 {
+        self.cursors.of(key).map_or(0, |parts| parts.at(offset).retry.expired_leases)
+    }
+
+    /// The partitions on which a lease is live, among those whose queue, partition and group names `is_allowed` accepts.
+    pub fn held_under(
+        &self,
+        state: &State,
+        (tenant, lease): (Tenant, Uuid),
+        now: Micros,
+        is_allowed: impl Fn(&str, &str, &str) -> bool,
+    ) -> Vec<PartitionId> {
+        let keys = self.holders(state).leased_where(tenant, lease, is_allowed).into_iter();
+        keys.filter_map(|key| self.cursors.get(key)?.live_lease(now).map(|_| key.0)).collect()
+    }
+
+    /// The cancelled messages that the holder of a tenant's lease has not acknowledged.
+    pub fn cancelled_under(
+        &self,
+        state: &State,
+        (tenant, lease): (Tenant, Uuid),
+        now: Micros,
+        is_allowed: impl Fn(&str, &str, &str) -> bool,
+    ) -> Vec<(PartitionId, Offset)> {
+        let mut found = Vec::new();
+        for key in self.holders(state).leased_where(tenant, lease, is_allowed) {
+            let Some(part) = self.cursors.get(key) else { continue };
+            let Some(lease) = part.live_lease(now) else { continue };
+            let open = part.wanted()..Offset(lease.batch_end.0 + 1);
+            found.extend(state.cancellations_in(key.0, open).map(|offset| (key.0, offset)));
+        }
+        found
+    }
+}

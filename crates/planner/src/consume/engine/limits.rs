@@ -1,0 +1,96 @@
+//! The released methods of the delivery limits.
+
+use queen_ops::consume::Throttle;
+use queen_record::ids::{PartitionId, Tenant};
+use queen_state::State;
+
+use super::Engine;
+use crate::consume::{EngineGroup, KeyChanges, KeyDelay, LimitScan, NextPop, SchedulerBytes};
+
+impl Engine {
+    /// Whether a group has limits or delayed keys.
+    pub fn is_limited(&self, group: EngineGroup) -> bool {
+        self.throttles.is_limited(group)
+    }
+
+    /// This plan changes the limits of a queue. They apply from [`Engine::limits_applied`] on.
+    pub fn limits_change(&mut self, plan: u64, tenant: Tenant, queue: &str) {
+        self.throttles.note_change(plan, tenant, queue, None);
+    }
+
+    /// The same if it changes only named keys. An empty `group` stands for the queue's limits.
+    #[doc(hidden)]
+    pub fn key_limits_change(
+        &mut self,
+        plan: u64,
+        tenant: Tenant,
+        queue: &str,
+        group: &str,
+        keys: KeyChanges,
+    ) {
+        self.throttles.note_change(plan, tenant, queue, Some((group.to_owned(), keys)));
+    }
+
+    /// Reads the limits that the plans up to `plan` have changed.
+    pub fn limits_applied(&mut self, state: &State, plan: u64) {
+        self.limiter(state).applied(plan);
+    }
+
+    /// The waiting pop that the limits now allow. `has_any_waiter` says whether one takes any partition.
+    pub fn next_pop(&mut self, group: EngineGroup, has_any_waiter: bool) -> Option<NextPop> {
+        self.throttles.next_pop(group, has_any_waiter)
+    }
+
+    /// Ends the delay of the key that a partition of this name has. Returns whether it had one.
+    pub fn end_key_delay(&mut self, state: &State, group: EngineGroup, partition: &str) -> bool {
+        self.limiter(state).end_key_delay(group, partition)
+    }
+
+    /// The changes of delays since the last call, in order.
+    pub fn take_key_delays(&mut self) -> Vec<KeyDelay> {
+        self.throttles.take_key_delays()
+    }
+
+    /// The limit that keeps a partition from a group.
+    pub fn throttle_of(
+        &mut self,
+        state: &State,
+        (partition, group): (PartitionId, EngineGroup),
+    ) -> Option<Throttle> {
+        self.limiter(state).throttle_of((partition, group))
+    }
+
+    /// Continues a scan. It has ended when no group is left.
+    pub fn scan_limits(&mut self, state: &State, scan: &mut LimitScan) {
+        self.limiter(state).scan(scan);
+    }
+
+    /// The keys that the schedulers of all groups have in memory.
+    pub fn limit_keys(&self) -> usize {
+        self.throttles.key_count()
+    }
+
+    /// Sets the number of engines that share this node's memory.
+    #[doc(hidden)]
+    pub fn set_raft_groups(&mut self, count: usize) {
+        self.throttles.set_raft_groups(count);
+    }
+
+    /// While memory is short, schedulers take no more keys than they need to serve their groups.
+    #[doc(hidden)]
+    pub fn set_memory_short(&mut self, is_short: bool) {
+        self.throttles.set_memory_short(is_short);
+    }
+
+    /// For tests: lets so few partitions join their keys in one plan.
+    #[doc(hidden)]
+    pub fn set_fill_step(&mut self, partitions: Option<usize>) {
+        self.pace.set_fill_step(partitions);
+    }
+
+    /// The memory of the schedulers, each with its group's ready list.
+    #[doc(hidden)]
+    pub fn scheduler_bytes(&self) -> SchedulerBytes {
+        self.throttles.bytes(&self.groups, &self.readiness)
+    }
+}

@@ -1,0 +1,301 @@
+//! The first half of a pop: claims partitions, and says what to read of them.
+
+use std::sync::Arc;
+
+use queen_record::ids::{Offset, PartitionId};
+use queen_state::{NO_END, Next, State, Stop};
+
+use super::Engine;
+use crate::consume::claiming::{Circumstances, FreeSpans, GroupStart, Pop, Readable, messages_max};
+use crate::consume::readiness::Walk;
+use crate::consume::{
+    Claim, ClaimFrom, Claimant, CursorKey, CursorParts, EngineGroup, Reservation, View, cursor_key,
+    head, queue_of,
+};
+use crate::overlay::Overlay;
+
+/// Partitions without a deliverable message that one claim visits.
+const VISITED_MAX: usize = 1 << 14;
+
+impl Engine {
+    /// Reserves partitions of a queue for a pop, those that have waited longest first, with up to
+    /// `per_partition` messages of each. The caller reads them, and then calls [`Engine::grant`].
+    pub fn claim_any<'r>(
+        &mut self,
+        state: &State,
+        overlay: &Overlay,
+        group: EngineGroup,
+        request: impl Into<Claimant<'r>>,
+        per_partition: u32,
+    ) -> Vec<Claim> {
+        let (request, mut claims) = (request.into(), Vec::new());
+        // 1. Bring the group's limits and its ready list up to date.
+        if !self.limiter(state).try_load(group) {
+            self.readiness.cut_short(group);
+            return claims;
+        }
+        self.update_list(state, overlay, group);
+        self.readiness.begin_claim(group, request.shares_partitions());
+        let known = self.groups.get(group);
+        if known.queue_in(state).is_some_and(|queue| queue.pauses.covers(&known.name, None)) {
+            return claims;
+        }
+        let start = GroupStart::of(state, overlay, known, request.pinned_start);
+        let (mut left, mut visited) = (request.messages_max, 0);
+        // 2. Take the next partition from the list, or from the scheduler of a limited group.
+        while left > 0
+            && claims.len() < request.partitions_max as usize
+            && let Some(partition) = self.limiter(state).take_ready(group)
+        {
+            // 3. Ask the delivery rule and the limits, and reserve what they allow.
+            let key = (partition, group);
+            let pop = Pop { request, start, messages_max: left.min(per_partition) };
+            let Some(claim) = self.claim_partition(state, overlay, key, &pop) else {
+                if !request.shares_partitions() {
+                    self.readiness.set_aside_if_shared(&self.cursors, key);
+                }
+                visited += 1;
+                if visited == VISITED_MAX {
+                    self.readiness.cut_short(group);
+                    break;
+                }
+                continue;
+            };
+            // 4. A message that may have kept a batch from completing is alone in its pop (D1).
+            let is_isolated = self.is_claim_isolated(state, key, request.token);
+            if is_isolated && !claims.is_empty() {
+                self.limiter(state).put_back(key);
+                self.give_back(state, group, request.token, &claim);
+                break;
+            }
+            left = if is_isolated { 0 } else { left.saturating_sub(claim.messages_max) };
+            claims.push(claim);
+        }
+        claims
+    }
+
+    /// Reserves one named partition for a pop.
+    pub fn claim_pinned<'r>(
+        &mut self,
+        state: &State,
+        overlay: &Overlay,
+        group: EngineGroup,
+        partition: PartitionId,
+        request: impl Into<Claimant<'r>>,
+    ) -> Option<Claim> {
+        let request = request.into();
+        self.update_list(state, overlay, group);
+        if request.shares_partitions() {
+            self.readiness.note_sharing_pop(group);
+        }
+        let pop = self.pinned_pop(state, overlay, (partition, group), request);
+        self.claim_partition(state, overlay, (partition, group), &pop)
+    }
+
+    /// Reserves messages that this same plan appends behind everything that is applied, for a pop that waits for them.
+    ///
+    /// The group must have passed all earlier messages, or start after them.
+    pub fn claim_appended<'r>(
+        &mut self,
+        state: &State,
+        overlay: &Overlay,
+        key: (PartitionId, EngineGroup),
+        (first, count): (Offset, u64),
+        request: impl Into<Claimant<'r>>,
+    ) -> Option<Claim> {
+        let request = request.into();
+        let created = self.log.created(key.0).cloned();
+        let view = self.log.view(state, &self.groups, head(key), created.as_deref())?;
+        self.limiter(state).load(key.1);
+        if view.row.next_offset() != first
+            || overlay.is_partition_gone(key.0)
+            || request.conflates
+            || self.log.is_withheld(key.0)
+            || !self.throttles.allows_overtaking(key.1)
+        {
+            return None;
+        }
+        let pop = self.pinned_pop(state, overlay, key, request);
+        let parts = self.cursors.load(state, key, &view.group, pop.start.at, created.as_deref())?;
+        let wanted = pop.appended(&view, parts, count, self.log.removing(key.0));
+        let Some(messages_max) = wanted.and_then(|it| self.limiter(state).admit(view.key, it))
+        else {
+            self.unload_if_idle(view.key);
+            return None;
+        };
+        let reservation = Reservation { token: request.token, probe_us: None, window_end: None };
+        self.cursors.reserve(view.key, reservation, None)?;
+        Some(Claim {
+            partition: key.0,
+            route: request.queue.route,
+            from: ClaimFrom::Offset(first),
+            start: view.row.log_start(),
+            messages_max,
+            deliver_until: None,
+        })
+    }
+
+    /// Lets other pops take the rest of a claim's partition while the claim is being read.
+    pub fn offer_beside(&mut self, state: &State, key: (PartitionId, EngineGroup)) {
+        if self.cursors.of(key).is_some_and(CursorParts::has_spans) {
+            self.offer_rest(state, head(key));
+        }
+    }
+
+    /// Whether the last [`Engine::claim_any`] of a group stopped early to bound its time. Its pop should continue in the next plan.
+    pub fn was_cut_short(&self, group: EngineGroup) -> bool {
+        self.readiness.was_cut_short(group)
+    }
+
+    /// The offsets of a reserved claim, if they are not a plain run. They replace [`Claim::from`].
+    pub fn offsets_claimed_by(
+        &self,
+        key: (PartitionId, EngineGroup),
+        token: u64,
+    ) -> Option<Arc<[Offset]>> {
+        self.cursors.of(key)?.reserved_by(token)?.offsets.clone()
+    }
+
+    /// Whether what a pop has reserved of a partition must be its only claim (D1).
+    pub fn is_claim_isolated(
+        &self,
+        state: &State,
+        key: (PartitionId, EngineGroup),
+        token: u64,
+    ) -> bool {
+        let part = || self.cursors.of(key)?.reserved_by(token);
+        queue_of(state, key.0).is_some_and(|queue| queue.retry.max_deliveries > 0)
+            && part().is_some_and(|part| part.is_isolated(state, key.0))
+    }
+
+    /// The token of the pop that has reserved a part of a cursor.
+    pub(crate) fn reserving_pop(&self, key: CursorKey) -> Option<u64> {
+        self.cursors.of(key)?.iter().find_map(|part| Some(part.reserved?.token))
+    }
+
+    /// Brings a group's ready list up to date. Filling it from the state may take several plans.
+    pub(super) fn update_list(&mut self, state: &State, overlay: &Overlay, group: EngineGroup) {
+        self.limiter(state).load(group);
+        self.readiness.catch_up(&self.groups, &self.cursors, group);
+        if self.readiness.is_filling(group) {
+            let (name, is_limited) = (self.groups.get(group), self.throttles.is_limited(group));
+            let walk = Walk { state, overlay, cursors: &self.cursors, name, is_limited };
+            self.readiness.fill(group, &walk, &mut self.pace);
+        }
+    }
+
+    /// A pop that asks for this partition.
+    fn pinned_pop<'r>(
+        &mut self,
+        state: &State,
+        overlay: &Overlay,
+        key: CursorKey,
+        request: Claimant<'r>,
+    ) -> Pop<'r> {
+        let start = GroupStart::of(state, overlay, self.groups.get(key.1), request.pinned_start);
+        if start.is_unregistered {
+            self.polls.note(key.0);
+        }
+        Pop { request, start, messages_max: request.messages_max }
+    }
+
+    fn claim_partition(
+        &mut self,
+        state: &State,
+        overlay: &Overlay,
+        key: CursorKey,
+        pop: &Pop<'_>,
+    ) -> Option<Claim> {
+        let mut view = self.view(state, head(key)).filter(|_| !overlay.is_partition_gone(key.0))?;
+        view.is_conflating_pop = pop.request.conflates;
+        let claim = if self.load_converted(&view, pop.start.at, pop.request.now)?.uses_spans(&view)
+        {
+            self.claim_among_parts(&mut view, pop)
+        } else {
+            self.examine(&view, pop).and_then(|readable| self.reserve(&mut view, pop, &readable))
+        };
+        if claim.is_none() {
+            self.unload_if_idle(view.key);
+        }
+        claim
+    }
+
+    /// Claims one part of an unordered partition, to which `view` then refers.
+    fn claim_among_parts(&mut self, view: &mut View<'_>, pop: &Pop<'_>) -> Option<Claim> {
+        let (key @ (id, group), now) = (cursor_key(view.key), pop.request.now);
+        let parts = self.cursors.of(key).filter(|parts| pop.request.may_take(parts))?;
+        let free =
+            FreeSpans::of(parts, now, |end| self.readiness.is_waiting((id, group, end), now));
+        self.close_settled(view, free.in_order(None));
+        let intake = self.cursors.of(key)?.intake(view, now);
+        let stop = intake.stop(view.is_unordered());
+        if stop == Some(Stop::GroupFull) {
+            self.readiness.wait_for_span(key, now);
+        }
+        let pop = &Pop { messages_max: messages_max(&intake, pop.messages_max), ..*pop };
+        for end in free.in_order(stop) {
+            view.key.2 = end;
+            if let Some(readable) = self.examine(view, pop) {
+                return self.reserve(view, pop, &readable);
+            }
+        }
+        None
+    }
+
+    /// Asks the delivery rule about a part. If nothing may be read, arranges for the partition to be
+    /// offered again when that changes.
+    fn examine(&mut self, view: &View<'_>, pop: &Pop<'_>) -> Option<Readable> {
+        let (key, now) = (view.key, pop.request.now);
+        let known = Circumstances {
+            is_waiting: self.readiness.is_waiting(key, now),
+            is_limited: self.throttles.is_limited(key.1),
+            finding: self.readiness.finding(key),
+            removing: self.log.removing(key.0),
+        };
+        let part = self.cursors.get(key).filter(|part| !part.is_taken())?;
+        let (verdict, readable) = pop.examine(view, part, &known);
+        if let Next::NeedsStart(_) = verdict.next {
+            return readable;
+        }
+        let fixes_start = pop.fixes_start(part);
+        let skips = part.wanted() < verdict.first || part.cursor().since().is_some();
+        let has_moved = skips && self.cursors.skip(view, verdict.first, verdict.first);
+        if has_moved || fixes_start {
+            self.mark_dirty(key);
+        }
+        if verdict.next == Next::Exhausted {
+            self.queue_if_final(key);
+        }
+        if readable.is_none() && key.2 == NO_END {
+            self.readiness.forget_finding(key);
+        }
+        if !known.is_waiting {
+            self.readiness.wait_for(view, verdict.next, now);
+        }
+        readable
+    }
+
+    /// Reserves as much of what is readable as the pop and the limits allow.
+    fn reserve(
+        &mut self,
+        view: &mut View<'_>,
+        pop: &Pop<'_>,
+        readable: &Readable,
+    ) -> Option<Claim> {
+        let (state, key) = (view.state, view.key);
+        let batch = pop.batch(view, self.cursors.get(key)?, readable, self.features);
+        // A probe delivers nothing, so no limit applies.
+        let probe = readable.probe_us.map(|_| 1);
+        let Some(messages) = probe.or_else(|| self.limiter(state).admit(key, batch.messages))
+        else {
+            self.throttles.await_turn(state, key);
+            return None;
+        };
+        let part = self.cursors.reserve(key, batch.reservation, batch.offsets(messages))?;
+        if batch.is_span {
+            let last = part.offset_at(part.wanted(), (messages as usize).saturating_sub(1));
+            self.split_claim(view, Offset(last.0 + 1), pop.request.now);
+        }
+        Some(pop.claim(view, readable, messages))
+    }
+}

@@ -1,0 +1,343 @@
+//! Answers what the groups still hold, as planned: for retention, compaction, caps and leases.
+//!
+//! It reads the state and the cursors, and changes nothing.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use queen_model::{Failures, Lease, PassReason, RetryState};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
+use queen_state::{NO_END, Partition, Queue, Skip, State};
+use smallvec::SmallVec;
+
+use super::polls::Polls;
+use super::{
+    CursorKey, CursorParts, Cursors, EngineGroup, Groups, Part, PartKey, QUEUE_MODE, View, queue_of,
+};
+use crate::caps::Caps;
+use crate::overlay::{Overlay, Subscription};
+use crate::retention::Holds;
+
+/// The most messages of one partition whose sizes count for a commit.
+const MEASURED_MAX: usize = 10_000;
+
+/// The offsets that a transaction would pass, for each cursor. The ranges may overlap.
+pub type Passes = BTreeMap<(PartitionId, EngineGroup), Vec<Range<Offset>>>;
+
+/// The stored cursors, with the planned ones in their place.
+pub(crate) struct Holders<'a> {
+    pub(super) state: &'a State,
+    pub(super) groups: &'a Groups,
+    pub(super) cursors: &'a Cursors,
+    pub(super) polls: &'a Polls,
+}
+
+impl Holders<'_> {
+    /// Adds what every group of a partition has yet to do, until that is everything.
+    pub(crate) fn add_holds(
+        &self,
+        overlay: &Overlay,
+        queue: &Queue,
+        id: PartitionId,
+        holds: &mut Holds,
+    ) {
+        let Some(row) = self.state.partition(id) else { return };
+        for group in queue.groups() {
+            self.add_hold(overlay, queue, id, row, &group.name, holds);
+            if holds.is_all(row) {
+                return;
+            }
+        }
+        let planned = self.groups.on(queue).map(|group| &self.groups.get(group).name);
+        for name in planned.filter(|name| queue.group(name).is_none()) {
+            self.add_hold(overlay, queue, id, row, name, holds);
+        }
+    }
+
+    fn add_hold(
+        &self,
+        overlay: &Overlay,
+        queue: &Queue,
+        id: PartitionId,
+        row: &Partition,
+        name: &Arc<str>,
+        holds: &mut Holds,
+    ) {
+        let group = self.groups.find(queue.tenant, &queue.name, name);
+        let is_deleted = group.is_some_and(|group| self.cursors.is_group_deleted(group));
+        let is_forgotten = group.is_some_and(|group| self.cursors.is_deleted((id, group)));
+        let stored = queue.group(name).filter(|_| !is_deleted);
+        let cursor = stored.and_then(|group| self.state.cursor(id, group.number));
+        let subscription = || overlay.subscription(self.state, queue.tenant, &queue.name, name);
+        let mut log = self.state.group_log(name, (id, row));
+        let (wanted, since) =
+            if let Some(parts) = group.and_then(|group| self.cursors.of((id, group))) {
+                // A seek may have opened the jobs between the stored spans again.
+                log = log.until(NO_END);
+                let is_open = |span: &&Part| log.first(span.wanted()) < span.end;
+                (
+                    parts.spans().find(is_open).unwrap_or(&parts.head).wanted(),
+                    parts.head.cursor().since(),
+                )
+            } else if let Some(cursor) = cursor.filter(|_| !is_forgotten) {
+                (cursor.wanted(), None)
+            } else if &**name == QUEUE_MODE {
+                // Data of earlier releases has no subscription for queue mode, so any trace of it counts.
+                let has_parts = group.is_some_and(|group| self.cursors.has_any(group));
+                if stored.is_none() && !has_parts && subscription().is_none() {
+                    return;
+                }
+                (Offset(0), None)
+            } else {
+                match subscription() {
+                    Some(Subscription::All) => (Offset(0), None),
+                    Some(Subscription::From(time)) => (Offset(0), Some(time)),
+                    None => return,
+                }
+            };
+        let log = if is_forgotten { log.until(NO_END) } else { log };
+        match since.filter(|time| !row.is_all_since(*time)) {
+            Some(time) => holds.from(time),
+            None => holds.at(log.first(wanted)),
+        }
+    }
+
+    /// The first message that is under a live lease, or is being read for a pop.
+    pub(crate) fn lowest_leased(
+        &self,
+        queue: &Queue,
+        id: PartitionId,
+        now: Micros,
+    ) -> Option<Offset> {
+        let held = self.parts_in(queue, id).filter_map(|part| {
+            part.live_lease(now).map(|_| part.lease_low).or(part.reserved.map(|_| part.wanted()))
+        });
+        held.min()
+    }
+
+    /// Whether a group that has its place in this partition only may come back to it.
+    pub(crate) fn may_be_asked_for(
+        &self,
+        overlay: &Overlay,
+        queue: &Queue,
+        id: PartitionId,
+        now: Micros,
+    ) -> bool {
+        let is_only_here = |name: &str| {
+            name != QUEUE_MODE
+                && overlay.subscription(self.state, queue.tenant, &queue.name, name).is_none()
+        };
+        let mut placed =
+            queue.groups().filter(|group| self.state.cursor(id, group.number).is_some());
+        placed.any(|group| is_only_here(&group.name)) && self.polls.may_be_asked_for(id, now)
+    }
+
+    /// Whether a group holds, or has changed, something of a partition that is not applied.
+    pub(crate) fn is_touched(&self, queue: &Queue, id: PartitionId) -> bool {
+        self.groups.on(queue).any(|group| {
+            self.cursors.of((id, group)).is_some() || self.cursors.is_deleted((id, group))
+        })
+    }
+
+    /// The loaded parts of all groups in a partition.
+    fn parts_in(&self, queue: &Queue, id: PartitionId) -> impl Iterator<Item = &Part> {
+        let cursors = self.groups.on(queue).filter_map(move |group| self.cursors.of((id, group)));
+        cursors.flat_map(CursorParts::iter)
+    }
+
+    /// The offsets that are leased, are being read for a pop, or have failed: as applied, and as planned.
+    pub(crate) fn in_use(&self, queue: &Queue, id: PartitionId, now: Micros) -> Vec<Range<Offset>> {
+        let mut used = Vec::new();
+        for cursor in queue.groups().flat_map(|group| self.state.cursors_of(id, group.number)) {
+            let failures = cursor.failures().map(|failures| &**failures);
+            let lease = cursor.live_lease(now);
+            add_used(&mut used, cursor.wanted(), lease, cursor.retry_state(), failures);
+        }
+        for part in self.parts_in(queue, id) {
+            let failures = part.failures.as_deref();
+            add_used(&mut used, part.wanted(), part.live_lease(now), part.retry, failures);
+            // Only the read tells where a claim ends.
+            used.extend(part.reserved.map(|_| part.wanted()..Offset(u64::MAX)));
+        }
+        used
+    }
+
+    /// The parts under a tenant's lease whose queue, partition and group names `is_allowed` accepts.
+    pub(super) fn leased_where(
+        &self,
+        tenant: Tenant,
+        lease: Uuid,
+        is_allowed: impl Fn(&str, &str, &str) -> bool,
+    ) -> SmallVec<[PartKey; 1]> {
+        let is_selected = |key: &PartKey| {
+            let (group, row) = (self.groups.get(key.1), self.state.partition(key.0));
+            group.tenant == tenant
+                && row.is_some_and(|row| {
+                    is_allowed(&group.queue, self.state.partition_name(row), &group.name)
+                })
+        };
+        self.cursors.leased_by(lease).iter().copied().filter(is_selected).collect()
+    }
+
+    /// By how much the backlog of each partition would fall, and the number of passed messages.
+    pub(super) fn relief(&self, caps: &Caps, passes: &Passes) -> (BTreeMap<PartitionId, u64>, u64) {
+        let (mut freed, mut passed) = (BTreeMap::new(), 0);
+        for (id, _) in passes.keys().copied() {
+            let found = queue_of(self.state, id).zip(self.state.partition(id));
+            let Some((queue, row)) = found.filter(|_| !freed.contains_key(&id)) else { continue };
+            let (mut before, mut after) = (0, 0);
+            for group in queue.groups() {
+                let known = self.groups.find(queue.tenant, &queue.name, &group.name);
+                let mut log = self.state.group_log(&group.name, (id, row));
+                let mut open = Vec::new();
+                if let Some(parts) = known.and_then(|it| self.cursors.of((id, it))) {
+                    log = log.until(NO_END);
+                    open.extend(parts.iter().map(|part| part.wanted()..part.end));
+                } else if let Some(done) = caps.done_by((self.state, queue), group, (id, row)) {
+                    open.push(Offset(done.saturating_add(1).max(0).cast_unsigned())..NO_END);
+                }
+                let count = |it: Range<Offset>| {
+                    log.count(it.start.max(row.log_start())..it.end.min(row.next_offset()))
+                };
+                let own = known.and_then(|it| passes.get(&(id, it))).map_or(&[][..], Vec::as_slice);
+                let old: u64 = open.iter().cloned().map(count).sum();
+                let less: u64 = open.into_iter().flat_map(|it| overlap(it, own)).map(count).sum();
+                (before, after) = (before.max(old), after.max(old.saturating_sub(less)));
+                passed += less;
+            }
+            freed.insert(id, before.saturating_sub(after));
+        }
+        (freed, passed)
+    }
+}
+
+/// The name of another group that holds a partition: under `lease`, or else under any lease.
+pub(super) fn other_holder<'g>(
+    groups: &'g Groups,
+    cursors: &Cursors,
+    (partition, group): CursorKey,
+    lease: Option<Uuid>,
+) -> Option<&'g str> {
+    let own = groups.get(group);
+    let holds = |group: EngineGroup| {
+        let is_held = |part: &Part| {
+            part.lease.is_some_and(|held| lease.is_none_or(|lease| held.worker == lease))
+        };
+        cursors.of((partition, group)).is_some_and(|parts| parts.find(is_held).is_some())
+    };
+    if holds(group) {
+        return None;
+    }
+    let others = groups.of_queue(own.tenant, &own.queue);
+    others.iter().find(|other| holds(**other)).map(|other| &*groups.get(*other).name)
+}
+
+/// The first of the stored messages that a cursor settles if it passes these offsets.
+pub(super) fn unsettled_in(
+    view: &View<'_>,
+    parts: &CursorParts,
+    passed: &[Range<Offset>],
+) -> Vec<Offset> {
+    let mut offsets = Vec::new();
+    for part in parts.iter() {
+        let log = view.log(part);
+        for range in overlap(part.wanted()..log.end(), passed) {
+            let next = |from: Offset| Some(log.first(from)).filter(|offset| *offset < range.end);
+            let open = std::iter::successors(next(range.start), |last| next(Offset(last.0 + 1)));
+            offsets.extend(open.take(MEASURED_MAX - offsets.len()));
+        }
+    }
+    offsets
+}
+
+/// The offsets of `open` that are in any of `passed`, ascending.
+fn overlap(open: Range<Offset>, passed: &[Range<Offset>]) -> Vec<Range<Offset>> {
+    let (mut found, mut next) = (passed.to_vec(), open.start);
+    found.sort_unstable_by_key(|range| range.start);
+    found.retain_mut(|range| {
+        *range = range.start.max(next)..range.end.min(open.end);
+        next = next.max(range.end);
+        range.start < range.end
+    });
+    found
+}
+
+fn add_used(
+    used: &mut Vec<Range<Offset>>,
+    wanted: Offset,
+    lease: Option<&Lease>,
+    retry: RetryState,
+    failures: Option<&Failures>,
+) {
+    let mut add = |first: Offset, last: Offset| used.push(first.max(wanted)..Offset(last.0 + 1));
+    if let Some(lease) = lease {
+        add(wanted, lease.batch_end);
+    }
+    let failed = failures.and_then(|failures| failures.last.as_ref()).map(|last| last.offset);
+    let waiting = retry.not_before.map(|_| wanted);
+    for offset in [failed, retry.final_delivery, waiting].into_iter().flatten() {
+        add(offset, offset);
+    }
+    for range in failures.into_iter().flat_map(|failures| failures.counts.ranges()) {
+        add(range.first, range.last);
+    }
+}
+
+/// Whether a consumer that commits the position `next` has read all since its last one. Without an
+/// earlier position, it may have started anywhere.
+pub(super) fn has_read_up_to(view: &View<'_>, part: &Part, next: Offset) -> bool {
+    let (state, id, row) = (view.state, view.key.0, view.row);
+    let group = view.queue().and_then(|queue| queue.group(&view.group));
+    let Some(group) = group.filter(|_| part.is_written()) else { return false };
+    let first = part.wanted().max(row.log_start());
+    let selection = state.selection(id, &group.name);
+    let is_evaluated = selection.is_none_or(|it| it.unevaluated(first..next).is_empty());
+    // Without any range, a lookup would take such messages for ones that the start has skipped.
+    let may_precede_start = state.passed(id, group.number).is_empty()
+        && group.start_time().is_some_and(|start| !row.is_all_since(start));
+    next <= row.next_offset() && is_evaluated && !may_precede_start
+}
+
+/// How a group stands to a message that is cancelled.
+pub(super) enum Standing {
+    /// It has received and settled the message, which keeps that status.
+    Settled,
+    /// It has passed the message without receiving it.
+    Skipped,
+    Open {
+        /// Whether one of its consumers has the message under a live lease.
+        is_held: bool,
+    },
+}
+
+impl Standing {
+    /// `is_new` is false if the message was cancelled before.
+    pub(super) fn of(
+        view: &View<'_>,
+        part: &Part,
+        offset: Offset,
+        is_new: bool,
+        now: Micros,
+    ) -> Self {
+        let skip = view.log_from(Offset(0), part).skip(offset).map(|(_, skip)| skip);
+        if offset < part.wanted() || skip == Some(Skip::Settled) {
+            let was_received =
+                matches!(skip, None | Some(Skip::Settled)) && !was_skipped(view, offset);
+            return if was_received { Self::Settled } else { Self::Skipped };
+        }
+        let is_leased = part.live_lease(now).is_some_and(|lease| {
+            offset == lease.batch_end || offset < lease.batch_end && !lease.conflated
+        });
+        Self::Open { is_held: is_leased && (skip.is_none() || !is_new) }
+    }
+}
+
+/// A message that a group has passed unread must never show as completed, also after a seek back.
+fn was_skipped(view: &View<'_>, at: Offset) -> bool {
+    use PassReason::{BeforeStart, Conflated, Seek};
+    let group = view.queue().and_then(|queue| queue.group(&view.group));
+    group.into_iter().flat_map(|it| view.state.passed(view.key.0, it.number)).any(|it| {
+        (it.first..=it.last).contains(&at) && matches!(it.reason, BeforeStart | Seek | Conflated)
+    })
+}
