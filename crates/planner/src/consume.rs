@@ -4,20 +4,24 @@
 //! (*parts*), which exist only while a partition is in use. All changes of a plan become one row
 //! for each cursor, in that plan's entry.
 //!
-//! | module | owns | may use |
-//! | --- | --- | --- |
-//! | `groups`, `view` | the numbers of groups; what plans in flight do to messages | |
-//! | `cursors` | the loaded parts, their spans, and the index of leases | the above |
-//! | `readiness` | ready lists, waits, and the groups whose pops wait | the above, read-only |
-//! | `throttle` | the schedulers of limited groups | the same, and calls `readiness` |
-//! | `outcomes` | dead letters, disk space, events and counts | parts, read-only |
-//! | `claiming`, `settling`, `holds` | nothing: they only decide | parts, read-only |
-//! | `engine` | the order of the calls | all |
+//! | module | owns | reads | calls |
+//! | --- | --- | --- | --- |
+//! | `groups` | the number of each group | | |
+//! | `view` | what plans in flight do to messages | groups | |
+//! | `pace`, `polls` | a plan's budget of work; recent polls | | |
+//! | `cursors` | the loaded parts, their spans and leases | groups | |
+//! | `readiness` | ready lists, waits, and waiting groups | groups, cursors | `pace` |
+//! | `throttle` | the schedulers of limited groups | groups, cursors | `readiness`, `pace` |
+//! | `outcomes` | dead letters, disk space, events and counts | groups, parts | |
+//! | `claiming`, `settling`, `holds` | nothing: they only decide | groups, cursors, `polls` | |
+//! | `engine` | the order of the calls | all | all |
 //!
+//! They also pass each other values, such as a view, a part or a settlement.
 //! `engine/check.rs` has these invariants as code:
 //!
-//! - E1: a partition with a deliverable message is in its group's ready list, at most once. Others
-//!   may be there too, because the rule ([`queen_state::GroupLog::next`]) decides at the claim.
+//! - E1: a partition with a deliverable message is in its group's ready list or scheduler, or is
+//!   on its way there. Others may be listed too, because the rule
+//!   ([`queen_state::GroupLog::next`]) decides at the claim.
 //! - E2: a part that is leased or reserved has one holder. It returns to the list when that ends.
 //! - E3: a part stays loaded until all of its rows are applied. Until then the state is behind it.
 //! - E4: in an unordered partition, a cursor has a part for each span besides its *head*. They are

@@ -1,6 +1,6 @@
 //! The engine, which puts the calls of the components in order, and has the released methods.
 //!
-//! It decides nothing, and changes a component only through that one's methods. Start with
+//! It changes a component only through that one's methods. Start with
 //! [`Engine::claim_any`] for a pop, and [`Engine::acknowledge`] for an ack.
 
 mod ack;

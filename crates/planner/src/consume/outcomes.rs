@@ -1,7 +1,7 @@
 //! Owns what deliveries leave behind: dead letters and their disk space, events, and counts.
 //!
 //! Each of its types is told about a part before that changes, and reads it. None calls another
-//! component, and only the disk space affects a later decision.
+//! component. No decision depends on the events or the counts.
 
 mod disk;
 mod events;

@@ -1,6 +1,6 @@
-//! Decides what acks do to a cursor. It owns nothing and changes nothing.
+//! Decides what acks do to a cursor. It owns nothing, and changes no component.
 //!
-//! [`decide`] has the steps, which ordered and unordered partitions share. `order.rs` has all that
+//! [`decide`] has the steps, which ordered and unordered partitions share. `order.rs` lists what
 //! differs between the two.
 
 mod backoff;
@@ -26,7 +26,9 @@ use crate::overlay::QueueView;
 pub(super) use backoff::Backoff;
 pub use batch::BatchDecision;
 pub(super) use decision::{Acks, Undecided, decide};
-pub(super) use giving_up::{GivenUp, blocker, can_give_up, is_awaiting_retry, operator_error};
+pub(super) use giving_up::{
+    Exhaustion, GivenUp, blocker, can_give_up, is_awaiting_retry, operator_error,
+};
 pub(super) use overtaken::unsettled_among;
 pub use overtaken::{CursorMove, Unsettled};
 pub(super) use settlement::{FailureRules, Settlement};

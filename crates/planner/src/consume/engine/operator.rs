@@ -7,7 +7,7 @@ use queen_state::{NO_END, State};
 
 use super::Engine;
 use crate::consume::settling::{
-    Backoff, GivenUp, blocker, can_give_up, is_awaiting_retry, operator_error,
+    Backoff, Exhaustion, GivenUp, blocker, can_give_up, is_awaiting_retry, operator_error,
 };
 use crate::consume::{
     CursorKey, DeadMessage, EngineGroup, Exhausted, Part, PartKey, Start, View, head, queue_of,
@@ -143,30 +143,35 @@ impl Engine {
         let Some((view, part)) = self.view(state, key).zip(self.cursors.get(key)) else {
             return false;
         };
-        let has_ended = !part.is_taken() && part.retry.final_delivery == Some(offset);
-        if !has_ended || part.final_delivery(&view).is_none() || part.held(&view).is_some() {
-            if has_ended {
-                self.cursors.clear_final_delivery(key);
-                self.mark_dirty(key);
-            }
-            self.unload_if_idle(key);
-            return false;
-        }
-        let rules = self.failure_rules(&view);
         let message = Some(message).filter(|_| queue.options.files_dead_letters());
-        if !rules.holds() && self.disk.can_give_up(message.as_ref()) {
-            self.give_up(&view, draft, offset, message, part.exhaustion_error(offset));
-            return true;
-        }
         let backoff = Backoff { view: &view, default_delay_ms: self.default_retry_delay_ms };
-        let retry_at = (!rules.holds()).then(|| backoff.after_exhaustion(draft, part));
+        let retry_at =
+            match Exhaustion::of(&view, part, offset, self.disk.can_give_up(message.as_ref())) {
+                Exhaustion::Overtaken => {
+                    self.unload_if_idle(key);
+                    return false;
+                }
+                Exhaustion::Lapsed => {
+                    self.cursors.clear_final_delivery(key);
+                    self.mark_dirty(key);
+                    self.unload_if_idle(key);
+                    return false;
+                }
+                Exhaustion::GiveUp => {
+                    self.give_up(&view, draft, offset, message, part.exhaustion_error(offset));
+                    return true;
+                }
+                Exhaustion::Hold => None,
+                Exhaustion::Retry => Some(backoff.after_exhaustion(draft, part)),
+            };
+        let rules = self.failure_rules(&view);
         self.cursors.keep_exhausted(key, rules.exhaustion(part, offset, now), retry_at);
         self.mark_dirty(key);
         match retry_at {
             Some(until) => self.readiness.wait(key, until),
             None => self.letters.note_held(key, offset),
         }
-        rules.holds()
+        retry_at.is_none()
     }
 
     /// Records with a group's cursor why the dead letter of a message is gone.

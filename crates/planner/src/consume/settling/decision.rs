@@ -118,10 +118,9 @@ impl Acks {
         self.order.always_writes()
     }
 
-    /// In a transaction, an ordered call has released a lease only if the head has one when the
-    /// call is carried out.
+    /// See [`Order::reports_head_lease`].
     pub(crate) fn set_head_leased(&mut self, is_leased: bool) {
-        if let (Order::Ordered, [piece]) = (self.order, &*self.pieces) {
+        if let (true, [piece]) = (self.order.reports_head_lease(), &*self.pieces) {
             self.results.clear();
             self.results.extend(results(&piece.settlement.decided.decision, is_leased));
         }

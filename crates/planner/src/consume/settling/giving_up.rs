@@ -63,6 +63,34 @@ impl GivenUp {
     }
 }
 
+/// What becomes of a message that was queued as exhausted, once it has been read.
+pub(crate) enum Exhaustion {
+    /// It has been settled, or delivered again.
+    Overtaken,
+    /// Its final delivery no longer counts, because the limit was raised or the partition is held.
+    Lapsed,
+    GiveUp,
+    Hold,
+    /// The disk has no room to give it up.
+    Retry,
+}
+
+impl Exhaustion {
+    pub(crate) fn of(view: &View<'_>, part: &Part, offset: Offset, has_room: bool) -> Self {
+        if part.is_taken() || part.retry.final_delivery != Some(offset) {
+            Self::Overtaken
+        } else if part.final_delivery(view).is_none() || part.held(view).is_some() {
+            Self::Lapsed
+        } else if view.holds_exhausted() {
+            Self::Hold
+        } else if has_room {
+            Self::GiveUp
+        } else {
+            Self::Retry
+        }
+    }
+}
+
 /// Checks that a message can be given up without those before it.
 pub(crate) fn can_give_up(
     view: &View<'_>,

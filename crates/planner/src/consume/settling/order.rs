@@ -1,4 +1,8 @@
-//! Every difference between the acks of an ordered and of an unordered partition.
+//! The differences between the acks of an ordered and of an unordered partition.
+//!
+//! Each method of [`Order`] is one. In addition, only an unordered part is cut into pieces
+//! (`cuts.rs`), a span cannot settle a message alone ([`no_room`]), and a transaction overtakes
+//! only the jobs of its own lease (`overtaken.rs`).
 
 use queen_model::Refusal;
 use queen_record::ids::Offset;
@@ -68,6 +72,12 @@ impl Order {
     /// open jobs.
     pub(super) fn passed_from(self, part: &Part) -> Offset {
         if self == Self::Ordered { Offset(0) } else { part.wanted() }
+    }
+
+    /// Whether `released` in a transaction's results says that the head had a lease when the call was
+    /// carried out. A span's result is fixed by the decision.
+    pub(super) fn reports_head_lease(self) -> bool {
+        self == Self::Ordered
     }
 
     /// Whether the cursor's row is written even if a piece changes nothing. Otherwise that piece
