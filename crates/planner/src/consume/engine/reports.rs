@@ -89,7 +89,7 @@ impl Engine {
         self.events.take(state)
     }
 
-    /// Adds what [`DeadMessage`] does not have to the messages that were read for a request.
+    /// Adds metadata to each [`DeadMessage`](crate::consume::DeadMessage) that a request has read.
     pub fn note_metadata(
         &mut self,
         ticket: u64,
