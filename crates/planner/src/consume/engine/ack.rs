@@ -87,7 +87,9 @@ impl Engine {
             view.key.2 = piece.offsets.end;
             self.settle(view, draft, piece.call.as_ref().unwrap_or(call), facts, &piece.settlement);
         }
-        self.close_settled(view, acks.cuts);
+        if !acks.cuts.is_empty() {
+            self.close_settled(view, acks.cuts);
+        }
         acks.results
     }
 
@@ -104,6 +106,9 @@ impl Engine {
         if let Some(part) = decision.dead.first().and_then(|_| self.cursors.get(key)) {
             let filing = Filing { key, group: self.groups.get(key.1), part, call, facts, decision };
             self.letters.file(draft, &mut self.disk, &filing, self.features);
+        }
+        if settlement.only_completes {
+            return self.advance(view, settlement, now, None);
         }
         self.flows.count_failures(view, call, settlement);
         // Below cluster version 8, a key is one partition, which has its own wait.

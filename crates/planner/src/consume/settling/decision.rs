@@ -70,7 +70,11 @@ pub(crate) fn decide(cx: &AckContext<'_>, parts: &CursorParts) -> Result<Acks, U
     }
     let places = order.place(cx, parts, holder).map_err(Undecided::NeedLog)?;
     let unmoved = |(place, item)| ItemResult::unmoved(place, item, ItemResult::Unresolved);
-    let results = places.iter().zip(items).map(unmoved).collect();
+    let results = match order {
+        // Its only piece sets every result.
+        Order::Ordered => vec![ItemResult::Unresolved; items.len()],
+        Order::Unordered => places.iter().zip(items).map(unmoved).collect(),
+    };
     let (cuts, pieces, unread) = Default::default();
     let mut acks = Acks { order, cuts, pieces, results, letter_bytes: 0, unread };
     match order {

@@ -133,6 +133,8 @@ pub(crate) struct Settlement {
     pub(crate) rejects_removed: bool,
     /// Whether it retries messages because the disk has no room to give them up.
     pub(crate) waits_for_disk: bool,
+    /// Whether it is known that every item is `completed`, so that no failure is counted or delayed.
+    pub(crate) only_completes: bool,
     pub(crate) rejections: Rejections,
     pub(crate) late: LateCompletions,
 }
@@ -148,6 +150,7 @@ impl From<Decided> for Settlement {
             deferral: None,
             rejects_removed: false,
             waits_for_disk: false,
+            only_completes: false,
             rejections: Rejections::default(),
             late: LateCompletions::default(),
         }
@@ -164,6 +167,11 @@ impl Settlement {
         let AckContext { view, call, queue, rules, now, .. } = *cx;
         let mut settlement = Self::from(decided);
         settlement.waits_for_disk = rules.is_without_room();
+        if call.items.iter().all(|item| item.verdict == Verdict::Completed) {
+            debug_assert!(settlement.decided.decision.dead.is_empty(), "only failures are filed");
+            settlement.only_completes = true;
+            return settlement;
+        }
         settlement.rejections = Rejections::of(view, &call.items, places);
         let (decided, decision) = (&settlement.decided, &settlement.decided.decision);
         // The strongest verdict on each message that is delivered again.
