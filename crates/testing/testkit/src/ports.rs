@@ -4,10 +4,11 @@
 //! node is down. The lock of a block is a UDP socket on its first port: the kernel grants it to one holder, and releases it
 //! however that process ends.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::Context;
+use socket2::{Domain, Socket, Type};
 
 use crate::rng::Rng;
 
@@ -35,7 +36,7 @@ impl Ports {
         let lock = UdpSocket::bind((Ipv4Addr::LOCALHOST, FIRST + block * BLOCK_PORTS)).ok()?;
         let ports = Self { block, _lock: lock };
         // Another program, or a node of a killed test, may listen there.
-        (0..BLOCK_PORTS).all(|at| TcpListener::bind(ports.address(at)).is_ok()).then_some(ports)
+        (0..BLOCK_PORTS).all(|at| probe(ports.address(at)).is_ok()).then_some(ports)
     }
 
     /// The address of one port of the block.
@@ -61,6 +62,14 @@ impl Ports {
     }
 }
 
+/// Fails if the address has a listener. The probe must not listen itself: a process that another thread starts has a copy of
+/// the socket until its `exec`, and would keep the port's owner from binding it.
+fn probe(address: SocketAddr) -> std::io::Result<()> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())
+}
+
 /// An address that stays reserved until this process ends.
 pub fn free_address() -> anyhow::Result<SocketAddr> {
     static RESERVED: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
@@ -74,6 +83,9 @@ pub fn free_address() -> anyhow::Result<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+    use std::process::Command;
+
     use super::*;
 
     #[test]
@@ -86,5 +98,18 @@ mod tests {
         let _listener = TcpListener::bind(ports.raft()).unwrap();
         drop(ports);
         assert!(Ports::lock(block).is_none());
+    }
+
+    #[test]
+    fn a_port_is_free_while_another_thread_starts_processes() {
+        std::thread::scope(|scope| {
+            let starter = scope.spawn(|| {
+                (0..300).for_each(|_| assert!(Command::new("true").status().unwrap().success()));
+            });
+            while !starter.is_finished() {
+                let ports = Ports::reserve().unwrap();
+                TcpListener::bind(ports.address(BLOCK_PORTS - 1)).unwrap();
+            }
+        });
     }
 }
