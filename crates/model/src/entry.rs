@@ -22,7 +22,7 @@ use crate::runs;
 /// The entry format that this build writes.
 const FORMAT: u16 = 1;
 /// The catalogue of effects that this build reads and writes.
-pub const KINDS_VERSION: u32 = 12;
+pub const KINDS_VERSION: u32 = 13;
 /// The lowest catalogue that may hold every effect of this build's entries.
 const KINDS_WRITTEN: u32 = 3;
 /// Bytes of an entry at most: also the largest record body.
