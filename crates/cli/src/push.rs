@@ -10,6 +10,7 @@ mod tally;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
@@ -37,6 +38,7 @@ const BATCH: usize = 100;
   queen push orders '{"orderId":1}'
   queen push orders '{"orderId":1}' --partition customer-42 --id order-1-paid
   queen push orders '{"orderId":1}' --header type=refund --header region=eu
+  queen push mail '{"to":"ada"}' --spread --key acme
   queen push orders --partition-field customer --id-field orderId < orders.jsonl
   queen push orders --format csv --number-columns total --file orders.csv
   tail -F app.log | queen push logs --text
@@ -60,6 +62,17 @@ pub struct Args {
     #[arg(long, value_name = "FIELD", conflicts_with_all = ["partition", "text"],
         value_parser = NonEmptyStringValueParser::new())]
     partition_field: Option<String>,
+    /// Choose one of many partitions by each message's transactionId, as the libraries do, for jobs that need no order.
+    #[arg(long, conflicts_with_all = ["partition", "partition_field"])]
+    spread: bool,
+    /// With --spread: the customer whose partitions KEY/spread-N are used, so that its limits and its share apply.
+    #[arg(long, requires = "spread", conflicts_with_all = ["partition", "partition_field"],
+        value_parser = key)]
+    key: Option<String>,
+    /// With --spread: the number of partitions; defaults to 64 with --key, and otherwise to 1,024.
+    #[arg(long, value_name = "N", requires = "spread",
+        conflicts_with_all = ["partition", "partition_field"])]
+    partitions: Option<NonZeroU32>,
     /// The message's transactionId, used for deduplication within the partition.
     #[arg(long, value_name = "TRANSACTION_ID", requires = "payload",
         conflicts_with_all = ["file", "format"], value_parser = NonEmptyStringValueParser::new())]
@@ -95,6 +108,13 @@ enum InputFormat {
     /// One JSON object for each row, with the names in the header as keys.
     #[value(alias = "tsv")]
     Csv,
+}
+
+fn key(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() || text.contains('/') {
+        return Err("a key must not be empty or contain a slash");
+    }
+    Ok(text.to_owned())
 }
 
 pub(super) fn run(args: &Args) -> Result<(), Failure> {
@@ -225,6 +245,11 @@ impl<'a> Push<'a> {
             Some(path) => field(&payload, path, "--id-field")?,
             None => id.clone().unwrap_or_else(|| Uuid::now_v7().to_string()),
         };
+        let spread = self.args.spread.then(|| {
+            let key = self.args.key.as_deref();
+            queen_client::spread_partition(&transaction_id, key, self.args.partitions)
+        });
+        let partition = spread.or(partition);
         if let (Some(_), Some(name)) = (partition_field, &partition)
             && let Some(warning) = self.spellings.check(name, line.unwrap_or(1))
         {

@@ -55,6 +55,8 @@ pub use locks::{Lock, Locks};
 pub use middleware::Middleware;
 pub use producer::receipt::{Pushed, Receipt};
 pub use push::Push;
+#[doc(hidden)]
+pub use push::spread_partition;
 pub use reports::{BlockingJob, GroupReport, JobEvent, JobReport, LastError};
 pub use timers::{Timers, When};
 #[cfg(feature = "reqwest")]

@@ -1,6 +1,7 @@
 //! A message to be pushed: directly, by a transaction or by a timer.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
@@ -126,15 +127,12 @@ impl Push {
         if self.partitions == Some(0) {
             return Err(Error::invalid("the number of partitions must be at least 1"));
         }
-        let among = |default| spread_partition(id, self.partitions.unwrap_or(default));
-        let partition = match &self.key {
-            Some(key) if key.is_empty() || key.contains('/') => {
-                let text = format!("the key {key:?} must not be empty or contain a slash");
-                return Err(Error::invalid(text));
-            }
-            Some(key) => format!("{key}/{}", among(KEY_PARTITIONS)),
-            None => among(SPREAD_PARTITIONS),
-        };
+        if let Some(key) = self.key.as_ref().filter(|key| key.is_empty() || key.contains('/')) {
+            let text = format!("the key {key:?} must not be empty or contain a slash");
+            return Err(Error::invalid(text));
+        }
+        let partitions = self.partitions.and_then(NonZeroU32::new);
+        let partition = spread_partition(id, self.key.as_deref(), partitions);
         Ok(Self { partition, is_spread: false, key: None, partitions: None, ..self })
     }
 
@@ -178,10 +176,16 @@ impl Push {
 }
 
 /// FNV-1a, as in the other libraries, so that every push of an ID reaches the partition that deduplicates it.
-fn spread_partition(id: &str, partitions: u32) -> String {
+/// It is public only for `queen push`.
+#[doc(hidden)]
+pub fn spread_partition(id: &str, key: Option<&str>, partitions: Option<NonZeroU32>) -> String {
     let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     let hash = id.bytes().fold(0x811C_9DC5, step);
-    format!("spread-{}", (hash ^ (hash >> 16)) % partitions)
+    let among = |default| (hash ^ (hash >> 16)) % partitions.map_or(default, NonZeroU32::get);
+    match key {
+        Some(key) => format!("{key}/spread-{}", among(KEY_PARTITIONS)),
+        None => format!("spread-{}", among(SPREAD_PARTITIONS)),
+    }
 }
 
 pub(crate) fn parse_payload<'a, T: Deserialize<'a>>(payload: &'a RawValue) -> Result<T, Error> {
