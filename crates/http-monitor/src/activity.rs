@@ -11,6 +11,7 @@ use queen_http_core::blocker::Blocker;
 use queen_http_core::call::Call;
 use queen_http_core::error::Handled;
 use queen_http_core::scope::{Purpose, ScopeFields, ScopeParameters};
+use queen_http_core::shared::PARTITION_DEFAULT;
 use queen_http_core::wire::{ErrorResponse, TimeMicros};
 use queen_http_core::{routes, truncation};
 use queen_model::Failure;
@@ -143,6 +144,15 @@ pub(crate) fn explained<'a, A: Api>(
     let mut row = row(lag, &status, cause(api, &name, &status, lag.reason, lag.last_poll.at));
     if api.group_filter(tenant, &lag.queue, &lag.group).is_some() {
         row.explanation.push_str(" Only messages that match the group's filter are counted.");
+    }
+    let is_unspread_backlog = lag.lag > 1 && lag.partition == PARTITION_DEFAULT;
+    if is_unspread_backlog
+        && api.retry_policy(tenant, &lag.queue).is_some_and(|it| it.options.unordered_spread)
+    {
+        row.explanation.push_str(
+            " Jobs without a partition run one at a time: to run them in parallel, push them with \
+             the libraries' option spread, or with queen push --spread.",
+        );
     }
     row
 }
