@@ -121,6 +121,7 @@ func (c *Client) Close(ctx context.Context) error {
 }
 
 // Configure creates a queue, or changes the given options of it. They have the names of the HTTP API.
+// The preset "jobs" makes spread jobs independent, and shares the workers' time between their keys.
 func (c *Client) Configure(ctx context.Context, queue string, options map[string]any) error {
 	if options == nil {
 		options = map[string]any{}

@@ -188,4 +188,25 @@ test("Create queue offers the preset and spares an existing queue, and the edito
   assert.deepEqual([preset, timeline, declaredGroupsOnly], ["recommended", true, true]);
 });
 
+test("the preset Jobs sets up a new queue, and warns of the limits that an existing one keeps", async () => {
+  const dialog = page.getByRole("dialog");
+  await dash.go("queues");
+  await press("Create queue");
+  await dialog.getByLabel("Name").fill("fair");
+  await dialog.getByLabel("Preset").selectOption("jobs");
+  await press("Create", dialog);
+  await page.getByRole("heading", { name: "fair", level: 1 }).waitFor();
+  assert.equal((await configure("fair", {})).options.unorderedSpread, true);
+  assert.deepEqual(await api("GET", "api/v1/limits/fair"), { perKey: { separator: "/", share: "time" } });
+
+  await api("PUT", "api/v1/limits/existing", { maxInFlight: 3 });
+  await dash.go("queues", "existing");
+  await page.getByRole("heading", { name: "existing", level: 1 }).waitFor();
+  await press("Edit options");
+  await dialog.getByLabel("Preset", { exact: true }).selectOption("jobs");
+  await press("Save", dialog);
+  await page.getByText("the preset jobs keeps the queue's existing limits").waitFor();
+  assert.equal((await configure("existing", {})).options.unorderedSpread, true);
+});
+
 test("nothing went wrong in the page", () => assert.deepEqual(dash.trouble, []));

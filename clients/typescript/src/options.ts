@@ -137,8 +137,11 @@ export function settingsOf(options: ClientOptions): Settings {
 }
 
 interface QueueValues {
-  /** `recommended` retries with backoff and limits deliveries. */
-  preset: "none" | "recommended";
+  /**
+   * `recommended` retries with backoff and limits deliveries. `jobs` also sets `unorderedSpread`, and lets the keys of a queue
+   * without limits share the workers' time.
+   */
+  preset: "none" | "recommended" | "jobs";
   /** In seconds. A worker of this library uses its own `leaseSeconds`. */
   leaseTime: number;
   retryLimit: number;

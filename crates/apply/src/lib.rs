@@ -16,6 +16,7 @@ mod topics;
 
 use std::collections::BTreeMap;
 
+use queen_model::DeliveryLimits;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -143,6 +144,7 @@ impl Document {
                     warnings.extend(wanted.warning(name, group, listing.get(name, group)));
                 }
             }
+            warnings.extend(queue.preset_warning(get, name));
             warnings.extend(timers::warnings(get, name, &queue.timers));
         }
         warnings
@@ -168,8 +170,13 @@ impl Document {
             if let Some(topic) = &queue.kafka {
                 changes.extend(topic.plan(name, stored.as_mut())?);
             }
-            let options =
-                options::plan(name, &queue.options, stored.as_ref().map(|it| &it.options))?;
+            let preset = options::preset_limits(&queue.options);
+            let needs_limits = preset.is_some() || queue.names_limits();
+            let limits = needs_limits.then(|| limits::fetch(get, name));
+            let limits = limits.transpose()?.unwrap_or_default();
+            let new_limits = preset.filter(|_| !limits.contains_key(&None));
+            let stored = stored.as_ref().map(|it| &it.options);
+            let options = options::plan(name, &queue.options, stored, new_limits.as_ref())?;
             let groups = listing.plan(name, &queue.groups)?;
             // A group needs its queue, but must exist before a stricter retention applies.
             if options.as_ref().is_some_and(|change| !change.risks.is_empty()) {
@@ -177,7 +184,7 @@ impl Document {
             } else {
                 changes.extend(options.into_iter().chain(groups));
             }
-            changes.extend(queue.plan_limits(get, name)?);
+            changes.extend(queue.plan_limits(name, limits, new_limits)?);
             for (key, timer) in &queue.timers {
                 changes.extend(timer.plan(get, name, key)?);
             }
@@ -187,14 +194,43 @@ impl Document {
 }
 
 impl Queue {
-    fn plan_limits(&self, get: Get<'_>, name: &str) -> Result<Vec<Change>, String> {
+    fn names_limits(&self) -> bool {
+        self.limits.is_some() || self.groups.values().any(|group| group.limits.is_some())
+    }
+
+    /// Says if the queue keeps limits that differ from those of its preset.
+    fn preset_warning(&self, get: Get<'_>, name: &str) -> Option<String> {
+        let preset = options::preset_limits(&self.options)?;
+        let existing = match limits::fetch(get, name) {
+            Ok(mut stored) => stored.remove(&None)?,
+            Err(error) => return Some(format!("cannot check the limits of queue {name}: {error}")),
+        };
+        let missing =
+            limits::Limits::missing_from_preset(self.limits.as_ref(), &existing, &preset)?;
+        Some(format!(
+            "the preset jobs keeps the existing limits of queue {name}, which lack {missing}: \
+             set limits.perKey in the file"
+        ))
+    }
+
+    /// `from_preset` are the limits that the change of the options has stored by then.
+    fn plan_limits(
+        &self,
+        name: &str,
+        mut stored: limits::Stored,
+        from_preset: Option<DeliveryLimits>,
+    ) -> Result<Vec<Change>, String> {
         let mut changes = Vec::new();
-        if self.limits.is_none() && self.groups.values().all(|group| group.limits.is_none()) {
-            return Ok(changes);
-        }
-        let stored = limits::fetch(get, name)?;
-        if let Some(wanted) = &self.limits {
-            changes.extend(wanted.plan((name, None), &stored, None)?);
+        let had_limits = stored.contains_key(&None);
+        stored.extend(from_preset.map(|limits| (None, limits)));
+        if let Some(wanted) = &self.limits
+            && let Some(mut change) = wanted.plan((name, None), &stored, None)?
+        {
+            // Nothing relies on the keys of a separator that the same run has stored.
+            if !had_limits {
+                change.cautions.clear();
+            }
+            changes.push(change);
         }
         let inherited = limits::Limits::inherited(self.limits.as_ref(), &stored);
         for (group, Group { limits, inherits, .. }) in &self.groups {

@@ -116,6 +116,17 @@ impl Limits {
         limits.without_caps().unwrap_or_default()
     }
 
+    /// Names the fields of a preset that existing limits lack, unless the file chooses them.
+    pub(crate) fn missing_from_preset(
+        wanted: Option<&Self>,
+        existing: &DeliveryLimits,
+        preset: &DeliveryLimits,
+    ) -> Option<String> {
+        let none = Self::default();
+        let wanted = wanted.unwrap_or(&none);
+        wanted.over(existing.clone()).missing_from_preset(&wanted.over(preset.clone()))
+    }
+
     /// Whether the result depends on the limits that a new scope starts from.
     pub(crate) fn is_changed_by(&self, start: &DeliveryLimits) -> bool {
         self.over(start.clone()) != self.over(DeliveryLimits::default())

@@ -1,12 +1,14 @@
 //! A queue's existence and options.
 
 use queen_model::{
-    KINDS_VERSION, OptionRange, OptionValue, QUEUE_OPTIONS, QueueOption, StoredOptions,
+    DeliveryLimits, KINDS_VERSION, OptionRange, OptionValue, QUEUE_OPTIONS, QueueOption,
+    StoredOptions,
 };
 use queen_transfer::{option_to_json, options_from_json, options_to_json};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use crate::limits::Limits;
 use crate::topics;
 use crate::{Change, Get, Request, new_deletions, other_risks};
 
@@ -83,23 +85,41 @@ pub(crate) fn to_file(stored: &StoredOptions) -> Map<String, Value> {
     options
 }
 
+/// The limits that the file's preset gives a queue that has none. [`plan`] reports invalid options.
+pub(crate) fn preset_limits(wanted: &Map<String, Value>) -> Option<DeliveryLimits> {
+    options_from_json(wanted).ok()?.preset_limits()
+}
+
+/// `new_limits` are the [`preset_limits`], if the queue lacks limits.
 pub(crate) fn plan(
     queue: &str,
     wanted: &Map<String, Value>,
     stored: Option<&StoredOptions>,
+    new_limits: Option<&DeliveryLimits>,
 ) -> Result<Option<Change>, String> {
     let subject = format!("queue {queue}");
     let named = wanted.iter().map(|(name, value)| checked(name, value));
-    let named =
+    let mut named =
         named.collect::<Result<Vec<_>, _>>().map_err(|error| format!("{subject}: {error}"))?;
     let after = merged(stored.unwrap_or(&StoredOptions::default()), wanted);
-    let after = all_of(&after.map_err(|error| format!("{subject}: {error}"))?);
+    let mut after = all_of(&after.map_err(|error| format!("{subject}: {error}"))?);
     let before = stored.map(all_of);
     // A preset changes the lease time of some queues, and no response says of which.
     let is_new_preset = before.as_ref().is_some_and(|it| it.get("preset") != after.get("preset"));
+    // The preset `jobs` is sent as the options that it stands for, unless it has limits to add.
+    // The broker would warn of existing limits, although the file may be about to change them.
+    if preset_limits(wanted).is_some() {
+        named.push("unorderedSpread");
+    }
     let mut sent = after.clone();
     sent.retain(|name, _| named.contains(&&**name) || is_new_preset && name == "leaseTime");
+    if new_limits.is_some() {
+        sent.extend(wanted.get("preset").map(|name| ("preset".to_owned(), name.clone())));
+    }
     let body = json!({"queue": queue, "options": sent});
+    for shown in [&mut sent, &mut after] {
+        shown.extend(new_limits.map(|limits| ("limits".to_owned(), json!(Limits::of(limits)))));
+    }
     let request = Request::new("POST", &["configure"], Some(body));
     let Some(before) = before else {
         return Ok(Change::between(&subject, (None, &sent.into()), request));

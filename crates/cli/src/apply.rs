@@ -26,8 +26,8 @@ const DECLARATIONS_VERSION: u64 = 11;
 The file is TOML:
 
   [queues.orders]
-  options = { preset = "recommended", leaseTime = 30 }
-  limits.perKey = { separator = "/", maxInFlight = 4 }
+  options = { preset = "jobs", leaseTime = 30 }
+  limits.perKey.maxInFlight = 4
   groups.billing.start = "all"
   groups.audit.where = "data.amount > 100"
   timers.nightly = { cron = "0 3 * * *", payload = '{"job":"settle"}' }

@@ -23,6 +23,7 @@ const OPTIONS: &[Column] = &[Column::Text("OPTION"), Column::Text("VALUE")];
 /// The arguments of `queen queue`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
+  queen queue create mail --preset jobs
   queen queue create orders --lease-time 30s --retry-limit 5 --retry-delay 2s
   queen queue configure orders --completed-retention 7d --set retryJitter=0.2
   queen queue info orders

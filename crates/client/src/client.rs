@@ -156,6 +156,9 @@ impl Client {
     }
 
     /// Creates a queue, or changes the given options of an existing one. They have the names of the HTTP API.
+    ///
+    /// `{"preset": "jobs"}` makes [spread](Push::spread) jobs independent, and shares the workers'
+    /// time between their [keys](Push::key).
     pub async fn configure(&self, queue: &str, options: &Value) -> Result<(), Error> {
         #[derive(serde::Deserialize)]
         struct Response {

@@ -194,6 +194,15 @@ mod tests {
     }
 
     #[test]
+    fn the_preset_jobs_cannot_be_the_default() {
+        let error = read(&[("QUEEN_DEFAULT_PRESET", "jobs")]).unwrap_err();
+        assert!(
+            error.contains("QUEEN_DEFAULT_PRESET") && error.contains("--preset jobs"),
+            "{error}"
+        );
+    }
+
+    #[test]
     fn nothing_set_is_a_valid_start() {
         let settings = read(&[]).unwrap();
         assert_eq!((settings.port, settings.max_body_bytes), (6632, 64 << 20));

@@ -117,7 +117,13 @@ impl Parse for PresetName {
     const ACCEPTS: &'static str = "`none`, `recommended`";
 
     fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
-        let preset = queen_model::Preset::named(&text.trim().to_ascii_lowercase());
+        let name = text.trim().to_ascii_lowercase();
+        if name == "jobs" {
+            let problem = "cannot be a default, because it changes the order of delivery: use \
+                           recommended here, and `queen queue create QUEUE --preset jobs`";
+            return Err(problem.to_owned());
+        }
+        let preset = queen_model::Preset::named(&name);
         preset.map(Self).ok_or_else(|| "is not a preset: use none or recommended".to_owned())
     }
 }

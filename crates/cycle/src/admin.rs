@@ -1,7 +1,7 @@
 //! Leases to extend, queues and groups to change, in the cycle.
 
 use queen_api::{Configured, Extended, GroupDeleted, LeaseExtension, QueueChange, Renewed};
-use queen_model::PassReason;
+use queen_model::{PassReason, Refusal};
 use queen_planner::catalog::Catalog;
 use queen_planner::consume::Place;
 use queen_planner::draft::Draft;
@@ -177,23 +177,39 @@ pub(super) fn configure(
     request: QueueChange,
     reply: Reply<Configured>,
 ) {
+    let answer: Box<dyn FnOnce() + Send> = match plan_configure(cx, state, draft, request) {
+        Ok(configured) => Box::new(move || drop(reply.send(Ok(configured)))),
+        Err(refusal) => refuse(reply, refusal.into()),
+    };
+    cx.plans.after_plan(draft, Ready::Done(answer));
+}
+
+fn plan_configure(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    request: QueueChange,
+) -> Result<Configured, Refusal> {
     let version = cx.plans.cluster_version(state);
     let QueueChange { tenant, queue, changes, replace, .. } = request;
+    let name = (tenant, queue.as_str());
+    // Checked before the options are planned, so that the entry has both them and the limits, or
+    // neither.
+    let new_limits = match changes.preset_limits() {
+        Some(limits) if throttle::lacks_limits(cx, state, draft, name)? => Some(limits),
+        _ => None,
+    };
     let plan = cx.plans.current();
     let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
-    let answer: Box<dyn FnOnce() + Send> =
-        match catalog.configure_queue(draft, (tenant, &queue), &changes, replace, version) {
-            Ok((queue_id, options)) => {
-                cx.engine.release_held(tenant, &queue);
-                if changes.get("encryptionEnabled") != queen_model::Patch::Absent {
-                    encryption::forget_encrypted(cx, state, draft, (tenant, &queue));
-                }
-                let answer = Ok(Configured { queue_id, options });
-                Box::new(move || drop(reply.send(answer)))
-            }
-            Err(refusal) => refuse(reply, refusal.into()),
-        };
-    cx.plans.after_plan(draft, Ready::Done(answer));
+    let (queue_id, options) = catalog.configure_queue(draft, name, &changes, replace, version)?;
+    if let Some(limits) = new_limits {
+        throttle::add_limits(cx, state, draft, name, queue_id, &limits);
+    }
+    cx.engine.release_held(tenant, &queue);
+    if changes.get("encryptionEnabled") != queen_model::Patch::Absent {
+        encryption::forget_encrypted(cx, state, draft, name);
+    }
+    Ok(Configured { queue_id, options })
 }
 
 pub(super) fn delete_queue(

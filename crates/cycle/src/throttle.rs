@@ -167,6 +167,51 @@ fn read_rows(
     }
 }
 
+/// Whether the queue has no limits, and so can be given some with [`add_limits`].
+///
+/// # Errors
+/// It has none, but its groups have used up its sets of limits.
+pub(super) fn lacks_limits(
+    cx: &Context,
+    state: &State,
+    draft: &Draft<'_>,
+    (tenant, queue): (Tenant, &str),
+) -> Result<bool, Refusal> {
+    let Some(view) = cx.overlay.queue(state, tenant, queue) else { return Ok(true) };
+    if !read_rows(cx, state, draft, LIMITS_NAMESPACE, &limits_row(view.id, ""), true).is_empty() {
+        return Ok(false);
+    }
+    check_room_for_scope(cx, state, draft, view.id).map(|()| true)
+}
+
+/// Stores valid limits without named keys, for a queue that [`lacks_limits`].
+pub(super) fn add_limits(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    (tenant, queue): (Tenant, &str),
+    queue_id: Uuid,
+    limits: &DeliveryLimits,
+) {
+    debug_assert!(limits.keys.is_empty() && limits.check().is_ok());
+    let head = Rows::inline(limits, "").head_change(&Rows::default(), &limits_row(queue_id, ""));
+    change_internal_rows(cx, state, draft, LIMITS_NAMESPACE, head.into_iter().collect());
+    cx.engine.limits_change(cx.plans.current(), tenant, queue);
+}
+
+fn check_room_for_scope(
+    cx: &Context,
+    state: &State,
+    draft: &Draft<'_>,
+    queue: Uuid,
+) -> Result<(), Refusal> {
+    if rows_of_queue(cx, state, draft, LIMITS_NAMESPACE, queue).len() >= SCOPES_MAX {
+        let problem = format!("the queue already has {SCOPES_MAX} sets of limits");
+        return Err(Refusal::BadRequest(problem));
+    }
+    Ok(())
+}
+
 fn plan_limits(
     cx: &mut Context,
     state: &State,
@@ -209,9 +254,8 @@ fn plan_limits(
                 }
             }
             after.check().map_err(Refusal::BadRequest)?;
-            let scopes = |id| rows_of_queue(cx, state, draft, LIMITS_NAMESPACE, id).len();
-            if !found.had_limits && view.is_some_and(|view| scopes(view.id) >= SCOPES_MAX) {
-                return refuse(format!("the queue already has {SCOPES_MAX} sets of limits"));
+            if let Some(view) = view.filter(|_| !found.had_limits) {
+                check_room_for_scope(cx, state, draft, view.id)?;
             }
             let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
             catalog.queue_or_new(draft, (tenant, queue)).id

@@ -38,6 +38,7 @@ routes! {
 ///
 /// With `mode` set to `merge` (the default), omitted options keep their values. With `replace`, they are reset to their defaults.
 /// In both modes, `null` resets an option. An option that is unknown or has no effect produces a [warning](input.md#warnings).
+/// The [preset `jobs`](presets.md#jobs) also gives limits to a queue that has none, and warns if existing ones differ.
 /// The options are listed [below](#queueoptionsrequest). Their numbers have 32 bits, and one outside its range is refused or produces a warning.
 #[utoipa::path(
     post, path = "/api/v1/configure", tag = "queues", operation_id = "Configure",
@@ -47,6 +48,7 @@ routes! {
 async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let Request { queue, changes, replace, named } = request(body)?;
     let sets_delay = matches!(changes.get("retryDelay"), Patch::Set(_));
+    let preset_limits = changes.preset_limits();
     let mut request = QueueChange::new(call.tenant, queue.clone(), changes);
     request.replace = replace;
     let was_encrypted = call.api()?.is_encrypted(call.tenant, &queue)
@@ -80,6 +82,10 @@ async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     }
     if sets_delay && policy.is_some_and(|policy| policy.source != DelaySource::Queue) {
         warn("retryDelay 1000 has no effect during a rolling upgrade: set it again afterwards");
+    }
+    if let Some(preset) = preset_limits {
+        let stored = call.api()?.stored_limits(call.tenant, Some(&queue)).value;
+        advice::kept_limits(&preset, &stored).for_each(warn);
     }
     wire::ok(&ConfigureResponse {
         configured: true,

@@ -167,6 +167,8 @@ impl Fields {
             Some((Feature::DeclaredGroups, "declaredGroupsOnly"))
         } else if self.unordered_spread == Some(true) {
             Some((Feature::UnorderedSpread, "unorderedSpread"))
+        } else if self.preset.as_deref() == Some("jobs") {
+            Some((Feature::UnorderedSpread, "the preset jobs"))
         } else {
             self.options.as_deref()?.gated_option()
         }

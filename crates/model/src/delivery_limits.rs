@@ -179,6 +179,18 @@ impl DeliveryLimits {
         self.keys.get(key).copied().unwrap_or_default().inheriting(self.per_key)
     }
 
+    /// Names the fields of [`crate::OptionChanges::preset_limits`] that have other values here.
+    #[doc(hidden)]
+    pub fn missing_from_preset(&self, preset: &Self) -> Option<String> {
+        let separator = preset.separator.as_ref().filter(|_| self.separator != preset.separator);
+        let lacks_time = preset.share == Share::Time && self.share != Share::Time;
+        let fields = [
+            separator.map(|separator| format!("perKey.separator {separator:?}")),
+            lacks_time.then(|| "perKey.share \"time\"".to_owned()),
+        ];
+        fields.into_iter().flatten().reduce(|first, second| format!("{first} and {second}"))
+    }
+
     /// Whether anything has a `max_backlog`.
     pub fn has_caps(&self) -> bool {
         self.total.max_backlog.is_some() || self.caps_keys()

@@ -160,7 +160,10 @@ class Calls(KeyCalls):
             await _state.commit(self._transport, transaction, idempotency_key)
 
     async def configure(self, queue: str, options: Mapping[str, object] | None = None) -> dict[str, Any]:
-        """Creates a queue or changes its options, which have the names of the HTTP API. Returns all its options."""
+        """Creates a queue or changes its options, which have the names of the HTTP API. Returns all its options.
+
+        `{"preset": "jobs"}` makes spread jobs independent, and shares the workers' time between their keys.
+        """
         body = encode({"queue": name("queue", queue), "options": dict(options or {})})
         return await self._transport.call(Request("POST", route("configure"), body, lambda body: dict(body["options"])))
 

@@ -7,6 +7,7 @@ mod delivery;
 mod filters;
 mod headers;
 mod import;
+mod jobs_preset;
 mod keys;
 mod letters_after_removal;
 mod limits;

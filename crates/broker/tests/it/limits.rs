@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use queen_broker::api::usage::HeldBy;
-use queen_broker::api::{Api, CallError, ConsumeRequest, LimitScope, MemoryPressure, Pushes};
+use queen_broker::api::{
+    Api, CallError, ConsumeRequest, LimitScope, MemoryPressure, Pushes, QueueChange,
+};
 use queen_broker::cycle::{Command, DeleteQueueCommand};
 use queen_model::{
     DeliveryLimits, Effect, INTERNAL_TENANT, KINDS_VERSION, KeyLimits, Limit, LimitField,
-    LimitsPatch,
+    LimitsPatch, OptionChanges, Patch, QueueOption,
 };
 use queen_state::LIMIT_CHUNKS_NAMESPACE;
 use tokio::sync::oneshot::channel;
@@ -274,4 +276,47 @@ async fn a_filled_scheduler_keeps_its_shares_while_memory_is_short() {
         delivered.extend(ids(&rig.consume(request).await));
     }
     assert!(delivered.contains(&"new".to_owned()), "a new key waits for more than one round");
+}
+
+fn jobs_preset() -> QueueChange {
+    let mut changes = OptionChanges::default();
+    let preset = QueueOption::named("preset").unwrap();
+    changes.set(preset, Patch::Set("jobs".to_owned().into())).unwrap();
+    QueueChange::new(T, "q".to_owned(), changes)
+}
+
+#[test]
+fn the_preset_jobs_stores_its_options_and_limits_in_one_entry() {
+    let mut member = Member::at_version(12);
+    member.run(Command::ConfigureQueue(jobs_preset(), channel().0));
+    assert!(member.state.queue(T, "q").unwrap().retry.unordered_spread);
+    assert_eq!(member.limits().unwrap(), jobs_preset().changes.preset_limits().unwrap());
+}
+
+#[test]
+fn the_preset_jobs_keeps_limits_that_are_in_flight() {
+    let mut member = Member::at_version(KINDS_VERSION);
+    let set = Command::SetLimits(scope(None), Some(Box::new(named(1))), channel().0);
+    let entries = [set, Command::ConfigureQueue(jobs_preset(), channel().0)]
+        .map(|command| member.plan(member.next_second(), command).0.unwrap());
+    for entry in &entries {
+        member.apply(entry, true);
+    }
+    assert!(member.state.queue(T, "q").unwrap().retry.unordered_spread);
+    assert_eq!(member.limits(), Some(named(1)));
+}
+
+#[test]
+fn the_preset_jobs_changes_nothing_if_the_queue_has_no_room_for_its_limits() {
+    let mut member = Member::at_version(KINDS_VERSION);
+    for group in 0..256 {
+        let scope = scope(Some(&group.to_string()));
+        member.run(Command::SetLimits(scope, Some(Box::new(named(1))), channel().0));
+    }
+    let (reply, mut response) = channel();
+    member.run(Command::ConfigureQueue(jobs_preset(), reply));
+    let error = response.try_recv().unwrap().unwrap_err();
+    assert!(error.to_string().contains("256 sets of limits"), "{error}");
+    assert!(!member.state.queue(T, "q").unwrap().retry.unordered_spread);
+    assert_eq!(member.limits(), None);
 }

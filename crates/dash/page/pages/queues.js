@@ -95,6 +95,7 @@ function rows(queues, wanted, order) {
 
 const PRESETS = [
   ["recommended", "Recommended"],
+  ["jobs", "Jobs"],
   ["none", "None"],
   ["", "This node's default"],
 ];
@@ -108,6 +109,7 @@ function make() {
           "Preset",
           choice("preset", PRESETS, "recommended"),
           "Recommended retries 10 times with backoff, limits deliveries, and starts new groups at the oldest message. " +
+            "Jobs does the same, runs spread jobs independently, and shares the workers' time between keys. " +
             "None retries 3 times without a delay.",
         ),
       ],

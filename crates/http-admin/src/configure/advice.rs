@@ -1,6 +1,8 @@
 //! Queue options that are stored but do not do what their names suggest.
 
-use queen_model::{QueueOptions, RetryOptions, RetryPolicy};
+use queen_api::StoredLimits;
+use queen_http_core::warning::quoted;
+use queen_model::{DeliveryLimits, QueueOptions, RetryOptions, RetryPolicy};
 
 pub(super) const BEYOND_DELIVERIES: &str =
     "is never reached, because maxDeliveries ends the retries first: set maxDeliveries above it";
@@ -9,6 +11,29 @@ pub(super) const BEYOND_DELIVERIES: &str =
 pub(super) fn exceeds_deliveries(options: &QueueOptions, retry: RetryOptions) -> bool {
     (1..=i64::from(options.retry_limit)).contains(&retry.max_deliveries.into())
         && options.retry_limit != retry.preset.defaults().base.retry_limit
+}
+
+/// A warning for the queue's limits and one for those of its groups, if they differ from a preset's.
+pub(super) fn kept_limits(
+    preset: &DeliveryLimits,
+    stored: &[StoredLimits],
+) -> impl Iterator<Item = String> {
+    let differing = stored
+        .iter()
+        .filter_map(|it| Some((it.scope.group.as_deref(), it.limits.missing_from_preset(preset)?)));
+    let (groups, own): (Vec<_>, Vec<_>) = differing.partition(|(group, _)| group.is_some());
+    let others = if groups.len() > 1 { " (other groups differ too)" } else { "" };
+    own.into_iter().chain(groups.into_iter().min()).map(move |(group, missing)| match group {
+        None => format!(
+            "the preset jobs keeps the queue's existing limits, which lack {missing}: \
+             change them with queen limits set"
+        ),
+        Some(group) => format!(
+            "the preset jobs keeps the limits of the group {}, which lack {missing}{others}: \
+             change them with queen limits set --group",
+            quoted(group)
+        ),
+    })
 }
 
 /// Each affected option with its problem. Defaults have none.

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use super::choices::JOBS;
 use super::table::RETENTION;
 use super::{OptionRange, OptionValue, Preset, QUEUE_OPTIONS, QueueOption, StoredOptions};
-use crate::{Feature, Features, RETRY_DELAY_DEFAULT_MS, Refusal};
+use crate::{DeliveryLimits, Feature, Features, RETRY_DELAY_DEFAULT_MS, Refusal, Share};
 
 /// What a `configure` call says about one option.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,7 +22,7 @@ pub enum Patch<T> {
 /// Changes to a queue's options. Each option has a setter: `OptionChanges::default().lease_time(30)`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OptionChanges {
-    /// By name; `None` resets the option. Each value fits its option's field.
+    /// By name; `None` resets the option. Each value fits its option's field, except [`JOBS`].
     values: BTreeMap<&'static str, Option<OptionValue>>,
 }
 
@@ -46,6 +47,26 @@ impl OptionChanges {
         QUEUE_OPTIONS.iter().filter(|option| option.section == Some(RETENTION)).any(is_named)
     }
 
+    /// The limits that the named preset gives a queue that has none. Only `jobs` has any.
+    pub fn preset_limits(&self) -> Option<DeliveryLimits> {
+        self.names_jobs().then(|| DeliveryLimits {
+            separator: Some("/".to_owned()),
+            share: Share::Time,
+            ..DeliveryLimits::default()
+        })
+    }
+
+    fn names_jobs(&self) -> bool {
+        matches!(self.values.get("preset"), Some(Some(OptionValue::Text(name))) if name == JOBS)
+    }
+
+    /// Replaces the preset `jobs` by the options that it stands for. As with any preset, an
+    /// explicit value wins, and a reset gives the preset's.
+    fn with_jobs_expanded(&self) -> Self {
+        let is_unordered = self.get("unorderedSpread") != Patch::Set(false.into());
+        self.clone().preset(Preset::Recommended).unordered_spread(is_unordered)
+    }
+
     /// Sets the change to one option.
     ///
     /// # Errors
@@ -53,9 +74,12 @@ impl OptionChanges {
     pub fn set(&mut self, option: &QueueOption, patch: Patch<OptionValue>) -> Result<(), Refusal> {
         if let Patch::Set(value) = &patch {
             option.check(value)?;
-            (option.set)(&mut StoredOptions::default(), value.clone()).ok_or_else(|| {
-                Refusal::BadRequest(format!("{} cannot hold the value {value:?}", option.name))
-            })?;
+            let is_shorthand = option.name == "preset" && *value == JOBS.to_owned().into();
+            let fits = (option.set)(&mut StoredOptions::default(), value.clone()).is_some();
+            if !(fits || is_shorthand) {
+                let problem = format!("{} cannot hold the value {value:?}", option.name);
+                return Err(Refusal::BadRequest(problem));
+            }
         }
         self.put(option.name, patch);
         Ok(())
@@ -80,6 +104,11 @@ impl OptionChanges {
         replace: bool,
         cluster_version: u32,
     ) -> Result<StoredOptions, Refusal> {
+        if self.names_jobs() {
+            for feature in [Feature::UnorderedSpread, Feature::TimeShare] {
+                Features::of(cluster_version).require(feature, "the preset jobs")?;
+            }
+        }
         let mut start = if replace { StoredOptions::default() } else { stored.clone() };
         // The node's default lasts until the queue has a retention of its own. Otherwise it would
         // delete what a client that does not know this option has asked to keep.
@@ -100,8 +129,12 @@ impl OptionChanges {
             }
         }
         if options.retry.unordered_spread && options.retry.cleanup.compaction {
-            let problem =
-                "unorderedSpread cannot be combined with compaction, which relies on order";
+            let problem = if self.names_jobs() {
+                "the preset jobs sets unorderedSpread, which cannot be combined with compaction: \
+                 use the preset recommended"
+            } else {
+                "unorderedSpread cannot be combined with compaction, which relies on order"
+            };
             return Err(Refusal::BadRequest(problem.to_owned()));
         }
         Ok(options)
@@ -109,6 +142,9 @@ impl OptionChanges {
 
     /// Applies the changes without checking the result.
     pub(crate) fn merge(&self, mut options: StoredOptions) -> StoredOptions {
+        if self.names_jobs() {
+            return self.with_jobs_expanded().merge(options);
+        }
         if let Some(preset) = self.values.get("preset") {
             let preset = preset.clone().and_then(|name| Preset::try_from(name).ok());
             options = options.with_preset(preset.unwrap_or_default());
@@ -187,6 +223,27 @@ mod tests {
             changes.max_deliveries(1).apply(&plain, false, 6).unwrap_err().to_string(),
             "retryBackoff, retryDelayMax, retryJitter and maxDeliveries need cluster version 7: upgrade every node first"
         );
+    }
+
+    fn with_jobs(mut changes: OptionChanges) -> OptionChanges {
+        let preset = QueueOption::named("preset").unwrap();
+        changes.set(preset, Patch::Set(JOBS.to_owned().into())).unwrap();
+        changes
+    }
+
+    #[test]
+    fn jobs_is_recommended_with_unordered_spread_unless_the_call_says_otherwise() {
+        let (plain, changes) = (StoredOptions::default(), OptionChanges::default);
+        let recommended = || changes().preset(Preset::Recommended);
+        let jobs = applied(&with_jobs(changes()), &plain);
+        assert_eq!(jobs, applied(&recommended().unordered_spread(true), &plain));
+        assert_eq!(applied(&with_jobs(reset("unorderedSpread")), &plain), jobs);
+        assert_eq!(applied(&recommended(), &jobs), jobs);
+        assert_eq!(
+            applied(&with_jobs(changes().unordered_spread(false).retry_limit(2)), &jobs),
+            applied(&recommended().retry_limit(2), &plain)
+        );
+        assert_eq!(with_jobs(changes()).preset(Preset::Recommended).preset_limits(), None);
     }
 
     #[test]

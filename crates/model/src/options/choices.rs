@@ -68,7 +68,13 @@ choice! {
     }
 }
 
+/// Shorthand for [`Preset::Recommended`] with `unorderedSpread`, which is stored as those.
+pub(super) const JOBS: &str = "jobs";
+
 impl Preset {
+    /// The names that a request may use.
+    pub(super) const REQUEST_NAMES: &[&str] = &["none", "recommended", JOBS];
+
     /// The options of a queue that names only this preset.
     pub fn defaults(self) -> StoredOptions {
         let mut options = StoredOptions::default();
@@ -128,6 +134,11 @@ mod tests {
         let mut reset = changes();
         reset.set(QueueOption::named("retryLimit").unwrap(), Patch::Reset).unwrap();
         assert_eq!(applied(&reset, &on).base.retry_limit, 10);
+    }
+
+    #[test]
+    fn a_request_may_name_every_stored_preset() {
+        assert_eq!(Preset::REQUEST_NAMES, [Preset::NAMES, &[JOBS]].concat());
     }
 
     #[test]

@@ -83,10 +83,12 @@ macro_rules! queue_options {
 
 queue_options! {
     /// `recommended` replaces the defaults of the other options with safer ones, starts new groups at the oldest message, replays
-    /// dead letters to the failed group only, and refuses unknown ack words. If it is not set, the node's default applies.
+    /// dead letters to the failed group only, and refuses unknown ack words. `jobs` is stored as `recommended` with
+    /// `unorderedSpread`, and gives a queue without limits the separator `/` and a share of time.
+    /// If it is not set, the node's default applies.
     preset: Text as Preset = Preset::None => retry.preset {
         name: "preset", title: "Preset", section: Some(DELIVERY),
-        flag: Some("preset"), range: OneOf(Preset::NAMES), cluster_version: EXTENSION_VERSION,
+        flag: Some("preset"), range: OneOf(Preset::REQUEST_NAMES), cluster_version: EXTENSION_VERSION,
     }
     /// How long a consumer has to ack a message before it is redelivered. A queue that is created by its first use starts with
     /// one minute.

@@ -46,7 +46,7 @@ fn check_options_except(left_out: &str) {
                 option.number_text(default + position).parse().unwrap()
             }
             OptionValue::Number(default) => json!(default + 1000 + position),
-            _ if let OptionRange::OneOf([.., last]) = option.range => json!(last),
+            _ if let OptionRange::OneOf([_, second, ..]) = option.range => json!(second),
             OptionValue::Text(_) => json!(option.name),
             other => panic!("choose a value of {} that is not {other:?}", option.name),
         };

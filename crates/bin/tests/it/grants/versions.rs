@@ -119,6 +119,7 @@ fn a_share_of_time_and_unordered_jobs_need_version_12() {
     let unordered = |is_on: bool| {
         format!(r#"POST /api/v1/configure {{"queue":"q","unorderedSpread":{is_on}}}"#)
     };
+    let jobs = r#"POST /api/v1/configure {"queue":"mail","options":{"preset":"jobs"}}"#;
     let mut trio = Trio::new(&AUTH);
     trio.restart(0);
     trio.restart(1);
@@ -140,16 +141,24 @@ fn a_share_of_time_and_unordered_jobs_need_version_12() {
             assert!(status >= 400 && body.contains("cluster version 12"), "{status} {body}");
         }
         admin.ok(&unordered(false));
-        let (status, body) = admin.send(&unordered(true));
-        assert!(status >= 400 && body.contains("cluster version 12"), "{status} {body}");
+        for request in [&unordered(true), jobs] {
+            let (status, body) = admin.send(request);
+            assert!(status >= 400 && body.contains("cluster version 12"), "{status} {body}");
+        }
+        assert_eq!(admin.send("GET /api/v1/resources/queues/mail").0, 404);
     }
     third.stop().unwrap();
     let third = start_third(&trio, &volume, 12);
     eventually(|| (0..2).all(|node| trio.health(node).1["raft"]["clusterVersion"] == 12));
 
-    // A follower forwards the header, and it widens no grant.
+    // The preset needs the grant that setting the queue's limits needs.
     let follower = trio.http(1 - trio.leader());
     let admin = Caller::admin(&follower);
+    Caller::granted(&follower, "manage queue=mail group=g").refused(jobs);
+    Caller::granted(&follower, "manage queue=mail").ok(jobs);
+    assert_eq!(admin.ok("GET /api/v1/limits/mail")["perKey"]["share"], "time");
+
+    // A follower forwards the header, and it widens no grant.
     admin.ok(&unordered(true));
     admin.ok(&push(&[("q", "spread-0"), ("q", "spread-0"), ("q", "spread-1")]));
     admin.pop("q", "spread-1");
