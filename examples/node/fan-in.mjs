@@ -51,7 +51,7 @@ function publish(job) {
 
 for (const queue of [PHOTOS, RESIZED, ALBUMS]) {
   await client.request("DELETE", `/api/v1/resources/queues/${queue}`);
-  await client.configure(queue, { preset: "recommended", unorderedSpread: true });
+  await client.configure(queue, { preset: "jobs" });
 }
 await client.kv.delete("example", "album-7");
 

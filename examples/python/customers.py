@@ -5,8 +5,8 @@ from queen_client import Client
 QUEUE = "example-mail"
 
 with Client.from_env() as client:
-    client.configure(QUEUE, {"preset": "recommended", "unorderedSpread": True})
-    client.configure_keys(QUEUE, separator="/", share="time", max_in_flight=16)
+    client.configure(QUEUE, {"preset": "jobs"})
+    client.configure_keys(QUEUE, max_in_flight=16)
     client.push(QUEUE, {"to": "ada"}, key="acme", spread=True)
     client.limit_key(QUEUE, "acme", rate_per_second=50, max_in_flight=4)
     print(client.key_backlog(QUEUE, "acme").backlog)

@@ -48,7 +48,7 @@ def main() -> None:
 
     for queue in (PHOTOS, RESIZED, ALBUMS):
         client.request("DELETE", f"/api/v1/resources/queues/{queue}")
-        client.configure(queue, {"preset": "recommended", "unorderedSpread": True})
+        client.configure(queue, {"preset": "jobs"})
     client.kv.delete("example", "album-7")
 
     start("album-7", ["a.jpg", "b.jpg", "c.jpg"])

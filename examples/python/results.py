@@ -10,7 +10,7 @@ def add(job: Job) -> int:
 
 
 with Client.from_env() as client:
-    client.configure("example-sums", {"preset": "recommended", "unorderedSpread": True})
+    client.configure("example-sums", {"preset": "jobs"})
     worker = client.worker("example-sums", "adders", add, result_ttl=3600)
     Thread(target=worker.run).start()  # Usually a separate process.
 

@@ -43,7 +43,7 @@ async def test_no_unordered_job_waits_behind_a_retry(programs):
             if len(done) == 100:
                 worker.stop()
 
-        client.configure("jobs", {"unorderedSpread": True})
+        client.configure("jobs", {"preset": "jobs"})
         jobs = ["waits"] * 300 + ["healthy"] * 100
         list(ThreadPoolExecutor(16).map(lambda data: client.push("jobs", data, spread=True), jobs))
         done, worker = [], client.worker("jobs", "g", handle, concurrency=16)

@@ -2,9 +2,9 @@ import { Client } from "queen-client";
 
 const client = Client.fromEnv();
 await client.configure("mail", {
-  preset: "recommended", retryLimit: 2, retryDelay: 200, retryBackoff: 2, // attempts: 3, with exponential backoff
+  preset: "jobs", // No spread job waits behind a slow or failing one.
+  retryLimit: 2, retryDelay: 200, retryBackoff: 2, // attempts: 3, with exponential backoff
   retentionEnabled: true, completedRetentionSeconds: 3600, // removeOnComplete: { age: 3600 }
-  unorderedSpread: true, // No job waits behind a slow or failing one.
 });
 
 for (const to of ["ada@example.com", "nobody"]) {

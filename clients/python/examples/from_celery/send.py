@@ -8,7 +8,7 @@ from queen_client import JobFailed
 
 retention = {"retentionEnabled": True, "completedRetentionSeconds": 86400}
 for queue in ("invoices", "emails"):
-    client.configure(queue, {"preset": "recommended", "unorderedSpread": True, **retention})
+    client.configure(queue, {"preset": "jobs", **retention})
 
 pushed = client.push("invoices", {"customer": "ada", "net": Decimal("10.00")}, spread=True)
 print("gross:", client.result(pushed, "shop", timeout=30))
