@@ -202,7 +202,7 @@ func ExampleClient_LimitKey() {
 	check(err)
 	defer client.Close(ctx)
 
-	check(client.ConfigureKeys(ctx, "calls", queen.KeySettings{Separator: queen.LimitTo("/"), Share: queen.ShareTime}))
+	check(client.Configure(ctx, "calls", map[string]any{"preset": "jobs"}))
 	_, err = client.Push(ctx, queen.Message{Queue: "calls", Key: "acme", Spread: true, Data: 17})
 	check(err)
 	acme := queen.KeyScope{Queue: "calls", Key: "acme"}
