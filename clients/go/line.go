@@ -18,7 +18,9 @@ const (
 
 // ticket is one attempt of an ack or a commit.
 type ticket struct {
-	body      []byte
+	body []byte
+	// repeats has the same retry for the other jobs of an unordered batch.
+	repeats   [][]byte
 	freesSlot bool
 	// timeout is set for a guarded commit, which is sent alone.
 	timeout time.Duration
@@ -28,6 +30,14 @@ type ticket struct {
 	err   *Error
 	// isShared tells that err is that of a request that also had a pop, or other tickets.
 	isShared bool
+}
+
+func (t *ticket) size() int {
+	size := len(t.body)
+	for _, repeat := range t.repeats {
+		size += len(repeat)
+	}
+	return size
 }
 
 type ackResult struct {
@@ -104,8 +114,8 @@ func (l *line) take() []*ticket {
 	}
 	// A request frees no more slots than it can pop for.
 	count, size := 0, 0
-	for count < min(len(l.waiting), l.batchSize, popPartitionsMax) && (count == 0 || size+len(l.waiting[count].body) < requestBytesMax) {
-		count, size = count+1, size+len(l.waiting[count].body)
+	for count < min(len(l.waiting), l.batchSize, popPartitionsMax) && (count == 0 || size+l.waiting[count].size() < requestBytesMax) {
+		count, size = count+1, size+l.waiting[count].size()
 	}
 	batch := slices.Clone(l.waiting[:count])
 	if l.waiting = slices.Delete(l.waiting, 0, count); count == 0 {
@@ -161,9 +171,14 @@ func sendAndPop[T any](c *consumer, tickets []*ticket, plainPath, popRoute strin
 }
 
 func (c *consumer) sendAcks(tickets []*ticket) {
-	body := list(`{"consumerGroup":`+string(mustEncode(c.group))+`,"acknowledgments":[`, bodiesOf(tickets), "]}")
+	// The repeats go last, and their results are not read: they share the lease of their ack.
+	items := bodiesOf(tickets)
+	for _, t := range tickets {
+		items = append(items, t.repeats...)
+	}
+	body := list(`{"consumerGroup":`+string(mustEncode(c.group))+`,"acknowledgments":[`, items, "]}")
 	isComplete := func(results *[]ackResult) bool {
-		return len(*results) == len(tickets) && !slices.ContainsFunc(*results, func(it ackResult) bool { return it.Success == nil })
+		return len(*results) == len(items) && !slices.ContainsFunc(*results, func(it ackResult) bool { return it.Success == nil })
 	}
 	if results, isOK := sendAndPop(c, tickets, "/api/v1/ack/batch", "ack/pop", body, isComplete); isOK {
 		for index, t := range tickets {

@@ -11,6 +11,8 @@ import (
 const (
 	// errorBytesMax is how much of an error the broker keeps.
 	errorBytesMax = 8192
+	// repeatedErrorBytesMax applies to an error that is repeated for each job of a batch.
+	repeatedErrorBytesMax = 256
 	// The token is at fault if it is refused in so many partitions, without a commit in between.
 	refusedPartitionsMax = 3
 	refusalDelay         = time.Second
@@ -34,6 +36,18 @@ type ack struct {
 
 func (l *lane) completion(job *Delivery) ack {
 	return ack{ID: job.ID, PartitionID: l.partitionID, LeaseID: l.id, Status: "completed"}
+}
+
+// repeatFor encodes a retry for the other jobs of its batch.
+// The broker delays an unordered job only if an ack names it (rule W17).
+func (a ack) repeatFor(jobs []*Delivery) [][]byte {
+	a.Error = strings.ToValidUTF8(a.Error[:min(len(a.Error), repeatedErrorBytesMax)], "")
+	repeats := make([][]byte, len(jobs))
+	for index, job := range jobs {
+		a.ID = job.ID
+		repeats[index] = mustEncode(a)
+	}
+	return repeats
 }
 
 // flush acknowledges what PipelineAcks has completed. If the broker does not confirm that, the lane is cancelled.
@@ -83,7 +97,11 @@ func (l *lane) reject(count int, cause error) bool {
 		l.note("the job failed", job, cause)
 		fields.Status, fields.Error = "failed", text
 	}
-	result := l.acknowledge(job, fields, true)
+	var repeats [][]byte
+	if isRetry && l.isUnordered {
+		repeats = fields.repeatFor(l.jobs[1:count])
+	}
+	result := l.acknowledge(job, fields, true, repeats...)
 	if result.isAccepted() && result.LeaseReleased {
 		l.jobs = nil
 	}
@@ -100,8 +118,8 @@ func (l *lane) reject(count int, cause error) bool {
 	return false
 }
 
-func (l *lane) acknowledge(job *Delivery, fields ack, freesSlot bool) ackResult {
-	t := l.deliver(l.acks, job, ticket{body: mustEncode(fields), freesSlot: freesSlot})
+func (l *lane) acknowledge(job *Delivery, fields ack, freesSlot bool, repeats ...[]byte) ackResult {
+	t := l.deliver(l.acks, job, ticket{body: mustEncode(fields), repeats: repeats, freesSlot: freesSlot})
 	switch {
 	case t.err != nil && t.err.kind != ErrUnavailable:
 		l.fail(t.err)
@@ -183,7 +201,7 @@ func (l *lane) deliver(line *line, job *Delivery, first ticket) *ticket {
 	}
 	began, pauses, isAlone := time.Now(), backoff{longest: min(l.options.Lease/4, pauseMax)}, first.timeout > 0
 	for {
-		t := &ticket{body: first.body, freesSlot: freesSlot, timeout: first.timeout}
+		t := &ticket{body: first.body, repeats: first.repeats, freesSlot: freesSlot, timeout: first.timeout}
 		if isAlone {
 			line.send([]*ticket{t})
 		} else {

@@ -142,6 +142,9 @@ def steps(argument):
                 raise queen.Retry(0.2)
             case "busy":
                 raise queen.Retry(0) from RuntimeError("the bank is busy")
+            case "postpone":
+                cause = RuntimeError(data["cause"]) if "cause" in data else None
+                raise queen.Retry(600, whole_key=data.get("wholeKey", False)) from cause
             case "dead":
                 raise queen.DeadLetter("asked for a dead letter")
             case "overruled":

@@ -23,6 +23,10 @@ const TRANSACTIONS_MAX = 256;
 /** A longer transaction has a request of its own. */
 const SHARED_LENGTH_MAX = 64 << 10;
 const REQUEST_LENGTH_MAX = 1 << 20;
+/** Of an error that is repeated for each job of a batch. */
+const REPEATED_ERROR_LENGTH_MAX = 256;
+/** An estimate for one such item of a request. */
+const REPEAT_LENGTH = 256 + REPEATED_ERROR_LENGTH_MAX;
 
 export interface Popped {
   leaseId: string;
@@ -42,8 +46,10 @@ export interface Ack {
   outcome: Outcome;
   /** Whether the partition's slot is free afterwards. */
   freesSlot: boolean;
-  /** The other messages of its batch, which precede `message`. */
-  others?: number;
+  /** The messages of its batch after the first. A completion names the last of them. */
+  followers?: Message[];
+  /** The other messages of an unordered batch, which get the same retry. */
+  repeats?: Message[];
   /** Whether its only write is the job's result. */
   isOnlyResult?: boolean;
 }
@@ -116,7 +122,8 @@ class Line<T extends Ack> {
       let [count, slots, length] = [0, 0, 0];
       while (count < Math.min(this.#waiting.length, this.batchSize) && slots < POP_PARTITIONS_MAX && length < REQUEST_LENGTH_MAX) {
         const item: Ack & { body?: string } = this.#waiting[count++]!;
-        [slots, length] = [slots + Number(item.freesSlot), length + (item.body?.length ?? 0)];
+        slots += Number(item.freesSlot);
+        length += (item.body?.length ?? 0) + (item.repeats?.length ?? 0) * REPEAT_LENGTH;
       }
       this.#requests += 1;
       void this.send(this.#waiting.splice(0, count)).then(() => {
@@ -221,11 +228,19 @@ export class Acks {
     return { transactionId, partitionId, leaseId: lane.lease.id, status, error, delayMs, delayKey, waitingForRoom };
   }
 
+  #repeats(ack: Ack): object[] {
+    if (!ack.repeats) return [];
+    const outcome = { ...ack.outcome, error: ack.outcome.error?.slice(0, REPEATED_ERROR_LENGTH_MAX).toWellFormed() };
+    return ack.repeats.map((message) => this.#fields({ ...ack, message, outcome }));
+  }
+
   async #settle(acks: Ack[]): Promise<void> {
-    const body = JSON.stringify({ consumerGroup: this.#group, acknowledgments: acks.map((ack) => this.#fields(ack)) });
+    // The repeats go last, and their results are not read: they share the lease of their ack.
+    const acknowledgments = [...acks.map((ack) => this.#fields(ack)), ...acks.flatMap((ack) => this.#repeats(ack))];
+    const body = JSON.stringify({ consumerGroup: this.#group, acknowledgments });
     let answer: Answer<AckResult[]>;
     try {
-      answer = await this.#sendAndPop("ack", { path: "/api/v1/ack/batch", body, accepts: listOf(acks.length, "success") }, acks);
+      answer = await this.#sendAndPop("ack", { path: "/api/v1/ack/batch", body, accepts: listOf(acknowledgments.length, "success") }, acks);
     } catch (error) {
       if (error instanceof InvalidError && acks.length > 1) {
         await this.#settle(acks.slice(0, acks.length >> 1));

@@ -355,7 +355,7 @@ export class Consumer<T> implements Owner {
       this.#finish(lane);
       return this.#changed();
     }
-    if (outcome.status !== "completed") return this.#reject(lane, outcome, Boolean(followers?.length));
+    if (outcome.status !== "completed") return this.#reject(lane, outcome, followers);
     if (lane.cancellation !== undefined) {
       const advice = "a handler that leaves work undone must throw";
       this.#report(message, `counts as completed: its handler has returned, although it was cancelled because ${lane.cancellation}; ${advice}`);
@@ -363,7 +363,7 @@ export class Consumer<T> implements Owner {
     const hasWrites = writes.pushes.length + writes.keys.length > 0 || writes.timers !== undefined;
     const isOnlyResult = Boolean(this.#plan.resultTtlSeconds) && writes.pushes.length + writes.keys.length === 1 && !writes.timers;
     const last = followers?.at(-1) ?? message;
-    const ack = { lane, message: last, outcome, freesSlot: last === lane.messages.at(-1), others: followers?.length, isOnlyResult };
+    const ack = { lane, message: last, outcome, freesSlot: last === lane.messages.at(-1), followers, isOnlyResult };
     if (hasWrites) return this.#acknowledge(lane, () => this.#acks.commit(ack, writes));
     if (this.#plan.pipelineAcks && !followers && !ack.freesSlot) {
       lane.unacked = lane.messages[lane.next++];
@@ -383,15 +383,17 @@ export class Consumer<T> implements Owner {
   }
 
   /** Acknowledges the lane's message as anything but completed. */
-  #reject(lane: Lane, reported: Outcome, isBatch = false): void {
+  #reject(lane: Lane, reported: Outcome, followers: Message[] = []): void {
     // The next attempt may need the locks at once, in any worker.
-    if (lane.guarded) return void this.#leaveLocks(lane, lane.guarded, () => this.#reject(lane, reported, isBatch));
+    if (lane.guarded) return void this.#leaveLocks(lane, lane.guarded, () => this.#reject(lane, reported, followers));
     const message = lane.messages[lane.next]!;
-    const isSplit = isBatch && reported.status !== "retry";
+    const isSplit = followers.length > 0 && reported.status !== "retry";
     if (isSplit) this.#report(message, `began a batch that failed, and is tried one message at a time: ${reported.error}`);
     else if (reported.status === "failed") this.#report(message, `failed: ${reported.error}`);
     const outcome: Outcome = isSplit ? { status: "retry", error: `its batch failed: ${reported.error}` } : reported;
-    this.#acknowledge(lane, () => this.#acks.send({ lane, message, outcome, freesSlot: true }));
+    // The broker delays an unordered job only if an ack names it (rule W17).
+    const repeats = message.unordered && !isSplit ? followers : undefined;
+    this.#acknowledge(lane, () => this.#acks.send({ lane, message, outcome, freesSlot: true, repeats }));
   }
 
   /** Earlier messages are acknowledged first, because neither a failure nor a rollback completes them. */
@@ -416,19 +418,19 @@ export class Consumer<T> implements Owner {
     waiting?.();
   }
 
-  settled({ lane, message, freesSlot, others = 0 }: Ack, result: AckResult, isRepeated: boolean, hasCommitted: boolean): void {
+  settled({ lane, message, freesSlot, followers }: Ack, result: AckResult, isRepeated: boolean, hasCommitted: boolean): void {
     lane.isAcking = false;
     if (hasCommitted) this.#refused.clear();
     this.#hasCommitted ||= hasCommitted;
     if (!result.success && !isRepeated) this.#report(message, `was not acknowledged: ${result.error}`);
     if (lane.isFlushing) return this.#flushed(lane, result.success);
     if (!result.success || (freesSlot && !result.leaseReleased)) return this.#finish(lane);
-    lane.next = freesSlot ? lane.messages.length : lane.next + others + 1;
+    lane.next = freesSlot ? lane.messages.length : lane.next + (followers?.length ?? 0) + 1;
     this.#advance(lane);
   }
 
   rolledBack(ack: Ack, error: QueenError): void {
-    const { lane, message } = ack;
+    const { lane, message, followers } = ack;
     // Each unordered message counts as a partition.
     const source = `${message.partitionId}/${message.unordered ? message.offset : ""}`;
     const isNew = error instanceof ForbiddenError && !this.#refused.has(source);
@@ -436,11 +438,11 @@ export class Consumer<T> implements Owner {
     // No message chooses the key of its result.
     if (this.#refused.size >= REFUSED_PARTITIONS || (error instanceof ForbiddenError && ack.isOnlyResult)) return this.lost(ack, error);
     const isFull = error instanceof FullError;
-    if (!isFull && (!isNew || this.#hasCommitted)) return this.#reject(lane, failure(describe(error)), Boolean(ack.others));
+    if (!isFull && (!isNew || this.#hasCommitted)) return this.#reject(lane, failure(describe(error)), followers);
     this.#report(message, `is tried again, because its writes were refused: ${describe(error)}`);
-    if (!isFull) return this.#reject(lane, { status: "retry", delayMs: REFUSAL_DELAY_MS });
+    if (!isFull) return this.#reject(lane, { status: "retry", delayMs: REFUSAL_DELAY_MS }, followers);
     const delayMs = REFUSAL_DELAY_MS * 2 ** Math.min(lane.messages[lane.next]!.deliveryAttempt - 1, FULL_DOUBLINGS_MAX);
-    this.#reject(lane, { status: "retry", delayMs, waitingForRoom: true, error: error.message });
+    this.#reject(lane, { status: "retry", delayMs, waitingForRoom: true, error: error.message }, followers);
   }
 
   lost({ lane, message }: Ack, error: QueenError): void {

@@ -70,6 +70,7 @@ function act(job) {
   if (attempt === 1 && data.do === "panic") throw undefined;
   if (attempt === 1 && data.do === "retry") throw new queen.Retry(200);
   if (data.do === "busy") throw new queen.Retry(0, { cause: new Error("the bank is busy") });
+  if (data.do === "postpone") throw new queen.Retry(600_000, { wholeKey: data.wholeKey, cause: data.cause && new Error(data.cause) });
   if (data.do === "dead") throw new queen.DeadLetter("asked for a dead letter");
   if (data.do === "overruled") throw new queen.DeadLetter("asked for a dead letter", { cause: new queen.Retry(0) });
   if (data.do === "commit") {

@@ -15,14 +15,14 @@ const step = 5 * time.Millisecond
 
 // orders is the payload, which the handler obeys.
 type orders struct {
-	Trace                     string
+	Trace, Cause              string
 	N                         int
 	Writes                    []write
 	SleepMs, LockSeconds      int
 	WaitFor, BlockUntil, Do   string
 	Locks                     []string
 	LockedUntil, CleanupUntil string
-	IgnoreCancel              bool
+	IgnoreCancel, WholeKey    bool
 }
 
 type write struct {
@@ -135,6 +135,17 @@ func wait(ctx context.Context, it orders) {
 	}
 }
 
+func postpone(it orders) error {
+	retry := queen.Retry(10 * time.Minute)
+	if it.WholeKey {
+		retry = queen.RetryKey(10 * time.Minute)
+	}
+	if it.Cause == "" {
+		return retry
+	}
+	return errors.Join(errors.New(it.Cause), retry)
+}
+
 func act(ctx context.Context, job *queen.Job[orders]) error {
 	if job.Data.Trace != "" {
 		client.Trace(ctx, job.Delivery, job.Data.Trace, job.Data.N, given.Queue)
@@ -148,6 +159,8 @@ func act(ctx context.Context, job *queen.Job[orders]) error {
 		return queen.Retry(200 * time.Millisecond)
 	case action == "busy":
 		return errors.Join(errors.New("the bank is busy"), queen.Retry(0))
+	case action == "postpone":
+		return postpone(job.Data)
 	case action == "dead":
 		return queen.DeadLetter(errors.New("asked for a dead letter"))
 	case action == "overruled":

@@ -24,6 +24,8 @@ T = TypeVar("T")
 _REQUESTS_MIN = 2
 _REQUEST_BYTES = 1 << 20
 _ERROR_BYTES_MAX = 8192
+# Of an error that is repeated for each job of a batch.
+_REPEATED_ERROR_BYTES_MAX = 256
 _CAUSES_MAX = 8
 _ACK_PATH = route("ack", "batch")
 _TRANSACTION_PATH = route("transaction")
@@ -45,6 +47,8 @@ class Ack:
     fields: dict[str, object]
     frees_slot: bool
     is_flush: bool = False
+    # The same retry for the other jobs of an unordered batch.
+    repeats: Sequence[dict[str, object]] = ()
 
 
 class Owner(Protocol):
@@ -131,8 +135,12 @@ class Acks:
             fields |= _failure(outcome, self._settings.tracebacks)
         ack = Ack(claim, job, outcome, fields, outcome is not None or len(claim.jobs) == 1 + len(job._followers))
         claim.is_acking = True
-        if outcome is not None or drops_writes or not _transaction.has_writes(job):
-            self._acks.add(ack, 256 if outcome is None else _ERROR_BYTES_MAX)
+        if outcome is not None:
+            if claim.is_unordered and isinstance(outcome, Retry) and not isinstance(outcome, SplitBatch):
+                ack.repeats = _repeat(fields, job._followers)
+            self._acks.add(ack, _ERROR_BYTES_MAX + len(ack.repeats) * (256 + _REPEATED_ERROR_BYTES_MAX))
+        elif drops_writes or not _transaction.has_writes(job):
+            self._acks.add(ack, 256)
         elif self._has_batch_route and not job._permits and (size := _transaction.size(job)) < _SHARED_BYTES_MAX:
             self._commits.add(ack, size)
         else:
@@ -156,12 +164,16 @@ class Acks:
         }
 
     async def _send(self, batch: list[Ack]) -> None:
+        # The repeats go last, and their results are not read: they share the lease of their ack.
+        items = [ack.fields for ack in batch] + [fields for ack in batch for fields in ack.repeats]
+
         def parse(results: Any) -> list[tuple[bool, bool]]:
-            return [(bool(it["success"]), bool(it.get("dlq"))) for _, it in zip(batch, results, strict=True)]
+            parsed = [(bool(it["success"]), bool(it.get("dlq"))) for _, it in zip(items, results, strict=True)]
+            return parsed[: len(batch)]
 
         response = None
         try:
-            body = encode({"consumerGroup": self._settings.group, "acknowledgments": [ack.fields for ack in batch]})
+            body = encode({"consumerGroup": self._settings.group, "acknowledgments": items})
             response = await self._send_and_pop(Request("POST", _ACK_PATH, body, parse), "ack", batch)
             if response and self._settings.result_ttl:
                 dead = [ack for ack, (_, is_dead) in zip(batch, response.value[0], strict=True) if is_dead]
@@ -295,6 +307,13 @@ def _failure(outcome: BaseException, has_traceback: bool) -> dict[str, object]:
         return present(status="retry", delayMs=delay, delayKey=outcome.whole_key or None, error=error)
     status = "dlq" if isinstance(outcome, DeadLetter) else "failed"
     return {"status": status, "error": _error_text(outcome, has_traceback)}
+
+
+def _repeat(retry: dict[str, object], jobs: Sequence[Job]) -> list[dict[str, object]]:
+    """The broker delays an unordered job only if an ack names it (rule W17)."""
+    if isinstance(error := retry.get("error"), str):
+        retry = retry | {"error": error.encode(errors="replace")[:_REPEATED_ERROR_BYTES_MAX].decode(errors="ignore")}
+    return [retry | {"transactionId": job.transaction_id} for job in jobs]
 
 
 def _final_error(fields: dict[str, object]) -> object:

@@ -29,6 +29,8 @@ struct Orders {
     ignore_cancel: bool,
     block_until: Option<PathBuf>,
     r#do: String,
+    cause: Option<String>,
+    whole_key: bool,
     trace: Option<String>,
 }
 
@@ -183,13 +185,21 @@ async fn wait(job: &Job, orders: &Orders) {
     }
 }
 
-fn act(queue: &str, job: &Job, Orders { n, r#do: action, .. }: &Orders) -> Result<(), JobError> {
+fn act(queue: &str, job: &Job, orders: &Orders) -> Result<(), JobError> {
+    let Orders { n, r#do: action, cause, whole_key, .. } = orders;
     job.set_result(n);
     match (&**action, job.attempt()) {
         ("fail", 1) => return Err("asked to fail".into()),
         ("panic", 1) => panic!("asked to panic"),
         ("retry", 1) => return Err(JobError::retry(Duration::from_millis(200))),
         ("busy", _) => return Err(JobError::retry(Duration::ZERO).caused_by("the bank is busy")),
+        ("postpone", _) => {
+            let retry = JobError::Retry { delay: Duration::from_mins(10), whole_key: *whole_key };
+            return Err(match cause {
+                Some(cause) => retry.caused_by(cause.as_str()),
+                None => retry,
+            });
+        }
         // One `JobError` cannot wrap another.
         ("dead" | "overruled", _) => {
             return Err(JobError::DeadLetter("asked for a dead letter".into()));

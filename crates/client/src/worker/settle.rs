@@ -33,6 +33,10 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(45);
 pub(super) const MISSING_ROUTE_TIME: Duration = Duration::from_mins(5);
 /// The broker keeps this much of an error.
 const ERROR_BYTES_MAX: usize = 8192;
+/// Of an error that is repeated for each job of a batch.
+const REPEATED_ERROR_BYTES_MAX: usize = 256;
+/// An estimate for one such item of a request.
+const REPEAT_BYTES: usize = 256 + REPEATED_ERROR_BYTES_MAX;
 
 /// The state of a partition after an ack.
 pub(super) enum Settled {
@@ -83,6 +87,8 @@ pub(super) async fn settle(
             Err(error) => result = Err(JobError::Failed(error.message)),
         }
     }
+    // Read here, because a batch that has failed gets a retry too, for its first job only.
+    let is_retry = matches!(result, Err(JobError::Retry { .. } | JobError::RetryWithCause { .. }));
     if let Err(JobError::Failed(error) | JobError::DeadLetter(error)) = &result
         && job.followers() > 0
     {
@@ -98,6 +104,9 @@ pub(super) async fn settle(
         (ack.error, ack.waits_for_room) = (no_room, true);
     }
     ack.waits_for_room |= ack.delay_ms.is_some() && job.has_free_retry();
+    if is_retry && message.is_unordered {
+        ack.repeats = job.followers();
+    }
     let Some(acked) = send(worker, (job, &ack), is_last || result.is_err(), slot).await? else {
         return Ok(Settled::LeaseEnded);
     };
@@ -301,6 +310,9 @@ pub(super) struct Ack {
     delay_ms: Option<u64>,
     delays_key: bool,
     waits_for_room: bool,
+    /// How many further jobs of its batch get the same retry. The broker delays an unordered job
+    /// only if an ack names it (rule W17).
+    repeats: usize,
 }
 
 impl Ack {
@@ -312,10 +324,9 @@ impl Ack {
             delay_ms: None,
             delays_key: false,
             waits_for_room: false,
+            repeats: 0,
         };
-        let cut = |error: &str| {
-            Some(error.split_at(error.floor_char_boundary(ERROR_BYTES_MAX)).0.to_owned())
-        };
+        let cut = |error: &str| Some(shorten(error, ERROR_BYTES_MAX));
         match result {
             Ok(()) => plain("completed"),
             Err(JobError::Failed(error)) => Self { error: cut(error), ..plain("failed") },
@@ -335,6 +346,15 @@ impl Ack {
         }
     }
 
+    /// The acks of the further jobs.
+    fn repeated(&self) -> impl Iterator<Item = Self> {
+        let jobs = if self.repeats == 0 { Vec::new() } else { self.job.batch() };
+        jobs.into_iter().skip(1).map(|job| {
+            let error = self.error.as_deref().map(|it| shorten(it, REPEATED_ERROR_BYTES_MAX));
+            Self { job, error, repeats: 0, ..*self }
+        })
+    }
+
     /// The error of a job that this ack has made a dead letter.
     fn final_error(&self) -> String {
         let limit = "the message has reached maxDeliveries";
@@ -344,6 +364,10 @@ impl Ack {
             None => limit.to_owned(),
         }
     }
+}
+
+fn shorten(error: &str, bytes_max: usize) -> String {
+    error.split_at(error.floor_char_boundary(bytes_max)).0.to_owned()
 }
 
 impl Serialize for Ack {
@@ -378,7 +402,7 @@ impl Item for Ack {
     }
 
     fn bytes(&self) -> usize {
-        self.error.as_ref().map_or(0, String::len)
+        self.error.as_ref().map_or(0, String::len) + self.repeats * REPEAT_BYTES
     }
 
     async fn send(
@@ -390,10 +414,10 @@ impl Item for Ack {
         let pops = pass.is_some();
         let mut response = match body(worker, acks) {
             Ok(body) if pops => {
-                let is_complete = |results: &Vec<AckResult>| results.len() == acks.len();
+                let is_complete = |results: &Vec<AckResult>| results.len() == item_count(acks);
                 line::send_and_pop(worker, (&["ack"], body), slots, is_complete).await
             }
-            Ok(body) => send_body(worker, body, acks.len()).await,
+            Ok(body) => send_body(worker, body, item_count(acks)).await,
             Err(error) => Err(error),
         };
         drop(pass);
@@ -403,7 +427,7 @@ impl Item for Ack {
         }
         let mut results = Vec::new();
         match response {
-            Ok(all) => results.extend(all.into_iter().map(Ok)),
+            Ok(all) => results.extend(all.into_iter().take(acks.len()).map(Ok)),
             // The pop or one of the acks is at fault, and the others must not be lost with it.
             Err(error) if error.is_about_content() && (pops || acks.len() > 1) => {
                 for ack in acks.chunks(1) {
@@ -416,20 +440,27 @@ impl Item for Ack {
     }
 }
 
+fn item_count(acks: &[Ack]) -> usize {
+    acks.iter().map(|ack| 1 + ack.repeats).sum()
+}
+
+/// The repeats go last, and their results are not read: they share the lease of their ack.
 fn body(worker: &Running, acks: &[Ack]) -> Result<String, Error> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Body<'a> {
-        acknowledgments: &'a [Ack],
+        acknowledgments: Vec<&'a Ack>,
         consumer_group: &'a str,
     }
-    serde_json::to_string(&Body { acknowledgments: acks, consumer_group: &worker.options.group })
+    let repeats: Vec<Ack> = acks.iter().flat_map(Ack::repeated).collect();
+    let acknowledgments = acks.iter().chain(&repeats).collect();
+    serde_json::to_string(&Body { acknowledgments, consumer_group: &worker.options.group })
         .map_err(|error| not_json(&error))
 }
 
-/// Returns one result for each ack.
+/// Returns one result for each ack, and then those of the repeats.
 async fn ack_alone(worker: &Running, acks: &[Ack]) -> Result<Vec<AckResult>, Error> {
-    send_body(worker, body(worker, acks)?, acks.len()).await
+    send_body(worker, body(worker, acks)?, item_count(acks)).await
 }
 
 async fn send_body(worker: &Running, body: String, count: usize) -> Result<Vec<AckResult>, Error> {

@@ -1,6 +1,7 @@
 //! Short cases that check one rule each, for each library, on a node that they share.
 #![expect(clippy::indexing_slicing, reason = "a missing field of JSON is null, and fails a check")]
 
+mod batch_retries;
 mod failover;
 mod jobs;
 mod keys;
@@ -54,6 +55,7 @@ fn cases() -> impl Iterator<Item = (&'static str, Check)> {
         stops::CASES,
         keys::CASES,
         unordered::CASES,
+        batch_retries::CASES,
     ]
     .concat()
     .into_iter()

@@ -28,12 +28,12 @@ pub(super) const CASES: &[(&str, Check)] = &[
 ];
 
 /// The acks that were sent without a transaction.
-fn acks(case: &Case<'_>) -> Vec<Value> {
+pub(super) fn acks(case: &Case<'_>) -> Vec<Value> {
     let lists = case.relay.seen("/ack").into_iter().map(|it| it.body["acknowledgments"].clone());
     lists.flat_map(|list| list.as_array().cloned().unwrap_or_default()).collect()
 }
 
-fn statuses(case: &Case<'_>) -> Value {
+pub(super) fn statuses(case: &Case<'_>) -> Value {
     acks(case).iter().map(|ack| json!([ack["transactionId"], ack["status"]])).collect()
 }
 

@@ -20,7 +20,7 @@ pub(super) const CASES: &[(&str, Check)] = &[
 /// More than the default page of a listing.
 const LETTERS: u64 = 130;
 
-fn mentions(text: &Value, part: &str) -> Result<()> {
+pub(super) fn mentions(text: &Value, part: &str) -> Result<()> {
     ensure!(text.as_str().is_some_and(|it| it.contains(part)), "{text} lacks {part:?}");
     Ok(())
 }
