@@ -148,7 +148,8 @@ func rejection(code, text string) *Error {
 
 // Retry returns the error with which a handler asks for its message again after a delay.
 // It does not count towards the queue's retryLimit. An error that wraps it, such as
-// errors.Join(err, Retry(delay)), is stored as the job's last error.
+// errors.Join(err, Retry(delay)), is stored as the job's last error. Do that in an outage:
+// only a retry with an error holds back the backlog of an unordered partition.
 func Retry(delay time.Duration) error { return &retry{delay: delay} }
 
 // RetryKey is like [Retry], and makes all partitions of the message's key wait.

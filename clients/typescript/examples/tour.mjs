@@ -44,7 +44,7 @@ async function charge(amount, signal) {
 /** @param {import("queen-client").Job<{ amount: number }>} job */
 async function handle(job) {
   const result = await charge(job.data.amount, job.signal);
-  if (result === "busy") throw new Retry(30_000);
+  if (result === "busy") throw new Retry(30_000, { cause: new Error("the bank is busy") });
   if (result === "declined") throw new DeadLetter("card declined");
   job.push("receipts", job.data, { partition: job.partition });
   job.incr("shop", "revenue", job.data.amount, { forever: true });

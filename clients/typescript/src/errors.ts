@@ -127,7 +127,7 @@ export class Retry extends Error {
   /** @internal Whether it does not count towards `maxDeliveries`. */
   declare readonly isUncounted?: boolean;
 
-  /** `cause` is stored as the job's last error. */
+  /** `cause` is stored as the job's last error. Give it in an outage: only a retry with one holds back the backlog of an unordered partition. */
   constructor(delayMs: number, options: { wholeKey?: boolean; cause?: unknown } = {}) {
     super(`retry after ${delayMs} ms`, options);
     if (!(delayMs >= 0 && delayMs <= 2 ** 31 - 1)) {

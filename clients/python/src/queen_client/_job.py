@@ -20,7 +20,8 @@ class Retry(Exception):
     """Delivers the message again after `delay` seconds. It does not count towards the queue's `retryLimit`.
 
     With `whole_key`, every partition that has the message's key waits.
-    `raise Retry(...) from error` stores that error as the job's last error.
+    `raise Retry(...) from error` stores that error as the job's last error. Do that in an outage: only a retry
+    with an error holds back the backlog of an unordered partition.
     """
 
     def __init__(self, delay: float, *, whole_key: bool = False) -> None:

@@ -42,6 +42,9 @@ pub enum JobError {
 
 impl JobError {
     /// A [`JobError::Retry`] that delays only the message's partition.
+    ///
+    /// In an outage, add [`JobError::caused_by`]: only a retry with an error holds back the backlog
+    /// of an unordered partition.
     pub fn retry(delay: Duration) -> Self {
         Self::Retry { delay, whole_key: false }
     }
