@@ -24,8 +24,9 @@ async function callApi(partition) {
 /** @param {import("queen-client").Job} job */
 async function call(job) {
   const { status, retryAfterMs } = await callApi(job.partition);
-  if (status === 429 && job.attempt <= 20) throw new Retry(retryAfterMs, { wholeKey: true });
-  if (status >= 300) throw new Error(`HTTP ${status}`);
+  const error = new Error(`HTTP ${status}`);
+  if (status === 429 && job.attempt <= 20) throw new Retry(retryAfterMs, { wholeKey: true, cause: error });
+  if (status >= 300) throw error;
   if (++succeeded === partitions.length) worker.stop();
 }
 
