@@ -187,6 +187,7 @@ pub(crate) fn take_retry_state(
         expired_leases: body.u32("expired leases")?,
         delayed: if has_delays { offset(body)? } else { Offset(0) },
         delays: if has_delays { body.u32("delays")? } else { 0 },
+        trial: None,
     })
 }
 

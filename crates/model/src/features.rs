@@ -123,6 +123,9 @@ pub enum Feature {
     LimitChunks,
     /// A cursor that moves back forgets that it had settled the cancelled messages above it.
     RewoundCancels,
+
+    /// The jobs that a stopped unordered partition tries.
+    Trials,
 }
 
 impl Feature {
@@ -185,6 +188,7 @@ impl Feature {
             | Self::LimitChunks
             | Self::RewoundCancels
             | Self::UnorderedSpread => 12,
+            Self::Trials => 13,
         }
     }
 }

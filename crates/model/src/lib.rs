@@ -82,7 +82,7 @@ pub use quota::Quota;
 pub use refusal::{NAMES_BYTES_MAX, Refusal, RefusalKind, TRANSACTION_ID_BYTES_MAX};
 pub use retry::{DelaySource, RETRY_DELAY_DEFAULT_MS, RetryOptions, RetryPolicy, RetryState};
 pub use scope::{Partitions, PauseScope};
-pub use span::{Breaker, Span, SpanChanges};
+pub use span::{Breaker, Span, SpanChanges, Trial};
 pub use spread::spread_prefix;
 pub use timeline::JobEventKind;
 pub use timer::{TimerEffect, TimerOptions, TimerSchedule};

@@ -2,7 +2,7 @@
 
 use queen_record::ids::{Micros, Offset};
 
-use crate::{CleanupOptions, OnRetriesExhausted, Preset, QueueOptions, StoredOptions};
+use crate::{CleanupOptions, OnRetriesExhausted, Preset, QueueOptions, StoredOptions, Trial};
 
 /// The default `retryDelay`. The first release stored it for every queue, so it counts only when it was set explicitly.
 pub const RETRY_DELAY_DEFAULT_MS: i32 = 1000;
@@ -152,6 +152,10 @@ pub struct RetryState {
     pub delays: u32,
     /// The message that `delays` belongs to; 0 without any.
     pub delayed: Offset,
+    /// Set if a stopped unordered partition has started the job of this span. Needs
+    /// [`crate::Feature::Trials`].
+    #[doc(hidden)]
+    pub trial: Option<Trial>,
 }
 
 impl RetryState {

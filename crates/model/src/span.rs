@@ -3,7 +3,8 @@
 //! ```text
 //! changes: counted from u64 | tripped bool | ends of removed spans u64 | spans
 //! span:    first u64 | end u64 | opt lease | retries u32 | opt attempt offset u64 | attempts u32
-//!          | opt retry state, as in 0x8006 | opt failures, as in 0x8100 | opt holder
+//!          | retry | opt failures, as in 0x8100 | opt holder
+//! retry:   0, or 1 and the retry state, as in 0x8006. A trial has 2 (allowed) or 3 (spent) for the 1.
 //! lease:   id | last offset u64 | expires i64 | acquired i64 | conflated bool
 //! ```
 
@@ -51,6 +52,17 @@ pub struct Breaker {
     pub counted_from: Offset,
     /// Whether a job was given up while too many were failing, and none has succeeded since.
     pub is_tripped: bool,
+}
+
+/// A job that a partition has started although its breaker was open.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Trial {
+    /// It may be delivered once more.
+    Allowed,
+    /// If it has failed, it waits while too many older jobs are failing.
+    Spent,
 }
 
 /// What one entry changes in the spans of a cursor.
@@ -109,7 +121,11 @@ impl Span {
         out.put_opt_u64(self.attempt_offset.map(|offset| offset.0));
         out.put_u32(self.attempts);
         let has_retry_state = self.retry != RetryState::default();
-        out.put_bool(has_retry_state);
+        out.put_u8(match self.retry.trial {
+            None => has_retry_state.into(),
+            Some(Trial::Allowed) => 2,
+            Some(Trial::Spent) => 3,
+        });
         if has_retry_state {
             put_retry_state(&self.retry, true, out);
         }
@@ -137,11 +153,22 @@ impl Span {
             retries: body.u32("retries")?,
             attempt_offset: body.option("attempt offset", offset)?,
             attempts: body.u32("attempts")?,
-            retry: body.option("retry state", |it| take_retry_state(true, it))?.unwrap_or_default(),
+            retry: retry_state(body)?,
             failures: body.option("failures", take_failures)?.map(Arc::new),
             holder: body.option("holder", |body| body.text("holder").map(Arc::from))?,
         })
     }
+}
+
+fn retry_state(body: &mut Take<'_>) -> Result<RetryState, DecodeError> {
+    let trial = match body.u8("retry state")? {
+        0 => return Ok(RetryState::default()),
+        1 => None,
+        2 => Some(Trial::Allowed),
+        3 => Some(Trial::Spent),
+        found => return Err(DecodeError::Unknown { what: "retry state", found: found.into() }),
+    };
+    Ok(RetryState { trial, ..take_retry_state(true, body)? })
 }
 
 fn offset(body: &mut Take<'_>) -> Result<Offset, DecodeError> {
@@ -176,7 +203,11 @@ mod tests {
             failures: Some(Arc::new(Failures { last, ..Failures::default() })),
             holder: Some("host".into()),
         };
-        for span in [Span::default(), full] {
+        let trials = [Trial::Allowed, Trial::Spent].map(|trial| Span {
+            retry: RetryState { trial: Some(trial), ..RetryState::default() },
+            ..Span::default()
+        });
+        for span in [Span::default(), full].into_iter().chain(trials) {
             let breaker = Breaker { counted_from: Offset(6), is_tripped: true };
             let changes = SpanChanges { breaker, ended: vec![Offset(2)], set: vec![span] };
             let mut bytes = Vec::new();

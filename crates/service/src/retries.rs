@@ -80,7 +80,10 @@ fn next_step(
         }
         partitions.extend(ids.into_iter().filter(|id| {
             let mut cursors = state.cursors_of(*id, number);
-            cursors.any(|it| it.failures().is_some() || it.retry_state().not_before.is_some())
+            cursors.any(|it| {
+                let retry = it.retry_state();
+                it.failures().is_some() || retry.not_before.is_some() || retry.trial.is_some()
+            })
         }));
     }
     let command = queen_api::build!(RetryCommand {

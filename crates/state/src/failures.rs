@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use queen_model::{Failure, Failures, RetryState, failures_from_bytes, failures_to_bytes};
+use queen_model::{Failure, Failures, RetryState, Trial, failures_from_bytes, failures_to_bytes};
 use queen_record::ids::{Offset, PartitionId};
 
 use crate::cursor::{Busy, Cursor, GroupNumber};
@@ -133,14 +133,28 @@ fn delays(busy: &Busy) -> Option<&RetryState> {
     busy.retry.as_deref().filter(|retry| retry.delays > 0)
 }
 
+const IS_TRIAL: u8 = 8;
+const IS_SPENT: u8 = 16;
+
+fn trial_flags(busy: &Busy) -> u8 {
+    match busy.retry.as_ref().and_then(|retry| retry.trial) {
+        None => 0,
+        Some(Trial::Spent) => IS_TRIAL | IS_SPENT,
+        Some(_) => IS_TRIAL,
+    }
+}
+
 pub(crate) fn is_stored(busy: &Busy) -> bool {
-    busy.holder.is_some() || busy.failures.is_some() || delays(busy).is_some()
+    busy.holder.is_some()
+        || busy.failures.is_some()
+        || delays(busy).is_some()
+        || trial_flags(busy) != 0
 }
 
 pub(crate) fn put(busy: &Busy, row: &mut Vec<u8>) {
     let [holder, failures, has_delays] =
         [busy.holder.is_some(), busy.failures.is_some(), delays(busy).is_some()].map(u8::from);
-    row.push(holder | failures << 1 | has_delays << 2);
+    row.push(holder | failures << 1 | has_delays << 2 | trial_flags(busy));
     if let Some(holder) = &busy.holder {
         row.put_text(holder);
     }
@@ -166,6 +180,10 @@ pub(crate) fn take(take: &mut TakeRow<'_>, busy: &mut Busy) -> Result<(), RowErr
     if parts & 4 != 0 {
         let retry = busy.retry.get_or_insert_default();
         (retry.delayed, retry.delays) = (Offset(take.number()?), take.narrow("key delays")?);
+    }
+    if parts & IS_TRIAL != 0 {
+        let trial = if parts & IS_SPENT == 0 { Trial::Allowed } else { Trial::Spent };
+        busy.retry.get_or_insert_default().trial = Some(trial);
     }
     Ok(())
 }

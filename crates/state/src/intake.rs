@@ -1,15 +1,17 @@
-//! Whether an unordered partition may start a new job. Retries never wait for this.
+//! Whether an unordered partition may start a new job, or retry one that it has only tried.
 //!
 //! Pops ask it with the planned spans, and reads with the stored ones.
 
-use queen_model::{Breaker, Failure};
+use queen_model::{Breaker, Failure, Feature, Features, Trial};
 use queen_record::ids::{Micros, Offset};
 
-use crate::{Group, Progress};
+use crate::{Group, Progress, Queue};
 
 /// The spans of one cursor, and of all cursors of a group. A cursor may always have one.
 const SPANS_MAX: usize = 256;
 const GROUP_SPANS_MAX: usize = 100_000;
+/// Trials leave the other half to the partitions whose jobs succeed.
+const TRIAL_GROUP_SPANS_MAX: usize = GROUP_SPANS_MAX / 2;
 /// The jobs that a partition risks while none succeeds.
 const FAILING_MAX: usize = 8;
 /// Failures are often faster than successes. They are no sign of an outage while more than so many
@@ -28,6 +30,8 @@ pub enum Stop {
     PartitionFull,
     /// Its group has as many as one group may.
     GroupFull,
+    /// Of one job only: it has failed as a trial, and waits for the older jobs that have failed.
+    Parked,
 }
 
 /// A count of the spans of one cursor.
@@ -39,6 +43,28 @@ pub struct Intake {
     /// Since the last success: the spans that have failed, and the others that are leased.
     failing: usize,
     running: usize,
+    has_running_trial: bool,
+}
+
+/// Finds the trials that are not retried yet, so that an outage uses up the retries of only the
+/// oldest jobs. It must be shown the spans of one cursor in ascending order.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Parking {
+    failed: usize,
+}
+
+impl Parking {
+    /// Whether the next span is such a trial.
+    pub fn parks(&mut self, span: &Progress<'_>, log_start: Offset, now: Micros) -> bool {
+        let has_failed = span.has_failed(log_start, now);
+        self.failed += usize::from(has_failed);
+        has_failed
+            && self.failed > FAILING_MAX
+            && span.retry.trial == Some(Trial::Spent)
+            && span.retry.final_delivery.is_none()
+            && span.lease.is_none_or(|lease| lease.expires < now)
+    }
 }
 
 impl Progress<'_> {
@@ -56,6 +82,12 @@ impl Progress<'_> {
             || self.expired_leases(first, now) > excused_expiries
     }
 
+    /// The same, but also while it runs again after its first expiry.
+    #[doc(hidden)]
+    pub fn has_failed(&self, log_start: Offset, now: Micros) -> bool {
+        self.is_failing(log_start, now) || self.expired_leases(self.wanted.max(log_start), now) > 0
+    }
+
     /// Whether a span's next delivery is a retry, and not the start of a job.
     #[doc(hidden)]
     pub fn is_retry(&self, now: Micros) -> bool {
@@ -69,7 +101,7 @@ impl Intake {
     /// For a cursor with so many spans. Each that [`Intake::counts`] must then be added.
     pub fn new(breaker: Breaker, spans: usize, group: Option<&Group>) -> Self {
         let group_spans = group.map_or(0, |group| group.span_count);
-        Self { breaker, spans, group_spans, failing: 0, running: 0 }
+        Self { breaker, spans, group_spans, failing: 0, running: 0, has_running_trial: false }
     }
 
     /// Whether the span with this end matters for the breaker. If so, all later ones do.
@@ -81,6 +113,31 @@ impl Intake {
     pub fn add(&mut self, is_failing: bool, is_leased: bool) {
         self.failing += usize::from(is_failing);
         self.running += usize::from(is_leased && !is_failing);
+    }
+
+    /// One of the running spans is a trial.
+    #[doc(hidden)]
+    pub fn add_running_trial(&mut self) {
+        self.has_running_trial = true;
+    }
+
+    /// Whether an unordered partition that is stopped as [`Stop::Failing`] may try a new job.
+    #[doc(hidden)]
+    pub fn allows_trial(&self, queue: &Queue, features: Features) -> bool {
+        // A failed trial must not be given up. It may have been delivered once in a batch.
+        let survives =
+            queue.options.retry_limit > 0 && !matches!(queue.retry.max_deliveries, 1 | 2);
+        survives
+            && features.has(Feature::Trials)
+            && !self.has_running_trial
+            && self.spans < SPANS_MAX
+            && !self.is_group_crowded()
+    }
+
+    /// Whether its group has too many spans for a trial.
+    #[doc(hidden)]
+    pub fn is_group_crowded(&self) -> bool {
+        self.group_spans >= TRIAL_GROUP_SPANS_MAX
     }
 
     /// How many spans the cursor may add.

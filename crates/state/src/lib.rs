@@ -80,7 +80,7 @@ pub use digest::{DIGEST_FORMAT, Digest};
 pub use filters::GroupFilter;
 pub use group_log::{GroupLog, Skip, Successor};
 #[doc(hidden)]
-pub use intake::{Intake, Stop};
+pub use intake::{Intake, Parking, Stop};
 pub use keyspace::Keyspace;
 pub use kv::{KvTotals, KvView};
 pub use letters::LetterEntry;

@@ -5,8 +5,8 @@ use queen_api::OpenJobs;
 use queen_model::{Failure, Lease};
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{
-    Cursor, Group, GroupLog, GroupNumber, Intake, NO_END, Progress, Spans, State, Stop, Terms,
-    Verdict,
+    Cursor, Group, GroupLog, GroupNumber, Intake, NO_END, Parking, Progress, Spans, State, Stop,
+    Terms, Verdict,
 };
 
 use crate::walk::At;
@@ -34,6 +34,8 @@ pub(crate) struct CursorPart<'s> {
     /// The row with its lease and its failures.
     pub(crate) cursor: Option<&'s Cursor>,
     pub(crate) is_head: bool,
+    /// Whether it is a failed trial that is not retried yet.
+    pub(crate) is_parked: bool,
     /// See [`CursorParts::decide`].
     verdict: Option<Verdict>,
 }
@@ -102,8 +104,14 @@ impl<'s> CursorParts<'s> {
         let is_unordered = queue.retry.unordered_spread && state.is_unordered(group, row);
         let mut progress = log.progress(cursor, done);
         progress.wanted = spans.map_or(progress.wanted, Spans::frontier);
-        let mut head =
-            CursorPart { log: log.until(NO_END), progress, cursor, is_head: true, verdict: None };
+        let mut head = CursorPart {
+            log: log.until(NO_END),
+            progress,
+            cursor,
+            is_head: true,
+            is_parked: false,
+            verdict: None,
+        };
         let mut unconverted = None;
         let mut freed = None;
         if is_unordered && let Some(cut) = head.blocked_from(now) {
@@ -146,7 +154,9 @@ impl<'s> CursorParts<'s> {
     /// By offset.
     pub(crate) fn iter(&self) -> impl Iterator<Item = CursorPart<'s>> {
         let spans = self.spans.iter().zip(self.log.parts(None, -1));
-        let spans = spans.map(|((_, span), (log, progress))| CursorPart {
+        let (mut parking, now) = (Parking::default(), self.now);
+        let spans = spans.map(move |((_, span), (log, progress))| CursorPart {
+            is_parked: parking.parks(&progress, log.first(progress.wanted), now),
             log,
             progress,
             cursor: Some(span),

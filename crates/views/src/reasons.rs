@@ -161,6 +161,7 @@ impl Reasons {
                 _ => LagReason::Backoff(until),
             },
             Next::Delayed(until) => LagReason::Delayed(until),
+            _ if part.is_parked => LagReason::Stopped(Stop::Parked),
             _ => match (throttles.of(at), stop) {
                 (Some(throttle), _) => LagReason::Limited(throttle),
                 (_, Some(stop)) if part.obeys(stop, self.now) => LagReason::Stopped(stop),

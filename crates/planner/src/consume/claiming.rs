@@ -108,6 +108,8 @@ pub(super) struct Pop<'r> {
     pub(super) start: GroupStart,
     /// The most messages that it takes from the partition.
     pub(super) messages_max: u32,
+    /// Whether it takes a new job from a stopped partition.
+    pub(super) is_trial: bool,
 }
 
 /// What the other components know about a part.
@@ -241,6 +243,7 @@ impl Pop<'_> {
                 token: request.token,
                 probe_us: readable.probe_us,
                 window_end,
+                is_trial: self.is_trial,
             },
             is_span: has_size && (part.end != NO_END || view.is_unordered()),
         }
@@ -315,10 +318,19 @@ impl FreeSpans {
         free
     }
 
-    /// The ends of the parts that `stop` allows: retries, then jobs that were given back, then the head.
-    pub(super) fn in_order(&self, stop: Option<Stop>) -> impl Iterator<Item = Offset> {
+    pub(super) fn all(&self) -> impl Iterator<Item = Offset> {
+        self.retries.iter().chain(&self.others).copied()
+    }
+
+    /// The retries that may run, oldest first. `parked` ascends.
+    pub(super) fn retries(&self, parked: &[Offset]) -> impl Iterator<Item = Offset> {
+        self.retries.iter().copied().filter(|end| parked.binary_search(end).is_err())
+    }
+
+    /// The parts with a new job that `stop` allows: jobs that were given back, and then the head.
+    pub(super) fn fresh(&self, stop: Option<Stop>) -> impl Iterator<Item = Offset> {
         let others = self.others.iter().filter(move |_| stop != Some(Stop::Failing));
-        self.retries.iter().chain(others).copied().chain(stop.is_none().then_some(NO_END))
+        others.copied().chain(stop.is_none().then_some(NO_END))
     }
 }
 

@@ -211,6 +211,7 @@ impl Cursors {
             for key in keys {
                 if let Some(slot) = self.slots.get_mut(&key) {
                     slot.rows_in_flight -= 1;
+                    slot.parts.row_applied();
                     self.unload_if_idle(key);
                 }
             }

@@ -155,6 +155,7 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "maxInFlight reached",
         "key delays",
         "jobs beside open ones",
+        "jobs beside trials",
         "filter matches",
         "missed occurrences fired once",
         "guarded writes refused",

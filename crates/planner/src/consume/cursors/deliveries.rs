@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use queen_model::{Lease, Released};
+use queen_model::{Lease, Released, Trial};
 use queen_record::ids::{Micros, Offset};
 use queen_state::NO_END;
 
-use super::{CursorParts, Cursors, Part, Reservation};
+use super::{CursorParts, Cursors, Part, Reservation, Slot};
 use crate::ack::{Marker, Reason, Step};
 use crate::consume::settling::{Acks, RECOGNISED_BELOW, Settlement};
 use crate::consume::{Delivered, PartKey, View, cursor_key};
@@ -61,6 +61,13 @@ impl Cursors {
         self.get_mut(key).into_iter().for_each(|part| part.cursor.open_window(end));
     }
 
+    /// The job of a span is about to be leased as a trial.
+    pub(crate) fn mark_trial(&mut self, key: PartKey) {
+        if let Some(span) = self.get_mut(key).filter(|span| span.end != NO_END) {
+            span.retry.trial = Some(Trial::Allowed);
+        }
+    }
+
     /// Leases the delivered messages, and returns their attempt.
     pub(crate) fn lease(&mut self, view: &View<'_>, lease: Lease, delivered: &Delivered) -> u32 {
         let Some(part) = self.get_mut(view.key) else { return 0 };
@@ -69,6 +76,7 @@ impl Cursors {
         let attempt = part.count_delivery(offsets, lease.conflated, view.max_deliveries());
         (part.lease, part.lease_low) = (Some(lease), delivered.first);
         part.keys = Some(Arc::from(&*delivered.hashes));
+        part.retry.trial = part.retry.trial.and(Some(Trial::Spent));
         self.leases.insert(view.key, &lease);
         // A lease that covers several partitions is no message's final delivery (D2).
         if let &[first, .., last] = self.leased_by(lease.worker) {
@@ -108,11 +116,13 @@ impl Cursors {
         now: Micros,
         retry_at: Option<Micros>,
     ) -> Option<Advanced> {
-        let parts = self.of_mut(cursor_key(view.key))?;
-        if view.key.2 != NO_END && settlement.gives_up() {
-            parts.note_give_up(view, now);
+        let Slot { parts, rows_in_flight, .. } = self.slots.get_mut(&cursor_key(view.key))?;
+        let is_span = view.key.2 != NO_END;
+        if is_span && settlement.given_up().next().is_some() {
+            parts.note_give_up(view, settlement.given_up(), *rows_in_flight + 1, now);
         }
         let part = parts.get_mut(view.key.2)?;
+        let had_failed = is_span && part.progress().has_failed(view.start, now);
         let advanced = advance(view, part, settlement);
         if let Some(until) = retry_at {
             // Where no failure is stored, this says which message waits.
@@ -122,6 +132,9 @@ impl Cursors {
         if advanced.completed > 0 {
             let next = part.wanted();
             parts.note_success(view, next, now);
+            if had_failed {
+                parts.release_trials(view, now);
+            }
         }
         if advanced.ended.is_some() {
             self.end_lease(view.key);

@@ -133,6 +133,7 @@ impl Cursors {
         let is_held = |part: &&mut Part| part.lease.is_some_and(|held| held.worker == lease);
         let Some(part) = self.get_mut(key).filter(is_held) else { return false };
         part.uncount_delivery();
+        part.allow_trial();
         self.end_lease(key);
         true
     }

@@ -86,7 +86,7 @@ impl Cursors {
             failure.is_held = false;
             part.set_last_failure(failure);
         }
-        has_waited || was_final || part.failures.is_some()
+        part.allow_trial() || has_waited || was_final || part.failures.is_some()
     }
 
     /// Takes the time of a retry from the stored row, after the state has moved it.

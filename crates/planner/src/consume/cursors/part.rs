@@ -26,6 +26,8 @@ pub(crate) struct Reservation {
     pub(crate) probe_us: Option<i64>,
     /// The end of the window that its delivery opens.
     pub(crate) window_end: Option<Offset>,
+    /// Whether a stopped partition tries this job.
+    pub(crate) is_trial: bool,
 }
 
 /// A group's place in one partition, as of everything planned.

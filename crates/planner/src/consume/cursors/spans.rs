@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
-use queen_model::{Breaker, ExtensionEffect, Features, SpanChanges};
+use queen_model::{Breaker, ExtensionEffect, Features, PassReason, SpanChanges};
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
-use queen_state::{Intake, NO_END, Spans};
+use queen_state::{Intake, NO_END, Parking, Spans};
 use smallvec::SmallVec;
 
 use super::part::Part;
 use crate::consume::View;
 use crate::draft::{Draft, Route};
+
+/// The parked trials that the success of a failed job lets run. Their successes release the next.
+const RELEASED_PER_SUCCESS: usize = 8;
 
 /// Offsets at which parts end, ascending.
 pub(crate) type Ends = SmallVec<[Offset; 4]>;
@@ -30,6 +33,8 @@ struct SpanSet {
     ended: Vec<Offset>,
     breaker: Breaker,
     written_breaker: Breaker,
+    /// Jobs whose end the state does not show yet, each with the rows to be applied until it does.
+    given_up: Vec<(Offset, u32)>,
 }
 
 #[derive(Clone)]
@@ -52,8 +57,8 @@ impl CursorParts {
             is_written: true,
         });
         let (open, breaker) = (open.collect(), stored.breaker());
-        self.spans =
-            Some(Box::new(SpanSet { open, ended: Vec::new(), breaker, written_breaker: breaker }));
+        let set = SpanSet { open, breaker, written_breaker: breaker, ..SpanSet::default() };
+        self.spans = Some(Box::new(set));
     }
 
     #[inline]
@@ -184,18 +189,71 @@ impl CursorParts {
             if !intake.counts(span.end) {
                 break;
             }
-            intake.add(span.is_failing(view, now), span.is_taken());
+            let (is_failing, is_taken) = (span.is_failing(view, now), span.is_taken());
+            intake.add(is_failing, is_taken);
+            if is_taken && !is_failing && span.is_trial() {
+                intake.add_running_trial();
+            }
         }
         intake
     }
 
-    /// Call it before a job is given up.
-    pub(super) fn note_give_up(&mut self, view: &View<'_>, now: Micros) {
-        if self.intake(view, now).trips()
-            && let Some(set) = &mut self.spans
-        {
-            set.breaker.is_tripped = true;
+    /// The ends of the failed trials that are not retried yet.
+    pub(crate) fn parked(&self, view: &View<'_>, now: Micros) -> Ends {
+        if self.spans().all(|span| span.retry.trial.is_none()) {
+            return Ends::new();
         }
+        let mut parking = Parking::default();
+        let parked = self.spans().filter(|span| parking.parks(&span.progress(), view.start, now));
+        parked.map(|span| span.end).collect()
+    }
+
+    /// A job that had failed has succeeded, so its cause may be over for the trials too.
+    #[cold]
+    pub(super) fn release_trials(&mut self, view: &View<'_>, now: Micros) {
+        for end in self.parked(view, now).into_iter().take(RELEASED_PER_SUCCESS) {
+            if let Some(span) = self.span_mut(end) {
+                span.is_changed |= span.part.allow_trial();
+            }
+        }
+    }
+
+    /// Call it before these jobs are given up. The state shows that after so many more rows.
+    pub(super) fn note_give_up(
+        &mut self,
+        view: &View<'_>,
+        jobs: impl Iterator<Item = Offset>,
+        rows: u32,
+        now: Micros,
+    ) {
+        let trips = self.intake(view, now).trips();
+        if let Some(set) = &mut self.spans {
+            set.breaker.is_tripped |= trips;
+            set.given_up.extend(jobs.map(|job| (job, rows)));
+        }
+    }
+
+    /// The oldest of its rows in flight has been applied.
+    #[inline]
+    pub(super) fn row_applied(&mut self) {
+        if let Some(set) = &mut self.spans {
+            set.given_up.retain_mut(|(_, rows)| {
+                *rows -= 1;
+                *rows > 0
+            });
+        }
+    }
+
+    /// Why a settled job was not completed, as far as that is known.
+    pub(crate) fn pass_reason(&self, view: &View<'_>, job: Offset) -> Option<PassReason> {
+        let mut given_up = self.spans.iter().flat_map(|set| &set.given_up);
+        if given_up.any(|(offset, _)| *offset == job) || view.is_dead_letter(job) {
+            return Some(PassReason::DeadLettered);
+        }
+        let passed = view.state.passed(view.key.0, view.queue()?.group(&view.group)?.number);
+        let mut ranges = passed.iter().chain(self.head.cursor().settled());
+        let range = ranges.find(|range| (range.first..=range.last).contains(&job))?;
+        Some(range.reason).filter(|reason| *reason != PassReason::Unknown)
     }
 
     /// A job below `next` has been completed. No failure so far counts any longer.

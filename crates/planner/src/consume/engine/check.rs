@@ -79,6 +79,7 @@ impl Engine {
         let Some(parts) = loaded.cloned().or_else(stored) else { return Ok(()) };
         let stop =
             parts.uses_spans(&view).then(|| parts.intake(&view, now).stop(view.is_unordered()));
+        let parked = parts.parked(&view, now);
         let terms = Terms::new(now, options.delay_us, options.window_us);
         // The lease of a row that is not loaded has expired.
         for part in parts.iter().filter(|part| loaded.is_none() || !part.is_taken()) {
@@ -88,7 +89,7 @@ impl Engine {
             };
             let next = view.log(part).next(&part.progress(), &terms).next;
             let latest = match next {
-                _ if is_stopped => continue,
+                _ if is_stopped || parked.contains(&part.end) => continue,
                 Next::Deliver { is_due: true, .. } => now,
                 Next::Backoff(until) => until,
                 Next::Deliver { .. } | Next::NeedsStart(_) | Next::NeedsTime | Next::Delayed(_) => {

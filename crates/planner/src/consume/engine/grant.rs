@@ -59,6 +59,10 @@ impl Engine {
                 if is_span && terms != LeaseTerms::Commit {
                     self.split_claim(&mut view, Offset(last.0 + 1), now);
                 }
+                if reservation.is_trial {
+                    self.cursors.mark_trial(view.key);
+                    self.readiness.recheck_soon(cursor, now);
+                }
                 let attempt = self.deliver(&view, delivered, last, now, terms);
                 return Taken::Granted(Grant { attempt, passed_over });
             }

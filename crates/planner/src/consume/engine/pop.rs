@@ -49,7 +49,8 @@ impl Engine {
         {
             // 3. Ask the delivery rule and the limits, and reserve what they allow.
             let key = (partition, group);
-            let pop = Pop { request, start, messages_max: left.min(per_partition) };
+            let pop =
+                Pop { request, start, messages_max: left.min(per_partition), is_trial: false };
             let Some(claim) = self.claim_partition(state, overlay, key, &pop) else {
                 if !request.shares_partitions() {
                     self.readiness.set_aside_if_shared(&self.cursors, key);
@@ -123,7 +124,8 @@ impl Engine {
             self.unload_if_idle(view.key);
             return None;
         };
-        let reservation = Reservation { token: request.token, probe_us: None, window_end: None };
+        let reservation =
+            Reservation { token: request.token, probe_us: None, window_end: None, is_trial: false };
         self.cursors.reserve(view.key, reservation, None)?;
         Some(Claim {
             partition: key.0,
@@ -196,7 +198,7 @@ impl Engine {
         if start.is_unregistered {
             self.polls.note(key.0);
         }
-        Pop { request, start, messages_max: request.messages_max }
+        Pop { request, start, messages_max: request.messages_max, is_trial: false }
     }
 
     fn claim_partition(
@@ -226,14 +228,21 @@ impl Engine {
         let parts = self.cursors.of(key).filter(|parts| pop.request.may_take(parts))?;
         let free =
             FreeSpans::of(parts, now, |end| self.readiness.is_waiting((id, group, end), now));
-        self.close_settled(view, free.in_order(None));
-        let intake = self.cursors.of(key)?.intake(view, now);
+        self.close_settled(view, free.all());
+        let parts = self.cursors.of(key)?;
+        let (intake, parked) = (parts.intake(view, now), parts.parked(view, now));
         let stop = intake.stop(view.is_unordered());
-        if stop == Some(Stop::GroupFull) {
-            self.readiness.wait_for_span(key, now);
+        let is_failing = stop == Some(Stop::Failing) && view.is_unordered();
+        let is_trial = is_failing
+            && !self.readiness.awaits_recheck(key, now)
+            && view.queue().is_some_and(|queue| intake.allows_trial(queue, self.features));
+        if stop == Some(Stop::GroupFull) || is_failing && intake.is_group_crowded() {
+            self.readiness.recheck_soon(key, now);
         }
-        let pop = &Pop { messages_max: messages_max(&intake, pop.messages_max), ..*pop };
-        for end in free.in_order(stop) {
+        let retry = Pop { messages_max: messages_max(&intake, pop.messages_max), ..*pop };
+        let start = Pop { is_trial, ..retry };
+        let fresh = free.fresh(stop.filter(|_| !is_trial)).map(|end| (end, &start));
+        for (end, pop) in free.retries(&parked).map(|end| (end, &retry)).chain(fresh) {
             view.key.2 = end;
             if let Some(readable) = self.examine(view, pop) {
                 return self.reserve(view, pop, &readable);

@@ -13,7 +13,7 @@ use crate::consume::{
 /// A paused or held partition waits like a delayed one. Whatever ends its stop also ends the wait.
 const STOPPED_RECHECK_SECONDS: i64 = 3600;
 /// The wait if an exhausted message could not be dead-lettered, or the group has no room for
-/// another span. No event of this partition ends those.
+/// another span. No event of this partition ends those. It is also the time between two trials.
 const RECHECK_SECONDS: i64 = 1;
 /// No part ends here, so a wait with this key only offers its partition again.
 const NO_PART: Offset = Offset(0);
@@ -139,9 +139,13 @@ impl Readiness {
         }
     }
 
-    /// Offers a partition again soon, because its group has no room for another span.
-    pub(crate) fn wait_for_span(&mut self, key: CursorKey, now: Micros) {
+    /// Offers a partition again soon: for its next trial, or because its group has too many spans.
+    pub(crate) fn recheck_soon(&mut self, key: CursorKey, now: Micros) {
         self.waits.insert((key.0, key.1, NO_PART), now.plus_seconds(RECHECK_SECONDS));
+    }
+
+    pub(crate) fn awaits_recheck(&self, key: CursorKey, now: Micros) -> bool {
+        self.is_waiting((key.0, key.1, NO_PART), now)
     }
 
     pub(crate) fn is_waiting(&self, key: PartKey, now: Micros) -> bool {

@@ -246,9 +246,10 @@ impl Settlement {
     }
 
     /// Whether it passes a message that has failed.
-    pub(crate) fn gives_up(&self) -> bool {
-        let gives_up =
-            |it: &Step| matches!(it, Step::Pass(_, Reason::DeadLettered | Reason::Dropped));
-        self.decided.steps.iter().any(gives_up)
+    pub(crate) fn given_up(&self) -> impl Iterator<Item = Offset> {
+        self.decided.steps.iter().filter_map(|step| match step {
+            Step::Pass(end, Reason::DeadLettered | Reason::Dropped) => Some(Offset(end.0 - 1)),
+            _ => None,
+        })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use queen_model::{Lease, Span};
+use queen_model::{Lease, Span, Trial};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId};
 
 use super::{Cursor, Part, View};
@@ -38,6 +38,20 @@ impl Part {
     pub(in super::super) fn is_failing(&self, view: &View<'_>, now: Micros) -> bool {
         (self.failures.is_some() || self.retry.expired_leases > 0)
             && self.progress().is_failing(view.start, now)
+    }
+
+    #[inline]
+    pub(in super::super) fn is_trial(&self) -> bool {
+        self.retry.trial.is_some() || self.reserved.is_some_and(|it| it.is_trial)
+    }
+
+    /// Lets a trial be delivered once more. Returns whether its row changes.
+    pub(in super::super) fn allow_trial(&mut self) -> bool {
+        let is_spent = self.retry.trial == Some(Trial::Spent);
+        if is_spent {
+            self.retry.trial = Some(Trial::Allowed);
+        }
+        is_spent
     }
 
     /// Where to split a head so that none of its deliveries keeps another message waiting.

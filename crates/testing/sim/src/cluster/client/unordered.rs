@@ -20,6 +20,8 @@ const QUEUE: &str = "unordered";
 const GROUP: &str = "slots";
 const JOBS: u64 = 72;
 const LEASES_MAX: usize = 6;
+/// Enough failures in a row to stop a partition, and to make it try new jobs.
+const OUTAGE: u32 = 60;
 
 #[derive(Default)]
 struct Ledger {
@@ -27,6 +29,8 @@ struct Ledger {
     /// Whether the option is known to be on.
     is_unordered: bool,
     held: Vec<Held>,
+    /// The leases that will still fail in the current outage.
+    outage: u32,
     /// The confirmed jobs whose completion has not been sent.
     open: BTreeSet<String>,
     completed: BTreeSet<String>,
@@ -121,6 +125,10 @@ impl Client {
             if spans.is_some_and(|spans| spans.open().len() > 1) {
                 self.judge().count("jobs beside open ones");
             }
+            if spans.is_some_and(|it| it.open().iter().any(|it| it.1.retry_state().trial.is_some()))
+            {
+                self.judge().count("jobs beside trials");
+            }
             ledger.held.push(held);
         }
     }
@@ -129,8 +137,15 @@ impl Client {
     async fn settle_jobs(&mut self, ledger: &mut Ledger) {
         let mut index = |count: usize| usize::try_from(self.rng.below(count as u64)).unwrap_or(0);
         let held = ledger.held.swap_remove(index(ledger.held.len()));
-        let fails = !self.world.is_over() && index(4) == 0;
-        let done = if fails { index(held.messages.len()) } else { held.messages.len() };
+        let starts_outage = ledger.is_unordered && ledger.open.len() > 20 && index(8) == 0;
+        ledger.outage =
+            ledger.outage.checked_sub(1).unwrap_or(if starts_outage { OUTAGE } else { 0 });
+        let done = match held.messages.len() {
+            all if self.world.is_over() => all,
+            _ if ledger.outage > 0 => 0,
+            all if index(4) == 0 => index(all),
+            all => all,
+        };
         let mut items = ack_items(&held, done + 1);
         if let Some(failed) = items.get_mut(done) {
             failed.status = AckStatus::Failed;

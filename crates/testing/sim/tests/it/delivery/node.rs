@@ -117,6 +117,8 @@ pub(super) struct Node {
     began: i64,
     /// The partitions of limited groups that one plan handles.
     pub(super) fill_step: Option<usize>,
+    /// The check after each round visits every span, which is too slow for large loads.
+    pub(super) checks_engine: bool,
 }
 
 fn limits() -> CycleLimits {
@@ -177,6 +179,7 @@ impl Node {
             unanswered: None,
             began: now,
             fill_step: None,
+            checks_engine: true,
             events,
             taken_events: Vec::new(),
             disk,
@@ -281,7 +284,9 @@ impl Node {
         let (now, rng) = (Micros(self.now + 1), &mut self.rng);
         let round = self.machine.round_of(now, &mut || rng.draw(), &mut self.inputs)?;
         check!(round.damage.is_none(), "damage: {:?}", round.damage);
-        self.machine.check_engine()?;
+        if self.checks_engine {
+            self.machine.check_engine()?;
+        }
         self.move_clock(2);
         for read in self.machine.take_filter_reads() {
             self.inputs.push(Command::FilterAnswer(self.machine.reader().read_filtered(read)));

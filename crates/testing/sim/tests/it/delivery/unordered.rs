@@ -8,6 +8,8 @@ mod operators;
 mod pops;
 mod script;
 mod storm;
+mod trials;
+mod workers;
 mod world;
 
 use std::collections::BTreeSet;
@@ -34,6 +36,7 @@ enum Case {
     /// A lookup has found a job that ended before an earlier one.
     FoundCompletedEarly,
     FoundDroppedEarly,
+    ParkedTrial,
     Breaker,
 }
 

@@ -41,6 +41,10 @@ pub(super) struct Job {
     pub(super) has_expired: bool,
     /// Whether it was leased or rejected.
     pub(super) is_started: bool,
+    /// Whether it was leased as a new job while the breaker may have been open.
+    pub(super) may_be_trial: bool,
+    /// Whether an unblock or a release has allowed it another delivery since its last.
+    pub(super) is_released: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -72,6 +76,8 @@ pub(super) struct Reader {
     /// cursor, and so which jobs stay unordered after the option is switched off.
     pub(super) frontier: usize,
     pub(super) may_be_tripped: bool,
+    /// When the last job that may have been a trial was leased.
+    pub(super) tried_at: Option<i64>,
     /// When the last lease that an unblock has ended would have expired.
     pub(super) may_wait_until: i64,
 }
@@ -181,10 +187,30 @@ impl Model {
         }
         let mut jobs = self.allowed(key, shares);
         jobs.retain(|it| self.is_older(key, *it, self.options.window_s));
-        if !jobs.is_empty() && self.may_stop(key) {
+        jobs.retain(|it| !self.may_be_parked(key, *it));
+        if !jobs.is_empty() && self.may_stop(key) && !self.is_trial_due(key) {
             jobs.retain(|it| reader.jobs[*it].failures > 0);
         }
         jobs
+    }
+
+    /// Whether a stopped partition must try a new job.
+    pub(super) fn is_trial_due(&self, key: Key) -> bool {
+        let reader = self.reader(key);
+        let mut running = self.leases_of(key).flat_map(|lease| &lease.jobs);
+        self.unordered_end(key) == usize::MAX
+            && self.options.retry_limit > 0
+            && !matches!(self.options.max_deliveries, 1 | 2)
+            && reader.tried_at.is_none_or(|at| at + SECOND <= self.now)
+            && !running.any(|it| reader.jobs[*it].may_be_trial)
+    }
+
+    pub(super) fn may_be_parked(&self, key: Key, offset: usize) -> bool {
+        let job = &self.reader(key).jobs[offset];
+        job.may_be_trial
+            && !job.is_released
+            && (job.failures > 0 || job.has_expired)
+            && self.failing_below(key, offset) >= FAILING_MAX
     }
 
     fn is_older(&self, key: Key, offset: usize, seconds: u32) -> bool {
@@ -200,11 +226,15 @@ impl Model {
     }
 
     fn failing(&self, key: Key) -> usize {
+        self.failing_below(key, usize::MAX)
+    }
+
+    fn failing_below(&self, key: Key, end: usize) -> usize {
         let is_failing = |(offset, job): &(usize, &Job)| {
             (job.failures > 0 || job.has_expired || job.is_held)
                 && (self.is_open(key, *offset) || self.lease_on(key, *offset).is_some())
         };
-        self.reader(key).jobs.iter().enumerate().filter(is_failing).count()
+        self.reader(key).jobs.iter().enumerate().take(end).filter(is_failing).count()
     }
 
     /// Whether the breaker may keep new jobs waiting.

@@ -50,7 +50,9 @@ impl World {
 
     pub(super) fn retry(&mut self, key: Key) -> Result<(), String> {
         self.unblock(key, UnblockAction::Retry, None)?;
-        for job in &mut self.model.reader_mut(key).jobs {
+        let leased: Vec<_> = self.model.leases_of(key).flat_map(|it| it.jobs.clone()).collect();
+        for (offset, job) in self.model.reader_mut(key).jobs.iter_mut().enumerate() {
+            job.is_released |= !leased.contains(&offset);
             job.is_held = false;
             job.not_before = 0;
         }

@@ -101,6 +101,9 @@ impl World {
             let is_stopped =
                 self.model.may_stop(key) && !self.model.allowed(key, pop.shares).is_empty();
             self.note_if(is_stopped, Case::Breaker);
+            let mut allowed = self.model.allowed(key, pop.shares).into_iter();
+            let is_parked = allowed.any(|it| self.model.may_be_parked(key, it));
+            self.note_if(is_parked, Case::ParkedTrial);
         }
         Ok(())
     }
@@ -139,8 +142,15 @@ impl World {
     fn lease(&mut self, lease: Lease, attempt: u32) -> Result<(), String> {
         let is_new = self.model.leases_of(lease.key).all(|other| other.id != lease.id);
         check!(is_new, "{lease:?} has two spans of one partition");
+        let may_be_trial = self.model.may_stop(lease.key)
+            && self.model.reader(lease.key).jobs[lease.jobs[0]].failures == 0;
+        if may_be_trial {
+            self.model.reader_mut(lease.key).tried_at = Some(self.model.now);
+        }
         let jobs = &mut self.model.reader_mut(lease.key).jobs;
         let first = &mut jobs[lease.jobs[0]];
+        first.may_be_trial |= may_be_trial;
+        first.is_released = false;
         let expected = first.failures.max(first.attempt) + 1..=first.deliveries + 1;
         check!(
             expected.contains(&attempt),
@@ -177,6 +187,7 @@ impl World {
             for offset in lease.jobs {
                 let job = &mut self.model.reader_mut(lease.key).jobs[offset];
                 job.deliveries -= 1;
+                job.is_released = true;
                 job.attempt = job.attempt.saturating_sub(1);
             }
         }

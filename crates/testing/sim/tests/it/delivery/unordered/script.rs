@@ -144,6 +144,11 @@ pub(super) fn generate(seed: u64) -> (Options, Vec<Step>) {
     // With fewer than 100 steps, no deadline coincides with one.
     let mut steps: Vec<_> = (0..30 + dice.rng.below(60)).map(|_| dice.step()).collect();
     steps.insert(dice.pick(&[0, 0, 8, 20]), Step::Unordered(true));
+    if seed.is_multiple_of(3) {
+        let at = index(dice.rng.below(20)) + 8;
+        steps.splice(at..at, dice.outage());
+        steps.truncate(96);
+    }
     steps.extend(dice.chance(2).then(|| dice.storm()));
     steps.push(Step::Drain);
     (options, steps)
@@ -179,6 +184,24 @@ impl Dice {
         let item = |_| (self.rng.below(60), self.pick(&self.verdicts.clone()));
         let items = (0..count).map(item).collect();
         if self.chance(5) { Step::Transaction(route, items) } else { Step::Ack(route, items) }
+    }
+
+    /// Stops a partition, and then fails the jobs that it tries.
+    fn outage(&mut self) -> Vec<Step> {
+        let (group, partition) = (self.groups[0], self.partitions[0]);
+        let pop = Pop { group, batch: 1, lease_s: Some(2), waits: false, ..self.pop() };
+        let first_eight = (0..8).map(|pick| (pick, Verdict::Fail)).collect();
+        let mut steps = vec![
+            Step::Unordered(true),
+            Step::Push(partition, 30),
+            Step::Pop(pop),
+            Step::Ack(Route::WithoutLease((group, partition)), first_eight),
+        ];
+        for _ in 0..4 {
+            let fails = Step::Ack(Route::Lease(self.rng.below(60)), vec![(0, Verdict::Fail)]);
+            steps.extend([Step::Pop(pop), fails, Step::Advance(10), self.step()]);
+        }
+        steps
     }
 
     fn racer(&mut self) -> Step {
