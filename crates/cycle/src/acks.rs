@@ -82,6 +82,9 @@ pub(super) const LEASE_LOST: &str = "invalid or expired lease";
 const NAME_SHOWN_MAX: usize = 100;
 const UNRESOLVED: &str = "unresolvable transactionId, or its offset is already committed";
 
+const OVERTAKEN: &str = ": the job has been completed. An ack completes the earlier jobs of its \
+    lease too, so pop with perPartition=1 to settle each job by itself";
+
 impl PendingAcks {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -223,13 +226,21 @@ fn decide_part(
     }
     match cx.engine.acknowledge(state, draft, group, &view, &part.group.call, &part.facts) {
         AckOutcome::Done(result) => {
-            put_results(&mut ack.results, &part.group.items, &result);
+            let AckGroup { call, items, .. } = &part.group;
+            put_results(&mut ack.results, items, &result);
             ack.open -= 1;
+            let failed = result.iter().filter(|it| !matches!(it, ItemResult::Done { .. })).count();
             if let Some(row) = state.partition(partition) {
-                let is_refused =
-                    |item: &&usize| matches!(ack.results.get(**item), Some(Some(Err(_))));
-                let failed = part.group.items.iter().filter(is_refused).count();
                 cx.tallies.acknowledged(row.queue, failed);
+            }
+            if failed > 0 {
+                for at in cx.engine.overtaken_items(state, group, call, &part.facts, &result) {
+                    if let Some(Some(Err(error))) =
+                        items.get(at).and_then(|it| ack.results.get_mut(*it))
+                    {
+                        error.push_str(OVERTAKEN);
+                    }
+                }
             }
         }
         AckOutcome::NeedLog(question) => {

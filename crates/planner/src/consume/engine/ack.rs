@@ -11,7 +11,8 @@ use super::Engine;
 use crate::ack::Verdict;
 use crate::consume::outcomes::{Filing, check_letters};
 use crate::consume::settling::{
-    AckContext, Acks, Backoff, Bundle, FailureRules, Settlement, Undecided, decide, unsettled_among,
+    AckContext, Acks, Backoff, Bundle, FailureRules, Settlement, Undecided, decide, is_completed,
+    unsettled_among,
 };
 use crate::consume::throttle::Ended;
 use crate::consume::{
@@ -57,6 +58,33 @@ impl Engine {
             Undecided::NeedLog(question) => AckOutcome::NeedLog(question),
             Undecided::Refused(refusal) => AckOutcome::Refused(refusal),
         }
+    }
+
+    /// The indexes of the negative acks that `results` rejects because their unordered jobs have
+    /// been completed.
+    #[doc(hidden)]
+    #[cold]
+    pub fn overtaken_items(
+        &mut self,
+        state: &State,
+        group: EngineGroup,
+        call: &PartitionAcks,
+        facts: &AckFacts,
+        results: &[ItemResult],
+    ) -> Vec<usize> {
+        let key = (call.partition, group);
+        let view = self.view(state, head(key));
+        let Some((view, parts)) = view.zip(self.load_cursor(state, key, Start::Stored)) else {
+            return Vec::new();
+        };
+        let items = call.items.iter().zip(results).enumerate().filter(|(_, (item, result))| {
+            item.verdict != Verdict::Completed
+                && !matches!(result, ItemResult::Done { .. })
+                && is_completed(&view, parts, facts, item.hash)
+        });
+        let found = items.map(|(at, _)| at).collect();
+        self.unload_if_idle(view.key);
+        found
     }
 
     pub(super) fn failure_rules(&self, view: &View<'_>) -> FailureRules {

@@ -44,7 +44,7 @@ pub(crate) struct Piece {
     pub(crate) settlement: Settlement,
 }
 
-/// Why a call changes nothing, at least for now.
+/// Why a call has changed nothing.
 pub(crate) enum Undecided {
     /// Its lease is over, or it names nothing that was delivered.
     Unchanged(AckResult),
@@ -69,7 +69,7 @@ pub(crate) fn decide(cx: &AckContext<'_>, parts: &CursorParts) -> Result<Acks, U
         return Err(order.answer_late(cx, parts));
     }
     let places = order.place(cx, parts, holder).map_err(Undecided::NeedLog)?;
-    let unmoved = |(place, item)| ItemResult::unmoved(place, item, ItemResult::Unresolved);
+    let unmoved = |(place, item)| ItemResult::unmoved(place, item);
     let results = match order {
         // Its only piece sets every result.
         Order::Ordered => vec![ItemResult::Unresolved; items.len()],
@@ -132,14 +132,15 @@ impl Acks {
 }
 
 impl ItemResult {
-    /// The result of an item that moves no cursor: `failure`, unless it completes a settled message.
-    pub(super) fn unmoved(place: &Place, item: &MessageAck, failure: Self) -> Self {
+    /// The result of an item that moves no cursor. It succeeds if it completes a settled message.
+    fn unmoved(place: &Place, item: &MessageAck) -> Self {
         let is_repeated = matches!(place, Place::Below(_)) && item.verdict == Verdict::Completed;
-        if is_repeated { NOOP } else { failure }
+        if is_repeated { NOOP } else { Self::Unresolved }
     }
 }
 
-const NOOP: ItemResult = ItemResult::Done { released: false, dead_lettered: false, noop: true };
+pub(super) const NOOP: ItemResult =
+    ItemResult::Done { released: false, dead_lettered: false, noop: true };
 
 fn results(decision: &AckDecision, is_leased: bool) -> impl Iterator<Item = ItemResult> {
     decision.items.iter().map(move |verdict| match verdict {

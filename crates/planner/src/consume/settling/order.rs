@@ -4,11 +4,11 @@
 //! (`cuts.rs`), a span cannot settle a message alone ([`no_room`]), and a transaction overtakes
 //! only the jobs of its own lease (`overtaken.rs`).
 
-use queen_model::Refusal;
+use queen_model::{PassReason, Refusal};
 use queen_record::ids::Offset;
 use queen_state::NO_END;
 
-use super::decision::Undecided;
+use super::decision::{NOOP, Undecided};
 use super::places::{Places, place_among, place_in};
 use super::{AckContext, AckQuestion, FailureRules, ItemResult, MessageAck, signed};
 use crate::ack::{Place, Verdict};
@@ -55,13 +55,17 @@ impl Order {
     /// Answers a call whose lease is over. It changes nothing.
     ///
     /// An ordered cursor remembers its last settled lease, and confirms the acks that it covers. A
-    /// span ends with its lease, so only a `completed` for a settled job succeeds, as a no-op.
+    /// span ends with its lease, so an ack succeeds, as a no-op, if its job has ended as it asks.
     pub(super) fn answer_late(self, cx: &AckContext<'_>, parts: &CursorParts) -> Undecided {
         let results = match self {
             Self::Ordered => repeated(cx, &parts.head),
             Self::Unordered => place_among(cx, parts).map(|places| {
-                let result =
-                    |(place, item)| ItemResult::unmoved(place, item, ItemResult::LeaseLost);
+                let result = |(place, item): (&Place, &MessageAck)| match place {
+                    Place::Below(job) if agrees(item.verdict, parts.pass_reason(cx.view, *job)) => {
+                        NOOP
+                    }
+                    _ => ItemResult::LeaseLost,
+                };
                 places.iter().zip(&cx.call.items).map(result).collect()
             }),
         };
@@ -84,6 +88,16 @@ impl Order {
     /// would unload the cursor before the next one.
     pub(super) fn always_writes(self) -> bool {
         self == Self::Unordered
+    }
+}
+
+/// Whether a verdict may be the one that has settled a job. A completed job has no reason.
+fn agrees(verdict: Verdict, reason: Option<PassReason>) -> bool {
+    use PassReason::{DeadLettered, Dropped, Purged, Replayed};
+    match reason {
+        None => verdict == Verdict::Completed,
+        Some(DeadLettered | Dropped | Purged | Replayed) => verdict >= Verdict::Failed,
+        Some(_) => false,
     }
 }
 

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::named::Named;
 use super::{AckContext, AckFacts, AckQuestion, PartitionAcks, RECOGNISED_BELOW, signed};
-use crate::ack::{Place, Verdict};
+use crate::ack::Place;
 use crate::consume::{CursorParts, Part, Table, View};
 
 /// One for each item of a call.
@@ -99,6 +99,26 @@ pub(super) fn place_in(
     Err(AckQuestion::Offsets { route: part.route, hashes: unknown, from, to })
 }
 
+/// Whether an ID names a job of an unordered partition that has been completed. It knows the jobs
+/// of live leases, and those that the log has been asked for.
+pub(crate) fn is_completed(
+    view: &View<'_>,
+    parts: &CursorParts,
+    facts: &AckFacts,
+    id: TxHash,
+) -> bool {
+    let leased = parts.spans().filter_map(|span| {
+        let at = span.keys.as_deref()?.iter().rposition(|hash| *hash == id)?;
+        Some(span.offset_at(span.lease_low, at))
+    });
+    let newest = leased.chain(facts.offsets.get(&id).into_iter().flatten().copied()).max();
+    parts.uses_spans(view)
+        && newest.is_some_and(|job| {
+            !(parts.is_open(job) || view.is_cancelled(job))
+                && parts.pass_reason(view, job).is_none()
+        })
+}
+
 /// Finds each item's job among all parts. Of several jobs with one ID, the leased ones go first.
 pub(super) fn place_among(cx: &AckContext<'_>, parts: &CursorParts) -> Result<Places, AckQuestion> {
     let AckContext { view, call, facts, .. } = *cx;
@@ -136,7 +156,9 @@ pub(super) fn place_among(cx: &AckContext<'_>, parts: &CursorParts) -> Result<Pl
             offsets.extend(found().filter(is_open));
             offsets.sort_by_key(|offset| !is_leased(*offset));
         }
-        let settled = || found().find(|it| !parts.is_open(*it) || skip(*it) == Some(Skip::Settled));
+        // The newest, because a replayed copy has the ID of its dead letter.
+        let settled =
+            || found().rfind(|it| !parts.is_open(*it) || skip(*it) == Some(Skip::Settled));
         places.push(match offsets.get(*times).or(offsets.first()) {
             Some(offset) => Place::InRange(*offset),
             None => settled().map_or(Place::Unknown, Place::Below),
@@ -144,8 +166,7 @@ pub(super) fn place_among(cx: &AckContext<'_>, parts: &CursorParts) -> Result<Pl
         *times += 1;
     }
     let from = recognised_from(view, parts.oldest().wanted());
-    let is_lost = is_stale && call.items.iter().all(|item| item.verdict != Verdict::Completed);
-    if unknown.is_empty() || from >= end || is_lost {
+    if unknown.is_empty() || from >= end {
         return Ok(places);
     }
     Err(AckQuestion::Offsets {

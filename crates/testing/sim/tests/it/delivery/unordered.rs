@@ -2,6 +2,7 @@
 
 mod acks;
 mod client;
+mod late_acks;
 mod loads;
 mod model;
 mod operators;
@@ -37,6 +38,7 @@ enum Case {
     FoundCompletedEarly,
     FoundDroppedEarly,
     ParkedTrial,
+    LateCompletionRejected,
     Breaker,
 }
 

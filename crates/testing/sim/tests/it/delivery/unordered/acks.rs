@@ -34,11 +34,15 @@ impl World {
         }
         let mut succeeds = true;
         if let Route::Stale(_) = route {
-            let repeats = |(offset, verdict): (&usize, &Verdict)| {
-                *verdict == Verdict::Complete && !self.model.is_open(call.key, *offset)
-            };
-            succeeds = !is_transaction && call.verdicts.iter().all(repeats);
+            let repeats = call.verdicts.iter().map(|it| self.model.repeats(call.key, *it.0, *it.1));
+            let Some(repeats) = repeats.collect::<Option<Vec<_>>>() else { return Ok(()) };
+            succeeds = !is_transaction && repeats.iter().all(|it| *it);
             self.note_if(succeeds, Case::RepeatedCompletion);
+            let jobs = &self.model.reader(call.key).jobs;
+            let mut verdicts = call.verdicts.iter();
+            let is_too_late =
+                verdicts.any(|it| *it.1 == Verdict::Complete && jobs[*it.0].fate == Fate::Dead);
+            self.note_if(is_too_late, Case::LateCompletionRejected);
         } else {
             self.model.acknowledge(&call);
         }
@@ -74,6 +78,19 @@ impl World {
 }
 
 impl Model {
+    /// Whether a verdict is the one that has settled its job. `None` if the node may not know.
+    fn repeats(&self, key: Key, offset: usize, verdict: Verdict) -> Option<bool> {
+        // A seek back leaves the dead letter of an earlier run.
+        let has_letter = self.partitions[key.1].letters.contains(&(offset, GROUPS[key.0]));
+        match self.reader(key).jobs[offset].fate {
+            Fate::Open => Some(false),
+            Fate::Dead | Fate::Dropped => Some(matches!(verdict, Verdict::Fail | Verdict::Dead)),
+            Fate::Completed if !has_letter => Some(verdict == Verdict::Complete),
+            Fate::Skipped if !has_letter => Some(false),
+            _ => None,
+        }
+    }
+
     /// The jobs that a call can name, and the lease that it presents.
     fn candidates(&self, route: Route) -> Option<(Key, Option<Uuid>, Vec<usize>)> {
         match route {
