@@ -63,6 +63,9 @@ pub struct CursorStatus {
     pub unordered: Option<OpenJobs>,
     /// Whether other jobs wait behind this one that `unorderedSpread` would let run.
     pub blocks_spread: bool,
+    /// The messages that have failed, are held, or whose leases have expired. An ordered partition
+    /// has at most one.
+    pub failing: Vec<Offset>,
 }
 
 /// The jobs of an unordered partition that a group has not settled.

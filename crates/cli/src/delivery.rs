@@ -1,11 +1,14 @@
 //! `queen pause`, `queen resume` and `queen unblock`.
 
+mod failing;
+
 use std::process::ExitCode;
 
 use clap::builder::NonEmptyStringValueParser;
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::confirm::Confirmation;
 use crate::failure::Failure;
 use crate::node::{Call, CallError, Connection, Node};
 use crate::output::{Output, print_line};
@@ -34,7 +37,7 @@ pub enum DeliveryCommand {
     Resume(Scope),
     /// List what is paused.
     Pauses(Listing),
-    /// Retry or dead-letter the message that blocks a partition, or retry all that wait in a key.
+    /// Retry or dead-letter the message that blocks a partition, or all that fail in a key.
     Unblock(Unblock),
 }
 
@@ -71,9 +74,10 @@ pub struct Listing {
   queen unblock orders --group billing --partition customer-42 retry
   queen unblock orders --group billing --partition customer-42 --offset 17 dlq
   queen unblock orders --group billing --key acme retry
+  queen unblock orders --group billing --key acme --failing dlq
   queen unblock orders --group billing --all retry
 
-With --key or --prefix, retry ends every hold, every wait for a retry, and the key's delay. dlq takes neither.
+With --key or --prefix, retry ends every hold, every wait for a retry, and the key's delay. dlq needs --failing there.
 `queen lag` shows the blocking message's offset and last error.")]
 #[command(group(clap::ArgGroup::new("partitions").required(true)))]
 pub struct Unblock {
@@ -94,6 +98,11 @@ pub struct Unblock {
     /// Every partition that is held for the group, up to 10,000.
     #[arg(long, group = "partitions")]
     all: bool,
+    /// With dlq: give up every job of the key, prefix or partition that is failing now. It shows their count, and asks.
+    #[arg(long, conflicts_with_all = ["offset", "all"])]
+    failing: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
     #[command(flatten)]
     connection: Connection,
 }
@@ -203,6 +212,14 @@ fn unblock(args: &Unblock) -> Result<(), Failure> {
         return unblock_all(args, &node);
     }
     args.partitions.require_support(&node)?;
+    if args.failing {
+        return failing::give_up(args, &node);
+    }
+    if args.action == "dlq" && args.partitions.partition.is_none() {
+        return Err(Failure::said(
+            "dlq takes one partition, not a key or a prefix: add --failing to give up all their failing jobs",
+        ));
+    }
     let reply = node
         .call(&request(args, &args.partitions, args.offset)?)
         .map_err(CallError::into_write_failure)?;

@@ -86,7 +86,7 @@ pub(crate) struct ActivityRow<'a> {
 /// - `key_delayed`: a consumer has delayed its key until `until`.
 /// - `max_in_flight`: its key or its group has as many leased partitions as its limits allow.
 /// - `rate_limited`: its key or its group has used up its rate until `until`.
-/// - `stopped`: its unordered partition starts no new job. `unordered.stopped` says why.
+/// - `stopped`: its unordered partition holds new jobs back, and `unordered.stopped` says why. Or it is a [trial](unordered.md#outages) that has failed.
 /// - `no_consumer`: no pop that could take it is waiting or ended in the last 30 seconds, and the group has no live Kafka members.
 /// - `redelivered`: it can be delivered, and has already been delivered more than once.
 /// - `ready`: it can be delivered, and consumers are polling or the group has live Kafka members.
@@ -102,6 +102,7 @@ pub(crate) struct ActivityRow<'a> {
         ("queue" = Option<String>, Query, description = "Filter by queue"),
         ("consumerGroup" = Option<String>, Query, description = "Filter by consumer group"),
         ScopeParameters,
+        ("failingOffsets" = Option<bool>, Query, description = "Add `failingOffsets` to each row. Default: false"),
         ("minLagSeconds" = Option<i64>, Query, description = "Minimum age of the oldest pending message. Default: 0"),
         ("limit" = Option<i64>, Query, description = "Maximum number of rows, 1 to 10,000. Default: 100"),
     ),
@@ -121,11 +122,17 @@ async fn partition_lag<A: Api>(call: &Call<'_, A>) -> Handled {
         lag_seconds_min: call.query.integer("minLagSeconds")?.unwrap_or(0).max(0),
         limit: truncation::limit(call, LIMIT_DEFAULT)?,
     };
+    let lists_failing = call.query.boolean("failingOffsets")?.unwrap_or(false);
     let api = call.api()?;
     let names = (query.queue.as_deref(), query.group.as_deref());
     let scope = ScopeFields::of_query(call)?.resolve(call, names, Purpose::Watch)?;
     let Limited { value: rows, truncated } = api.explain_lag(LagRequest::new(query, scope)).await?;
     let mut partitions: Vec<_> = rows.iter().map(|lag| explained(api, call.tenant, lag)).collect();
+    for row in partitions.iter_mut().filter(|_| lists_failing) {
+        let name = CursorName::new(call.tenant, row.queue, row.partition, row.consumer_group);
+        let failing = api.cursor_status(&name).unwrap_or_default().failing;
+        row.failing_offsets = Some(failing.iter().map(|offset| offset.0).collect());
+    }
     let is_blocked = |row: &&mut PartitionLagRow<'_>| row.is_blocked;
     for row in partitions.iter_mut().filter(is_blocked).take(NAMED_MAX) {
         row.transaction_id = transaction_id(call, row).await;
@@ -311,6 +318,7 @@ fn row<'a>(lag: &'a PartitionLag, status: &CursorStatus, cause: Cause) -> Partit
         explanation,
         offset: status.offset.map(|offset| offset.0),
         transaction_id: None,
+        failing_offsets: None,
         is_blocked: status.failure.is_some() || status.expired_leases > 0 || lag.redeliveries > 0,
         expired_leases: status.expired_leases,
         blocker: Blocker::of(status),
@@ -336,7 +344,11 @@ fn stopped(stop: Stop) -> (&'static str, &'static str) {
     match stop {
         Stop::Failing => (
             "failing",
-            "The partition starts no new job while its jobs keep failing or their leases expire: one success ends that. If only these jobs are at fault, dead-letter them to let the others start.",
+            "The partition starts at most one new job a second while its jobs keep failing or their leases expire: one success ends that. If only these jobs are at fault, queen unblock --failing dlq gives them up.",
+        ),
+        Stop::Parked => (
+            "failing",
+            "It has failed while the partition's other jobs kept failing. It is retried after one of those succeeds, or when it is among the 8 oldest. queen unblock retry delivers it now.",
         ),
         Stop::Draining => (
             "draining",
@@ -418,6 +430,9 @@ pub(crate) struct PartitionLagRow<'a> {
     /// That of the message at `offset`, in the first 100 rows whose message has failed or was redelivered. It needs `read`.
     #[serde(skip_serializing_if = "Option::is_none")]
     transaction_id: Option<String>,
+    /// On request: the messages that have failed, are held, or whose leases have expired. An ordered partition has at most one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failing_offsets: Option<Vec<u64>>,
     #[serde(skip)]
     is_blocked: bool,
     /// Leases that have expired since the group last completed a message of the partition.

@@ -25,6 +25,8 @@ pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
     let first = part.first();
     let conflates = group.conflates();
     status.unordered = (!parts.is_ordered()).then(|| parts.open_jobs());
+    let failing = parts.iter().filter(|part| part.progress.is_failing(part.first(), now));
+    status.failing = failing.filter_map(|it| it.log.blocker(&it.progress, conflates)).collect();
     let could_be_unordered = parts.is_ordered()
         && spread_prefix(&name.partition).is_some()
         && !(conflates || queue.retry.cleanup.compaction);

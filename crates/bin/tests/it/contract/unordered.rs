@@ -25,6 +25,12 @@ fn settle_next(rig: &mut Rig, status: &str) -> Value {
     popped.remove(0)
 }
 
+fn ack_with_delay(rig: &mut Rig, job: &Value, status: &str, delay_ms: u32) {
+    let ack = json!({"transactionId": job["transactionId"], "partitionId": job["partitionId"],
+        "leaseId": job["leaseId"], "consumerGroup": "g", "status": status, "delayMs": delay_ms});
+    assert_eq!(rig.client.post("/api/v1/ack", &ack)[0]["success"], true);
+}
+
 fn get(rig: &mut Rig, path: &str) -> Value {
     rig.client.get(&format!("/api/v1/{path}"))
 }
@@ -181,19 +187,25 @@ fn lag_names_the_option_and_explains_an_outage_and_a_drain() {
     for _ in 1..8 {
         settle_next(&mut rig, "failed");
     }
+    assert_eq!(demand(&mut rig), [1, 0, 0]);
+    let trial = rig.pop("q", G).remove(0);
     assert!(rig.pop("q", G).is_empty());
-    assert_eq!(demand(&mut rig), [0; 3]);
+    assert_eq!(demand(&mut rig), [1, 1, 0]);
     assert_eq!(lag(&mut rig)["unordered"]["stopped"], "failing");
     assert!(cli(&rig, "lag").contains("while its jobs keep failing"));
-    assert_has(&job(&mut rig, 8), &json!({"ahead": 0, "reason": "stopped"}));
+    assert_has(&job(&mut rig, 9), &json!({"ahead": 0, "reason": "stopped"}));
+    ack_with_delay(&mut rig, &trial, "failed", 0);
+    let parked = job(&mut rig, 8);
+    assert_eq!(parked["reason"], "stopped");
+    assert!(parked["explanation"].as_str().unwrap().contains("among the 8 oldest"), "{parked}");
 
     rig.configure("q", &json!({"unorderedSpread": false}));
     let retry = json!({"queue": "q", "consumerGroup": "g", "partition": P, "action": "retry"});
     rig.client.post("/api/v1/unblock", &retry);
     assert_eq!(settle_next(&mut rig, "completed")["unordered"], true);
     assert_eq!(lag(&mut rig)["unordered"]["stopped"], "draining");
-    assert_eq!(demand(&mut rig), [7, 0, 0]);
-    for _ in 1..8 {
+    assert_eq!(demand(&mut rig), [8, 0, 0]);
+    for _ in 0..8 {
         settle_next(&mut rig, "completed");
     }
     assert_eq!(settle_next(&mut rig, "completed").get("unordered"), None);
@@ -274,4 +286,42 @@ fn what_relies_on_order_is_refused() {
     }
     assert!(all_succeed(&rig.ack(Some("g"), &popped, "completed")));
     assert_eq!(rig.client.post("/api/v1/transaction", &position)["success"], true);
+}
+
+#[test]
+fn one_command_gives_up_the_failing_jobs_of_a_key_and_no_others() {
+    let mut rig = start(5);
+    cli(&rig, "limits set q --separator /");
+    for status in ["failed", "completed", "failed"] {
+        settle_next(&mut rig, status);
+    }
+    let polls = rig.pop("q", G).remove(0);
+    ack_with_delay(&mut rig, &polls, "retry", 600_000);
+    assert_eq!(numbers(&rig.pop("q", G)), [4]);
+    for partition in ["acme/ordered", "other/spread-0"] {
+        rig.push("q", partition, 0..1);
+        settle_next(&mut rig, "failed");
+    }
+    let refusal = |line: &str| {
+        let done = run(&rig.node.url(), &line.split(' ').collect::<Vec<_>>(), b"");
+        assert_eq!(done.code, Some(1), "{done:?}");
+        done.said
+    };
+    for (line, said) in [
+        ("--group g --key acme dlq", "add --failing"),
+        ("--group g --key acme --failing retry", "--failing is for dlq"),
+        ("--key acme --failing dlq --yes", "some are for g"),
+        ("--group g --key acme --failing dlq", "dead-letters 3 failing jobs of key acme"),
+        ("--group g --key acme --failing dlq", "in 1 ordered partition: confirm with --yes"),
+    ] {
+        let found = refusal(&format!("unblock q {line}"));
+        assert!(found.contains(said), "{line}: {found}");
+    }
+    let command = "unblock q --group g --key acme --failing dlq --yes";
+    assert_eq!(cli(&rig, command), "dead-lettered 3 jobs of key acme of queue q for group g\n");
+    assert!(cli(&rig, command).starts_with("no job is failing"));
+    let statuses: Vec<_> = (0..5).map(|number| job(&mut rig, number)["status"].take()).collect();
+    assert_eq!(statuses, ["dead_letter", "completed", "dead_letter", "pending", "processing"]);
+    let others = get(&mut rig, "resources/partition-lag?queue=q&key=other&failingOffsets=true");
+    assert_eq!(others["partitions"][0]["failingOffsets"], json!([0]));
 }
