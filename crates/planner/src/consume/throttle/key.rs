@@ -51,9 +51,9 @@ impl<T> std::ops::IndexMut<Lane> for ByLane<T> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Turn {
     pub(super) priority: Reverse<i32>,
-    /// Leases for each unit of weight, rounded down; 0 unless time is shared.
+    /// From `Clock::level`; 0 unless time is shared.
     pub(super) leases: u32,
-    pub(super) tag: u64,
+    pub(super) tag: i64,
     pub(super) arrival: u64,
 }
 
@@ -77,6 +77,16 @@ pub(super) enum Listed {
     Turn(ByLane<bool>),
     Wake,
     Expiry,
+}
+
+/// What a key asks of the workers. Kept only for shared time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Demand {
+    None,
+    /// It has a lease, and could take no other.
+    Running,
+    /// It could take a lease.
+    Waiting,
 }
 
 /// What few keys have.
@@ -107,9 +117,15 @@ pub(super) struct Key {
     position: u32,
     pub(super) listed: Listed,
     pub(super) gate: Gate,
-    pub(super) tag: u64,
-    /// Whether its weight counts for its clock.
-    pub(super) is_active: bool,
+    pub(super) tag: i64,
+    /// The ticks that were too few to move the tag.
+    remainder: u16,
+    /// How its clock counts it.
+    pub(super) demand: Demand,
+    /// The ends of its waits less their starts.
+    pub(super) waits_ms: u32,
+    /// Whether its last lease was wholly free, and it has taken none since.
+    pub(super) skips_estimate: bool,
     pub(super) usage: Usage,
     rare: Option<Box<Rare>>,
     /// Whether `rare` is in the count of [`Key::trim`].
@@ -117,7 +133,7 @@ pub(super) struct Key {
 }
 
 impl Key {
-    pub(super) fn new(id: KeyId, tag: u64, usage: Usage) -> Self {
+    pub(super) fn new(id: KeyId, tag: i64, usage: Usage) -> Self {
         Self {
             id,
             line: Line::EMPTY,
@@ -125,11 +141,21 @@ impl Key {
             listed: Listed::Nowhere,
             gate: Gate::default(),
             tag,
-            is_active: false,
+            remainder: 0,
+            demand: Demand::None,
+            waits_ms: 0,
+            skips_estimate: false,
             usage,
             rare: None,
             is_rare_counted: false,
         }
+    }
+
+    /// Adds ticks over the weight to the tag. A large weight must not round a short lease.
+    pub(super) fn add_ticks(&mut self, ticks: i64, weight: u32) {
+        let ticks = ticks.saturating_add(self.remainder.into());
+        self.tag = self.tag.saturating_add(ticks.div_euclid(weight.into()));
+        self.remainder = u16::try_from(ticks.rem_euclid(weight.into())).unwrap_or(u16::MAX);
     }
 
     pub(super) fn rare(&self) -> &Rare {

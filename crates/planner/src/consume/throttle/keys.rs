@@ -1,6 +1,6 @@
 //! The keys of one scheduler, and their indexes: by hash, by turn and by time.
 //!
-//! Keys are stored without gaps, and indexes refer to them by slot. A waiting key takes 104 bytes,
+//! Keys are stored without gaps, and indexes refer to them by slot. A waiting key takes 112 bytes,
 //! 32 for its turn, and 6 to 12 in a hash table.
 
 use std::hash::BuildHasher;

@@ -25,7 +25,7 @@ use queen_record::ids::{Micros, PartitionId};
 
 use super::Throttle;
 use super::gate::Gate;
-use super::key::{ByLane, Key, KeyId, LANES, Lane, Place, Slot, Turn};
+use super::key::{ByLane, Demand, Key, KeyId, LANES, Lane, Place, Slot, Turn};
 use super::keys::Keys;
 use super::lines::Lines;
 use super::time_share::{Clock, Durations, cost};
@@ -35,7 +35,7 @@ use crate::consume::readiness::ReadyList;
 use charges::{PartId, Taken};
 
 /// What one message adds to the tag of a key with weight 1.
-const STRIDE: u64 = 1 << 20;
+const STRIDE: i64 = 1 << 20;
 /// Keys of each kind that one call of [`Scheduler::fire`] handles.
 const FIRED_MAX: usize = 4096;
 const SECOND_US: i64 = 1_000_000;
@@ -116,24 +116,43 @@ impl Scheduler {
         let before = self.keys.place_of(slot);
         let key = &mut self.keys[slot];
         let (waiting, priority) = (key.waiting(), Reverse(priority(&terms)));
-        let turn_of = |key: &Key, arrival| {
-            let mut turn = Turn { priority, leases: 0, tag: key.tag, arrival };
-            if shares_time {
-                turn.leases = key.gate.in_flight / weight(&terms);
-                turn.tag = key.tag.saturating_add(cost(key.usage.lease_us, weight(&terms)));
-            }
-            turn
-        };
-        let place = if key.is_idle() {
+        let blocked = if key.is_idle() {
             // At the next full second, so that busy keys stay and expiries share a wake-up.
             let at = key.rested_at(&terms.limit).max(now).0;
-            Place::Expiry(Micros((at / SECOND_US + 1).saturating_mul(SECOND_US)))
+            Some(Place::Expiry(Micros((at / SECOND_US + 1).saturating_mul(SECOND_US))))
         } else if waiting == ByLane::default() || key.gate.is_full(&terms.limit) {
-            Place::Nowhere
+            Some(Place::Nowhere)
         } else if key.rare().not_before > now {
-            Place::Wake(key.rare().not_before)
+            Some(Place::Wake(key.rare().not_before))
         } else if key.gate.tokens(&terms.limit, now) == 0 {
-            Place::Wake(key.gate.wake_time(&terms.limit).max(Micros(now.0 + 1)))
+            Some(Place::Wake(key.gate.wake_time(&terms.limit).max(Micros(now.0 + 1))))
+        } else {
+            None
+        };
+        let (mut leases, mut estimate) = (0, 0);
+        if shares_time {
+            let demand = match blocked {
+                None => Demand::Waiting,
+                Some(_) if key.gate.in_flight > 0 => Demand::Running,
+                Some(_) => Demand::None,
+            };
+            let clock = self.clocks.entry(priority.0).or_default();
+            clock.set_demand(key, weight(&terms), demand, now);
+            if demand == Demand::Waiting && key.gate.in_flight > 0 {
+                leases = clock.level(key.gate.in_flight, weight(&terms), self.durations.slots());
+            }
+            if !key.skips_estimate {
+                estimate = cost(key.usage.lease_us, weight(&terms));
+            }
+        }
+        let turn_of = |key: &Key, arrival| Turn {
+            priority,
+            leases,
+            tag: key.tag.saturating_add(estimate),
+            arrival,
+        };
+        let place = if let Some(place) = blocked {
+            place
         } else if let Place::Turn(turn, _) = before
             && turn == turn_of(key, turn.arrival)
         {
@@ -148,8 +167,6 @@ impl Scheduler {
             self.arrivals += 1;
             Place::Turn(turn_of(key, self.arrivals), waiting)
         };
-        let is_active = key.gate.in_flight > 0 || matches!(place, Place::Turn(..));
-        set_active(&mut self.clocks, key, &terms, shares_time && is_active);
         self.keys.move_to(slot, place, now);
     }
 
@@ -377,18 +394,10 @@ fn weight(terms: &KeyLimits) -> u32 {
     terms.weight.unwrap_or(1).max(1)
 }
 
-fn stride(terms: &KeyLimits) -> u64 {
-    STRIDE / u64::from(weight(terms))
+fn stride(terms: &KeyLimits) -> i64 {
+    STRIDE / i64::from(weight(terms))
 }
 
-fn clock_of(clocks: &Table<i32, Clock>, terms: &KeyLimits) -> u64 {
+fn clock_of(clocks: &Table<i32, Clock>, terms: &KeyLimits) -> i64 {
     clocks.get(&priority(terms)).map_or(0, |clock| clock.tag)
-}
-
-fn set_active(clocks: &mut Table<i32, Clock>, key: &mut Key, terms: &KeyLimits, is_active: bool) {
-    if std::mem::replace(&mut key.is_active, is_active) != is_active {
-        let total = &mut clocks.entry(priority(terms)).or_default().active_weight;
-        let weight = u64::from(weight(terms));
-        *total = if is_active { *total + weight } else { *total - weight };
-    }
 }

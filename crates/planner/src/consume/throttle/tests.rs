@@ -12,6 +12,8 @@ use queen_state::NO_END;
 use super::{Ended, Lane, Scheduler};
 
 const SECOND: i64 = 1_000_000;
+/// Factors for all weights, which must not change a result.
+const SCALES: [u32; 2] = [1, 50];
 
 /// Partition `n` belongs to the key `n / 1000`.
 struct Rig {
@@ -40,6 +42,15 @@ fn rate(per_second: f64) -> Limit {
 
 fn weighted(weight: u32, priority: i32) -> KeyLimits {
     KeyLimits::new(Limit::default(), Some(weight), Some(priority))
+}
+
+/// Multiplies the weight of every key that a test uses.
+fn scaled(scale: u32, mut limits: DeliveryLimits) -> DeliveryLimits {
+    for key in (0..6000).filter(|_| scale > 1) {
+        let terms = limits.keys.entry(key.to_string()).or_default();
+        terms.weight = Some(terms.weight.unwrap_or(1) * scale);
+    }
+    limits
 }
 
 impl Rig {
@@ -96,21 +107,37 @@ impl Rig {
 
 #[test]
 fn keys_share_messages_by_weight_whatever_their_partitions_and_batches() {
-    let none = Limit::default();
-    let mut rig =
-        Rig::new(limits(none, none, &[(1, weighted(3, 0))]), (2000..2900).chain([1000, 3000]));
-    let [one, two, three] = rig.shares(4100, |key| if key == 2 { 10 } else { 1 });
-    assert!(one.abs_diff(3000) <= 30 && two.abs_diff(1000) <= 10 && three.abs_diff(1000) <= 10);
+    for scale in SCALES {
+        let none = Limit::default();
+        let mut rig = Rig::new(
+            scaled(scale, limits(none, none, &[(1, weighted(3, 0))])),
+            (2000..2900).chain([1000, 3000]),
+        );
+        let [one, two, three] = rig.shares(4100, |key| if key == 2 { 10 } else { 1 });
+        assert!(one.abs_diff(3000) <= 30 && two.abs_diff(1000) <= 10 && three.abs_diff(1000) <= 10);
+    }
 }
 
 #[test]
 fn a_higher_priority_goes_first_and_a_key_brings_no_debt_from_another() {
-    let none = Limit::default();
-    let mut rig = Rig::new(limits(none, none, &[(2, weighted(1, 5))]), [1000, 2000, 3000]);
-    assert_eq!(rig.shares(100, |_| 1), [0, 100, 0]);
-    rig.scheduler.set_limits(limits(none, none, &[(3, weighted(1, -1))]), rig.now);
-    let [one, two, three] = rig.shares(100, |_| 1);
-    assert!(one.abs_diff(two) <= 2 && three == 0, "{one} {two} {three}");
+    for scale in SCALES {
+        let none = Limit::default();
+        let mut rig =
+            Rig::new(scaled(scale, limits(none, none, &[(2, weighted(1, 5))])), [1000, 2000, 3000]);
+        assert_eq!(rig.shares(100, |_| 1), [0, 100, 0]);
+        rig.scheduler
+            .set_limits(scaled(scale, limits(none, none, &[(3, weighted(1, -1))])), rig.now);
+        let [one, two, three] = rig.shares(100, |_| 1);
+        assert!(one.abs_diff(two) <= 2 && three == 0, "{one} {two} {three}");
+    }
+}
+
+#[test]
+fn raising_all_weights_does_not_multiply_the_debt_for_a_batch() {
+    let mut rig = Rig::new(DeliveryLimits::default(), [1000, 2000]);
+    assert_eq!(rig.shares(2, |key| if key == 1 { 10 } else { 1 }), [10, 1, 0]);
+    rig.scheduler.set_limits(scaled(50, DeliveryLimits::default()), rig.now);
+    assert_eq!(rig.shares(29, |_| 1), [10, 19, 0]);
 }
 
 #[test]
@@ -125,17 +152,19 @@ fn a_lower_rate_does_not_charge_for_tokens_that_were_refilled() {
 
 #[test]
 fn an_endless_supply_of_new_keys_starves_no_old_one() {
-    let mut rig = Rig::new(DeliveryLimits::default(), [1000]);
-    let mut served = 0;
-    for new in 2..102 {
-        rig.offer(new * 1000);
-        let (partition, _) = rig.lease(1).unwrap();
-        if partition == 1000 {
-            served += 1;
-            rig.complete(partition);
+    for scale in SCALES {
+        let mut rig = Rig::new(scaled(scale, DeliveryLimits::default()), [1000]);
+        let mut served = 0;
+        for new in 2..102 {
+            rig.offer(new * 1000);
+            let (partition, _) = rig.lease(1).unwrap();
+            if partition == 1000 {
+                served += 1;
+                rig.complete(partition);
+            }
         }
+        assert!(served >= 10, "{served}");
     }
-    assert!(served >= 10, "{served}");
 }
 
 #[test]

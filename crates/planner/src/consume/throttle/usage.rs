@@ -69,7 +69,7 @@ impl Usage {
 /// A key without partitions, leases, a delay or spent tokens.
 #[derive(Clone, Copy)]
 pub(super) struct IdleKey {
-    pub(super) tag: u64,
+    pub(super) tag: i64,
     pub(super) usage: Usage,
 }
 

@@ -4,7 +4,7 @@ use queen_model::{DeliveryLimits, KeyLimits};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, PartitionId};
 
-use super::{KeyId, LANES, Scheduler, priority, set_active};
+use super::{Demand, KeyId, LANES, Scheduler, clock_of, priority, weight};
 use crate::consume::Table;
 use crate::consume::throttle::lines::Line;
 use crate::consume::throttle::shrink;
@@ -30,7 +30,7 @@ impl Scheduler {
         let [old, new] = [old, new].map(|terms| terms.unwrap_or(self.unnamed));
         self.priorities += usize::from(new.priority.is_some());
         self.priorities -= usize::from(old.priority.is_some());
-        self.leave_clock(id, &old);
+        self.leave_clock(id, &old, now);
         if let Some(slot) = self.keys.find(id) {
             let gate = &mut self.keys[slot].gate;
             gate.refill(&old.limit, now);
@@ -45,16 +45,23 @@ impl Scheduler {
         self.named.is_empty() && self.limits == DeliveryLimits::default()
     }
 
-    /// Takes a key's earlier weight off the clock of its earlier priority.
-    fn leave_clock(&mut self, id: KeyId, old: &KeyLimits) {
-        // Each priority has its own clock.
-        let is_moved = priority(old) != priority(&self.terms(id));
+    /// Takes a key's earlier weight off the clock of its earlier priority, and converts its tag.
+    fn leave_clock(&mut self, id: KeyId, old: &KeyLimits, now: Micros) {
+        let new = self.terms(id);
+        let clock = clock_of(&self.clocks, &new);
+        // Each priority has its own clock. On the same one, a debt or a credit keeps its worth.
+        let convert = |tag: i64| {
+            let ahead = if priority(old) == priority(&new) { tag.saturating_sub(clock) } else { 0 };
+            clock.saturating_add(ahead.saturating_mul(weight(old).into()) / i64::from(weight(&new)))
+        };
         if let Some(slot) = self.keys.find(id) {
             let key = &mut self.keys[slot];
-            set_active(&mut self.clocks, key, old, false);
-            key.tag = if is_moved { 0 } else { key.tag };
-        } else if let Some(idle) = self.idle.get_mut(id).filter(|_| is_moved) {
-            idle.tag = 0;
+            if let Some(clock) = self.clocks.get_mut(&priority(old)) {
+                clock.set_demand(key, weight(old), Demand::None, now);
+            }
+            key.tag = convert(key.tag);
+        } else if let Some(idle) = self.idle.get_mut(id) {
+            idle.tag = convert(idle.tag);
         }
     }
 
@@ -94,10 +101,11 @@ impl Scheduler {
         self.unnamed = KeyLimits::new(limits.per_key, None, None);
         self.limits = limits;
         if self.keys.len() + self.idle.len() > 0 {
-            let ids = before.keys().chain(self.named.keys()).copied();
+            let added = self.named.keys().filter(|id| !before.contains_key(*id));
+            let ids = before.keys().chain(added).copied();
             let ids: Vec<_> = ids.filter(|id| before.get(id) != self.named.get(id)).collect();
             for id in ids {
-                self.leave_clock(id, &before.get(&id).copied().unwrap_or_default());
+                self.leave_clock(id, &before.get(&id).copied().unwrap_or_default(), now);
             }
         }
         if changes_share {
@@ -106,7 +114,7 @@ impl Scheduler {
             self.idle = IdleKeys::default();
             self.taken.values_mut().for_each(|taken| taken.charged = 0);
             for key in self.keys.iter_mut() {
-                (key.tag, key.is_active) = (0, false);
+                (key.tag, key.demand) = (0, Demand::None);
             }
         }
         let unsorted = regroups.then(|| self.take_partitions());

@@ -4,8 +4,8 @@
 
 use queen_record::ids::{Micros, Offset, PartitionId};
 
-use super::{KeyId, Scheduler, priority, stride, weight};
-use crate::consume::throttle::time_share::{CHARGE_MIN_US, cost};
+use super::{KeyId, LANES, Scheduler, priority, stride, weight};
+use crate::consume::throttle::time_share::{CHARGE_MIN_US, Lease, Mark, cost};
 use crate::consume::throttle::{Ended, shrink};
 
 /// A partition, and the end of one of its parts.
@@ -18,8 +18,9 @@ pub(super) struct Taken {
     advance: u32,
     /// The messages that were granted.
     messages: u32,
-    /// What the estimate has added to the key's tag.
-    pub(super) charged: u64,
+    /// With shared time, the ticks of the estimate that the key was charged.
+    pub(super) charged: i64,
+    pub(super) start: Mark,
 }
 
 impl Scheduler {
@@ -35,23 +36,26 @@ impl Scheduler {
         let (mut served, mut charged, mut refilled) = (0, 0, Micros(0));
         self.load.update(self.total.in_flight, now);
         self.total.in_flight += 1;
+        self.durations.count_leases(self.total.in_flight, now);
         self.total.spend(&self.limits.total, now, messages.into());
-        self.change(id, now, |key, _| {
+        let slot = self.change(id, now, |key, _| {
             key.usage.load.update(key.gate.in_flight, now);
             key.gate.in_flight += 1;
             key.gate.spend(&terms.limit, now, messages.into());
             (served, refilled) = (key.tag, key.gate.refill_time(&terms.limit));
-            charged = if shares_time {
-                cost(key.usage.lease_us, weight(&terms))
+            if shares_time {
+                key.skips_estimate = false;
+                charged = cost(key.usage.lease_us, 1);
+                key.add_ticks(charged, weight(&terms));
             } else {
-                stride(&terms) * u64::from(messages)
-            };
-            key.tag = served.saturating_add(charged);
+                key.tag = served.saturating_add(stride(&terms) * i64::from(messages));
+            }
         });
-        self.taken.insert(part, Taken { key: id, advance: messages, messages: 0, charged });
+        let clock = self.clocks.entry(priority(&terms)).or_default();
+        let start = clock.mark(&self.keys[slot], now);
+        self.taken.insert(part, Taken { key: id, advance: messages, messages: 0, charged, start });
         if messages > 0 {
-            let lag = if shares_time { self.durations.lag_max(weight(&terms), now) } else { 0 };
-            let clock = self.clocks.entry(priority(&terms)).or_default();
+            let lag = if shares_time { self.durations.lag_max(weight(&terms)) } else { 0 };
             clock.tag = served.saturating_sub(lag).max(clock.tag);
         }
         let total = self.total.refill_time(&self.limits.total);
@@ -71,7 +75,7 @@ impl Scheduler {
         let (id, unused) = (taken.key, std::mem::take(&mut taken.advance).saturating_sub(messages));
         if unused > 0 {
             let (terms, tokens) = (self.terms(id), -f64::from(unused));
-            let refund = if self.shares_time() { 0 } else { stride(&terms) * u64::from(unused) };
+            let refund = if self.shares_time() { 0 } else { stride(&terms) * i64::from(unused) };
             self.total.spend(&self.limits.total, now, tokens);
             self.change(id, now, |key, _| {
                 key.gate.spend(&terms.limit, now, tokens);
@@ -91,6 +95,9 @@ impl Scheduler {
         let Some(slot) = self.keys.find(taken.key) else {
             unreachable!("a key stays while it has a part in flight")
         };
+        let first_turn = (LANES.iter().filter_map(|lane| self.keys.first_turn(*lane)))
+            .find(|first| first.slot != slot && first.order.priority.0 == priority(&terms))
+            .map(|first| first.order.tag);
         let key = &mut self.keys[slot];
         key.usage.load.update(key.gate.in_flight, now);
         key.gate.in_flight -= 1;
@@ -114,10 +121,11 @@ impl Scheduler {
             }
         });
         if shares_time {
-            key.tag = key.tag.saturating_sub(taken.charged);
+            key.add_ticks(-taken.charged, weight(&terms));
             if let Some(used_us) = used_us {
-                key.tag = key.tag.saturating_add(cost(used_us, weight(&terms)));
-                self.clocks.entry(priority(&terms)).or_default().advance(used_us);
+                let clock = self.clocks.entry(priority(&terms)).or_default();
+                let lease = Lease { start: taken.start, used_us, first_turn };
+                clock.settle(key, weight(&terms), lease, now);
             }
         }
         self.place(slot, now);

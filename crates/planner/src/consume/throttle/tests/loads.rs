@@ -1,4 +1,5 @@
-//! Sixteen workers under shared time. Each pops when its job ends, and they start at staggered times.
+//! Workers under shared time. Each pops when its job ends. Most tests have sixteen, which start at
+//! staggered times.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,9 +10,12 @@ use super::*;
 const MS: i64 = 1000;
 const FAST: i64 = 30 * MS;
 const DEAD: i64 = 15 * SECOND;
+const HANGS: i64 = 100_000 * SECOND;
 
 enum Event {
     Free,
+    /// The free workers pop.
+    Pop,
     /// A job arrives in the first partition of this key.
     Push(u64),
     /// The backoff of this partition ends.
@@ -48,16 +52,25 @@ struct Pool {
 }
 
 impl Pool {
-    fn new(weights: &[(u64, KeyLimits)]) -> Self {
-        let mut limits = limits(Limit::default(), Limit::default(), weights);
+    fn new(scale: u32, weights: &[(u64, KeyLimits)]) -> Self {
+        let mut pool = Self::with_workers(0, scale, weights);
+        for _ in 0..16 {
+            let start = pool.below(DEAD);
+            pool.after(start, Event::Free);
+        }
+        pool
+    }
+
+    /// These workers are all free at the start.
+    fn with_workers(free: usize, scale: u32, weights: &[(u64, KeyLimits)]) -> Self {
+        let mut limits = scaled(scale, limits(Limit::default(), Limit::default(), weights));
         limits.share = Share::Time;
         let rig = Rig::new(limits.clone(), []);
         let (customers, events, leases) = Default::default();
         let mut pool =
-            Self { rig, limits, customers, events, leases, free: 0, random: 1, jitter_percent: 10 };
-        for _ in 0..16 {
-            let start = pool.below(DEAD);
-            pool.after(start, Event::Free);
+            Self { rig, limits, customers, events, leases, free, random: 1, jitter_percent: 10 };
+        if free > 0 {
+            pool.after(0, Event::Pop);
         }
         pool
     }
@@ -87,6 +100,7 @@ impl Pool {
         let now = self.rig.now;
         match *event {
             Event::Free => self.free += 1,
+            Event::Pop => {}
             Event::Ready(partition) => self.rig.offer(partition),
             Event::Push(key) => {
                 self.customers.get_mut(&key).unwrap().jobs.push_back(now.0);
@@ -117,7 +131,11 @@ impl Pool {
 
     /// The figures of the customers are those of the last run.
     fn run(&mut self, seconds: i64) {
-        let (start, end) = (self.rig.now.0, self.rig.now.0 + seconds * SECOND);
+        self.run_until(self.rig.now.0 + seconds * SECOND);
+    }
+
+    fn run_until(&mut self, end: i64) {
+        let start = self.rig.now.0;
         for it in self.customers.values_mut() {
             (it.waits, it.busy_us, it.last_start, it.longest_gap) = (Vec::new(), 0, start, 0);
         }
@@ -160,6 +178,10 @@ impl Pool {
         }
     }
 
+    fn leases_of(&self, key: u64) -> usize {
+        self.leases.range(key * 1000..(key + 1) * 1000).count()
+    }
+
     fn percent(&self, key: u64) -> i64 {
         let all: i64 = self.customers.values().map(|it| it.busy_us).sum();
         (self.customers[&key].busy_us * 100 + all / 2) / all
@@ -180,8 +202,8 @@ impl Pool {
 /// The healthy key is the last that a new leader finds.
 const HEALTHY: u64 = 999;
 
-fn beside_dead(dead: u64, backoff_s: i64, every_ms: i64) -> Pool {
-    let mut pool = Pool::new(&[]);
+fn beside_dead(scale: u32, dead: u64, backoff_s: i64, every_ms: i64) -> Pool {
+    let mut pool = Pool::new(scale, &[]);
     (1..=dead).for_each(|key| pool.backlog(key, 1, DEAD, backoff_s * SECOND));
     pool.arrivals(HEALTHY, FAST, (0..4_000_000 / every_ms).map(|at| at * every_ms * MS));
     pool.run(600);
@@ -190,104 +212,289 @@ fn beside_dead(dead: u64, backoff_s: i64, every_ms: i64) -> Pool {
 
 #[test]
 fn short_and_long_jobs_get_the_same_time() {
-    let mut pool = Pool::new(&[]);
-    pool.backlog(1, 64, FAST, 0);
-    pool.backlog(2, 64, 3 * SECOND, 0);
-    pool.run(20);
-    pool.run(60);
-    assert_eq!(pool.percent(1), 50);
+    for scale in SCALES {
+        let mut pool = Pool::new(scale, &[]);
+        pool.backlog(1, 64, FAST, 0);
+        pool.backlog(2, 64, 3 * SECOND, 0);
+        pool.run(20);
+        pool.run(60);
+        assert_eq!(pool.percent(1), 50);
+    }
 }
 
 #[test]
 fn a_healthy_key_waits_for_little_more_than_a_free_slot() {
-    for (dead, backoff_s, every_ms, [median_ms, p99_ms]) in [
-        (32, 1, 500, [1400, 6600]),
-        (200, 1, 1000, [1500, 5400]),
-        (200, 1, 60_000, [800, 5600]),
-        (100, 60, 500, [1700, 7300]),
-    ] {
-        let mut pool = beside_dead(dead, backoff_s, every_ms);
-        pool.run(3000);
-        let found @ [median, p99] = pool.waits_ms(HEALTHY);
-        assert!(median < median_ms * 3 / 2 && p99 < p99_ms * 3 / 2, "{dead}: {found:?}");
-        // One turn of every key takes less than a second for each.
-        assert!(pool.longest_gap_s() < 2 * dead.cast_signed(), "{dead}");
+    for scale in SCALES {
+        for (dead, backoff_s, every_ms, [median_ms, p99_ms]) in [
+            (32, 1, 500, [1400, 6600]),
+            (200, 1, 1000, [1500, 5400]),
+            (200, 1, 60_000, [800, 5600]),
+            (100, 60, 500, [1700, 7300]),
+        ] {
+            let mut pool = beside_dead(scale, dead, backoff_s, every_ms);
+            pool.run(3000);
+            let found @ [median, p99] = pool.waits_ms(HEALTHY);
+            assert!(median < median_ms * 3 / 2 && p99 < p99_ms * 3 / 2, "{dead}: {found:?}");
+            // One turn of every key takes less than a second for each.
+            assert!(pool.longest_gap_s() < 2 * dead.cast_signed(), "{dead}");
+        }
     }
 }
 
 /// The worker that ends a gap serves the waiting jobs, and so falls back towards the next worker.
 #[test]
 fn with_equal_timeouts_a_healthy_key_waits_for_at_most_one_of_them() {
-    let mut pool = beside_dead(32, 1, 500);
-    pool.jitter_percent = 0;
-    pool.run(3000);
-    assert!(pool.waits_ms(HEALTHY)[1] < DEAD / MS);
+    for scale in SCALES {
+        let mut pool = beside_dead(scale, 32, 1, 500);
+        pool.jitter_percent = 0;
+        pool.run(3000);
+        assert!(pool.waits_ms(HEALTHY)[1] < DEAD / MS);
+    }
 }
 
 #[test]
 fn a_weight_gives_its_share_among_more_keys_than_workers() {
-    let mut pool = Pool::new(&[(1, weighted(10, 0))]);
-    (1..=31).for_each(|key| pool.backlog(key, 64, SECOND, 0));
-    pool.run(30);
-    pool.run(300);
-    assert_eq!(pool.percent(1), 25);
+    for scale in SCALES {
+        let mut pool = Pool::new(scale, &[(1, weighted(10, 0))]);
+        (1..=31).for_each(|key| pool.backlog(key, 64, SECOND, 0));
+        pool.run(30);
+        pool.run(300);
+        assert_eq!(pool.percent(1), 25);
+    }
 }
 
 #[test]
 fn a_key_that_turns_slow_does_not_take_every_worker() {
-    let mut pool = Pool::new(&[]);
-    (1..=2).for_each(|key| pool.backlog(key, 64, FAST, 0));
-    pool.run(20);
-    pool.customers.get_mut(&2).unwrap().job_us = DEAD;
-    pool.run(40);
-    assert!(pool.customers[&1].longest_gap <= 70 * MS);
+    for scale in SCALES {
+        let mut pool = Pool::new(scale, &[]);
+        (1..=2).for_each(|key| pool.backlog(key, 64, FAST, 0));
+        pool.run(20);
+        pool.customers.get_mut(&2).unwrap().job_us = DEAD;
+        pool.run(40);
+        assert!(pool.customers[&1].longest_gap <= 70 * MS);
+    }
 }
 
 #[test]
 fn an_overload_of_new_keys_starves_no_slow_key() {
-    let mut pool = Pool::new(&[]);
-    pool.backlog(1, 1, 3 * SECOND, 0);
-    // 17.6 jobs of a second arrive each second.
-    for key in 2..5280 {
-        pool.arrivals(key, SECOND, [key.cast_signed() * 10 * SECOND / 176]);
+    for scale in SCALES {
+        let mut pool = Pool::new(scale, &[]);
+        pool.backlog(1, 1, 3 * SECOND, 0);
+        // 17.6 jobs of a second arrive each second.
+        for key in 2..5280 {
+            pool.arrivals(key, SECOND, [key.cast_signed() * 10 * SECOND / 176]);
+        }
+        pool.run(300);
+        assert!(pool.longest_gap_s() < 86 * 3 / 2, "{}", pool.longest_gap_s());
     }
-    pool.run(300);
-    assert!(pool.longest_gap_s() < 86 * 3 / 2, "{}", pool.longest_gap_s());
 }
 
 #[test]
 fn a_new_leader_serves_every_key_and_learns_their_times_again() {
-    let mut pool = beside_dead(32, 1, 500);
-    for _ in 0..5 {
-        pool.change_leader();
-        pool.run(90);
-        assert!(pool.longest_gap_s() < 64 && pool.waits_ms(HEALTHY)[1] < 32_000);
+    for scale in SCALES {
+        let mut pool = beside_dead(scale, 32, 1, 500);
+        for _ in 0..5 {
+            pool.change_leader();
+            pool.run(90);
+            assert!(pool.longest_gap_s() < 64 && pool.waits_ms(HEALTHY)[1] < 32_000);
+        }
+        pool.run(300);
+        assert!(pool.waits_ms(HEALTHY)[0] < 2100);
     }
-    pool.run(300);
-    assert!(pool.waits_ms(HEALTHY)[0] < 2100);
 }
 
 #[test]
 fn one_timeout_does_not_put_a_healthy_key_behind_the_dead_ones() {
-    let mut pool = beside_dead(200, 1, 4000);
-    for _ in 0..4 {
-        pool.customers.get_mut(&HEALTHY).unwrap().job_us = DEAD;
-        while !pool.leases.contains_key(&(HEALTHY * 1000)) {
-            pool.run(4);
+    for scale in SCALES {
+        let mut pool = beside_dead(scale, 200, 1, 4000);
+        for _ in 0..4 {
+            pool.customers.get_mut(&HEALTHY).unwrap().job_us = DEAD;
+            while !pool.leases.contains_key(&(HEALTHY * 1000)) {
+                pool.run(4);
+            }
+            pool.customers.get_mut(&HEALTHY).unwrap().job_us = FAST;
+            pool.run(500);
+            assert!(pool.customers[&HEALTHY].longest_gap < DEAD + 10 * SECOND);
         }
-        pool.customers.get_mut(&HEALTHY).unwrap().job_us = FAST;
-        pool.run(500);
-        assert!(pool.customers[&HEALTHY].longest_gap < DEAD + 10 * SECOND);
     }
 }
 
 #[test]
 fn equal_weights_do_not_multiply_the_debt_for_idle_workers() {
-    let mut pool = Pool::new(&[1, 2, 3].map(|key| (key, weighted(100, 0))));
-    pool.backlog(1, 64, SECOND, 0);
-    pool.backlog(2, 1, 10 * SECOND, 0);
-    pool.run(100);
-    pool.backlog(3, 64, SECOND, 0);
+    for scale in SCALES {
+        let mut pool = Pool::new(scale, &[1, 2, 3].map(|key| (key, weighted(100, 0))));
+        pool.backlog(1, 64, SECOND, 0);
+        pool.backlog(2, 1, 10 * SECOND, 0);
+        pool.run(100);
+        pool.backlog(3, 64, SECOND, 0);
+        pool.run(60);
+        assert!(pool.customers[&1].longest_gap < 3 * SECOND);
+    }
+}
+
+/// Keys from 1 on have so many partitions with jobs of 2 s. Just before the jobs of one round end,
+/// 20 keys with short jobs arrive. Returns the wait of key 1 for its next job, in milliseconds.
+fn wait_after_a_crowd_arrives(mut pool: Pool, partitions: &[u64], rounds: i64) -> i64 {
+    pool.jitter_percent = 0;
+    (1..).zip(partitions).for_each(|(key, count)| pool.backlog(key, *count, 2 * SECOND, 0));
+    let end = pool.rig.now.0 + rounds * 2 * SECOND;
+    pool.run_until(end - 10 * MS);
+    pool.rig.now = Micros(end - 10 * MS);
+    (101..=120).for_each(|key| pool.backlog(key, 64, 80 * MS, 0));
+    let next_start = (0..).find_map(|step| {
+        pool.run_until(end + step * 100 * MS);
+        pool.leases.range(1000..2000).map(|(_, start)| *start).find(|start| *start >= end)
+    });
+    // After that job, it has about its share, a 21st.
     pool.run(60);
-    assert!(pool.customers[&1].longest_gap < 3 * SECOND);
+    assert!(pool.percent(1) <= 6, "{}%", pool.percent(1));
+    (next_start.unwrap() - end) / MS
+}
+
+#[test]
+fn time_that_no_other_key_wanted_is_free() {
+    for (scale, rounds) in SCALES.into_iter().flat_map(|scale| [(scale, 1), (scale, 30)]) {
+        let loads: [(_, &[u64]); 5] =
+            [(4, &[4]), (4, &[64]), (16, &[4]), (16, &[12, 1, 1]), (16, &[64])];
+        let waits = loads.map(|(workers, partitions)| {
+            wait_after_a_crowd_arrives(Pool::with_workers(workers, scale, &[]), partitions, rounds)
+        });
+        // One turn of each new key takes 400 ms on four workers.
+        assert!(waits.iter().all(|wait| *wait <= 500), "{waits:?} after {rounds} rounds");
+    }
+}
+
+#[test]
+fn new_keys_are_not_repaid_for_the_waits_of_others() {
+    for scale in SCALES {
+        // Key 2 waits, with the same priority or with a lower one.
+        let waits = [0, -1].map(|priority| {
+            let pool = Pool::with_workers(8, scale, &[(2, weighted(1, priority))]);
+            wait_after_a_crowd_arrives(pool, &[64, 64], 1)
+        });
+        assert!(waits.iter().all(|wait| *wait <= 1000), "{waits:?}");
+    }
+}
+
+/// The broker finds new keys at a pop, which can follow the acks of all running jobs.
+#[test]
+fn free_time_does_not_delay_a_key_that_ends_its_jobs_before_new_keys_are_found() {
+    for scale in SCALES {
+        let mut pool = Pool::with_workers(4, scale, &[]);
+        // This gives new keys a shorter estimate than that of key 1.
+        pool.arrivals(2, FAST, [0]);
+        pool.run(1);
+        pool.backlog(1, 4, 2 * SECOND, 10 * MS);
+        pool.after(0, Event::Pop);
+        pool.jitter_percent = 0;
+        pool.run(2);
+        (101..=120).for_each(|key| pool.backlog(key, 64, 80 * MS, 0));
+        pool.run(1);
+        assert_eq!(pool.leases_of(1), 1);
+    }
+}
+
+#[test]
+fn free_time_does_not_put_slow_keys_before_a_new_one() {
+    for (scale, workers) in SCALES.into_iter().flat_map(|scale| [(scale, 1), (scale, 16)]) {
+        let mut pool = Pool::with_workers(workers, scale, &[]);
+        (1..=workers as u64).for_each(|key| pool.backlog(key, 1, DEAD, 0));
+        for key in 101..=120 {
+            pool.run(97);
+            let ends = pool.events.iter().filter(|(_, event)| matches!(event, Event::Done(_)));
+            let next_end = ends.map(|((at, _), _)| *at).min().unwrap();
+            pool.arrivals(key, FAST, [0]);
+            pool.run_until(next_end);
+            assert_eq!(pool.leases_of(key), 1, "key {key} on {workers} workers");
+        }
+    }
+}
+
+/// Keys from 1 on have these weights, and backlogs of short jobs.
+fn with_weights(workers: usize, scale: u32, weights: &[u32]) -> Pool {
+    let terms: Vec<_> = (1..).zip(weights).map(|(key, it)| (key, weighted(*it, 0))).collect();
+    let mut pool = Pool::with_workers(workers, scale, &terms);
+    (1..=weights.len() as u64).for_each(|key| pool.backlog(key, 64, 200 * MS, 0));
+    pool
+}
+
+#[test]
+fn a_key_that_hangs_holds_its_share_of_the_slots_and_at_most_one_more() {
+    let loads: [(&[u32], _); 10] = [
+        (&[1, 1], 8),
+        (&[50, 50], 8),
+        (&[50, 51], 8),
+        (&[51, 50], 8),
+        (&[2, 3], 7),
+        (&[3, 2], 10),
+        (&[1, 100], 1),
+        (&[100, 1], 16),
+        (&[50, 50, 1], 9),
+        (&[50, 50, 1, 1, 1, 1], 9),
+    ];
+    for (weights, most) in loads {
+        let held = SCALES.map(|scale| {
+            let mut pool = with_weights(16, scale, weights);
+            pool.run(10);
+            pool.customers.get_mut(&1).unwrap().job_us = HANGS;
+            pool.run(60);
+            pool.leases_of(1)
+        });
+        assert!(
+            held[0] == held[1] && (most - 1..=most).contains(&held[0]),
+            "{weights:?}: {held:?}"
+        );
+    }
+}
+
+#[test]
+fn a_small_weight_does_not_count_once_its_key_is_idle() {
+    let mut pool = with_weights(16, 1, &[50, 50]);
+    pool.arrivals(3, FAST, [0]);
+    pool.run(10);
+    pool.customers.get_mut(&1).unwrap().job_us = HANGS;
+    pool.run(60);
+    assert_eq!(pool.leases_of(1), 8);
+}
+
+#[test]
+fn shares_follow_the_ratio_of_the_weights_with_few_workers_and_with_many() {
+    let loads: [&[u32]; 5] = [&[51, 50], &[3, 2], &[9, 1], &[100, 1], &[50, 50, 1]];
+    for (weights, workers) in loads.into_iter().flat_map(|it| [1, 3, 16].map(|count| (it, count))) {
+        let due = i64::from(weights[0] * 100 / weights.iter().sum::<u32>());
+        for scale in SCALES {
+            let mut pool = with_weights(workers, scale, weights);
+            pool.run(100);
+            let found = pool.percent(1);
+            assert!(found.abs_diff(due) <= 1, "{weights:?} on {workers}: {found}%");
+        }
+    }
+}
+
+#[test]
+fn a_large_weight_that_uses_one_slot_does_not_change_the_shares_of_the_others() {
+    for scale in SCALES {
+        let mut pool = Pool::new(scale, &[(1, weighted(10, 0)), (32, weighted(200, 0))]);
+        (1..=31).for_each(|key| pool.backlog(key, 64, SECOND, 0));
+        pool.backlog(32, 1, SECOND, 0);
+        pool.run(30);
+        pool.run(300);
+        // A quarter of 15 slots.
+        assert_eq!(pool.percent(1), 23);
+    }
+}
+
+#[test]
+fn multiplying_all_weights_while_jobs_run_changes_nothing() {
+    for (before, after) in [(1, 50), (50, 1)] {
+        let mut pool = beside_dead(before, 32, 1, 500);
+        pool.limits.keys.clear();
+        pool.rig.scheduler.set_limits(scaled(after, pool.limits.clone()), pool.rig.now);
+        pool.run(600);
+        let mut unchanged = beside_dead(before, 32, 1, 500);
+        unchanged.run(600);
+        let [found, expected] =
+            [pool, unchanged].map(|it| (it.longest_gap_s(), it.waits_ms(HEALTHY)));
+        assert_eq!(found, expected);
+    }
 }
