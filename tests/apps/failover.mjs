@@ -12,7 +12,7 @@ const DRAIN_MS = 40_000;
 const { urls, options, deadlineMs } = JSON.parse(process.argv[2]);
 const limits = deadlineMs ? { timeoutMs: deadlineMs } : {};
 const [producer, consumer] = [new Client(urls, limits), new Client(urls, limits)];
-await producer.configure("jobs", { preset: "recommended", ...options });
+await producer.configure("jobs", options);
 
 const pushedAt = [];
 const waits = new Map();

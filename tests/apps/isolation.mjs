@@ -1,15 +1,18 @@
 // How long healthy jobs wait beside other jobs' trouble, for `cargo xtask bench isolation`.
 // Its argument and its output are JSON objects. Jobs arrive at a fixed rate. One that has not
-// started 5 s after the last push counts with its wait so far.
+// started `drainMs` after the last push counts with its wait so far.
 import { setTimeout as sleep } from "node:timers/promises";
 import { report } from "./waits.mjs";
 
 const { library, servers, load, seconds, options, share } = JSON.parse(process.argv[2]);
 const connection = { ...servers[0], maxRetriesPerRequest: null };
 const healthy = { customer: "acme", ms: 30, isHealthy: true };
+const failing = { customer: "acme", fails: true };
 const repeat = (count, make) => Array.from({ length: count }, (_, n) => make(n));
-const { slots, rate, isOrdered, backlog = [], arrival = () => healthy } = {
-  failing: { slots: 64, rate: 100, arrival: (n) => (n % 100 ? healthy : { customer: "acme", fails: true }) },
+const { slots, rate, count = rate * seconds, drainMs = 5000, isOrdered, backlog = [], arrival = () => healthy } = {
+  failing: { slots: 64, rate: 100, arrival: (n) => (n % 100 ? healthy : failing) },
+  // It drains for longer than its goal, so that a job that never starts misses the goal.
+  poisoned: { slots: 16, rate: 100, count: 100, drainMs: 65_000, backlog: repeat(1000, () => failing) },
   long: { slots: 64, rate: 50, arrival: (n) => (n % 20 ? healthy : { customer: "acme", ms: 10_000 }) },
   flood: { slots: 16, rate: 20, backlog: repeat(5000, () => ({ customer: "bulk", ms: 100 })) },
   slow: { slots: 16, rate: 20, backlog: repeat(500, (n) => ({ customer: "slow", ms: 2000 + ((n * 617) % 2000) })) },
@@ -28,9 +31,10 @@ const libraries = {
   async queen() {
     const { Client } = await import("queen-client");
     const client = new Client(servers.map(({ host, port }) => `http://${host}:${port}`));
-    await client.configure("jobs", { preset: "recommended", ...options });
+    await client.configure("jobs", options);
     // Without the default, so that brokers before 0.6 can be measured too.
-    await client.configureKeys("jobs", { separator: "/", ...(share === "time" && { share }) });
+    const isDefault = share === "messages" && options.preset !== "jobs";
+    if (share) await client.configureKeys("jobs", { separator: "/", ...(!isDefault && { share }) });
     return {
       push: (job) => client.push("jobs", job, isOrdered ? { partition: `${job.customer}/main` } : { key: job.customer, spread: true }),
       work: () => client.worker("jobs", "g", handler, { concurrency: slots }).run(),
@@ -60,11 +64,12 @@ await Promise.all(backlog.map(push));
 work();
 await sleep(1000);
 const start = performance.now();
-for (let n = 0; n < rate * seconds; n++) {
+for (let n = 0; n < count; n++) {
   await sleep(Math.max(0, start + (n * 1000) / rate - performance.now()));
   const job = { ...arrival(n), n };
   if (job.isHealthy) pushedAt.set(n, performance.now());
   push(job);
 }
-await sleep(5000);
+const end = performance.now() + drainMs;
+while (waits.size < pushedAt.size && performance.now() < end) await sleep(100);
 report(pushedAt, waits);

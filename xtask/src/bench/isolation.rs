@@ -37,14 +37,14 @@ struct Args {
     /// Run only these cases
     #[arg(long, value_delimiter = ',', value_parser = CASES.map(|case| case.name))]
     cases: Vec<String>,
-    /// The time during which jobs arrive, except in the failover cases
+    /// The time during which jobs arrive, except in `poisoned` and the failover cases
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(1..))]
     seconds: u16,
-    /// What the keys of our queue share
-    #[arg(long, default_value = "time", value_parser = ["time", "messages"])]
-    share: String,
-    /// Options of our queue, beside the recommended preset
-    #[arg(long, value_name = "JSON", default_value = r#"{"unorderedSpread":true}"#, value_parser = object)]
+    /// Also set the separator `/` and what the keys share, except in the failover cases
+    #[arg(long, value_parser = ["time", "messages"])]
+    share: Option<String>,
+    /// The options of our queue
+    #[arg(long, value_name = "JSON", default_value = r#"{"preset":"jobs"}"#, value_parser = object)]
     options: Map<String, Value>,
 }
 
@@ -72,14 +72,16 @@ enum Trouble {
 enum Goal {
     Median(f64),
     P99(f64),
+    Longest(f64),
     /// No job may lose an attempt either.
     All(f64),
     /// The time during which calls fail, instead of a wait.
     Outage(f64),
 }
 
-const CASES: [Case; 9] = [
+const CASES: [Case; 10] = [
     Case { name: "failing", trouble: Trouble::Jobs("bullmq"), goal: Goal::P99(250.0) },
+    Case { name: "poisoned", trouble: Trouble::Jobs("bullmq"), goal: Goal::Longest(60_000.0) },
     Case { name: "long", trouble: Trouble::Jobs("bullmq"), goal: Goal::P99(250.0) },
     Case { name: "flood", trouble: Trouble::Jobs("bullmq"), goal: Goal::P99(250.0) },
     Case { name: "slow", trouble: Trouble::Jobs("bullmq"), goal: Goal::Median(500.0) },
@@ -138,6 +140,7 @@ impl Waits {
         match goal {
             Goal::Median(most) => self.median_ms <= most,
             Goal::P99(most) => self.p99_ms <= most,
+            Goal::Longest(most) => self.longest_ms <= most,
             Goal::All(most) => self.longest_ms <= most && self.lost_attempts == Some(0),
             Goal::Outage(most) => self.outage_ms.is_some_and(|outage| outage <= most),
         }
@@ -237,6 +240,7 @@ mod tests {
         }
         assert!(waits.meet(Goal::Median(500.0)) && waits.meet(Goal::P99(901.0)));
         assert!(!waits.meet(Goal::Median(499.0)) && !waits.meet(Goal::P99(900.0)));
+        assert!(waits.meet(Goal::Longest(950.0)) && !waits.meet(Goal::Longest(949.0)));
         for (outage, is_met) in [(None, false), (Some(7000.0), true), (Some(7001.0), false)] {
             waits.outage_ms = outage;
             assert_eq!(waits.meet(Goal::Outage(7000.0)), is_met);
