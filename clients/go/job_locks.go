@@ -14,6 +14,7 @@ type jobContext struct {
 	context.Context
 	tx        *Tx
 	messageID string
+	attempt   int
 
 	mu       sync.Mutex
 	locks    []*Lock

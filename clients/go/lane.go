@@ -151,7 +151,7 @@ func (l *lane) step() {
 
 // invoke runs the middleware and the handler.
 func (l *lane) invoke(ctx context.Context, batch []*Delivery) error {
-	job := &jobContext{Context: ctx, tx: batch[0].Tx, messageID: batch[0].MessageID}
+	job := &jobContext{Context: ctx, tx: batch[0].Tx, messageID: batch[0].MessageID, attempt: batch[0].Attempt}
 	defer job.close()
 	return surround(job, l.client.options.Middleware, l.handle, batch)
 }

@@ -10,6 +10,9 @@ const (
 	// deadlockDelay lets the other job take the locks first.
 	deadlockDelay = 500 * time.Millisecond
 	lockWaitsMax  = 10_000
+	// attemptsExcused is the preset's maxDeliveries. Each further attempt may have given way in another process.
+	attemptsExcused = 20
+	doublingsMax    = 20
 )
 
 // lockWait is the wait of a guarded job for another lock (rule L3).
@@ -22,10 +25,14 @@ var patience = struct {
 }{limits: map[lockWait]time.Duration{}}
 
 // begin returns the limit of the wait, and when it gives way. A wait that ends in any other way starts anew.
-func (w lockWait) begin(ttl time.Duration) (time.Duration, time.Time) {
+func (w lockWait) begin(ttl time.Duration, attempt int) (time.Duration, time.Time) {
 	patience.Lock()
 	defer patience.Unlock()
-	limit := max(patience.limits[w], ttl)
+	limit := ttl
+	for range min(attempt-attemptsExcused, doublingsMax) {
+		limit = min(2*limit, max(ttl, 365*24*time.Hour))
+	}
+	limit = max(limit, patience.limits[w])
 	delete(patience.limits, w)
 	return limit, time.Now().Add(limit - rand.N(limit/2))
 }

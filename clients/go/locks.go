@@ -77,11 +77,11 @@ func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*L
 	job, _ := ctx.Value(jobKey{}).(*jobContext)
 	// A handler that is already cancelled takes the lock to clean up.
 	followsJob := job != nil && job.Err() == nil
-	wait := lockWait{lock: name}
+	wait, attempt := lockWait{lock: name}, 0
 	if job != nil {
-		wait.messageID = job.messageID
+		wait.messageID, attempt = job.messageID, job.attempt
 	}
-	limit, retryAt := wait.begin(lock.ttl)
+	limit, retryAt := wait.begin(lock.ttl, attempt)
 	for {
 		granted, err := c.acquire(ctx, lock, fields)
 		if err != nil {

@@ -7,6 +7,9 @@ import { now } from "./time.js";
 const RETRY_DELAY_MS = 500;
 /** The oldest counts are dropped beyond this number. */
 const COUNTS_MAX = 10_000;
+/** The preset's `maxDeliveries`. Each further attempt may have given way in another process. */
+const ATTEMPTS_EXCUSED = 20;
+const DOUBLINGS_MAX = 20;
 
 /** For each job, by the name of the lock. `count` is how often it had given way before. */
 const waits = new WeakMap<object, Map<string, { askedAt: number; endsAt: number; count: number }>>();
@@ -21,7 +24,8 @@ export function noteRefusal(job: object, name: string, ttlMs: number): void {
   if (!waits.has(job)) waits.set(job, new Map());
   const [locks, askedAt, key] = [waits.get(job)!, now(), keyOf(job, name)];
   const last = locks.get(name);
-  const count = last?.count ?? counts.get(key) ?? 0;
+  const elsewhere = Math.min(("attempt" in job ? Number(job.attempt) : 0) - ATTEMPTS_EXCUSED, DOUBLINGS_MAX);
+  const count = last?.count ?? Math.max(counts.get(key) ?? 0, elsewhere);
   counts.delete(key);
   // A job that asks less than once in a TTL is not waiting.
   const endsAt = last && askedAt - last.askedAt <= ttlMs ? last.endsAt : askedAt + ttlMs * 2 ** count * (1 - Math.random() / 2);

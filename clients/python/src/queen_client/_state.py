@@ -176,7 +176,7 @@ class AsyncLocks(_Api):
         fields = {"name": name, "owner": owner, "ttlSeconds": count("ttl", ttl), "limit": count("limit", limit)}
         end = monotonic() + seconds("wait", wait, allow_zero=True)
         job = None if (running := RUNNING.get()) is None or running._is_closed else running
-        given_way = _lock_waits.take(job.message_id, name) if job else 0
+        given_way = _lock_waits.take(job.message_id, name, job.attempt) if job else 0
         retry_at = monotonic() + _lock_waits.patience(ttl, given_way)
         fields["op"] = "acquire"
         while True:

@@ -21,6 +21,9 @@ const RELEASE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Lets the other job take the locks of the one that has given way.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const LIMITS_MAX: usize = 10_000;
+/// The preset's `maxDeliveries`. Each further attempt may have given way in another process.
+const ATTEMPTS_EXCUSED: u64 = 20;
+const DOUBLINGS_MAX: u64 = 20;
 
 /// The length of the next wait of each message that has given way for a lock in this process, by
 /// its ID and the lock's name. A wait that ends in any other way starts anew.
@@ -71,8 +74,9 @@ impl Job {
             return Ok(());
         }
         let (mut limits, key) = (lock(&LIMITS), (self.message().id.clone(), name.to_owned()));
-        let stored = limits.remove(&key);
-        let length = locks.waits.get(name).map(|wait| wait.length).or(stored).unwrap_or(ttl);
+        let doublings = self.attempt().saturating_sub(ATTEMPTS_EXCUSED).min(DOUBLINGS_MAX);
+        let first = limits.remove(&key).unwrap_or_default().max(ttl.saturating_mul(1 << doublings));
+        let length = locks.waits.get(name).map_or(first, |wait| wait.length);
         let new =
             Wait { limit: now.plus(clock::jittered(length)), length, lapses_at: now.plus(ttl) };
         let earlier = locks.waits.get(name).filter(|wait| wait.lapses_at > now);

@@ -27,6 +27,7 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("opposite locks", opposite_locks),
     ("opposite locks after retries", opposite_locks_after_retries),
     ("long wait for a lock", long_wait_for_a_lock),
+    ("wait for a lock in a new process", wait_for_a_lock_in_a_new_process),
 ];
 
 /// Pushes a message whose handler does `action`. Returns the end of the push.
@@ -245,6 +246,16 @@ fn opposite_locks_after_retries(case: &mut Case<'_>) -> Result<()> {
     deadlock(case, 10)
 }
 
+fn return_deliveries(case: &mut Case<'_>, count: usize) -> Result<()> {
+    let pop = format!("pop/queue/{}?consumerGroup=workers&subscriptionMode=all", case.queue);
+    for _ in 0..count {
+        let mut ack = ok(&mut case.broker, &pop, None)?["messages"][0].take();
+        ack["status"] = json!("retry");
+        has(&case.post("ack", ack)?[0], &json!({"success": true}))?;
+    }
+    Ok(())
+}
+
 fn deadlock(case: &mut Case<'_>, retries: usize) -> Result<()> {
     case.configure(&json!({"retryLimit": 0}))?;
     let (a, b) = (case.key("a"), case.key("b"));
@@ -253,12 +264,7 @@ fn deadlock(case: &mut Case<'_>, retries: usize) -> Result<()> {
         let orders = json!({"locks": locks, "lockedUntil": case.file(), "writes": writes});
         case.store(&format!("p{n}"), n, orders)?;
     }
-    let pop = format!("pop/queue/{}?consumerGroup=workers&subscriptionMode=all", case.queue);
-    for _ in 0..2 * retries {
-        let mut ack = ok(&mut case.broker, &pop, None)?["messages"][0].take();
-        ack["status"] = json!("retry");
-        has(&case.post("ack", ack)?[0], &json!({"success": true}))?;
-    }
+    return_deliveries(case, 2 * retries)?;
     let mut driver = case.worker(json!({"concurrency": 2}))?;
     driver.event("locked", 1).and_then(|_| driver.event("locked", 2))?;
     case.create_file()?;
@@ -291,6 +297,22 @@ fn long_wait_for_a_lock(case: &mut Case<'_>) -> Result<()> {
     ensure!(waited.as_secs() >= 6, "the second delivery gave way after {waited:?}");
     driver.stop()?;
     same(case.value("k")?, 1)
+}
+
+/// Other processes have had 20 deliveries, so the job gives way after 6 to 12 s.
+fn wait_for_a_lock_in_a_new_process(case: &mut Case<'_>) -> Result<()> {
+    let (guard, busy) = (case.key("guard"), case.key("busy"));
+    let held = case.post("locks", json!([{"op": "acquire", "name": busy, "ttlSeconds": 600}]))?;
+    case.store("p", 1, json!({"locks": [guard, busy], "lockedUntil": case.file()}))?;
+    case.create_file()?;
+    return_deliveries(case, 20)?;
+    let _driver = case.worker(json!({}))?;
+    let gave_way = case.relay.wait_for("/ack", 1)?[0].at;
+    let waited = gave_way.duration_since(case.relay.seen("/locks")[0].at);
+    ensure!(waited.as_secs() >= 6, "the job gave way after {waited:?}");
+    let token = &held["results"][0]["token"];
+    case.post("locks", json!([{"op": "release", "name": busy, "token": token}]))?;
+    case.drained()
 }
 
 fn invalid_result(case: &mut Case<'_>) -> Result<()> {
