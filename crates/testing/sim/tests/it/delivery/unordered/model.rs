@@ -29,6 +29,7 @@ pub(super) enum Fate {
 
 /// One job for one group.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Job {
     pub(super) fate: Fate,
     pub(super) failures: u32,
