@@ -82,6 +82,10 @@ pub struct OpenJobs {
     pub waiting: u64,
     /// Why those cannot start, if the other jobs are the cause.
     pub stop: Option<Stop>,
+    /// Whether the partition tries new jobs although its jobs keep failing.
+    pub makes_trials: bool,
+    /// Those among `retrying` that are failed trials, and wait for a success.
+    pub parked: u64,
 }
 
 /// A request to end what blocks a partition.

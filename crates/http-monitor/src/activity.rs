@@ -332,11 +332,23 @@ fn open_jobs(jobs: OpenJobs, reason: Reason) -> String {
         [(running, "running"), (retrying, "retrying"), (held, "held"), (waiting, "waiting")];
     let counts = counts.iter().filter(|it| it.0 > 0).map(|(count, what)| format!("{count} {what}"));
     let counts = counts.collect::<Vec<_>>().join(", ");
-    match stop.filter(|_| !matches!(reason, Reason::Stopped)) {
-        _ if counts.is_empty() => counts,
-        Some(stop) => format!(" Unordered jobs: {counts}. {}", stopped(stop).1),
-        None => format!(" Unordered jobs: {counts}."),
+    if counts.is_empty() {
+        return counts;
     }
+    let mut text = format!(" Unordered jobs: {counts}.");
+    if jobs.parked > 0 {
+        text = format!(
+            "{text} Failed trials that wait for a success, or for an unblock with retry: {}.",
+            jobs.parked
+        );
+    }
+    if let Some(stop) = stop.filter(|_| !matches!(reason, Reason::Stopped)) {
+        text = format!("{text} {}", stopped(stop).1);
+    }
+    if jobs.makes_trials {
+        text += " Meanwhile it tries new jobs one at a time.";
+    }
+    text
 }
 
 /// The code and the explanation.
@@ -344,11 +356,11 @@ fn stopped(stop: Stop) -> (&'static str, &'static str) {
     match stop {
         Stop::Failing => (
             "failing",
-            "The partition starts at most one new job a second while its jobs keep failing or their leases expire: one success ends that. If only these jobs are at fault, queen unblock --failing dlq gives them up.",
+            "The partition holds new jobs back while its jobs keep failing or their leases expire: one success ends that. If only these jobs are at fault, dead-letter them: see --failing in queen unblock --help.",
         ),
         Stop::Parked => (
             "failing",
-            "It has failed while the partition's other jobs kept failing. It is retried after one of those succeeds, or when it is among the 8 oldest. queen unblock retry delivers it now.",
+            "It has failed while the partition's other jobs kept failing. It is retried after a success in the partition, after an unblock with retry, or when it is among the 8 oldest.",
         ),
         Stop::Draining => (
             "draining",

@@ -83,8 +83,7 @@ impl Progress<'_> {
     }
 
     /// The same, but also while it runs again after its first expiry.
-    #[doc(hidden)]
-    pub fn has_failed(&self, log_start: Offset, now: Micros) -> bool {
+    fn has_failed(&self, log_start: Offset, now: Micros) -> bool {
         self.is_failing(log_start, now) || self.expired_leases(self.wanted.max(log_start), now) > 0
     }
 
@@ -121,23 +120,22 @@ impl Intake {
         self.has_running_trial = true;
     }
 
-    /// Whether an unordered partition that is stopped as [`Stop::Failing`] may try a new job.
+    /// Whether an unordered partition tries new jobs while it is stopped as [`Stop::Failing`].
     #[doc(hidden)]
-    pub fn allows_trial(&self, queue: &Queue, features: Features) -> bool {
+    pub fn makes_trials(&self, queue: &Queue, features: Features) -> bool {
         // A failed trial must not be given up. It may have been delivered once in a batch.
         let survives =
             queue.options.retry_limit > 0 && !matches!(queue.retry.max_deliveries, 1 | 2);
         survives
             && features.has(Feature::Trials)
-            && !self.has_running_trial
             && self.spans < SPANS_MAX
-            && !self.is_group_crowded()
+            && self.group_spans < TRIAL_GROUP_SPANS_MAX
     }
 
-    /// Whether its group has too many spans for a trial.
+    /// Whether none of its own spans has to end before the next trial.
     #[doc(hidden)]
-    pub fn is_group_crowded(&self) -> bool {
-        self.group_spans >= TRIAL_GROUP_SPANS_MAX
+    pub fn has_room_for_trial(&self) -> bool {
+        !self.has_running_trial && self.spans < SPANS_MAX
     }
 
     /// How many spans the cursor may add.

@@ -183,11 +183,7 @@ impl<'s> GroupLog<'s> {
         for (end, span) in spans {
             if intake.counts(*end) {
                 let is_failing = self.progress(Some(span), -1).is_failing(self.start, now);
-                let is_leased = span.live_lease(now).is_some();
-                intake.add(is_failing, is_leased);
-                if is_leased && !is_failing && span.retry_state().trial.is_some() {
-                    intake.add_running_trial();
-                }
+                intake.add(is_failing, span.live_lease(now).is_some());
             }
         }
         intake

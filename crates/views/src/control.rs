@@ -3,7 +3,7 @@
 use queen_api::{Attempts, CursorName, CursorStatus, HeldGroup, Pause, StopQuery};
 use queen_model::{PauseScope, spread_prefix};
 use queen_record::ids::{Offset, PartitionId};
-use queen_state::{Cursor, Group, Queue, State};
+use queen_state::{Cursor, Group, Queue, State, Stop};
 
 use crate::Views;
 use crate::parts::{CursorPart, CursorParts};
@@ -25,6 +25,10 @@ pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
     let first = part.first();
     let conflates = group.conflates();
     status.unordered = (!parts.is_ordered()).then(|| parts.open_jobs());
+    if let Some(jobs) = status.unordered.as_mut().filter(|it| it.stop == Some(Stop::Failing)) {
+        jobs.makes_trials =
+            parts.is_unordered && parts.intake().makes_trials(queue, state.features());
+    }
     let failing = parts.iter().filter(|part| part.progress.is_failing(part.first(), now));
     status.failing = failing.filter_map(|it| it.log.blocker(&it.progress, conflates)).collect();
     let could_be_unordered = parts.is_ordered()

@@ -180,12 +180,8 @@ impl DemandSum {
         }
         let intake = parts.intake();
         let stop = intake.stop(parts.is_unordered);
-        let has_trial = stop == Some(Stop::Failing)
-            && parts.is_unordered
-            && intake.allows_trial(at.queue, at.state.features());
-        let stop = stop.filter(|_| !has_trial);
         let mut room = intake.room() as u64;
-        let mut starts = intake.starts_left().max(has_trial.into()) as u64;
+        let mut starts = intake.starts_left() as u64;
         for part in parts.iter() {
             self.add_part(at, numbers, &part, &terms, |offsets| {
                 if part.is_parked || stop.is_some_and(|stop| part.obeys(stop, now)) {

@@ -212,6 +212,8 @@ impl<'s> CursorParts<'s> {
                 None => (&mut jobs.waiting, all),
             };
             *sum += count.min(all);
+            jobs.parked +=
+                if part.is_parked && part.failure().is_none_or(|it| !it.is_held) { all } else { 0 };
             jobs.waiting += all.saturating_sub(count);
         }
         jobs.stop = self.stop().filter(|_| jobs.waiting > 0);

@@ -93,7 +93,9 @@ pub(super) fn give_up(args: &Unblock, node: &Node) -> Result<(), Failure> {
         }
         Ok(())
     });
-    print_line(&format!("dead-lettered {} of {scope}", counted(given_up, "job")))?;
+    if given_up > 0 || sent.is_ok() {
+        print_line(&format!("dead-lettered {} of {scope}", counted(given_up, "job")))?;
+    }
     sent?;
     if !failing_jobs(args, node, Some(group))?.is_empty() {
         note(

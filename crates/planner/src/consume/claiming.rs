@@ -322,6 +322,10 @@ impl FreeSpans {
         self.retries.iter().chain(&self.others).copied()
     }
 
+    pub(super) fn has_returned(&self) -> bool {
+        !self.others.is_empty()
+    }
+
     /// The retries that may run, oldest first. `parked` ascends.
     pub(super) fn retries(&self, parked: &[Offset]) -> impl Iterator<Item = Offset> {
         self.retries.iter().copied().filter(|end| parked.binary_search(end).is_err())

@@ -187,17 +187,22 @@ fn lag_names_the_option_and_explains_an_outage_and_a_drain() {
     for _ in 1..8 {
         settle_next(&mut rig, "failed");
     }
-    assert_eq!(demand(&mut rig), [1, 0, 0]);
+    assert_eq!(demand(&mut rig), [0; 3]);
     let trial = rig.pop("q", G).remove(0);
     assert!(rig.pop("q", G).is_empty());
     assert_eq!(demand(&mut rig), [1, 1, 0]);
     assert_eq!(lag(&mut rig)["unordered"]["stopped"], "failing");
-    assert!(cli(&rig, "lag").contains("while its jobs keep failing"));
+    let said = cli(&rig, "lag");
+    assert!(said.contains("while its jobs keep failing") && said.contains("tries new"), "{said}");
     assert_has(&job(&mut rig, 9), &json!({"ahead": 0, "reason": "stopped"}));
     ack_with_delay(&mut rig, &trial, "failed", 0);
     let parked = job(&mut rig, 8);
     assert_eq!(parked["reason"], "stopped");
     assert!(parked["explanation"].as_str().unwrap().contains("among the 8 oldest"), "{parked}");
+    assert!(cli(&rig, "lag").contains("or for an unblock with retry: 1."));
+    rig.configure("q", &json!({"maxDeliveries": 2}));
+    assert!(!cli(&rig, "lag").contains("tries new"));
+    rig.configure("q", &json!({"maxDeliveries": 0}));
 
     rig.configure("q", &json!({"unorderedSpread": false}));
     let retry = json!({"queue": "q", "consumerGroup": "g", "partition": P, "action": "retry"});

@@ -63,8 +63,8 @@ impl Cursors {
 
     /// The job of a span is about to be leased as a trial.
     pub(crate) fn mark_trial(&mut self, key: PartKey) {
-        if let Some(span) = self.get_mut(key).filter(|span| span.end != NO_END) {
-            span.retry.trial = Some(Trial::Allowed);
+        if let Some(parts) = self.of_mut(cursor_key(key)) {
+            parts.mark_trial(key.2, Trial::Allowed);
         }
     }
 
@@ -117,12 +117,13 @@ impl Cursors {
         retry_at: Option<Micros>,
     ) -> Option<Advanced> {
         let Slot { parts, rows_in_flight, .. } = self.slots.get_mut(&cursor_key(view.key))?;
-        let is_span = view.key.2 != NO_END;
-        if is_span && settlement.given_up().next().is_some() {
+        if settlement.is_parkable {
+            parts.mark_trial(view.key.2, Trial::Spent);
+        }
+        if view.key.2 != NO_END && settlement.given_up().next().is_some() {
             parts.note_give_up(view, settlement.given_up(), *rows_in_flight + 1, now);
         }
         let part = parts.get_mut(view.key.2)?;
-        let had_failed = is_span && part.progress().has_failed(view.start, now);
         let advanced = advance(view, part, settlement);
         if let Some(until) = retry_at {
             // Where no failure is stored, this says which message waits.
@@ -132,9 +133,6 @@ impl Cursors {
         if advanced.completed > 0 {
             let next = part.wanted();
             parts.note_success(view, next, now);
-            if had_failed {
-                parts.release_trials(view, now);
-            }
         }
         if advanced.ended.is_some() {
             self.end_lease(view.key);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use queen_model::{Breaker, ExtensionEffect, Features, PassReason, SpanChanges};
+use queen_model::{Breaker, ExtensionEffect, Features, PassReason, SpanChanges, Trial};
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_state::{Intake, NO_END, Parking, Spans};
 use smallvec::SmallVec;
@@ -11,7 +11,7 @@ use super::part::Part;
 use crate::consume::View;
 use crate::draft::{Draft, Route};
 
-/// The parked trials that the success of a failed job lets run. Their successes release the next.
+/// The parked trials that one success lets run. Their successes release the next.
 const RELEASED_PER_SUCCESS: usize = 8;
 
 /// Offsets at which parts end, ascending.
@@ -33,6 +33,8 @@ struct SpanSet {
     ended: Vec<Offset>,
     breaker: Breaker,
     written_breaker: Breaker,
+    /// Whether any span may be a trial.
+    has_trials: bool,
     /// Jobs whose end the state does not show yet, each with the rows to be applied until it does.
     given_up: Vec<(Offset, u32)>,
 }
@@ -57,7 +59,9 @@ impl CursorParts {
             is_written: true,
         });
         let (open, breaker) = (open.collect(), stored.breaker());
-        let set = SpanSet { open, breaker, written_breaker: breaker, ..SpanSet::default() };
+        let has_trials = stored.open().iter().any(|(_, span)| span.retry_state().trial.is_some());
+        let set =
+            SpanSet { open, breaker, written_breaker: breaker, has_trials, ..SpanSet::default() };
         self.spans = Some(Box::new(set));
     }
 
@@ -198,9 +202,15 @@ impl CursorParts {
         intake
     }
 
+    pub(super) fn mark_trial(&mut self, end: Offset, trial: Trial) {
+        let Some(span) = self.span_mut(end) else { return };
+        (span.part.retry.trial, span.is_changed) = (Some(trial), true);
+        self.spans.get_or_insert_default().has_trials = true;
+    }
+
     /// The ends of the failed trials that are not retried yet.
     pub(crate) fn parked(&self, view: &View<'_>, now: Micros) -> Ends {
-        if self.spans().all(|span| span.retry.trial.is_none()) {
+        if self.spans.as_ref().is_none_or(|set| !set.has_trials) {
             return Ends::new();
         }
         let mut parking = Parking::default();
@@ -208,14 +218,17 @@ impl CursorParts {
         parked.map(|span| span.end).collect()
     }
 
-    /// A job that had failed has succeeded, so its cause may be over for the trials too.
+    /// The outage may be over. Those with the fewest attempts go first, because the others are more
+    /// likely to be at fault themselves.
     #[cold]
-    pub(super) fn release_trials(&mut self, view: &View<'_>, now: Micros) {
-        for end in self.parked(view, now).into_iter().take(RELEASED_PER_SUCCESS) {
-            if let Some(span) = self.span_mut(end) {
-                span.is_changed |= span.part.allow_trial();
-            }
+    fn release_trials(&mut self, view: &View<'_>, now: Micros) {
+        let mut parked = self.parked(view, now);
+        parked.sort_by_cached_key(|end| self.get(*end).map(|span| span.attempts));
+        for end in parked.into_iter().take(RELEASED_PER_SUCCESS) {
+            self.mark_trial(end, Trial::Allowed);
         }
+        let has_trials = self.spans().any(|span| span.retry.trial.is_some());
+        self.spans.get_or_insert_default().has_trials = has_trials;
     }
 
     /// Call it before these jobs are given up. The state shows that after so many more rows.
@@ -265,6 +278,9 @@ impl CursorParts {
         let failing = later.find(|span| span.part.is_failing(view, now));
         set.breaker.counted_from = failing.map_or(from, |span| span.part.end);
         set.breaker.is_tripped = false;
+        if set.has_trials {
+            self.release_trials(view, now);
+        }
     }
 
     pub(super) fn reset_breaker(&mut self) {

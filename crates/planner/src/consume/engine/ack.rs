@@ -164,11 +164,15 @@ impl Engine {
             let messages = view.log(part).count(part.lease_low..Offset(lease.batch_end.0 + 1));
             self.readiness.drained(key.1, messages, now.0 - lease.acquired.0);
         }
+        let is_trial = part.retry.trial.is_some();
         self.events.settled(view, part, settlement, now, retry_at);
         let Some(advanced) = self.cursors.advance(view, settlement, now, retry_at) else { return };
         self.flows.count(view, 0, advanced.completed);
         if let Some(lease) = advanced.ended {
             self.throttles.release(key, Ended::After { lease_us: now.0 - lease.acquired.0 });
+            if is_trial && advanced.completed == 0 {
+                self.readiness.pause_trials((key.0, key.1), now.0 - lease.acquired.0, now);
+            }
             if !is_settled {
                 self.queue_if_final(key);
             }

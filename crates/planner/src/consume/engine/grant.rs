@@ -61,7 +61,7 @@ impl Engine {
                 }
                 if reservation.is_trial {
                     self.cursors.mark_trial(view.key);
-                    self.readiness.recheck_soon(cursor, now);
+                    self.readiness.pause_trials(cursor, 0, now);
                 }
                 let attempt = self.deliver(&view, delivered, last, now, terms);
                 return Taken::Granted(Grant { attempt, passed_over });

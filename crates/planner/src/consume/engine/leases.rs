@@ -79,6 +79,10 @@ impl Engine {
         if let Some(part) = self.cursors.count_expiry(key) {
             self.events.lease_expired(key.0, &self.groups.get(key.1).name, part);
             self.throttles.release(key, Ended::by_expiry(part));
+            if let Some(lease) = part.lease.filter(|_| part.retry.trial.is_some()) {
+                let took_us = lease.expires.0 - lease.acquired.0;
+                self.readiness.pause_trials((key.0, key.1), took_us, lease.expires);
+            }
         }
         self.cursors.end_lease(key);
         self.queue_if_final(key);

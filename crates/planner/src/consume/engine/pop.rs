@@ -231,13 +231,20 @@ impl Engine {
         self.close_settled(view, free.all());
         let parts = self.cursors.of(key)?;
         let (intake, parked) = (parts.intake(view, now), parts.parked(view, now));
+        let has_new_jobs = parts.head.wanted() < view.row.next_offset() || free.has_returned();
         let stop = intake.stop(view.is_unordered());
-        let is_failing = stop == Some(Stop::Failing) && view.is_unordered();
-        let is_trial = is_failing
+        let mut is_trial = false;
+        if stop == Some(Stop::GroupFull) {
+            self.readiness.wait_for_span(key, now);
+        } else if stop == Some(Stop::Failing)
+            && view.is_unordered()
+            && intake.has_room_for_trial()
             && !self.readiness.awaits_recheck(key, now)
-            && view.queue().is_some_and(|queue| intake.allows_trial(queue, self.features));
-        if stop == Some(Stop::GroupFull) || is_failing && intake.is_group_crowded() {
-            self.readiness.recheck_soon(key, now);
+        {
+            is_trial = view.queue().is_some_and(|it| intake.makes_trials(it, self.features));
+            if !is_trial && has_new_jobs {
+                self.readiness.wait_for_trials(key, now);
+            }
         }
         let retry = Pop { messages_max: messages_max(&intake, pop.messages_max), ..*pop };
         let start = Pop { is_trial, ..retry };

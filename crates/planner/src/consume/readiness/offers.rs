@@ -13,8 +13,14 @@ use crate::consume::{
 /// A paused or held partition waits like a delayed one. Whatever ends its stop also ends the wait.
 const STOPPED_RECHECK_SECONDS: i64 = 3600;
 /// The wait if an exhausted message could not be dead-lettered, or the group has no room for
-/// another span. No event of this partition ends those. It is also the time between two trials.
+/// another span. No event of this partition ends those.
 const RECHECK_SECONDS: i64 = 1;
+/// The time between two trials is this many times the duration of the first, so that the 64
+/// partitions of a key that fails slowly keep about three slots busy.
+const TRIAL_PAUSE_FACTOR: i64 = 20;
+const TRIAL_PAUSE_US: (i64, i64) = (1_000_000, 300_000_000);
+/// The wait if the cluster version, the options or the group's spans rule a trial out.
+const NO_TRIALS_RECHECK_SECONDS: i64 = 5;
 /// No part ends here, so a wait with this key only offers its partition again.
 const NO_PART: Offset = Offset(0);
 /// Waiting pops of one group that a resume wakes at most. Each later ack or push wakes another.
@@ -139,9 +145,25 @@ impl Readiness {
         }
     }
 
-    /// Offers a partition again soon: for its next trial, or because its group has too many spans.
-    pub(crate) fn recheck_soon(&mut self, key: CursorKey, now: Micros) {
-        self.waits.insert((key.0, key.1, NO_PART), now.plus_seconds(RECHECK_SECONDS));
+    /// Offers a partition again soon, because its group has no room for another span.
+    pub(crate) fn wait_for_span(&mut self, key: CursorKey, now: Micros) {
+        self.recheck(key, now.plus_seconds(RECHECK_SECONDS));
+    }
+
+    /// The same for a stopped partition that may make no trials for now.
+    pub(crate) fn wait_for_trials(&mut self, key: CursorKey, now: Micros) {
+        self.recheck(key, now.plus_seconds(NO_TRIALS_RECHECK_SECONDS));
+    }
+
+    /// Delays the next trial after one that has run for so long.
+    pub(crate) fn pause_trials(&mut self, key: CursorKey, took_us: i64, now: Micros) {
+        let (least, most) = TRIAL_PAUSE_US;
+        let pause_us = took_us.saturating_mul(TRIAL_PAUSE_FACTOR).clamp(least, most);
+        self.recheck(key, Micros(now.0 + pause_us));
+    }
+
+    fn recheck(&mut self, key: CursorKey, at: Micros) {
+        self.waits.insert((key.0, key.1, NO_PART), at);
     }
 
     pub(crate) fn awaits_recheck(&self, key: CursorKey, now: Micros) -> bool {

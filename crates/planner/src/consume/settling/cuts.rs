@@ -69,6 +69,9 @@ impl Acks {
                 piece.settlement.deferral = is_deferred.then_some(false);
                 piece.settlement.rejections = Rejections::default();
             }
+            piece.settlement.is_parkable = has_rejected
+                && cx.rules.has_trials()
+                && items.iter().any(|it| it.verdict == Verdict::Retry && it.error.is_some());
             is_deferred |= piece.settlement.deferral.is_some();
             has_rejected |= items.iter().any(|item| item.verdict != Verdict::Completed);
         }

@@ -154,7 +154,7 @@ pub(crate) fn is_awaiting_retry(view: &View<'_>, part: &Part, now: Micros) -> bo
     let is_held = failure.is_some_and(|failure| failure.is_held);
     let has_cause = failure.is_some() || progress.attempts.0.is_some();
     let awaits_retry = has_cause && progress.not_before(first) > Some(now);
-    let may_be_parked = part.retry.trial.is_some() && progress.has_failed(view.start, now);
+    let may_be_parked = part.retry.trial.is_some() && progress.is_failing(view.start, now);
     (is_held || awaits_retry || may_be_parked)
         && part.lease.is_none()
         && first < view.log(part).end()

@@ -52,6 +52,10 @@ impl FailureRules {
         Self { features, on_exhausted, room, letter_bytes_max, error_bytes_max }
     }
 
+    pub(super) fn has_trials(self) -> bool {
+        self.features.has(Feature::Trials)
+    }
+
     /// The rules after earlier dead letters of the same command have taken so many bytes.
     pub(crate) fn after(self, letter_bytes: u64) -> Self {
         Self { room: self.room.less(letter_bytes), ..self }
@@ -135,6 +139,8 @@ pub(crate) struct Settlement {
     pub(crate) waits_for_disk: bool,
     /// Whether it is known that every item is `completed`, so that no failure is counted or delayed.
     pub(crate) only_completes: bool,
+    /// Whether its job counts as a failed trial, because one error has delayed its whole batch.
+    pub(crate) is_parkable: bool,
     pub(crate) rejections: Rejections,
     pub(crate) late: LateCompletions,
 }
@@ -151,6 +157,7 @@ impl From<Decided> for Settlement {
             rejects_removed: false,
             waits_for_disk: false,
             only_completes: false,
+            is_parkable: false,
             rejections: Rejections::default(),
             late: LateCompletions::default(),
         }

@@ -54,6 +54,7 @@ pub(super) struct Lease {
     pub(super) key: Key,
     /// Those that are not acknowledged, even if they have been removed.
     pub(super) jobs: Vec<usize>,
+    pub(super) acquired: i64,
     pub(super) expires: i64,
     /// Whether it is its job's last under `maxDeliveries`.
     pub(super) is_final: bool,
@@ -77,8 +78,8 @@ pub(super) struct Reader {
     /// cursor, and so which jobs stay unordered after the option is switched off.
     pub(super) frontier: usize,
     pub(super) may_be_tripped: bool,
-    /// When the last job that may have been a trial was leased.
-    pub(super) tried_at: Option<i64>,
+    /// When the pause after the jobs that may have been trials is over.
+    pub(super) next_trial: i64,
     /// When the last lease that an unblock has ended would have expired.
     pub(super) may_wait_until: i64,
 }
@@ -180,6 +181,10 @@ impl Model {
     /// Those of them for which a pop must not stay empty. Windows, rates, key delays and the
     /// breaker are not exact: a job is excused for as long as one of them can apply.
     pub(super) fn due(&self, key: Key, shares: bool) -> Vec<usize> {
+        self.due_if(key, shares, self.is_trial_due(key))
+    }
+
+    pub(super) fn due_if(&self, key: Key, shares: bool, is_trial_due: bool) -> Vec<usize> {
         let reader = self.reader(key);
         let may_lack_tokens =
             self.limits.has_rate && self.served[key.0] > Some(self.now - SECOND / 4);
@@ -189,7 +194,7 @@ impl Model {
         let mut jobs = self.allowed(key, shares);
         jobs.retain(|it| self.is_older(key, *it, self.options.window_s));
         jobs.retain(|it| !self.may_be_parked(key, *it));
-        if !jobs.is_empty() && self.may_stop(key) && !self.is_trial_due(key) {
+        if !jobs.is_empty() && self.may_stop(key) && !is_trial_due {
             jobs.retain(|it| reader.jobs[*it].failures > 0);
         }
         jobs
@@ -202,8 +207,13 @@ impl Model {
         self.unordered_end(key) == usize::MAX
             && self.options.retry_limit > 0
             && !matches!(self.options.max_deliveries, 1 | 2)
-            && reader.tried_at.is_none_or(|at| at + SECOND <= self.now)
+            && reader.next_trial <= self.now
             && !running.any(|it| reader.jobs[*it].may_be_trial)
+    }
+
+    pub(super) fn pause_trials(&mut self, key: Key, took: i64) {
+        let until = self.now + SECOND.max(20 * took);
+        self.reader_mut(key).next_trial = self.reader(key).next_trial.max(until);
     }
 
     pub(super) fn may_be_parked(&self, key: Key, offset: usize) -> bool {
@@ -269,6 +279,9 @@ impl Model {
     pub(super) fn end_leases(&mut self, is_selected: impl Fn(&Lease) -> bool) {
         let ended: Vec<_> = self.leases.extract_if(.., |lease| is_selected(lease)).collect();
         for lease in &ended {
+            if lease.jobs.iter().any(|it| self.reader(lease.key).jobs[*it].may_be_trial) {
+                self.pause_trials(lease.key, self.now - lease.acquired);
+            }
             for offset in &lease.jobs {
                 self.reader_mut(lease.key).jobs[*offset].has_expired |= lease.expires < self.now;
             }
@@ -288,6 +301,7 @@ impl Model {
             job.fate = fate;
         }
         jobs[first..].fill(Job::default());
-        *self.reader_mut(key) = Reader { jobs, ..Reader::default() };
+        let next_trial = self.reader(key).next_trial;
+        *self.reader_mut(key) = Reader { jobs, next_trial, ..Reader::default() };
     }
 }

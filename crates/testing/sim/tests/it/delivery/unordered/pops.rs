@@ -85,7 +85,8 @@ impl World {
                 let expires = self.model.now + i64::from(seconds) * SECOND;
                 let is_final =
                     total == 1 && (1..=claim.attempt).contains(&self.model.options.max_deliveries);
-                self.lease(Lease { id, key, jobs, expires, is_final }, claim.attempt)?;
+                let acquired = self.model.now;
+                self.lease(Lease { id, key, jobs, acquired, expires, is_final }, claim.attempt)?;
             } else {
                 for offset in jobs {
                     self.model.reader_mut(key).jobs[offset].fate = Fate::Completed;
@@ -145,7 +146,7 @@ impl World {
         let may_be_trial = self.model.may_stop(lease.key)
             && self.model.reader(lease.key).jobs[lease.jobs[0]].failures == 0;
         if may_be_trial {
-            self.model.reader_mut(lease.key).tried_at = Some(self.model.now);
+            self.model.pause_trials(lease.key, 0);
         }
         let jobs = &mut self.model.reader_mut(lease.key).jobs;
         let first = &mut jobs[lease.jobs[0]];

@@ -6,6 +6,7 @@ use queen_broker::api::{Ack, AckStatus, CursorName, LimitScope, Unblock, Unblock
 use queen_broker::cycle::Command;
 use queen_model::OptionValue::Number;
 use queen_model::{DeliveryLimits, Feature, KINDS_VERSION, Share};
+use queen_sim::node::EPOCH;
 
 use super::client::{QUEUE, TENANT, configure};
 use super::model::SECOND;
@@ -15,10 +16,10 @@ fn offset(ack: &Ack) -> usize {
     ack.transaction_id.parse().unwrap()
 }
 
-/// Runs for so many seconds, in which the jobs below `bad` fail.
+/// Runs for so many seconds, in which the jobs below `bad` fail at once.
 fn run(workers: &mut Workers, seconds: i64, bad: usize) {
     for _ in 0..seconds * SECOND / TICK {
-        workers.tick_with(|ack, _| offset(ack) < bad);
+        workers.tick_failing_at_once(|ack| offset(ack) < bad);
     }
 }
 
@@ -83,7 +84,7 @@ fn a_partition_tries_one_job_at_a_time_and_one_a_second() {
     let mut workers = stopped(KINDS_VERSION);
     workers.push("key", 1, 8..100);
     run(&mut workers, 20, 100);
-    assert!((8 + 15..=8 + 20).contains(&workers.started.len()), "{:?}", workers.started);
+    assert!((8 + 15..=8 + 21).contains(&workers.started.len()), "{:?}", workers.started);
 
     let is_trial = |it: &(i64, Vec<Ack>)| offset(&it.1[0]) >= 8;
     while !workers.running.iter().any(is_trial) {
@@ -113,16 +114,76 @@ fn no_job_is_tried_that_its_first_failure_would_give_up() {
 }
 
 #[test]
-fn failed_trials_stay_parked_after_a_restart_and_the_success_of_a_new_job() {
+fn failed_trials_stay_parked_after_a_restart() {
     let mut workers = with_parked_trials();
     for checkpoints in [false, true] {
         workers.restart(checkpoints);
         run(&mut workers, 5, 28);
     }
-    workers.push("key", 1, 28..30);
-    run(&mut workers, 5, 28);
-    assert_eq!(workers.completed.len(), 2);
     assert_eq!(failures(&workers)[8..], [1; 20]);
+}
+
+#[test]
+fn each_success_gives_one_attempt_to_the_8_trials_that_have_had_the_fewest() {
+    let mut workers = with_parked_trials();
+    for (job, retried) in [(28, 8), (29, 16)] {
+        workers.push("key", 1, job..job + 1);
+        run(&mut workers, 20, 28);
+        let expected: Vec<_> = (0..20).map(|at| if at < retried { 2 } else { 1 }).collect();
+        assert_eq!(failures(&workers)[8..], expected);
+    }
+}
+
+#[test]
+fn trials_that_fail_slowly_leave_the_slots_to_other_jobs() {
+    let mut workers = Workers::at_version(KINDS_VERSION, 16);
+    configure(&mut workers.node, &[("retryDelay", Number(300_000))]).unwrap();
+    workers.push("key", 64, 0..100);
+    for _ in 0..60 * SECOND / TICK {
+        workers.tick(100);
+    }
+    let mut running = 0;
+    for _ in 0..100 {
+        workers.tick(100);
+        running += workers.running.len();
+    }
+    assert!((100..=400).contains(&running), "{running} in 100 ticks");
+}
+
+#[test]
+fn an_outage_uses_up_the_deliveries_of_only_8_jobs_of_a_delayed_batch() {
+    let mut workers = Workers::with_batches(100, 1, 1, 100);
+    while workers.node.now().0 < EPOCH + 40 * SECOND {
+        while let Some((_, mut acks)) = workers.running.pop() {
+            for ack in &mut acks {
+                (ack.status, ack.delay_ms) = (AckStatus::Retry, Some(1500));
+                ack.error = Some("refused".to_owned());
+            }
+            workers.node.begin_step(workers.node.now().0);
+            workers.acknowledge(acks);
+            workers.take_jobs();
+        }
+        workers.tick(0);
+    }
+    for _ in 0..60 * SECOND / TICK {
+        workers.tick(0);
+    }
+    assert_eq!(workers.completed.len(), 92);
+}
+
+#[test]
+fn a_stopped_partition_notices_that_it_may_make_trials() {
+    let mut workers = Workers::at_version(KINDS_VERSION, 16);
+    let options = [("retryDelay", Number(300_000)), ("maxDeliveries", Number(2))];
+    configure(&mut workers.node, &options).unwrap();
+    workers.push("key", 1, 0..8);
+    run(&mut workers, 1, 8);
+    workers.push("key", 1, 8..9);
+    run(&mut workers, 10, 8);
+    assert!(workers.completed.is_empty());
+    configure(&mut workers.node, &[("maxDeliveries", Number(20))]).unwrap();
+    run(&mut workers, 10, 8);
+    assert_eq!(workers.completed.len(), 1);
 }
 
 #[test]
@@ -139,10 +200,10 @@ fn a_job_that_starts_after_the_stop_has_ended_keeps_its_schedule() {
 fn the_success_of_a_failed_job_releases_the_trials() {
     let mut workers = with_parked_trials();
     while workers.completed.is_empty() {
-        workers.tick_with(|ack, _| (1..8).contains(&offset(ack)));
+        workers.tick_failing_at_once(|ack| (1..8).contains(&offset(ack)));
     }
     for _ in 0..5 * SECOND / TICK {
-        workers.tick_with(|ack, _| (1..8).contains(&offset(ack)));
+        workers.tick_failing_at_once(|ack| (1..8).contains(&offset(ack)));
     }
     assert_eq!(workers.completed.len(), 21);
 }
@@ -206,10 +267,10 @@ fn a_healthy_key_keeps_its_share_and_its_spans_beside_ten_keys_in_an_outage() {
         state.partitions().filter_map(|(id, _)| of(id)).sum::<usize>()
     };
     while spans(&workers) < 50_000 {
-        workers.tick(100);
+        workers.tick_failing_at_once(|_| true);
     }
     for _ in 0..10 * SECOND / TICK {
-        workers.tick(100);
+        workers.tick_failing_at_once(|_| true);
     }
     assert!(spans(&workers) <= 50_000 + SLOTS, "{} spans", spans(&workers));
 

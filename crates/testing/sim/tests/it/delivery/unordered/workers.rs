@@ -149,6 +149,23 @@ impl Workers {
         self.tick_with(|_, rng| rng.below(100) < failing_percent);
     }
 
+    /// The jobs that fail do so at once.
+    pub(super) fn tick_failing_at_once(&mut self, fails: impl Fn(&Ack) -> bool) {
+        self.tick_with(|ack, _| fails(ack));
+        loop {
+            let failing = self.running.extract_if(.., |it| it.0 < i64::MAX && fails(&it.1[0]));
+            let mut acks: Vec<_> = failing.flat_map(|it| it.1).collect();
+            if acks.is_empty() {
+                return;
+            }
+            for ack in &mut acks {
+                ack.status = AckStatus::Failed;
+            }
+            self.acknowledge(acks);
+            self.take_jobs();
+        }
+    }
+
     pub(super) fn tick_with(&mut self, mut fails: impl FnMut(&Ack, &mut Rng) -> bool) {
         let now = self.node.now().0 + TICK;
         self.node.begin_step(now);

@@ -307,7 +307,8 @@ impl World {
         for key in model.keys().into_iter().filter(|key| key.0 == group) {
             let open = model.open(key);
             leases += model.leases_of(key).count() as u64;
-            has_due |= !model.due(key, true).is_empty();
+            // A trial is no reason to start a worker.
+            has_due |= !model.due_if(key, true, false).is_empty();
             allowed += model.allowed(key, true).len() as u64;
             depth.0 += open.len() as u64;
             depth.1 += open.iter().filter(|it| model.lease_on(key, **it).is_some()).count() as u64;
