@@ -73,7 +73,9 @@ impl Engine {
         start: Start,
         options: &QueueView,
     ) -> Checked {
-        let Some(view) = self.view(state, head(key)) else { return Ok(()) };
+        let view = self.view(state, head(key));
+        // The entry that raises its log start offers it when it is applied.
+        let Some(view) = view.filter(|it| it.start == it.row.log_start()) else { return Ok(()) };
         let (now, loaded) = (self.throttles.now(), self.cursors.of(key));
         let stored = || self.cursors.read(state, key, &view.group, start, view.row);
         let Some(parts) = loaded.cloned().or_else(stored) else { return Ok(()) };
