@@ -144,8 +144,13 @@ impl World {
                 || slot.is_committed
                 || reader.was_positioned && !model.receives(key, offset));
         let is_same = found.0 == expected.0 && expected.1.is_none_or(|it| found.1 == Some(it));
+        // A position counts nothing as consumed, so its cursor looks like one from before version 8.
+        let created = model.partitions[key.1].messages[offset].created;
+        let is_before_start = slot.is_committed
+            && found.1 == Some(SkipReason::BeforeStart)
+            && model.groups[key.0].start.is_some_and(|start| created < start);
         check!(
-            is_same || is_settled && is_forgotten,
+            is_same || is_settled && (is_forgotten || is_before_start),
             "{key:?}: {offset} is {found:?}, expected {expected:?}"
         );
         Ok(())
