@@ -120,6 +120,7 @@ impl FailureRules {
 
 /// A decision, with what follows from it for the messages that remain.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Settlement {
     pub(crate) decided: Decided,
     /// The new counts of the messages that failed.

@@ -63,6 +63,7 @@ fn postponed(case: &mut Case<'_>) -> Result<()> {
         case.store(partition, later, json!({}))?;
         driver.event("end", later)?;
     }
+    driver.event("end", 200)?;
     driver.stop()?;
     let mut started: Vec<_> = driver.of("start").map(|it| it["n"].as_u64()).collect();
     started.sort_unstable();
