@@ -21,7 +21,9 @@ const GROUP: &str = "slots";
 const JOBS: u64 = 72;
 const LEASES_MAX: usize = 6;
 /// Enough failures in a row to stop a partition, and to make it try new jobs.
-const OUTAGE: u32 = 60;
+const OUTAGE: u32 = 24;
+/// Retries go before trials, so they must leave gaps.
+const OUTAGE_DELAY_MS: u32 = 8000;
 
 #[derive(Default)]
 struct Ledger {
@@ -29,8 +31,8 @@ struct Ledger {
     /// Whether the option is known to be on.
     is_unordered: bool,
     held: Vec<Held>,
-    /// The leases that will still fail in the current outage.
-    outage: u32,
+    /// The leases that will still fail in the run's outage, once that has begun.
+    outage: Option<u32>,
     /// The confirmed jobs whose completion has not been sent.
     open: BTreeSet<String>,
     completed: BTreeSet<String>,
@@ -99,9 +101,12 @@ impl Client {
             return;
         }
         let mut items = Vec::new();
-        for _ in 0..8 {
+        let starts_outage = ledger.is_unordered && ledger.outage.is_none();
+        ledger.outage = ledger.outage.or(starts_outage.then_some(OUTAGE));
+        let (count, lanes) = if starts_outage { (16, 1) } else { (8, 2) };
+        for _ in 0..count {
             ledger.pushed += 1;
-            let lane = format!("{}/spread-0", self.rng.below(2));
+            let lane = format!("{}/spread-0", self.rng.below(lanes));
             items.push((lane, format!("job {}", self.rng.draw()), vec![1]));
         }
         if self.push_once(QUEUE, &items).await {
@@ -137,18 +142,18 @@ impl Client {
     async fn settle_jobs(&mut self, ledger: &mut Ledger) {
         let mut index = |count: usize| usize::try_from(self.rng.below(count as u64)).unwrap_or(0);
         let held = ledger.held.swap_remove(index(ledger.held.len()));
-        let starts_outage = ledger.is_unordered && ledger.open.len() > 20 && index(8) == 0;
-        ledger.outage =
-            ledger.outage.checked_sub(1).unwrap_or(if starts_outage { OUTAGE } else { 0 });
+        ledger.outage = ledger.outage.map(|left| left.saturating_sub(1));
+        let is_outage = ledger.outage > Some(0);
         let done = match held.messages.len() {
             all if self.world.is_over() => all,
-            _ if ledger.outage > 0 => 0,
+            _ if is_outage => 0,
             all if index(4) == 0 => index(all),
             all => all,
         };
         let mut items = ack_items(&held, done + 1);
         if let Some(failed) = items.get_mut(done) {
             failed.status = AckStatus::Failed;
+            failed.delay_ms = is_outage.then_some(OUTAGE_DELAY_MS);
         }
         let results = self.ack(GROUP, items).await.unwrap_or_default();
         for (at, (_, id)) in held.messages.into_iter().enumerate().take(done) {
