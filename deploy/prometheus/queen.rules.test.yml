@@ -18,6 +18,7 @@ tests:
           - exp_labels: { severity: warning, queue: orders, group: packing }
             exp_annotations:
               summary: Group packing has an unconsumed message in orders that has waited for 25m 0s
+              description: "Run queen status for the cause, such as no worker, a hung worker or too few workers. See docs/status.md."
 
   - name: a limited group, whose consumer dies after half an hour
     interval: 1m
@@ -32,6 +33,100 @@ tests:
           - exp_labels: { severity: warning, queue: orders, group: limited }
             exp_annotations:
               summary: Group limited has an unconsumed message in orders that has waited for 40m 0s
+              description: "Run queen status for the cause, such as no worker, a hung worker or too few workers. See docs/status.md."
+
+  - name: a queue whose worker never started, and one that is fetched through another node
+    interval: 1m
+    input_series:
+      - { series: 'queen_queue_unread_wait_seconds{instance="a", queue="orders"}', values: "0+60x30" }
+      - { series: 'queen_queue_unread_wait_seconds{instance="a", queue="audit"}', values: "0+60x30" }
+      - { series: 'queen_queue_fetch_age_seconds{instance="b", queue="audit"}', values: "7200+60x30" }
+      - { series: 'queen_queue_unread_wait_seconds{instance="a", queue="audit", tenant="t"}', values: "0+60x30" }
+    alert_rule_test:
+      - { eval_time: 20m, alertname: QueenQueueUnread, exp_alerts: [] }
+      - eval_time: 25m
+        alertname: QueenQueueUnread
+        exp_alerts:
+          - exp_labels: { severity: info, queue: orders }
+            exp_annotations:
+              summary: Queue orders has no consumer, and a message has waited for 25m 0s
+              description: "Start its worker, or check the queue's name in the producer. If the queue is an archive, silence this alert for it."
+          - exp_labels: { severity: info, queue: audit, tenant: t }
+            exp_annotations:
+              summary: Queue audit of tenant t has no consumer, and a message has waited for 25m 0s
+              description: "Start its worker, or check the queue's name in the producer. If the queue is an archive, silence this alert for it."
+
+  - name: most attempts fail, with and without failing keys, and across a leader change
+    interval: 1m
+    input_series:
+      - { series: 'queen_group_failed_attempts_total{instance="a", queue="orders", group="most"}', values: "0+60x6 360x10" }
+      - { series: 'queen_group_completed_messages_total{instance="a", queue="orders", group="most"}', values: "0+40x6 240x10" }
+      - { series: 'queen_group_failed_attempts_total{instance="b", queue="orders", group="most"}', values: "_x6 0+60x10" }
+      - { series: 'queen_group_completed_messages_total{instance="b", queue="orders", group="most"}', values: "_x6 0+40x10" }
+      - { series: 'queen_group_failed_attempts_total{instance="a", queue="orders", group="most", tenant="t"}', values: "0+40x16" }
+      - { series: 'queen_group_completed_messages_total{instance="a", queue="orders", group="most", tenant="t"}', values: "0+60x16" }
+      - { series: 'queen_group_failed_attempts_total{instance="a", queue="orders", group="all", tenant="t"}', values: "0+60x16" }
+      - { series: 'queen_group_failing_keys{instance="a", queue="orders", group="all", tenant="t"}', values: "7x16" }
+    alert_rule_test:
+      - { eval_time: 10m, alertname: QueenJobsFailing, exp_alerts: [] }
+      - eval_time: 12m
+        alertname: QueenJobsFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, queue: orders, group: most }
+            exp_annotations:
+              summary: Jobs of most keep failing on orders
+              description: "Run queen status for the failing keys and their errors. See docs/status.md."
+          - exp_labels: { severity: warning, queue: orders, group: all, tenant: t }
+            exp_annotations:
+              summary: Jobs of all keep failing on orders of tenant t
+              description: "Run queen status for the failing keys and their errors. See docs/status.md."
+
+  - name: a failing key with a large share of the attempts, and one with a small share
+    interval: 1m
+    input_series:
+      - { series: 'queen_group_failed_attempts_total{instance="a", queue="orders", group="large"}', values: "0+60x25" }
+      - { series: 'queen_group_completed_messages_total{instance="a", queue="orders", group="large"}', values: "0+600x25" }
+      - { series: 'queen_group_failing_keys{instance="a", queue="orders", group="large"}', values: "1x25" }
+      - { series: 'queen_group_failed_attempts_total{instance="a", queue="orders", group="small"}', values: "0+1x25" }
+      - { series: 'queen_group_completed_messages_total{instance="a", queue="orders", group="small"}', values: "0+600x25" }
+      - { series: 'queen_group_failing_keys{instance="a", queue="orders", group="small"}', values: "1x25" }
+    alert_rule_test:
+      - { eval_time: 10m, alertname: QueenJobsFailing, exp_alerts: [] }
+      - eval_time: 12m
+        alertname: QueenJobsFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, queue: orders, group: large }
+            exp_annotations:
+              summary: Jobs of large keep failing on orders
+              description: "Run queen status for the failing keys and their errors. See docs/status.md."
+      - eval_time: 21m
+        alertname: QueenJobsFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, queue: orders, group: large }
+            exp_annotations:
+              summary: Jobs of large keep failing on orders
+              description: "Run queen status for the failing keys and their errors. See docs/status.md."
+          - exp_labels: { severity: warning, queue: orders, group: small }
+            exp_annotations:
+              summary: Jobs of small keep failing on orders
+              description: "Run queen status for the failing keys and their errors. See docs/status.md."
+
+  - name: 2% of retries, and one bad job with the recommended retries, alone and beside those 2%
+    interval: 1m
+    input_series:
+      - { series: 'queen_group_failed_attempts_total{instance="a", queue="orders", group="retries"}', values: "0+12x30" }
+      - { series: 'queen_group_completed_messages_total{instance="a", queue="orders", group="retries"}', values: "0+588x30" }
+      - { series: 'queen_group_failed_attempts_total{instance="a", queue="orders", group="alone"}', values: "0 6 7 8 8 9 9 9 9 10 10 10 10 10 11x16" }
+      - { series: 'queen_group_completed_messages_total{instance="a", queue="orders", group="alone"}', values: "0x30" }
+      - { series: 'queen_group_failing_keys{instance="a", queue="orders", group="alone"}', values: "_ 1x18 stale" }
+      - { series: 'queen_group_failed_attempts_total{instance="a", queue="orders", group="both"}', values: "0 18 31 44 56 69 81 93 105 118 130 142 154 166 179+12x16" }
+      - { series: 'queen_group_completed_messages_total{instance="a", queue="orders", group="both"}', values: "0+588x30" }
+      - { series: 'queen_group_failing_keys{instance="a", queue="orders", group="both"}', values: "_ 1x18 stale" }
+    alert_rule_test:
+      - { eval_time: 12m, alertname: QueenJobsFailing, exp_alerts: [] }
+      - { eval_time: 15m, alertname: QueenJobsFailing, exp_alerts: [] }
+      - { eval_time: 19m, alertname: QueenJobsFailing, exp_alerts: [] }
+      - { eval_time: 22m, alertname: QueenJobsFailing, exp_alerts: [] }
 
   - name: one burst of refusals, which creates the series, and a later one
     interval: 1m
@@ -56,12 +151,24 @@ tests:
               summary: Pushes to orders are refused with backlog_full
               description: queen keys shows the keys that are at a cap, and the leader's log names the partitions. See docs/keys.md.
 
-  - name: a backup that is late, and a cluster that never had one
+  # These share a test, because evaluating a day takes promtool several seconds.
+  - name: a backup that is late, a cluster that never had one, and a fetch that a restarted node has forgotten
     interval: 5m
     input_series:
       - { series: 'queen_backup_last_success_timestamp_seconds{instance="a", cluster="late"}', values: "3600x340" }
       - { series: 'queen_backup_last_success_timestamp_seconds{instance="b", cluster="never"}', values: "0x340" }
+      - { series: 'queen_queue_unread_wait_seconds{instance="a", queue="audit"}', values: "0+300x300" }
+      - { series: 'queen_queue_fetch_age_seconds{instance="b", queue="audit"}', values: "0 300 600 stale" }
     alert_rule_test:
+      - { eval_time: 1h, alertname: QueenQueueUnread, exp_alerts: [] }
+      - { eval_time: 24h, alertname: QueenQueueUnread, exp_alerts: [] }
+      - eval_time: 25h
+        alertname: QueenQueueUnread
+        exp_alerts:
+          - exp_labels: { severity: info, queue: audit }
+            exp_annotations:
+              summary: Queue audit has no consumer, and a message has waited for 1d 1h 0m 0s
+              description: "Start its worker, or check the queue's name in the producer. If the queue is an archive, silence this alert for it."
       - { eval_time: 25h, alertname: QueenBackupOverdue, exp_alerts: [] }
       - { eval_time: 25h, alertname: QueenNoBackup, exp_alerts: [] }
       - eval_time: 28h
@@ -646,9 +753,11 @@ tests:
           - exp_labels: { severity: warning, queue: orders, group: g }
             exp_annotations:
               summary: Group g has an unconsumed message in orders that has waited for 2h 0m 0s
+              description: "Run queen status for the cause, such as no worker, a hung worker or too few workers. See docs/status.md."
           - exp_labels: { severity: warning, queue: orders, group: g, tenant: t }
             exp_annotations:
               summary: Group g has an unconsumed message in orders of tenant t that has waited for 20m 0s
+              description: "Run queen status for the cause, such as no worker, a hung worker or too few workers. See docs/status.md."
       - eval_time: 25m
         alertname: QueenPartitionHeld
         exp_alerts:

@@ -137,6 +137,7 @@ groups:
 
       - alert: QueenConsumerStopped
         # A pause, a limit or a delay excuses only what it keeps back, and never a leased message.
+        # A retry wait is excused if the handler asked for it without an error.
         # The second series exists only while the group has a live consumer.
         expr: |
           max by (cluster, namespace, tenant, queue, group) (queen_group_oldest_wait_seconds) > 900
@@ -145,6 +146,44 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Group {{ $labels.group }} has an unconsumed message in {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }} that has waited for {{ $value | humanizeDuration }}"
+          description: "Run queen status for the cause, such as no worker, a hung worker or too few workers. See docs/status.md."
+
+      - alert: QueenQueueUnread
+        # A queue that was fetched in the last 25 hours has a reader. A node forgets its fetches when it restarts, so the
+        # history of the series counts too.
+        expr: |
+          max by (cluster, namespace, tenant, queue) (queen_queue_unread_wait_seconds) > 900
+          unless on (cluster, namespace, tenant, queue) queen_queue_fetch_age_seconds
+          unless on (cluster, namespace, tenant, queue) min_over_time(queen_queue_fetch_age_seconds[24h]) < 3600
+        for: 5m
+        labels: { severity: info }
+        annotations:
+          summary: "Queue {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }} has no consumer, and a message has waited for {{ $value | humanizeDuration }}"
+          description: "Start its worker, or check the queue's name in the producer. If the queue is an archive, silence this alert for it."
+
+      - alert: QueenJobsFailing
+        # Three cases: over half of the attempts fail; over 5% fail and a key is failing; a key was also failing 10 minutes ago.
+        # With the recommended retries, one bad job fails 11 times and marks its key as failing for up to 19 minutes.
+        # The first two cases therefore need 20 failures, and the third takes 20 minutes.
+        expr: |
+          (
+            sum by (cluster, namespace, tenant, queue, group) (increase(queen_group_failed_attempts_total[5m])) >= 20
+            unless sum by (cluster, namespace, tenant, queue, group) (increase(queen_group_failed_attempts_total[5m]))
+              <= sum by (cluster, namespace, tenant, queue, group) (increase(queen_group_completed_messages_total[5m]))
+          ) or (
+            max by (cluster, namespace, tenant, queue, group) (queen_group_failing_keys)
+            and sum by (cluster, namespace, tenant, queue, group) (increase(queen_group_failed_attempts_total[5m])) >= 20
+            unless 19 * sum by (cluster, namespace, tenant, queue, group) (increase(queen_group_failed_attempts_total[5m]))
+              <= sum by (cluster, namespace, tenant, queue, group) (increase(queen_group_completed_messages_total[5m]))
+          ) or (
+            max by (cluster, namespace, tenant, queue, group) (queen_group_failing_keys)
+            and max by (cluster, namespace, tenant, queue, group) (queen_group_failing_keys offset 10m)
+          )
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Jobs of {{ $labels.group }} keep failing on {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }}"
+          description: "Run queen status for the failing keys and their errors. See docs/status.md."
 
       - alert: QueenBacklogUnknown
         # Every leader has the second series, even if it has no backlog figures at all.
