@@ -1,5 +1,6 @@
 //! What lies in `deploy/` for those who watch: the rules against their own tests, and a Prometheus that scrapes a node.
 
+mod grafana;
 mod rules;
 
 use std::collections::BTreeSet;
@@ -11,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use queen_testkit::ports::free_address;
 use queen_testkit::wait::retry;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::http::Client;
 use crate::node::{Node, NodeOptions};
@@ -26,11 +27,17 @@ const LIMIT: Duration = Duration::from_mins(2);
 pub(crate) fn run(binary: &Path) -> anyhow::Result<Tally> {
     shell::need(&PROGRAMS)?;
     let mut tally = rules::run()?;
+    tally.add(grafana::run()?);
     rules::of_init(binary)?;
     let scratch = Scratch::new("prometheus")?;
     let options = NodeOptions::below(scratch.path(), binary)?;
     let node = Node::start(&options)?;
-    one_of_each(&mut Client::new(options.address, LIMIT))?;
+    let mut client = Client::new(options.address, LIMIT);
+    one_of_each(&mut client)?;
+    unread_and_failing(&mut client)?;
+    let page = client.get("/metrics/prometheus")?.text();
+    let internal: Vec<_> = page.lines().filter(|line| line.contains("queue=\"traces\"")).collect();
+    ensure!(internal.is_empty(), "charts would show the internal queue of traces: {internal:#?}");
     let names = scrape(&scratch, &options)?;
     node.stop()?;
     let asked = asked()?;
@@ -50,12 +57,7 @@ fn one_of_each(client: &mut Client) -> anyhow::Result<()> {
     client.post("/api/v1/configure", &json!({"queue": "a\"b\n", "options": options}))?;
     let pop = "/api/v1/pop/queue/a%22b%0A?subscriptionMode=all&batch=1&wait=true";
     for status in ["dlq", "failed"] {
-        let popped = client.get(&format!("{pop}&consumerGroup=g"))?.json();
-        let message = popped.pointer("/messages/0").context("nothing was popped")?;
-        let field = |name| message.get(name).cloned().unwrap_or_default();
-        let ack = json!({"transactionId": field("transactionId"), "partitionId": field("partitionId"),
-                         "leaseId": field("leaseId"), "status": status, "consumerGroup": "g"});
-        client.post("/api/v1/ack", &ack)?;
+        pop_and_ack(client, pop, status)?;
     }
     // Each pop waits until the lease before it has expired.
     for _ in 0..4 {
@@ -65,6 +67,40 @@ fn one_of_each(client: &mut Client) -> anyhow::Result<()> {
     let refused = client.post("/api/v1/push", &json!({"items": [item]}))?;
     ensure!(refused.status == 429, "a push beyond the cap got {}", refused.status);
     Ok(())
+}
+
+/// Makes a queue without a group, a fetch, a running job, a failing key and a trace.
+fn unread_and_failing(client: &mut Client) -> anyhow::Result<()> {
+    let options = json!({"retryLimit": 10});
+    client.post("/api/v1/configure", &json!({"queue": "failing", "options": options}))?;
+    let items = ["unread", "failing"].map(|queue| json!({"queue": queue, "payload": 1}));
+    client.post("/api/v1/push", &json!({"items": items}))?;
+    let entry = json!({"queue": "unread", "partition": "Default", "offset": 0});
+    client.post("/api/v1/fetch", &json!({"entries": [entry]}))?;
+    let pop = "/api/v1/pop/queue/failing?subscriptionMode=all&wait=true";
+    client.get(&format!("{pop}&consumerGroup=slow&leaseSeconds=600"))?;
+    for _ in 0..3 {
+        pop_and_ack(client, pop, "failed")?;
+    }
+    let mut trace = pop_and_ack(client, pop, "failed")?;
+    trace.insert("data".into(), json!({"text": "card declined"}));
+    let traced = client.post("/api/v1/traces", &trace.into())?;
+    ensure!(traced.status == 201, "a trace got {}: {}", traced.status, traced.text());
+    Ok(())
+}
+
+/// Pops a message for the group `g`, and acknowledges it. Returns the fields that identify it.
+fn pop_and_ack(client: &mut Client, pop: &str, status: &str) -> anyhow::Result<Map<String, Value>> {
+    let popped = client.get(&format!("{pop}&consumerGroup=g"))?.json();
+    let message = popped.pointer("/messages/0").context("nothing was popped")?;
+    let field = |name| message.get(name).cloned().unwrap_or_default();
+    let ack = json!({"transactionId": field("transactionId"), "partitionId": field("partitionId"),
+                     "leaseId": field("leaseId"), "status": status, "consumerGroup": "g"});
+    client.post("/api/v1/ack", &ack)?;
+    Ok(["transactionId", "partitionId"]
+        .map(|name| (name.into(), field(name)))
+        .into_iter()
+        .collect())
 }
 
 /// The names of all series that Prometheus has after it has scraped the node.
@@ -98,9 +134,10 @@ fn scrape(scratch: &Scratch, options: &NodeOptions) -> anyhow::Result<BTreeSet<S
     Ok(names.iter().filter_map(Value::as_str).map(str::to_owned).collect())
 }
 
-/// Series that a node has as a member of a cluster, with Raft groups or TLS, after a restore, and a minute after its first delivery.
-const ELSEWHERE: [&str; 13] = [
+/// Series that a node has as a member of a cluster, with Raft groups or TLS, after a restore, or only after up to a minute.
+const ELSEWHERE: [&str; 14] = [
     "queen_expiry_suspended",
+    "queen_group_workers",
     "queen_raft_placement_pending",
     "queen_raft_commit_stall_seconds",
     "queen_raft_has_leader",
