@@ -13,10 +13,11 @@ use crate::shell::{self, Scratch, capture, tail};
 use crate::test::Tally;
 use crate::{demo, npm};
 
-/// Files that want a node alone, the longest first.
-pub(crate) const ALONE: [&str; 13] = [
+/// Files that get nodes of their own, the longest first.
+pub(crate) const ALONE: [&str; 14] = [
     "look",
     "figures",
+    FINDINGS,
     "names",
     "troubleshooting",
     "actions",
@@ -30,6 +31,7 @@ pub(crate) const ALONE: [&str; 13] = [
     TOKENS,
 ];
 const TOKENS: &str = "tokens";
+const FINDINGS: &str = "findings";
 /// Ends a file that hangs. Beside the other parts, the longest can take over ten minutes.
 const FILE_LIMIT: Duration = Duration::from_mins(30);
 /// What a node did is soon a row of its history.
@@ -70,6 +72,9 @@ impl Browser {
 
     /// One file against a node of its own.
     pub(crate) fn alone(&self, binary: &Path, file: &str) -> Result<Tally> {
+        if file == FINDINGS {
+            return self.findings(binary);
+        }
         let tokens = [("JWT_ENABLED", "true"), ("JWT_SECRET", SECRET)];
         let settings: &[_] = if file == TOKENS { &tokens } else { &REMEMBERS };
         let scratch = Scratch::new("dashboard")?;
@@ -77,6 +82,31 @@ impl Browser {
         let node = Node::start(&options)?;
         let tally = self.run(file, &options, &[])?;
         node.stop()?;
+        Ok(tally)
+    }
+
+    /// A node with a tenant for each kind of trouble, a node with a full disk, and a healthy cluster.
+    fn findings(&self, binary: &Path) -> Result<Tally> {
+        shell::need(&[("promtool", "prometheus")])?;
+        let tenants = [("QUEEN_TENANCY_HEADER", "true"), ("QUEEN_KV_TRUSTED_PROXY", "true")];
+        let disk_marks = [("QUEEN_RAFT_DISK_HIGH_PCT", "1"), ("QUEEN_RAFT_DISK_LOW_PCT", "1")];
+        let (scratch, full_scratch) = (Scratch::new("dashboard")?, Scratch::new("dashboard")?);
+        let troubled = NodeOptions::below(scratch.path(), binary)?.with(&tenants);
+        let full = NodeOptions::below(full_scratch.path(), binary)?.with(&disk_marks);
+        let nodes = [Node::start(&troubled)?, Node::start(&full)?];
+        let mut cluster = Cluster::new(scratch.path(), binary)?;
+        cluster.set_all(&tenants);
+        cluster.start_all()?;
+        let members: Vec<_> = cluster.members().iter().map(NodeOptions::url).collect();
+        let rules = shell::root().join("deploy/prometheus/queen.rules.yml");
+        let variables = [
+            ("QUEEN_MEMBER_URLS", &*members.join(",")),
+            ("QUEEN_FULL_URL", &full.url()),
+            ("QUEEN_RULES", &rules.to_string_lossy()),
+        ];
+        let tally = self.run(FINDINGS, &troubled, &variables)?;
+        cluster.stop_all()?;
+        nodes.into_iter().try_for_each(Node::stop)?;
         Ok(tally)
     }
 
