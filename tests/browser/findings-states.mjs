@@ -181,7 +181,7 @@ export const STATES = [
   },
   {
     name: "a worker that never started",
-    finding: { code: "no_group", severity: "info", queue: QUEUE },
+    finding: { code: "no_group", severity: "info", queue: QUEUE, command: null },
     isOnlyFinding: true,
     exitCode: 0,
     alerts: ["QueenQueueUnread"],

@@ -57,13 +57,22 @@ async function settle({ name, app, finding, scraper }) {
   await waitFor("a scrape", () => scraper.hasTrendAfter(count));
 }
 
-function queenStatus({ url, tenant }, ...flags) {
-  const words = ["status", "--url", url, ...(tenant ? ["--tenant", tenant] : []), ...flags];
+function queen(app, words) {
+  const env = { ...process.env, QUEEN_URL: app.url };
   return new Promise((resolve) => {
-    execFile(process.env.QUEEN_PROGRAM, words, (error, stdout, stderr) =>
+    execFile(process.env.QUEEN_PROGRAM, words, { env }, (error, stdout, stderr) =>
       resolve({ exitCode: error ? error.code : 0, stdout, stderr }),
     );
   });
+}
+
+const queenStatus = (app, ...flags) => queen(app, ["status", ...(app.tenant ? ["--tenant", app.tenant] : []), ...flags]);
+
+/** Runs the command that `queen status` suggests first. None of these states has a name that needs quotes. */
+async function checkCommand({ app }) {
+  const [, command] = (await queenStatus(app)).stdout.match(/^ +\$ (queen .*)$/m);
+  const { exitCode, stderr } = await queen(app, command.split(" ").slice(1));
+  assert.equal(exitCode, 0, `${command}: ${stderr}`);
 }
 
 async function checkStatus({ app, finding, isOnlyFinding, exitCode }) {
@@ -109,12 +118,18 @@ async function check(t, state) {
   await t.test("queen status", () => checkStatus(state));
   await t.test("overview", () => checkOverview(state));
   await t.test("alerts", () => expectAlerts(scraper.series(), app.tenant, alerts));
+  if (state.finding && state.finding.command !== null) await t.test("suggested command", () => checkCommand(state));
 }
 
 const quiet = place(QUIET, MEMBERS).map((state) => ({ ...state, exitCode: 0, alerts: [] }));
 const states = [...place(STATES, [url]), ...place([FULL_DISK], [FULL_NODE])];
 /** Every finding that a member has reported for a quiet state. */
 const raised = [];
+const observers = quiet.flatMap(({ app }) => MEMBERS.map((member) => new Application(member, app.tenant)));
+
+async function observe(observer) {
+  raised.push(...(await observer.findings()).findings);
+}
 
 async function isLeader(member) {
   const metrics = await (await fetch(`${member}/metrics/prometheus`)).text();
@@ -125,16 +140,23 @@ async function isLeader(member) {
 async function changeLeader() {
   const leader = (await Promise.all(MEMBERS.map(isLeader))).indexOf(true);
   const next = (leader + 1) % MEMBERS.length;
-  await quiet[0].app.call("POST", "system/raft/transfer-leader", { id: next + 1 });
+  let isChanging = true;
+  const change = quiet[0].app.call("POST", "system/raft/transfer-leader", { id: next + 1 }).finally(() => {
+    isChanging = false;
+  });
+  // The time without a leader is short, so ask without a pause.
+  const watch = async (observer) => {
+    while (isChanging) await observe(observer);
+  };
+  await Promise.all([change, ...observers.map(watch)]);
   return MEMBERS[next];
 }
 
 before(async () => {
   for (const state of [...quiet, ...states]) await state.begin(state.app);
   for (const scraper of new Set([...quiet, ...states].map((state) => state.scraper))) repeat(() => scraper.step());
-  const observers = quiet.flatMap(({ app }) => MEMBERS.map((member) => new Application(member, app.tenant)));
   repeat(async () => {
-    for (const observer of observers) raised.push(...(await observer.findings()).findings);
+    for (const observer of observers) await observe(observer);
     await sleep(500);
   });
   browser = await launch();
