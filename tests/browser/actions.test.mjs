@@ -10,7 +10,7 @@ let dash, page;
 
 before(async () => {
   await shop();
-  dash = await open();
+  dash = await open({ expected: (from, text) => from.includes("/api/v1/dlq/") && text.includes("404") });
   page = dash.page;
 });
 
@@ -164,7 +164,7 @@ test("dead letters are removed only of a queue that was chosen", async () => {
     await ack("g", message, "dlq", "broken");
   }
   await dash.go("dead-letters");
-  await page.getByText("Select a queue to replay or delete in bulk.").waitFor();
+  await page.getByText("Select a queue to replay or delete all that match.").waitFor();
   assert.equal(await page.getByRole("button", { name: "Delete matching" }).count(), 0);
   await page.getByLabel("Queue").fill("first");
   await page.getByRole("button", { name: "Search" }).click();
@@ -172,6 +172,52 @@ test("dead letters are removed only of a queue that was chosen", async () => {
   await dialog().getByRole("button", { name: "Delete" }).click();
   await page.getByText("Deleted 1 dead letter from first.").waitFor();
   assert.deepEqual([(await letters("first")).length, (await letters("second")).length], [0, 1]);
+});
+
+/** Dead-letters the messages of a new queue for each group, and opens the list. */
+async function openLetters(queue, ids, groups) {
+  await push(ids.map((transactionId) => ({ queue, transactionId, payload: transactionId })));
+  for (const name of groups) {
+    for (let left = ids.length; left > 0; left -= 1) await ack(name, (await pop(queue, name, { batch: 1 })).messages[0], "dlq", "broken");
+  }
+  await dash.go("dead-letters", queue);
+}
+
+const checkbox = (name) => page.getByRole("checkbox", { name, exact: true });
+
+test("selected dead letters are replayed in their order, with the keyboard", async () => {
+  await openLetters("chosen", ["c1", "c2", "c3"], ["g"]);
+  for (const id of ["c3", "c1"]) await checkbox(`Select ${id} of g`).press("Space");
+  await dash.round();
+  const reloaded = page.waitForResponse(/api\/v1\/dlq\?/);
+  await page.getByRole("button", { name: "Search" }).press("Enter");
+  await reloaded;
+  await page.getByText("2 selected").waitFor();
+  assert.equal(await page.locator("tbody input:checked").count(), 2);
+  await page.getByRole("button", { name: "Replay selected" }).press("Enter");
+  await dialog().getByRole("heading", { name: "Replay 2 dead letters?" }).waitFor();
+  await dialog().getByRole("button", { name: "Replay" }).press("Enter");
+  await page.getByText("Replayed 2 of 2 dead letters.").waitFor();
+  await page.getByText("0 selected").waitFor();
+  assert.equal(await checkbox("Select all on this page").evaluate((box) => box === document.activeElement), true);
+  assert.deepEqual((await pop("chosen", "g", { batch: 9 })).messages.map(({ data }) => data), ["c1", "c3"]);
+  assert.deepEqual((await letters("chosen")).map(({ transactionId }) => transactionId), ["c2"]);
+});
+
+test("only the selected dead letters are deleted, and each failure is reported", async () => {
+  await openLetters("culled", ["d1", "d2"], ["a", "b"]);
+  await checkbox("Select all on this page").check();
+  await page.getByText("4 selected").waitFor();
+  await checkbox("Select d1 of b").uncheck();
+  const gone = (await letters("culled")).find((row) => row.transactionId === "d2" && row.consumerGroup === "a");
+  await api("POST", `api/v1/dlq/${gone.id}/replay`);
+  await page.getByRole("button", { name: "Delete selected" }).click();
+  await dialog().getByRole("heading", { name: "Delete 3 dead letters?" }).waitFor();
+  await dialog().getByRole("button", { name: "Delete" }).click();
+  await dialog().getByText("Deleted 2 of 3 dead letters.").waitFor();
+  assert.deepEqual(await dialog().getByRole("listitem").allInnerTexts(), ["d2 (culled / Default): It has already been replayed or deleted."]);
+  assert.deepEqual((await letters("culled")).map((row) => [row.transactionId, row.consumerGroup]), [["d1", "b"]]);
+  await page.keyboard.press("Escape");
 });
 
 test("a timer is taken back", async () => {

@@ -28,6 +28,14 @@ export const pop = (queue, group, parameters = {}) =>
     `api/v1/pop/queue/${name(queue)}?${new URLSearchParams({ consumerGroup: group, subscriptionMode: "all", ...parameters })}`,
   );
 
+/** Takes the next message of a partition for an hour, as a worker with a name. */
+export async function take(worker, queue, group, partition) {
+  const parameters = new URLSearchParams({ consumerGroup: group, subscriptionMode: "all", batch: 1, leaseSeconds: 3600 });
+  const address = `${url}/api/v1/pop/queue/${name(queue)}/partition/${name(partition)}?${parameters}`;
+  const answer = await fetch(address, { headers: { "x-queen-consumer": worker } });
+  return answer.status === 204 ? undefined : (await answer.json()).messages[0];
+}
+
 /** Settles one message. */
 export const ack = (group, { transactionId, partitionId, leaseId }, status, error) =>
   api("POST", "api/v1/ack", { consumerGroup: group, transactionId, partitionId, leaseId, status, error });

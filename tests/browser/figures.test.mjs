@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
 import { cell, figure, open, until } from "./browser.mjs";
-import { api, flights, push, shop, trace } from "./data.mjs";
+import { ack, api, flights, push, shop, take, trace } from "./data.mjs";
 
 let dash, page, known;
 
@@ -24,9 +24,9 @@ test("the overview says what waits and what needs somebody", async () => {
   await until(dash, async () => (await figure(page, "Pending").innerText()) === number(waiting), "what waits");
   assert.equal(await figure(page, "In flight").innerText(), "2");
   assert.equal(await figure(page, "Dead letters").innerText(), "1");
-  await page.getByRole("link", { name: "audit has no consumer group" }).waitFor();
-  await page.getByRole("link", { name: "1 dead letter in shop.orders" }).waitFor();
-  assert.match(await page.locator("h1").innerText(), /2 issues need attention/);
+  await page.getByRole("link", { name: 'No worker has ever polled queue "audit".' }).waitFor();
+  await page.getByRole("link", { name: 'Queue "shop.orders" has 1 dead letter.' }).waitFor();
+  assert.match(await page.locator("h1").innerText(), /1 issue needs attention/);
   const comb = await page.locator("svg.comb").getAttribute("aria-label");
   assert.match(comb, /^610 partitions/);
   assert.equal(await page.locator("svg.comb path").count(), 610);
@@ -213,6 +213,41 @@ test("what went through each queue is remembered", async () => {
   const chart = page.getByRole("img", { name: /^Messages per second/ });
   const flown = /pushed: [^,]+ now, [1-9]/;
   await until(dash, async () => flown.test(await chart.getAttribute("aria-label")), "the pushes of one queue");
+});
+
+test("the overview calls the messages that no group waits for finished", async () => {
+  await dash.go("");
+  await figure(page, "Finished").getByText(/^\d/).waitFor();
+  assert.equal(await figure(page, "Completed").count(), 0);
+});
+
+test("the list of queues has their states, rates and workers", async () => {
+  await dash.go("queues");
+  await page.getByRole("table", { name: "Queues" }).waitFor();
+  const shown = (queue, column) => cell(page, "Queues", queue, column);
+  const isWorking = async () => {
+    await push([{ queue: "steady", partition: "p", payload: 1 }]);
+    await ack("g", await take("only", "steady", "g", "p"), "completed");
+    if ((await page.getByRole("link", { name: "steady" }).count()) === 0) return false;
+    return /^working/.test(await shown("steady", "State")) && (await shown("steady", "Workers")) === "1";
+  };
+  await until(dash, isWorking, "a working queue");
+  for (const column of ["Rate in", "Rate out"]) assert.match(await shown("steady", column), /^(<?0\.[1-9]|[1-9].*)\/s$/);
+  assert.equal(await shown("audit", "State"), "no consumer group");
+});
+
+test("the trend of steady traffic does not drop in a step that has only begun", async (t) => {
+  const route = /\/analytics\/workload/;
+  await page.route(route, async (request) => {
+    const json = await (await request.fetch()).json();
+    for (const row of json.rows) row.series.pop = json.buckets.map((_, at) => (at === 0 || at === json.buckets.length - 1 ? 720 : 3600));
+    await request.fulfill({ json });
+  });
+  t.after(() => page.unroute(route));
+  await page.clock.setSystemTime(Date.now());
+  await dash.go("workload", "queue", "six-hours");
+  const line = await page.getByRole("img", { name: "Delivered from flights" }).locator("path.line").getAttribute("d");
+  assert.deepEqual([...new Set(line.split("L").map((corner) => corner.split(" ")[1]))], ["0.00"]);
 });
 
 test("nothing went wrong meanwhile", () => assert.deepEqual(dash.trouble, []));

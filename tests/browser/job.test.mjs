@@ -40,7 +40,7 @@ async function assertState(state, details, group = "billing") {
 test("scheduled: for when, and whether deduplication will drop it", async () => {
   await timer("later", "reminder", "order-13-later", {});
   await ask("order-13-later");
-  assert.match(await shown(), /scheduled.*Due\s+\d{4}-.*\(in \d+ (min|h)\)/s);
+  assert.match(await shown(), /scheduled.*Due\s+in \d+ (min|h)/s);
   await configure("later", { dedupWindowSeconds: 86_400 });
   await push([{ queue: "later", transactionId: "order-13-later", payload: 1 }]);
   await press("Refresh");
@@ -55,12 +55,12 @@ test("waiting: behind how many, and why", async () => {
   await assertState("waiting", /behind 2 messages.*Leased/s);
 });
 
-test("running: on which worker", async () => {
+test("running: on which worker, and since when", async () => {
   await store("running", "order-13-running");
   const headers = { "x-queen-consumer": "web-3:42" };
   await fetch(`${url}/api/v1/pop/queue/running?consumerGroup=billing&subscriptionMode=all&leaseSeconds=3600`, { headers });
   await ask("order-13-running");
-  await assertState("running", /web-3:42/);
+  await assertState("running", /web-3:42.*It started (now|\d+ \w+ ago)/);
 });
 
 test("retrying: when, and after which error", async () => {
@@ -68,7 +68,7 @@ test("retrying: when, and after which error", async () => {
   await store("retrying", "order-13-retrying");
   await ack("billing", await next("retrying"), "failed", ERROR);
   await ask("order-13-retrying");
-  await assertState("retrying", /failed once.*the <b>bank<\/b> timed out.*\(in \d+ (min|h)\)/s);
+  await assertState("retrying", /^(?=.*for another \d+ (min|h)).*failed once.*the <b>bank<\/b> timed out/s);
   assert.match(await shown(), /Failures are not recorded/);
 });
 
@@ -92,7 +92,7 @@ test("completed after two failures: each delivery, with the traces between them"
   await ask("order-13");
   await assertState("completed", /Completed/);
   const rows = await page.getByRole("table", { name: "Timeline" }).locator("tbody tr").allInnerTexts();
-  const expected = [/^\d{4}-.*billing.*Delivery 1 failed.*<b>bank/s, /Delivery 2 failed.*billing\.js:7/s, /<b>charged.*1200/s, /completed/i];
+  const expected = [/^(now|.* ago).*billing.*Delivery 1 failed.*<b>bank/s, /Delivery 2 failed.*billing\.js:7/s, /<b>charged.*1200/s, /completed/i];
   expected.forEach((pattern, at) => assert.match(rows[at], pattern));
   assert.equal(await page.locator(".jobs b").count(), 0);
 });

@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 
 import { cell, figure, open, until } from "./browser.mjs";
-import { ack, api, push } from "./data.mjs";
+import { ack, api, push, take } from "./data.mjs";
 
 const KEY = "<b>acme";
 const ERROR = "card <i>declined</i>";
@@ -263,11 +263,35 @@ test("the list shows who uses the workers, and warns of spread jobs without a ke
   await page.getByText("Queue shared has spread jobs without a key.").waitFor();
   await page.getByLabel("Sort by").selectOption("share");
   await press("Search");
-  await table("Keys").locator("tbody tr").first().getByText("100.0%").waitFor();
+  await table("Keys").locator("tbody tr").first().getByText("100.0%", { exact: true }).waitFor();
   assert.match(await cell(page, "Keys", "working", "Job time"), /^\d.*s$/);
   assert.equal(await cell(page, "Keys", "idle", "Job time"), "–");
   await table("Keys").getByRole("link", { name: "working" }).click();
   await shows("Share of workers", "100.0%");
+});
+
+test("the list puts the key whose jobs all fail first, with each key's failure rate", async () => {
+  await api("POST", "api/v1/configure", { queue: "mixed", options: { retryLimit: 100, retryDelay: 0 } });
+  await api("PUT", "api/v1/limits/mixed", { perKey: { separator: "/" } });
+  await fill("mixed", [...Array(12).fill("healthy/1"), "wrecked/1"]);
+  const attempt = async (partition, status) => ack("g", await take("w", "mixed", "g", partition), status, status === "failed" ? "down" : undefined);
+  for (const status of [...Array(9).fill("completed"), "failed"]) await attempt("healthy/1", status);
+  for (let count = 0; count < 5; count += 1) await attempt("wrecked/1", "failed");
+  await dash.go("queue-keys", "mixed");
+  await table("Keys").getByRole("link", { name: "wrecked" }).waitFor();
+  assert.match(await cell(page, "Keys", "wrecked", "Failure rate"), /^100\.0%\s+of last 5$/);
+  assert.match(await cell(page, "Keys", "healthy", "Failure rate"), /^10\.0%\s+of last 10$/);
+  const [first, second] = await table("Keys").locator("tbody tr").allInnerTexts();
+  assert.match(first, /^wrecked.*Needs attention/s);
+  assert.doesNotMatch(second, /Needs attention/);
+});
+
+test("the list has the held partitions of a queue without a separator", async () => {
+  await api("POST", "api/v1/configure", { queue: "keyless", options: { retryLimit: 0, onRetriesExhausted: "hold" } });
+  await fill("keyless", ["acme"]);
+  await ack("g", await take("w", "keyless", "g", "acme"), "failed", "down");
+  await dash.go("queue-keys", "keyless");
+  assert.equal(await table("Keys").getByRole("link", { name: "acme" }).getAttribute("href"), "#/partitions/keyless/acme");
 });
 
 test("a key of a missing queue has no actions", async () => {

@@ -44,6 +44,7 @@ const DIALOGS = {
   message: [["messages", "shop.orders"], "order-2"],
   letter: [["dead-letters"], "order-1"],
   replay: [["dead-letters", "shop.orders"], "Replay matching"],
+  "replay selected": [["dead-letters", "shop.orders"], "Replay selected"],
   "cancel job": [["job", "order-2"], "Cancel job"],
   seek: [["consumers", "packing"], "Seek"],
   delete: [["queues", "shop.orders"], "Delete"],
@@ -143,6 +144,7 @@ for (const colorScheme of ["light", "dark"]) {
       for (const [name, [place, button]] of Object.entries(DIALOGS)) {
         await t.test(`dialog ${name}`, async () => {
           await dash.go(...place);
+          if (name === "replay selected") await page.getByLabel("Select all on this page").check();
           await page.getByRole("button", { name: button, exact: true }).first().click();
           await page.getByRole("dialog").waitFor();
           await page.waitForLoadState("networkidle");

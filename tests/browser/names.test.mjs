@@ -60,8 +60,10 @@ async function shows(name) {
 
 for (const name of NAMES) {
   test(`everywhere: ${JSON.stringify(name)}`, async () => {
+    // The broker escapes control characters in its findings.
+    await dash.go("");
+    await shows(name.includes("\n") ? "new\\nline" : name);
     for (const place of [
-      [""],
       ["queues"],
       ["queues", name],
       ["consumers"],

@@ -46,7 +46,7 @@ async function work() {
 async function follow(finding) {
   await dash.go("queues");
   await dash.go("");
-  await page.getByRole("link", { name: finding }).click();
+  await page.getByRole("link", { name: finding }).first().click();
   await page.getByRole("heading", { name: "acme", exact: true }).waitFor();
 }
 
@@ -85,7 +85,7 @@ event("a worker delays the key for an hour", {
     await page.getByLabel("Key or exact partition name").fill("acme");
     await press("Filter");
     await page.getByRole("table", { name: "Lagging partitions" }).getByText("key delayed").first().waitFor();
-    await follow("Key acme of orders is delayed by a consumer");
+    await follow('Key "acme" of group "billing" of queue "orders" is delayed');
     await page.getByText("key delayed").first().waitFor();
     await confirm("Retry all");
   },
@@ -107,7 +107,7 @@ event("eight partitions are held", {
     await dash.go("queue-keys");
     await page.getByRole("table", { name: "Keys" }).locator("tbody tr").first().getByText(ERROR).waitFor();
     assert.equal(await cell(page, "Keys", "globex", "Limit"), "0.001 per second");
-    await follow("Key acme of orders has 8 held partitions");
+    await follow(/^Partition "acme\/order-\d" of group "billing" of queue "orders" is held/);
     await page.getByText(ERROR).first().waitFor();
     await confirm("Retry all");
   },
@@ -135,7 +135,7 @@ event("the key is paused", {
     await page.getByRole("link", { name: "acme", exact: true }).click();
     await confirm("Pause");
     await isStopped("browser");
-    await follow("Paused: key acme of orders");
+    await follow('Key "acme" of queue "orders" is paused');
     await press("Resume");
     await page.getByText("Ended the pause of key acme of orders.").waitFor();
   },
@@ -156,7 +156,7 @@ event("a cap refuses 100 pushes", {
     assert.equal(await refused(orders("acme", 100, 10)), "backlog_full");
   },
   async browser() {
-    await follow("Key acme of orders had pushes refused");
+    await follow('Key "acme" of queue "orders" is at a cap');
     await figure(page, "Cap").getByText("full").waitFor();
     await press("Set cap");
     await dialog().getByLabel("maxBacklog").fill("500");

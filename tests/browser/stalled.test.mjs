@@ -26,7 +26,7 @@ before(async () => {
 after(() => dash?.close());
 
 test("from the overview, a held partition's error is found and cleared in three clicks", async () => {
-  await page.getByRole("link", { name: `Partition ${CUSTOMER} of ledger is held for billing` }).click();
+  await page.getByRole("link", { name: `Partition "${CUSTOMER}" of group "billing" of queue "ledger" is held.` }).click();
   await page.getByRole("table").getByText(ERROR, { exact: true }).waitFor();
   await press("Dead-letter");
   await press("Dead-letter", dialog());
@@ -69,7 +69,7 @@ test("a queue is paused, reported on the overview, and resumed", async () => {
   await page.getByRole("table", { name: "Paused" }).waitFor();
   assert.equal(await next(), undefined);
   await dash.go("");
-  await page.getByRole("link", { name: "Paused: ledger" }).click();
+  await page.getByRole("link", { name: 'Queue "ledger" is paused.' }).click();
   await press("Resume");
   await page.getByRole("table", { name: "Paused" }).waitFor({ state: "detached" });
   assert.equal((await next()).data, 9);

@@ -4,9 +4,9 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
 import { cell, open, until } from "./browser.mjs";
-import { ack, api, pop, push } from "./data.mjs";
+import { ack, api, pop, push, take } from "./data.mjs";
 
-const LEADER_ROUTES = /\/resources\/(partition-lag|consumer-activity)/;
+const LEADER_ROUTES = /\/resources\/(partition-lag|consumer-activity|findings|workers)/;
 const HOUR_MS = 3_600_000;
 
 let dash, page, stuck;
@@ -120,7 +120,7 @@ test("a lagging partition shows the server's reason", async () => {
     const answered = page.waitForResponse((response) => response.url().includes(`lag?consumerGroup=${group}`));
     await dash.go("consumers", group);
     const [{ explanation }] = (await (await answered).json()).partitions;
-    await rows("Lagging partitions").getByText(explanation, { exact: true }).waitFor();
+    await rows("Lagging partitions").getByText(explanation.split(/ (until|since) /)[0]).waitFor();
     assert.match(await cell(page, "Lagging partitions", "p", "Why is it not moving?"), reason);
   }
 });
@@ -148,7 +148,7 @@ test("groups are listed when the leader's routes fail", async () => {
   for (const [status, json, shown, place] of failures) {
     await page.route(LEADER_ROUTES, (route) => route.fulfill({ status, json }));
     await dash.go(...place);
-    await page.getByText(shown).waitFor();
+    await page.getByText(shown).first().waitFor();
     await rows("Consumer groups").first().waitFor();
     assert.equal(await cell(page, "Consumer groups", "sender", "State"), "unknown");
     assert.equal(await cell(page, "Consumer groups", "sender", "Lag"), "1");
@@ -280,7 +280,7 @@ test("the overview reports a stuck partition, and its queue shows the redeliveri
   await stuck;
   await dash.go("");
   await page.getByText("3 leases expired at offset 0 without an ack.").waitFor();
-  await page.getByRole("link", { name: "Partition p of poison is stuck for crashing" }).click();
+  await page.getByRole("link", { name: 'Partition "p" of group "crashing" of queue "poison" is stuck.' }).click();
   await rows("Lagging partitions").getByText("3 redeliveries").waitFor();
 });
 
@@ -333,10 +333,162 @@ test("a Kafka record is decoded, and a Kafka group with members is active", asyn
     "/wA=base64",
     "null",
   ]);
-  await record.getByText("2026-09-21 14:13:20.000 UTC").waitFor();
+  assert.equal(await record.locator("time").getAttribute("title"), "2026-09-21 16:13:20.000 GMT+2");
   await record.getByText("Stored envelope").click();
   assert.deepEqual(JSON.parse(await record.locator("details pre").innerText()), payload);
   await page.keyboard.press("Escape");
+});
+
+/** Opens a page anew while the node's answer to a route is replaced. */
+async function withAnswer(t, route, answer, ...place) {
+  await page.route(route, (request) => request.fulfill(answer));
+  t.after(() => page.unroute(route));
+  await dash.go("traces");
+  await dash.go(...place);
+}
+
+const FINDINGS = /\/resources\/findings/;
+const WORKERS = /\/resources\/workers/;
+const REPORT = { findings: [], total: 0, complete: true, limited: false, workersKnown: true, statsAge: 0 };
+const headline = (name) => page.getByRole("heading", { name, level: 1, exact: true }).waitFor();
+
+function finding(code, severity, more) {
+  const scope = { queue: null, consumerGroup: null, key: null, partition: null, nodeId: null };
+  return { code, severity, firing: false, cause: `<i>${code}</i>`, effect: "Jobs wait.", nextStep: "Look.", command: null, ...scope, ...more };
+}
+
+test("findings: the overview lists them in the broker's order, with severity, link and command", async (t) => {
+  const place = { queue: "q", consumerGroup: "g" };
+  const findings = [
+    finding("disk_full", "critical", { command: "queen usage" }),
+    finding("no_worker", "warning", place),
+    finding("failing_key", "warning", { ...place, key: "a/b" }),
+    finding("held_partition", "warning", { ...place, partition: "p" }),
+    finding("dead_letters", "warning", { queue: "q" }),
+    finding("no_group", "info", { queue: "q" }),
+    finding("shared_logs", "info"),
+  ];
+  await withAnswer(t, FINDINGS, { json: { ...REPORT, findings, total: findings.length } }, "");
+  await headline("Critical issue detected");
+  const items = page.locator("ul.attention > li");
+  const shown = await items.evaluateAll((all) => all.map((item) => [item.dataset.code, item.firstChild.textContent, item.querySelector("a").hash]));
+  assert.deepEqual(shown, [
+    ["disk_full", "Critical", "#/usage"],
+    ["no_worker", "Warning", "#/consumers/g"],
+    ["failing_key", "Warning", "#/key/q/a%2Fb"],
+    ["held_partition", "Warning", "#/partitions/q/p"],
+    ["dead_letters", "Warning", "#/dead-letters/q"],
+    ["no_group", "Note", "#/queues/q"],
+    ["shared_logs", "Note", "#/system"],
+  ]);
+  assert.match(await items.first().innerText(), /<i>disk_full<\/i>\s+Jobs wait\.\s+Next step: Look\.\s+queen usage/);
+});
+
+const HEADLINES = {
+  "a note is no issue": [{ json: { ...REPORT, findings: [finding("shared_logs", "info")], total: 1 } }, "No issues detected", "<i>shared_logs</i>"],
+  "an incomplete report": [{ json: { ...REPORT, complete: false, incompleteReason: "The leader is busy." } }, "Status unknown", "The leader is busy."],
+  "a failed request": [{ status: 503, json: { error: "Overloaded." } }, "Status unknown", "Overloaded."],
+  "an older node": [{ status: 404, json: { error: "not found" } }, "Status unknown", "does not report issues"],
+};
+
+for (const [name, [answer, title, text]] of Object.entries(HEADLINES)) {
+  test(`findings: ${name}`, async (t) => {
+    await withAnswer(t, FINDINGS, answer, "");
+    await page.getByText(text).waitFor();
+    await headline(title);
+  });
+}
+
+test("workers: a busy one is listed with its job, and its group is not called absent", async () => {
+  await api("PUT", "api/v1/limits/renders", { perKey: { separator: "/" } });
+  await push(["acme/1", "globex/1"].map((partition) => ({ queue: "renders", partition, transactionId: partition, payload: 1 })));
+  await subscribe("renders", "rendering", ["acme/1", "globex/1"]);
+  await take("<b>render-1</b>", "renders", "rendering", "acme/1");
+  await dash.go("consumers", "rendering");
+  await rows("Workers").waitFor();
+  assert.equal(await cell(page, "Workers", "<b>render-1</b>", "State"), "busy");
+  assert.match(await cell(page, "Workers", "render-1", "Last contact"), /^now$| ago$/);
+  assert.match(await cell(page, "Workers", "render-1", "Running jobs"), /^Key acme, acme\/1, started (now|.* ago)$/);
+  // A group counts as polling for 30 seconds after its last pop.
+  await new Promise((done) => setTimeout(done, 31_000));
+  await until(dash, async () => (await cell(page, "Consumer groups", "rendering", "State")) === "busy", "a busy group");
+  assert.match(await cell(page, "Consumer groups", "rendering", "Workers"), /^1\s+1 job running$/);
+  await until(dash, async () => (await rows("Lagging partitions").getByText("workers busy", { exact: true }).count()) === 1, "the reason");
+  assert.equal(await page.getByText("not polling").count(), 0);
+  await dash.go("job", "globex/1");
+  await page.getByRole("table", { name: "Consumer groups" }).getByText(/busy.*acme/).waitFor();
+});
+
+test("workers: one of 2,000 is found", async () => {
+  await push([{ queue: "crowded", partition: "long", payload: 1 }]);
+  await take("worker-hung", "crowded", "crowd", "long");
+  for (let at = 1; at < 2000; at += 50) {
+    await Promise.all(range(Math.min(50, 2000 - at)).map((n) => take(`worker-${at + n}`, "crowded", "crowd", "long")));
+  }
+  await dash.go("consumers", "crowd");
+  await page.getByText("Showing 20 of 2,000 workers.").waitFor();
+  assert.match(await rows("Workers").first().innerText(), /^worker-hung/);
+  await press("Show more workers");
+  assert.equal(await rows("Workers").count(), 120);
+  await dash.go("consumers");
+  await page.getByLabel("Worker or key").fill("WORKER-1999");
+  await rows("Workers").getByText("worker-1999").waitFor();
+  assert.equal(await rows("Workers").count(), 1);
+});
+
+test("workers: they are unknown while a new leader learns them", async (t) => {
+  await push([{ queue: "fresh", partition: "p", payload: 1 }]);
+  await subscribe("fresh", "unseen", ["p"]);
+  const groups = [{ queue: "fresh", consumerGroup: "unseen", liveWorkers: null, runningJobs: 0, truncated: false, workers: [] }];
+  await withAnswer(t, WORKERS, { json: { known: false, groups } }, "consumers", "unseen");
+  await page.getByText("Workers are unknown for 30 seconds").waitFor();
+  await rows("Consumer groups").getByText(/^none in/).last().waitFor();
+  assert.equal(await cell(page, "Consumer groups", "unseen", "Workers"), "unknown");
+  assert.equal(await cell(page, "Consumer groups", "unseen", "State"), "unknown");
+});
+
+test("a wait that a handler asked for is not listed as a failure", async () => {
+  await push([{ queue: "polite", partition: "postponed", payload: 1 }]);
+  const { transactionId, partitionId, leaseId } = await take("w", "polite", "waiting", "postponed");
+  await api("POST", "api/v1/ack", { consumerGroup: "waiting", transactionId, partitionId, leaseId, status: "retry", delayMs: HOUR_MS });
+  await dash.go("queues", "polite");
+  await rows("Lagging partitions").getByText("wait requested").waitFor();
+  assert.doesNotMatch(await rows("Lagging partitions").innerText(), /unsuccessful/);
+  await dash.go("job");
+  await page.getByRole("link", { name: "All lagging partitions" }).waitFor();
+  assert.equal(await page.getByRole("link", { name: "postponed" }).count(), 0);
+});
+
+test("a time in a consumer's error is shown as it was sent", async () => {
+  const error = "the token expired at 2020-01-01T00:00:00Z";
+  await configure("quoting", { retryDelay: HOUR_MS, retryDelayMax: HOUR_MS });
+  await push([{ queue: "quoting", partition: "p", transactionId: "quoting-1", payload: 1 }]);
+  await ack("g", await take("w", "quoting", "g", "p"), "failed", error);
+  await dash.go("job", "quoting-1");
+  await rows("Consumer groups").waitFor();
+  assert.match(await cell(page, "Consumer groups", "g", "Details"), new RegExp(`backoff for another .*${error}`));
+});
+
+test("times are relative and stay current, with the exact one in one zone on hover", async () => {
+  await push([{ queue: "timed", partition: "p", transactionId: "timed-1", payload: 1 }]);
+  await take("w", "timed", "clock", "p");
+  const check = async (within) => {
+    await within.locator("time").first().waitFor();
+    assert.doesNotMatch(await within.innerText(), /\d{4}-\d\d-\d\d|UTC/);
+    for (const title of await within.locator("time").evaluateAll((all) => all.map((time) => time.title))) {
+      assert.match(title, /^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{3} GMT\+[12]$/);
+    }
+  };
+  await dash.go("partitions", "timed", "p");
+  await check(page.locator("main"));
+  await dash.go("messages", "timed");
+  await press("timed-1");
+  await check(dialog());
+  await dash.go("job", "timed-1");
+  await check(page.locator(".jobs"));
+  await page.clock.fastForward(48 * HOUR_MS);
+  await page.locator(".jobs .facts").getByText("2 d ago").waitFor();
+  await page.clock.setSystemTime(Date.now());
 });
 
 test("the page logged no errors", () => assert.deepEqual(dash.trouble, []));

@@ -1,10 +1,12 @@
-// Whether each consumer group is polling, and when it last did.
+// Whether each consumer group is polling or busy, when it last polled, and how many workers it has.
 
-import { get } from "./api.js";
+import { Failure, get } from "./api.js";
 import { h } from "./dom.js";
-import { UNKNOWN, about, local } from "./format.js";
-import { badge, when } from "./parts.js";
+import { UNKNOWN, about, count, local, of } from "./format.js";
+import { badge } from "./parts.js";
+import { when } from "./time.js";
 import { watch } from "./watch.js";
+import { loadWorkers } from "./workers.js";
 
 /**
  * @typedef {object} Poll
@@ -13,7 +15,12 @@ import { watch } from "./watch.js";
  * @property {number | null} secondsSincePoll
  *
  * @typedef {{ groups: (Poll & { consumerGroup: string, queue: string })[], observedSeconds: number }} ActivityResponse
- * @typedef {{ polls: Map<string, Poll>, observedSeconds: number }} Activity
+ *
+ * @typedef {object} Activity
+ * @property {Map<string, Poll>} polls
+ * @property {number} observedSeconds
+ * @property {Map<string, import("./workers.js").Group>} workers
+ * @property {boolean | undefined} areWorkersKnown Undefined if the leader's version does not list workers.
  *
  * @typedef {object} Group A row of `consumer-groups`.
  * @property {string} name
@@ -35,28 +42,58 @@ const key = (group, queue) => JSON.stringify([group, queue]);
 export function watchActivity(life, changed) {
   watch(
     life,
-    () => get("api/v1/resources/consumer-activity", { signal: life }),
-    (/** @type {{ data?: ActivityResponse, failure?: Error }} */ { data, failure }) => {
-      if (failure || !data) return changed(undefined);
-      const polls = new Map(data.groups.map((poll) => [key(poll.consumerGroup, poll.queue), poll]));
-      return changed({ polls, observedSeconds: data.observedSeconds });
-    },
+    () => load(life),
+    (/** @type {{ data?: Activity, failure?: Error }} */ { data, failure }) => changed(failure ? undefined : data),
   );
 }
 
+/** @type {(signal: AbortSignal) => Promise<Activity>} */
+async function load(signal) {
+  const unsupported = (/** @type {Failure & { status: number }} */ failure) => {
+    if (!(failure instanceof Failure && failure.status === 404)) throw failure;
+    return undefined;
+  };
+  /** @type {[ActivityResponse, import("./workers.js").Report | undefined]} */
+  const [{ groups, observedSeconds }, report] = await Promise.all([
+    get("api/v1/resources/consumer-activity", { signal }),
+    loadWorkers({ limit: 1 }, signal).catch(unsupported),
+  ]);
+  return {
+    polls: new Map(groups.map((poll) => [key(poll.consumerGroup, poll.queue), poll])),
+    observedSeconds,
+    workers: new Map(report?.groups.map((group) => [key(group.consumerGroup, group.queue), group])),
+    areWorkersKnown: report?.known,
+  };
+}
+
 /**
- * A group's state, which is green only if the group is known to be polling or has live Kafka members.
+ * A group's state, which is green only if the group is known to be polling, running jobs or to have live Kafka members.
  * @param {Group} group
  * @param {Activity | undefined} activity
  */
 export function groupState({ name, queueName, state, liveMembers }, activity) {
   const isLagging = state === "Lagging";
-  const poll = activity?.polls.get(key(name, queueName));
-  if (activity && !poll?.polling && !liveMembers) {
+  const isPolling = Boolean(activity?.polls.get(key(name, queueName))?.polling || liveMembers);
+  const isBusy = Boolean(activity?.workers.get(key(name, queueName))?.runningJobs);
+  const isKnown = activity && (activity.areWorkersKnown !== false || liveMembers === 0);
+  if (isKnown && !isPolling && !isBusy) {
     return badge(liveMembers === 0 ? "no members" : "not polling", isLagging ? "bad" : "fair");
   }
   if (isLagging) return badge("lagging", "bad");
-  return activity || liveMembers ? badge("active", "good") : badge("unknown");
+  if (isPolling) return badge("active", "good");
+  return isBusy ? badge("busy", "good") : badge("unknown");
+}
+
+/**
+ * The number of a group's live workers or Kafka members, and of their running jobs.
+ * @param {Group} group
+ * @param {Activity | undefined} activity
+ */
+export function workerCount({ name, queueName, liveMembers }, activity) {
+  const workers = activity?.workers.get(key(name, queueName));
+  const live = activity?.areWorkersKnown ? (workers ? workers.liveWorkers : 0) : null;
+  const known = liveMembers ?? live;
+  return [known === null ? "unknown" : count(known), workers?.runningJobs ? h("small", null, `${of(workers.runningJobs, "job")} running`) : null];
 }
 
 /**

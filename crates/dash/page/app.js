@@ -6,6 +6,7 @@ import { area, field, form, open as dialog } from "./forms.js";
 import { follow, node, nodeName, refresh, start } from "./node.js";
 import { badge, head, say } from "./parts.js";
 import { roleNotice } from "./standby.js";
+import { refreshTimes } from "./time.js";
 import * as consumers from "./pages/consumers.js";
 import * as history from "./pages/history.js";
 import * as job from "./pages/job.js";
@@ -151,6 +152,7 @@ document.addEventListener("queen-warning", ({ detail: { warning, method } }) => 
 });
 window.addEventListener("hashchange", turn);
 start(forever);
+refreshTimes();
 follow(forever, () => show(document.getElementById("node"), state()));
 follow(forever, () => show(role, roleNotice(node.health?.raft?.link)));
 turn();

@@ -4,13 +4,14 @@ import { Failure, call, get, query } from "./api.js";
 import { h, show } from "./dom.js";
 import { count, group, of } from "./format.js";
 import { confirm } from "./forms.js";
-import { button, missing, say, section, table, to, when } from "./parts.js";
+import { button, missing, say, section, table, to } from "./parts.js";
+import { when } from "./time.js";
 import { watch } from "./watch.js";
 
 /**
  * @typedef {{ error: string, attempt: number, at: string }} LastError
  * @typedef {{ failures?: number, keyDelays?: number }} Counts
- * @typedef {Counts & { lastError?: LastError | null, leaseHolder?: string | null }} Blocker
+ * @typedef {Counts & { lastError?: LastError | null, leaseHolder?: string | null, waitRequested?: boolean }} Blocker
  * @typedef {{ queue: string, consumerGroup?: string | null, key?: string, partition?: string | null, partitionPrefix?: string }} Scope
  * @typedef {Scope & { since: string }} Pause
  *
@@ -38,12 +39,12 @@ function post(route, body) {
  * The last error and the lease holder, where they are known.
  * @param {Blocker} blocker
  */
-export function blockerNotes({ lastError, leaseHolder, failures }) {
+export function blockerNotes({ lastError, leaseHolder, failures, waitRequested }) {
   // A retry or a key delay also leaves a last error, without being a failure.
   const lead = `${failures ? `${of(failures, "failure")}. ` : ""}Last unsuccessful delivery ended `;
   return [
     leaseHolder && h("small", null, `Lease holder: ${leaseHolder}`),
-    lastError && [
+    lastError && !waitRequested && [
       h("small", null, lead, when(lastError.at), lastError.error ? ":" : "."),
       lastError.error !== "" && h("pre", { class: "error", tabindex: "0" }, lastError.error),
     ],
@@ -122,7 +123,7 @@ export function retryAll(scope, groups, changed) {
 }
 
 /** @param {Scope} scope */
-export function scopeName({ queue, consumerGroup, key, partition, partitionPrefix: prefix }) {
+function scopeName({ queue, consumerGroup, key, partition, partitionPrefix: prefix }) {
   const [kind, name] = Object.entries({ key, partition, prefix }).find(([, value]) => value) ?? [];
   return `${kind ? `${kind} ${name} of ` : ""}${queue}${consumerGroup ? ` for ${group(consumerGroup)}` : ""}`;
 }
@@ -131,7 +132,7 @@ export function scopeName({ queue, consumerGroup, key, partition, partitionPrefi
  * The address of the page that shows a scope.
  * @param {Scope} scope
  */
-export function scopePage({ queue, key, partition }) {
+function scopePage({ queue, key, partition }) {
   if (key) return to("key", queue, key);
   return partition ? to("partitions", queue, partition) : to("queues", queue);
 }

@@ -69,26 +69,16 @@ const clock = new Intl.DateTimeFormat("sv", {
   hour: "2-digit",
   minute: "2-digit",
   second: "2-digit",
+  fractionalSecondDigits: 3,
 });
 const zone = new Intl.DateTimeFormat("en", { timeZoneName: "short" });
 
-/** A time by the clock of whoever looks, with the name of that clock. */
+/** An exact time in the browser's time zone, with the name of that zone. */
 export function local(text) {
   if (!text) return UNKNOWN;
   const at = new Date(text);
   const name = zone.formatToParts(at).find((part) => part.type === "timeZoneName")?.value ?? "";
-  return `${clock.format(at)} ${name}`;
-}
-
-/** The same by the broker's. */
-export const utc = (text) => (text ? `${new Date(text).toISOString().slice(0, 23).replace("T", " ")} UTC` : UNKNOWN);
-
-/** How long ago, or in how long. */
-export function ago(text) {
-  if (!text) return UNKNOWN;
-  const seconds = Math.round((Date.now() - new Date(text)) / 1000);
-  if (Math.abs(seconds) < 2) return "now";
-  return seconds > 0 ? `${about(seconds)} ago` : `in ${about(-seconds)}`;
+  return `${clock.format(at).replace(",", ".")} ${name}`;
 }
 
 /** A group's name; consuming without one is called queue mode. */

@@ -1,6 +1,6 @@
 // Consumer groups: where they are, moving them, removing them.
 
-import { groupState, lastPoll } from "./activity.js";
+import { groupState, lastPoll, workerCount } from "./activity.js";
 import { call, get, query, segment } from "./api.js";
 import { pause } from "./control.js";
 import { h } from "./dom.js";
@@ -26,6 +26,7 @@ export function groups(rows, { empty, changed, activity, withQueue = true }) {
           row.filtered && h("small", null, `where ${row.whereText}`),
           withQueue && h("small", { class: "less" }, row.queueName),
           h("small", { class: "less" }, groupState(row, activity)),
+          h("small", { class: "less" }, "Workers: ", workerCount(row, activity)),
           activity && h("small", { class: "less" }, "Last poll: ", lastPoll(row, activity)),
         ],
       },
@@ -35,10 +36,11 @@ export function groups(rows, { empty, changed, activity, withQueue = true }) {
       {
         title: "Lagging partitions",
         number: true,
-        more: true,
+        extra: true,
         cell: (row) => `${count(row.partitionsWithLag)} of ${count(row.partitions)}`,
       },
       { title: "State", more: true, cell: (row) => groupState(row, activity) },
+      { title: "Workers", number: true, more: true, cell: (row) => workerCount(row, activity) },
       { title: "Last poll", more: true, cell: (row) => lastPoll(row, activity) },
       {
         title: h("span", { class: "unseen" }, "Actions"),

@@ -2,10 +2,11 @@
 
 import { query } from "./api.js";
 import { h } from "./dom.js";
-import { count, group as named, local, of, pretty, utc } from "./format.js";
+import { count, group as named, of, pretty } from "./format.js";
 import { cancelButton, groupButton } from "./job-actions.js";
 import { jobPayload } from "./job-payload.js";
-import { badge, facts, link, table, to, when } from "./parts.js";
+import { badge, facts, link, table, to } from "./parts.js";
+import { when, withTimes } from "./time.js";
 
 /**
  * @typedef {object} Group
@@ -84,9 +85,6 @@ export const jobAddress = ({ transactionId, queue, partition }) => to("job", tra
 /** @type {(text: string, job: import("./pages/job.js").Wanted) => HTMLElement} */
 export const jobLink = (text, job) => h("a", { href: jobAddress(job) }, text);
 
-/** @param {string} at */
-const time = (at) => h("time", { datetime: at, title: utc(at) }, local(at));
-
 /** @param {string} text */
 const block = (text) => h("pre", { class: "error", tabindex: "0" }, text);
 
@@ -103,13 +101,13 @@ export function jobReport(job, { changed, loadsPayload }) {
     "section",
     null,
     h("h2", null, `${queue} / ${partition}`),
-    job.warning && h("p", { class: "missing" }, job.warning),
+    job.warning && h("p", { class: "missing" }, withTimes(job.warning)),
     facts([
-      ["Status", [stateBadge(job.status), job.explanation && h("small", null, job.explanation)]],
-      scheduledFor && ["Due", [time(scheduledFor), " (", when(scheduledFor), ")"]],
+      ["Status", [stateBadge(job.status), job.explanation && h("small", null, withTimes(job.explanation))]],
+      scheduledFor && ["Due", when(scheduledFor)],
       job.timerKey && ["Timer", link(job.timerKey, "timers", queue)],
       source === "timer" && ["Transaction ID", transactionId],
-      createdAt && [source === "timer" ? "Created" : "Pushed", time(createdAt)],
+      createdAt && [source === "timer" ? "Created" : "Pushed", when(createdAt)],
       offset !== null && ["Offset", String(offset)],
     ]),
     (links || cancel) && h("div", { class: "actions" }, links, cancel),
@@ -133,8 +131,7 @@ function groups(job, changed) {
         withError(row.explanation, row.lastError?.error),
         row.blockedBy && blocker(queue, row.blockedBy, row.explanation),
         counts(row),
-        row.lastError && !row.deadLetterId && h("small", null, "Last unsuccessful delivery ended ", time(row.lastError.at)),
-        row.until && h("small", null, "Until ", time(row.until), " (", when(row.until), ")"),
+        row.lastError && !row.deadLetterId && h("small", null, "Last unsuccessful delivery ended ", when(row.lastError.at)),
         h("div", { class: "actions" }, groupButton(job, row, changed), row.deadLetterId && h("a", { href: letters }, "View dead letters")),
       ],
     },
@@ -163,7 +160,7 @@ function counts({ failures, deliveries, retryCount, retryLimit }) {
 function timeline({ queue, groups: states, timeline: rows, timelineEnabled }) {
   /** @type {{ title: string, more?: boolean, cell: (row: Entry) => unknown }[]} */
   const columns = [
-    { title: "Time", cell: (row) => row.type !== "gap" && time(row.at) },
+    { title: "Time", cell: (row) => row.type !== "gap" && when(row.at) },
     { title: "Group", cell: (row) => row.consumerGroup && named(row.consumerGroup) },
     { title: "Event", cell: describe },
     { title: "Worker", more: true, cell: (row) => row.worker },
@@ -191,5 +188,5 @@ function describe({ type, text, error, eventType, data }) {
  */
 function withError(text, error) {
   const [summary] = text.split("\n");
-  return [summary, error && !summary.includes(error) && block(error)];
+  return [withTimes(summary), error && !summary.includes(error) && block(error)];
 }

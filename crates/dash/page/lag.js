@@ -6,7 +6,8 @@ import { h, show } from "./dom.js";
 import { about, count, group, of } from "./format.js";
 import { jobLink } from "./job.js";
 import { keyOf, scopeOf } from "./key.js";
-import { badge, button, link, missing, section, table, when } from "./parts.js";
+import { badge, button, link, missing, section, table } from "./parts.js";
+import { when, withTimes } from "./time.js";
 import { watch } from "./watch.js";
 
 /**
@@ -27,6 +28,8 @@ import { watch } from "./watch.js";
  * @property {import("./control.js").LastError | null} [lastError]
  * @property {string | null} [leaseHolder]
  * @property {number} [expiredLeases]
+ * @property {boolean} [workersBusy]
+ * @property {boolean} [waitRequested] The handler asked for this backoff without an error.
  *
  * @typedef {{ partitions: Row[], truncated: boolean }} LagResponse
  * @typedef {{ queue?: string, consumerGroup?: string, key?: string, partition?: string, partitionPrefix?: string }} Scope
@@ -121,7 +124,7 @@ export function failing(life) {
     () => load({ limit: ROWS_MAX }, life),
     (/** @type {{ data?: LagResponse, failure?: Error }} */ { data, failure }) => {
       if (failure || !data) return show(list, missing(failure));
-      const found = data.partitions.filter((row) => row.lastError || row.expiredLeases || row.redeliveries);
+      const found = data.partitions.filter((row) => !row.waitRequested && (row.lastError || row.expiredLeases || row.redeliveries));
       const isPartial = data.truncated || found.length > ROWS_FIRST;
       return show(
         list,
@@ -182,15 +185,20 @@ function rows(partitions, scope, empty, changed) {
   return h("div", { class: "lag" }, table({ label: "Lagging partitions", rows: partitions, key, empty, columns }));
 }
 
-/** @param {string} code */
-export const reasonBadge = (code) => (Object.hasOwn(REASONS, code) ? badge(...REASONS[code]) : badge(code));
+/** @param {{ reason: string, workersBusy?: boolean, waitRequested?: boolean }} row */
+export function reasonBadge({ reason: code, workersBusy, waitRequested }) {
+  if (workersBusy) return badge("workers busy", "fair");
+  if (waitRequested) return badge("wait requested");
+  return Object.hasOwn(REASONS, code) ? badge(...REASONS[code]) : badge(code);
+}
 
 /** @param {Row} row */
-function reason({ reason: code, until, redeliveries, keyDelays = 0, explanation }) {
+function reason(row) {
+  const { until, redeliveries, keyDelays = 0, explanation } = row;
   return [
-    reasonBadge(code),
+    reasonBadge(row),
     until && [" · ends ", when(until)],
     redeliveries > keyDelays && ` · ${of(redeliveries - keyDelays, "redelivery", "redeliveries")}`,
-    h("small", null, explanation),
+    h("small", null, withTimes(explanation)),
   ];
 }

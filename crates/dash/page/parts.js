@@ -2,7 +2,7 @@
 
 import { Failure } from "./api.js";
 import { h, show } from "./dom.js";
-import { UNKNOWN, ago, local, utc } from "./format.js";
+import { UNKNOWN } from "./format.js";
 
 /** A page's heading with what can be done there. */
 export const head = (title, about, ...actions) =>
@@ -34,16 +34,6 @@ export const facts = (pairs) =>
     pairs.filter(Boolean).map(([name, value]) => [h("dt", null, name), h("dd", null, value ?? UNKNOWN)]),
   );
 
-/** A time by how long ago it is; by both clocks for whoever points at it. */
-export const when = (text) =>
-  text ? h("time", { datetime: text, title: `${local(text)}\n${utc(text)}` }, ago(text)) : UNKNOWN;
-
-/** A time by both clocks, where they differ. */
-export const moment = (text) => {
-  if (!text) return UNKNOWN;
-  return new Date(text).getTimezoneOffset() === 0 ? utc(text) : [local(text), h("br"), h("small", null, utc(text))];
-};
-
 /** A state in a word, told by more than its colour. */
 export const badge = (word, kind = "") => h("span", { class: `badge ${kind}` }, word);
 
@@ -52,12 +42,12 @@ export const bar = (text, part) =>
   h("span", { class: "bar", vars: { part: Number.isFinite(part) ? part.toFixed(3) : 0 } }, text);
 
 /**
- * A table. A column is `{ title, cell, number, more }`: numbers stand to the right, and where there is little room what is
- * `more` is left out. `key` tells rows apart.
+ * A table. A column is `{ title, cell, number, more, extra }`: numbers stand to the right, and where there is little room what is
+ * `more` is left out. A column that is `extra` is shown only on a wide screen. `key` tells rows apart.
  */
 export function table({ label, columns, rows, key, empty }) {
   if (rows.length === 0) return h("p", { class: "empty" }, empty);
-  const of = ({ number, more }) => [number && "number", more && "more"].filter(Boolean).join(" ") || null;
+  const of = ({ number, more, extra }) => [number && "number", more && "more", extra && "extra"].filter(Boolean).join(" ") || null;
   const titles = columns.map((column) => h("th", { scope: "col", class: of(column) }, column.title));
   const line = (row) =>
     h(

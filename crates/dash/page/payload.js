@@ -4,7 +4,8 @@ import { read } from "./api.js";
 import { h, show } from "./dom.js";
 import { attempt, decode, field as decodeField } from "./envelope.js";
 import { count, pretty } from "./format.js";
-import { button, facts, moment } from "./parts.js";
+import { button, facts } from "./parts.js";
+import { when } from "./time.js";
 
 /** @typedef {import("./envelope.js").Field} Field */
 
@@ -113,4 +114,4 @@ const visible = (text) =>
 
 /** @param {bigint} millis */
 const time = (millis) =>
-  millis >= 0n && millis < MILLIS_END ? moment(new Date(Number(millis)).toISOString()) : `${millis} ms`;
+  millis >= 0n && millis < MILLIS_END ? when(new Date(Number(millis)).toISOString()) : `${millis} ms`;

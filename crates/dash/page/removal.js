@@ -5,7 +5,8 @@ import { h, show } from "./dom.js";
 import { bytes, count, group, of } from "./format.js";
 import { confirm, field, form, isTyped, open, text } from "./forms.js";
 import { covers, keyText, onlyPartition, scopeOf } from "./key.js";
-import { badge, facts, fill, missing, say, section, table, when } from "./parts.js";
+import { badge, facts, fill, missing, say, section, table } from "./parts.js";
+import { when } from "./time.js";
 import { watch } from "./watch.js";
 
 /**

@@ -3,7 +3,8 @@
 import { get } from "./api.js";
 import { h, show } from "./dom.js";
 import { UNKNOWN, count, span } from "./format.js";
-import { badge, facts, link, section, table, to, when } from "./parts.js";
+import { badge, facts, link, section, table } from "./parts.js";
+import { when } from "./time.js";
 import { watch } from "./watch.js";
 
 /**
@@ -61,17 +62,17 @@ function alarms({ fenced, otherCluster, follower, readers = [] }) {
   if (fenced) {
     const cause = fenced.cause === "operator" ? "An operator fenced it." : "The other cluster was promoted.";
     const lost = fenced.uncopiedEntries === undefined ? "" : ` It lacks the last ${count(fenced.uncopiedEntries)} entries of this one.`;
-    found.push({ weight: 975, text: "This cluster is fenced", about: `${cause}${lost} Seed this cluster again, or unfence it.` });
+    found.push({ text: "This cluster is fenced", about: `${cause}${lost} Seed this cluster again, or unfence it.` });
   }
   if (otherCluster === "writable")
-    found.push({ weight: 980, text: "Both clusters accept writes", about: "Stop or fence one of them." });
+    found.push({ text: "Both clusters accept writes", about: "Stop or fence one of them." });
   if (otherCluster === "fenced")
-    found.push({ weight: 885, text: "The other cluster is fenced", about: "Seed it again to make it a standby." });
+    found.push({ text: "The other cluster is fenced", about: "Seed it again to make it a standby." });
   if (follower?.missingEntries)
-    found.push({ weight: 962, text: "The link to the source is broken", about: `Seed this standby again: ${breakage(follower.missingEntries)}.` });
+    found.push({ text: "The link to the source is broken", about: `Seed this standby again: ${breakage(follower.missingEntries)}.` });
   for (const { name, missingEntries } of readers) {
     if (missingEntries !== undefined)
-      found.push({ weight: 960, text: `The link to standby ${name} is broken`, about: `Seed it again: ${breakage(missingEntries)}.` });
+      found.push({ text: `The link to standby ${name} is broken`, about: `Seed it again: ${breakage(missingEntries)}.` });
   }
   return found;
 }
@@ -84,27 +85,6 @@ export function roleNotice(status) {
   const role = status && ROLES[groupsOf(status).some((group) => group.fenced) ? "fenced" : status.role];
   if (!role) return null;
   return h("p", { class: "role", role: "status" }, h("b", null, `${role[0]}.`), ` ${role[1]} `, link("Link status", "system"));
-}
-
-/**
- * Findings for the overview, from the view of this node.
- * @param {Link | undefined} status
- */
-export function linkFindings(status) {
-  const page = to("system");
-  return (status ? groupsOf(status) : []).flatMap((group) => {
-    const { follower, holding } = group;
-    /** @type {{ weight: number, text: string, about: string | null, page: string }[]} */
-    const found = alarms(group).map((alarm) => ({ ...alarm, page }));
-    if (found.length > 0) return found;
-    if (follower?.state === "halted") found.push({ weight: 960, text: "The standby has halted", about: follower.error, page });
-    if (follower?.state === "waiting") found.push({ weight: 890, text: "The standby is not copying", about: follower.error, page });
-    if (follower?.digest?.equal === false)
-      found.push({ weight: 965, text: "The standby differs from its source", about: "Seed it again.", page });
-    if (holding === false)
-      found.push({ weight: 880, text: "The log is not held for the standby", about: "It may need a new seed.", page });
-    return found;
-  });
 }
 
 /**

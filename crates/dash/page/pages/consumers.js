@@ -8,6 +8,7 @@ import { groups, seek } from "../groups.js";
 import { lagging } from "../lag.js";
 import { badge, bar, button, head, link, part, section, table } from "../parts.js";
 import { watch } from "../watch.js";
+import { workerSection } from "../workers.js";
 
 export const title = ([group]) => (group === undefined ? "Consumers" : named(group));
 
@@ -30,9 +31,10 @@ function all(root, life) {
   });
   const list = h("div");
   root.append(
-    head("Consumers", "Lag and activity of each consumer group, by queue."),
+    head("Consumers", "Lag, activity and workers of each consumer group, by queue."),
     h("div", { class: "filters" }, filter),
     list,
+    workerSection(life),
     lag.element,
   );
   const changed = () => {
@@ -75,6 +77,7 @@ function one(root, group, life) {
   root.append(
     head(named(group), link("All consumer groups", "consumers")),
     section("Queues", summary),
+    workerSection(life, group),
     lag.element,
     section("All partitions", places),
   );

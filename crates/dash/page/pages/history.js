@@ -30,7 +30,7 @@ export function open(root, [chosen = "hour"], life) {
       ),
     ),
     trouble,
-    h("section", { class: "charts" }, work.element, waits.element),
+    h("section", { class: "charts" }, h("h2", { class: "unseen" }, "Charts"), work.element, waits.element),
     nodes,
   );
 

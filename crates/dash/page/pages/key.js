@@ -9,8 +9,9 @@ import { count, of, percent, span } from "../format.js";
 import { covers, keyOf, keyText, onlyPartition, scopeOf } from "../key.js";
 import { lagging } from "../lag.js";
 import { capKey, keyLimits, limitOfKey } from "../limits.js";
-import { bar, button, figure, figures, head, link, missing, part, section, table, to, when } from "../parts.js";
+import { bar, button, figure, figures, head, link, missing, part, section, table, to } from "../parts.js";
 import { cancelInKey, erase, erasures, purge } from "../removal.js";
+import { when } from "../time.js";
 import { watch } from "../watch.js";
 import { letters } from "./letters.js";
 
@@ -160,6 +161,7 @@ function totals({ key, limits, partitions, isPartial, sums }) {
       figure("In flight", shown(leased)),
       figure("Partitions", shown(sums?.partitions ?? partitions.length)),
       typeof sums?.workerShare === "number" ? figure("Share of workers", percent(sums.workerShare)) : null,
+      typeof sums?.failureRate === "number" ? figure("Failure rate", percent(sums.failureRate)) : null,
       typeof sums?.jobSeconds === "number" ? figure("Job time", span(sums.jobSeconds)) : null,
       sums?.heldPartitions ? figure("Held", count(sums.heldPartitions)) : null,
     ),

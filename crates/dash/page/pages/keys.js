@@ -5,7 +5,8 @@ import { pages } from "../browse.js";
 import { h } from "../dom.js";
 import { bytes, count, pretty } from "../format.js";
 import { known, label, open as dialog, text } from "../forms.js";
-import { bar, facts, head, moment, part, section, table, when } from "../parts.js";
+import { bar, facts, head, part, section, table } from "../parts.js";
+import { when } from "../time.js";
 import { watch } from "../watch.js";
 
 export const title = () => "Key/value";
@@ -106,8 +107,8 @@ function inspect(row, namespace) {
         ["Namespace", namespace],
         ["Size", bytes(new TextEncoder().encode(JSON.stringify(row.value)).length)],
         ["Version", String(row.version)],
-        ["Updated", moment(row.updatedAt)],
-        ["Expires", row.expiresAt ? moment(row.expiresAt) : "never"],
+        ["Updated", when(row.updatedAt)],
+        ["Expires", row.expiresAt ? when(row.expiresAt) : "never"],
       ]),
     ],
     { side: true },

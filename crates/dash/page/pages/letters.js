@@ -7,9 +7,11 @@ import { count, group as named, of } from "../format.js";
 import { confirm, field, form, known, label, open as dialog, text, values } from "../forms.js";
 import { jobLink } from "../job.js";
 import { keyLink } from "../key.js";
-import { bar, button, facts, fill, head, link, moment, say, table, when } from "../parts.js";
+import { bar, button, facts, fill, head, link, say, table } from "../parts.js";
 import { headersSection, payloadSection } from "../payload.js";
 import { filterFacts, isGroupOnly, recipients, replayMatching } from "../replay.js";
+import { letterSelection } from "../selection.js";
+import { when } from "../time.js";
 
 export const title = () => "Dead letters";
 
@@ -39,13 +41,17 @@ export function open(root, [queue = ""], life, given) {
   );
   const purge = h("div", { class: "purge" });
   const reasons = h("div");
+  const selection = letterSelection(() => list.look());
   let shown;
   const load = async (offset = 0, signal) => {
     const { from, to, ...names } = values(filters);
     const what = { ...names, from: instant(from), to: instant(to) };
     // If this request fails, the bulk actions of the previous filter must not stay on the page.
     purge.hidden = JSON.stringify(what) !== shown;
-    const answer = await get(`api/v1/dlq${query({ ...what, limit: LIMIT, offset })}`, { signal, exact: true });
+    const answer = await get(`api/v1/dlq${query({ ...what, limit: LIMIT, offset })}`, { signal, exact: true }).catch((failure) => {
+      selection.update([]);
+      throw failure;
+    });
     const end = offset + answer.messages.length;
     return {
       rows: answer.messages,
@@ -61,7 +67,8 @@ export function open(root, [queue = ""], life, given) {
     if (what.queue && total > 1) {
       fill(reasons, () => get(`api/v1/analytics/dlq-signatures${query({ queue: what.queue })}`), signatures);
     } else show(reasons);
-    return letters(rows, list.look);
+    selection.update(rows);
+    return letters(rows, list.look, selection.column);
   });
   filters.onsubmit = (event) => {
     event.preventDefault();
@@ -74,7 +81,7 @@ export function open(root, [queue = ""], life, given) {
     filters,
     purge,
     reasons,
-    list.element,
+    h("div", { class: "selectable" }, selection.element, list.element),
   );
   queueNames(life, queues.fill);
   list.again();
@@ -110,13 +117,15 @@ const signatures = ({ signatures: found, sample }) =>
     ],
   });
 
-export const letters = (rows, changed) =>
+/** `first` are further columns, before the usual ones. */
+export const letters = (rows, changed, ...first) =>
   table({
     label: "Dead letters",
     rows,
     key: (row) => row.id,
     empty: "No dead letters found.",
     columns: [
+      ...first,
       { title: "Failed", cell: (row) => when(row.failedAt) },
       {
         title: "Transaction ID",
@@ -169,8 +178,8 @@ function inspect(row, changed) {
         ["Offset", String(row.offset)],
         ["Consumer group", named(row.consumerGroup)],
         ["Failures", `${count(row.retryCount)} before its last delivery`],
-        ["Failed at", moment(row.failedAt)],
-        ["Pushed at", moment(row.createdAt)],
+        ["Failed at", when(row.failedAt)],
+        ["Pushed at", when(row.createdAt)],
         ["Dead letter ID", row.id],
       ]),
     ],
@@ -213,7 +222,7 @@ function replay(row, changed) {
 function removal(filter, total, changed) {
   if (total === 0) return null;
   if (!filter.queue)
-    return h("p", { class: "note" }, `${of(total, "dead letter")}. Select a queue to replay or delete in bulk.`);
+    return h("p", { class: "note" }, `${of(total, "dead letter")}. Select a queue to replay or delete all that match.`);
   const ask = () =>
     confirm({
       title: "Delete dead letters?",

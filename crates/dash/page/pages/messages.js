@@ -8,11 +8,12 @@ import { group as named, of, pretty } from "../format.js";
 import { choice, known, label, open as dialog, text, values } from "../forms.js";
 import { STATES, jobLink } from "../job.js";
 import { keyLink } from "../key.js";
-import { badge, button, facts, fill, head, link, moment, table, when } from "../parts.js";
+import { badge, button, facts, fill, head, link, table } from "../parts.js";
 import { glimpse, headersSection, payloadSection } from "../payload.js";
 import { push } from "../push.js";
 import { cancelMessage } from "../removal.js";
 import { search } from "../search.js";
+import { when } from "../time.js";
 
 export const title = () => "Messages";
 
@@ -170,7 +171,7 @@ function inspect(row, changed) {
         ["Queue", row.queue],
         ["Partition", link(row.partition, "partitions", row.queue, row.partition)],
         ["Offset", String(row.offset)],
-        ["Pushed at", moment(row.createdAt)],
+        ["Pushed at", when(row.createdAt)],
         row.id && ["Producer", row.producerSub],
         row.id && ["Message ID", row.id],
         row.traceId && ["Trace ID", row.traceId],

@@ -8,14 +8,15 @@ import { UNKNOWN, about, count, group, of, percent, span } from "../format.js";
 import { choice, known, label, text, values } from "../forms.js";
 import { keyLink } from "../key.js";
 import { reasonBadge } from "../lag.js";
-import { badge, bar, head, table, when } from "../parts.js";
+import { badge, bar, head, link, table } from "../parts.js";
+import { when, withTimes } from "../time.js";
 import { watch } from "../watch.js";
 
 /**
  * @typedef {object} Row
  * @property {string} queue
  * @property {string} key
- * @property {string} separator
+ * @property {string} separator Empty if the row is a partition of a queue without keys.
  * @property {number} partitions
  * @property {number} heldPartitions
  * @property {number} backlog
@@ -34,6 +35,9 @@ import { watch } from "../watch.js";
  * @property {string | null} [queueFilledBy]
  * @property {number | null} [workerShare]
  * @property {number | null} [jobSeconds]
+ * @property {number | null} [failureRate]
+ * @property {number} [recentAttempts]
+ * @property {boolean} [workersBusy]
  *
  * @typedef {{ total: number, incomplete: boolean, statsAge: number, keylessSpreadQueues?: string[] }} Summary
  */
@@ -49,17 +53,18 @@ const ORDERS = [
   ["key", "Name"],
 ];
 const KEYLESS = "has spread jobs without a key. Each of their partitions counts as a key, so they crowd out the real keys. Push them with a key.";
-const EMPTY = "No keys found. A queue has keys once its limits have a perKey.separator.";
+const EMPTY = "No keys found. A queue has keys once its limits have a perKey.separator. Without one, only its held and failing partitions are listed.";
 
-/** @type {{ title: string, cell: (row: Row) => unknown, number?: boolean, more?: boolean }[]} */
+/** @type {{ title: string, cell: (row: Row) => unknown, number?: boolean, more?: boolean, extra?: boolean }[]} */
 const COLUMNS = [
-  { title: "Key", cell: (row) => [keyLink(row.key || "(empty key)", row.queue, row.key), h("small", null, row.queue)] },
+  { title: "Key", cell: name },
   { title: "Backlog", number: true, cell: (row) => count(row.backlog) },
   { title: "Oldest wait", number: true, more: true, cell: (row) => (row.backlog > 0 ? about(row.oldestWaitSeconds) : UNKNOWN) },
-  { title: "Workers", number: true, cell: (row) => bar(percent(row.workerShare), row.workerShare) },
+  { title: "Workers", number: true, more: true, cell: (row) => bar(percent(row.workerShare), row.workerShare) },
+  { title: "Failure rate", number: true, more: true, cell: failureRate },
   { title: "Job time", number: true, more: true, cell: (row) => span(row.jobSeconds) },
-  { title: "Limit", more: true, cell: limit },
-  { title: "Cap", number: true, more: true, cell: (row) => count(row.maxBacklog) },
+  { title: "Limit", extra: true, cell: limit },
+  { title: "Cap", number: true, extra: true, cell: (row) => count(row.maxBacklog) },
   { title: "Reason", cell: reason },
 ];
 
@@ -83,7 +88,7 @@ export function open(root, [queue = ""], life, given) {
   let asked = values(filters);
   /** @type {(offset: number | undefined, signal: AbortSignal) => Promise<object>} */
   const load = async (offset = 0, signal) => {
-    const page = await get(`api/v1/resources/keys${query({ ...asked, limit: LIMIT, offset })}`, { signal });
+    const page = await get(`api/v1/resources/keys${query({ ...asked, partitions: true, limit: LIMIT, offset })}`, { signal });
     return { ...page, rows: page.keys, next: page.truncated ? offset + LIMIT : undefined };
   };
   const list = pages(life, load, draw);
@@ -93,7 +98,7 @@ export function open(root, [queue = ""], life, given) {
     share("queue-keys", [asked.queue], { search: asked.search, sort: asked.sort });
     list.again();
   };
-  root.append(head("Keys", "Each customer's backlog and share of the workers. Keys that need a person come first."), filters, list.element);
+  root.append(head("Keys", "Each customer's backlog, failures and share of the workers. Keys that need attention come first."), filters, list.element);
   queueNames(life, queues.fill);
   watch(life, list.look, () => {});
 }
@@ -111,6 +116,24 @@ function draw(rows, { total, incomplete, statsAge, keylessSpreadQueues = [] }) {
 }
 
 /** @param {Row} row */
+function name({ queue, key, separator, needsAttention, failureRate, jobSeconds, workerShare }) {
+  const isPartition = separator === "";
+  return [
+    isPartition ? link(key, "partitions", queue, key) : keyLink(key || "(empty key)", queue, key),
+    h("small", null, isPartition ? `Partition of ${queue}` : queue),
+    needsAttention && h("small", { class: "flag" }, "Needs attention"),
+    typeof failureRate === "number" && h("small", { class: "less" }, `${percent(failureRate)} failed`),
+    typeof jobSeconds === "number" && h("small", { class: "less" }, `${span(jobSeconds)} per job`),
+    typeof workerShare === "number" && h("small", { class: "less" }, `${percent(workerShare)} of workers`),
+  ];
+}
+
+/** @param {Row} row */
+function failureRate({ failureRate: rate, recentAttempts }) {
+  return [percent(rate), typeof rate === "number" && h("small", null, `of last ${count(recentAttempts)}`)];
+}
+
+/** @param {Row} row */
 function limit({ ratePerSecond, maxInFlight }) {
   const parts = [ratePerSecond && `${ratePerSecond} per second`, maxInFlight && `${count(maxInFlight)} in flight`];
   return parts.filter(Boolean).join(", ") || UNKNOWN;
@@ -120,10 +143,10 @@ function limit({ ratePerSecond, maxInFlight }) {
 function reason(row) {
   const code = row.reason ?? (row.paused ? "paused" : null);
   return [
-    code ? reasonBadge(code) : badge("no backlog", "good"),
+    code ? reasonBadge({ ...row, reason: code }) : badge("no backlog", row.needsAttention ? "" : "good"),
     row.consumerGroup && ` · ${group(row.consumerGroup)}`,
     row.heldPartitions > 0 && ` · ${of(row.heldPartitions, "held partition")}`,
-    row.explanation && h("small", null, row.explanation),
+    row.explanation && h("small", null, withTimes(row.explanation)),
     row.lastRefusedAt && h("small", null, "A push was refused ", when(row.lastRefusedAt), "."),
     blockerNotes(row),
   ];

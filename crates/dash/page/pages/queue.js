@@ -14,9 +14,10 @@ import { keyLink } from "../key.js";
 import { lagging } from "../lag.js";
 import { editLimits, limits } from "../limits.js";
 import { edit, loadOptions, notable } from "../options.js";
-import { bar, button, facts, figure, figures, head, link, part, say, section, table, to, when } from "../parts.js";
+import { bar, button, facts, figure, figures, head, link, part, say, section, table, to } from "../parts.js";
 import { push } from "../push.js";
 import { RECORDED_GAP_MS, joined, watchBacklog, withIdleMinutes } from "../recorded.js";
+import { when } from "../time.js";
 import { watch } from "../watch.js";
 
 export const title = ([queue]) => queue;
@@ -73,7 +74,7 @@ export function open(root, [queue], life) {
   const paused = pauses(life, { queue }, refresh);
   const limited = limits(life, queue, refresh);
   const sections = [
-    h("section", { class: "charts" }, work.element, waits.element, waiting.element),
+    h("section", { class: "charts" }, h("h2", { class: "unseen" }, "Charts"), work.element, waits.element, waiting.element),
     section("Consumer groups", readers),
     lag.element,
     h("div", { class: "columns" }, section("Partitions", cells.element, places), section("Options", options)),

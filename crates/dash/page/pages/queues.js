@@ -2,9 +2,10 @@
 
 import { Failure, call, get } from "../api.js";
 import { h } from "../dom.js";
-import { bytes, count, of } from "../format.js";
+import { stateBadge } from "../findings.js";
+import { UNKNOWN, bytes, count, of, percent, rate, span } from "../format.js";
 import { choice, field, form, open as dialog, text } from "../forms.js";
-import { bar, button, head, link, part, table, to } from "../parts.js";
+import { badge, bar, button, head, link, part, table, to } from "../parts.js";
 import { watch } from "../watch.js";
 
 export const title = () => "Queues";
@@ -21,6 +22,7 @@ const ORDERS = {
 
 export function open(root, _, life) {
   let last = {};
+  let states = new Map();
   let order = "name";
   const filter = h("input", {
     type: "search",
@@ -46,7 +48,16 @@ export function open(root, _, life) {
     h("div", { class: "filters" }, filter, orders),
     list,
   );
-  const draw = () => part(list, last, ({ queues }) => rows(queues, filter.value, ORDERS[order][1]));
+  const draw = () => part(list, last, ({ queues }) => rows(queues, states, filter.value, ORDERS[order][1]));
+  watch(
+    life,
+    (signal) => get("api/v1/resources/findings?queues=true", { signal }),
+    ({ data, failure }) => {
+      // An old state could show a stopped queue as working.
+      states = new Map(failure ? [] : data.queues?.map((row) => [row.queue, row]));
+      draw();
+    },
+  );
   watch(
     life,
     (signal) => get("api/v1/resources/queues", { signal }),
@@ -57,7 +68,23 @@ export function open(root, _, life) {
   );
 }
 
-function rows(queues, wanted, order) {
+const state = (work) => (work ? stateBadge(work) : badge("unknown"));
+
+const workers = (work) => (typeof work?.workers === "number" ? count(work.workers) : "unknown");
+
+function perSecond(value) {
+  if (typeof value !== "number") return UNKNOWN;
+  return value > 0 && value < 0.1 ? "<0.1/s" : `${rate(value)}/s`;
+}
+
+/** The share of failed attempts and the time of a job, where there were any. */
+const results = (work) => [
+  work?.failureRate > 0 && h("small", null, `${percent(work.failureRate)} failed`),
+  typeof work?.jobSeconds === "number" && h("small", null, `${span(work.jobSeconds)} per job`),
+];
+
+function rows(queues, states, wanted, order) {
+  const work = (row) => states.get(row.name);
   const found = queues.filter((row) => row.name.toLowerCase().includes(wanted.toLowerCase())).sort(order);
   const most = Math.max(...found.map((row) => row.messages.pending));
   return [
@@ -69,25 +96,37 @@ function rows(queues, wanted, order) {
       columns: [
         {
           title: "Queue",
-          cell: (row) => [link(row.name, "queues", row.name), row.kafkaTopic && h("small", null, "Kafka topic")],
+          cell: (row) => [
+            link(row.name, "queues", row.name),
+            row.kafkaTopic && h("small", null, "Kafka topic"),
+            h("small", { class: "less" }, state(work(row))),
+            h("small", { class: "less" }, `Workers: ${workers(work(row))}`),
+            work(row) &&
+              h("small", { class: "less" }, `${perSecond(work(row).pushedPerSecond)} in, ${perSecond(work(row).completedPerSecond)} out`),
+          ],
         },
+        { title: "State", more: true, cell: (row) => [state(work(row)), results(work(row))] },
+        { title: "Workers", number: true, more: true, cell: (row) => workers(work(row)) },
+        { title: "Rate in", number: true, more: true, cell: (row) => perSecond(work(row)?.pushedPerSecond) },
+        { title: "Rate out", number: true, more: true, cell: (row) => perSecond(work(row)?.completedPerSecond) },
         {
           title: "Pending",
           number: true,
           cell: (row) => bar(count(row.messages.pending), row.messages.pending / most),
         },
-        { title: "In flight", number: true, more: true, cell: (row) => count(row.messages.processing) },
-        { title: "Stored", number: true, more: true, cell: (row) => count(row.messages.total) },
+        { title: "In flight", number: true, extra: true, cell: (row) => count(row.messages.processing) },
+        { title: "Stored", number: true, extra: true, cell: (row) => count(row.messages.total) },
         {
           title: "Dead letters",
           number: true,
           cell: (row) =>
             row.messages.deadLetter > 0 ? link(count(row.messages.deadLetter), "dead-letters", row.name) : "0",
         },
-        { title: "Partitions", number: true, more: true, cell: (row) => count(row.partitions) },
-        { title: "Size", number: true, more: true, cell: (row) => bytes(row.retainedBytes) },
+        { title: "Partitions", number: true, extra: true, cell: (row) => count(row.partitions) },
+        { title: "Size", number: true, extra: true, cell: (row) => bytes(row.retainedBytes) },
       ],
     }),
+    found.length > 0 && h("p", { class: "note" }, "Rates are the jobs that were pushed (in) and completed (out) in the last minute."),
     found.length > ROWS_MAX &&
       h("p", { class: "note" }, `Showing the first ${count(ROWS_MAX)} of ${of(found.length, "queue")}.`),
   ];

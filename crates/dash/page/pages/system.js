@@ -10,7 +10,6 @@ import { follow, node } from "../node.js";
 import { button, facts, figure, figures, head, missing, part, say, section, table } from "../parts.js";
 import { RECORDED_GAP_MS, joined, watchUsage } from "../recorded.js";
 import { linkSection } from "../standby.js";
-import { applyFailure, quorum } from "../verdict.js";
 import { watch } from "../watch.js";
 
 export const title = () => "System";
@@ -95,6 +94,17 @@ async function compared() {
   }
 }
 
+/** How a cluster stands: whether it can commit, and what it can still lose. */
+function quorum(members) {
+  if (!members) return undefined;
+  const voters = members.members.filter((member) => member.role === "voter");
+  // Only the leader observes the other nodes. A follower passes on the leader's view when it can get it.
+  const isKnown = members.viewLeaderId !== null;
+  const live = voters.filter((member) => member.state !== "unreachable");
+  const needed = Math.floor(voters.length / 2) + 1;
+  return { voters: voters.length, needed, live: isKnown ? live.length : null, hasLeader: members.leaderId !== null };
+}
+
 /** What a cluster can still lose, when that is not what it should be. */
 function warning(state) {
   if (!state) return null;
@@ -120,6 +130,16 @@ function raftGroups(rows) {
     { title: "State", cell: (row) => row.reason ?? (row.placed ? "Ready" : "Waiting for a change of tenant pins") },
   ];
   return table({ label: "Raft groups", columns, rows, key: (/** @type {any} */ row) => row.group, empty: "" });
+}
+
+/**
+ * The entry that stopped the node, or one of its Raft groups.
+ * @param {any} raft The `raft` field of `/health`.
+ */
+function applyFailure(raft) {
+  if (!Array.isArray(raft?.apply)) return raft?.apply?.failure;
+  const stopped = raft.apply.find((/** @type {any} */ part) => part.apply.failure);
+  return stopped && { ...stopped.apply.failure, error: `Raft group ${stopped.group}: ${stopped.apply.failure.error}` };
 }
 
 function summary({ status, reason, version, raft }) {

@@ -7,8 +7,9 @@ import { of } from "../format.js";
 import { confirm, known, label, open as dialog, text, values } from "../forms.js";
 import { seriesId } from "../job-payload.js";
 import { jobLink } from "../job.js";
-import { button, facts, fill, head, link, moment, say, table, when } from "../parts.js";
+import { button, facts, fill, head, link, say, table } from "../parts.js";
 import { encodedPayload, headersSection } from "../payload.js";
+import { when } from "../time.js";
 
 export const title = () => "Timers";
 
@@ -152,13 +153,13 @@ function inspect(row) {
       facts([
         ["Queue", row.queue],
         ["Partition", row.partition],
-        ["Due", moment(row.deliverAt)],
+        ["Due", when(row.deliverAt)],
         ["Schedule", schedule(row)],
         ["Transaction ID", row.txn],
         ["Message ID", row.messageId],
         ["Producer", row.producerSub],
-        ["Created", moment(row.createdAt)],
-        ["Updated", moment(row.updatedAt)],
+        ["Created", when(row.createdAt)],
+        ["Updated", when(row.updatedAt)],
       ]),
     ],
     { side: true },

@@ -5,7 +5,8 @@ import { pages } from "../browse.js";
 import { h, show } from "../dom.js";
 import { count, group as named, pretty } from "../format.js";
 import { label, open as dialog, text, values } from "../forms.js";
-import { badge, bar, facts, head, moment, part, section, table, when } from "../parts.js";
+import { badge, bar, facts, head, part, section, table } from "../parts.js";
+import { when } from "../time.js";
 import { watch } from "../watch.js";
 
 export const title = () => "Traces";
@@ -111,7 +112,7 @@ function inspect(row) {
       h("h3", null, "Data"),
       h("pre", { tabindex: "0" }, pretty(row.data)),
       facts([
-        ["Time", moment(row.createdAt)],
+        ["Time", when(row.createdAt)],
         ["Type", row.eventType],
         ["Names", (row.names ?? []).join(", ") || "none"],
         ["Queue", row.queue_name],

@@ -12,6 +12,9 @@ export const title = () => "Workload";
 
 const KINDS = { queue: "queue", namespace: "namespace", task: "task" };
 const ROWS_MAX = 100;
+const MINUTE_MS = 60_000;
+/** Nodes record their counts once a minute. */
+const RECORDING_DELAY_MS = MINUTE_MS;
 
 export function open(root, [kind = "queue", time = "hour"], life) {
   const groupBy = KINDS[kind] ?? "queue";
@@ -36,16 +39,23 @@ export function open(root, [kind = "queue", time = "hour"], life) {
     list,
   );
   const load = (signal) => {
-    const from = new Date(Date.now() - minutes * 60_000).toISOString();
+    const from = new Date(Date.now() - minutes * MINUTE_MS).toISOString();
     return get(`api/v1/analytics/workload${query({ from, groupBy })}`, { signal });
   };
-  watch(life, load, (state) => part(list, state, (data) => [gaps(data), ...shares(data.rows, groupBy)]));
+  watch(life, load, (state) => part(list, state, (data) => [gaps(data), ...shares(data, groupBy)]));
 }
 
 const work = ({ window }) => window.pushMessages + window.popMessages;
 
-function shares(found, groupBy) {
-  const rows = found.toSorted((a, b) => work(b) - work(a) || b.now.pending - a.now.pending || (a.key < b.key ? -1 : 1));
+/** The counts of the steps that are recorded in full. A partial step at either end would look like a drop in traffic. */
+function wholeSteps(counts, { buckets, bucketMinutes, timeRange }) {
+  const first = Date.parse(timeRange.from);
+  const last = Date.parse(timeRange.to) - bucketMinutes * MINUTE_MS - RECORDING_DELAY_MS;
+  return counts.filter((_, at) => Date.parse(buckets[at]) >= first && Date.parse(buckets[at]) <= last);
+}
+
+function shares(data, groupBy) {
+  const rows = data.rows.toSorted((a, b) => work(b) - work(a) || b.now.pending - a.now.pending || (a.key < b.key ? -1 : 1));
   const most = Math.max(...rows.flatMap(({ window }) => [window.pushMessages, window.popMessages]));
   const name = ({ key, queues }) => {
     if (groupBy === "queue") return link(key, "queues", key);
@@ -69,7 +79,7 @@ function shares(found, groupBy) {
           number: true,
           cell: ({ window }) => bar(count(window.popMessages), window.popMessages / most),
         },
-        { title: "Delivery trend", more: true, cell: ({ key, series }) => spark(series.pop, `Delivered from ${key}`) },
+        { title: "Delivery trend", more: true, cell: ({ key, series }) => spark(wholeSteps(series.pop, data), `Delivered from ${key}`) },
         { title: "Pending", number: true, cell: ({ now }) => count(now.pending) },
         { title: "Average latency", number: true, more: true, cell: ({ window }) => span(seconds(window.avgLagMs)) },
         { title: "Rejected acks", number: true, more: true, cell: ({ window }) => count(window.ackFailed) },

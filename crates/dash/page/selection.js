@@ -1,0 +1,146 @@
+// Selects several dead letters of a page, and replays or deletes them.
+
+import { Failure, call, segment } from "./api.js";
+import { h, show } from "./dom.js";
+import { count, group, of } from "./format.js";
+import { form, open } from "./forms.js";
+import { button, missing, say } from "./parts.js";
+import { isGroupOnly, recipients } from "./replay.js";
+
+/**
+ * @typedef {{ id: string, transactionId: string, queue: string, partition: string, consumerGroup: string, offset: number }} Letter
+ *
+ * @typedef {object} Action
+ * @property {string} verb
+ * @property {string} past
+ * @property {string} kind The class of its button.
+ * @property {string} effect
+ * @property {() => unknown[]} fields
+ * @property {(letter: Letter, values: Record<string, string>) => Promise<unknown>} send
+ */
+
+/** @type {Action} */
+const REPLAY = {
+  verb: "Replay",
+  past: "Replayed",
+  kind: "main",
+  effect: "Each is appended to its partition, in its original order, and removed from the dead letters.",
+  fields: () => [recipients()],
+  async send({ id }, values) {
+    const options = { body: { failedGroupOnly: isGroupOnly(values.recipients) }, exact: false };
+    const { result } = await call("POST", `api/v1/dlq/${segment(id)}/replay`, options);
+    if (result === "duplicate") throw new Failure(0, "The partition already contains a replay of this message. The dead letter was kept.");
+  },
+};
+
+/** @type {Action} */
+const DELETE = {
+  verb: "Delete",
+  past: "Deleted",
+  kind: "danger",
+  effect: "This cannot be undone.",
+  fields: () => [],
+  send: ({ id }) => call("DELETE", `api/v1/dlq/${segment(id)}`),
+};
+
+/**
+ * The selection of one table. Put `element` above the table and `column` into it, and call `update` whenever its rows change.
+ * @param {() => void} changed Called after an action, whatever its outcome.
+ */
+export function letterSelection(changed) {
+  /** @type {Letter[]} */
+  let rows = [];
+  /** @type {Set<string>} */
+  let ids = new Set();
+  const selected = () => rows.filter(({ id }) => ids.has(id));
+  const status = h("span", { class: "note", role: "status" });
+  const all = h("input", { type: "checkbox", onchange: () => select(all.checked ? rows : []) });
+  const finished = () => {
+    // The button that had the focus is disabled once nothing is selected.
+    all.focus();
+    changed();
+  };
+  const buttons = [
+    button("Replay selected", () => confirmAction(REPLAY, selected(), finished)),
+    button("Delete selected", () => confirmAction(DELETE, selected(), finished), "danger"),
+  ];
+  const element = h("div", { class: "actions selection", hidden: true }, h("label", null, all, "Select all on this page"), buttons, status);
+
+  /** @param {Letter[]} letters */
+  function select(letters) {
+    ids = new Set(letters.map(({ id }) => id));
+    all.checked = ids.size > 0 && ids.size === rows.length;
+    all.indeterminate = ids.size > 0 && !all.checked;
+    for (const each of buttons) each.disabled = ids.size === 0;
+    show(status, `${count(ids.size)} selected`);
+    for (const box of element.parentElement?.querySelectorAll("input[data-letter]") ?? []) box.checked = ids.has(box.dataset.letter);
+  }
+
+  /** @param {Letter} letter */
+  function checkbox({ id, transactionId, consumerGroup }) {
+    const onchange = () => {
+      if (!ids.delete(id)) ids.add(id);
+      select(selected());
+    };
+    const name = `Select ${transactionId} of ${group(consumerGroup)}`;
+    return h("input", { type: "checkbox", "data-letter": id, "aria-label": name, checked: ids.has(id), onchange });
+  }
+
+  /**
+   * Dead letters that leave the page leave the selection, so an action never affects one that is not shown.
+   * @param {Letter[]} letters
+   */
+  function update(letters) {
+    rows = letters;
+    element.hidden = rows.length === 0;
+    select(selected());
+  }
+
+  return { element, column: { title: h("span", { class: "unseen" }, "Selected"), cell: checkbox }, update };
+}
+
+/**
+ * Asks, and then applies an action to one dead letter after the other. Closing the dialog stops it.
+ * @param {Action} action
+ * @param {Letter[]} letters
+ * @param {() => void} finished
+ */
+function confirmAction(action, letters, finished) {
+  // The list has the newest failure first. Replaying in that order would reverse each partition.
+  let remaining = letters.toSorted((a, b) => a.offset - b.offset);
+  let done = 0;
+  const tally = () => `${action.past} ${count(done)} of ${of(letters.length, "dead letter")}.`;
+  open(`${action.verb} ${of(letters.length, "dead letter")}?`, (/** @type {() => void} */ close) => {
+    const effect = h("p", null, action.effect);
+    const isOpen = () => Boolean(effect.closest("dialog")?.open);
+    const send = async (/** @type {Record<string, string>} */ values) => {
+      const failures = [];
+      for (const letter of remaining) {
+        if (!isOpen()) break;
+        try {
+          await action.send(letter, values);
+          done += 1;
+        } catch (failure) {
+          if (!(failure instanceof Failure)) throw failure;
+          failures.push({ letter, failure });
+        }
+      }
+      remaining = failures.map(({ letter }) => letter);
+      const staysOpen = failures.length > 0 && isOpen();
+      if (!staysOpen) {
+        close();
+        say([tally(), ...failures.map(describe)].join(" "), done < letters.length ? "bad" : "");
+      }
+      finished();
+      return staysOpen && h("div", { class: "missing" }, tally(), h("ul", null, failures.map((each) => h("li", null, describe(each)))));
+    };
+    return form({ fields: [effect, action.fields()], note: null, action: action.verb, kind: action.kind, cancel: close, send });
+  });
+}
+
+/** @param {{ letter: Letter, failure: Failure & { status?: number, code?: string } }} failed */
+function describe({ letter, failure }) {
+  const isGone = failure.status === 404 && failure.code !== "no_such_route";
+  const reason = isGone ? "It has already been replayed or deleted." : missing(failure).firstChild.textContent;
+  return `${letter.transactionId} (${letter.queue} / ${letter.partition}): ${reason}`;
+}
