@@ -87,6 +87,8 @@ pub struct ConsumeRequest {
     pub is_default_start: bool,
     /// Describes the consumer to operators while it holds the lease.
     pub holder: Option<Arc<str>>,
+    /// The length of the name at the start of `holder`; 0 if the consumer has given none.
+    pub holder_name_bytes: usize,
     /// `where`: the filter that the group must have. It is stored if the group is new.
     pub group_filter: Option<crate::WantedFilter>,
     /// The most messages of one partition. Otherwise the first partition can fill the whole batch.
@@ -108,6 +110,7 @@ impl From<PopRequest> for ConsumeRequest {
             filter: None,
             is_default_start: false,
             holder: None,
+            holder_name_bytes: 0,
             group_filter: None,
             per_partition: None,
             follows_write: false,

@@ -45,6 +45,8 @@ pub struct CursorStatus {
     pub failure: Option<Failure>,
     /// When it is delivered again, if it waits for a retry.
     pub retry_at: Option<Micros>,
+    /// Whether its handler has asked for that wait, without an error.
+    pub is_wait_requested: bool,
     /// The consumer that has the live lease, if that is known.
     pub holder: Option<Arc<str>>,
     /// The last message of the live lease, and its expiry.

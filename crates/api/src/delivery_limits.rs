@@ -100,8 +100,8 @@ pub struct GroupDemand {
     pub demand: Demand,
     /// Whether a pop is waiting or ended recently.
     pub is_polling: bool,
-    /// The age of the oldest pending message that no pause, limit or delay explains. `None` without a
-    /// backlog.
+    /// The age of the oldest pending message that no pause, limit, delay or requested retry
+    /// explains. `None` without a backlog.
     pub unexplained_seconds: Option<u64>,
 }
 

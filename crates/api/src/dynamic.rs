@@ -220,6 +220,8 @@ forward! {
         fn last_backup() -> Option<Micros>;
         fn count_fetched(tenant: Tenant, queue: &str, records: u64);
         fn queue_counters() -> Vec<QueueCounters>;
+        fn group_results() -> Vec<(Tenant, String, String, GroupResults)>;
+        fn is_storage_full() -> bool;
         fn is_version_refusal_temporary() -> bool;
         fn is_standby_cluster() -> bool;
         fn queue_options(tenant: Tenant, queue: &str) -> Option<QueueOptions>;
@@ -245,6 +247,8 @@ forward! {
         fn stream_queries(tenant: Tenant, window_end: WindowEnd)
             -> Result<Vec<QuerySummary>, CallError>;
         fn consumer_activity(tenant: Tenant) -> Result<ConsumerActivity, CallError>;
+        fn workers(query: WorkQuery) -> Result<WorkerReport, CallError>;
+        fn work(query: WorkQuery) -> Result<WorkReport, CallError>;
         fn explain_lag(request: LagRequest) -> Result<Limited<Vec<PartitionLag>>, CallError>;
         fn keys(query: KeyQuery) -> Result<KeyPage, CallError>;
         fn outcomes(tenant: Tenant, queries: Vec<OutcomeQuery>)

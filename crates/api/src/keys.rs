@@ -43,6 +43,8 @@ pub struct KeyQuery {
     pub filter: Option<Arc<dyn PartitionFilter>>,
     /// Only keys that contain this text, in any case.
     pub search: Option<String>,
+    /// Whether a queue without a separator lists its partitions that need attention, as keys.
+    pub has_partitions: bool,
     /// The order.
     pub order: KeyOrder,
     /// Rows to skip.
@@ -59,7 +61,7 @@ pub struct KeyRow {
     pub queue: Arc<str>,
     /// The key.
     pub key: String,
-    /// The queue's separator.
+    /// The queue's separator. Empty if it has none, and the key is a partition.
     pub separator: String,
     /// Its partitions.
     pub partitions: u64,
@@ -72,6 +74,7 @@ pub struct KeyRow {
     /// The age of its oldest pending message, at least.
     pub wait_seconds: u64,
     /// Whether it is held, failing, delayed by a consumer, refusing pushes, or filling its queue.
+    /// A few failures among many successes are not a reason.
     pub needs_attention: bool,
     /// Whether one pause covers all of it, for the group of `lag`.
     pub is_paused: bool,
@@ -91,6 +94,8 @@ pub struct KeyRow {
     pub worker_share: Option<f64>,
     /// How long one of its messages is usually leased.
     pub job_time: Option<Duration>,
+    /// Those of the group in which the largest share has failed.
+    pub attempts: crate::RecentAttempts,
 }
 
 /// A page of keys.

@@ -58,6 +58,7 @@ mod transaction;
 mod transfer;
 pub mod usage;
 mod within;
+mod work;
 mod writes;
 
 pub use activity::{
@@ -173,6 +174,12 @@ pub use transaction::{
 };
 pub use transfer::{ExportPage, ExportRequest, ImportBatch, ImportReport, ImportStart, Imported};
 pub use within::{BrowseRequest, BulkReplayRequest, DeadLetterRequest, LagRequest, SearchRequest};
+#[doc(hidden)]
+pub use work::{
+    GroupResults, GroupWork, JOB_TIME_BOUNDS_US, LeasedPartitions, QueueWork, ResultCounts,
+    ResultLog, TroubledKey, WholeQueue, WorkReport,
+};
+pub use work::{GroupWorkers, RecentAttempts, RunningJob, WorkQuery, Worker, WorkerReport};
 pub use writes::Api;
 
 /// The most connections that are open beyond the connection limit.

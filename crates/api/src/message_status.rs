@@ -62,6 +62,8 @@ pub struct Attempts {
     pub last_failure: Option<queen_model::Failure>,
     /// The consumer that is processing it.
     pub worker: Option<std::sync::Arc<str>>,
+    /// When that consumer leased it.
+    pub started: Option<queen_record::ids::Micros>,
 }
 
 impl GroupReport {

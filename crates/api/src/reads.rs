@@ -109,6 +109,35 @@ pub trait Reads: Send + Sync + 'static {
         async { Err(fallback::unsupported("listing consumer activity")) }
     }
 
+    /// The workers of consumer groups, with their running jobs. Only the leader knows.
+    fn workers(
+        &self,
+        _query: super::WorkQuery,
+    ) -> impl Future<Output = Result<super::WorkerReport, CallError>> + Send {
+        async { Err(fallback::unsupported("listing workers")) }
+    }
+
+    /// What the findings are made from. Only the leader knows.
+    #[doc(hidden)]
+    fn work(
+        &self,
+        _query: super::WorkQuery,
+    ) -> impl Future<Output = Result<super::WorkReport, CallError>> + Send {
+        async { Err(fallback::unsupported("reporting the state of the work")) }
+    }
+
+    /// The results of each group's jobs while this node was the leader, by tenant, queue and group.
+    #[doc(hidden)]
+    fn group_results(&self) -> Vec<(Tenant, String, String, super::GroupResults)> {
+        Vec::new()
+    }
+
+    /// Whether this node refuses pushes because a disk is full.
+    #[doc(hidden)]
+    fn is_storage_full(&self) -> bool {
+        false
+    }
+
     /// Partitions with a backlog, each with the reason. Only the leader knows who is polling.
     fn explain_lag(
         &self,
@@ -280,7 +309,7 @@ pub trait Reads: Send + Sync + 'static {
     /// A page of dead letters.
     fn browse_dead_letters(
         &self,
-        DeadLetterRequest { query, scope }: DeadLetterRequest,
+        DeadLetterRequest { query, scope, delete_only: _ }: DeadLetterRequest,
     ) -> impl Future<Output = Result<ListedLetters, CallError>> + Send {
         self.list_dead_letters_in(query, scope)
     }

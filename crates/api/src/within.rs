@@ -3,6 +3,7 @@
 //! The released queries cannot get fields, so new ones go into these requests.
 
 use queen_model::Partitions;
+use queen_record::ids::Uuid;
 
 use crate::{
     BulkReplay, DeadLetterQuery, DeliveryStatus, MessageQuery, PartitionLagQuery, SearchQuery,
@@ -45,7 +46,10 @@ requests! {
     /// A request for one step of a search.
     SearchRequest(query: SearchQuery) {}
     /// A request to list or delete dead letters.
-    DeadLetterRequest(query: DeadLetterQuery) {}
+    DeadLetterRequest(query: DeadLetterQuery) {
+        /// For a deletion: this dead letter of the query's queue, instead of those that match.
+        delete_only: Option<Uuid> = None,
+    }
     /// A request to replay dead letters.
     BulkReplayRequest(replay: BulkReplay) {}
     /// A request for a page of messages.

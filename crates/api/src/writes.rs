@@ -507,10 +507,10 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
     /// all pages if the limit is `usize::MAX`.
     fn delete_dead_letters(
         &self,
-        DeadLetterRequest { query, scope }: DeadLetterRequest,
+        request: DeadLetterRequest,
         deadline: Duration,
     ) -> impl Future<Output = Result<u64, CallError>> + Send {
-        self.delete_listed_letters_in(query, scope, deadline)
+        fallback::delete_dead_letters(self, request, deadline)
     }
 
     /// Leases partitions that a query has read to the end; `None` if the query does not exist.

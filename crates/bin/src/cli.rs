@@ -107,6 +107,8 @@ enum Command {
         dir: PathBuf,
     },
     #[command(flatten)]
+    Status(client::StatusCommand),
+    #[command(flatten)]
     Client(client::Command),
     #[command(flatten)]
     Delivery(client::DeliveryCommand),
@@ -153,6 +155,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Some(Command::Delivery(command)) => return Ok(command.run()),
         Some(Command::Limits(command)) => return Ok(command.run()),
         Some(Command::Check(command)) => return Ok(command.run()),
+        Some(Command::Status(command)) => return Ok(command.run()),
         Some(Command::Job(command)) => return Ok(command.run()),
         Some(Command::Usage(command)) => return Ok(command.run()),
         Some(Command::Removal(command)) => return Ok(command.run()),

@@ -14,6 +14,7 @@ mod retries;
 mod storage_failure;
 mod tenants;
 mod usage;
+mod work;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -220,7 +221,7 @@ impl Api for Broker {
         request: LeaseExtension,
         deadline: Duration,
     ) -> Result<Renewed, CallError> {
-        self.shared.service.call(deadline, |reply| Command::RenewLease(request, reply)).await
+        self.renew_noted(request, deadline).await
     }
 
     async fn cancel(
@@ -560,7 +561,7 @@ impl Api for Broker {
         request: queen_api::DeadLetterRequest,
         deadline: Duration,
     ) -> Result<u64, CallError> {
-        self.shared.service.remove_listed(request.query, request.scope, deadline).await
+        self.shared.service.remove_requested(request, deadline).await
     }
 
     async fn claim_quiet(

@@ -32,7 +32,9 @@ fn with_flags<'a>(words: &str, flags: impl Iterator<Item = &'a (&'static str, St
     })
 }
 
-fn quoted(text: &str) -> String {
+/// A text as one word of a shell.
+#[doc(hidden)]
+pub fn quoted(text: &str) -> String {
     if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.,:/@".contains(&byte)) {
         return text.to_owned();
     }

@@ -30,6 +30,7 @@ use filter::{Filter, FilterArgs};
   queen dlq purge orders --until 30d
 
 The newest failure is listed first. --since and --until apply to the time of the failure. Only --json includes payloads.
+`queen dlq list` is the same as `queen dlq`, unless a queue has that name.
 If a queue has the name of a subcommand, put -- before it: queen dlq -- replay."
 )]
 pub struct Args {
@@ -153,14 +154,21 @@ fn page_of(filter: &Filter<'_>, limit: u32) -> Call {
 }
 
 fn list(args: &List, node: &Node) -> Result<(), Failure> {
-    let filter = args.filter.resolve(node, args.queue.as_deref())?;
+    // Other commands have a subcommand of this name.
+    let queue = match args.queue.as_deref() {
+        Some("list") if !names::queue_exists(node, "list").unwrap_or(false) => None,
+        queue => queue,
+    };
+    let filter = args.filter.resolve(node, queue)?;
     let reply = node.call(&page_of(&filter, args.limit.unwrap_or(100)))?;
     let page: Page<'_> = reply.read()?;
     let rows: Vec<Letter> = reply.part(page.messages)?;
+    // Dead letters outlive their group, so the names are checked only if none has matched.
+    let unknown = (page.total == 0).then(|| filter.require_names(node).err()).flatten();
     let mut output = Output::new();
     if args.json {
         output.json(page.messages)?;
-    } else {
+    } else if unknown.is_none() {
         let table = Table::of(&rows, |row| {
             [
                 Text("ID").with(&row.id),
@@ -178,8 +186,8 @@ fn list(args: &List, node: &Node) -> Result<(), Failure> {
     }
     output.flush()?;
     let (shown, total) = (rows.len(), page.total);
-    if total == 0 {
-        filter.warn_if_missing(node);
+    if let Some(Failure::Said(text)) = unknown {
+        note(&format!("warning: {text}"));
     }
     if u64::try_from(shown).is_ok_and(|shown| shown < total) {
         note(&format!("{shown} of {total} shown; --limit shows up to 1000"));

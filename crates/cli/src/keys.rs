@@ -1,6 +1,7 @@
 //! `queen keys`: the backlog of each key, and what holds it.
 
 use clap::builder::NonEmptyStringValueParser;
+use queen_check::quoted;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -21,9 +22,11 @@ use crate::{names, note, time};
   queen keys orders --search acme --json
 
 A queue has keys once its limits have a separator: `queen limits set orders --separator /`.
+Without one, only its partitions that need a person are listed.
 A ! marks the keys that need a person, which are listed first. Keys that wait for a pause or a limit follow the other backlogs.
 WAIT is the age of the oldest unacknowledged message.
 WORKERS is the key's share of its queue's busy workers over about a minute, and JOB is its usual time for one message.
+FAILED is the share of its last 32 attempts that has failed.
 `queen lag QUEUE --key KEY` explains each partition of a key.")]
 pub struct Args {
     /// Only this queue.
@@ -72,6 +75,7 @@ struct Page<'a> {
 struct Row {
     queue: String,
     key: String,
+    separator: String,
     backlog: u64,
     held_partitions: u64,
     oldest_wait_seconds: u64,
@@ -87,6 +91,7 @@ struct Row {
     last_refused_at: Option<String>,
     worker_share: Option<f64>,
     job_seconds: Option<f64>,
+    failure_rate: Option<f64>,
 }
 
 #[derive(Deserialize)]
@@ -99,6 +104,25 @@ impl Row {
         let rate = self.rate_per_second.map(|rate| format!("{rate}/s"));
         let in_flight = self.max_in_flight.map(|count| format!("{count} in flight"));
         or_dash(rate.into_iter().chain(in_flight).reduce(|a, b| format!("{a}, {b}")))
+    }
+
+    /// The command for a partition of a queue without keys, where `--key` would be refused.
+    fn advice(&self, connection: &Connection) -> Option<String> {
+        let group = self.consumer_group.as_ref().filter(|_| self.separator.is_empty())?;
+        let (verb, purpose, action) = match self.held_partitions {
+            0 => ("lag", "to see its error", ""),
+            _ => ("unblock", "to retry its job", " retry"),
+        };
+        let [group, partition, queue] = [group, &self.key, &self.queue].map(|it| quoted(it));
+        let end = if self.queue.starts_with('-') { " --" } else { "" };
+        let command =
+            format!("queen {verb} --group={group} --partition={partition}{end} {queue}{action}");
+        Some(format!(
+            "queue {} has no separator, so {} is a partition: {purpose}, run {}",
+            self.queue,
+            self.key,
+            connection.in_command(&command)
+        ))
     }
 
     fn explained(&self) -> String {
@@ -121,18 +145,23 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
         .query_some("queue", args.queue.as_ref())
         .query_some("consumerGroup", args.group.as_ref())
         .query_some("search", args.search.as_ref())
+        .query("partitions", true)
         .query("sort", &args.sort)
         .query("limit", args.limit)
         .query("offset", args.offset);
     let reply = node.call(&args.partitions.in_query(call))?;
     let page: Page<'_> = reply.read()?;
     let mut output = Output::new();
+    let mut advice = None;
     if args.json {
         output.json(page.keys)?;
     } else {
-        output.table(&table(&reply.part::<Vec<Row>>(page.keys)?), "no keys")?;
+        let rows: Vec<Row> = reply.part(page.keys)?;
+        output.table(&table(&rows), "no keys")?;
+        advice = rows.iter().find_map(|row| row.advice(&args.connection));
     }
     output.flush()?;
+    advice.as_deref().inspect(|advice| note(advice));
     for queue in &page.keyless_spread_queues {
         note(&format!(
             "warning: queue {queue} has spread jobs without a key. Each of their partitions counts \
@@ -149,13 +178,17 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     if page.stats_age > 0 {
         note(&format!("the figures were counted {} ago", time::span(page.stats_age)));
     }
-    if page.total == 0 && args.queue.is_none() && args.search.is_none() {
+    if page.total == 0 && args.search.is_none() {
         note("only a queue whose limits have a separator has keys: see `queen keys --help`");
     }
     Ok(())
 }
 
-fn job_time(seconds: f64) -> String {
+pub(crate) fn percent(share: f64) -> String {
+    format!("{:.1}%", share * 1e2)
+}
+
+pub(crate) fn job_time(seconds: f64) -> String {
     match seconds {
         ..0.001 => "<1ms".to_owned(),
         ..1.0 => format!("{:.0}ms", seconds * 1e3),
@@ -174,11 +207,12 @@ fn table(rows: &[Row]) -> Table {
             Number("BACKLOG").with(row.backlog),
             Number("WAIT")
                 .with(or_dash((row.backlog > 0).then(|| time::span(row.oldest_wait_seconds)))),
-            Number("WORKERS").with(or_dash(row.worker_share.map(|it| format!("{:.1}%", it * 1e2)))),
+            Number("WORKERS").with(or_dash(row.worker_share.map(percent))),
             Number("JOB").with(or_dash(row.job_seconds.map(job_time))),
             Text("LIMIT").with(row.limit()),
             Number("CAP").with(or_dash(row.max_backlog)),
             Text("REASON").with(or_dash(reason)),
+            Number("FAILED").with(or_dash(row.failure_rate.map(percent))),
             Text("EXPLANATION").with(row.explained()),
         ]
     })

@@ -83,9 +83,7 @@ impl Row {
         let holder = self.lease_holder.as_ref().map(|holder| format!("The holder is {holder}."));
         let failure = self.last_error.as_ref().zip(self.offset).map(
             |(LastError { error, attempt, at }, offset)| {
-                let at = at
-                    .split_once('.')
-                    .map_or_else(|| at.clone(), |(seconds, _)| format!("{seconds}Z"));
+                let at = time::whole_seconds(at);
                 let error = if error.is_empty() { ".".to_owned() } else { format!(": {error}") };
                 // The error can be that of a `retry` ack, unless every delivery has failed.
                 let failures = self.failures.unwrap_or(*attempt);

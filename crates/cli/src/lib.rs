@@ -47,6 +47,7 @@ mod retry;
 mod scope;
 mod search;
 mod standby;
+mod status;
 mod subscription;
 pub mod table;
 mod tail;
@@ -66,6 +67,7 @@ pub use job::JobCommand;
 pub use limits::LimitsCommand;
 use queen_input as input;
 pub use removal::{Export, RemovalCommand};
+pub use status::StatusCommand;
 pub use time::positive_seconds;
 pub use usage::UsageCommand;
 

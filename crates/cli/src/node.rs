@@ -67,6 +67,15 @@ impl Connection {
         }
         flags
     }
+
+    /// Adds those flags to a `queen` command, after its first word.
+    pub(super) fn in_command(&self, command: &str) -> String {
+        let flags = self.flags().into_iter();
+        let flags = flags.map(|(flag, value)| format!("{flag}={}", queen_check::quoted(&value)));
+        let mut words = command.splitn(3, ' ').map(str::to_owned);
+        let start: Vec<_> = words.by_ref().take(2).collect();
+        start.into_iter().chain(flags).chain(words).collect::<Vec<_>>().join(" ")
+    }
 }
 
 /// A value without the white space and the quotes that an environment file can leave around it.

@@ -301,7 +301,7 @@ fn info(node: &Node, queue: &str, json: bool) -> Result<(), Failure> {
     properties.row(&[&"messages", &detail.totals.total]);
     properties.row(&[&"pending", &detail.totals.pending]);
     properties.row(&[&"processing", &detail.totals.processing]);
-    properties.row(&[&"completed", &detail.totals.completed]);
+    properties.row(&[&"finished", &detail.totals.completed]);
     properties.row(&[&"dead letters", &detail.totals.dead_letter]);
     properties.row(&[&"retained bytes", &detail.retained_bytes]);
     // The `retryDelay` option shows 1000 when it is not set.

@@ -18,7 +18,8 @@ use super::{names, note};
   queen queues --json | jq -r '.[] | select(.messages.pending > 1000) | .name'
 
 PENDING is the number of messages that the slowest group has not yet popped. In the list of a queue's partitions, it
-includes messages in flight.")]
+includes messages in flight. FINISHED messages are neither pending nor dead letters: they were completed, skipped or
+cancelled, or their dead letters were deleted. In --json, they are `completed`.")]
 pub struct Args {
     /// Show the partitions of this queue.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -90,7 +91,7 @@ fn queues(args: &Args, node: &Node, output: &mut Output) -> Result<(), Failure> 
             Number("MESSAGES").with(total),
             Number("PENDING").with(pending),
             Number("PROCESSING").with(processing),
-            Number("COMPLETED").with(completed),
+            Number("FINISHED").with(completed),
             Number("DEAD").with(dead_letter),
         ]
     });
@@ -129,7 +130,7 @@ fn partitions(args: &Args, node: &Node, queue: &str, output: &mut Output) -> Res
             Number("MESSAGES").with(total),
             Number("PENDING").with(pending),
             Number("PROCESSING").with(processing),
-            Number("COMPLETED").with(completed),
+            Number("FINISHED").with(completed),
             Number("DEAD").with(dead_letter),
             Text("NEWEST").with(newest),
         ]

@@ -58,6 +58,11 @@ pub(crate) fn span(seconds: u64) -> String {
     text.split(' ').take(2).collect::<Vec<_>>().join(" ")
 }
 
+/// A time of a response, without its fraction.
+pub(crate) fn whole_seconds(time: &str) -> String {
+    time.split_once('.').map_or_else(|| time.to_owned(), |(seconds, _)| format!("{seconds}Z"))
+}
+
 /// Parses a future time, absolute or relative, into the milliseconds from now until then.
 pub(crate) fn millis_until(text: &str) -> Result<u64, String> {
     let Some(time) = queen_time::parse(text) else {

@@ -57,6 +57,9 @@ pub enum Command {
     ExplainLimits(Vec<CursorName>, Reply<Vec<Option<Throttle>>>),
     /// Takes one step of a search for the limits that are reached.
     ScanLimits(LimitScan, Reply<LimitScan>),
+    /// Lists the leased partitions of a tenant, or of all.
+    #[doc(hidden)]
+    ListLeases(Option<Tenant>, Reply<queen_api::LeasedPartitions>),
     /// Changes the filter of a group. The reply says whether that created the group.
     SetFilter(Box<queen_api::FilterChange>, Reply<bool>),
     /// Asks whether messages await evaluation for a filtered group: tenant, queue and group.
@@ -195,6 +198,7 @@ impl Command {
             | Self::GiveBack(_)
             | Self::ExplainLimits(..)
             | Self::ScanLimits(..)
+            | Self::ListLeases(..)
             | Self::SchedulerBytes(..)
             | Self::IsScanning(..)
             | Self::Retention(_)

@@ -85,6 +85,10 @@ impl Cycle {
                 cx.engine.scan_limits(state, &mut scan);
                 drop(reply.send(Ok(scan)));
             }
+            Command::ListLeases(tenant, reply) => {
+                let leased = cx.engine.leased(tenant).into_iter();
+                drop(reply.send(Ok(leased.map(|(it, ids)| (cx.engine.names(it), ids)).collect())));
+            }
             Command::ExplainLimits(names, reply) => {
                 throttle::explain_limits(cx, state, &names, reply);
             }

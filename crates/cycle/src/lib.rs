@@ -46,6 +46,7 @@ mod refusals;
 mod replay;
 mod requests;
 mod restore;
+mod results;
 mod retries;
 mod spare_parts;
 mod starts;
@@ -299,6 +300,7 @@ impl Cycle {
         if self.cx.engine.has_events() {
             events::buffer_when_applied(&mut self.cx, state, &draft);
         }
+        self.cx.tallies.add_results(&self.cx.engine, state, now);
         let flows = self.cx.engine.take_flows();
         consumption::record_completions(&mut self.cx, state, &mut draft, &flows);
         self.cx.tallies.add_flows(flows);

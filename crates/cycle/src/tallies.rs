@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use queen_api::{QueueCounters, QueueTally};
+use queen_api::{GroupResults, QueueCounters, QueueTally, RecentAttempts, ResultLog};
 use queen_model::{Effect, Entry, RefusalKind};
-use queen_planner::consume::Flow;
+use queen_planner::consume::{Engine, Flow};
 use queen_planner::push::PushPart;
 use queen_planner::retention::Cause;
-use queen_record::ids::{Micros, Tenant};
+use queen_record::ids::{Micros, PartitionId, Tenant};
 use queen_state::{QueueNumber, State};
 
 use crate::refusals::Refusals;
+use crate::results::{Results, Window};
 
 /// Counts of one queue.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,12 +26,18 @@ struct Done {
     removals: u64,
     conflated: u64,
     pushed: u64,
+    recently_pushed: Window<u64>,
     flow: Flow,
 }
 
 /// Counts by queue.
 #[derive(Debug, Default)]
-pub struct Tallies(Mutex<BTreeMap<QueueNumber, Done>>, Mutex<TimersFired>, Mutex<Refusals>);
+pub struct Tallies(
+    Mutex<BTreeMap<QueueNumber, Done>>,
+    Mutex<TimersFired>,
+    Mutex<Refusals>,
+    Mutex<Results>,
+);
 
 /// The timers that this node has fired as the leader.
 #[derive(Clone, Copy, Debug, Default)]
@@ -97,7 +104,16 @@ impl Tallies {
             while let Some((_, count)) = appends.next_if(|(next, _)| *next == queue) {
                 pushed += u64::from(count);
             }
-            self.0.lock().entry(queue).or_default().pushed += pushed;
+            let mut all = self.0.lock();
+            let done = all.entry(queue).or_default();
+            done.pushed += pushed;
+            done.recently_pushed.add(pushed, entry.now);
+        }
+    }
+
+    pub(crate) fn add_results(&self, engine: &Engine, state: &State, now: Micros) {
+        if !engine.job_results().is_empty() {
+            self.3.lock().add(engine, state, now);
         }
     }
 
@@ -149,6 +165,7 @@ impl Tallies {
 
     /// The counts of all queues that there are.
     pub fn all(&self, state: &State) -> Vec<QueueTally> {
+        self.3.lock().prune(state);
         let mut all = self.0.lock();
         all.retain(|queue, _| state.queue_by_number(*queue).is_some());
         let tally = |queue: &queen_state::Queue| {
@@ -170,5 +187,23 @@ impl Tallies {
             }
         };
         state.all_queues().map(tally).collect()
+    }
+}
+
+impl ResultLog for Tallies {
+    fn of_group(&self, queue: QueueNumber, group: &str, now: Micros) -> GroupResults {
+        self.3.lock().of_group(queue, group, now)
+    }
+
+    fn of_key(&self, queue: QueueNumber, group: &str, key: &str) -> RecentAttempts {
+        self.3.lock().of_key(queue, group, key)
+    }
+
+    fn failing(&self, queue: QueueNumber, group: &str, now: Micros) -> Vec<PartitionId> {
+        self.3.lock().failing(queue, group, now)
+    }
+
+    fn pushed(&self, queue: QueueNumber, now: Micros) -> (u64, u64) {
+        self.0.lock().get(&queue).map(|done| done.recently_pushed.sum(now)).unwrap_or_default()
     }
 }

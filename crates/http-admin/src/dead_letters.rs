@@ -41,7 +41,7 @@ routes! {
             path: "/api/v1/messages/{partition}/{transactionId}/retry",
         }],
     }
-    purge().await, delete_of_message(partition, transactionId).await {
+    purge().await, delete(id).await, delete_of_message(partition, transactionId).await {
         access: ReadWrite, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Light,
     }
 }
@@ -419,6 +419,31 @@ pub(crate) struct PurgeRefused<'a> {
     success: bool,
     error: &'a str,
     message: &'a str,
+}
+
+/// Delete one dead letter.
+///
+/// The dead letters of the same message in other groups stay.
+#[utoipa::path(
+    delete, path = "/api/v1/dlq/{id}", tag = "dead letters", operation_id = "DeleteLetter",
+    responses(
+        (status = 200, body = DeleteLetterResponse, description = "The dead letter was deleted"),
+        (status = 404, body = ErrorResponse, description = "The dead letter does not exist"),
+    ),
+)]
+async fn delete<A: Api>(call: &Call<'_, A>, id: &str) -> Handled {
+    let missing = || ApiError::unsuccessful_missing("Dead letter not found");
+    let id = queen_record::ids::Uuid::parse(id).ok_or_else(missing)?;
+    match call.api()?.delete_dead_letter(call.tenant, id, call.deadline()).await? {
+        0 => Err(missing()),
+        deleted => wire::ok(&DeleteLetterResponse { success: true, deleted }),
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct DeleteLetterResponse {
+    success: bool,
+    deleted: u64,
 }
 
 /// Delete the dead letters of a message.

@@ -488,7 +488,7 @@ pub(crate) struct MemberRow<'a> {
 }
 
 /// Whether a member answered the leader lately.
-pub(super) fn is_live(members: &Members, member: &Member) -> bool {
+pub fn is_live(members: &Members, member: &Member) -> bool {
     members.leads && member.answered.is_some_and(|age| age <= members.live_within)
 }
 

@@ -25,3 +25,9 @@ pub fn describe<A>(call: &Call<'_, A>) -> Option<Arc<str>> {
     }
     (!text.is_empty()).then(|| text.into())
 }
+
+/// The length of the name at the start of that description; 0 without one.
+pub fn name_bytes<A>(call: &Call<'_, A>) -> usize {
+    let name = call.headers.get(CONSUMER).and_then(|it| std::str::from_utf8(it.as_bytes()).ok());
+    name.map_or(0, |name| name.floor_char_boundary(PART_BYTES_MAX))
+}

@@ -1,6 +1,7 @@
 //! `GET /api/v1/resources/consumer-activity` and `/partition-lag`. The leader serves both, because only it sees pops.
 
 use std::borrow::Cow;
+use std::ops::Not;
 
 use queen_access::Scoped;
 use queen_api::{
@@ -19,6 +20,8 @@ use queen_record::ids::{Micros, Tenant};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::workers::Busy;
+
 const LIMIT_DEFAULT: usize = 100;
 
 routes! {
@@ -30,7 +33,7 @@ routes! {
 /// Show when each consumer group last polled.
 ///
 /// `polling` is true while a pop is waiting, and for 30 seconds after one. The leader keeps these times in memory, so it knows
-/// only of pops in the last `observedSeconds`. A consumer that is busy with a long job does not poll. Kafka consumers never pop,
+/// only of pops in the last `observedSeconds`. A consumer that is busy with a long job does not poll, but `workers` lists it. Kafka consumers never pop,
 /// so `polling` is also true while a Kafka group has live members.
 #[utoipa::path(
     get, path = "/api/v1/resources/consumer-activity", tag = "consumer groups", operation_id = "ConsumerActivity",
@@ -107,7 +110,7 @@ pub(crate) struct ActivityRow<'a> {
         ("limit" = Option<i64>, Query, description = "Maximum number of rows, 1 to 10,000. Default: 100"),
     ),
     responses(
-        (status = 200, body = PartitionLagResponse<'static>, description = "Held partitions first, then failing ones, and those that a pause, a limit or a delay keeps back last. Otherwise the oldest backlog first. A truncated list starts with one row for each group and queue"),
+        (status = 200, body = PartitionLagResponse<'static>, description = "Held partitions first, then failing ones, and those that a pause, a limit, a delay or their handler keeps back last. Otherwise the oldest backlog first. A truncated list starts with one row for each group and queue"),
         (status = 400, body = ErrorResponse, description = "Invalid parameter"),
         (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
     ),
@@ -127,7 +130,9 @@ async fn partition_lag<A: Api>(call: &Call<'_, A>) -> Handled {
     let names = (query.queue.as_deref(), query.group.as_deref());
     let scope = ScopeFields::of_query(call)?.resolve(call, names, Purpose::Watch)?;
     let Limited { value: rows, truncated } = api.explain_lag(LagRequest::new(query, scope)).await?;
-    let mut partitions: Vec<_> = rows.iter().map(|lag| explained(api, call.tenant, lag)).collect();
+    let busy = Busy::read(call, rows.iter().filter_map(unpolled).collect()).await;
+    let mut partitions: Vec<_> =
+        rows.iter().map(|lag| explained(api, call.tenant, lag, &busy)).collect();
     for row in partitions.iter_mut().filter(|_| lists_failing) {
         let name = CursorName::new(call.tenant, row.queue, row.partition, row.consumer_group);
         let failing = api.cursor_status(&name).unwrap_or_default().failing;
@@ -140,15 +145,22 @@ async fn partition_lag<A: Api>(call: &Call<'_, A>) -> Handled {
     call.respond(&PartitionLagResponse { partitions, truncated }).await
 }
 
+/// The queue and the group of a backlog that no pop waits for.
+pub(crate) fn unpolled(lag: &PartitionLag) -> Option<(&str, &str)> {
+    (lag.reason == LagReason::NoConsumer).then_some((&*lag.queue, &*lag.group))
+}
+
 /// The row of one backlog, with what the cursor and Kafka's groups add to its reason.
 pub(crate) fn explained<'a, A: Api>(
     api: Scoped<'_, A>,
     tenant: Tenant,
     lag: &'a PartitionLag,
+    busy: &Busy,
 ) -> PartitionLagRow<'a> {
     let name = CursorName::new(tenant, &lag.queue, &lag.partition, &lag.group);
     let status = api.cursor_status(&name).unwrap_or_default();
-    let mut row = row(lag, &status, cause(api, &name, &status, lag.reason, lag.last_poll.at));
+    let mut row =
+        row(lag, &status, cause(api, &name, &status, (lag.reason, lag.last_poll.at), busy));
     if api.group_filter(tenant, &lag.queue, &lag.group).is_some() {
         row.explanation.push_str(" Only messages that match the group's filter are counted.");
     }
@@ -188,6 +200,7 @@ pub(crate) struct Cause {
     pub(crate) reason: Reason,
     pub(crate) until: Option<Micros>,
     pub(crate) explanation: String,
+    pub(crate) are_workers_busy: bool,
     has_kafka_members: bool,
 }
 
@@ -195,9 +208,10 @@ pub(crate) fn cause<A: Api>(
     api: Scoped<'_, A>,
     name: &CursorName,
     status: &CursorStatus,
-    reason: LagReason,
-    last_poll: Option<Micros>,
+    (reason, last_poll): (LagReason, Option<Micros>),
+    busy: &Busy,
 ) -> Cause {
+    let busy = busy.of(&name.queue, &name.group).filter(|_| reason == LagReason::NoConsumer);
     let members = api.kafka_group(name.tenant, &name.group).map(|kafka| kafka.live_members);
     let is_hidden = members.is_some()
         && api.hidden_from_kafka(name.tenant, &name.queue, &name.partition).is_some();
@@ -214,6 +228,7 @@ pub(crate) fn cause<A: Api>(
         LagReason::Paused => (Reason::Paused, None, pause(status)),
         LagReason::Backoff(at) => {
             let why = match status.failure {
+                Some(_) if status.is_wait_requested => " Its handler has asked for this wait.",
                 Some(_) => "",
                 None => {
                     " No error is recorded: the wait may be for a consumer that lost its lease to an unblock."
@@ -254,7 +269,8 @@ pub(crate) fn cause<A: Api>(
         }
         LagReason::NoConsumer => {
             let since = last_poll.map_or("the leader started".to_owned(), time);
-            (Reason::NoConsumer, None, format!("No consumer has polled for it since {since}."))
+            let missing = || format!("No consumer has polled for it since {since}.");
+            (Reason::NoConsumer, None, busy.cloned().unwrap_or_else(missing))
         }
         _ => (Reason::Ready, None, "Ready for the group's next pop.".to_owned()),
     };
@@ -264,7 +280,7 @@ pub(crate) fn cause<A: Api>(
         explanation +=
             " The disk is full, so a job's commit gets 507 if it writes: see queen usage.";
     }
-    Cause { reason, until, explanation, has_kafka_members }
+    Cause { reason, until, explanation, are_workers_busy: busy.is_some(), has_kafka_members }
 }
 
 /// A sentence to append, such as " Failed 3 times."; empty for a count of 0.
@@ -292,7 +308,7 @@ fn is_celery_retry(failure: &Failure) -> bool {
 }
 
 fn row<'a>(lag: &'a PartitionLag, status: &CursorStatus, cause: Cause) -> PartitionLagRow<'a> {
-    let Cause { mut reason, until, mut explanation, has_kafka_members } = cause;
+    let Cause { mut reason, until, mut explanation, are_workers_busy, has_kafka_members } = cause;
     if lag.redeliveries > 0 && matches!(reason, Reason::Ready) && !has_kafka_members {
         reason = Reason::Redelivered;
     }
@@ -313,6 +329,8 @@ fn row<'a>(lag: &'a PartitionLag, status: &CursorStatus, cause: Cause) -> Partit
         lag_seconds: lag.lag_seconds,
         reason,
         until: until.map(TimeMicros),
+        workers_busy: are_workers_busy,
+        wait_requested: status.is_wait_requested && matches!(reason, Reason::Backoff),
         redeliveries: lag.redeliveries,
         last_polled_at: lag.last_poll.at.map(TimeMicros),
         explanation,
@@ -432,6 +450,12 @@ pub(crate) struct PartitionLagRow<'a> {
     pub(crate) reason: Reason,
     #[schema(required)]
     pub(crate) until: Option<TimeMicros>,
+    /// Present if `reason` is `no_consumer` because the workers are running other jobs.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) workers_busy: bool,
+    /// Present if `reason` is `backoff` because the handler has asked for that, without an error.
+    #[serde(skip_serializing_if = "Not::not")]
+    wait_requested: bool,
     /// All deliveries after the first, including those after `keyDelays`.
     redeliveries: u32,
     #[schema(required)]

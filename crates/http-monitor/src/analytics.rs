@@ -233,7 +233,7 @@ async fn worker<A: Api>(call: &Call<'_, A>) -> Handled {
     let response = WorkerMetricsResponse {
         period: range.show(rows.len()),
         gaps,
-        time_series: rows.iter().map(|(minute, row)| step(&range, *minute, row)).collect(),
+        time_series: rows.iter().map(|(minute, row)| step(&range, &told, *minute, row)).collect(),
         workers: workers(range, &told),
         queues: by_queue.iter().filter_map(|(queue, row)| queues::delivery(queue, row)).collect(),
         summary: WorkerTotals {
@@ -280,19 +280,20 @@ pub(crate) struct WorkerTotals {
     pending_messages: u64,
 }
 
-fn step(range: &Range, minute: u32, row: &Row) -> WorkerSample {
-    let (seconds, delivered) = (range.seconds(), row.count(Count::PopMessages));
+fn step(range: &Range, told: &[Told], minute: u32, row: &Row) -> WorkerSample {
+    let (rate, delivered) =
+        (|count| range.node_rate(told, minute, count), row.count(Count::PopMessages));
     WorkerSample {
         timestamp: TimeSeconds(history::at(minute)),
         push_messages: row.count(Count::PushMessages),
         push_requests: row.count(Count::PushRequests),
-        push_per_second: Decimal::ratio(row.count(Count::PushMessages), seconds),
+        push_per_second: rate(Count::PushMessages),
         pop_messages: row.count(Count::PopMessages),
         pop_requests: row.count(Count::PopRequests),
-        pop_per_second: Decimal::ratio(row.count(Count::PopMessages), seconds),
+        pop_per_second: rate(Count::PopMessages),
         ack_messages: row.count(Count::AckMessages),
         ack_requests: row.count(Count::AckRequests),
-        ack_per_second: Decimal::ratio(row.count(Count::AckMessages), seconds),
+        ack_per_second: rate(Count::AckMessages),
         jobs_done: row.count(Count::PushRequests)
             + row.count(Count::PopRequests)
             + row.count(Count::AckRequests),

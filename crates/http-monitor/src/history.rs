@@ -1,13 +1,15 @@
 //! What nodes remember of themselves and of the queues: `GET /api/v1/raft/history` and `…/history/queues` for one, and the same
 //! asked of every member.
 
+mod rates;
+
 use std::collections::BTreeMap;
 use std::ops::Not;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use queen_api::{Api, Member};
 use queen_history::queues::QueueRow;
-use queen_history::{DiskUsage, Row};
+use queen_history::{Count, DiskUsage, Row};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::options::NodeHistory;
@@ -40,9 +42,7 @@ pub(super) struct Range {
 impl Range {
     /// The last hour, unless the request says more.
     pub(super) fn of<A>(call: &Call<'_, A>) -> Result<Self, ApiError> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now = Micros(i64::try_from(now.as_micros()).unwrap_or(i64::MAX));
-        let to = call.query.time("to")?.unwrap_or(now);
+        let to = call.query.time("to")?.unwrap_or_else(now);
         let from = call.query.time("from")?.unwrap_or(Micros(to.0.saturating_sub(HOUR_US)));
         if from > to {
             return Err(ApiError::bad_request(
@@ -101,6 +101,11 @@ pub(crate) struct TimeRange {
     to: TimeMicros,
 }
 
+fn now() -> Micros {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Micros(i64::try_from(now.as_micros()).unwrap_or(i64::MAX))
+}
+
 /// Minutes of a step, by how long the whole is.
 fn width(span_us: i64) -> u32 {
     let steps = [(1, 1), (6, 5), (24, 15), (7 * 24, 60)];
@@ -142,6 +147,8 @@ pub(super) struct QueuesTold {
     pub(super) server: String,
     /// Oldest first.
     pub(super) steps: Vec<QueueStep>,
+    /// The time that the node's samples cover in each step. A queue has a row only while it is used.
+    sampled_ms: Vec<(u32, u64)>,
     truncated: bool,
 }
 
@@ -153,6 +160,8 @@ type QueueWritten = (String, Vec<u64>);
 struct QueuesWritten {
     server: String,
     steps: Vec<(u32, Vec<QueueWritten>)>,
+    #[serde(default, rename = "sampledMs")]
+    sampled_ms: Vec<(u32, u64)>,
     #[serde(default)]
     truncated: bool,
 }
@@ -222,7 +231,12 @@ pub(crate) struct NodeHistoryResponse {
 
 async fn own_queues<A>(call: &Call<'_, A>, range: Range) -> Result<QueuesTold, ApiError> {
     let Some(NodeHistory { queues, server, .. }) = call.options.history.get().cloned() else {
-        return Ok(QueuesTold { server: String::new(), steps: Vec::new(), truncated: false });
+        return Ok(QueuesTold {
+            server: String::new(),
+            steps: Vec::new(),
+            sampled_ms: Vec::new(),
+            truncated: false,
+        });
     };
     let tenant = call.tenant.0.0;
     let read = move || {
@@ -238,7 +252,9 @@ async fn own_queues<A>(call: &Call<'_, A>, range: Range) -> Result<QueuesTold, A
     let steps = tokio::task::spawn_blocking(read).await.map_err(|_| ApiError::panicked())?;
     let steps = steps.inspect_err(|error| debug!("cannot read the queue metrics history: {error}"));
     let (steps, truncated) = steps.unwrap_or((Vec::new(), true));
-    Ok(QueuesTold { server, steps, truncated })
+    let rows = own(call, range).await?.rows.into_iter();
+    let sampled_ms = rows.map(|(minute, row)| (minute, row.count(Count::SampledMs))).collect();
+    Ok(QueuesTold { server, steps, sampled_ms, truncated })
 }
 
 /// Get this node's raw queue history.
@@ -251,12 +267,13 @@ async fn own_queues<A>(call: &Call<'_, A>, range: Range) -> Result<QueuesTold, A
 )]
 async fn queue_rows<A: Api>(call: &Call<'_, A>) -> Handled {
     let range = Range::of(call)?;
-    let QueuesTold { server, steps, truncated } = own_queues(call, range).await?;
+    let QueuesTold { server, steps, sampled_ms, truncated } = own_queues(call, range).await?;
     let values = |(queue, row): (String, QueueRow)| (queue, row.values());
     let response = QueueHistoryResponse {
         server,
         period: range.show(steps.len()),
         truncated,
+        sampled_ms,
         steps: steps
             .into_iter()
             .map(|(minute, rows)| (minute, rows.into_iter().map(values).collect()))
@@ -272,6 +289,9 @@ pub(crate) struct QueueHistoryResponse {
     period: Period,
     #[serde(skip_serializing_if = "Not::not")]
     truncated: bool,
+    #[serde(rename = "sampledMs")]
+    #[schema(value_type = Vec<Value>)]
+    sampled_ms: Vec<(u32, u64)>,
     #[schema(value_type = Vec<Value>)]
     steps: Vec<(u32, Vec<QueueWritten>)>,
 }
@@ -342,11 +362,11 @@ async fn ask_others<A: Api, T: Send + 'static>(
 }
 
 fn read_queues(text: &[u8]) -> Result<QueuesTold, String> {
-    let QueuesWritten { server, steps, truncated } =
+    let QueuesWritten { server, steps, sampled_ms, truncated } =
         serde_json::from_slice(text).map_err(|error| error.to_string())?;
     let row = |(queue, values): QueueWritten| Some((queue, QueueRow::from_values(&values)?));
     let step = |(minute, rows): (u32, Vec<_>)| (minute, rows.into_iter().filter_map(row).collect());
-    Ok(QueuesTold { server, steps: steps.into_iter().map(step).collect(), truncated })
+    Ok(QueuesTold { server, steps: steps.into_iter().map(step).collect(), sampled_ms, truncated })
 }
 
 fn read(text: &[u8]) -> Result<Told, String> {

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::activity::time;
+use crate::workers::Busy;
 use groups::JobGroupRow;
 use timeline::JobEventRow;
 
@@ -65,7 +66,9 @@ async fn find<A: Api>(call: &Call<'_, A>) -> Handled {
     query.scope = ScopeFields::of_query(call)?.resolve(call, names, Purpose::Read)?;
     let api = call.api()?;
     let page = api.find_job(query.clone()).await?;
-    let jobs = page.jobs.iter().map(|job| row(api, &query, job)).collect::<Result<_, _>>()?;
+    let busy = Busy::read(call, page.jobs.iter().flat_map(groups::unpolled).collect()).await;
+    let jobs =
+        page.jobs.iter().map(|job| row(api, &query, job, &busy)).collect::<Result<_, _>>()?;
     call.respond(&JobsResponse {
         jobs,
         scanned: page.scanned,
@@ -116,6 +119,7 @@ fn row<'a, A: Api>(
     api: Scoped<'_, A>,
     query: &'a JobQuery,
     job: &'a JobMatch,
+    busy: &Busy,
 ) -> Result<JobRow<'a>, ApiError> {
     let timer = job.timer.as_ref();
     let own_id = timer.map(|timer| &timer.transaction_id).or(job.transaction_id.as_ref());
@@ -138,7 +142,7 @@ fn row<'a, A: Api>(
         scheduled_for: timer.map(|timer| TimeMicros(timer.due)),
         timer_key: timer.and_then(|timer| timer.key.as_deref()),
         warning: timer.and_then(|timer| timer.duplicate_of).map(duplicate_warning),
-        groups: groups::rows(api, query.tenant, job),
+        groups: groups::rows(api, query.tenant, job, busy),
         timeline: job.timeline.iter().map(timeline::row).collect::<Result<_, _>>()?,
         timeline_enabled: job.records_events,
     })

@@ -1,6 +1,7 @@
 //! `GET /api/v1/resources/keys`. The leader serves it, because only it sees pops and refusals.
 
 use std::borrow::Cow;
+use std::ops::Not;
 
 use queen_access::Scoped;
 use queen_api::{Api, KeyOrder, KeyQuery, KeyRow};
@@ -16,7 +17,8 @@ use queen_record::ids::Tenant;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::activity::{Reason, explained};
+use crate::activity::{Reason, explained, unpolled};
+use crate::workers::Busy;
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
@@ -38,6 +40,7 @@ routes! {
         ("queue" = Option<String>, Query, description = "Filter by queue"),
         ("consumerGroup" = Option<String>, Query, description = "Count only this group's backlogs"),
         ScopeParameters,
+        ("partitions" = Option<bool>, Query, description = "Also list the partitions that need attention in queues without a separator. Their `separator` is empty. Default: false"),
         ("search" = Option<String>, Query, description = "Text that the key contains, in any case"),
         ("sort" = Option<String>, Query, description = "`attention` (the default), `backlog`, `wait`, `share` or `key`"),
         ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 100"),
@@ -52,8 +55,10 @@ routes! {
 async fn keys<A: Api>(call: &Call<'_, A>) -> Handled {
     let owned = |name| call.query.filled(name).map(|text| text.map(Cow::into_owned));
     let (queue, group) = (owned("queue")?, owned("consumerGroup")?);
+    let has_partitions = call.query.boolean("partitions")?.unwrap_or(false);
     if let Some(queue) = &queue
         && scope::separator(call, queue)?.is_none()
+        && !has_partitions
     {
         return Err(ApiError::bad_request(
             "the queue has no keys, because its limits have no perKey.separator: set one \
@@ -71,14 +76,17 @@ async fn keys<A: Api>(call: &Call<'_, A>) -> Handled {
         group,
         partitions,
         search: owned("search")?,
+        has_partitions,
         order: order(owned("sort")?.as_deref())?,
         offset,
         limit: clamp("limit", limit, 1, LIMIT_MAX),
     });
     let api = call.api()?;
     let page = api.keys(query).await?;
+    let waiting = page.rows.iter().filter_map(|row| unpolled(row.lag.as_ref()?));
+    let busy = Busy::read(call, waiting.collect()).await;
     call.respond(&QueueKeys {
-        keys: page.rows.iter().map(|row| QueueKey::of(api, call.tenant, row)).collect(),
+        keys: page.rows.iter().map(|row| QueueKey::of(api, call.tenant, row, &busy)).collect(),
         total: page.total,
         truncated: offset.saturating_add(page.rows.len()) < page.total,
         incomplete: page.is_incomplete,
@@ -132,7 +140,7 @@ pub(crate) struct QueueKey<'a> {
     in_flight: u64,
     oldest_wait_seconds: u64,
     /// Whether the key is held, failing, delayed by a consumer, at its cap, filling its queue,
-    /// or had a push refused in the last minute.
+    /// or had a push refused in the last minute. A retry does not count if most of its recent attempts have succeeded.
     needs_attention: bool,
     /// Whether one pause covers the whole key, for `consumerGroup`.
     paused: bool,
@@ -171,13 +179,23 @@ pub(crate) struct QueueKey<'a> {
     /// How long one of its messages is usually leased. Null unless this leader has measured it recently.
     #[schema(required)]
     job_seconds: Option<f64>,
+    /// The share of `recentAttempts` that has failed, from 0 to 1, in the group where that is highest. Null without any.
+    #[schema(required)]
+    failure_rate: Option<f64>,
+    /// The attempts that this leader remembers, at most 32. A batch of one partition is one attempt.
+    recent_attempts: u32,
+    /// Present if `reason` is `no_consumer` because the workers are running other jobs.
+    #[serde(skip_serializing_if = "Not::not")]
+    workers_busy: bool,
 }
 
 impl<'a> QueueKey<'a> {
-    fn of<A: Api>(api: Scoped<'_, A>, tenant: Tenant, row: &'a KeyRow) -> Self {
+    fn of<A: Api>(api: Scoped<'_, A>, tenant: Tenant, row: &'a KeyRow, busy: &Busy) -> Self {
+        let mut workers_busy = false;
         let (reason, until, explanation) = match &row.lag {
             Some(lag) => {
-                let lag = explained(api, tenant, lag);
+                let lag = explained(api, tenant, lag, busy);
+                workers_busy = lag.workers_busy;
                 (Some(lag.reason), lag.until, Some(lag.explanation))
             }
             None if row.backlog > 0 => {
@@ -199,7 +217,11 @@ impl<'a> QueueKey<'a> {
                 format!("The backlog of key {} fills the queue's cap.", quoted(key))
             }
         });
-        let explanation = explanation.into_iter().chain(cause).reduce(|a, b| format!("{a} {b}"));
+        let (failed, attempts) = (row.attempts.failed(), row.attempts.count());
+        let failing = (row.attempts.is_failing() && row.needs_attention)
+            .then(|| format!("{failed} of its last {attempts} attempts have failed."));
+        let explanation =
+            explanation.into_iter().chain(failing).chain(cause).reduce(|a, b| format!("{a} {b}"));
         Self {
             queue: &row.queue,
             key: &row.key,
@@ -224,6 +246,9 @@ impl<'a> QueueKey<'a> {
             queue_filled_by: row.queue_filled_by.as_deref(),
             worker_share: row.worker_share.map(|share| (share * 1e4).round() / 1e4),
             job_seconds: row.job_time.map(|time| (time.as_secs_f64() * 1e6).round() / 1e6),
+            failure_rate: (failed * 10_000).checked_div(attempts).map(|it| f64::from(it) / 1e4),
+            recent_attempts: attempts,
+            workers_busy,
         }
     }
 }

@@ -8,6 +8,7 @@
 mod activity;
 mod analytics;
 mod depth;
+mod findings;
 mod group_reads;
 mod health;
 mod history;
@@ -16,9 +17,11 @@ mod keys;
 mod metrics;
 mod overview;
 mod settings;
+mod shell;
 mod status;
 mod usage;
+mod workers;
 
 queen_http_core::routes_of! {
-    pub mod activity, analytics, analytics::backlog, analytics::findings, analytics::queues, analytics::workload, depth, group_reads, health, history, jobs, keys, metrics, overview, settings, status, usage,
+    pub mod activity, analytics, analytics::backlog, analytics::findings, analytics::queues, analytics::workload, depth, findings, group_reads, health, history, jobs, keys, metrics, overview, settings, status, usage, workers,
 }

@@ -6,6 +6,7 @@ mod lag;
 mod link;
 mod queues;
 mod stuck;
+mod work;
 
 use std::time::Duration;
 
@@ -126,6 +127,14 @@ async fn prometheus<A: Api>(call: &Call<'_, A>) -> Handled {
             })
             .collect(),
     );
+    let fetched = call.options.stats.fetches.recent().into_iter();
+    series.gauge(
+        "queen_queue_fetch_age_seconds",
+        "Time since an application fetched from the queue on this node, for 25 hours",
+        fetched
+            .map(|(tenant, queue, age)| (tenant, vec![("queue", queue)], age.as_secs()))
+            .collect(),
+    );
     let health = call.gate.health();
     series.single("queen_serving", "1 if /health returns 200", u8::from(health.serving));
     let now = std::time::SystemTime::now();
@@ -174,6 +183,7 @@ async fn add_group(series: &mut Series, api: &impl Api, uptime: Duration) {
     cluster::add_peers(series, api);
     link::add(series, api);
     counters::add(series, api);
+    work::add_results(series, api);
     // The leader speaks for all: else everything would be counted once for each node.
     if health.role == "leader" {
         stuck::add(series, api);
@@ -184,6 +194,7 @@ async fn add_group(series: &mut Series, api: &impl Api, uptime: Duration) {
             letters.map(|(tenant, queue, count)| (tenant, vec![("queue", queue)], count)).collect(),
         );
         lag::add(series, api).await;
+        work::add_state(series, api).await;
     }
 }
 

@@ -93,7 +93,10 @@ async fn status<A: Api>(call: &Call<'_, A>) -> Handled {
     let response = StatusResponse {
         period: range.show(rows.len()),
         gaps,
-        throughput: rows.iter().map(|(minute, row)| throughput(&range, *minute, row)).collect(),
+        throughput: rows
+            .iter()
+            .map(|(minute, row)| throughput(&range, &told, *minute, row))
+            .collect(),
         queues: consumed(call, &queues).await?,
         messages: messages(&queues, &rows),
         leases,
@@ -138,16 +141,17 @@ pub(crate) struct ErrorTotals {
 }
 
 /// One step of the time.
-fn throughput(range: &Range, minute: u32, row: &Row) -> Throughput {
-    let (seconds, delivered) = (range.seconds(), row.count(Count::PopMessages));
+fn throughput(range: &Range, told: &[Told], minute: u32, row: &Row) -> Throughput {
+    let (rate, delivered) =
+        (|count| range.node_rate(told, minute, count), row.count(Count::PopMessages));
     Throughput {
         timestamp: TimeSeconds(history::at(minute)),
         ingested: row.count(Count::PushMessages),
-        ingested_per_second: Decimal::ratio(row.count(Count::PushMessages), seconds),
+        ingested_per_second: rate(Count::PushMessages),
         processed: row.count(Count::AckMessages),
-        processed_per_second: Decimal::ratio(row.count(Count::AckMessages), seconds),
+        processed_per_second: rate(Count::AckMessages),
         pop_messages: row.count(Count::PopMessages),
-        pop_per_second: Decimal::ratio(row.count(Count::PopMessages), seconds),
+        pop_per_second: rate(Count::PopMessages),
         avg_lag_ms: row.count(Count::PopLagMs) / delivered.max(1),
         max_lag_ms: row.gauge(Gauge::PopLagMs).most,
         loop_lag: loop_lag(row),

@@ -451,12 +451,21 @@ impl<A: Api> App<A> {
 
     /// What the leader answers to a question that this node can answer too; nothing when it does not answer it now.
     pub(crate) async fn look(&self, parts: &Parts, route: &Route, group: usize) -> Option<Answer> {
-        let leader = self.leader(parts, (route, group), Duration::ZERO).await.ok().flatten()?;
-        let attempt = Attempt::new(&parts.headers);
-        let to = (&*leader, answer_max(route));
-        let asked = forward(&self.peers, parts, Bytes::new(), to, &attempt);
-        let answer = tokio::time::timeout(LOOK_MAX, asked).await.ok()?.ok()?;
-        (answer.status() == StatusCode::OK).then_some(answer)
+        let until = tokio::time::Instant::now() + route.rules.election_wait;
+        loop {
+            let wait = until - tokio::time::Instant::now();
+            let leader = self.leader(parts, (route, group), wait).await.ok().flatten()?;
+            let attempt = Attempt::new(&parts.headers);
+            let to = (&*leader, answer_max(route));
+            let asked = forward(&self.peers, parts, Bytes::new(), to, &attempt);
+            match tokio::time::timeout(LOOK_MAX, asked).await.ok()? {
+                Ok(answer) if answer.status() == StatusCode::OK => return Some(answer),
+                Ok(answer) if answer.status() != StatusCode::SERVICE_UNAVAILABLE => return None,
+                _ if wait.is_zero() => return None,
+                // That member no longer leads, and this one may not know it yet.
+                _ => tokio::time::sleep(LEADER_LOOK).await,
+            }
+        }
     }
 
     /// The member that serves this call, when it is not this one.

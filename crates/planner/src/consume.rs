@@ -55,9 +55,9 @@ pub use groups::EngineGroup;
 use groups::{GroupName, GroupSet, Groups, PerGroup};
 #[doc(hidden)]
 pub use holds::Passes;
-#[doc(hidden)]
-pub use outcomes::DiskLedger;
 pub use outcomes::{DeadMessage, DeliveryEvent, DiskRoom, Exhausted};
+#[doc(hidden)]
+pub use outcomes::{DiskLedger, JobResult};
 pub use queen_ops::consume::{
     BatchSettled, BatchStep, Flow, NotUnblocked, QuietStatus, Throttle, UnblockAction,
 };

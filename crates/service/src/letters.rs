@@ -238,6 +238,20 @@ impl<N: Node> Service<N> {
         }
     }
 
+    /// Deletes the one dead letter that the request names, or else those that it would list.
+    #[doc(hidden)]
+    pub async fn remove_requested(
+        &self,
+        request: queen_api::DeadLetterRequest,
+        deadline: Duration,
+    ) -> Result<u64, CallError> {
+        let Some(id) = request.delete_only else {
+            return self.remove_listed(request.query, request.scope, deadline).await;
+        };
+        let queue = required_queue(&request.query)?;
+        self.remove_ids((request.query.tenant, &queue), &[id], deadline).await
+    }
+
     /// Deletes the dead letters that a listing would show.
     pub async fn remove_listed(
         &self,

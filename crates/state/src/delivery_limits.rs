@@ -109,6 +109,15 @@ impl State {
         Some(self.limits_in(row).1)
     }
 
+    /// Limits that have only the queue's separator, at a cost that does not grow with its keys.
+    #[doc(hidden)]
+    pub fn key_rule(&self, queue: &Queue) -> DeliveryLimits {
+        let row = self.kv(INTERNAL_TENANT, LIMITS_NAMESPACE, &limits_row(queue.id, ""));
+        let mut rule = DeliveryLimits::default();
+        rule.separator = row.and_then(|it| decode_limits(it.value(), [].into_iter()).1.separator);
+        rule
+    }
+
     /// All limits of a queue, each with its group. An empty name stands for every group.
     pub fn all_limits(&self, queue: &Queue) -> impl Iterator<Item = (&str, DeliveryLimits)> {
         self.internal_rows(LIMITS_NAMESPACE, queue.id.to_string()).map(|row| self.limits_in(row))

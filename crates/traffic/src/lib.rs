@@ -3,8 +3,11 @@
 
 mod activity;
 mod backlog_history;
+mod fetches;
 mod stats;
 
 pub use activity::{Activity, Served, Waiting};
 pub use backlog_history::BacklogHistory;
+#[doc(hidden)]
+pub use fetches::Fetches;
 pub use stats::{HttpStats, add};

@@ -8,6 +8,7 @@ use queen_record::ids::{Micros, Tenant};
 
 use crate::activity::Activity;
 use crate::backlog_history::BacklogHistory;
+use crate::fetches::Fetches;
 
 /// Requests and messages by verb; relaxed counters, each only rises.
 #[derive(Debug)]
@@ -50,6 +51,9 @@ pub struct HttpStats {
     pub queues: Activity,
     /// Recent backlogs.
     pub backlog: BacklogHistory,
+    /// The queues that applications read by offset.
+    #[doc(hidden)]
+    pub fetches: Fetches,
 }
 
 impl HttpStats {
@@ -76,6 +80,7 @@ impl HttpStats {
             pop_lag_most_ms: AtomicU64::new(0),
             queues: Activity::default(),
             backlog: BacklogHistory::default(),
+            fetches: Fetches::default(),
         }
     }
 

@@ -1,13 +1,14 @@
 //! What every read works with.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
-use queen_api::{CallError, PopRequest};
+use queen_api::{CallError, ConsumeRequest, PopRequest, ResultLog};
 use queen_clock::LeaderClock;
 use queen_lookup::Reader;
 use queen_model::Entry;
 use queen_qlog::Damage;
+use queen_record::ids::Uuid;
 use queen_state::State;
 
 use crate::polls::{Poll, Polls};
@@ -35,6 +36,7 @@ pub struct Views {
     pub(crate) reached: crate::reached::ReachedByGroup,
     pub(crate) recent: Recent,
     pub(crate) polls: Polls,
+    pub(crate) results: OnceLock<Arc<dyn ResultLog>>,
     pub(crate) warned: Warned,
     /// On the monotonic clock.
     pub(crate) started_us: i64,
@@ -54,6 +56,7 @@ impl Views {
             state,
             reader,
             polls: Polls::new(clock.clone()),
+            results: OnceLock::new(),
             warned: Warned::default(),
             started_us: clock.monotonic_us(),
             last_lag: crate::lag_report::LastReport::default(),
@@ -73,7 +76,26 @@ impl Views {
 
     /// Records that a consumer is polling, until the result is dropped.
     pub fn poll(&self, request: &PopRequest) -> Poll<'_> {
-        self.polls.begin(request)
+        self.polls.begin(request, None)
+    }
+
+    /// The same, and records who it is.
+    #[doc(hidden)]
+    pub fn poll_of(&self, request: &ConsumeRequest) -> Poll<'_> {
+        let holder = request.holder.as_deref().map(|it| (it, request.holder_name_bytes));
+        self.polls.begin(&request.pop, holder)
+    }
+
+    /// Records that the holder of a lease is alive.
+    #[doc(hidden)]
+    pub fn note_renewal(&self, lease: Uuid) {
+        self.polls.note_renewal(lease);
+    }
+
+    /// Sets where the results of jobs come from. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn set_results(&self, results: Arc<dyn ResultLog>) {
+        self.results.get_or_init(|| results);
     }
 
     /// Call when this node becomes the leader, because it has missed the pops of other leaders.

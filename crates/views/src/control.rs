@@ -44,6 +44,8 @@ pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
     status.holder = lease.and(cursor.holder()).cloned();
     status.expired_leases = progress.expired_leases(first, now);
     status.retry_at = progress.not_before(first).filter(|at| *at > now);
+    status.is_wait_requested = status.retry_at.is_some()
+        && status.failure.as_ref().is_some_and(|it| crate::reasons::is_request(it, &progress));
     status.failures = status.offset.map_or(0, |offset| failures_of(cursor, offset));
     status.key_delays = key_delays(cursor, at.row.log_start().max(progress.wanted));
     Some(status)
@@ -74,6 +76,7 @@ pub(crate) fn attempts(at: At<'_>, group: &Group, offset: Offset) -> Attempts {
     attempts.failures = failures_of(cursor, offset);
     attempts.last_failure = progress.failure(offset).filter(|it| it.offset == offset).cloned();
     attempts.worker = cursor.holder().cloned();
+    attempts.started = cursor.lease().map(|lease| lease.acquired);
     // A conflating group counts at the start of the span that its newest delivery stands for.
     let (counted, from) = if group.conflates() {
         (log.blocker(&progress, true), at.row.log_start())

@@ -14,6 +14,7 @@ use super::oldest::Oldest;
 use super::parts::CursorParts;
 use super::reasons::{Head, Reasons};
 use super::sampled::Extent;
+use super::waits::{KeyRule, WaitSum, Waits};
 use super::walk::{At, Target, Walked};
 use crate::Views;
 
@@ -83,6 +84,7 @@ pub(crate) struct GroupFigures {
     pub(crate) oldest: Option<Micros>,
     /// The oldest that no pause, limit or delay keeps back.
     pub(crate) unexcused: Option<Micros>,
+    pub(crate) waits: Waits,
 }
 
 #[derive(Default)]
@@ -96,6 +98,7 @@ struct GroupSum {
     /// The same as `oldest` until a partition is excused.
     unexcused: Option<Oldest>,
     oldest: Oldest,
+    waits: WaitSum,
 }
 
 /// A walk under way.
@@ -104,6 +107,7 @@ pub(crate) struct Gathering {
     now: Micros,
     reasons: Reasons,
     limits: SharedLimits,
+    key_rule: KeyRule,
     keys: KeyNumbers,
     visited: u64,
     subscriptions: Option<u64>,
@@ -204,7 +208,11 @@ impl Gathering {
             sum.lag += left.pending;
             if let Some(parts) = parts {
                 let head = Head::new(group, left.first);
-                let first = self.reasons.first_unexcused(views, at, head, parts);
+                let mut first = None;
+                self.reasons.each(views, (at, head), parts, |offset, wait| {
+                    first = first.or((!wait.is_excused()).then_some(offset));
+                    sum.waits.visit(at, offset, wait, &mut self.key_rule);
+                });
                 if first != Some(left.first) {
                     sum.unexcused.get_or_insert_with(|| sum.oldest.clone());
                 }
@@ -255,7 +263,8 @@ impl Gathering {
         let oldest = self.oldest.find(views, route, lookups)?;
         let mut groups = Vec::with_capacity(self.groups.len());
         for (number, sum) in self.groups {
-            let GroupSum { partitions, with_lag, lag, consumed, demand, unexcused, oldest } = sum;
+            let GroupSum { partitions, with_lag, lag, consumed, demand, unexcused, oldest, waits } =
+                sum;
             let oldest = oldest.find(views, route, lookups)?;
             let mut demand = demand.unwrap_or_default();
             demand.confirm(views, route, DEMAND_LOOKUPS_MAX.min(*lookups))?;
@@ -273,6 +282,7 @@ impl Gathering {
                 demand,
                 oldest,
                 unexcused,
+                waits: waits.finish(views, route, DEMAND_LOOKUPS_MAX.min(*lookups))?,
             });
         }
         Ok(QueueFigures {

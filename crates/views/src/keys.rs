@@ -5,22 +5,23 @@ mod count;
 mod workers;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(crate) use cache::KeyCache;
 use count::{KeyCount, KeySum, Worst};
-use queen_api::{CallError, KeyOrder, KeyPage, KeyQuery, KeyRow, LaggingCursor};
+use queen_api::{CallError, KeyOrder, KeyPage, KeyQuery, KeyRow, LaggingCursor, RecentAttempts};
 use queen_model::{DeliveryLimits, Partitions, spread_prefix};
 use queen_planner::consume::WorkerUsage;
 use queen_record::ids::Micros;
-use queen_state::{QUEUE_MODE, Queue, State};
+use queen_state::{Group, QUEUE_MODE, Queue, State};
 use workers::Workers;
 
 use crate::oldest::seconds_since;
 use crate::reasons::{Reasons, Urgency};
 use crate::sampled::Extent;
 use crate::walk::{self, Target};
+use crate::work::Subject;
 use crate::{Views, partition_lag};
 
 /// A key needs attention for this long after a push to it was refused.
@@ -41,11 +42,13 @@ struct KeyedQueue {
     target: Target,
     limits: DeliveryLimits,
     count: Arc<KeyCount>,
-    /// The keys that have limits or refused pushes, each with its last refusal. They are listed even
-    /// without a partition.
+    /// The keys that have limits, refused pushes or failed attempts, each with its last refusal.
+    /// They are listed even without a partition.
     named: BTreeMap<String, Option<Micros>>,
     /// The key that is most to blame, while the queue's own cap refuses pushes.
     filled_by: Option<String>,
+    /// The keys whose recent attempts have mostly failed.
+    failing: BTreeSet<String>,
     workers: Workers,
 }
 
@@ -85,7 +88,8 @@ pub fn key_page(
         let counted = queue.count.keys.iter().map(|(key, sum)| (&**key, sum));
         let others = queue.named.keys().filter(|key| !queue.count.keys.contains_key(key.as_str()));
         let all = counted.chain(others.map(|key| (key.as_str(), &empty)));
-        entries.extend(all.filter(|(key, _)| matches(key)).map(|it| Entry::new(queue, it, now)));
+        let found = all.filter(|(key, _)| matches(key)).map(|it| Entry::new(views, queue, it, now));
+        entries.extend(found.filter(|it| queue.limits.separator.is_some() || it.needs_attention()));
     }
     if query.order == KeyOrder::Share {
         for entry in &mut entries {
@@ -114,7 +118,7 @@ pub fn key_page(
 }
 
 impl KeyedQueue {
-    /// `None` if the queue has no separator.
+    /// `None` if the queue has no separator, unless the query asks for its partitions.
     fn count(
         views: &Arc<Views>,
         target: Target,
@@ -125,10 +129,14 @@ impl KeyedQueue {
         let found = {
             let state = views.state.read();
             let queue = target.queue(&state);
-            queue.and_then(|it| Some((state.own_limits(it, "")?, Extent::of(it).is_large())))
+            let limits = |queue| state.own_limits(queue, "").unwrap_or_default();
+            queue.map(|queue| (limits(queue), Extent::of(queue).is_large()))
         };
         let Some((limits, is_large)) = found else { return Ok(None) };
-        let Some(separator) = limits.separator.as_deref() else { return Ok(None) };
+        let Some(separator) = limits.separator.as_deref().or(query.has_partitions.then_some(""))
+        else {
+            return Ok(None);
+        };
         let is_whole =
             query.partitions == Partitions::All && query.group.is_none() && query.filter.is_none();
         let count_of =
@@ -143,7 +151,8 @@ impl KeyedQueue {
         let count = if is_whole { count_all()? } else { count_of(query)? };
         let mut filled_by = None;
         // A cap of 0 closes a queue on purpose. A narrow token must not learn of other keys.
-        if let (Some(cap @ 1..), None) = (limits.total.max_backlog, &query.filter) {
+        let cap = limits.total.max_backlog.filter(|_| limits.separator.is_some());
+        if let (Some(cap @ 1..), None) = (cap, &query.filter) {
             let all = if is_whole { count.clone() } else { count_all()? };
             let now = views.clock.now();
             let has_refused =
@@ -169,8 +178,24 @@ impl KeyedQueue {
             let last = named.entry(limits.key_of(name).to_owned()).or_default();
             *last = Some(*time).max(*last);
         }
+        let failing = failing_keys(views, &target, &limits, query);
+        for key in &failing {
+            named.entry(key.clone()).or_default();
+        }
         let workers = Workers::of(usage, separator, query);
-        Ok(Some(Self { target, limits, count, named, filled_by, workers }))
+        Ok(Some(Self { target, limits, count, named, filled_by, failing, workers }))
+    }
+
+    /// The recent attempts of a key in the groups that `shows` accepts: those of the worst group.
+    fn attempts(&self, views: &Views, key: &str, shows: impl Fn(&Group) -> bool) -> RecentAttempts {
+        let state = views.state.read();
+        let (Some(results), Some(queue)) = (views.results.get(), self.target.queue(&state)) else {
+            return RecentAttempts::default();
+        };
+        let all = queue.groups().filter(|it| shows(it));
+        let all = all.map(|group| results.of_key(queue.number, &group.name, key));
+        all.max_by_key(|it| (1000 * it.failed() / it.count().max(1), it.count()))
+            .unwrap_or_default()
     }
 
     /// A share would tell a narrow token how busy the other keys are.
@@ -182,7 +207,8 @@ impl KeyedQueue {
     fn mixes_keyless_jobs(&self) -> bool {
         let is_keyless = |key: &str| spread_prefix(key) == Some("");
         let mut keyless = self.count.keys.iter().filter(|(key, _)| is_keyless(key));
-        keyless.any(|(key, sum)| sum.backlog > 0 || self.workers.has_served(key))
+        self.limits.separator.is_some()
+            && keyless.any(|(key, sum)| sum.backlog > 0 || self.workers.has_served(key))
             && self.count.keys.keys().any(|key| !is_keyless(key))
     }
 
@@ -195,22 +221,65 @@ impl KeyedQueue {
     }
 }
 
-fn is_recent(refusal: Micros, now: Micros) -> bool {
+fn failing_keys(
+    views: &Views,
+    target: &Target,
+    rule: &DeliveryLimits,
+    query: &KeyQuery,
+) -> BTreeSet<String> {
+    let (state, now) = (views.state.read(), views.clock.now());
+    let Some(queue) = target.queue(&state) else { return BTreeSet::new() };
+    let mut keys = BTreeSet::new();
+    for group in queue.groups() {
+        let found = Subject { views, state: &state, queue, group, rule, now }.failing_keys();
+        let shown = found.into_iter().filter(|it| {
+            query.partitions.covers(&it.partition)
+                && shows_group(query, &queue.name, &it.partition, &group.name)
+        });
+        keys.extend(shown.map(|it| it.key));
+    }
+    keys
+}
+
+fn shows_group(query: &KeyQuery, queue: &str, partition: &str, group: &str) -> bool {
+    query.group.as_deref().is_none_or(|wanted| wanted == group)
+        && query.filter.as_ref().is_none_or(|it| it.may_consume(queue, Some(partition), group))
+}
+
+pub(crate) fn is_recent(refusal: Micros, now: Micros) -> bool {
     seconds_since(refusal, now) < REFUSING_S
 }
 
 impl<'a> Entry<'a> {
-    fn new(queue: &'a KeyedQueue, (key, sum): (&'a str, &'a KeySum), now: Micros) -> Self {
+    fn new(
+        views: &Views,
+        queue: &'a KeyedQueue,
+        (key, sum): (&'a str, &'a KeySum),
+        now: Micros,
+    ) -> Self {
+        let mostly_succeeds = || {
+            let attempts = queue
+                .attempts(views, key, |it| sum.worst.is_some_and(|worst| worst.group == it.number));
+            2 * attempts.failed() < attempts.count()
+        };
         // A cap of 0 closes a key on purpose.
         let is_full = |cap: u64| (1..=sum.backlog).contains(&cap);
         let lacks_room = queue.is_refusing(key, now)
             || queue.limits.of_key(key).limit.max_backlog.is_some_and(is_full);
         let urgencies = [
-            sum.urgency(),
+            match sum.urgency() {
+                Some(Urgency::Retrying) if mostly_succeeds() => Some(Urgency::Waiting),
+                urgency => urgency,
+            },
+            queue.failing.contains(key).then_some(Urgency::Failing),
             (queue.filled_by.as_deref() == Some(key)).then_some(Urgency::FillsQueue),
             lacks_room.then_some(Urgency::Failing),
         ];
         Self { queue, key, sum, urgency: urgencies.into_iter().flatten().min(), share: None }
+    }
+
+    fn needs_attention(&self) -> bool {
+        self.urgency.is_some_and(|urgency| urgency < Urgency::Waiting)
     }
 
     /// The least comes first.
@@ -235,8 +304,7 @@ impl<'a> Entry<'a> {
         reasons: &mut Reasons,
         group_limits: &mut BTreeMap<(Arc<str>, String), Option<DeliveryLimits>>,
     ) -> Result<KeyRow, CallError> {
-        let Self { queue: keyed @ KeyedQueue { target, limits, .. }, key, sum, urgency, .. } =
-            *self;
+        let Self { queue: keyed @ KeyedQueue { target, limits, .. }, key, sum, .. } = *self;
         let now = views.clock.now();
         let mut row = queen_api::build!(KeyRow {
             queue: target.name.clone(),
@@ -248,7 +316,7 @@ impl<'a> Entry<'a> {
             backlog: sum.backlog,
             in_flight: sum.in_flight,
             wait_seconds: sum.oldest.map_or(0, |oldest| seconds_since(oldest, now)),
-            needs_attention: urgency.is_some_and(|urgency| urgency < Urgency::Waiting),
+            needs_attention: self.needs_attention(),
             limits: limits.of_key(key),
             failure: sum.failure.as_deref().cloned(),
             refused_at: keyed.refused_at(key),
@@ -265,6 +333,8 @@ impl<'a> Entry<'a> {
                 .as_ref()
                 .is_none_or(|it| it.may_consume(&target.name, Some(&prefix), group))
         });
+        row.attempts =
+            keyed.attempts(views, key, |it| shows_group(query, &target.name, &prefix, &it.name));
         let cursor = {
             let state = views.state.read();
             let Some(queue) = target.queue(&state) else { return Ok(row) };

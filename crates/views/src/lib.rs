@@ -59,7 +59,10 @@ mod timers;
 pub mod trace_queue;
 mod traces;
 mod usage;
+mod waits;
 mod walk;
+mod work;
+mod workers;
 
 pub use browse::{list_messages, list_messages_in};
 pub use changed::changed;
@@ -103,3 +106,5 @@ pub use streams::query_state;
 pub use timers::{describe_timer, list_timers, timer_count};
 pub use traces::{trace_names, traced, traces};
 pub use usage::{NodeUsage, usage};
+#[doc(hidden)]
+pub use {work::work, workers::workers};

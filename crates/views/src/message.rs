@@ -153,6 +153,7 @@ pub(crate) fn group_report(
     if matches!(status, DeliveryStatus::Pending | DeliveryStatus::Processing) {
         let mut attempts = attempts(backlogs.at, group, offset);
         attempts.worker.take_if(|_| status == DeliveryStatus::Pending);
+        attempts.started.take_if(|_| status == DeliveryStatus::Pending);
         report.attempts = Some(attempts);
     }
     Some(report)

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use queen_api::{LagReason, Throttle, kafka};
+use queen_api::{LagReason, RecentAttempts, Throttle, kafka};
 use queen_model::{DeliveryLimits, Failure};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset};
-use queen_state::{Group, Next, QUEUE_MODE, QueueNumber, Stop, Terms};
+use queen_state::{Group, Next, Progress, QUEUE_MODE, QueueNumber, Stop, Terms};
 
 use crate::Views;
 use crate::demand::SharedLimits;
@@ -24,8 +24,10 @@ pub(crate) enum Urgency {
     Held,
     /// Its key fills the queue's cap, so that the pushes of other keys are refused.
     FillsQueue,
-    /// Its message has failed, its leases expire, or a consumer has delayed its key.
+    /// It keeps failing, its leases keep expiring, or a consumer has delayed its key.
     Failing,
+    /// Its message has failed, or a lease has expired, but not often.
+    Retrying,
     Waiting,
     /// See [`Wait::is_excused`].
     Excused,
@@ -62,13 +64,27 @@ pub(crate) struct Wait<'s> {
     /// `Ready` if a pop would get it, whether or not anybody polls.
     pub(crate) reason: LagReason,
     pub(crate) failure: Option<&'s Failure>,
-    has_expired_leases: bool,
+    expired_leases: u32,
+    /// Whether it is a backoff that a handler has asked for, without an error.
+    is_requested: bool,
+    /// Whether its unordered partition has stopped, because its jobs keep failing.
+    is_stopped: bool,
+    /// Whether `failure` is more than a request for a wait.
+    has_error: bool,
 }
 
 impl Wait<'_> {
-    /// Whether a pause, a limit or a delay keeps it back. A leased message is never excused.
+    /// Whether a pause, a limit, a delay or its handler keeps it back. A leased message is never
+    /// excused.
     pub(crate) fn is_excused(self) -> bool {
         matches!(self.reason, LagReason::Paused | LagReason::Limited(_) | LagReason::Delayed(_))
+            || self.is_requested
+    }
+
+    /// Whether it has failed too often for an accident. This needs no memory of the leader.
+    pub(crate) fn keeps_failing(self) -> bool {
+        let is_frequent = |it: &Failure| it.attempt >= RecentAttempts::FAILING_STREAK;
+        self.is_stopped || self.has_error && self.failure.is_some_and(is_frequent)
     }
 
     pub(crate) fn urgency(self) -> Urgency {
@@ -77,7 +93,10 @@ impl Wait<'_> {
             // An operator has already dealt with its failures.
             LagReason::Paused => Urgency::Excused,
             LagReason::Limited(Throttle::KeyDelay(_)) => Urgency::Failing,
-            _ if self.failure.is_some() || self.has_expired_leases => Urgency::Failing,
+            _ if self.is_requested => Urgency::Excused,
+            _ if self.keeps_failing() || self.expired_leases > 1 => Urgency::Failing,
+            _ if self.has_error || self.expired_leases > 0 => Urgency::Retrying,
+            LagReason::WaitingForRoom(_) => Urgency::Retrying,
             _ if self.is_excused() => Urgency::Excused,
             _ => Urgency::Waiting,
         }
@@ -110,20 +129,21 @@ impl Reasons {
         self.of_part(views, at, head, &parts.shown(), parts.stop())
     }
 
-    /// The oldest pending message whose wait is not excused.
-    pub(crate) fn first_unexcused<'s>(
+    /// Visits the first job of each part, by offset.
+    pub(crate) fn each<'s>(
         &mut self,
         views: &Views,
-        at: At<'s>,
-        head: Head<'s>,
+        (at, head): (At<'s>, Head<'s>),
         parts: &CursorParts<'s>,
-    ) -> Option<Offset> {
-        let mut is_unexcused =
-            |part: &CursorPart<'s>| !self.of_part(views, at, head, part, None).is_excused();
+        mut visit: impl FnMut(Offset, Wait<'s>),
+    ) {
         if parts.is_ordered() {
-            return is_unexcused(parts.head()).then_some(head.offset);
+            return visit(head.offset, self.of_part(views, at, head, parts.head(), None));
         }
-        parts.iter().filter(CursorPart::has_jobs).find(is_unexcused).map(|part| part.first())
+        let stop = parts.stop();
+        for part in parts.iter().filter(CursorPart::has_jobs) {
+            visit(part.first(), self.of_part(views, at, head, &part, stop));
+        }
     }
 
     /// Why the first job of a part waits. `stop` is that of its partition.
@@ -168,9 +188,23 @@ impl Reasons {
                 _ => LagReason::Ready,
             },
         };
-        let has_expired_leases = progress.expired_leases(first, self.now) > 0;
-        Wait { reason, failure, has_expired_leases }
+        let is_request = failure.is_some_and(|it| is_request(it, progress));
+        Wait {
+            reason,
+            failure,
+            expired_leases: progress.expired_leases(first, self.now),
+            is_requested: is_request && matches!(reason, LagReason::Backoff(_)),
+            is_stopped: stop == Some(Stop::Failing),
+            has_error: !is_request && failure.is_some_and(|it| !it.waits_for_room),
+        }
     }
+}
+
+/// Whether a `retry` without an error has ended the last delivery. The kind of the ack is not
+/// stored, but one with `failed` would have been counted.
+pub(crate) fn is_request(last: &Failure, progress: &Progress<'_>) -> bool {
+    let failed = progress.failures.map_or(0, |it| it.counts.of(last.offset));
+    last.error.is_empty() && last.attempt > failed && !(last.is_held || last.waits_for_disk)
 }
 
 /// The limits that one group has reached, and the keys that it has delayed.

@@ -7,12 +7,14 @@ use queen_api::{
     GroupDeleted, LetterRef, LetterSelect, QueueChange, Replay, ReplayRequest,
 };
 use queen_model::RetryPolicy;
-use queen_record::ids::Tenant;
+use queen_record::ids::{Tenant, Uuid};
 
 use super::Scoped;
 use crate::Action::{Manage, Produce, Read};
 use crate::grants::{Names, Resource};
 use crate::{Error, Forbidden};
+
+const NO_LETTER_GRANT: &str = "the token has no manage grant for this dead letter";
 
 /// What a dead letter filter selects.
 pub(super) fn letters_of(filter: &DeadLetterQuery) -> Resource<'_> {
@@ -84,8 +86,7 @@ impl<A: Api> Scoped<'_, A> {
         request.apply_preset(self.api, &found);
         let source = Resource::partition(&found.queue, &found.partition);
         if !grants.allows(Manage, source.groups(request.is_group_only.then_some(&*found.group))) {
-            let text = "the token has no manage grant for this dead letter";
-            return Err(Forbidden(text.to_owned()).into());
+            return Err(Forbidden(NO_LETTER_GRANT.to_owned()).into());
         }
         let queue = request.to.queue.as_ref().unwrap_or(&found.queue);
         let partition = request.to.partition.as_ref().unwrap_or(&found.partition);
@@ -118,7 +119,30 @@ impl<A: Api> Scoped<'_, A> {
         request: DeadLetterRequest,
         deadline: Duration,
     ) -> Result<u64, Error> {
-        self.require_in(Manage, letters_of(&request.query), &request.scope)?;
+        match request.delete_only {
+            None => self.require_in(Manage, letters_of(&request.query), &request.scope)?,
+            Some(id) => return self.delete_dead_letter(request.query.tenant, id, deadline).await,
+        }
+        Ok(self.api.delete_dead_letters(request, deadline).await?)
+    }
+
+    /// Needs `manage` on the dead letter's partition, for its group. Returns 0 if it does not exist.
+    #[doc(hidden)]
+    pub async fn delete_dead_letter(
+        self,
+        tenant: Tenant,
+        id: Uuid,
+        deadline: Duration,
+    ) -> Result<u64, Error> {
+        let found = self.api.locate_letter(tenant, LetterRef::Id(id)).await?;
+        let Some(found) = found else { return Ok(0) };
+        let source = Resource::partition(&found.queue, &found.partition);
+        if !self.allows(Manage, source.groups(Some(&found.group))) {
+            return Err(Forbidden(NO_LETTER_GRANT.to_owned()).into());
+        }
+        let mut request = DeadLetterRequest::default();
+        (request.query.tenant, request.query.queue) = (tenant, Some(found.queue));
+        request.delete_only = Some(id);
         Ok(self.api.delete_dead_letters(request, deadline).await?)
     }
 

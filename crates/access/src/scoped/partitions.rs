@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_api::{Api, KeyPage, KeyQuery, LimitScope, Limited, PartitionFilter, Retried, Selection};
+use queen_api::{WorkQuery, WorkReport, WorkerReport};
 use queen_model::Partitions;
 use queen_record::ids::{Micros, Tenant};
 
@@ -91,9 +92,45 @@ impl<A: Api> Scoped<'_, A> {
             let group = query.group.as_deref().map_or(Names::Irrelevant, Names::One);
             self.require_sight_in(Resource { group, ..selected }, &query.partitions)?;
         }
-        let grants = self.grants.filter(|_| !self.sees_cursors(selected));
-        query.filter = grants.map(|it| Arc::new(Sight(it.clone())) as Arc<dyn PartitionFilter>);
+        query.filter = self.sight().filter(|_| !self.sees_cursors(selected));
         Ok(self.api.keys(query).await?)
+    }
+
+    /// The workers of the groups that the caller may read or consume on a whole queue. Of other
+    /// groups, only those that run such jobs. The grants replace the query's filter.
+    pub async fn workers(self, mut query: WorkQuery) -> Result<WorkerReport, Error> {
+        query.filter = self.sight();
+        let mut report = self.api.workers(query).await?;
+        report.groups.retain(|it| self.sees_any_cursor(&it.queue, &it.group));
+        Ok(report)
+    }
+
+    /// Has only what the caller may read or consume. The grants replace the query's filter.
+    #[doc(hidden)]
+    pub async fn work(self, mut query: WorkQuery) -> Result<WorkReport, Error> {
+        query.filter = self.sight();
+        let mut report = self.api.work(query).await?;
+        report.queues.retain_mut(|queue| {
+            queue.whole.take_if(|_| !self.allows(Read, Resource::queue(&queue.name)));
+            queue.groups.retain(|it| self.sees_any_cursor(&queue.name, &it.workers.group));
+            queue.whole.is_some() || !queue.groups.is_empty() || !queue.refused.is_empty()
+        });
+        Ok(report)
+    }
+
+    /// Whether the caller may read or consume any part of a queue.
+    #[doc(hidden)]
+    pub fn sees_queue(self, queue: &str) -> bool {
+        self.sees_cursors(Resource { partition: Names::Irrelevant, ..Resource::queue(queue) })
+    }
+
+    fn sight(self) -> Option<Arc<dyn PartitionFilter>> {
+        self.grants.map(|it| Arc::new(Sight(it.clone())) as Arc<dyn PartitionFilter>)
+    }
+
+    fn sees_any_cursor(self, queue: &str, group: &str) -> bool {
+        let partition = Names::Irrelevant;
+        self.sees_cursors(Resource { partition, ..Resource::queue(queue).group(group) })
     }
 
     /// Needs `read` on the selection, for any group.

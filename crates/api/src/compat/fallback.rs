@@ -35,6 +35,15 @@ pub(crate) fn narrow(partition: &mut Option<String>, scope: Partitions) -> Resul
     Ok(())
 }
 
+pub(crate) async fn delete_dead_letters<A: Api + ?Sized>(
+    api: &A,
+    crate::DeadLetterRequest { query, scope, delete_only }: crate::DeadLetterRequest,
+    deadline: Duration,
+) -> Result<u64, CallError> {
+    refuse_if(delete_only.is_some(), "deleting one dead letter")?;
+    api.delete_listed_letters_in(query, scope, deadline).await
+}
+
 pub(crate) fn timer_ops(
     changes: Vec<crate::TimerChange>,
 ) -> Result<Vec<crate::TimerOp>, CallError> {

@@ -112,3 +112,23 @@ fn what_was_done_just_before_a_stop_is_remembered() {
         node.stop();
     }
 }
+
+#[test]
+fn a_step_that_has_only_begun_shows_its_true_rate() {
+    let node = Program::fresh(&[("METRICS_FLUSH_MS", "1000")]);
+    let started = std::time::Instant::now();
+    node.post("/api/v1/push", &json!({"items": vec![json!({"queue": "q", "payload": 1}); 600]}));
+    let from = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() - 30 * 86_400;
+    let mut text = Vec::new();
+    queen_time::iso0(&mut text, queen_record::ids::Micros(from.cast_signed() * 1_000_000));
+    let from = String::from_utf8(text).unwrap();
+    // A step of this range has six hours.
+    for (route, list) in [("worker-metrics", "timeSeries"), ("queue-ops", "series")] {
+        let rate =
+            || ask(&node, &format!("{route}?from={from}"))[list][0]["pushPerSecond"].as_f64();
+        wait(|| rate() > Some(0.0), || format!("{route} has no sample"));
+        // The node has taken samples since shortly before the push.
+        let least = 600.0 / (started.elapsed().as_secs_f64() + 60.0);
+        assert!(rate() > Some(least), "{route}: {:?}", rate());
+    }
+}

@@ -13,6 +13,7 @@ use crate::program::Program;
 /// Paths in a response whose values depend on timing, the host or the build. Only their types are compared.
 const VOLATILE: &[&str] = &[
     ".bytes",
+    ".findings.effect",
     ".groups.secondsSincePoll",
     ".keys.oldestWaitSeconds",
     ".lag.time.avg",
@@ -39,6 +40,7 @@ const VOLATILE: &[&str] = &[
     ".raft.commit",
     ".raft.kinds",
     ".statsAge",
+    ".workersKnown",
 ];
 
 /// Maps the generated IDs of a transcript to the IDs of this run.

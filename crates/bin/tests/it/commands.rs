@@ -18,6 +18,7 @@ mod reads;
 mod relay;
 pub(crate) mod removal;
 mod rotation;
+mod status;
 mod tail;
 mod transfer;
 mod trouble;

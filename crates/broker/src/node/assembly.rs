@@ -168,6 +168,8 @@ impl Assembly {
         let reader = Reader::new(opened.qlog, Arc::new(vault));
         let views =
             Views::new(state.clone(), reader.clone(), entry_clock.clone(), stored, options.pages);
+        let tallies = Arc::<queen_cycle::Tallies>::default();
+        views.set_results(tallies.clone());
         let reporter = damage.clone();
         let on_damage = move |damage| reporter.report(damage);
         let data = Arc::new(Data::new(state, reader, entry_clock.clone(), views.into(), on_damage));
@@ -210,7 +212,7 @@ impl Assembly {
             encryption,
             backups: Arc::new(backups),
             erasures: Arc::default(),
-            tallies: Arc::default(),
+            tallies,
             events: Arc::default(),
         });
         if options.store_scrub.at_start {

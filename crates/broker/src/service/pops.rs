@@ -112,7 +112,7 @@ impl Broker {
         }
         let (tenant, names_lease) = (request.pop.tenant, request.lease.is_some());
         let token = self.tokens.fetch_add(1, Ordering::Relaxed);
-        let _poll = self.shared.data.views.poll(&request.pop);
+        let _poll = self.shared.data.views.poll_of(&request);
         let (frames, waits, commits) =
             (request.pop.frames, request.pop.wait, request.pop.commit_on_delivery);
         let deadline = request.pop.timeout + Duration::from_millis(500);

@@ -11,6 +11,7 @@ use queen_api::{
     TimerDetail, TimerListing, TimerQuery, TraceNames, TracePage, TraceQuery,
 };
 use queen_api::{ConsumerActivity, PartitionLag, SearchHits};
+use queen_api::{GroupResults, WorkQuery, WorkReport, WorkerReport};
 use queen_api::{History, LagReport, Limited, MessageList, MessageReport, QueueTotals};
 use queen_api::{KeyPage, KeyQuery, OutcomeQuery, QueueCounters, Selection, Uncompleted};
 use queen_model::Flag;
@@ -69,6 +70,22 @@ impl Reads for Broker {
             .await
     }
 
+    async fn workers(&self, query: WorkQuery) -> Result<WorkerReport, CallError> {
+        self.list_workers(query).await
+    }
+
+    async fn work(&self, query: WorkQuery) -> Result<WorkReport, CallError> {
+        self.report_work(query).await
+    }
+
+    fn group_results(&self) -> Vec<(Tenant, String, String, GroupResults)> {
+        self.all_group_results()
+    }
+
+    fn is_storage_full(&self) -> bool {
+        self.shared.node.is_full()
+    }
+
     async fn explain_lag(
         &self,
         LagRequest { query, scope, .. }: LagRequest,
@@ -80,9 +97,7 @@ impl Reads for Broker {
 
     async fn keys(&self, query: KeyQuery) -> Result<KeyPage, CallError> {
         let usage = self.shared.scan_limits(Some(query.tenant), query.queue.clone(), true).await?;
-        let mut refused = views::RefusedPushes::default();
-        refused.partitions = self.shared.tallies.full_partitions(query.tenant);
-        refused.queues = self.shared.tallies.full_queues(query.tenant);
+        let refused = self.refused_pushes(query.tenant);
         let service = &self.shared.service;
         service.read(move |data| views::key_page(&data.views, &query, &refused, &usage)).await
     }
@@ -103,7 +118,12 @@ impl Reads for Broker {
 
     fn queue_counters(&self) -> Vec<QueueCounters> {
         let _fatal = queen_api::panic::fatal();
-        self.shared.tallies.counters(&self.shared.data.state.read())
+        let state = self.shared.data.state.read();
+        let of_traces: BTreeSet<_> =
+            views::trace_queue::all(&state).map(|it| it.1.tenant).collect();
+        let mut counters = self.shared.tallies.counters(&state);
+        counters.retain(|queue| !of_traces.contains(&queue.tenant));
+        counters
     }
 
     fn count_fetched(&self, tenant: Tenant, queue: &str, records: u64) {

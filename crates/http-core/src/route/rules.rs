@@ -33,6 +33,8 @@ pub struct Rules {
     pub long_poll: Option<LongPoll>,
     /// Reads the request's own timeout, which also limits the wait for a leader.
     pub timeout: Option<FromQuery<Duration>>,
+    /// With [`Locality::LeaderIfAny`], how long it waits for an election.
+    pub election_wait: Duration,
     /// Whether undocumented query parameters are left to the handler, instead of causing a warning or an error.
     pub any_query: bool,
 }
@@ -185,6 +187,7 @@ impl Rules {
             leases: false,
             long_poll: None,
             timeout: None,
+            election_wait: Duration::ZERO,
             any_query: false,
         }
     }

@@ -20,17 +20,19 @@ pub(super) async fn steps<A: Api>(
     call: &Call<'_, A>,
     range: Range,
 ) -> Result<(Vec<QueueStep>, Gaps), ApiError> {
-    let mut all: BTreeMap<u32, BTreeMap<String, QueueRow>> = BTreeMap::new();
     let (told, gaps) = told(call, range).await?;
-    for QueuesTold { steps, .. } in told {
-        for (minute, rows) in steps {
-            let step = all.entry(minute).or_default();
-            for (queue, row) in rows {
-                step.entry(queue).or_default().add_node(&row);
-            }
+    Ok((merged(&told), gaps))
+}
+
+fn merged(told: &[QueuesTold]) -> Vec<QueueStep> {
+    let mut all: BTreeMap<u32, BTreeMap<String, QueueRow>> = BTreeMap::new();
+    for (minute, rows) in told.iter().flat_map(|node| &node.steps) {
+        let step = all.entry(*minute).or_default();
+        for (queue, row) in rows {
+            step.entry(queue.clone()).or_default().add_node(row);
         }
     }
-    Ok((all.into_iter().collect(), gaps))
+    all.into_iter().collect()
 }
 
 async fn told<A: Api>(
@@ -87,24 +89,23 @@ routes! {
 )]
 async fn operations<A: Api>(call: &Call<'_, A>) -> Handled {
     let range = Range::of(call)?;
-    let (steps, gaps) = steps(call, range).await?;
+    let (told, gaps) = told(call, range).await?;
+    let steps = merged(&told);
     let (mut series, mut queues) = (Vec::new(), BTreeSet::new());
     for (minute, rows) in &steps {
         for (queue, row) in rows {
             queues.insert(queue.as_str());
+            let rate = |count| range.queue_rate(&told, (*minute, queue), count);
             series.push(QueueSample {
                 bucket: TimeSeconds(history::at(*minute)),
                 queue_name: queue,
                 operation_counts: counts(row),
                 partition_count: Null,
                 delivery_lag: lag(row),
-                push_per_second: Decimal::ratio(
-                    row.count(QueueCount::PushMessages),
-                    range.seconds(),
-                ),
-                pop_per_second: Decimal::ratio(row.count(QueueCount::PopMessages), range.seconds()),
-                ack_per_second: Decimal::ratio(row.count(QueueCount::Consumed), range.seconds()),
-                empty_per_second: Decimal::ratio(row.count(QueueCount::PopEmpty), range.seconds()),
+                push_per_second: rate(QueueCount::PushMessages),
+                pop_per_second: rate(QueueCount::PopMessages),
+                ack_per_second: rate(QueueCount::Consumed),
+                empty_per_second: rate(QueueCount::PopEmpty),
                 parked_count: parked(row),
             });
         }

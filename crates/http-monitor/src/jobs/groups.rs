@@ -1,9 +1,11 @@
 //! The state of a job for each consumer group, with the sentences that every client shows.
 
+use std::ops::Not;
+
 use queen_access::Scoped;
 use queen_api::{
     Api, Attempts, CursorName, DeliveryStatus, GroupReport, JobDeadLetter, JobMatch, JobWait,
-    SkipReason,
+    LagReason, SkipReason,
 };
 use queen_http_core::shared::{MessageStatus, shown_status};
 use queen_http_core::wire::{Id, TimeMicros};
@@ -13,6 +15,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::activity::{Cause, Reason, cause, delays, repeated, time};
+use crate::workers::Busy;
 
 /// For a job that was ended by someone other than its handler.
 const MAY_HAVE_RUN: &str = " A handler that was already running may have taken effect.";
@@ -46,6 +49,12 @@ pub(crate) struct JobGroupRow<'a> {
     until: Option<TimeMicros>,
     #[schema(required)]
     worker: Option<&'a str>,
+    /// When `worker` leased it.
+    #[schema(required)]
+    started_at: Option<TimeMicros>,
+    /// Present if `reason` is `no_consumer` because the workers are running other jobs.
+    #[serde(skip_serializing_if = "Not::not")]
+    workers_busy: bool,
     /// The `failed` acks so far. Null once the job has ended.
     #[schema(required)]
     failures: Option<u32>,
@@ -103,11 +112,19 @@ enum State {
     Ended,
 }
 
+/// The queue and the groups in which no pop waits for the job.
+pub(super) fn unpolled(job: &JobMatch) -> impl Iterator<Item = (&str, &str)> {
+    let is_unpolled = |wait: &JobWait| wait.reason == LagReason::NoConsumer;
+    let groups = job.groups.iter().filter(move |it| it.wait.as_ref().is_some_and(is_unpolled));
+    groups.map(|report| (&*job.queue, &*report.group.name))
+}
+
 /// One row for each dead letter, and one for each group with another status.
 pub(super) fn rows<'a, A: Api>(
     api: Scoped<'_, A>,
     tenant: Tenant,
     job: &'a JobMatch,
+    busy: &Busy,
 ) -> Vec<JobGroupRow<'a>> {
     let has_letter = |report: &GroupReport| {
         report.status == DeliveryStatus::DeadLetter
@@ -121,10 +138,10 @@ pub(super) fn rows<'a, A: Api>(
                 let mut name = CursorName::new(tenant, &job.queue, &job.partition, row.name);
                 name.job = Some(report.offset);
                 let status = api.cursor_status(&name).unwrap_or_default();
-                let cause = cause(api, &name, &status, wait.reason, wait.last_poll.at);
+                let cause = cause(api, &name, &status, (wait.reason, wait.last_poll.at), busy);
                 row.set_waiting(&job.partition, wait, cause, attempts);
             } else {
-                row.set_running(attempts.worker.as_deref(), report.group.lease_expires);
+                row.set_running(attempts, report.group.lease_expires);
             }
             row.add_attempts(attempts);
             row.add_errors();
@@ -159,6 +176,8 @@ impl<'a> JobGroupRow<'a> {
             reason: None,
             until: None,
             worker: None,
+            started_at: None,
+            workers_busy: false,
             failures: None,
             retry_limit: 0,
             deliveries: None,
@@ -186,11 +205,15 @@ impl<'a> JobGroupRow<'a> {
         }
     }
 
-    fn set_running(&mut self, worker: Option<&'a str>, expires: Option<Micros>) {
+    fn set_running(&mut self, attempts: &'a Attempts, expires: Option<Micros>) {
+        let worker = attempts.worker.as_deref();
+        let since = attempts.started.map(|at| format!(" It started at {}.", time(at)));
         let on = worker.map(|worker| format!(" on {worker}")).unwrap_or_default();
         let lease = expires.map(|at| format!(", with a lease until {}", time(at)));
         self.state = State::Running;
-        self.explanation = format!("Running{on}{}.", lease.unwrap_or_default());
+        self.explanation =
+            format!("Running{on}{}.{}", lease.unwrap_or_default(), since.unwrap_or_default());
+        self.started_at = attempts.started.map(TimeMicros);
         self.worker = worker;
         self.until = expires.map(TimeMicros);
     }
@@ -203,7 +226,8 @@ impl<'a> JobGroupRow<'a> {
         attempts: &Attempts,
     ) {
         let ahead = wait.ahead;
-        let Cause { reason, until, explanation, .. } = cause;
+        let Cause { reason, until, explanation, are_workers_busy, .. } = cause;
+        self.workers_busy = are_workers_busy;
         self.state = match &attempts.last_failure {
             Some(failure) if failure.is_held => State::Held,
             Some(_) => State::Retrying,

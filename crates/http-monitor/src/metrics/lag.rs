@@ -114,13 +114,13 @@ fn unexplained(series: &mut Series, api: &impl Api, groups: &[GroupDemand]) {
     });
     series.gauge(
         "queen_group_unexplained_wait_seconds",
-        "Age of the oldest pending message that no pause, limit or delay holds back, for each group with a live consumer",
+        "Age of the oldest pending message that no pause, limit, delay or requested retry holds back, for each group with a live consumer",
         rows.collect(),
     );
 }
 
 /// If a family is cut, the series that an alert would fire on remain.
-fn largest_first(series: impl Iterator<Item = One<u64>>) -> Vec<One<u64>> {
+pub(super) fn largest_first(series: impl Iterator<Item = One<u64>>) -> Vec<One<u64>> {
     let mut series: Vec<_> = series.collect();
     series.sort_by_key(|(.., value)| Reverse(*value));
     series

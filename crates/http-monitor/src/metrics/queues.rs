@@ -3,6 +3,7 @@
 //! They are written here and not by the recorder, which never forgets a label: queues come and go.
 
 use std::fmt::{Display, Write};
+use std::time::Duration;
 
 use queen_record::ids::Tenant;
 
@@ -13,6 +14,14 @@ const LEFT_OUT: &str = "queen_queue_series_left_out";
 
 /// A series: whose queue, its labels and its value.
 pub(super) type One<V> = (Tenant, Vec<(&'static str, String)>, V);
+
+/// Durations.
+pub(super) struct Histogram {
+    /// Each upper bound in microseconds, with the values that exceed only the earlier bounds.
+    pub(super) buckets: Vec<(u64, u64)>,
+    pub(super) count: u64,
+    pub(super) sum_us: u64,
+}
 
 /// Series as text.
 #[derive(Debug, Default)]
@@ -50,22 +59,51 @@ impl Series {
         }
     }
 
-    fn family<V: Display>(&mut self, name: &str, kind: &str, help: &str, series: Vec<One<V>>) {
-        if series.is_empty() {
-            return;
+    /// Adds a family of histograms in seconds.
+    pub(super) fn histogram(&mut self, name: &str, help: &str, series: Vec<One<Histogram>>) {
+        let seconds = |us| Duration::from_micros(us).as_secs_f64();
+        for (labels, histogram) in self.begin(name, "histogram", help, series) {
+            let Histogram { buckets, count, sum_us } = histogram;
+            let mut below = 0;
+            for (bound_us, values) in buckets {
+                below += values;
+                let bound = seconds(bound_us);
+                self.line(format_args!("{name}_bucket{{{labels},le=\"{bound}\"}} {below}\n"));
+            }
+            self.line(format_args!("{name}_bucket{{{labels},le=\"+Inf\"}} {count}\n"));
+            self.line(format_args!("{name}_sum{{{labels}}} {}\n", seconds(sum_us)));
+            self.line(format_args!("{name}_count{{{labels}}} {count}\n"));
         }
-        self.left_out += series.len().saturating_sub(SERIES_MAX);
-        self.head(name, kind, help);
-        for (tenant, labels, value) in series.into_iter().take(SERIES_MAX) {
+    }
+
+    fn family<V: Display>(&mut self, name: &str, kind: &str, help: &str, series: Vec<One<V>>) {
+        for (labels, value) in self.begin(name, kind, help, series) {
+            self.line(format_args!("{name}{{{labels}}} {value}\n"));
+        }
+    }
+
+    /// Starts a family, and returns the series that it has room for, with their labels as text.
+    fn begin<V>(
+        &mut self,
+        name: &str,
+        kind: &str,
+        help: &str,
+        series: Vec<One<V>>,
+    ) -> Vec<(String, V)> {
+        if !series.is_empty() {
+            self.left_out += series.len().saturating_sub(SERIES_MAX);
+            self.head(name, kind, help);
+        }
+        let labelled = series.into_iter().take(SERIES_MAX).map(|(tenant, labels, value)| {
             let tenant = (tenant != Tenant::DEFAULT).then(|| ("tenant", tenant.to_string()));
             // A consumer group keeps its label. The tenant already tells such series apart.
             let group = self.group.filter(|_| labels.iter().all(|(name, _)| *name != "group"));
             let group = group.map(|group| ("group", group.to_string()));
             let labels = group.into_iter().chain(tenant).chain(labels);
             let labels = labels.map(|(name, value)| format!("{name}=\"{}\"", escaped(&value)));
-            let labels = labels.collect::<Vec<_>>().join(",");
-            self.line(format_args!("{name}{{{labels}}} {value}\n"));
-        }
+            (labels.collect::<Vec<_>>().join(","), value)
+        });
+        labelled.collect()
     }
 
     /// All of it.

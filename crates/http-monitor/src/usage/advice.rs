@@ -2,10 +2,10 @@
 //!
 //! A group, a member or a standby that may be alive gets a command that only shows its state.
 
-use std::fmt::Write;
-
 use queen_api::usage::{HeldBy, QueueUsage};
 use queen_record::ids::Tenant;
+
+use crate::shell::command_line;
 
 const DAY_S: i64 = 86_400;
 /// On a full disk, unread messages are not worth deleting below this share of the largest queue.
@@ -109,36 +109,6 @@ fn duration(seconds: i64) -> String {
     let (length, unit) =
         units.into_iter().find(|(length, _)| seconds >= *length).unwrap_or((1, 's'));
     format!("{}{unit}", (seconds / length).max(1))
-}
-
-/// A command line in which no name can be read as an option or as shell syntax.
-fn command_line(verb: &str, options: &[(&str, Option<&str>)], operand: &str) -> String {
-    let options: String = options
-        .iter()
-        .filter_map(|(name, value)| Some(format!(" --{name}={}", quoted((*value)?))))
-        .collect();
-    let end = if operand.starts_with('-') { " --" } else { "" };
-    format!("queen {verb}{options}{end} {}", quoted(operand))
-}
-
-fn quoted(text: &str) -> String {
-    if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/@".contains(&byte)) {
-        return text.to_owned();
-    }
-    // A terminal would act on other characters, or not show them.
-    if text.chars().all(|it| it == '\'' || it == '"' || it == '\\' || it.escape_debug().len() == 1)
-    {
-        return format!("'{}'", text.replace('\'', r"'\''"));
-    }
-    let escaped = text.bytes().fold(String::new(), |mut all, byte| {
-        if byte.is_ascii_alphanumeric() {
-            all.push(byte.into());
-        } else {
-            write!(all, r"\{byte:03o}").unwrap_or_default();
-        }
-        all
-    });
-    format!("$'{escaped}'")
 }
 
 #[cfg(test)]

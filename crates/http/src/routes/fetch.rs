@@ -1,8 +1,10 @@
 //! `POST /api/v1/fetch` and `POST /api/v1/fetch/offsets`.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use hyper::header::USER_AGENT;
 use queen_api::offload::offload;
 use queen_api::{
     Api, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest,
@@ -55,7 +57,15 @@ async fn fetch<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let names = request.entries.iter();
     let names: Vec<(String, String)> =
         names.map(|entry| (entry.queue.clone(), entry.partition.clone())).collect();
+    // The dashboard asks for one message, and `queen tail` only watches.
+    let is_reader = request.entries.iter().any(|entry| entry.bytes_max > 1)
+        && call.headers.get(USER_AGENT).is_none_or(|it| !it.as_bytes().starts_with(b"queen/"));
     let fetched = call.api()?.fetch_messages(request).await?;
+    let read = names.iter().zip(&fetched).filter(|(_, it)| is_reader && it.error.is_none());
+    let queues: BTreeSet<_> = read.map(|((queue, _), _)| queue).collect();
+    for queue in queues {
+        call.options.stats.fetches.note(call.tenant, queue);
+    }
     let bytes = json_len(&names, &fetched);
     let room = call.room(bytes).await?;
     offload(bytes, || wire::ok_in(room, &render(&names, &fetched)))

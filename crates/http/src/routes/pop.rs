@@ -73,7 +73,7 @@ routes! {
 ///   `preset: "recommended"`.
 /// - A pop that starts a group on messages which another group has completed gets a
 ///   [warning](workers.md#a-misspelt-group). With `declaredGroupsOnly`, a pop creates no group.
-/// - The header `x-queen-consumer` names the consumer, which operators then see as the holder of the lease.
+/// - The header `x-queen-consumer` names the consumer, which operators then see among the workers, and as the holder of the lease.
 /// - With the header `x-queen-unordered: true`, any request that pops can take
 ///   [unordered jobs](unordered.md) of a partition in which others are leased.
 /// - The header `Queen-Poll-Id` lets another request [end the poll](workers.md#ending-a-long-poll).
@@ -179,7 +179,8 @@ pub(super) async fn deliver<A: Api>(
     request.is_default_start = request.pop.subscribe == Subscribe::New && !names_start(&call.query);
     (request.follows_write, request.lease) = (follows_write, lease);
     request.shares_partitions = shares_partitions(call)?;
-    request.holder = holder::describe(call);
+    (request.holder, request.holder_name_bytes) =
+        (holder::describe(call), holder::name_bytes(call));
     (request.group_filter, request.per_partition) = (wanted, per_partition);
     let answer = call.api()?.consume(request).await;
     if matches!(answer, Err(queen_access::Error::Broker(CallError::Forgotten))) {

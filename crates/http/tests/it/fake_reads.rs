@@ -294,6 +294,12 @@ impl Reads for Fake {
         [async] stream_queries(Tenant, WindowEnd) -> Called<Vec<QuerySummary>> = Ok(Vec::new());
         [async] consumer_activity(Tenant) -> Called<ConsumerActivity> =
             Ok(ConsumerActivity::default());
+        [async] workers(queen_api::WorkQuery) -> Called<queen_api::WorkerReport> =
+            Ok(queen_api::WorkerReport::default());
+        [async] work(queen_api::WorkQuery) -> Called<queen_api::WorkReport> =
+            Ok(queen_api::WorkReport::default());
+        [] group_results() -> Vec<(Tenant, String, String, queen_api::GroupResults)> = Vec::new();
+        [] is_storage_full() -> bool = false;
         [async] explain_lag(LagRequest) -> Called<Limited<Vec<PartitionLag>>> =
             Ok(Limited::whole(Vec::new()));
         [async] find_messages(SearchRequest) -> Called<Option<SearchHits>> = Ok(None);

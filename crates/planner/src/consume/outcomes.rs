@@ -10,10 +10,11 @@ mod letters;
 use std::collections::BTreeMap;
 
 use queen_ops::consume::Flow;
+use queen_record::ids::{PartitionId, Uuid};
 use queen_state::QueueNumber;
 
 use super::settling::Settlement;
-use super::{MessageAck, PartitionAcks, View};
+use super::{EngineGroup, PartitionAcks, View};
 use crate::ack::{ItemVerdict, Verdict};
 pub(super) use disk::LetterRoom;
 pub use disk::{DiskLedger, DiskRoom};
@@ -22,37 +23,94 @@ pub(super) use events::{Events, LateCompletions, Rejections};
 pub use letters::{DeadMessage, Exhausted};
 pub(super) use letters::{Filing, Letters, check_letters};
 
+/// The results of a plan for which memory is kept.
+const RESULTS_KEPT: usize = 1024;
+
+/// How some jobs of one lease have ended in one partition.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct JobResult {
+    pub queue: QueueNumber,
+    pub group: EngineGroup,
+    pub partition: PartitionId,
+    lease: Option<Uuid>,
+    pub completed: u64,
+    /// Acks with `failed` or `dlq`, and with `retry` and an error. A key delay and a wait for room
+    /// are no failures.
+    pub failed: u64,
+    /// If the lease has ended: its jobs that have run, and its duration.
+    pub timed: u64,
+    pub lease_us: i64,
+}
+
 /// The deliveries of each queue and their results, for the metrics.
 #[derive(Default)]
-pub(super) struct Flows(BTreeMap<QueueNumber, Flow>);
+pub(super) struct Flows {
+    queues: BTreeMap<QueueNumber, Flow>,
+    pub(super) results: Vec<JobResult>,
+}
 
 impl Flows {
     pub(super) fn take(&mut self) -> BTreeMap<QueueNumber, Flow> {
-        std::mem::take(&mut self.0)
+        self.results.clear();
+        self.results.shrink_to(RESULTS_KEPT);
+        std::mem::take(&mut self.queues)
     }
 
+    /// For jobs that are delivered, or completed without a lease.
     pub(super) fn count(&mut self, view: &View<'_>, delivered: u64, completed: u64) {
-        let flow = self.0.entry(view.row.queue).or_default();
-        flow.delivered += delivered;
-        flow.completed += completed;
+        self.queues.entry(view.row.queue).or_default().delivered += delivered;
+        if completed > 0 {
+            self.count_result(view, None, completed);
+        }
     }
 
+    /// Returns the result of the lease, so that the caller can add to it.
+    #[inline]
+    pub(super) fn count_result(
+        &mut self,
+        view: &View<'_>,
+        lease: Option<Uuid>,
+        completed: u64,
+    ) -> &mut JobResult {
+        let (queue, (partition, group, _)) = (view.row.queue, view.key);
+        self.queues.entry(queue).or_default().completed += completed;
+        let is_same =
+            |it: &JobResult| (it.partition, it.group, it.lease) == (partition, group, lease);
+        if !self.results.last().is_some_and(is_same) {
+            let (completed, failed, timed, lease_us) = (0, 0, 0, 0);
+            let new =
+                JobResult { queue, group, partition, lease, completed, failed, timed, lease_us };
+            self.results.push(new);
+        }
+        let Some(result) = self.results.last_mut() else { unreachable!("one was just added") };
+        result.completed += completed;
+        result
+    }
+
+    /// Returns the number for [`JobResult::failed`].
     pub(super) fn count_failures(
         &mut self,
         view: &View<'_>,
         call: &PartitionAcks,
         settlement: &Settlement,
-    ) {
+    ) -> u64 {
         let decision = &settlement.decided.decision;
-        let is_failure = |(item, result): &(&MessageAck, &ItemVerdict)| {
-            matches!(item.verdict, Verdict::Failed | Verdict::Dead)
-                && matches!(result, ItemVerdict::Done | ItemVerdict::DeadLettered)
-        };
-        let failed = call.items.iter().zip(&decision.items).filter(is_failure).count();
-        if failed + decision.dead.len() > 0 {
-            let flow = self.0.entry(view.row.queue).or_default();
-            flow.failed += failed as u64;
+        let (mut failed, mut retried) = (0, 0);
+        for (item, result) in call.items.iter().zip(&decision.items) {
+            if matches!(result, ItemVerdict::Done | ItemVerdict::DeadLettered) {
+                let has_error = item.error.as_ref().is_some_and(|error| !error.is_empty());
+                failed += u64::from(matches!(item.verdict, Verdict::Failed | Verdict::Dead));
+                let is_deferred = item.waits_for_room || item.delays_key;
+                retried += u64::from(item.verdict == Verdict::Retry && has_error && !is_deferred);
+            }
+        }
+        if failed > 0 || !decision.dead.is_empty() {
+            let flow = self.queues.entry(view.row.queue).or_default();
+            flow.failed += failed;
             flow.dead_lettered += decision.dead.len() as u64;
         }
+        failed + retried
     }
 }

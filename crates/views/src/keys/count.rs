@@ -170,6 +170,9 @@ impl Walk<'_> {
         let Some(sum) = self.sum_of(backlogs) else { return };
         let key = self.limits.key_of(name);
         let is_urgent = sum.worst.is_some_and(|worst| worst.urgency < Urgency::Waiting);
+        if !is_urgent && self.limits.separator.is_none() {
+            return;
+        }
         let keys = &mut self.count.keys;
         if let Some(known) = keys.get_mut(key) {
             known.add(&sum);
@@ -183,13 +186,7 @@ impl Walk<'_> {
     /// The figures of one partition; `None` if the query may not see it.
     fn sum_of(&mut self, backlogs: Backlogs<'_>) -> Option<KeySum> {
         let (at, query, now) = (backlogs.at, self.query, self.count.started);
-        let shows = |group: &str| {
-            query.group.as_deref().is_none_or(|wanted| wanted == group)
-                && query
-                    .filter
-                    .as_ref()
-                    .is_none_or(|filter| filter.may_consume(&at.queue.name, Some(at.name()), group))
-        };
+        let shows = |group: &str| super::shows_group(query, &at.queue.name, at.name(), group);
         let mut sum = KeySum { partitions: 1, ..KeySum::default() };
         let (mut is_shown, mut is_read, mut first) = (false, false, at.row.next_offset());
         for group in at.queue.groups() {

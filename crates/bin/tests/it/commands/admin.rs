@@ -97,7 +97,7 @@ fn misspelt_names_get_a_suggestion() {
         );
     }
     fresh.cli("pop orders --group biling").warned("mean billing?");
-    assert_eq!(fresh.cli("dlq ordres").warned("mean orders?"), "no dead letters\n");
+    assert_eq!(fresh.cli("dlq ordres").warned("mean orders?"), "");
     assert_eq!(
         fresh
             .cli("pop ordres")

@@ -21,7 +21,7 @@ impl Fresh {
     }
 
     /// Takes the next message of a partition for the group `g`, and acknowledges it with these fields.
-    fn settle(&self, partition: &str, mut ack: Value) {
+    pub(super) fn settle(&self, partition: &str, mut ack: Value) {
         let partition = partition.replace('/', "%2F");
         let path = format!(
             "/api/v1/pop/queue/q/partition/{partition}?consumerGroup=g&subscriptionMode=all&batch=1"

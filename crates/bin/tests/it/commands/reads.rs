@@ -17,7 +17,7 @@ fn queues_and_their_partitions() {
 
     let table = fresh.run(&["queues"]);
     let lines: Vec<_> = table.printed().lines().collect();
-    let head = ["QUEUE", "PARTITIONS", "MESSAGES", "PENDING", "PROCESSING", "COMPLETED", "DEAD"];
+    let head = ["QUEUE", "PARTITIONS", "MESSAGES", "PENDING", "PROCESSING", "FINISHED", "DEAD"];
     assert_eq!(cells(lines[0]), head);
     assert_eq!(cells(lines[1]), ["orders", "2", "3", "2", "0", "1", "0"]);
     assert_eq!(cells(lines[2])[0], r"wild\u{1b}[2J\nname");
@@ -106,7 +106,7 @@ fn dead_letters_are_listed_replayed_and_purged() {
     let rows = fresh.run(&["dlq", "orders", "--json"]).json();
     assert_eq!((&rows[1]["id"], &rows[1]["data"]["n"]), (&id.as_str().into(), &1.into()));
     let unknown = fresh.run(&["dlq", "orders", "--group", "h"]);
-    assert_eq!(unknown.warned("group h not found"), "no dead letters\n");
+    assert_eq!(unknown.warned("group h not found"), "");
 
     let replayed = fresh.run(&["dlq", "replay", &id, "--partition", "again"]);
     let expected = "replayed to queue orders, partition again, offset 0, transactionId first\n";

@@ -53,7 +53,7 @@ fn an_option_counts_more_than_the_variable() {
     let misplaced = run(&url, &["dlq", "q", "purge", "q"], b"");
     assert!(misplaced.failed().starts_with("put arguments after the subcommand"), "{misplaced:?}");
     let listed = run(&url, &["dlq", "--", "purge"], b"");
-    assert_eq!(listed.warned("queue purge not found"), "no dead letters\n");
+    assert_eq!(listed.warned("queue purge not found"), "");
 }
 
 #[test]

@@ -83,3 +83,27 @@ fn it_is_not_told_of_spread_jobs_without_a_key() {
     assert_eq!(narrow.ok(list).get("keylessSpreadQueues"), None);
     narrow.refused(r#"PATCH /api/v1/limits/q {"perKey":{"share":"time"}}"#);
 }
+
+#[test]
+fn it_sees_only_its_own_workers_and_findings() {
+    let node = start(&[]);
+    let admin = Caller::admin(node.address());
+    let narrow = Caller::granted(node.address(), "read queue=q partition=acme/*");
+    admin.ok(r#"PUT /api/v1/limits/q {"perKey":{"separator":"/"}}"#);
+    admin.ok(&push(&[("q", "acme/1"), ("q", "acme/2"), ("q", "globex/1"), ("secret", "p")]));
+    admin.pop("q", "acme%2F1");
+    Caller::new(node.address(), &json!({"sub": "globex-worker", "role": "admin"}))
+        .pop("q", "globex%2F1");
+    for key in ["acme", "globex"] {
+        admin.ok(&format!(r#"POST /api/v1/pause {{"queue":"q","key":"{key}"}}"#));
+    }
+    for path in ["workers", "findings?queues=true"] {
+        let seen =
+            |caller: &Caller| caller.ok(&format!("GET /api/v1/resources/{path}")).to_string();
+        assert!(seen(&admin).contains("globex") && seen(&narrow).contains("acme"), "{path}");
+        for hidden in ["globex", "secret"] {
+            assert!(!seen(&narrow).contains(hidden), "{}", seen(&narrow));
+        }
+    }
+    assert_eq!(narrow.ok("GET /api/v1/resources/workers")["groups"][0]["liveWorkers"], json!(null));
+}

@@ -74,6 +74,10 @@ impl Cursors {
         self.leases.by_id.get(&lease).map_or(&[], |keys| keys)
     }
 
+    pub(crate) fn leased_parts(&self) -> impl Iterator<Item = PartKey> {
+        self.leases.due.iter().map(|(_, key)| *key)
+    }
+
     /// The part whose lease is over first, and when.
     pub(crate) fn first_expiry(&self) -> Option<(Micros, PartKey)> {
         self.leases.due.first().copied()

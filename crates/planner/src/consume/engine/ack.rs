@@ -136,9 +136,9 @@ impl Engine {
             self.letters.file(draft, &mut self.disk, &filing, self.features);
         }
         if settlement.only_completes {
-            return self.advance(view, settlement, now, None);
+            return self.advance(view, settlement, now, None, 0);
         }
-        self.flows.count_failures(view, call, settlement);
+        let failed = self.flows.count_failures(view, call, settlement);
         // Below cluster version 8, a key is one partition, which has its own wait.
         if let Some(delay_ms) = settlement.key_delay_ms(call)
             && self.features.has(Feature::Limits)
@@ -146,7 +146,7 @@ impl Engine {
             self.limiter(view.state).delay_key(key, Micros(now.0 + i64::from(delay_ms) * 1000));
         }
         let backoff = Backoff { view, default_delay_ms: self.default_retry_delay_ms };
-        self.advance(view, settlement, now, backoff.after(draft, settlement));
+        self.advance(view, settlement, now, backoff.after(draft, settlement), failed);
     }
 
     /// Moves a part as decided, and keeps it out of the ready list until `retry_at`.
@@ -156,19 +156,24 @@ impl Engine {
         settlement: &Settlement,
         now: Micros,
         retry_at: Option<Micros>,
+        failed: u64,
     ) {
         let (key, is_settled) = (view.key, settlement.decided.decision.settled);
         settlement.held().inspect(|offset| self.letters.note_held(key, *offset));
         let Some(part) = self.cursors.get(key) else { return };
+        let mut passed = part.wanted().0.saturating_sub(part.lease_low.0);
         if let Some(lease) = part.lease.filter(|_| is_settled) {
-            let messages = view.log(part).count(part.lease_low..Offset(lease.batch_end.0 + 1));
-            self.readiness.drained(key.1, messages, now.0 - lease.acquired.0);
+            passed = view.log(part).count(part.lease_low..Offset(lease.batch_end.0 + 1));
+            self.readiness.drained(key.1, passed, now.0 - lease.acquired.0);
         }
-        let is_trial = part.retry.trial.is_some();
+        let (is_trial, lease_id) = (part.retry.trial.is_some(), part.lease.map(|it| it.worker));
         self.events.settled(view, part, settlement, now, retry_at);
         let Some(advanced) = self.cursors.advance(view, settlement, now, retry_at) else { return };
-        self.flows.count(view, 0, advanced.completed);
+        let result = self.flows.count_result(view, lease_id, advanced.completed);
+        result.failed += failed;
         if let Some(lease) = advanced.ended {
+            result.timed += if is_settled { passed } else { passed + advanced.completed + 1 };
+            result.lease_us = now.0 - lease.acquired.0;
             self.throttles.release(key, Ended::After { lease_us: now.0 - lease.acquired.0 });
             if is_trial && advanced.completed == 0 {
                 self.readiness.pause_trials((key.0, key.1), now.0 - lease.acquired.0, now);
@@ -312,7 +317,7 @@ impl Engine {
             return BatchSettled::default();
         };
         let count = view.log(part).count(part.wanted()..settlement.next_offset());
-        self.advance(&view, settlement, now, None);
+        self.advance(&view, settlement, now, None, 0);
         BatchSettled { count, released: settlement.decided.decision.release }
     }
 }

@@ -5,15 +5,19 @@ use std::ops::Range;
 
 use queen_model::MessageMetadata;
 use queen_ops::consume::Flow;
-use queen_record::ids::{Micros, Offset, PartitionId};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::{LetterEntry, QueueNumber, State};
 
 use super::Engine;
 use crate::caps::Caps;
 use crate::consume::{
-    DeliveryEvent, DiskLedger, EngineGroup, Exhausted, Passes, Start, head, holds,
+    DeliveryEvent, DiskLedger, EngineGroup, Exhausted, JobResult, PartKey, Passes, Start, head,
+    holds,
 };
 use crate::overlay::Overlay;
+
+/// Of one group.
+const LEASES_LISTED_MAX: usize = 65_536;
 
 /// What is going on in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +70,25 @@ impl Engine {
     /// Whether a group has cursors or claims that may not be applied yet.
     pub fn has_parts(&self, group: EngineGroup) -> bool {
         self.cursors.has_any(group)
+    }
+
+    /// The results of jobs since the last call of [`Engine::take_flows`].
+    #[doc(hidden)]
+    pub fn job_results(&self) -> &[JobResult] {
+        &self.flows.results
+    }
+
+    /// The leased partitions of each group of a tenant, or of all. One may be repeated.
+    #[doc(hidden)]
+    pub fn leased(&self, tenant: Option<Tenant>) -> BTreeMap<EngineGroup, Vec<PartitionId>> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        let is_selected =
+            |key: &PartKey| tenant.is_none_or(|it| it == self.groups.get(key.1).tenant);
+        for (partition, group, _) in self.cursors.leased_parts().filter(is_selected) {
+            let listed = groups.entry(group).or_default();
+            listed.extend((listed.len() < LEASES_LISTED_MAX).then_some(partition));
+        }
+        groups
     }
 
     /// The counts since the last call.

@@ -72,7 +72,7 @@ impl World {
         let mut ack =
             Ack::new(name, self.id_of(partition), lease.map(|it| it.to_string()), item.status);
         (ack.error, ack.delay_ms, ack.delays_key) =
-            (Some("boom".into()), item.delay_ms, item.delays_key);
+            (item.has_error().then(|| "boom".into()), item.delay_ms, item.delays_key);
         ack.waits_for_room = item.waits_for_room;
         ack
     }
@@ -311,9 +311,12 @@ impl Model {
             .map(|(at, _)| i64::from(slots[*at].failures.min(30)) * 1_000_000);
         let delay = delay.max(least);
         let waits_for_room = item.waits_for_room && only_delays(rejected) && self.version >= 10;
+        let mut left = rejected.iter().filter(|(_, item)| item.status != AckStatus::DeadLetter);
+        let is_requested = self.version >= 8 && !left.any(|(_, item)| item.has_error());
         let now = self.now;
         let progress = self.progress(key);
         progress.blocker = Some((offset, is_held));
+        progress.is_requested = is_requested;
         progress.waits_for_room = waits_for_room && !is_held;
         if is_held {
             progress.last_chance = None;

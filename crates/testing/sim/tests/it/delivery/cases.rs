@@ -38,6 +38,8 @@ pub(super) enum Case {
     ExhaustedOnFullDisk,
     /// A limit keeps one partition of a group back, while another is leased or can be popped.
     LimitBesideUnexcused,
+    /// A handler has asked for a wait, without an error.
+    RequestedWait,
     UndeclaredGroup,
     PopAtQuota,
     AckTransactionAtQuota,
@@ -92,6 +94,7 @@ impl Cases {
             Case::FailedOnFullDisk,
             Case::ExhaustedOnFullDisk,
             Case::LimitBesideUnexcused,
+            Case::RequestedWait,
             Case::UndeclaredGroup,
             Case::PopAtQuota,
             Case::AckTransactionAtQuota,

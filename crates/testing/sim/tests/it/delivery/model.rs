@@ -142,6 +142,8 @@ pub(super) struct Progress {
     pub(super) not_before: i64,
     /// Whether the blocker's job waits for room.
     pub(super) waits_for_room: bool,
+    /// Whether its handler has only asked for a wait.
+    pub(super) is_requested: bool,
     /// The last message of any batch that was not completed.
     pub(super) unfinished: Option<usize>,
     pub(super) has_expired: bool,
@@ -498,7 +500,7 @@ impl Model {
                 let delay = policy.delay_us(attempt, || 0).max(i64::from(attempt.min(30)) * SECOND);
                 let progress = self.progress(key);
                 progress.blocker = Some((offset, false));
-                progress.waits_for_room = false;
+                (progress.waits_for_room, progress.is_requested) = (false, false);
                 progress.not_before = progress.not_before.max(now + delay);
             } else {
                 self.give_up(key, offset, self.options.base.files_dead_letters());

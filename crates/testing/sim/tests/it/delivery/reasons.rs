@@ -14,24 +14,34 @@ fn key_of(row: &PartitionLag) -> Key {
     (group, PARTITIONS.iter().position(|name| *name == row.partition).unwrap())
 }
 
-fn is_excused(row: &PartitionLag) -> bool {
-    matches!(row.reason, LagReason::Paused | LagReason::Limited(_) | LagReason::Delayed(_))
-}
-
 impl World {
+    fn is_requested(&self, row: &PartitionLag) -> bool {
+        let progress = &self.model.reader(key_of(row)).progress;
+        matches!(row.reason, LagReason::Backoff(_))
+            && progress.blocker.is_some()
+            && progress.is_requested
+    }
+
+    fn is_excused(&self, row: &PartitionLag) -> bool {
+        matches!(row.reason, LagReason::Paused | LagReason::Limited(_) | LagReason::Delayed(_))
+            || self.is_requested(row)
+    }
+
     pub(super) fn check_reasons(&mut self, rows: &[PartitionLag]) -> Result<(), String> {
         let mut has_passed_pause = false;
         for row in rows {
             self.check_limit(row)?;
+            self.cases.note_if(self.is_requested(row), Case::RequestedWait);
             has_passed_pause |= row.reason == LagReason::Paused;
-            check!(!has_passed_pause || is_excused(row), "{row:?} is listed after a pause");
+            check!(!has_passed_pause || self.is_excused(row), "{row:?} is listed after a pause");
         }
         for demand in queen_views::demands(&self.node.views).unwrap() {
             if demand.tenant != self.tenant || *demand.queue != *QUEUE {
                 continue;
             }
             let own = || rows.iter().filter(|row| row.group == demand.group);
-            let oldest = own().filter(|row| !is_excused(row)).map(|row| self.overdue_us(row)).max();
+            let oldest =
+                own().filter(|row| !self.is_excused(row)).map(|row| self.overdue_us(row)).max();
             let is_limited = own().any(|row| matches!(row.reason, LagReason::Limited(_)));
             self.cases.note_if(is_limited && oldest.is_some(), Case::LimitBesideUnexcused);
             // The node's times are a few rounds after the step's.

@@ -99,6 +99,12 @@ impl Item {
     pub(super) fn plain(status: AckStatus) -> Self {
         Self { pick: 0, status, delay_ms: None, delays_key: false, waits_for_room: false }
     }
+
+    /// Half of the plain retries with a delay only ask for that wait.
+    pub(super) fn has_error(self) -> bool {
+        let is_wait = self.status == AckStatus::Retry && self.delay_ms.is_some();
+        !is_wait || self.delays_key || self.waits_for_room || self.pick.is_multiple_of(2)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -1,0 +1,316 @@
+//! Who works on the queues, how their jobs end, and what keeps the other jobs waiting.
+//!
+//! Only the leader knows this. All of it but the leases and the backlogs is lost in a leader change.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use queen_model::Failure;
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
+use queen_state::QueueNumber;
+
+use crate::{Demand, LastPoll, PartitionFilter};
+
+/// Selects queues and groups. The default selects those of all tenants.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct WorkQuery {
+    /// Only this tenant.
+    pub tenant: Option<Tenant>,
+    /// Only this queue.
+    pub queue: Option<String>,
+    /// Only this group.
+    pub group: Option<String>,
+    /// Only the partitions and groups that this allows.
+    pub filter: Option<Arc<dyn PartitionFilter>>,
+}
+
+/// The workers of the selected groups.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct WorkerReport {
+    /// The time of the report.
+    pub now: Micros,
+    /// False until a new leader has waited for the workers' next polls.
+    pub is_known: bool,
+    /// By tenant, queue and group.
+    pub groups: Vec<GroupWorkers>,
+}
+
+/// The workers of one group on one queue.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct GroupWorkers {
+    /// The tenant.
+    pub tenant: Tenant,
+    /// Queue name.
+    pub queue: Arc<str>,
+    /// Group name.
+    pub group: Arc<str>,
+    /// Whether the query's filter allows every partition. Otherwise only the workers that run an
+    /// allowed job are listed.
+    pub is_whole: bool,
+    /// Whether any worker holds a lease, listed or not.
+    pub has_leases: bool,
+    /// The live ones first, and otherwise by name.
+    pub workers: Vec<Worker>,
+}
+
+impl GroupWorkers {
+    /// The number of live workers.
+    pub fn live(&self) -> usize {
+        self.workers.iter().filter(|worker| worker.is_live).count()
+    }
+
+    /// The listed jobs of all workers.
+    pub fn jobs(&self) -> impl Iterator<Item = (&Worker, &RunningJob)> {
+        self.workers.iter().flat_map(|worker| worker.jobs.iter().map(move |job| (worker, job)))
+    }
+}
+
+/// A consumer that has recently polled, or that holds a lease.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Worker {
+    /// The name that it gives itself, or else its subject and IP address.
+    pub name: String,
+    /// Its latest poll, lease or renewal.
+    pub last_contact: Micros,
+    /// Whether one of its pops is waiting.
+    pub has_open_poll: bool,
+    /// Whether it holds a lease, or has polled in the last 30 seconds.
+    pub is_live: bool,
+    /// The batches that it holds.
+    pub leases: u64,
+    /// The oldest of them, oldest first.
+    pub jobs: Vec<RunningJob>,
+}
+
+/// A leased batch of one partition.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RunningJob {
+    /// Partition name.
+    pub partition: String,
+    /// The partition's key, if the queue has a separator.
+    pub key: Option<String>,
+    /// Its first message that has not been acknowledged.
+    pub offset: Offset,
+    /// The number of such messages.
+    pub messages: u64,
+    /// When it was leased.
+    pub started: Micros,
+}
+
+/// The state of the work in the selected queues.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct WorkReport {
+    pub now: Micros,
+    /// See [`WorkerReport::is_known`].
+    pub are_workers_known: bool,
+    /// The time since this node became the leader.
+    pub observed_seconds: u64,
+    /// The age of the oldest backlog figures.
+    pub age_seconds: u64,
+    pub queues: Vec<QueueWork>,
+}
+
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct QueueWork {
+    pub tenant: Tenant,
+    pub name: Arc<str>,
+    pub separator: Option<String>,
+    /// The figures of the whole queue, unless the caller may not read all of it.
+    pub whole: Option<WholeQueue>,
+    /// The partitions to which a cap or quota has refused a push in the last minute.
+    pub refused: Vec<String>,
+    pub groups: Vec<GroupWork>,
+}
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct WholeQueue {
+    pub pending: u64,
+    /// The age of the oldest pending message, if the queue has no consumer group.
+    pub unread_seconds: Option<u64>,
+    pub dead_letters: u64,
+    pub pushed_per_second: f64,
+    /// Whether its own cap has refused a push in the last minute.
+    pub is_full: bool,
+}
+
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct GroupWork {
+    /// With the group's name. The figures below `troubled` are zero unless it is whole.
+    pub workers: GroupWorkers,
+    pub troubled: Vec<TroubledKey>,
+    /// Pending messages, including leased ones.
+    pub lag: u64,
+    pub demand: Demand,
+    pub last_poll: LastPoll,
+    /// The age of the oldest pending message whose wait is not excused.
+    pub wait_seconds: u64,
+    /// The age of the oldest message that a pop would get.
+    pub ready_seconds: u64,
+    /// Whether the oldest job that waits for a retry after a failure is as old as `wait_seconds`.
+    pub waits_for_retry: bool,
+    pub results: GroupResults,
+}
+
+/// A key that keeps failing, or that a consumer has delayed. Without a separator, it is a partition.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct TroubledKey {
+    pub key: String,
+    /// The partition that shows it.
+    pub partition: String,
+    /// False if it is only delayed.
+    pub is_failing: bool,
+    pub delayed_until: Option<Micros>,
+    pub attempts: RecentAttempts,
+    /// The last failure of that partition's pending jobs.
+    pub failure: Option<Failure>,
+}
+
+/// How the jobs of a group have ended on this node.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct GroupResults {
+    /// Since the node started.
+    pub total: ResultCounts,
+    /// The number of jobs for each of [`JOB_TIME_BOUNDS_US`] that exceed only the earlier bounds.
+    pub job_times: [u64; JOB_TIME_BOUNDS_US.len()],
+    /// In the last `recent_seconds`.
+    pub recent: ResultCounts,
+    pub recent_seconds: u64,
+    /// The longest lease that has completed a job in the last hour or two of work.
+    pub longest_lease: Duration,
+    /// The latest ack or commit.
+    pub last_result: Option<Micros>,
+}
+
+/// The upper bounds of the histogram of job times.
+#[doc(hidden)]
+pub const JOB_TIME_BOUNDS_US: [u64; 9] = [
+    10_000,
+    100_000,
+    300_000,
+    1_000_000,
+    3_000_000,
+    10_000_000,
+    60_000_000,
+    600_000_000,
+    3_600_000_000,
+];
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ResultCounts {
+    pub completed: u64,
+    /// Acks with `failed` or `dlq`, and with `retry` and an error.
+    pub failed: u64,
+    /// The jobs of the leases that acks have ended, and the time of those leases.
+    pub timed: u64,
+    pub time_us: u64,
+}
+
+impl std::ops::AddAssign for ResultCounts {
+    #[inline]
+    fn add_assign(&mut self, other: Self) {
+        self.completed += other.completed;
+        self.failed += other.failed;
+        self.timed += other.timed;
+        self.time_us = self.time_us.saturating_add(other.time_us);
+    }
+}
+
+/// Whether each of a key's last 32 attempts has failed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RecentAttempts {
+    /// The lowest bit is the latest attempt.
+    failures: u32,
+    count: u8,
+}
+
+impl RecentAttempts {
+    /// So many failures in a row are no accident: where 2% of all attempts fail at random, one key
+    /// in six million shows them.
+    #[doc(hidden)]
+    pub const FAILING_STREAK: u32 = 4;
+
+    /// Adds the latest attempt.
+    #[doc(hidden)]
+    #[inline]
+    pub fn add(&mut self, has_failed: bool) {
+        self.failures = self.failures << 1 | u32::from(has_failed);
+        self.count = self.count.saturating_add(1).min(32);
+    }
+
+    /// The number of known attempts.
+    pub fn count(self) -> u32 {
+        self.count.into()
+    }
+
+    /// The number of those that have failed.
+    pub fn failed(self) -> u32 {
+        self.failures.count_ones()
+    }
+
+    /// Whether the last 4 attempts have failed, or 8 of the last 16 and one of the last 4.
+    #[inline]
+    pub fn is_failing(self) -> bool {
+        let has_recovered = self.failures.trailing_zeros() >= Self::FAILING_STREAK;
+        self.failures.trailing_ones() >= Self::FAILING_STREAK
+            || !has_recovered && (self.failures & 0xffff).count_ones() >= 8
+    }
+}
+
+/// The leased partitions of each tenant, queue and group.
+#[doc(hidden)]
+pub type LeasedPartitions = BTreeMap<(Tenant, Arc<str>, Arc<str>), Vec<PartitionId>>;
+
+/// What the leader remembers of pushes and acks.
+#[doc(hidden)]
+pub trait ResultLog: Debug + Send + Sync {
+    fn of_group(&self, queue: QueueNumber, group: &str, now: Micros) -> GroupResults;
+
+    fn of_key(&self, queue: QueueNumber, group: &str, key: &str) -> RecentAttempts;
+
+    /// A partition of each key that is failing, and has failed in the last minutes.
+    fn failing(&self, queue: QueueNumber, group: &str, now: Micros) -> Vec<PartitionId>;
+
+    /// The messages that were recently stored, and the seconds that this covers.
+    fn pushed(&self, queue: QueueNumber, now: Micros) -> (u64, u64);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_fails_after_a_streak_or_with_half_of_its_attempts_and_recovers_quickly() {
+        let is_failing = |results: &str| {
+            let mut attempts = RecentAttempts::default();
+            results.chars().for_each(|result| attempts.add(result == 'x'));
+            attempts.is_failing()
+        };
+        for results in ["xxxx", "....................xxxx", "x.x.x.x.x.x.x.x.", "xxxxxxxxxx..."] {
+            assert!(is_failing(results), "{results}");
+        }
+        for results in ["", "xxx", "xxxx.", "x..x..x..x..x..x", "xxxxxxxxxxxxxxxx...."] {
+            assert!(!is_failing(results), "{results}");
+        }
+    }
+}

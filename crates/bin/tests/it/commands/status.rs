@@ -1,0 +1,282 @@
+//! `queen status`, `queen workers`, and what the other commands say about workers and failures.
+//! The states that take half a minute are in `tests/browser/findings.test.mjs`.
+
+use serde_json::{Value, json};
+
+use super::{Fresh, cells};
+use crate::client::{Client, rows};
+use crate::cluster::trio::{Trio, eventually};
+
+const POP: &str =
+    "/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=all&batch=1&leaseSeconds=600";
+
+/// The queue `q` with keys, in which a failed job is retried after an hour.
+fn keyed() -> Fresh {
+    let rig = Fresh::new(&[]);
+    let options = json!({"retryLimit": 100, "retryDelay": 3_600_000, "retryJitter": 0});
+    rig.node.post("/api/v1/configure", &json!({"queue": "q", "options": options}));
+    rig.cli("limits set q --separator /").printed();
+    rig
+}
+
+fn failed(delay_ms: u32) -> Value {
+    json!({"status": "failed", "error": "no such account", "delayMs": delay_ms})
+}
+
+fn codes(report: &Value) -> Vec<&str> {
+    rows(&report["findings"]).map(|it| it["code"].as_str().unwrap()).collect()
+}
+
+fn worker(address: &str, name: &str) -> Client {
+    Client::new(address).with_headers(&format!("x-queen-consumer: {name}\r\n"))
+}
+
+#[test]
+fn only_the_key_whose_jobs_all_fail_needs_attention() {
+    let rig = keyed();
+    for key in ["a", "b", "c", "d", "e"] {
+        let partition = format!("{key}/1");
+        rig.push("q", &partition, &["1"; 41]);
+        for _ in 0..40 {
+            rig.settle(&partition, json!({}));
+        }
+        rig.settle(&partition, failed(3_600_000));
+    }
+    rig.push("q", "dead/1", &["1"; 4]);
+    for _ in 0..4 {
+        rig.settle("dead/1", json!({"status": "dlq", "error": "no such account"}));
+    }
+    let keys = rig.cli("keys q --json").json();
+    let marks: Vec<_> = rows(&keys).map(|it| json!([it["key"], it["needsAttention"]])).collect();
+    assert_eq!(marks[0], json!(["dead", true]), "{marks:?}");
+    assert!(marks.len() == 6 && marks[1..].iter().all(|it| it[1] == false), "{marks:?}");
+    assert_eq!((&keys[0]["failureRate"], &keys[1]["failureRate"]), (&json!(1.0), &json!(0.0312)));
+
+    let status = rig.cli("status");
+    assert_eq!(status.code, Some(3), "{status:?}");
+    assert!(status.out.starts_with("1 issue needs attention."), "{}", status.out);
+    assert!(status.out.contains(r#"Key "dead" of group "g" of queue "q" is failing."#));
+    assert!(status.out.contains("The queue has 4 dead letters."), "{}", status.out);
+    assert_eq!(rig.cli("status --ignore cap,failing_key").code, Some(0));
+    let series =
+        |name: &str| rig.node.metric(&format!(r#"queen_group_{name}{{queue="q",group="g"}}"#));
+    let names = [
+        "completed_messages_total",
+        "failed_attempts_total",
+        "job_duration_seconds_count",
+        "failing_keys",
+    ];
+    assert_eq!(names.map(series), [200.0, 9.0, 209.0, 1.0].map(Some));
+
+    rig.push("q", "dead/1", &["1"]);
+    rig.settle("dead/1", json!({}));
+    assert_eq!(codes(&rig.node.get("/api/v1/resources/findings")), ["dead_letters"]);
+}
+
+#[test]
+fn a_job_that_keeps_failing_is_found_after_a_restart() {
+    let rig = keyed();
+    rig.push("q", "dead/1", &["1"]);
+    for delay_ms in [0, 0, 0, 3_600_000] {
+        assert_eq!(rig.cli("status").code, Some(0));
+        rig.settle("dead/1", failed(delay_ms));
+    }
+    let report = rig.node.restarted(&[]).get("/api/v1/resources/findings");
+    assert_eq!(
+        (codes(&report), &report["findings"][0]["key"]),
+        (vec!["failing_key"], &json!("dead"))
+    );
+    assert!(report["findings"][0]["effect"].to_string().contains("no such account"), "{report}");
+}
+
+#[test]
+fn a_job_that_waits_for_busy_workers_names_their_keys() {
+    let rig = keyed();
+    rig.push("q", "acme/1", &["1"]);
+    worker(rig.node.address(), "web-3:42").get(POP);
+    let item =
+        json!({"queue": "q", "partition": "globex/1", "transactionId": "waits", "payload": 1});
+    rig.node.post("/api/v1/push", &json!({"items": [item]}));
+    // The next process has seen no poll, as after 30 seconds of a long job.
+    let rig = Fresh { node: rig.node.restarted(&[]) };
+    for line in ["lag q --key globex", "keys q --key globex", "job q waits"] {
+        let out = rig.cli(line).out;
+        let busy = r#"The only worker is busy with key "acme", and its oldest job started at 2"#;
+        assert!(out.contains(busy) && !out.contains("No consumer has polled"), "{line}: {out}");
+    }
+    let listed = rig.cli("workers q");
+    let row = cells(listed.warned("the leader is new").lines().nth(1).unwrap());
+    assert_eq!(row[..4], ["q", "g", "web-3:42 at 127.0.0.1", "busy"]);
+    assert!(row[6].starts_with("acme/1@0 since 2"), "{row:?}");
+}
+
+#[test]
+fn a_worker_is_listed_once_with_its_jobs_and_its_last_renewal() {
+    let rig = keyed();
+    for partition in ["acme/1", "globex/1"] {
+        rig.push("q", partition, &["1"]);
+    }
+    let leases = [(); 2].map(|()| worker(rig.node.address(), "w1").get(POP)["leaseId"].take());
+    assert_eq!(rig.node.call("GET", POP, "").0, 204);
+    let group = || rig.node.get("/api/v1/resources/workers")["groups"][0].take();
+    let before = group();
+    let shown =
+        rows(&before["workers"]).map(|it| json!([it["name"], it["state"], it["runningJobs"]]));
+    assert_eq!(shown.collect::<Value>(), json!([["127.0.0.1", "polling", 0], ["w1", "busy", 2]]));
+    assert_eq!(before["workers"][1]["jobs"][0]["key"], "acme");
+    let path = format!("/api/v1/lease/{}/extend", leases[0].as_str().unwrap());
+    let contact = |group: &Value| group["workers"][1]["lastContactAt"].as_str().unwrap().to_owned();
+    // The time of a poll is derived from the monotonic clock, so it can vary by a millisecond.
+    eventually(|| {
+        rig.node.post(&path, &json!({"seconds": 600}));
+        contact(&group())[..21] > contact(&before)[..21]
+    });
+}
+
+#[test]
+fn a_new_leader_knows_the_running_jobs_and_not_the_idle_workers() {
+    let mut trio = Trio::start(&[]);
+    let [leader, follower, _] = trio.leader_first();
+    let push = json!({"items": [{"queue": "q", "payload": 1}]}).to_string();
+    trio.json(follower, "POST", "/api/v1/push", &push);
+    worker(&trio.http(follower), "busy").get(POP);
+    let idle =
+        worker(&trio.http(follower), "idle").send("GET", "/api/v1/pop/queue/q?consumerGroup=h", "");
+    assert_eq!(idle.0, 204);
+    let live = |trio: &Trio| {
+        let (status, report) = trio.call_json(follower, "GET", "/api/v1/resources/workers", "");
+        let groups = report["groups"].as_array().filter(|_| status == 200);
+        groups.map(|groups| groups.iter().map(|it| it["liveWorkers"].clone()).collect::<Value>())
+    };
+    assert_eq!(live(&trio), Some(json!([1, 1])));
+    trio.kill(leader);
+    eventually(|| live(&trio) == Some(json!([1, null])));
+    let findings = |trio: &Trio| trio.json(follower, "GET", "/api/v1/resources/findings", "");
+    eventually(|| codes(&findings(&trio)) == ["nodes_unreachable"]);
+    trio.kill(3 - leader - follower);
+    eventually(|| {
+        let report = findings(&trio);
+        codes(&report) == ["no_leader"] && report["complete"] == false
+    });
+    assert_eq!(super::run(&trio.url(follower), &["status"], b"").code, Some(3));
+}
+
+#[test]
+fn a_wait_that_a_handler_asks_for_is_excused_and_a_backoff_is_not() {
+    let rig = keyed();
+    let wait = |name: &str| {
+        rig.node.call("GET", POP, "");
+        rig.node.metric(&format!(r#"queen_group_{name}_wait_seconds{{queue="q",group="g"}}"#))
+    };
+    rig.push("q", "polls/1", &["1"]);
+    rig.settle("polls/1", failed(0));
+    rig.settle("polls/1", json!({"status": "retry", "delayMs": 3_600_000}));
+    eventually(|| wait("oldest") >= Some(1.0));
+    assert_eq!(wait("unexplained"), Some(0.0));
+    assert_eq!(rig.cli("keys q --json").json()[0]["needsAttention"], false);
+    for (partition, ack) in [
+        ("silent/1", json!({"status": "failed"})),
+        ("outage/1", json!({"status": "retry", "delayMs": 3_600_000, "error": "503"})),
+    ] {
+        rig.push("q", partition, &["1"]);
+        rig.settle(partition, ack);
+        eventually(|| wait("unexplained") >= Some(1.0));
+        rig.cli(&format!("purge q --partition {partition} --yes")).warned("");
+        assert_eq!(wait("unexplained"), Some(0.0));
+    }
+}
+
+#[test]
+fn a_held_partition_without_a_key_is_listed_with_a_command_that_works() {
+    let rig = Fresh::new(&[]);
+    let options = json!({"retryLimit": 0, "onRetriesExhausted": "hold"});
+    rig.node.post("/api/v1/configure", &json!({"queue": "q", "options": options}));
+    for partition in ["acme", "globex"] {
+        rig.push("q", partition, &["1", "2"]);
+    }
+    rig.settle("acme", failed(0));
+    let command = "unblock --group=g --partition=acme q retry";
+    for line in ["keys", "keys q"] {
+        let listed = rig.cli(line);
+        let out = listed.warned(command);
+        assert!(out.contains("acme") && out.contains("held") && !out.contains("globex"), "{out}");
+    }
+    let status = rig.run(&["status", "--json"]);
+    let report: Value = serde_json::from_str(&status.out).unwrap();
+    assert_eq!((codes(&report), status.code), (vec!["held_partition"], Some(3)));
+    // The advice keeps the connection's options, so that it reaches the same broker.
+    let elsewhere = "http://127.0.0.1:1";
+    let status = super::run(elsewhere, &["status", "--url", &rig.url()], b"");
+    let advice = status.out.lines().find_map(|line| line.strip_prefix("  $ queen ")).unwrap();
+    let done = super::run(elsewhere, &advice.split(' ').collect::<Vec<_>>(), b"");
+    assert_eq!((done.code, rig.cli("status").code), (Some(0), Some(0)), "{done:?}");
+}
+
+#[test]
+fn a_queue_that_nothing_reads_is_a_note_until_an_application_fetches_from_it() {
+    let trio = Trio::start(&[]);
+    let [leader, follower, _] = trio.leader_first();
+    let push = json!({"items": [{"queue": "q", "payload": 1}]}).to_string();
+    trio.json(leader, "POST", "/api/v1/push", &push);
+    let cli =
+        |line: &str| super::run(&trio.url(follower), &line.split(' ').collect::<Vec<_>>(), b"");
+    assert_eq!(cli("tail q --from start --count 1").code, Some(0));
+    assert!(cli("status").printed().contains("no_group (note): No worker has ever polled"));
+    let fetch = json!({"entries": [{"queue": "q", "partition": "Default", "offset": 0}]});
+    trio.json(follower, "POST", "/api/v1/fetch", &fetch.to_string());
+    let report = cli("status --json").json();
+    assert_eq!((codes(&report).len(), &report["queues"][0]["state"]), (0, &json!("waiting")));
+    assert!(cli("status nowhere").failed().contains("queue nowhere not found"));
+}
+
+#[test]
+fn a_purged_dead_letter_is_finished_and_not_completed() {
+    let rig = Fresh::new(&[]);
+    rig.kill_message("q", "t1", "1");
+    rig.cli("dlq purge q --yes").printed();
+    for line in ["queues", "queues q"] {
+        let out = rig.cli(line).out;
+        let [head, row] = [0, 1].map(|at| cells(out.lines().nth(at).unwrap()));
+        assert_eq!(row[head.iter().position(|it| *it == "FINISHED").unwrap()], "1");
+    }
+    assert_eq!(rig.cli("queues --json").json()[0]["messages"]["completed"], 1);
+}
+
+#[test]
+fn dlq_list_lists_all_dead_letters_unless_a_queue_has_that_name() {
+    let rig = Fresh::new(&[]);
+    rig.kill_message("q", "first", "1");
+    assert!(rig.cli("dlq list").printed().contains("first"));
+    assert_eq!(rig.cli("dlq lost").warned("queue lost not found"), "");
+    rig.kill_message("list", "second", "1");
+    let out = rig.cli("dlq list").out;
+    assert!(out.contains("second") && !out.contains("first"), "{out}");
+}
+
+#[test]
+fn deleting_one_dead_letter_leaves_that_of_another_group() {
+    let rig = Fresh::new(&[]);
+    rig.kill_message("q", "t1", "1");
+    let popped = rig.node.get("/api/v1/pop/queue/q?consumerGroup=h&subscriptionMode=all");
+    let ack = json!({"transactionId": "t1", "partitionId": popped["partitionId"], "consumerGroup": "h", "status": "dlq"});
+    rig.node.post("/api/v1/ack", &ack);
+    let letters = || rig.cli("dlq --json").json();
+    let [first, second] = [0, 1].map(|at| letters()[at].take());
+    let path = format!("/api/v1/dlq/{}", first["id"].as_str().unwrap());
+    assert_eq!([(); 2].map(|()| rig.node.call("DELETE", &path, "").0), [200, 404]);
+    assert_eq!(letters(), json!([second]));
+}
+
+#[test]
+fn the_queue_of_the_timelines_has_no_series() {
+    let rig = keyed();
+    rig.node.post("/api/v1/configure", &json!({"queue": "q", "options": {"timeline": true}}));
+    let item = json!({"queue": "q", "partition": "a/1", "transactionId": "t1", "payload": 1});
+    rig.node.post("/api/v1/push", &json!({"items": [item]}));
+    rig.settle("a/1", failed(0));
+    let events = || rig.node.get("/api/v1/jobs?transactionId=t1")["jobs"][0]["timeline"].take();
+    eventually(|| rows(&events()).any(|event| event["type"] == "failed"));
+    let page = rig.node.ask("GET", "/metrics/prometheus", "");
+    assert!(page.contains(r#"queen_queue_pushed_messages_total{queue="q"} 1"#), "{page}");
+    assert_eq!(page.lines().find(|line| line.contains(r#"queue="traces""#)), None);
+}

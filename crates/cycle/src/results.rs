@@ -1,0 +1,265 @@
+//! How the jobs of each group and each key have ended on this node. No decision depends on it.
+
+use std::collections::BTreeMap;
+use std::hash::BuildHasher;
+use std::ops::AddAssign;
+use std::sync::Arc;
+use std::time::Duration;
+
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use queen_api::{GroupResults, JOB_TIME_BOUNDS_US, RecentAttempts, ResultCounts};
+use queen_model::DeliveryLimits;
+use queen_planner::consume::{Engine, JobResult};
+use queen_record::ids::{Micros, PartitionId};
+use queen_state::{QueueNumber, State};
+
+const SLOT_S: i64 = 10;
+/// A window has a minute, and the slot that has begun.
+const SLOTS: usize = 7;
+/// Keys and the longest lease are remembered for one or two such periods.
+const PERIOD_S: i64 = 3600;
+/// The keys of a period, which take 4.5 MB.
+const KEYS_MAX: usize = 200_000;
+/// The failing keys that one group lists, and for how long after their last failure.
+const FAILING_MAX: usize = 1000;
+const FAILING_S: i64 = 300;
+
+/// The sum of about the last minute.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Window<T>([(i64, T); SLOTS]);
+
+impl<T: AddAssign + Copy + Default> Window<T> {
+    fn slot_of(now: Micros) -> i64 {
+        now.0.max(0) / (SLOT_S * 1_000_000)
+    }
+
+    pub(crate) fn add(&mut self, value: T, now: Micros) {
+        let number = Self::slot_of(now);
+        let Some(slot) = self.0.get_mut(usize::try_from(number).unwrap_or(0) % SLOTS) else {
+            unreachable!("a remainder is below its divisor")
+        };
+        if slot.0 != number {
+            *slot = (number, T::default());
+        }
+        slot.1 += value;
+    }
+
+    /// With the seconds that it covers.
+    pub(crate) fn sum(&self, now: Micros) -> (T, u64) {
+        let first = Self::slot_of(now.plus_seconds(-60));
+        let mut sum = T::default();
+        for (_, value) in self.0.iter().filter(|(number, _)| *number >= first) {
+            sum += *value;
+        }
+        (sum, (now.0 / 1_000_000 - first * SLOT_S).unsigned_abs())
+    }
+}
+
+#[derive(Debug, Default)]
+struct Group {
+    total: ResultCounts,
+    job_times: [u64; JOB_TIME_BOUNDS_US.len()],
+    recent: Window<ResultCounts>,
+    last_result: Micros,
+    /// In the current period, and in the last one that had any.
+    longest_us: [u64; 2],
+    period: i64,
+    /// The queue's separator, and when it was read.
+    rule: (DeliveryLimits, Micros),
+    last_failure: Option<Micros>,
+    /// By the hash of the key: the partition that has failed last, and when.
+    failing: BTreeMap<u64, (PartitionId, Micros)>,
+}
+
+/// The attempts of keys, by the hash of the queue, the group and the key.
+#[derive(Debug, Default)]
+struct Keys {
+    young: HashMap<u64, RecentAttempts, FixedState>,
+    old: HashMap<u64, RecentAttempts, FixedState>,
+    period: i64,
+}
+
+impl Keys {
+    fn get(&self, key: u64) -> Option<RecentAttempts> {
+        self.young.get(&key).or_else(|| self.old.get(&key)).copied()
+    }
+
+    fn entry(&mut self, key: u64, period: i64) -> &mut RecentAttempts {
+        if self.period != period || self.young.len() >= KEYS_MAX {
+            (self.old, self.period) = (std::mem::take(&mut self.young), period);
+        }
+        self.young.entry(key).or_insert_with(|| self.old.get(&key).copied().unwrap_or_default())
+    }
+}
+
+fn key_hash(queue: QueueNumber, group: &str, key: &str) -> u64 {
+    FixedState::default().hash_one((queue, group, key))
+}
+
+/// The results of all groups.
+#[derive(Debug, Default)]
+pub(crate) struct Results {
+    groups: BTreeMap<QueueNumber, BTreeMap<Arc<str>, Group>>,
+    keys: Keys,
+}
+
+impl Results {
+    /// Adds those of a plan.
+    pub(crate) fn add(&mut self, engine: &Engine, state: &State, now: Micros) {
+        let period = now.0 / (PERIOD_S * 1_000_000);
+        for results in
+            engine.job_results().chunk_by(|a, b| (a.queue, a.group) == (b.queue, b.group))
+        {
+            let Some(&JobResult { queue, group, .. }) = results.first() else { continue };
+            let (.., name) = engine.names(group);
+            let group = self.groups.entry(queue).or_default().entry(name.clone()).or_default();
+            group.count(results, period, now);
+            if group.rule.1.0.abs_diff(now.0) >= 1_000_000 {
+                let rule = state.queue_by_number(queue).map(|queue| state.key_rule(queue));
+                group.rule = (rule.unwrap_or_default(), now);
+            }
+            // Without a separator there can be millions of keys, so each starts with a failure.
+            let has_all = group.rule.0.separator.is_some();
+            if !has_all && group.last_failure.is_none_or(|at| at.plus_seconds(2 * PERIOD_S) < now) {
+                continue;
+            }
+            for result in results.iter().filter(|it| it.completed + it.failed > 0) {
+                let Some(row) = state.partition(result.partition) else { continue };
+                let key = key_hash(queue, &name, group.rule.0.key_of(state.partition_name(row)));
+                if has_all || result.failed > 0 || self.keys.get(key).is_some() {
+                    group.add_attempt(key, self.keys.entry(key, period), result, now);
+                }
+            }
+        }
+    }
+
+    fn group(&self, queue: QueueNumber, group: &str) -> Option<&Group> {
+        self.groups.get(&queue)?.get(group)
+    }
+
+    pub(crate) fn of_group(&self, queue: QueueNumber, group: &str, now: Micros) -> GroupResults {
+        let Some(group) = self.group(queue, group) else { return GroupResults::default() };
+        let (recent, recent_seconds) = group.recent.sum(now);
+        queen_api::build!(GroupResults {
+            total: group.total,
+            job_times: group.job_times,
+            recent,
+            recent_seconds,
+            longest_lease: Duration::from_micros(group.longest_us[0].max(group.longest_us[1])),
+            last_result: Some(group.last_result),
+        })
+    }
+
+    pub(crate) fn of_key(&self, queue: QueueNumber, group: &str, key: &str) -> RecentAttempts {
+        self.keys.get(key_hash(queue, group, key)).unwrap_or_default()
+    }
+
+    pub(crate) fn failing(&self, queue: QueueNumber, group: &str, now: Micros) -> Vec<PartitionId> {
+        let all = self.group(queue, group).into_iter().flat_map(|group| group.failing.values());
+        all.filter(|(_, at)| is_recent(*at, now)).map(|(partition, _)| *partition).collect()
+    }
+
+    /// Forgets the groups that have been deleted.
+    pub(crate) fn prune(&mut self, state: &State) {
+        self.groups.retain(|number, groups| {
+            let queue = state.queue_by_number(*number);
+            groups.retain(|name, _| queue.is_some_and(|queue| queue.group(name).is_some()));
+            !groups.is_empty()
+        });
+    }
+}
+
+fn is_recent(failure: Micros, now: Micros) -> bool {
+    failure.plus_seconds(FAILING_S) > now
+}
+
+impl Group {
+    fn count(&mut self, results: &[JobResult], period: i64, now: Micros) {
+        if std::mem::replace(&mut self.period, period) != period && self.longest_us[0] > 0 {
+            self.longest_us = [0, self.longest_us[0]];
+        }
+        let mut sum = ResultCounts::default();
+        for result in results {
+            sum.completed += result.completed;
+            sum.failed += result.failed;
+            let lease_us = result.lease_us.max(0).unsigned_abs();
+            let Some(job_us) = lease_us.checked_div(result.timed) else { continue };
+            sum.timed += result.timed;
+            sum.time_us += lease_us;
+            let mut buckets = JOB_TIME_BOUNDS_US.iter().zip(&mut self.job_times);
+            if let Some((_, count)) = buckets.find(|(bound, _)| job_us <= **bound) {
+                *count += result.timed;
+            }
+            if result.completed > 0 {
+                self.longest_us[0] = self.longest_us[0].max(lease_us);
+            }
+        }
+        self.total += sum;
+        self.recent.add(sum, now);
+        self.last_result = now;
+        if sum.failed > 0 {
+            self.last_failure = Some(now);
+        }
+    }
+
+    /// A batch is one attempt, so that one error which fails all its jobs is not a streak.
+    fn add_attempt(
+        &mut self,
+        key: u64,
+        attempts: &mut RecentAttempts,
+        result: &JobResult,
+        now: Micros,
+    ) {
+        let was_failing = attempts.is_failing();
+        if result.completed > 0 {
+            attempts.add(false);
+        }
+        if result.failed > 0 {
+            attempts.add(true);
+        }
+        if !attempts.is_failing() {
+            if was_failing {
+                self.failing.remove(&key);
+            }
+        } else if result.failed > 0 {
+            // The hashes are in random order, so the oldest of a few is usually an old one.
+            if self.failing.len() >= FAILING_MAX && !self.failing.contains_key(&key) {
+                let next = self.failing.range(key..).chain(&self.failing).take(8);
+                let Some((&oldest, _)) = next.min_by_key(|(_, (_, at))| *at) else { return };
+                self.failing.remove(&oldest);
+            }
+            self.failing.insert(key, (result.partition, now));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_window_gives_the_rate_of_steady_traffic_at_any_time() {
+        let mut window = Window::<u64>::default();
+        for second in 1000..1300 {
+            let now = Micros(second * 1_000_000);
+            let (sum, seconds) = window.sum(now);
+            assert!(second < 1070 || sum == 12 * seconds, "{sum} in {seconds} s at {second}");
+            window.add(12, now);
+        }
+        assert_eq!(window.sum(Micros(1400 * 1_000_000)).0, 0);
+    }
+
+    #[test]
+    fn keys_are_bounded_and_a_busy_one_keeps_its_attempts() {
+        let mut keys = Keys::default();
+        for key in 1..=3 * KEYS_MAX as u64 {
+            keys.entry(key, 0).add(false);
+            if key % 100_000 == 0 {
+                keys.entry(0, 0).add(true);
+            }
+        }
+        assert!(keys.young.len() + keys.old.len() <= 2 * KEYS_MAX);
+        assert_eq!((keys.get(0).unwrap().failed(), keys.get(1)), (6, None));
+    }
+}

@@ -1,0 +1,124 @@
+//! The waits that are too long for a test with a real node.
+
+use std::time::Duration;
+
+use queen_api::{
+    Demand, GroupWork, GroupWorkers, LastPoll, RunningJob, TroubledKey, WholeQueue, Worker,
+};
+use queen_model::Failure;
+use queen_record::ids::Offset;
+
+use super::*;
+
+const NOW: Micros = Micros(1_000_000_000_000);
+
+/// Ten jobs in ten partitions, which have waited so long.
+fn backlog(seconds: u64) -> GroupWork {
+    build!(GroupWork {
+        workers: build!(GroupWorkers { group: "g".into(), is_whole: true }),
+        lag: 10,
+        demand: build!(Demand { ready: 10 }),
+        wait_seconds: seconds,
+        ready_seconds: seconds,
+    })
+}
+
+fn seen(mut group: GroupWork, seconds_ago: i64) -> GroupWork {
+    group.last_poll = LastPoll { at: Some(NOW.plus_seconds(-seconds_ago)), ..LastPoll::default() };
+    group
+}
+
+fn running(mut group: GroupWork, seconds: i64) -> GroupWork {
+    let job =
+        build!(RunningJob { partition: "acme/1".into(), started: NOW.plus_seconds(-seconds) });
+    group.workers.workers.push(build!(Worker { is_live: true, leases: 1, jobs: vec![job] }));
+    group.workers.has_leases = true;
+    group
+}
+
+fn queue(group: GroupWork) -> QueueWork {
+    build!(QueueWork {
+        name: "q".into(),
+        separator: Some("/".into()),
+        whole: Some(WholeQueue::default()),
+        groups: vec![group],
+    })
+}
+
+fn known() -> Evidence<'static> {
+    Evidence { now: NOW, are_workers_known: true, ..Evidence::default() }
+}
+
+/// The ranked findings, such as `no_worker Warning!` for one that fires.
+fn judged(queue: &QueueWork, evidence: &Evidence<'_>) -> String {
+    let mut found = of_queue(queue, evidence);
+    found.sort_by_key(Finding::rank);
+    let shown =
+        |it: &Finding| format!("{} {:?}{}", it.code, it.severity, if it.firing { "!" } else { "" });
+    found.iter().map(shown).collect::<Vec<_>>().join(", ")
+}
+
+fn failing(key: &str) -> TroubledKey {
+    build!(TroubledKey { key: key.into(), partition: format!("{key}/1"), is_failing: true })
+}
+
+#[test]
+fn a_wait_fires_only_after_15_minutes() {
+    let mut slow = running(backlog(0), 1200);
+    slow.results.longest_lease = Duration::from_mins(10);
+    for (group, expected) in [
+        (seen(backlog(5), 29), ""),
+        (seen(backlog(5), 86_400), "no_worker Warning"),
+        (backlog(899), "no_worker Warning"),
+        (backlog(900), "no_worker Warning!"),
+        (seen(backlog(3600), 600), "no_worker Warning"),
+        (running(backlog(29), 1), ""),
+        (running(backlog(30), 1), "too_few_workers Info"),
+        (running(backlog(300), 1), "too_few_workers Warning"),
+        (running(backlog(900), 1), "too_few_workers Warning!"),
+        (running(backlog(900), 900), "long_job Warning!"),
+        (slow, ""),
+    ] {
+        assert_eq!(judged(&queue(group), &known()), expected);
+    }
+}
+
+#[test]
+fn no_worker_is_missing_where_none_is_expected() {
+    let unread = build!(WholeQueue { pending: 1, unread_seconds: Some(5000) });
+    let unread = build!(QueueWork { whole: Some(unread) });
+    let by_offset = Evidence { is_read_by_offset: true, ..known() };
+    assert_eq!(judged(&unread, &known()), "no_group Info");
+    assert_eq!(judged(&unread, &by_offset), "");
+    assert_eq!(judged(&queue(backlog(60)), &by_offset), "");
+    assert_eq!(judged(&queue(backlog(400)), &by_offset), "lagging Warning");
+    assert_eq!(judged(&queue(seen(backlog(60), 60)), &by_offset), "no_worker Warning");
+    assert_eq!(judged(&queue(backlog(60)), &Evidence { are_workers_known: false, ..known() }), "");
+}
+
+#[test]
+fn a_cause_is_reported_once() {
+    let mut group = seen(backlog(0), 0);
+    (group.wait_seconds, group.troubled) = (5000, vec![failing("acme")]);
+    let mut queue = queue(group);
+    queue.refused = vec!["acme/2".into(), "acme/3".into()];
+    let mut held = HeldGroup::new(queue.tenant, "q".into(), "g".into(), 1);
+    held.partitions.push(("acme/2".into(), Failure::new(Offset(0), 4, NOW, "boom".into())));
+    let evidence = Evidence { held: vec![held], ..known() };
+    assert_eq!(judged(&queue, &evidence), "held_partition Warning!");
+    assert_eq!(of_queue(&queue, &evidence)[0].effect.matches("Pushes are refused").count(), 1);
+
+    queue.whole = Some(build!(WholeQueue { dead_letters: 3 }));
+    assert_eq!(judged(&queue, &known()), "failing_key Warning!");
+    queue.groups[0].troubled = (0..50).map(|key| failing(&key.to_string())).collect();
+    assert_eq!(of_queue(&queue, &known()).len(), NAMED_MAX + 1, "with the cap of acme");
+    queue.groups[0].results.recent.failed = 200;
+    assert_eq!(judged(&queue, &known()), "jobs_failing Warning!");
+}
+
+#[test]
+fn a_missing_worker_comes_before_the_other_warnings() {
+    let mut queue = queue(backlog(40));
+    queue.groups[0].troubled = vec![failing("acme")];
+    assert_eq!(judged(&queue, &known()), "no_worker Warning, failing_key Warning!");
+}

@@ -1,0 +1,90 @@
+//! The series of each group's workers and results. A key never becomes a label.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use queen_access::Scoped;
+use queen_api::{Api, GroupWork, JOB_TIME_BOUNDS_US, WorkQuery};
+
+use super::lag::largest_first;
+use super::queues::{Histogram, Series};
+
+/// A scrape does not wait longer for a busy node.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Every node exports what it has done as the leader, so the sum continues through a leader change.
+pub(super) fn add_results(series: &mut Series, api: &impl Api) {
+    let mut groups = api.group_results();
+    // If a family is cut, the busiest groups remain.
+    groups.sort_by_key(|(.., it)| Reverse(it.total.completed + it.total.failed));
+    let rows = || {
+        groups.iter().map(|(tenant, queue, group, results)| {
+            (*tenant, vec![("queue", queue.clone()), ("group", group.clone())], results)
+        })
+    };
+    series.counter(
+        "queen_group_completed_messages_total",
+        "Messages that the group has completed",
+        rows().map(|(tenant, labels, it)| (tenant, labels, it.total.completed)).collect(),
+    );
+    series.counter(
+        "queen_group_failed_attempts_total",
+        "Messages that the group has acknowledged with failed or dlq, or with retry and an error",
+        rows().map(|(tenant, labels, it)| (tenant, labels, it.total.failed)).collect(),
+    );
+    let times = rows().filter(|(.., it)| it.total.timed > 0).map(|(tenant, labels, it)| {
+        let buckets = JOB_TIME_BOUNDS_US.into_iter().zip(it.job_times).collect();
+        (tenant, labels, Histogram { buckets, count: it.total.timed, sum_us: it.total.time_us })
+    });
+    series.histogram(
+        "queen_group_job_duration_seconds",
+        "Time from the start of a lease to the ack that ends it, divided among its messages",
+        times.collect(),
+    );
+}
+
+/// Only for the leader.
+pub(super) async fn add_state(series: &mut Series, api: &impl Api) {
+    let Ok(Ok(report)) = tokio::time::timeout(TIMEOUT, api.work(WorkQuery::default())).await else {
+        return;
+    };
+    let of_groups = |value: &dyn Fn(&GroupWork) -> Option<u64>| {
+        largest_first(report.queues.iter().flat_map(|it| &it.groups).filter_map(|group| {
+            let names = &group.workers;
+            let labels =
+                vec![("queue", names.queue.to_string()), ("group", names.group.to_string())];
+            Some((names.tenant, labels, value(group)?))
+        }))
+    };
+    series.gauge(
+        "queen_group_workers",
+        "Workers that hold a lease or have polled in the last 30 seconds",
+        of_groups(&|group| report.are_workers_known.then(|| group.workers.live() as u64)),
+    );
+    series.gauge(
+        "queen_group_longest_job_seconds",
+        "Age of the oldest lease, for each group that has any",
+        of_groups(&|group| {
+            let started = group.workers.jobs().map(|(_, job)| job.started).min()?;
+            Some((report.now.0 - started.0).max(0).unsigned_abs() / 1_000_000)
+        }),
+    );
+    series.gauge(
+        "queen_group_failing_keys",
+        "Keys that keep failing, for each group that has any",
+        of_groups(&|group| {
+            Some(group.troubled.iter().filter(|it| it.is_failing).count() as u64)
+                .filter(|it| *it > 0)
+        }),
+    );
+    let unread = report.queues.iter().filter_map(|queue| {
+        let seconds = queue.whole?.unread_seconds?;
+        let is_topic = Scoped::new(api, None).is_kafka_topic(queue.tenant, &queue.name);
+        (!is_topic).then(|| (queue.tenant, vec![("queue", queue.name.to_string())], seconds))
+    });
+    series.gauge(
+        "queen_queue_unread_wait_seconds",
+        "Age of the oldest message of a queue that has no consumer group and is no Kafka topic",
+        largest_first(unread),
+    );
+}
