@@ -68,12 +68,14 @@ impl Connection {
         flags
     }
 
-    /// Adds those flags to a `queen` command, after its first word.
+    /// Adds those flags to a `queen` command, after its subcommands.
     pub(super) fn in_command(&self, command: &str) -> String {
         let flags = self.flags().into_iter();
         let flags = flags.map(|(flag, value)| format!("{flag}={}", queen_check::quoted(&value)));
-        let mut words = command.splitn(3, ' ').map(str::to_owned);
-        let start: Vec<_> = words.by_ref().take(2).collect();
+        let is_nested = matches!(command.split(' ').nth(1), Some("limits" | "cluster" | "standby"));
+        let verbs = 2 + usize::from(is_nested);
+        let mut words = command.splitn(verbs + 1, ' ').map(str::to_owned);
+        let start: Vec<_> = words.by_ref().take(verbs).collect();
         start.into_iter().chain(flags).chain(words).collect::<Vec<_>>().join(" ")
     }
 }
