@@ -164,6 +164,8 @@ pub struct GroupWork {
     /// Whether the oldest job that waits for a retry after a failure is as old as `wait_seconds`.
     pub waits_for_retry: bool,
     pub results: GroupResults,
+    /// The keys that were failing when they were paused or held.
+    pub stopped_keys: usize,
 }
 
 /// A key that keeps failing, or that a consumer has delayed. Without a separator, it is a partition.
@@ -180,6 +182,8 @@ pub struct TroubledKey {
     pub attempts: RecentAttempts,
     /// The last failure of that partition's pending jobs.
     pub failure: Option<Failure>,
+    /// The error of a recent dead letter of that partition. It is empty if only the disk has it.
+    pub letter_error: Option<String>,
 }
 
 /// How the jobs of a group have ended on this node.
@@ -198,6 +202,8 @@ pub struct GroupResults {
     pub longest_lease: Duration,
     /// The latest ack or commit.
     pub last_result: Option<Micros>,
+    /// Of all its keys together.
+    pub attempts: RecentAttempts,
 }
 
 /// The upper bounds of the histogram of job times.

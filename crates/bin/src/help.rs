@@ -10,7 +10,7 @@ Commands:
   Get started          dev, init, deploy, check
   Send and receive     push, pop, ack, work
   Set up queues        queue, group, limits, apply, quota
-  Inspect              queues, groups, keys, lag, job, tail, search, usage
+  Inspect              status, workers, queues, groups, keys, lag, job, tail, search, usage
   Control delivery     pause, resume, pauses, unblock, dlq, demand
   Remove or move data  cancel, purge, erase, erasure, export, import
   Values and timers    kv, timer

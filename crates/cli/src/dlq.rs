@@ -57,6 +57,9 @@ struct List {
     /// List only dead letters of this queue.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     queue: Option<String>,
+    /// The queue in `queen dlq list QUEUE`.
+    #[arg(hide = true, value_parser = NonEmptyStringValueParser::new())]
+    listed: Option<String>,
     #[command(flatten)]
     filter: FilterArgs,
     /// Maximum number of rows; 100 by default.
@@ -113,7 +116,7 @@ struct Purge {
 
 pub(super) fn run(args: &Args) -> Result<(), Failure> {
     let node = Node::new(&args.connection)?;
-    let List { queue, filter, limit, json } = &args.list;
+    let List { queue, filter, limit, json, .. } = &args.list;
     match &args.action {
         None => list(&args.list, &node),
         Some(_) if queue.is_some() || filter.is_set() || limit.is_some() || *json => {
@@ -155,9 +158,13 @@ fn page_of(filter: &Filter<'_>, limit: u32) -> Call {
 
 fn list(args: &List, node: &Node) -> Result<(), Failure> {
     // Other commands have a subcommand of this name.
-    let queue = match args.queue.as_deref() {
-        Some("list") if !names::queue_exists(node, "list").unwrap_or(false) => None,
-        queue => queue,
+    let queue = match (args.queue.as_deref(), args.listed.as_deref()) {
+        (Some("list"), None) if !names::queue_exists(node, "list").unwrap_or(false) => None,
+        (Some("list"), queue @ Some(_)) | (queue, None) => queue,
+        (_, Some(extra)) => {
+            let text = format!("unexpected argument '{extra}' found\n");
+            clap::Error::raw(clap::error::ErrorKind::UnknownArgument, text).exit()
+        }
     };
     let filter = args.filter.resolve(node, queue)?;
     let reply = node.call(&page_of(&filter, args.limit.unwrap_or(100)))?;

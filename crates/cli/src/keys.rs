@@ -178,7 +178,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     if page.stats_age > 0 {
         note(&format!("the figures were counted {} ago", time::span(page.stats_age)));
     }
-    if page.total == 0 && args.search.is_none() {
+    if page.total == 0 && args.search.is_none() && !names::is_limited(&node) {
         note("only a queue whose limits have a separator has keys: see `queen keys --help`");
     }
     Ok(())

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use crate::failure::Failure;
 use crate::keys::{job_time, percent};
-use crate::node::{Call, CallError, Connection, Node};
+use crate::node::{Call, Connection, Node, Reply};
 use crate::output::Output;
 use crate::table::Column::{Number, Text};
 use crate::table::{Table, or_dash};
@@ -41,7 +41,7 @@ about a missing worker or a wait fires only after 15 minutes. The rates are thos
 
 Exit codes:
   0  no finding fires
-  1  no node could be reached, or the token was rejected
+  1  no node could be asked, the token was rejected, or the queue does not exist
   3  a finding fires
   4  no finding fires, but the queues could not be checked")]
 pub struct Args {
@@ -105,13 +105,18 @@ struct QueueState {
 }
 
 /// An older node lacks the routes of both commands.
-fn explained(error: CallError) -> Failure {
-    if error.status == Some(404) {
-        return Failure::said(
-            "the broker is older than this command: use `queen lag`, or upgrade it",
-        );
+fn ask(node: &Node, call: &Call) -> Result<Reply, Failure> {
+    match node.call(call) {
+        Err(error) if error.status == Some(404) => {
+            let mut others = node.urls().filter(|_| node.is_list());
+            others.find_map(|url| node.only(url).ok()?.call(call).ok()).ok_or_else(|| {
+                Failure::said(
+                    "the broker is older than this command: use `queen lag`, or upgrade it",
+                )
+            })
+        }
+        reply => Ok(reply?),
     }
-    error.into()
 }
 
 fn status(args: &Args) -> Result<ExitCode, Failure> {
@@ -119,7 +124,7 @@ fn status(args: &Args) -> Result<ExitCode, Failure> {
     let call = Call::get(&["api", "v1", "resources", "findings"])
         .query_some("queue", args.queue.as_ref())
         .query("queues", true);
-    let reply = node.call(&call).map_err(explained)?;
+    let reply = ask(&node, &call)?;
     let report: Report = reply.read()?;
     let is_complete = report.incomplete_reason.is_none();
     if is_complete && report.queues.is_empty() {
@@ -193,6 +198,7 @@ fn headline(report: &Report) -> String {
     let is_cut = report.total > issues && issues == report.findings.len();
     let verdict = match issues {
         0 if report.incomplete_reason.is_some() => "The state is unknown.".to_owned(),
+        0 if report.limited => "No issues detected in what this token may see.".to_owned(),
         0 if report.total > 0 => {
             format!("No issues detected, and {}.", counted(report.total as u64, "note"))
         }

@@ -357,6 +357,7 @@ impl Cycle {
     /// gets none.
     pub fn begin(&mut self, state: &State) {
         self.left_over.drain(..).for_each(Command::discard);
+        self.cx.tallies.forget_recent();
         *self = Self {
             restore: self.restore.after_role_change(self.cx.plans.applied()),
             pops: self.pops.after_role_change(),

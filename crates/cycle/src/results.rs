@@ -61,6 +61,7 @@ struct Group {
     total: ResultCounts,
     job_times: [u64; JOB_TIME_BOUNDS_US.len()],
     recent: Window<ResultCounts>,
+    attempts: RecentAttempts,
     last_result: Micros,
     /// In the current period, and in the last one that had any.
     longest_us: [u64; 2],
@@ -148,6 +149,7 @@ impl Results {
             recent_seconds,
             longest_lease: Duration::from_micros(group.longest_us[0].max(group.longest_us[1])),
             last_result: Some(group.last_result),
+            attempts: group.attempts,
         })
     }
 
@@ -158,6 +160,14 @@ impl Results {
     pub(crate) fn failing(&self, queue: QueueNumber, group: &str, now: Micros) -> Vec<PartitionId> {
         let all = self.group(queue, group).into_iter().flat_map(|group| group.failing.values());
         all.filter(|(_, at)| is_recent(*at, now)).map(|(partition, _)| *partition).collect()
+    }
+
+    /// Keeps only the totals, because another node has seen what came next.
+    pub(crate) fn forget_recent(&mut self) {
+        self.keys = Keys::default();
+        for group in self.groups.values_mut().flat_map(BTreeMap::values_mut) {
+            (group.recent, group.attempts, group.failing) = Default::default();
+        }
     }
 
     /// Forgets the groups that have been deleted.
@@ -183,6 +193,9 @@ impl Group {
         for result in results {
             sum.completed += result.completed;
             sum.failed += result.failed;
+            if result.completed + result.failed > 0 {
+                self.attempts.add(result.failed > result.completed);
+            }
             let lease_us = result.lease_us.max(0).unsigned_abs();
             let Some(job_us) = lease_us.checked_div(result.timed) else { continue };
             sum.timed += result.timed;

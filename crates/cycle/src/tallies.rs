@@ -111,6 +111,14 @@ impl Tallies {
         }
     }
 
+    /// A rate covers only this node's current time as the leader.
+    pub(crate) fn forget_recent(&self) {
+        for done in self.0.lock().values_mut() {
+            done.recently_pushed = Window::default();
+        }
+        self.3.lock().forget_recent();
+    }
+
     pub(crate) fn add_results(&self, engine: &Engine, state: &State, now: Micros) {
         if !engine.job_results().is_empty() {
             self.3.lock().add(engine, state, now);

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use queen_api::{Api, ClusterRole, Place, WorkQuery, WorkReport, build};
+use queen_api::{Api, CallError, ClusterRole, Place, WorkQuery, WorkReport, build};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::guard::check_memory;
@@ -130,7 +130,7 @@ async fn report<A: Api>(call: &Call<'_, A>, queue: Option<String>) -> Result<Wor
     let unchecked = |why: &str| format!("The queues were not checked, because {why}.");
     let node = call.gate.group(call.group).map_err(|_| unchecked("the node is starting"))?;
     if !leads(call) {
-        return Err(unchecked("no leader has answered"));
+        return Err(unchecked("no leader has answered, or it runs an earlier release"));
     }
     // No worker is expected on a cluster that refuses writes.
     if matches!(node.link_status().role, ClusterRole::Standby | ClusterRole::Demoted) {
@@ -141,7 +141,12 @@ async fn report<A: Api>(call: &Call<'_, A>, queue: Option<String>) -> Result<Wor
     let _slot = call.guard.heavy_read().await.map_err(|_| unchecked("the leader is too busy"))?;
     let api = call.api().map_err(|_| unchecked("the node is starting"))?;
     let report = api.work(build!(WorkQuery { tenant: Some(call.tenant), queue })).await;
-    report.map_err(|error| unchecked(&format!("the read has failed: {error}")))
+    report.map_err(|error| match error {
+        queen_access::Error::Broker(CallError::Timeout(_)) => {
+            unchecked("the leader has not read them in time")
+        }
+        error => unchecked(&format!("the read has failed: {error}")),
+    })
 }
 
 #[derive(Serialize, ToSchema)]

@@ -17,6 +17,9 @@ use crate::oldest::seconds_since;
 use crate::workers::{self, shows};
 use crate::{Views, sampled};
 
+/// The newest dead letters of a queue, in which a failing key's error is looked for.
+const LETTERS_MAX: usize = 64;
+
 /// The figures of a large queue are those of its last background walk.
 #[doc(hidden)]
 pub fn work(
@@ -120,6 +123,8 @@ impl Subject<'_> {
         work.last_poll = views.polls.last(queue, &group.name, None);
         if let Some(results) = views.results.get() {
             work.results = results.of_group(queue.number, &group.name, now);
+            let failing = results.failing(queue.number, &group.name, now);
+            work.stopped_keys = failing.iter().filter(|id| self.key_at(**id).is_none()).count();
         }
         work.results.recent_seconds = observed(views, work.results.recent_seconds);
         if let Some(figures) = figures {
@@ -160,7 +165,13 @@ impl Subject<'_> {
     pub(crate) fn failing_keys(self) -> Vec<TroubledKey> {
         let results = self.views.results.get();
         let ids = results.map(|it| it.failing(self.queue.number, &self.group.name, self.now));
-        ids.into_iter().flatten().filter_map(|id| self.key_at(id)).collect()
+        let Self { queue, group, now, .. } = self;
+        let has_failures =
+            results.is_some_and(|it| it.of_group(queue.number, &group.name, now).recent.failed > 0);
+        // Once the failures have ended and left nothing behind, there is nothing to do.
+        let is_current =
+            |key: &TroubledKey| has_failures || key.failure.is_some() || key.letter_error.is_some();
+        ids.into_iter().flatten().filter_map(|id| self.key_at(id)).filter(is_current).collect()
     }
 
     /// `None` if the partition is gone, held or paused. Those are causes of their own.
@@ -176,7 +187,10 @@ impl Subject<'_> {
         }
         let (key, results) = (rule.key_of(name), views.results.get());
         let attempts = results.map(|it| it.of_key(queue.number, &group.name, key));
+        let mut letters = queue.dead_letters_before(None).take(LETTERS_MAX);
+        let letter = letters.find(|it| it.group == group.number && it.letter.partition == id);
         Some(build!(TroubledKey {
+            letter_error: letter.map(|it| it.letter.error.clone()),
             key: key.to_owned(),
             partition: name.to_owned(),
             attempts: attempts.unwrap_or_default(),

@@ -218,7 +218,10 @@ impl Http {
     }
 
     async fn print_warnings(&self, headers: &hyper::HeaderMap) {
-        for warning in headers.get_all("queen-warning") {
+        // `queen keys` sends this parameter by itself, and earlier releases do without it.
+        const OWN: &[u8] = br#"ignored unknown query parameter "partitions""#;
+        let warnings = headers.get_all("queen-warning").into_iter();
+        for warning in warnings.filter(|it| !it.as_bytes().starts_with(OWN)) {
             let is_new = {
                 let mut warned = lock(&self.warned);
                 (!warned.contains(warning)).then(|| warned.push(warning.clone())).is_some()

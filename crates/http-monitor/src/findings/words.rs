@@ -40,8 +40,12 @@ pub(super) fn capitalized(text: &str) -> String {
 
 /// A sentence to append; empty without an error.
 pub(super) fn last_error(failure: Option<&Failure>) -> String {
-    let Some(failure) = failure.filter(|it| !it.error.is_empty()) else { return String::new() };
-    let line = failure.error.lines().next().unwrap_or_default();
+    error_sentence(failure.map(|it| &*it.error))
+}
+
+pub(super) fn error_sentence(error: Option<&str>) -> String {
+    let Some(error) = error.filter(|it| !it.is_empty()) else { return String::new() };
+    let line = error.lines().next().unwrap_or_default();
     let shown: String = line.chars().take(ERROR_CHARS_MAX).collect();
     format!(" The last error was {shown:?}{}.", if shown.len() < line.len() { "..." } else { "" })
 }

@@ -87,7 +87,7 @@ mod tests {
         let range = Range { from: at(5), to: at(11), width: 5 };
         for minute in [5, 10] {
             let rate = range.node_rate(&told, minute, Count::PushMessages);
-            assert_eq!(serde_json::to_string(&rate).unwrap(), "12");
+            assert_eq!(serde_json::json!(rate), serde_json::json!(Decimal::ratio(12, 1)));
         }
     }
 }

@@ -73,6 +73,55 @@ fn only_the_key_whose_jobs_all_fail_needs_attention() {
     assert_eq!(codes(&rig.node.get("/api/v1/resources/findings")), ["dead_letters"]);
 }
 
+fn fail_all(rig: &Fresh, partition: &str, count: usize) {
+    rig.push("q", partition, &vec!["1"; count]);
+    for _ in 0..count {
+        rig.settle(partition, json!({"status": "dlq", "error": "no such account"}));
+    }
+}
+
+#[test]
+fn pausing_the_failing_key_does_not_blame_its_group() {
+    let rig = keyed();
+    fail_all(&rig, "acme/1", 12);
+    let findings = || rig.node.get("/api/v1/resources/findings");
+    assert_eq!(codes(&findings()), ["failing_key"]);
+    rig.cli("pause q --key acme").printed();
+    assert_eq!(codes(&findings()), ["dead_letters", "paused"]);
+}
+
+#[test]
+fn an_outage_that_leaves_only_dead_letters_shows_their_error() {
+    let rig = keyed();
+    for key in 0..5 {
+        fail_all(&rig, &format!("{key}/1"), 4);
+    }
+    let report = rig.node.get("/api/v1/resources/findings");
+    assert_eq!(codes(&report), ["jobs_failing"]);
+    assert!(report["findings"][0]["effect"].to_string().contains("no such account"), "{report}");
+    assert_eq!(report["findings"][0]["command"], "queen dlq --group=g q");
+}
+
+#[test]
+fn a_node_that_leads_again_has_no_rate_from_its_earlier_term() {
+    let trio = Trio::start(&[]);
+    let [first, second, _] = trio.leader_first();
+    let push = json!({"items": vec![json!({"queue": "q", "payload": 1}); 100]});
+    trio.json(first, "POST", "/api/v1/push", &push.to_string());
+    for node in [second, first] {
+        let id = (node + 1).to_string();
+        super::run(&trio.url(node), &["cluster", "transfer-leader", &id], b"").printed();
+        eventually(|| trio.leader_first()[0] == node);
+    }
+    let mut rate = Value::Null;
+    eventually(|| {
+        let mut report = trio.json(first, "GET", "/api/v1/resources/findings?queues=true", "");
+        rate = report["queues"][0]["pushedPerSecond"].take();
+        !rate.is_null()
+    });
+    assert_eq!(rate.as_f64(), Some(0.0));
+}
+
 #[test]
 fn a_job_that_keeps_failing_is_found_after_a_restart() {
     let rig = keyed();
@@ -154,10 +203,8 @@ fn a_new_leader_knows_the_running_jobs_and_not_the_idle_workers() {
     let findings = |trio: &Trio| trio.json(follower, "GET", "/api/v1/resources/findings", "");
     eventually(|| codes(&findings(&trio)) == ["nodes_unreachable"]);
     trio.kill(3 - leader - follower);
-    eventually(|| {
-        let report = findings(&trio);
-        codes(&report) == ["no_leader"] && report["complete"] == false
-    });
+    // A leader without a quorum still checks its queues, and a follower does not.
+    eventually(|| codes(&findings(&trio)) == ["no_leader"]);
     assert_eq!(super::run(&trio.url(follower), &["status"], b"").code, Some(3));
 }
 
@@ -247,6 +294,8 @@ fn dlq_list_lists_all_dead_letters_unless_a_queue_has_that_name() {
     let rig = Fresh::new(&[]);
     rig.kill_message("q", "first", "1");
     assert!(rig.cli("dlq list").printed().contains("first"));
+    assert!(rig.cli("dlq list q").printed().contains("first"));
+    assert_eq!(rig.cli("dlq lsit q").code, Some(2));
     assert_eq!(rig.cli("dlq lost").warned("queue lost not found"), "");
     rig.kill_message("list", "second", "1");
     let out = rig.cli("dlq list").out;

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use queen_api::{GroupWork, QueueWork, TroubledKey};
+use queen_api::{GroupResults, GroupWork, QueueWork, TroubledKey};
 use queen_http_core::warning::quoted;
 
 use super::{Evidence, at, key_noun, key_of, named, seconds_between};
 use crate::findings::finding::Severity::{Info, Warning};
 use crate::findings::finding::{FIRING_S, Finding, WARNING_S};
-use crate::findings::words::{capitalized, counted, group_of, last_error, span, waiting};
+use crate::findings::words::{
+    capitalized, counted, error_sentence, group_of, last_error, span, waiting,
+};
 use crate::shell::command_line;
 use crate::workers::busy_keys;
 
@@ -20,6 +22,10 @@ const LONG_FACTOR: u64 = 3;
 const FAILURES_MIN: u64 = 10;
 /// Fewer failing keys than this are the cause themselves.
 const KEYS_MIN: usize = 5;
+
+fn error_of(key: &TroubledKey) -> Option<&str> {
+    key.failure.as_ref().map(|it| &*it.error).or(key.letter_error.as_deref())
+}
 
 #[derive(Clone, Copy)]
 pub(super) struct Judge<'a> {
@@ -156,7 +162,7 @@ impl<'a> Judge<'a> {
         } else {
             "It has jobs that keep failing.".to_owned()
         };
-        let effect = evidence + &last_error(key.failure.as_ref());
+        let effect = evidence + &error_sentence(error_of(key));
         let next = "Read its errors, and fix their cause. Pause it meanwhile to save its retries.";
         Finding {
             size: failed.into(),
@@ -174,20 +180,38 @@ impl<'a> Judge<'a> {
     }
 
     fn failing_group(self, keys: &[&TroubledKey]) -> Option<Finding> {
-        let recent = self.group.results.recent;
-        let is_failing = recent.failed >= FAILURES_MIN.max(recent.completed);
-        if !is_failing || (1..KEYS_MIN).contains(&keys.len()) {
+        let GroupResults { recent, attempts: latest, .. } = self.group.results;
+        let is_failing = recent.failed >= FAILURES_MIN.max(recent.completed)
+            && 2 * latest.failed() >= latest.count();
+        if !is_failing || (1..KEYS_MIN).contains(&(keys.len() + self.group.stopped_keys)) {
             return None;
         }
         let cause = format!("Most jobs of {} are failing.", self.subject());
         let (failed, attempts) = (recent.failed, recent.failed + recent.completed);
-        let error =
-            last_error(keys.iter().filter_map(|it| it.failure.as_ref()).max_by_key(|it| it.at));
+        let newest = keys.iter().filter(|it| error_of(it).is_some());
+        let newest = newest.max_by_key(|it| it.failure.as_ref().map(|failure| failure.at));
+        let error = error_sentence(newest.and_then(|it| error_of(it)));
         let effect =
             format!("{failed} of {attempts} attempts have failed in the last minute.{error}");
-        let next = "Check the workers and what they depend on. Pause the group meanwhile to save its retries.";
+        let next = if self.is_paused() {
+            "Check the workers and what they depend on, before you resume the group."
+        } else {
+            "Check the workers and what they depend on. Pause the group meanwhile to save its retries."
+        };
+        let command = if newest.map_or(self.group.lag == 0, |it| it.failure.is_none()) {
+            super::list_letters(&self.queue.name, &[("group", Some(self.name()))])
+        } else {
+            self.command("lag", None)
+        };
         let finding = Finding::new("jobs_failing", Warning, [&cause, &effect, next]);
-        Some(Finding { size: failed, ..finding.with_command(self.command("lag", None)) })
+        Some(Finding { size: failed, ..finding.with_command(command) })
+    }
+
+    fn is_paused(self) -> bool {
+        self.evidence.pauses.iter().map(|it| &it.scope).any(|scope| {
+            let is_whole = scope.partition.is_none() && scope.prefix.is_none();
+            is_whole && scope.group.as_deref().is_none_or(|it| it == self.name())
+        })
     }
 
     /// The time since a worker last polled or acknowledged, if this leader has seen that.
@@ -247,10 +271,15 @@ impl<'a> Judge<'a> {
         );
         let others = (long > 1).then(|| format!(" {long} jobs are running unusually long."));
         let running: u64 = workers.jobs().map(|(_, job)| job.messages).sum();
+        // A new leader has not seen the renewals.
+        let contact = if self.evidence.are_workers_known {
+            format!("was last heard from {} ago", span(since(worker.last_contact)))
+        } else {
+            "holds the lease".to_owned()
+        };
         let effect = format!(
-            "Its worker {} was last heard from {} ago.{} {}.",
+            "Its worker {} {contact}.{} {}.",
             quoted(&worker.name),
-            span(since(worker.last_contact)),
             others.unwrap_or_default(),
             waiting(lag.saturating_sub(running))
         );
@@ -279,6 +308,13 @@ impl<'a> Judge<'a> {
             if *lag == 1 { "1 job is".to_owned() } else { format!("{lag} jobs are") },
             span(*ready_seconds)
         );
+        let heard = workers.workers.iter().map(|it| it.last_contact).max();
+        let silent = heard.map_or(0, |at| seconds_between(at, self.evidence.now));
+        let effect = if silent >= QUIET_S && self.evidence.are_workers_known {
+            format!("{effect} No worker has been heard from for {}.", span(silent))
+        } else {
+            effect
+        };
         let next = format!(
             "Add workers, or raise their concurrency: {} could run at once.",
             counted(demand.deliverable(), "job")
