@@ -310,6 +310,9 @@ impl Core {
         if round.role_changed {
             self.role_changed();
         }
+        if round.applied > 0 || round.role_changed {
+            self.shared.progress.activity.note();
+        }
         for lookup in round.lookups {
             // The workers live as long as this thread: they end when it drops the sender.
             self.lookups.send(lookup).map_err(|_| RoundError::LookupsGone)?;

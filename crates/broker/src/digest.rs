@@ -11,8 +11,9 @@ use queen_service::Node;
 use queen_state::{DIGEST_FORMAT, State};
 use tokio::time::Instant;
 
-use crate::jobs::Job;
+use crate::jobs::{Idleness, Job, UNTIL_WOKEN};
 use crate::local::LocalNode;
+use crate::shared::Progress;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Rows counted under one hold of the state's lock, and the pause after it.
@@ -26,16 +27,31 @@ pub(crate) struct Digests {
     /// The time between two requests; zero is never.
     every: Duration,
     due: Instant,
+    is_asking: bool,
     is_counting: bool,
+    progress: Arc<Progress>,
+    idleness: Idleness,
 }
 
 impl Digests {
-    pub(crate) fn new(state: Arc<RwLock<State>>, node: Arc<LocalNode>, every: Duration) -> Self {
-        Self { state, node, every, due: Instant::now() + every, is_counting: false }
+    pub(crate) fn new(
+        state: Arc<RwLock<State>>,
+        node: Arc<LocalNode>,
+        progress: Arc<Progress>,
+        every: Duration,
+    ) -> Self {
+        let (due, idleness) = (Instant::now() + every, Idleness::default());
+        Self { state, node, every, due, is_asking: false, is_counting: false, progress, idleness }
+    }
+
+    fn asks(&self) -> bool {
+        self.node.lifecycle.is_planning() && !self.every.is_zero()
     }
 
     fn ask_if_due(&mut self, now: Instant) {
-        if !self.node.lifecycle.is_planning() || self.every.is_zero() {
+        let (did_ask, asks) = (self.is_asking, self.asks());
+        self.is_asking = asks;
+        if !(did_ask && asks) {
             self.due = now + self.every;
         } else if now >= self.due {
             self.due = now + self.every;
@@ -49,14 +65,20 @@ impl Job for Digests {
         LOOK_EVERY
     }
 
-    fn step(&mut self, now: Instant, _: &mut Context<'_>) -> Option<Duration> {
+    fn step(&mut self, now: Instant, cx: &mut Context<'_>) -> Option<Duration> {
         // A new request would restart the digest that is under way.
         if !self.is_counting {
             self.ask_if_due(now);
         }
         self.is_counting = self.state.read().is_digesting();
         if !self.is_counting {
-            return Some(LOOK_EVERY);
+            return Some(
+                match (self.idleness.is_idle(&self.progress.activity, cx), self.is_asking) {
+                    (true, true) => self.due.saturating_duration_since(now),
+                    (true, false) => UNTIL_WOKEN,
+                    (false, _) => LOOK_EVERY,
+                },
+            );
         }
         let counted = self.state.write().next_of_digest(ROWS_PER_HOLD);
         if let Some(((index, tables), cluster)) = counted.zip(self.node.lifecycle.cluster.get()) {

@@ -23,9 +23,10 @@ use queen_service::Service;
 use queen_state::State;
 use tokio::time::Instant;
 
-use crate::jobs::{Job, UNTIL_WOKEN};
+use crate::jobs::{Idleness, Job, UNTIL_WOKEN};
 use crate::lifecycle::Lifecycle;
 use crate::local::LocalNode;
+use crate::shared::Progress;
 pub(crate) use report::PREFIX;
 use report::{Report, Waiting};
 
@@ -92,6 +93,7 @@ pub(crate) struct Handles {
     pub(crate) service: Arc<Service<LocalNode>>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) erasures: Arc<Erasures>,
+    pub(crate) progress: Arc<Progress>,
 }
 
 /// Carries out steps 1 and 3, in passes over all erasures.
@@ -102,12 +104,19 @@ pub(crate) struct Eraser {
     next_pass: Instant,
     /// When a report was last due.
     reported: Instant,
+    idleness: Idleness,
 }
 
 impl Eraser {
     pub(crate) fn new(handles: Handles) -> Self {
         let now = Instant::now();
-        Self { handles: Arc::new(handles), pass: None, next_pass: now + EVERY, reported: now }
+        Self {
+            handles: Arc::new(handles),
+            pass: None,
+            next_pass: now + EVERY,
+            reported: now,
+            idleness: Idleness::default(),
+        }
     }
 }
 
@@ -126,7 +135,9 @@ impl Job for Eraser {
         self.pass = None;
         self.reported = reported;
         self.next_pass = Instant::now() + EVERY;
-        Some(EVERY)
+        let is_idle = self.idleness.is_idle(&self.handles.progress.activity, cx)
+            && self.handles.state.read().erasures().next().is_none();
+        Some(if is_idle { UNTIL_WOKEN } else { EVERY })
     }
 }
 
@@ -139,7 +150,7 @@ struct Row {
 
 /// Whatever fails is tried again by the next pass, or by the next leader.
 async fn pass(handles: Arc<Handles>, reported: Instant) -> Instant {
-    let Handles { state, service, lifecycle, erasures } = &*handles;
+    let Handles { state, service, lifecycle, erasures, .. } = &*handles;
     let (begun, removed): (Vec<_>, Vec<_>) = {
         let state = state.read();
         let rows = state.erasures().map(|(row, erasure)| Row {

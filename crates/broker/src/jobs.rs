@@ -4,6 +4,7 @@
 //! reads only Tokio's time and the node's clock, and draws no random numbers.
 
 mod events;
+mod idle;
 mod logs;
 
 use std::io;
@@ -38,10 +39,14 @@ use crate::space::{Ballast, SpaceWatch};
 use crate::storage::StorageOptions;
 use crate::{erasure, reclaim, retention, scrub, space};
 use events::EventWriter;
+pub(crate) use idle::{Activity, Idleness};
 use logs::LogUpkeep;
 
 /// The wait of a job that has nothing to do until it is woken.
 pub(crate) const UNTIL_WOKEN: Duration = Duration::from_hours(1);
+
+/// The wait of an idle node's job that also watches something other than the log.
+pub(crate) const IDLE_LOOK: Duration = Duration::from_secs(1);
 
 /// Background work in steps. A step never waits for another thread.
 pub(crate) trait Job: Send {
@@ -92,6 +97,8 @@ impl JobParts<'_> {
             qlog: qlog.clone(),
             damage: shared.damage.clone(),
             lifecycle: lifecycle.clone(),
+            progress: shared.progress.clone(),
+            idleness: Idleness::default(),
         };
         let handles = space::Handles {
             state: shared.data.state.clone(),
@@ -128,7 +135,12 @@ impl JobParts<'_> {
         let mut jobs: Vec<NamedJob> = Vec::new();
         if options.cluster.is_some() {
             let state = shared.data.state.clone();
-            let digests = Digests::new(state, shared.node.clone(), options.digest_every);
+            let digests = Digests::new(
+                state,
+                shared.node.clone(),
+                shared.progress.clone(),
+                options.digest_every,
+            );
             jobs.push(("digest", Box::new(digests)));
         }
         if options.scrub.bytes_per_second > 0 {
@@ -169,6 +181,7 @@ impl JobParts<'_> {
             service: shared.service.clone(),
             lifecycle: node.lifecycle.clone(),
             erasures: shared.erasures.clone(),
+            progress: shared.progress.clone(),
         };
         jobs.push(("erasure", Box::new(Eraser::new(handles))));
         jobs.push(("events", Box::new(EventWriter::new(shared, recorder))));

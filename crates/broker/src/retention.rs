@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use crate::cleanup::{Cleaner, Task, key_of};
 use crate::damage::DamageReporter;
-use crate::jobs::{Awaited, Job, UNTIL_WOKEN};
+use crate::jobs::{Awaited, IDLE_LOOK, Idleness, Job, UNTIL_WOKEN};
 use crate::local::LocalNode;
 use crate::metrics::{BrokerMetrics, CompactionMetrics};
 use crate::shared::Progress;
@@ -39,7 +39,7 @@ const SLICE: usize = 2048;
 const ROWS_PER_HOLD: usize = 256;
 /// How long the walk rests while as many proposals wait as may.
 const FULL_REST: Duration = Duration::from_millis(100);
-/// The longest sleep: the clock may be moved from outside.
+/// The longest sleep of a busy node: the clock may be moved from outside.
 const REST_MAX: Duration = Duration::from_millis(100);
 
 /// What this job uses of the node.
@@ -64,6 +64,7 @@ pub(crate) struct Retention {
     /// How long the cleaner's last step has read. It then rests as long.
     cleaner_took: Duration,
     cleaner_rests_until: Instant,
+    idleness: Idleness,
 }
 
 enum Cleanup {
@@ -81,6 +82,7 @@ impl Retention {
             pending: None,
             cleaner_took: Duration::ZERO,
             cleaner_rests_until: Instant::now(),
+            idleness: Idleness::default(),
         }
     }
 
@@ -119,8 +121,9 @@ impl Retention {
     }
 
     /// Decides whether the next step may work, and returns the time until it.
-    fn rest(&mut self) -> Duration {
+    fn rest(&mut self, cx: &Context<'_>) -> Duration {
         let Handles { data, node, progress, compaction, .. } = &self.handles;
+        let is_idle = self.idleness.is_idle(&progress.activity, cx);
         let leads = node.lifecycle.is_planning();
         let is_full = progress.proposals_waiting.load(Ordering::Acquire) + SLICE > PROPOSALS_MAX;
         self.may_work = leads && !is_full;
@@ -129,12 +132,13 @@ impl Retention {
         }
         compaction.count(&self.cleaner.take_progress());
         if !self.may_work {
-            return FULL_REST;
+            return if is_idle && !leads { UNTIL_WOKEN } else { FULL_REST };
         }
         let now = data.clock.own();
         let cleaner_rest = self.cleaner_rests_until.saturating_duration_since(Instant::now());
         let cleaner_rest = cleaner_rest.max(until(self.cleaner.next_due(), now));
-        until(self.scanner.next_due(), now).min(cleaner_rest)
+        let longest = if is_idle { IDLE_LOOK } else { REST_MAX };
+        until(self.scanner.next_due(), now).min(cleaner_rest).min(longest)
     }
 }
 
@@ -146,13 +150,12 @@ impl Job for Retention {
                 self.step_cleaner();
             }
         }
-        Some(if self.poll_cleanup(cx).is_ready() { self.rest() } else { UNTIL_WOKEN })
+        Some(if self.poll_cleanup(cx).is_ready() { self.rest(cx) } else { UNTIL_WOKEN })
     }
 }
 
 fn until(due: Micros, now: Micros) -> Duration {
-    let left = Duration::from_micros(u64::try_from(due.0.saturating_sub(now.0)).unwrap_or(0));
-    left.min(REST_MAX)
+    Duration::from_micros(u64::try_from(due.0.saturating_sub(now.0)).unwrap_or(0))
 }
 
 /// The node takes nothing more.

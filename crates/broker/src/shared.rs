@@ -60,6 +60,7 @@ pub(crate) struct Progress {
     /// Proposals of retention that wait for the core.
     pub(crate) proposals_waiting: AtomicUsize,
     pub(crate) store_bytes: AtomicU64,
+    pub(crate) activity: crate::jobs::Activity,
 }
 
 /// What the health check reads.

@@ -27,7 +27,7 @@ use queen_space::{Account, CheckpointReserve, Marks, Purpose, Usage};
 use queen_state::State;
 use tokio::time::Instant;
 
-use crate::jobs::Job;
+use crate::jobs::{IDLE_LOOK, Idleness, Job};
 use crate::options::NodeOptions;
 use crate::shared::Progress;
 
@@ -59,7 +59,7 @@ pub struct SpaceLimits {
     pub high_percent: u32,
     /// Percent below which it opens again; at most `high_percent`.
     pub low_percent: u32,
-    /// How often the volume is looked at.
+    /// How often the volume is looked at. An idle node waits up to ten times as long.
     pub every: Duration,
 }
 
@@ -276,6 +276,7 @@ pub(crate) struct SpaceWatch {
     ballast: Option<Ballast>,
     has_complained: bool,
     has_measured: bool,
+    idleness: Idleness,
     is_closed: bool,
 }
 
@@ -292,6 +293,7 @@ impl SpaceWatch {
             ballast,
             has_complained: false,
             has_measured: false,
+            idleness: Idleness::default(),
             is_closed: false,
         }
     }
@@ -317,7 +319,7 @@ impl SpaceWatch {
 }
 
 impl Job for SpaceWatch {
-    fn step(&mut self, _: Instant, _: &mut Context<'_>) -> Option<Duration> {
+    fn step(&mut self, _: Instant, cx: &mut Context<'_>) -> Option<Duration> {
         let Handles { state, gate, progress, .. } = &self.handles;
         let overhead = point_overhead_bytes(progress.store_bytes.load(Ordering::Relaxed));
         // First, so that the pending rows include those of this entry.
@@ -332,7 +334,9 @@ impl Job for SpaceWatch {
                 }
             }
         }
-        Some(self.handles.gate.limits.every)
+        let every = self.handles.gate.limits.every;
+        let is_idle = !self.is_closed && self.idleness.is_idle(&self.handles.progress.activity, cx);
+        Some(if is_idle { (10 * every).min(IDLE_LOOK).max(every) } else { every })
     }
 }
 

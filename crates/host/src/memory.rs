@@ -17,6 +17,10 @@ use crate::usage::{anonymous_bytes, approximate};
 use idle::IdleRelease;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// An idle process is sampled this often, unless it could reach the soft limit in between.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Faster than any load fills the memory.
+const GROWTH_BYTES_PER_MS: u64 = 2 << 20;
 /// A level ends this many percentage points below its threshold.
 const HYSTERESIS_PCT: u64 = 2;
 /// Memory above the default hard threshold, for work that was accepted before the guard reacted.
@@ -109,7 +113,7 @@ pub fn spawn_guard(
         metrics::gauge!(limit).set(approximate(settings.memory_limit_bytes));
         metrics::gauge!(pressure)
     });
-    let Some(limit_bytes) = settings.memory_limit() else { return spawn_sampler(|| {}) };
+    let Some(limit_bytes) = settings.memory_limit() else { return spawn_sampler(|| u64::MAX) };
     let (soft_pct, hard_pct) = (settings.memory_soft_pct, settings.memory_hard_pct);
     if limit_bytes < 32 << 20 {
         tracing::warn!(
@@ -136,6 +140,7 @@ pub fn spawn_guard(
                 queen_memory::request_release();
             }
         }
+        (limit_bytes / 100 * soft_pct).saturating_sub(used_bytes)
     };
     // Recovery has freed its buffers, and they must not count as pressure.
     queen_memory::release();
@@ -143,13 +148,15 @@ pub fn spawn_guard(
     spawn_sampler(sample)
 }
 
-fn spawn_sampler(mut sample: impl FnMut() + Send + 'static) -> std::io::Result<Sender<()>> {
+/// `sample` returns the bytes that are left below the soft limit.
+fn spawn_sampler(mut sample: impl FnMut() -> u64 + Send + 'static) -> std::io::Result<Sender<()>> {
     let (running, stopped) = channel();
     std::thread::Builder::new().name("queen-memory".to_owned()).spawn(move || {
-        let mut idle = IdleRelease::default();
-        while stopped.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            idle.sample(SAMPLE_INTERVAL);
-            sample();
+        let (mut idle, mut interval) = (IdleRelease::default(), SAMPLE_INTERVAL);
+        while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+            let longest = if idle.sample(interval) { IDLE_INTERVAL } else { SAMPLE_INTERVAL };
+            let to_limit = Duration::from_millis(sample() / GROWTH_BYTES_PER_MS);
+            interval = to_limit.clamp(SAMPLE_INTERVAL, longest);
         }
     })?;
     Ok(running)

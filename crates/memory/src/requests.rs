@@ -11,6 +11,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 
 /// How often a waiting thread should call [`release_if_requested`].
 pub const RELEASE_POLL: Duration = Duration::from_millis(500);
+const IDLE_POLL: Duration = Duration::from_secs(4);
 
 static REQUESTS: AtomicU64 = AtomicU64::new(0);
 
@@ -35,9 +36,12 @@ pub fn release_if_requested() -> bool {
 
 /// Waits for a message, and serves release requests meanwhile. `None` once the senders are gone.
 pub fn receive<T>(channel: &Receiver<T>) -> Option<T> {
+    let mut wait = RELEASE_POLL;
     loop {
-        match channel.recv_timeout(RELEASE_POLL) {
-            Err(RecvTimeoutError::Timeout) => release_if_requested(),
+        wait = match channel.recv_timeout(wait) {
+            Err(RecvTimeoutError::Timeout) if release_if_requested() => RELEASE_POLL,
+            // A thread that does no work gains few free pages.
+            Err(RecvTimeoutError::Timeout) => (2 * wait).min(IDLE_POLL),
             received => return received.ok(),
         };
     }

@@ -7,9 +7,10 @@ use std::time::Duration;
 use queen_qlog::Qlog;
 use tokio::time::Instant;
 
-use super::Job;
+use super::{IDLE_LOOK, Idleness, Job};
 use crate::damage::DamageReporter;
 use crate::lifecycle::Lifecycle;
+use crate::shared::Progress;
 
 const EVERY: Duration = Duration::from_millis(20);
 /// A pass visits every log, which takes milliseconds with thousands of queues.
@@ -20,10 +21,12 @@ pub(super) struct LogUpkeep {
     pub(super) qlog: Qlog,
     pub(super) damage: Arc<DamageReporter>,
     pub(super) lifecycle: Arc<Lifecycle>,
+    pub(super) progress: Arc<Progress>,
+    pub(super) idleness: Idleness,
 }
 
 impl Job for LogUpkeep {
-    fn step(&mut self, now: Instant, _: &mut Context<'_>) -> Option<Duration> {
+    fn step(&mut self, now: Instant, cx: &mut Context<'_>) -> Option<Duration> {
         let has_worked = self.qlog.background();
         let pause = (now.elapsed() * REST_TIMES).clamp(EVERY, PAUSE_MAX);
         for damage in self.qlog.damage_met() {
@@ -33,7 +36,12 @@ impl Job for LogUpkeep {
             Ok(true) => Some(Duration::ZERO),
             Ok(false) => {
                 queen_memory::release_if_requested();
-                Some(pause)
+                // Reads can meet damage.
+                Some(if self.idleness.is_idle(&self.progress.activity, cx) {
+                    IDLE_LOOK
+                } else {
+                    pause
+                })
             }
             Err(fault) => {
                 tracing::error!("raft log writer poisoned: {fault}");

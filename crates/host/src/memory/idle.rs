@@ -20,13 +20,13 @@ pub(super) struct IdleRelease {
 }
 
 impl IdleRelease {
-    /// To be called every `interval`.
-    pub(super) fn sample(&mut self, interval: Duration) {
+    /// Returns whether the process was idle in the `interval` since the last call.
+    pub(super) fn sample(&mut self, interval: Duration) -> bool {
         let (user_us, system_us) = processor_us();
         let cpu = Duration::from_micros(user_us + system_us);
         let used = cpu.saturating_sub(std::mem::replace(&mut self.cpu, cpu));
         if used > interval / IDLE_SHARE {
-            return;
+            return false;
         }
         let unused = unused_bytes();
         self.floor_bytes = self.floor_bytes.min(unused);
@@ -35,6 +35,7 @@ impl IdleRelease {
             self.floor_bytes = unused_bytes();
             queen_memory::request_release();
         }
+        true
     }
 }
 
