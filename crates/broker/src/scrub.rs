@@ -30,7 +30,7 @@ impl Default for ScrubPace {
 /// Time between two steps of a round.
 const STEP: Duration = Duration::from_millis(100);
 /// How often the age of the last round is shown.
-const SHOW: Duration = Duration::from_secs(1);
+const SHOW: Duration = Duration::from_secs(5);
 /// What one step reads of the files that the start left out.
 const REMAINING_STEP_BYTES_MAX: u64 = 4 << 20;
 

@@ -9,7 +9,7 @@ use queen_broker::Node;
 use queen_io::PinnedDir;
 
 /// Only an idle node depends on this: every sync checks the path too.
-const CHECK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// Pins a directory that may be a mount point of its own, if it exists.
 pub(super) fn include(pinned: &PinnedDir, dir: &Path) -> anyhow::Result<()> {

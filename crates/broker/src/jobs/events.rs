@@ -16,9 +16,9 @@ use queen_cycle::EventBuffer;
 use queen_service::Service;
 use tokio::time::Instant;
 
-use super::{Job, UNTIL_WOKEN};
+use super::{Idleness, Job, UNTIL_WOKEN};
 use crate::local::LocalNode;
-use crate::shared::Shared;
+use crate::shared::{Progress, Shared};
 
 const BATCH_MAX: usize = 512;
 /// How long a smaller batch waits for more events, so that they share a sync.
@@ -41,6 +41,8 @@ pub(super) struct EventWriter {
     check: Option<BoxFuture<'static, Result<bool, CallError>>>,
     check_due: Instant,
     logged: Option<Instant>,
+    progress: Arc<Progress>,
+    idleness: Idleness,
 }
 
 impl EventWriter {
@@ -62,6 +64,8 @@ impl EventWriter {
             check: None,
             check_due: Instant::now() + CHECK_EVERY,
             logged: None,
+            progress: shared.progress.clone(),
+            idleness: Idleness::default(),
         }
     }
 
@@ -132,6 +136,12 @@ impl Job for EventWriter {
         }
         let buffered = self.buffer.watch(cx.waker());
         if buffered == 0 {
+            // Only a leader checks the limit, which follows the free disk space.
+            if self.idleness.is_idle(&self.progress.activity, cx)
+                && !self.node.lifecycle.is_planning()
+            {
+                return Some(UNTIL_WOKEN);
+            }
             return Some(self.check_due.saturating_duration_since(now));
         }
         let due = *self.due.get_or_insert(now + GATHER);
