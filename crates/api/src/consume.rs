@@ -1,6 +1,7 @@
 //! Requests and responses of pops, acknowledgments and lease extensions.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -77,6 +78,7 @@ pub struct PopRequest {
 /// A pop with its optional parts. [`PopRequest`] cannot grow, so new parameters are fields of this struct.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "independent parameters")]
 pub struct ConsumeRequest {
     /// The basic parameters.
     pub pop: PopRequest,
@@ -101,6 +103,12 @@ pub struct ConsumeRequest {
     /// The pop fails with [`crate::CallError::Forgotten`] if the ID has been used, or if it may
     /// have a lease that the response lacks. The caller should then release it.
     pub lease: Option<Uuid>,
+    /// Whether it and the acks that it follows may wait a few milliseconds for another request's
+    /// entry. The caller has a long poll open, which takes any job that appears meanwhile.
+    pub may_wait: bool,
+    /// Set if the pop gets messages, and its worker may lease jobs before it has slots for them.
+    #[doc(hidden)]
+    pub allows_spares: Option<Arc<AtomicBool>>,
 }
 
 impl From<PopRequest> for ConsumeRequest {
@@ -116,6 +124,8 @@ impl From<PopRequest> for ConsumeRequest {
             follows_write: false,
             shares_partitions: false,
             lease: None,
+            may_wait: false,
+            allows_spares: None,
         }
     }
 }
@@ -279,6 +289,8 @@ pub struct Ack {
     /// Whether a `retry` with a delay is for lack of room under a cap or quota. The delivery then
     /// does not count towards `maxDeliveries`.
     pub waits_for_room: bool,
+    /// How long the job waited in its worker before it began. Job time and shared time omit it.
+    pub waited_us: u32,
     /// The start of the request's status word, if it is not a documented one and [`Ack::status`] was inferred from it.
     pub unknown_status: Option<String>,
 }
@@ -301,6 +313,7 @@ impl Ack {
             delay_ms: None,
             delays_key: false,
             waits_for_room: false,
+            waited_us: 0,
             unknown_status: None,
         }
     }

@@ -319,7 +319,7 @@ pub(super) fn group_items(
             let (hash, verdict) = (tx_hash(&item.transaction_id), verdict(item.status));
             let mut ack = MessageAck::new(hash, verdict, item.error);
             (ack.delay_ms, ack.delays_key) = (item.delay_ms, item.delays_key);
-            ack.waits_for_room = item.waits_for_room;
+            (ack.waits_for_room, ack.waited_us) = (item.waits_for_room, item.waited_us);
             group.call.items.push(ack);
         }
     }

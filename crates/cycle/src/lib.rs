@@ -48,6 +48,7 @@ mod requests;
 mod restore;
 mod results;
 mod retries;
+mod riders;
 mod spare_parts;
 mod starts;
 mod streams;
@@ -147,6 +148,7 @@ pub struct Cycle {
     pushes: pushes::Pushes,
     pops: pops::Pops,
     acks: acks::PendingAcks,
+    riders: riders::Riders,
     transactions: transactions::Transactions,
     unblocks: control::Unblocks,
     starts: starts::Starts,
@@ -185,6 +187,7 @@ impl Cycle {
             pushes,
             pops,
             acks,
+            riders: riders::Riders::default(),
             transactions,
             unblocks,
             starts,
@@ -279,17 +282,20 @@ impl Cycle {
                 break;
             }
             let Some(command) = self.left_over.pop_front() else { break };
-            if let Some(command) = self.starts.admit(&mut self.cx, state, command) {
+            let rest = &mut self.left_over;
+            if let Some(command) = self.riders.admit(&mut self.cx, (state, &draft), command, rest)
+                && let Some(command) = self.starts.admit(&mut self.cx, state, command)
+            {
                 self.take_command(state, reader, &mut draft, command);
             }
             if draft.bytes() >= self.cx.limits.plan_bytes_max {
                 break;
             }
         }
-        let first_write = || self.acks.tickets().chain(self.transactions.tickets()).min();
-        self.pops.follow_writes(&mut self.cx, state, reader, &mut draft, first_write);
+        self.follow_writes(state, reader, &mut draft);
         filters::advance_scans(&mut self.cx, &mut self.pops, state, reader, &mut draft);
         self.pops.serve_woken(&mut self.cx, state, reader, &mut draft);
+        self.plan_riders(state, reader, &mut draft);
         self.pops.time_out_pops(&mut self.cx, state, now);
         self.pops.hand_over_appended(&mut self.cx, state, reader, &mut draft);
         self.retries.read_exhausted(&mut self.cx, state);
@@ -309,6 +315,24 @@ impl Cycle {
         self.upkeep.judge_cleanups(&mut self.cx, state, &mut draft);
         consumption::record_deletions(&mut self.cx, state, &mut draft);
         Planned { entry: self.finish(state, draft), lookups: self.cx.lookups.take(), retention }
+    }
+
+    fn follow_writes(&mut self, state: &State, reader: &Reader, draft: &mut Draft<'_>) {
+        let first_write = || self.acks.tickets().chain(self.transactions.tickets()).min();
+        self.pops.follow_writes(&mut self.cx, state, reader, draft, first_write);
+    }
+
+    fn plan_riders(&mut self, state: &State, reader: &Reader, draft: &mut Draft<'_>) {
+        if self.riders.is_empty()
+            || !(self.pops.is_stopping() || self.riders.are_due(&self.cx, draft))
+        {
+            return;
+        }
+        for command in self.riders.take(draft.now()) {
+            self.take_command(state, reader, draft, command);
+        }
+        self.follow_writes(state, reader, draft);
+        self.pops.serve_woken(&mut self.cx, state, reader, draft);
     }
 
     fn finish(&mut self, state: &State, mut draft: Draft<'_>) -> Option<(Entry, Vec<Route>)> {
@@ -356,7 +380,7 @@ impl Cycle {
     /// Begins anew on this state, as a node that starts does, with what the filter knows. Whoever waits for an answer
     /// gets none.
     pub fn begin(&mut self, state: &State) {
-        self.left_over.drain(..).for_each(Command::discard);
+        self.left_over.drain(..).chain(self.riders.take(Micros(0))).for_each(Command::discard);
         self.cx.tallies.forget_recent();
         *self = Self {
             restore: self.restore.after_role_change(self.cx.plans.applied()),
@@ -402,6 +426,7 @@ impl Cycle {
         let own = [
             self.cx.engine.next_due(),
             self.pops.next_due(),
+            self.riders.next_due(),
             self.upkeep.sweep_due(),
             timers::timers_due(&self.cx),
         ];
@@ -456,6 +481,7 @@ impl Cycle {
     pub fn is_busy(&self) -> bool {
         !self.pushes.is_empty()
             || !self.acks.is_empty()
+            || !self.riders.is_empty()
             || !self.transactions.is_empty()
             || !self.pops.is_empty()
             || !self.unblocks.is_empty()

@@ -4,33 +4,34 @@ mod appended;
 mod claims;
 mod declared;
 mod filtered;
+mod groups;
 mod lease_ids;
 mod rotation;
 mod waiters;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use queen_api::{
-    CallError, Chosen, ConsumeRequest, PartitionFilter, PopRequest, PopTarget, QUEUE_MODE,
-    QuietClaimed, Subscribe, WantedFilter,
+    CallError, Chosen, ConsumeRequest, PopRequest, PopTarget, QuietClaimed, Subscribe, WantedFilter,
 };
 use queen_lookup::Reader;
-use queen_model::{Preset, Refusal};
-use queen_planner::catalog::{Catalog, GroupTerms};
+use queen_model::Preset;
+use queen_planner::catalog::GroupTerms;
 use queen_planner::consume::{EngineGroup, NextPop, Start};
 use queen_planner::draft::Draft;
-use queen_planner::limits::check_names;
 use queen_qlog::StoredRecord;
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_state::State;
 use smallvec::SmallVec;
 
-use super::{Context, Ready, Reply, Table, unordered};
+use super::{Context, Ready, Reply, Table};
 pub(super) use appended::record_of;
 use claims::{Attempt, PendingClaim};
 use filtered::enter_filtered;
 use filtered::filtered_since;
+use groups::enter;
 use lease_ids::LeaseIds;
 use rotation::Rotation;
 use waiters::{Place, Waiters};
@@ -102,6 +103,8 @@ pub(super) struct Pops {
     unfinished: Vec<u64>,
     /// Pops that came with a write and found nothing, each with the last ticket that its write can have.
     behind_writes: Vec<(u64, u64)>,
+    /// Such pops that may still take what this plan appends.
+    riding: Vec<(EngineGroup, u64)>,
     /// Leases whose responses were not delivered.
     revoke: Vec<Uuid>,
     /// The last pops that were answered: a caller that leaves just then says so a moment later.
@@ -116,6 +119,8 @@ struct PendingPop {
     /// The most messages that it takes of one partition.
     per_partition: u32,
     shares_partitions: bool,
+    may_ride: bool,
+    allows_spares: Option<Arc<AtomicBool>>,
     /// The ID for its lease, if the caller has chosen one.
     lease: Option<Uuid>,
     holder: Option<Arc<str>>,
@@ -173,6 +178,10 @@ impl Pops {
 
     pub(super) fn is_empty(&self) -> bool {
         self.pending.is_empty()
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.stopping
     }
 
     pub(super) fn parked(&self) -> usize {
@@ -255,6 +264,8 @@ impl Pops {
             follows_write,
             shares_partitions,
             lease,
+            may_wait,
+            allows_spares,
             ..
         } = request;
         if reply.is_closed() {
@@ -299,6 +310,8 @@ impl Pops {
             per_partition: per_partition.map_or(u32::MAX, |max| max.max(1)),
             passes_left: follows_write.then_some(0),
             shares_partitions,
+            may_ride: may_wait,
+            allows_spares,
             lease: lease.inspect(|id| self.lease_ids.begin(*id)),
             request,
             holder,
@@ -337,7 +350,9 @@ impl Pops {
         let first = first_waiting().unwrap_or(u64::MAX);
         let free = self.behind_writes.partition_point(|(_, ticket)| *ticket < first);
         for (token, _) in self.behind_writes.drain(..free).collect::<Vec<_>>() {
-            self.retry_waiter(cx, state, reader, draft, token);
+            if matches!(self.attempt(cx, state, reader, draft, token), Attempt::Nothing) {
+                self.ride_or_answer(cx, state, draft, token);
+            }
         }
     }
 
@@ -573,60 +588,6 @@ impl Pops {
     }
 }
 
-/// Checks a pop's names and registers its group where it does that; returns the group on each queue.
-fn enter(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
-    (request, is_default_start): (&PopRequest, bool),
-    filter: Option<&dyn PartitionFilter>,
-) -> Result<SmallVec<[EngineGroup; 1]>, Refusal> {
-    let tenant = request.tenant;
-    let mut queues: SmallVec<[String; 1]> = match &request.target {
-        PopTarget::Queue(queue) => [queue.clone()].into(),
-        PopTarget::Partition { queue, partition } => {
-            check_names(queue, partition)?;
-            [queue.clone()].into()
-        }
-        PopTarget::Labels { namespace, task } => {
-            let labels = (namespace.as_deref(), task.as_deref());
-            let mut queues = labelled(cx, state, tenant, labels);
-            if let Some(filter) = filter {
-                queues.retain(|queue| filter.may_consume(queue, None, &request.group));
-            }
-            queues
-        }
-    };
-    declared::retain(cx, state, request, &mut queues)?;
-    // A pinned pop does not register a named group, unless the policy must be kept.
-    let is_pinned = matches!(request.target, PopTarget::Partition { .. });
-    let registers = !is_pinned || request.conflation == Some(true) || request.group == QUEUE_MODE;
-    let mut groups = SmallVec::new();
-    for queue in &queues {
-        check_names(queue, &request.group)?;
-        let missing = cx.overlay.queue(state, tenant, queue).is_none();
-        // A subscription applies to every partition.
-        let is_confined =
-            is_pinned && filter.is_some_and(|it| !it.may_consume(queue, None, &request.group));
-        if registers && !(is_pinned && missing) && !is_confined {
-            let mut terms = terms_of(request, draft.now());
-            let by_labels = matches!(request.target, PopTarget::Labels { .. });
-            if by_labels && is_default_start && is_recommended(cx, state, tenant, queue) {
-                terms.start = Start::All;
-            }
-            let plan = cx.plans.current();
-            let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
-            catalog.register(draft, (tenant, queue), &request.group, terms)?;
-        }
-        let group = cx.engine.group(tenant, queue, &request.group);
-        if is_confined && request.conflation == Some(true) {
-            unordered::check_own_conflation(cx, state, group, &request.target)?;
-        }
-        groups.push(group);
-    }
-    Ok(groups)
-}
-
 /// Whether a queue has the recommended preset, or would be created with it.
 fn is_recommended(
     cx: &Context,
@@ -635,24 +596,6 @@ fn is_recommended(
     queue: &str,
 ) -> bool {
     cx.overlay.preset(state, tenant, queue) == Preset::Recommended
-}
-
-/// The names of the applied queues with these labels.
-fn labelled(
-    cx: &Context,
-    state: &State,
-    tenant: queen_record::ids::Tenant,
-    (namespace, task): (Option<&str>, Option<&str>),
-) -> SmallVec<[String; 1]> {
-    let matches = |queue: &&queen_state::Queue| {
-        namespace.is_none_or(|label| queue.options.namespace == label)
-            && task.is_none_or(|label| queue.options.task == label)
-    };
-    let live = |queue: &&queen_state::Queue| {
-        cx.overlay.queue(state, tenant, &queue.name).is_some_and(|view| !view.in_flight)
-    };
-    let queues = state.queues(tenant).filter(matches).filter(live);
-    queues.map(|queue| queue.name.to_string()).collect()
 }
 
 /// Whether a pop receives only the newest message: by the group's policy, or as it asks if the group has no subscription.

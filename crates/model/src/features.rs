@@ -126,6 +126,8 @@ pub enum Feature {
 
     /// The jobs that a stopped unordered partition tries.
     Trials,
+    /// Jobs that workers lease ahead, and the time for which those wait.
+    SpareLeases,
 }
 
 impl Feature {
@@ -188,7 +190,7 @@ impl Feature {
             | Self::LimitChunks
             | Self::RewoundCancels
             | Self::UnorderedSpread => 12,
-            Self::Trials => 13,
+            Self::Trials | Self::SpareLeases => 13,
         }
     }
 }

@@ -108,7 +108,7 @@ impl Pops {
         reader: &Reader,
         draft: &mut Draft<'_>,
     ) {
-        if self.waiters.len() == 0 {
+        if self.waiters.len() == 0 && self.riding.is_empty() {
             return;
         }
         for waited in waited_for(cx, state, draft).into_values() {
@@ -121,6 +121,27 @@ impl Pops {
                     left = left.get(seen.max(1)..).unwrap_or_default();
                 }
             }
+        }
+        while let Some((_, token)) = self.riding.pop() {
+            self.park_or_answer(cx, state, draft.now(), token);
+        }
+    }
+
+    /// A rider's pop that found nothing stays for the hand-over. It goes before the long polls,
+    /// which then need not be repeated.
+    pub(super) fn ride_or_answer(
+        &mut self,
+        cx: &mut Context,
+        state: &State,
+        draft: &Draft<'_>,
+        token: u64,
+    ) {
+        let pop = self.pending.get(&token).filter(|pop| pop.may_ride && !draft.is_empty());
+        if let Some(Place::Group(group)) = pop.and_then(PendingPop::place) {
+            cx.engine.set_waiting(group, true);
+            self.riding.push((group, token));
+        } else {
+            self.park_or_answer(cx, state, draft.now(), token);
         }
     }
 
@@ -145,6 +166,13 @@ impl Pops {
             {
                 return seen;
             }
+        }
+        if let Some(at) = self.riding.iter().position(|(group, _)| *group == to.group)
+            && let Some(&(_, token)) = self.riding.get(at)
+            && let (1.., seen) = self.give(cx, state, draft, token, to, left)
+        {
+            self.riding.remove(at);
+            return seen;
         }
         match self.first_waiter(cx, &Place::Group(to.group)) {
             Some(token) => self.give(cx, state, draft, token, to, left).1,

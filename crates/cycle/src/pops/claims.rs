@@ -1,5 +1,7 @@
 //! What a pop takes: claim partitions, read them, and turn what was read into leases.
 
+use std::sync::atomic::Ordering;
+
 use queen_api::{
     BATCH_DEFAULT, CallError, Chosen, MESSAGE_JSON_MAX, PARTITIONS_DEFAULT, PopRequest, PopTarget,
     escaped_len,
@@ -366,6 +368,10 @@ impl Pops {
             return Attempt::Taken;
         }
         if let Some(pop) = self.forget_pop(cx, token) {
+            if let Some(allows) = &pop.allows_spares {
+                let is_allowed = |group: &EngineGroup| cx.engine.allows_spare_leases(state, *group);
+                allows.store(pop.groups.iter().all(is_allowed), Ordering::Relaxed);
+            }
             cx.plans.after_this(Ready::Pop(token, Box::new(granted), pop.reply));
         }
         Attempt::Taken

@@ -47,6 +47,7 @@ routes! {
 ///   [treated as failed](input.md#ack-status). A queue with the recommended preset refuses an unknown status with 400.
 /// - `delayMs` sets the [retry delay](retries.md) of a `failed` or `retry` ack. With `delayKey`, it [delays the whole key](limits.md#delay-a-key-after-a-429).
 /// - `waitingForRoom` marks a `retry` with `delayMs` whose job [waits for room](removing.md#jobs-that-wait-for-room).
+/// - `waitedMicros` is how long a [spare job](worker-reference.md#spare-leases) waited in its worker. Job time and shared time omit it.
 /// - A dead letter keeps the first 8 KiB of the ack's `error`.
 /// - In a batch, `"answer":"counts"` returns three counts and the first error instead of the list.
 /// - A request with more than 131,072 acks is rejected with 413, and none is applied.
@@ -234,6 +235,7 @@ impl<'a> Body<'a> {
                     delay,
                     delays_key,
                     waits_for_room,
+                    waited_us,
                     ..
                 } = &self.single;
                 if transaction_id.is_some()
@@ -250,6 +252,7 @@ impl<'a> Body<'a> {
                     delay: item.delay.or(*delay),
                     delays_key: item.delays_key.or(*delays_key),
                     waits_for_room: item.waits_for_room.or(*waits_for_room),
+                    waited_us: item.waited_us.or(*waited_us),
                     ..item
                 };
                 Ok(list.items.into_iter().map(with_defaults).collect())
@@ -284,6 +287,8 @@ pub(crate) struct Acknowledgment<'a> {
     pub(super) delays_key: Option<bool>,
     #[serde(rename = "waitingForRoom")]
     pub(super) waits_for_room: Option<bool>,
+    #[serde(rename = "waitedMicros")]
+    pub(super) waited_us: Option<u32>,
 }
 
 impl<'de> Fields<'de> for Acknowledgment<'de> {
@@ -298,6 +303,7 @@ impl<'de> Fields<'de> for Acknowledgment<'de> {
             "delayMs" => self.delay = map.next_value()?,
             "delayKey" => self.delays_key = map.next_value()?,
             "waitingForRoom" => self.waits_for_room = map.next_value()?,
+            "waitedMicros" => self.waited_us = map.next_value()?,
             "error" => {
                 self.error = map.next_value()?;
                 self.report.note_error(self.error);
@@ -340,6 +346,7 @@ impl Acknowledgment<'_> {
             .with_delay_ms(self.delay.map(|delay| delay.0));
         ack.delays_key = self.delays_key == Some(true);
         ack.waits_for_room = self.waits_for_room == Some(true);
+        ack.waited_us = self.waited_us.unwrap_or(0);
         ack.unknown_status = self.report.unknown_word().map(str::to_owned);
         ack
     }

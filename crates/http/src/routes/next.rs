@@ -114,6 +114,7 @@ routes! {
 /// - `next` is the response of the pop, or `null` where a pop would respond 204. This route never waits: after an empty batch, use a long-polling pop.
 /// - If only the pop fails, the status is still 200, `next` is `null`, and `nextError` has the reason.
 /// - The group must have popped from the queue before. This route creates no queue and no subscription.
+/// - With the header `Queen-Ack-May-Wait: true`, the request can [wait up to 5 ms](worker-reference.md#spare-leases) to share another request's sync.
 /// - If the acks and the query name different consumer groups, the request is rejected with 400 and nothing is applied.
 #[utoipa::path(
     post, path = "/api/v1/ack/pop/{queue}", tag = "messages", operation_id = "AckAndPop",
@@ -194,7 +195,7 @@ fn request<A>(call: &Call<'_, A>, queue: String) -> Result<PopRequest, ApiError>
     // An invalid parameter must refuse the write too.
     pop::filter(call, &request)?;
     pop::per_partition(&call.query)?;
-    pop::shares_partitions(call)?;
+    pop::abilities(call)?;
     if request.commit_on_delivery {
         // A pop that completes its messages could not be taken back after a failed write.
         return Err(ApiError::bad_pop("commitOnDelivery and autoAck cannot be used on this route"));

@@ -1,6 +1,8 @@
 //! `GET /api/v1/pop/queue/:queue`, `…/partition/:partition`, and `GET /api/v1/pop` by labels.
 
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::header::{HeaderName, HeaderValue};
@@ -33,6 +35,8 @@ const MESSAGE_BYTES: usize = 330;
 
 /// It is a header because released brokers warn about an unknown parameter.
 static UNORDERED: HeaderName = HeaderName::from_static("x-queen-unordered");
+static SPARE_LEASES: HeaderName = HeaderName::from_static("queen-spare-leases");
+static ACK_MAY_WAIT: HeaderName = HeaderName::from_static("queen-ack-may-wait");
 
 const LONG_POLL: LongPoll =
     LongPoll { empty: |query| Ok(ended(query)), extra_wait: Duration::ZERO };
@@ -79,6 +83,8 @@ routes! {
 /// - The header `Queen-Poll-Id` lets another request [end the poll](workers.md#ending-a-long-poll).
 /// - With the header `Queen-Pop-Key`, any request that pops can be
 ///   [released after a lost response](worker-reference.md#lost-responses).
+/// - With the header `Queen-Spare-Leases: true`, a response with messages says whether the worker may take
+///   [spare leases](worker-reference.md#spare-leases).
 /// - A response has at most 8 MiB plus one message, including names and JSON escapes. The rest stays available for the next pop.
 /// - An out-of-range parameter is clamped, with a warning. A malformed number or boolean is rejected.
 #[utoipa::path(
@@ -138,13 +144,25 @@ pub(super) fn per_partition(query: &Query<'_>) -> Result<Option<u32>, ApiError> 
     Ok(clamped.map(|value| u32::try_from(value).unwrap_or(BATCH_MAX)))
 }
 
-/// Whether the consumer can run several leases of one unordered partition.
-pub(super) fn shares_partitions<A>(call: &Call<'_, A>) -> Result<bool, ApiError> {
-    match call.headers.get(&UNORDERED).map(HeaderValue::as_bytes) {
+/// What the headers of a pop say about its worker.
+pub(super) struct Abilities {
+    /// It can run several leases of one unordered partition.
+    shares_partitions: bool,
+    takes_spares: bool,
+    may_wait: bool,
+}
+
+pub(super) fn abilities<A>(call: &Call<'_, A>) -> Result<Abilities, ApiError> {
+    let is_set = |name: &HeaderName| match call.headers.get(name).map(HeaderValue::as_bytes) {
         None | Some(b"false") => Ok(false),
         Some(b"true") => Ok(true),
-        Some(_) => Err(ApiError::bad_pop("x-queen-unordered must be true or false")),
-    }
+        Some(_) => Err(ApiError::bad_pop(format!("{name} must be true or false"))),
+    };
+    Ok(Abilities {
+        shares_partitions: is_set(&UNORDERED)?,
+        takes_spares: is_set(&SPARE_LEASES)?,
+        may_wait: is_set(&ACK_MAY_WAIT)?,
+    })
 }
 
 /// The response to a long poll that this node ends itself. A client that sent `where` stops if the response lacks `filtered`.
@@ -178,7 +196,10 @@ pub(super) async fn deliver<A: Api>(
     let mut request = ConsumeRequest::from(request);
     request.is_default_start = request.pop.subscribe == Subscribe::New && !names_start(&call.query);
     (request.follows_write, request.lease) = (follows_write, lease);
-    request.shares_partitions = shares_partitions(call)?;
+    let Abilities { shares_partitions, takes_spares, may_wait } = abilities(call)?;
+    let allows_spares = takes_spares.then(Arc::<AtomicBool>::default);
+    (request.shares_partitions, request.may_wait) = (shares_partitions, may_wait && follows_write);
+    request.allows_spares.clone_from(&allows_spares);
     (request.holder, request.holder_name_bytes) =
         (holder::describe(call), holder::name_bytes(call));
     (request.group_filter, request.per_partition) = (wanted, per_partition);
@@ -196,7 +217,8 @@ pub(super) async fn deliver<A: Api>(
     if answer.records.is_empty() && answer.claims.is_empty() && !queue.is_empty() {
         queues.found_nothing(call.tenant, &queue);
     }
-    let policy = Policy::of(asked, &answer);
+    let allows_spares = allows_spares.is_some_and(|it| it.load(Ordering::Relaxed));
+    let policy = Policy::of(asked, &answer, allows_spares && answer.lease.is_some());
     if !answer.records.is_empty() {
         let taken = answer.records.iter().filter_map(|claim: &FramedClaim| {
             // The oldest speaks for all.
@@ -279,6 +301,9 @@ fn own_keys<'j>(json: &'j mut Json, answer: &Consumed, policy: Policy) -> &'j mu
     if answer.is_scanning {
         json.field("scanning").bool(true);
     }
+    if policy.allows_spares {
+        json.field("spareLeases").bool(true);
+    }
     if answer.is_suspect {
         json.field("suspect").bool(true);
     }
@@ -326,18 +351,19 @@ async fn pop_labels<A: Api>(call: &Call<'_, A>) -> Handled {
     pop(call, PopTarget::Labels { namespace, task }).await
 }
 
-/// What an answer says about delivering only the newest message.
+/// What a response says about the rules of its group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Policy {
     conflates: bool,
     /// The request named another policy than the stored one.
     conflicts: bool,
+    allows_spares: bool,
 }
 
 impl Policy {
-    fn of(asked: Option<bool>, answer: &Consumed) -> Self {
+    fn of(asked: Option<bool>, answer: &Consumed, allows_spares: bool) -> Self {
         let conflates = answer.conflates;
-        Self { conflates, conflicts: asked.is_some_and(|asked| asked != conflates) }
+        Self { conflates, conflicts: asked.is_some_and(|asked| asked != conflates), allows_spares }
     }
 }
 

@@ -67,6 +67,8 @@ pub(crate) struct Popped {
     scanning: Option<bool>,
     /// True if the message may have crashed earlier consumers, and should be [processed alone](retries.md).
     suspect: Option<bool>,
+    /// True if the request has asked, and the worker may take [spare leases](worker-reference.md#spare-leases).
+    spare_leases: Option<bool>,
     autopilot: Option<Autopilot>,
 }
 

@@ -17,6 +17,7 @@ mod positions;
 mod removal;
 mod reports;
 mod spans;
+mod spares;
 
 use std::sync::Arc;
 

@@ -55,12 +55,22 @@ pub struct MessageAck {
     pub delays_key: bool,
     /// Whether that delay is for room under a cap or quota.
     pub waits_for_room: bool,
+    /// The part of its lease in which the job did not run.
+    pub waited_us: u32,
 }
 
 impl MessageAck {
     /// An acknowledgment without a delay.
     pub fn new(hash: TxHash, verdict: Verdict, error: Option<String>) -> Self {
-        Self { hash, verdict, error, delay_ms: None, delays_key: false, waits_for_room: false }
+        Self {
+            hash,
+            verdict,
+            error,
+            delay_ms: None,
+            delays_key: false,
+            waits_for_room: false,
+            waited_us: 0,
+        }
     }
 }
 

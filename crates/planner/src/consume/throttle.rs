@@ -173,6 +173,11 @@ impl Throttles {
         self.scheduler(group).is_some()
     }
 
+    /// Whether a group has a rate, a `maxInFlight` or priorities.
+    pub(super) fn is_strict(&self, group: EngineGroup) -> bool {
+        self.scheduler(group).is_some_and(Scheduler::is_strict)
+    }
+
     fn is_loaded(&self, group: EngineGroup) -> bool {
         self.groups.get(group).is_some_and(|throttle| throttle.is_loaded)
     }

@@ -287,6 +287,7 @@ fn begin_clients(world: &World, rng: &mut Rng) -> Vec<tokio::task::JoinHandle<()
     clients.push(tokio::spawn(next(rng).work_unordered()));
     if world.sizes.loses_pops {
         clients.push(tokio::spawn(next(rng).lose_pops()));
+        clients.push(tokio::spawn(next(rng).lease_ahead()));
     }
     // Only a single node copies an LMDB store. A filled volume takes too long to examine that often.
     if world.sizes.is_alone && world.sizes.filling_bytes == 0 {

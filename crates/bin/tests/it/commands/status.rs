@@ -329,3 +329,15 @@ fn the_queue_of_the_timelines_has_no_series() {
     assert!(page.contains(r#"queen_queue_pushed_messages_total{queue="q"} 1"#), "{page}");
     assert_eq!(page.lines().find(|line| line.contains(r#"queue="traces""#)), None);
 }
+
+#[test]
+fn job_time_omits_the_wait_in_the_worker() {
+    let rig = keyed();
+    rig.push("q", "acme/1", &["1"]);
+    rig.settle("acme/1", json!({"waitedMicros": u32::MAX}));
+    let series = |name: &str| {
+        rig.node
+            .metric(&format!(r#"queen_group_job_duration_seconds_{name}{{queue="q",group="g"}}"#))
+    };
+    assert_eq!(["count", "sum"].map(series), [Some(1.0), Some(0.0)]);
+}

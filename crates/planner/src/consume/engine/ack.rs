@@ -135,8 +135,9 @@ impl Engine {
             let filing = Filing { key, group: self.groups.get(key.1), part, call, facts, decision };
             self.letters.file(draft, &mut self.disk, &filing, self.features);
         }
+        let waited_us = call.items.iter().map(|item| item.waited_us).max().unwrap_or(0);
         if settlement.only_completes {
-            return self.advance(view, settlement, now, None, 0);
+            return self.advance(view, settlement, (now, waited_us), None, 0);
         }
         let failed = self.flows.count_failures(view, call, settlement);
         // Below cluster version 8, a key is one partition, which has its own wait.
@@ -146,7 +147,7 @@ impl Engine {
             self.limiter(view.state).delay_key(key, Micros(now.0 + i64::from(delay_ms) * 1000));
         }
         let backoff = Backoff { view, default_delay_ms: self.default_retry_delay_ms };
-        self.advance(view, settlement, now, backoff.after(draft, settlement), failed);
+        self.advance(view, settlement, (now, waited_us), backoff.after(draft, settlement), failed);
     }
 
     /// Moves a part as decided, and keeps it out of the ready list until `retry_at`.
@@ -154,7 +155,7 @@ impl Engine {
         &mut self,
         view: &View<'_>,
         settlement: &Settlement,
-        now: Micros,
+        (now, waited_us): (Micros, u32),
         retry_at: Option<Micros>,
         failed: u64,
     ) {
@@ -173,10 +174,11 @@ impl Engine {
         result.failed += failed;
         if let Some(lease) = advanced.ended {
             result.timed += if is_settled { passed } else { passed + advanced.completed + 1 };
-            result.lease_us = now.0 - lease.acquired.0;
-            self.throttles.release(key, Ended::After { lease_us: now.0 - lease.acquired.0 });
+            let lease_us = (now.0 - lease.acquired.0 - i64::from(waited_us)).max(0);
+            result.lease_us = lease_us;
+            self.throttles.release(key, Ended::After { lease_us });
             if is_trial && advanced.completed == 0 {
-                self.readiness.pause_trials((key.0, key.1), now.0 - lease.acquired.0, now);
+                self.readiness.pause_trials((key.0, key.1), lease_us, now);
             }
             if !is_settled {
                 self.queue_if_final(key);
@@ -317,7 +319,7 @@ impl Engine {
             return BatchSettled::default();
         };
         let count = view.log(part).count(part.wanted()..settlement.next_offset());
-        self.advance(&view, settlement, now, None, 0);
+        self.advance(&view, settlement, (now, 0), None, 0);
         BatchSettled { count, released: settlement.decided.decision.release }
     }
 }

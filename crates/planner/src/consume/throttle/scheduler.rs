@@ -49,6 +49,8 @@ pub(super) struct Scheduler {
     unnamed: KeyLimits,
     /// The named keys that have a priority.
     priorities: usize,
+    /// The named keys that have a rate or a `maxInFlight`.
+    gated: usize,
     total: Gate,
     keys: Keys,
     lines: ByLane<Lines>,
@@ -65,6 +67,10 @@ pub(super) struct Scheduler {
     remembers_until: Micros,
     /// The lanes for which [`Scheduler::has_opened`] has told that they can be served.
     announced: ByLane<bool>,
+}
+
+fn is_gated(limit: &Limit) -> bool {
+    limit.rate_per_second.is_some() || limit.max_in_flight.is_some()
 }
 
 impl Scheduler {
@@ -301,6 +307,12 @@ impl Scheduler {
             self.announced[lane] = is_served;
         }
         has_opened
+    }
+
+    pub(super) fn is_strict(&self) -> bool {
+        self.priorities + self.gated > 0
+            || is_gated(&self.limits.total)
+            || is_gated(&self.limits.per_key)
     }
 
     /// Whether a new message may go to a waiting pop without passing a key that should be served first.

@@ -131,8 +131,10 @@ fn simulate(options: &Options) -> Result<bool, String> {
     {
         missing.push(format!("a fault whose name contains {word:?}"));
     }
-    if options.loses_pops && !sum.counts.contains_key("lost pops released") {
-        missing.push("the release of a lost pop".to_owned());
+    for what in ["lost pops released", "spare leases allowed", "acks that may wait"] {
+        if options.loses_pops && !sum.counts.contains_key(what) {
+            missing.push(what.to_owned());
+        }
     }
     for what in &missing {
         println!("never: {what}");

@@ -14,6 +14,7 @@ mod open_transactions;
 mod operator;
 pub(super) mod retries;
 pub(super) mod schedules;
+mod spares;
 mod stream;
 mod unordered;
 pub(super) mod volumes;

@@ -27,6 +27,8 @@ impl Scheduler {
             return false;
         }
         shrink(&mut self.named);
+        self.gated += usize::from(new.is_some_and(|terms| super::is_gated(&terms.limit)));
+        self.gated -= usize::from(old.is_some_and(|terms| super::is_gated(&terms.limit)));
         let [old, new] = [old, new].map(|terms| terms.unwrap_or(self.unnamed));
         self.priorities += usize::from(new.priority.is_some());
         self.priorities -= usize::from(old.priority.is_some());
@@ -84,6 +86,7 @@ impl Scheduler {
         let changes_share = limits.share != self.limits.share;
         let regroups = limits.separator != self.limits.separator;
         self.priorities = named.values().filter(|key| key.priority.is_some()).count();
+        self.gated = named.values().filter(|key| super::is_gated(&key.limit)).count();
         let before = std::mem::replace(&mut self.named, named);
         // Until now, the buckets have refilled at the old rates.
         self.total.refill(&self.limits.total, now);

@@ -74,6 +74,8 @@ impl World {
         (ack.error, ack.delay_ms, ack.delays_key) =
             (item.has_error().then(|| "boom".into()), item.delay_ms, item.delays_key);
         ack.waits_for_room = item.waits_for_room;
+        // It changes only the measured time, even if it exceeds the lease's.
+        ack.waited_us = [0, 1500, u32::MAX][offset % 3];
         ack
     }
 

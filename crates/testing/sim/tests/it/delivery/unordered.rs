@@ -7,6 +7,7 @@ mod loads;
 mod model;
 mod operators;
 mod pops;
+mod riders;
 mod script;
 mod storm;
 mod trials;
