@@ -34,8 +34,10 @@ type consumer struct {
 	mu sync.Mutex
 	// lanes has the lanes of each partition.
 	lanes map[string][]*lane
-	// occupied counts the slots that have a lane, and pops the requests in flight that can lease messages.
-	occupied, pops, leaseCount int
+	slots slots
+	// pops counts the requests in flight that can lease messages.
+	pops, leaseCount int
+	isPolling        bool
 	// suspect may have ended the process of an earlier consumer, and runs alone (rule W11).
 	suspect *lane
 	// popping ends at a stop, and when a suspect arrives. It is replaced after the suspect.
@@ -57,7 +59,17 @@ type popped struct {
 		PartitionID string
 		Unordered   bool
 	}
-	Filtered, Suspect bool
+	Filtered, Suspect, SpareLeases bool
+}
+
+// A pop is a request in flight that can lease messages.
+type pop struct {
+	partitions int
+	// tickets is nil for a poll. Otherwise the pop replaces so many of their lanes.
+	tickets  []*ticket
+	replaced int
+	// mayWait lets the broker hold the request until another one needs a sync.
+	mayWait bool
 }
 
 func newConsumer(ctx context.Context, w *Worker) *consumer {
@@ -68,7 +80,7 @@ func newConsumer(ctx context.Context, w *Worker) *consumer {
 	c.popping, c.pausePops = context.WithCancel(c.stopping)
 	c.jobs = context.WithoutCancel(ctx)
 	c.requests, c.endRequests = context.WithCancel(context.Background())
-	c.lostPops.consumer = c
+	c.lostPops.consumer, c.slots.concurrency = c, w.options.Concurrency
 	c.acks, c.commits = c.newLine(c.transport.BatchSize, c.sendAcks), c.newLine(transactionsMax, c.sendCommits)
 	return c
 }
@@ -131,28 +143,44 @@ func (c *consumer) report(err *Error) {
 	}
 }
 
-// beginPoll returns the free slots. No other request pops for them: an ack pops only for the slot of its own lane.
+// beginPoll returns the number of partitions to poll for. Unless that is 0, endPop must follow.
 func (c *consumer) beginPoll() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	slots := min(c.options.Concurrency-c.occupied, c.transport.BatchSize)
-	if slots <= 0 || c.suspect != nil {
+	partitions := min(c.slots.forPoll(), c.transport.BatchSize)
+	if partitions <= 0 || c.suspect != nil {
 		return 0
 	}
-	c.pops++
-	return slots
+	c.pops, c.slots.asked, c.isPolling = c.pops+1, c.slots.asked+partitions, true
+	return partitions
 }
 
-// beginPop reports whether an ack may pop. If so, endPop must follow.
-func (c *consumer) beginPop() bool {
+func (c *consumer) wakePoll() {
+	if !c.isPolling && c.slots.forPoll() > 0 {
+		signal(c.changed)
+	}
+}
+
+// beginPop returns the pop for a request with these tickets. If it has partitions, endPop must follow.
+func (c *consumer) beginPop(tickets []*ticket) pop {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.stopping.Err() != nil || c.suspect != nil {
-		return false
+	p := pop{tickets: tickets, mayWait: c.isPolling}
+	for _, t := range tickets {
+		if p.mayWait = p.mayWait && t.lane.isFinished; t.freesSlot {
+			p.replaced++
+		}
 	}
-	c.pops++
-	return true
+	if p.replaced == 0 || c.stopping.Err() != nil || c.suspect != nil {
+		return pop{}
+	}
+	if p.partitions = c.slots.forAck(p.replaced); p.partitions > 0 {
+		c.pops, c.slots.asked = c.pops+1, c.slots.asked+p.growth()
+	}
+	return p
 }
+
+func (p pop) growth() int { return max(p.partitions-p.replaced, 0) }
 
 func (c *consumer) popPath(route string, slots int) string {
 	slots = min(slots, popPartitionsMax)
@@ -160,10 +188,17 @@ func (c *consumer) popPath(route string, slots int) string {
 }
 
 // endPop starts a lane for each partition of a response, which may be nil.
-func (c *consumer) endPop(response *popped, sentAt time.Time) {
+func (c *consumer) endPop(p pop, response *popped, sentAt time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	defer c.wakeSuspect()
+	defer c.wakePoll()
+	c.slots.asked -= p.growth()
+	if p.tickets == nil {
+		c.isPolling = false
+	} else {
+		c.slots.hasBacklog = false
+	}
 	if c.pops--; response == nil {
 		return
 	}
@@ -196,10 +231,21 @@ func (c *consumer) endPop(response *popped, sentAt time.Time) {
 		c.suspect, lease.lanes[0].alone = lease.lanes[0], make(chan struct{}, 1)
 		c.pausePops()
 	}
+	if c.slots.areAllowed = response.SpareLeases; !response.SpareLeases || response.Suspect {
+		c.slots.dropSpares()
+	}
+	for _, t := range p.tickets {
+		if c.slots.hasBacklog = len(lease.lanes) >= p.partitions; t.freesSlot {
+			c.slots.retire(t.lane)
+		}
+	}
 	for _, lane := range lease.lanes {
+		lane.isCareful = lane.jobs[0].Attempt > 1
+		c.slots.add(lane)
 		lane.first, lane.last = lane.jobs[0].Offset, lane.jobs[len(lane.jobs)-1].Offset
 		for _, other := range c.lanes[lane.partition] {
-			if lane.excludes(other) {
+			// A finished lane only awaits the response to its ack.
+			if !other.isFinished && lane.excludes(other) {
 				// It has lost its lease, whether or not it knows yet.
 				other.cancel(ErrLeaseLost)
 				lane.previous = append(lane.previous, other)
@@ -207,7 +253,7 @@ func (c *consumer) endPop(response *popped, sentAt time.Time) {
 		}
 		c.lanes[lane.partition] = append(c.lanes[lane.partition], lane)
 	}
-	c.occupied, c.leaseCount = c.occupied+len(lease.lanes), c.leaseCount+1
+	c.leaseCount++
 	c.leases.Add(1)
 	go lease.run()
 }
@@ -229,9 +275,8 @@ func (c *consumer) laneEnded(l *lane) {
 		c.suspect = nil
 		c.popping, c.pausePops = context.WithCancel(c.stopping)
 	}
-	if c.occupied--; c.occupied < c.options.Concurrency {
-		signal(c.changed)
-	}
+	c.slots.retire(l)
+	c.wakePoll()
 }
 
 func (c *consumer) leaseEnded() {

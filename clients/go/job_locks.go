@@ -46,12 +46,12 @@ func (j *jobContext) adopt(lock *Lock) {
 }
 
 // close is called when the handler has returned.
-func (j *jobContext) close() {
+func (j *jobContext) close() (hadLocks bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.passCancellation()
-	j.locks = nil
-	j.isClosed = true
+	hadLocks, j.locks, j.isClosed = j.locks != nil, nil, true
+	return hadLocks
 }
 
 func (j *jobContext) passCancellation() {

@@ -19,7 +19,7 @@ const (
 	flushDelay = 250 * time.Millisecond
 )
 
-// lane runs the messages of one partition under one lease, in order. It occupies one of the worker's slots.
+// lane runs the messages of one partition under one lease, in order.
 type lane struct {
 	*lease
 	partitionID, partition string
@@ -42,6 +42,15 @@ type lane struct {
 	// unacked is the last completed message that no pipelined ack covers yet, and flushAt when it gets one.
 	unacked *Delivery
 	flushAt time.Time
+
+	// turn is set for a spare lane, and closed when it gets a slot or is dropped.
+	turn chan struct{}
+	// since is when it was received, and waited how long it then had no slot.
+	since  time.Time
+	waited time.Duration
+	// The consumer's mutex protects these. A finished lane has given up its slot before its ack is
+	// durable, which a careful one does not.
+	hasSlot, isCounted, isFinished, isCareful bool
 
 	withdrawal sync.Mutex
 	// withdrawn has the offsets that were cancelled in the broker.
@@ -73,10 +82,17 @@ func growStack() {
 }
 
 func (l *lane) run() {
+	isSpare := l.turn != nil && !l.awaitSlot()
+	if isSpare && l.ctx.Err() == nil {
+		l.releaseSpare()
+	}
 	for _, previous := range l.previous {
 		<-previous.done
 	}
-	l.previous = nil
+	if l.previous = nil; isSpare {
+		l.leave()
+		return
+	}
 	if l.alone != nil {
 		select {
 		case <-l.alone:
@@ -152,7 +168,11 @@ func (l *lane) step() {
 // invoke runs the middleware and the handler.
 func (l *lane) invoke(ctx context.Context, batch []*Delivery) error {
 	job := &jobContext{Context: ctx, tx: batch[0].Tx, messageID: batch[0].MessageID, attempt: batch[0].Attempt}
-	defer job.close()
+	defer func() {
+		if hadLocks := job.close(); hadLocks {
+			l.beCareful()
+		}
+	}()
 	return surround(job, l.client.options.Middleware, l.handle, batch)
 }
 
@@ -162,6 +182,9 @@ func (l *lane) settle(batch []*Delivery, added writes, err error) bool {
 		added, err = l.withResult(added, batch[0])
 	}
 	isWithdrawn, first := l.finish(), l.jobs[0]
+	if err != nil || added.count() > 0 {
+		l.beCareful()
+	}
 	if len(batch) == 1 && err == nil && !isWithdrawn && l.ctx.Err() != nil {
 		l.noteReturn(first)
 	}
@@ -195,7 +218,9 @@ func (l *lane) settle(batch []*Delivery, added writes, err error) bool {
 		return true
 	}
 	// This ack is cumulative.
-	l.unacked = nil
+	if l.unacked = nil; len(batch) == len(l.jobs) {
+		l.freeEarly()
+	}
 	return l.complete(len(batch))
 }
 

@@ -18,6 +18,7 @@ const (
 
 // ticket is one attempt of an ack or a commit.
 type ticket struct {
+	lane *lane
 	body []byte
 	// repeats has the same retry for the other jobs of an unordered batch.
 	repeats   [][]byte
@@ -134,14 +135,9 @@ func bodiesOf(tickets []*ticket) [][]byte {
 
 // sendAndPop makes one attempt, by the variant of the route that pops if it can. After a failure the tickets have it.
 func sendAndPop[T any](c *consumer, tickets []*ticket, plainPath, popRoute string, body []byte, isComplete func(*T) bool) (result T, isOK bool) {
-	slots := 0
-	for _, t := range tickets {
-		if t.freesSlot {
-			slots++
-		}
-	}
 	var err *Error
-	pops := slots > 0 && c.beginPop()
+	next := c.beginPop(tickets)
+	pops := next.partitions > 0
 	if pops {
 		var response struct {
 			Result T
@@ -151,7 +147,8 @@ func sendAndPop[T any](c *consumer, tickets []*ticket, plainPath, popRoute strin
 		}
 		var sent reply
 		key := newID()
-		call := request{path: c.popPath(popRoute, slots), body: body, popKey: func() string { return key }}
+		call := request{path: c.popPath(popRoute, next.partitions), body: body, popKey: func() string { return key }}
+		call.takesSpares, call.mayWait = !c.options.NoSpareLeases, next.mayWait
 		sent, err = c.attempt(call, tickets[0].timeout, into(&response, func() bool { return isComplete(&response.Result) }))
 		isLost := response.NextError != nil || (err != nil && err.mayHaveLeased())
 		if isLost {
@@ -160,7 +157,7 @@ func sendAndPop[T any](c *consumer, tickets []*ticket, plainPath, popRoute strin
 		if result = response.Result; err != nil || isLost {
 			response.Next = nil
 		}
-		c.endPop(response.Next, sent.sentAt)
+		c.endPop(next, response.Next, sent.sentAt)
 	} else {
 		_, err = c.attempt(request{path: plainPath, body: body}, tickets[0].timeout, into(&result, func() bool { return isComplete(&result) }))
 	}

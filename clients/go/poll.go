@@ -80,6 +80,8 @@ func (c *consumer) poll(slots int) {
 		stop:    c.stopping,
 		begin:   func() bool { p.latest.Store(&pollAttempt{key: newID(), beganAt: time.Now()}); return true },
 		failed:  p.failed,
+
+		takesSpares: !c.options.NoSpareLeases,
 	})
 	p.isAnswered.Store(err == nil)
 	if p.cancel(); !disarm() {
@@ -91,7 +93,7 @@ func (c *consumer) poll(slots int) {
 			c.fail(err)
 		}
 	}
-	c.endPop(&response, sent.sentAt)
+	c.endPop(pop{partitions: slots}, &response, sent.sentAt)
 	if len(response.Messages) == 0 {
 		sleep(c.stopping, time.Until(sent.sentAt.Add(pollInterval)))
 	}

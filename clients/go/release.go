@@ -19,6 +19,15 @@ func (l *lease) addLeftover(partitionID string) {
 	}
 }
 
+// releaseSpare returns the partition of a lane that has got no slot. The lease's other lanes continue.
+func (l *lane) releaseSpare() {
+	l.isLeaving.Store(true)
+	l.state.Lock()
+	l.leftovers, l.jobs = append(l.leftovers, l.partitionID), nil
+	l.state.Unlock()
+	l.releasePartitions()
+}
+
 // release returns the unacknowledged messages without counting their delivery.
 func (l *lease) release() {
 	if _, err := l.transport.call(l.requests, l.releaseCall("release")); err != nil {
@@ -42,6 +51,7 @@ func (l *lease) releasePartitions() {
 	// A missing route is no failure, so only the result of the call is logged.
 	call.isOptional, call.failed = true, nil
 	if _, err := l.transport.call(l.requests, call); err != nil && !err.lacksRoute() {
+		l.hasLeftovers.Store(true)
 		l.log.Warn("queen: cannot release some partitions, so they wait for the end of their lease", "error", err)
 	}
 }

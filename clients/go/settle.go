@@ -32,10 +32,11 @@ type ack struct {
 	DelayMs        *int64 `json:"delayMs,omitempty"`
 	DelayKey       bool   `json:"delayKey,omitempty"`
 	WaitingForRoom bool   `json:"waitingForRoom,omitempty"`
+	WaitedMicros   int64  `json:"waitedMicros,omitempty"`
 }
 
 func (l *lane) completion(job *Delivery) ack {
-	return ack{ID: job.ID, PartitionID: l.partitionID, LeaseID: l.id, Status: "completed"}
+	return ack{ID: job.ID, PartitionID: l.partitionID, LeaseID: l.id, Status: "completed", WaitedMicros: min(l.waited.Microseconds(), 1<<32-1)}
 }
 
 // repeatFor encodes a retry for the other jobs of its batch.
@@ -201,7 +202,7 @@ func (l *lane) deliver(line *line, job *Delivery, first ticket) *ticket {
 	}
 	began, pauses, isAlone := time.Now(), backoff{longest: min(l.options.Lease/4, pauseMax)}, first.timeout > 0
 	for {
-		t := &ticket{body: first.body, repeats: first.repeats, freesSlot: freesSlot, timeout: first.timeout}
+		t := &ticket{lane: l, body: first.body, repeats: first.repeats, freesSlot: freesSlot, timeout: first.timeout}
 		if isAlone {
 			line.send([]*ticket{t})
 		} else {

@@ -73,6 +73,8 @@ type request struct {
 	// popKey returns the key of the running attempt. It is set for a worker's pop, which may share
 	// unordered partitions (rules W23 and W24).
 	popKey func() string
+	// takesSpares and mayWait are headers of such a pop (rules W27 and W28).
+	takesSpares, mayWait bool
 	// isOptional means that the route may be missing, and that a timeout does not move the client.
 	isOptional bool
 	// accept parses the body of a 2xx response, and reports whether it is the broker's.
@@ -395,6 +397,12 @@ func (t *transport) exchange(ctx context.Context, index int, r request, token *t
 	if r.popKey != nil {
 		call.Header["Queen-Pop-Key"] = []string{r.popKey()}
 		call.Header["X-Queen-Unordered"] = []string{"true"}
+	}
+	if r.takesSpares {
+		call.Header["Queen-Spare-Leases"] = []string{"true"}
+	}
+	if r.mayWait {
+		call.Header["Queen-Ack-May-Wait"] = []string{"true"}
 	}
 	if token != nil {
 		call.Header["Authorization"] = []string{"Bearer " + token.text}

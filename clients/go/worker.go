@@ -25,6 +25,9 @@ type WorkerOptions struct {
 	Prefetch int
 	// PipelineAcks starts the next message of a partition before the previous one's ack. A crash then repeats more.
 	PipelineAcks bool
+	// NoSpareLeases keeps each slot until its ack is durable, and leases no job before it has a slot.
+	// By default, a worker with short jobs leases 50 ms ahead, and a crash can then repeat more jobs.
+	NoSpareLeases bool
 	// Lease is rounded up to seconds, and renewed while handlers run. The default is 30 seconds.
 	Lease time.Duration
 	// Where is the group's filter, such as "headers.type = 'refund'".

@@ -9,6 +9,7 @@ import { keyWrite } from "./kv.js";
 import type { Lane } from "./lease.js";
 import { Lock } from "./locks.js";
 import type { LostPops } from "./lost-pops.js";
+import type { Pop } from "./pop.js";
 import { requestsMax } from "./producer.js";
 import { resultKey, RESULTS } from "./results.js";
 import { coalesced, now } from "./time.js";
@@ -17,8 +18,6 @@ import { type Call, isObject, listOf, type Transport } from "./transport.js";
 import { encodeWrites, type Writes } from "./writes.js";
 
 export const POP_PARTITIONS_MAX = 64;
-/** Lets a pop take an unordered partition that other leases hold (rule W23). */
-export const POP_HEADERS = { "x-queen-unordered": "true" };
 const TRANSACTIONS_MAX = 256;
 /** A longer transaction has a request of its own. */
 const SHARED_LENGTH_MAX = 64 << 10;
@@ -34,6 +33,8 @@ export interface Popped {
   filtered?: boolean;
   /** Whether its only message may have ended the process of an earlier consumer. */
   suspect?: boolean;
+  spareLeases?: boolean;
+  partitionsClaimed?: number;
 }
 
 export function isPopped(body: unknown): boolean {
@@ -69,8 +70,8 @@ export interface Owner {
   rolledBack(ack: Ack, error: QueenError): void;
   lost(ack: Ack, error: QueenError): void;
   receive(next: Next | undefined): void;
-  /** The queue and query of a pop for so many slots, or `undefined` if the worker takes no more messages. */
-  target(slots: number): string | undefined;
+  /** The pop for a request with these acks, or `undefined` if the worker takes no messages for them. */
+  beginPop(acks: Ack[]): Pop | undefined;
   attemptFailed: (reason: string) => void;
   readonly lostPops: LostPops;
   /** With a stop timeout: aborted when the worker gives up its last requests. */
@@ -82,6 +83,8 @@ export interface Next {
   popped: Popped;
   text: string;
   requestedAt: number;
+  /** The lanes whose acks have popped it. */
+  replaced: Lane[];
 }
 
 interface Answer<T> {
@@ -225,7 +228,8 @@ export class Acks {
 
   #fields({ message: { transactionId, partitionId }, lane, outcome }: Ack): object {
     const { status, error, delayMs, delayKey, waitingForRoom } = outcome;
-    return { transactionId, partitionId, leaseId: lane.lease.id, status, error, delayMs, delayKey, waitingForRoom };
+    const waitedMicros = Math.round(lane.waitedMs * 1000) || undefined;
+    return { transactionId, partitionId, leaseId: lane.lease.id, status, error, delayMs, delayKey, waitingForRoom, waitedMicros };
   }
 
   #repeats(ack: Ack): object[] {
@@ -272,24 +276,24 @@ export class Acks {
     const end = now() + this.#transport.settings.timeoutMs;
     const deadline = () => acks.reduce((latest, ack) => Math.max(latest, ack.lane.lease.expiry), end);
     const { attemptFailed: onFailure, lostPops, signal } = this.#owner;
-    const slots = acks.reduce((sum, ack) => sum + Number(ack.freesSlot), 0);
-    const target = this.#canPop && slots > 0 ? this.#owner.target(slots) : undefined;
+    const pop = this.#canPop ? this.#owner.beginPop(acks) : undefined;
     let isRepeated = false;
-    if (target !== undefined) {
+    if (pop) {
       const accepts = (body: unknown) => isObject(body) && plain.accepts(body.result) && (!body.next || isPopped(body.next));
       let key = "";
-      const popKeys = { next: () => (key = randomUUID()), lost: () => lostPops.add(key) };
-      const path = `/api/v1/${route}/pop/${target}`;
-      const first: Call = { ...plain, path, headers: POP_HEADERS, accepts, repeat: "never", deadline, onFailure, popKeys, signal };
+      const popKeys = { next: () => pop.attempt((key = randomUUID())), lost: () => lostPops.add(key) };
+      const path = `/api/v1/${route}/pop/${pop.target}`;
+      const first: Call = { ...plain, path, headers: pop.headers, accepts, repeat: "never", deadline, onFailure, popKeys, signal };
       try {
         const { body, text, sentAt } = await this.#transport.send<{ result: T; next: Popped | null; nextError?: unknown }>(first);
-        if (body.nextError) {
+        if (!pop.end(body.next) || body.nextError) {
           // The next long poll reports an error that persists.
           popKeys.lost();
           return { result: body.result, isRepeated };
         }
-        return { result: body.result, isRepeated, next: body.next ? { popped: body.next, text, requestedAt: sentAt } : undefined };
+        return { result: body.result, isRepeated, next: body.next ? { popped: body.next, text, requestedAt: sentAt, replaced: pop.replaced } : undefined };
       } catch (error) {
+        pop.end(undefined);
         // A refusal can be about the pop alone. If it is not, the plain request is refused too.
         if (error instanceof NotFoundError && error.code === "no_such_route" && route !== "transaction/batch") this.#canPop = false;
         isRepeated = (error as QueenError).mayHaveTakenEffect;

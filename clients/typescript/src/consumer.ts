@@ -1,15 +1,18 @@
 // One run of a worker: pops messages into slots, and takes each from its handler to its ack.
 
 import { AsyncResource } from "node:async_hooks";
+import { setImmediate } from "node:timers";
 import { isDeepStrictEqual } from "node:util";
-import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, POP_HEADERS, POP_PARTITIONS_MAX, type Popped } from "./acks.js";
+import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, POP_PARTITIONS_MAX, type Popped } from "./acks.js";
 import { ConflictError, describe, ForbiddenError, FullError, type QueenError, UnavailableError } from "./errors.js";
 import { type BatchHandler, COMPLETED, failure, type Handler, invoke, type Outcome } from "./handler.js";
 import { Delivery, type Message, Payloads } from "./job.js";
 import { Lane, Lease } from "./lease.js";
 import { LostPops } from "./lost-pops.js";
 import { Poll } from "./poll.js";
+import { Pop } from "./pop.js";
 import { Reserve } from "./reserve.js";
+import { Slots } from "./slots.js";
 import { isTurnOverdue, now, sharedController, sleepUntil } from "./time.js";
 import type { Transport } from "./transport.js";
 import type { Writes } from "./writes.js";
@@ -40,6 +43,7 @@ export interface Plan {
   prefetch: number;
   isBatch: boolean;
   pipelineAcks: boolean;
+  spareLeases: boolean;
   leaseMs: number;
   isFiltered: boolean;
   pollTimeoutMs: number;
@@ -73,8 +77,10 @@ export class Consumer<T> implements Owner {
   /** The asynchronous context in which `run` was called. */
   #context: AsyncResource | undefined;
   #reserve: Reserve | undefined;
-  /** The slots that have a lane. */
-  #occupied = 0;
+  readonly #slots: Slots;
+  /** Spare lanes that have got a slot. They start after the event loop has sent the acks that freed it. */
+  readonly #starting: Lane[] = [];
+  #laneCount = 0;
   #releases = 0;
   #suspect: { lane: Lane; isStarted: boolean } | undefined;
   #hasCommitted = false;
@@ -93,6 +99,8 @@ export class Consumer<T> implements Owner {
     this.signal = plan.stopTimeoutMs === undefined ? undefined : this.#ended.signal;
     this.lostPops = new LostPops(transport, plan, this.attemptFailed);
     this.#acks = new Acks(transport, plan, this);
+    const start = (lane: Lane) => void (this.#starting.push(lane) === 1 && setImmediate(() => this.#startSpares(this.#starting.splice(0))));
+    this.#slots = new Slots(plan.concurrency, { start, release: (lanes) => this.#releaseSpares(lanes) });
   }
 
   async run(): Promise<void> {
@@ -101,11 +109,12 @@ export class Consumer<T> implements Owner {
     await Promise.resolve();
     const { concurrency, leaseMs, timeLimitMs = Infinity } = this.#plan;
     if (this.#transport.allowsReserve && this.#stoppedAt === undefined) {
-      const leasesMax = Math.min(concurrency + POP_PARTITIONS_MAX, RESERVE_LEASES_MAX);
+      const leasesMax = Math.min(4 * concurrency + POP_PARTITIONS_MAX, RESERVE_LEASES_MAX);
       this.#reserve = new Reserve(this.#transport, leasesMax, leaseMs, timeLimitMs + LIMIT_GRACE_MS);
+      if (this.#plan.spareLeases) this.#slots.offers = this.#reserve.offers(leasesMax, this.#plan.queue, this.#plan.group);
     }
     const sweeps = setInterval(() => this.#sweep(), Math.min(leaseMs / 20, timeLimitMs / 10, 250));
-    while (this.#stoppedAt === undefined || (this.#occupied + this.#releases > 0 && !this.#ended.signal.aborted)) {
+    while (this.#stoppedAt === undefined || (this.#laneCount + this.#releases > 0 && !this.#ended.signal.aborted)) {
       if (this.#mayPoll()) await this.#poll();
       else await new Promise<void>((resolve) => (this.#wake = resolve));
     }
@@ -121,6 +130,7 @@ export class Consumer<T> implements Owner {
     this.#stoppedAt = now();
     this.#stop.abort();
     void this.#polling?.stop();
+    this.#slots.allowSpares(false);
     if (this.#context && this.#plan.stopTimeoutMs !== undefined) void this.#limitStop(this.#plan.stopTimeoutMs);
     this.#changed();
   }
@@ -160,10 +170,16 @@ export class Consumer<T> implements Owner {
     this.#transport.log(`the worker of queue ${JSON.stringify(this.#plan.queue)} is repeating a request: ${reason}`);
   };
 
-  target(slots: number): string | undefined {
-    if (this.#stoppedAt !== undefined || this.#suspect) return undefined;
-    const partitions = Math.min(slots, POP_PARTITIONS_MAX);
-    return `${this.#plan.target}&partitions=${partitions}&batch=${Math.min(partitions * this.#plan.prefetch, POP_MESSAGES_MAX)}`;
+  beginPop(acks: Ack[]): Pop | undefined {
+    const replaced = acks.filter((ack) => ack.freesSlot).map((ack) => ack.lane);
+    if (this.#stoppedAt !== undefined || this.#suspect || replaced.length === 0) return undefined;
+    const [partitions, mayWait] = [this.#slots.forAck(replaced.length), this.#polling !== undefined && acks.every((ack) => ack.lane.isFinished)];
+    return partitions > 0 ? this.#pop(partitions, replaced, mayWait) : undefined;
+  }
+
+  #pop(partitions: number, replaced: Lane[], mayWait: boolean): Pop {
+    const target = `${this.#plan.target}&partitions=${partitions}&batch=${Math.min(partitions * this.#plan.prefetch, POP_MESSAGES_MAX)}`;
+    return new Pop(this.#slots, target, partitions, replaced, mayWait);
   }
 
   #fail(error: Error): void {
@@ -172,7 +188,7 @@ export class Consumer<T> implements Owner {
   }
 
   #mayPoll(): boolean {
-    return this.#stoppedAt === undefined && !this.#suspect && this.#occupied < this.#plan.concurrency;
+    return this.#stoppedAt === undefined && !this.#suspect && this.#slots.forPoll() > 0;
   }
 
   /** Starts whatever has been waiting for a free slot, or for the other jobs to end. */
@@ -180,11 +196,11 @@ export class Consumer<T> implements Owner {
     const suspect = this.#suspect;
     if (suspect || this.#stoppedAt !== undefined) void this.#polling?.end(this.#plan.queue, this.#plan.group, this.attemptFailed);
     if (suspect && !suspect.isStarted) {
-      const isAlone = this.#occupied === 1 && this.#releases === 0 && !this.#polling;
+      const isAlone = this.#laneCount === 1 && this.#releases === 0 && !this.#polling;
       suspect.isStarted = isAlone || !this.#mayStart(suspect.lane);
       if (suspect.isStarted) this.#advance(suspect.lane);
     }
-    if (this.#stoppedAt !== undefined || this.#mayPoll()) this.#wake?.();
+    if (this.#stoppedAt !== undefined || (!this.#polling && this.#mayPoll())) this.#wake?.();
   }
 
   #sweep(): void {
@@ -214,14 +230,15 @@ export class Consumer<T> implements Owner {
     this.#handled(lane, delivery, { status: "failed" });
   }
 
-  /** No other request pops for these slots meanwhile: an ack pops only for the slot that its own lane occupies. */
   async #poll(): Promise<void> {
-    const poll = (this.#polling = new Poll(this.#transport, this.lostPops, this.#plan.leaseMs, this.#plan.pollTimeoutMs));
+    const pop = this.#pop(Math.min(Math.max(this.#slots.forPoll(), 1), POP_PARTITIONS_MAX), [], false);
+    let key = "";
+    const poll = (this.#polling = new Poll(this.#transport, this.lostPops, this.#plan.leaseMs, this.#plan.pollTimeoutMs, (next) => pop.attempt((key = next))));
     try {
       const { body, text, sentAt } = await this.#transport.send<Popped | undefined>({
         method: "GET",
-        path: `/api/v1/pop/queue/${this.target(this.#plan.concurrency - this.#occupied)}&wait=true&timeout=${poll.waitMs}`,
-        headers: { ...POP_HEADERS, "queen-poll-id": poll.id },
+        path: `/api/v1/pop/queue/${pop.target}&wait=true&timeout=${poll.waitMs}`,
+        headers: { ...pop.headers, "queen-poll-id": poll.id },
         accepts: (body) => body === undefined || isPopped(body),
         attemptTimeoutMs: poll.timeoutMs,
         deadline: () => Infinity,
@@ -234,11 +251,14 @@ export class Consumer<T> implements Owner {
       });
       this.#polling = undefined;
       poll.close(true);
-      this.receive(body && { popped: body, text, requestedAt: sentAt });
+      const isKept = pop.end(body);
+      if (!isKept) poll.lost(key);
+      this.receive(body && isKept ? { popped: body, text, requestedAt: sentAt, replaced: [] } : undefined);
       if (!body?.messages.length) await sleepUntil(sentAt + POLL_INTERVAL_MIN_MS);
     } catch (error) {
       this.#polling = undefined;
       poll.close(false);
+      pop.end(undefined);
       if ((error as QueenError).code === "pop_outcome_unknown") await sleepUntil(now() + POLL_INTERVAL_MIN_MS);
       // Only a stop ends the repetitions.
       else if (!(error instanceof UnavailableError)) this.#fail(error as Error);
@@ -252,7 +272,7 @@ export class Consumer<T> implements Owner {
     this.#changed();
   }
 
-  #accept({ popped: { leaseId, messages, filtered, suspect }, text, requestedAt }: Next): void {
+  #accept({ popped: { leaseId, messages, filtered, suspect, spareLeases = false }, text, requestedAt, replaced }: Next): void {
     if (this.#expectsFilter && !filtered) {
       const advice = "stop its consumers before you create it again with its filter, which can repeat or skip messages";
       this.#fail(new ConflictError(`the group has no filter, because it was deleted or the broker is too old: ${advice}`));
@@ -272,21 +292,44 @@ export class Consumer<T> implements Owner {
     }
     this.#leases.add(lease);
     this.#reserve?.add(lease);
-    this.#occupied += lanes.size;
+    this.#laneCount += lanes.size;
     // They are released, so that they do not share the suspect's fate.
     if (this.#suspect) lease.end("a suspect runs alone");
     else if (suspect) this.#suspect = { lane: [...lanes.values()][0]!, isStarted: false };
+    this.#slots.allowSpares(spareLeases && !this.#suspect && this.#stoppedAt === undefined);
+    for (const lane of replaced) this.#slots.retire(lane);
     for (const lane of lanes.values()) {
+      if (!this.#slots.add(lane, lane === this.#suspect?.lane)) lane.predecessors += 1;
       const others = this.#lanes.get(lane.partition) ?? [];
       for (const previous of others) {
-        if (!lane.excludes(previous)) continue;
+        // A finished lane only awaits the response to its ack.
+        if (previous.isFinished || !lane.excludes(previous)) continue;
         // The previous lane has lost its lease, whether or not it knows yet.
         previous.successors.push(lane);
         lane.predecessors += 1;
         previous.cancel("its partition was leased again");
       }
       this.#lanes.set(lane.partition, [...others, lane]);
-      if (lane.predecessors === 0) this.#advance(lane);
+    }
+    const ready = [...lanes.values()].filter((lane) => lane.predecessors === 0);
+    // Before any handler can block the event loop.
+    this.#slots.added();
+    for (const lane of ready) this.#advance(lane);
+  }
+
+  #startSpares(lanes: Lane[]): void {
+    for (const lane of lanes) if (--lane.predecessors === 0) this.#advance(lane);
+    this.#changed();
+  }
+
+  /** The other lanes of their leases continue. */
+  #releaseSpares(lanes: Lane[]): void {
+    for (const lease of new Set(lanes.map((lane) => lane.lease))) {
+      void this.#release(lease, lanes.filter((lane) => lane.lease === lease).map((lane) => lane.messages[0]!.partitionId));
+    }
+    for (const lane of lanes) {
+      lane.next = lane.messages.length;
+      if (--lane.predecessors === 0) this.#advance(lane);
     }
   }
 
@@ -341,6 +384,8 @@ export class Consumer<T> implements Owner {
     lane.running = undefined;
     const { message, writes, beganAt, followers } = delivery;
     if (writes.locks?.length) lane.guarded = writes;
+    const hasWrites = writes.pushes.length + writes.keys.length > 0 || writes.timers !== undefined;
+    if (hasWrites || lane.guarded) this.#slots.beCareful(lane);
     // If the handler has blocked the event loop, only the other thread knows of a cancellation.
     this.#reserve?.collect();
     const isWithdrawn = lane.hasWithdrawn(delivery);
@@ -360,7 +405,6 @@ export class Consumer<T> implements Owner {
       const advice = "a handler that leaves work undone must throw";
       this.#report(message, `counts as completed: its handler has returned, although it was cancelled because ${lane.cancellation}; ${advice}`);
     }
-    const hasWrites = writes.pushes.length + writes.keys.length > 0 || writes.timers !== undefined;
     const isOnlyResult = Boolean(this.#plan.resultTtlSeconds) && writes.pushes.length + writes.keys.length === 1 && !writes.timers;
     const last = followers?.at(-1) ?? message;
     const ack = { lane, message: last, outcome, freesSlot: last === lane.messages.at(-1), followers, isOnlyResult };
@@ -372,7 +416,11 @@ export class Consumer<T> implements Owner {
     }
     // This ack is cumulative.
     lane.unacked = undefined;
-    this.#acknowledge(lane, () => this.#acks.send(ack));
+    this.#acknowledge(lane, () => {
+      if (ack.freesSlot) this.#slots.finish(lane);
+      this.#acks.send(ack);
+      if (lane.isFinished) this.#changed();
+    });
   }
 
   /** Acknowledges the lane's message, which was cancelled in the broker. */
@@ -386,6 +434,7 @@ export class Consumer<T> implements Owner {
   #reject(lane: Lane, reported: Outcome, followers: Message[] = []): void {
     // The next attempt may need the locks at once, in any worker.
     if (lane.guarded) return void this.#leaveLocks(lane, lane.guarded, () => this.#reject(lane, reported, followers));
+    this.#slots.beCareful(lane);
     const message = lane.messages[lane.next]!;
     const isSplit = followers.length > 0 && reported.status !== "retry";
     if (isSplit) this.#report(message, `began a batch that failed, and is tried one message at a time: ${reported.error}`);
@@ -480,7 +529,8 @@ export class Consumer<T> implements Owner {
     if (lane.guarded) return void this.#leaveLocks(lane, lane.guarded, () => this.#finish(lane));
     if (this.#flush(lane)) return void (lane.afterFlush = () => this.#finish(lane));
     const { lease } = lane;
-    this.#occupied -= 1;
+    this.#laneCount -= 1;
+    this.#slots.retire(lane);
     const others = this.#lanes.get(lane.partition)!;
     others.splice(others.indexOf(lane), 1);
     if (others.length === 0) this.#lanes.delete(lane.partition);

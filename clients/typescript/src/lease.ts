@@ -29,7 +29,7 @@ export interface Renewal {
   held?: { partition: string }[];
 }
 
-/** The messages of one partition under one lease. It occupies one of the worker's slots. */
+/** The messages of one partition under one lease. */
 export class Lane {
   readonly lease: Lease;
   readonly partition: string;
@@ -49,9 +49,19 @@ export class Lane {
   cancellation: string | undefined;
   /** The offsets that a renewal has reported as cancelled in the broker. */
   #withdrawn: Set<number> | undefined;
-  /** The later lanes that wait for this one, and the number of earlier ones that it waits for. */
+  /** The later lanes that wait for this one, and the number of earlier ones that it waits for. A missing slot counts as one. */
   readonly successors: Lane[] = [];
   predecessors = 0;
+  /** When it was received, and how long it then had no slot. */
+  since = 0;
+  waitedMs = 0;
+  /** Its place among the offers, while it is a spare lane. */
+  offer: number | undefined;
+  hasSlot = false;
+  isCounted = false;
+  /** A finished lane has given up its slot before its ack is durable, which a careful one does not. */
+  isFinished = false;
+  isCareful = false;
 
   constructor(lease: Lease, partition: string) {
     this.lease = lease;

@@ -36,8 +36,10 @@ export class Poll implements PopKeys {
   /** Those of the latest attempt. */
   #key = "";
   #sentAt = 0;
+  readonly #onAttempt: (key: string) => void;
 
-  constructor(transport: Transport, lostPops: LostPops, leaseMs: number, limitMs: number) {
+  constructor(transport: Transport, lostPops: LostPops, leaseMs: number, limitMs: number, onAttempt: (key: string) => void) {
+    this.#onAttempt = onAttempt;
     const { attemptTimeoutMs } = transport.settings;
     const longMs = Math.round(Math.min(leaseMs * 0.3, attemptTimeoutMs - SHORT_MS, LONGEST_MS));
     this.#transport = transport;
@@ -54,7 +56,8 @@ export class Poll implements PopKeys {
   next(): string {
     this.#sentAt = now();
     this.progress.isUncertain = false;
-    return (this.#key = randomUUID());
+    this.#onAttempt((this.#key = randomUUID()));
+    return this.#key;
   }
 
   lost(key: string): void {

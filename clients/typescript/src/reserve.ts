@@ -1,9 +1,10 @@
-// Renews leases from another thread while handlers block the event loop. All workers of the process share the thread.
+// Renews leases and releases spare ones from another thread while handlers block the event loop. All workers of the process share the thread.
 
 import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker as Thread } from "node:worker_threads";
 import { describe } from "./errors.js";
 import type { Lease, Renewal } from "./lease.js";
 import { type Addresses, knownAddresses } from "./lookup.js";
+import { Offers, WATCH_OFFERS } from "./offers.js";
 import { now } from "./time.js";
 import type { Route, Transport } from "./transport.js";
 
@@ -16,24 +17,35 @@ const PROGRAM = `
 const { workerData: { port, clockOffset } } = require("node:worker_threads");
 const now = () => Number(process.hrtime.bigint()) / 1e6 - clockOffset;
 const watches = new Map();
-port.on("message", ({ key, table, route, addresses, lengthMs, stallMaxMs }) => {
+${WATCH_OFFERS}
+port.on("message", ({ key, table, route, addresses, lengthMs, stallMaxMs, names }) => {
   clearInterval(watches.get(key));
   watches.delete(key);
   if (!table) return;
-  const [turn, bytes] = [new Float64Array(table, 0, 1), Buffer.from(table)];
-  let [first, renewedAt] = [0, 0];
   const lookup = (name, options, callback) => {
     const known = addresses.get(name);
     if (!known) require("node:dns").lookup(name, options, callback);
     else process.nextTick(callback, null, options.all ? known : known[0].address, known[0].family);
   };
-  const renew = (id, index) => {
-    const [url, sentAt] = [route.urls[index % route.urls.length], now()];
+  const post = (index, path) => {
+    const url = route.urls[index % route.urls.length];
     const options = { method: "POST", headers: route.headers, lookup, signal: AbortSignal.timeout(Math.ceil(lengthMs / 5)), ...route.tls };
+    return require(url.startsWith("https") ? "node:https" : "node:http").request(url + path, options);
+  };
+  // The worker repeats each release when its event loop turns again, and reports a failure then.
+  const release = (path, body, index = 0) => {
+    const failed = () => void (index + 1 < route.urls.length && release(path, body, index + 1));
+    post(index, path).on("error", failed).on("response", (it) => it.on("error", failed).resume().statusCode >= 500 && failed()).end(JSON.stringify(body));
+  };
+  if (names) return void watches.set(key, watchOffers(table, names, release));
+  const [turn, bytes] = [new Float64Array(table, 0, 1), Buffer.from(table)];
+  let [first, renewedAt] = [0, 0];
+  const renew = (id, index) => {
+    const sentAt = now();
     const failed = () => void (first === index && ([first, renewedAt] = [index + 1, 0]));
     // A second renewal is harmless, so the next node is asked without a probe, and this one goes on.
     const overdue = route.urls.length > 1 ? setTimeout(failed, 1000) : undefined;
-    const request = require(url.startsWith("https") ? "node:https" : "node:http").request(url + "/api/v1/lease/" + id + "/extend", options);
+    const request = post(index, "/api/v1/lease/" + id + "/extend");
     request.on("error", failed).on("response", (response) => {
       let text = "";
       response.setEncoding("utf8").on("error", failed).on("data", (chunk) => (text += chunk)).on("end", () => {
@@ -104,6 +116,15 @@ export class Reserve {
     this.#free = Array.from({ length: leasesMax }, (_, index) => HEADER_BYTES + index * ID_BYTES);
     shared ??= start((message) => transport.log(message));
     reserves.add(this);
+  }
+
+  /** A table of so many offers, unless the thread could not be started. */
+  offers(size: number, queue: string, consumerGroup: string): Offers | undefined {
+    const [key, names] = [`${this.#key} offers`, { queue, consumerGroup }];
+    const wake = (table: SharedArrayBuffer) => {
+      if (this.#route) shared?.port.postMessage({ key, table, names, route: this.#route, addresses: this.#addresses, ...this.#limits });
+    };
+    return shared && new Offers(size, wake);
   }
 
   add(lease: Lease): void {

@@ -10,7 +10,7 @@ import type { Transport } from "./transport.js";
 
 const OPTIONS = new Set([
   ...["concurrency", "prefetch", "leaseSeconds", "from", "where", "timeLimitMs", "resultTtlSeconds", "pipelineAcks"],
-  ...["pollTimeoutMs", "stopTimeoutMs"],
+  ...["pollTimeoutMs", "stopTimeoutMs", "spareLeases"],
 ]);
 const BATCH_PREFETCH = 100;
 const EXIT_CODES = { SIGINT: 130, SIGTERM: 143 };
@@ -27,6 +27,8 @@ export interface WorkerOptions {
   prefetch?: number;
   /** Starts the next message of a partition before the previous one's ack. A crash then repeats more. Default: false. */
   pipelineAcks?: boolean;
+  /** A worker with short jobs leases 50 ms ahead, and starts the next job before an ack is durable. A crash then repeats more. Default: true. */
+  spareLeases?: boolean;
   /** The lease is renewed while handlers run. After a crash, other workers wait this long. Default: 30. */
   leaseSeconds?: number;
   /** Where a new group starts. Default: `earliest`. */
@@ -59,7 +61,8 @@ export class Worker<T = unknown> {
   constructor(host: Host, queue: string, group: string, handler: Handler<T> | BatchHandler<T>, options: WorkerOptions, isBatch: boolean) {
     host.transport.settings.checkOptions("worker", options, OPTIONS);
     const { concurrency = 1, leaseSeconds = 30, from = "earliest", where, timeLimitMs, resultTtlSeconds, pipelineAcks = false } = options;
-    const { prefetch = isBatch || pipelineAcks ? BATCH_PREFETCH : 1 } = options;
+    const { prefetch = isBatch || pipelineAcks ? BATCH_PREFETCH : 1, spareLeases = true } = options;
+    if (typeof spareLeases !== "boolean") throw new InvalidError("invalid spareLeases: use true or false");
     if (typeof pipelineAcks !== "boolean") throw new InvalidError("invalid pipelineAcks: use true or false");
     if (isBatch && resultTtlSeconds !== undefined) throw new InvalidError("a batch worker stores no results: remove resultTtlSeconds, or use a worker");
     if (typeof handler !== "function") throw new InvalidError("invalid handler: use a function");
@@ -79,6 +82,7 @@ export class Worker<T = unknown> {
       prefetch,
       isBatch,
       pipelineAcks,
+      spareLeases,
       leaseMs: leaseSeconds * 1000,
       isFiltered: where !== undefined,
       pollTimeoutMs: integer("pollTimeoutMs", options.pollTimeoutMs ?? 3000, 1),

@@ -119,6 +119,7 @@ impl Args {
             .lease(lease)
             .poll_timeout(Duration::from_secs(self.poll_timeout))
             .strict_stop()
+            .spare_leases(false)
             .start(match &self.from {
                 None => Start::BrokerDefault,
                 Some(Position::Start) => Start::Oldest,

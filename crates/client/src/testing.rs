@@ -34,6 +34,7 @@ pub fn job(message: Push, attempt: u64) -> Result<Job, Error> {
         lease_id: String::new(),
         is_unordered: false,
         is_first_run: false,
+        waited_us: 0,
     };
     Ok(Job::new(
         (message, Vec::new()),

@@ -5,6 +5,7 @@
 //!   lease    a task for each pop: renews its lease, and releases what is left
 //!   lane     a task for each partition of a lease: holds a slot, and runs its messages in order
 //!   line     sends the lanes' acks or commits in shared requests, which also pop for the slots that they free
+//!   slots    bounds the running handlers, and leases ahead for short jobs
 //!   pop_keys gives back the pops whose responses were lost
 //!   stop     one task: waits for the others, and enforces the stop timeout
 //! ```
@@ -32,6 +33,7 @@ mod pop_keys;
 mod refusals;
 mod serve;
 mod settle;
+mod slots;
 mod stop;
 
 use std::pin::pin;
@@ -41,7 +43,7 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 use crate::client::Client;
 use crate::clock::{self, Moment};
@@ -88,6 +90,7 @@ struct Options {
     result_ttl: Option<Duration>,
     drain: bool,
     strict_stop: bool,
+    spare_leases: bool,
     consumer_name: String,
 }
 
@@ -142,6 +145,7 @@ impl Client {
                 result_ttl: None,
                 drain: false,
                 strict_stop: false,
+                spare_leases: true,
                 consumer_name: transport::consumer_name(),
             },
             connection: Arc::clone(&self.connection),
@@ -189,6 +193,13 @@ impl Worker {
         if self.options.style == Style::AfterAck {
             self.options.style = Style::Pipelined;
         }
+        self
+    }
+
+    /// Whether a worker with short jobs leases 50 ms ahead, and starts the next job before an ack is
+    /// durable. A crash can then repeat more jobs. The default is `true`.
+    pub fn spare_leases(mut self, is_enabled: bool) -> Self {
+        self.options.spare_leases = is_enabled;
         self
     }
 
@@ -341,8 +352,7 @@ struct Running {
     outages: Outages,
     gate: gate::Gate,
     refusals: Mutex<refusals::Refusals>,
-    /// One permit for each unit of concurrency.
-    slots: Arc<Semaphore>,
+    slots: Arc<slots::Slots>,
     /// The number of leases that have a task.
     leases: watch::Sender<usize>,
     partitions: claims::Partitions,
@@ -366,7 +376,7 @@ struct Running {
 impl Running {
     fn new(Worker { options, connection, handler, control, on_event }: Worker) -> Self {
         Self {
-            slots: Arc::new(Semaphore::new(options.concurrency.into())),
+            slots: slots::Slots::new(options.concurrency),
             expects_filter: AtomicBool::new(options.filter.is_some()),
             options,
             connection,

@@ -14,9 +14,9 @@ use super::event::Event;
 use super::handler::JobError;
 use super::job::Job;
 use super::line::{self, Item, Line};
-use super::poll::Slot;
 use super::refusals::Verdict;
 use super::settle::{ACK_PATIENCE, Ack, MISSING_ROUTE_TIME, Retries, Settled, attempt_timeout};
+use super::slots::Slot;
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
 use crate::push::not_json;
@@ -159,7 +159,7 @@ impl Commit {
         let body = format!(r#"{{"transactions":[{}]}}"#, bodies.join(","));
         let is_complete = |outcomes: &Vec<Outcome>| outcomes.len() == commits.len();
         let outcomes = if let Some(slots) = slots {
-            line::send_and_pop(worker, (ROUTE, body), slots, is_complete).await?
+            line::send_and_pop(worker, (ROUTE, body), (slots, commits.len()), is_complete).await?
         } else {
             let request = Request::post(ROUTE).text(body);
             worker.attempt_expecting(&request, attempt_timeout(worker), is_complete).await?
@@ -190,7 +190,7 @@ impl Item for Commit {
             [only] if pass.is_some() => {
                 let request = (&["transaction"][..], only.0.to_string());
                 Some(
-                    line::send_and_pop(worker, request, slots, |_| true)
+                    line::send_and_pop(worker, request, (slots, 1), |_| true)
                         .await
                         .map(|it| vec![Ok(it)]),
                 )

@@ -60,6 +60,9 @@ pub struct Message {
     /// The worker knows that no handler has started it before (rule W22).
     #[serde(skip)]
     pub(crate) is_first_run: bool,
+    /// How long its lane waited for a slot.
+    #[serde(skip)]
+    pub(crate) waited_us: u32,
 }
 
 impl Message {

@@ -17,8 +17,9 @@ use super::job::{Job, Message};
 use super::lease::Lease;
 use super::leftovers::{self, Leftover};
 use super::pipeline::Pipeline;
-use super::poll::{Popped, Slot};
+use super::poll::Popped;
 use super::settle::{self, Settled};
+use super::slots::Slot;
 use super::{Running, Style, invoke, stop, wait_for};
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
@@ -28,7 +29,7 @@ pub(super) fn start(
     worker: &Arc<Running>,
     popped: Popped,
     requested: Moment,
-    mut slots: impl Iterator<Item = Slot>,
+    slots: &mut Vec<Slot>,
 ) {
     let lacks_filter = worker.expects_filter.fetch_or(popped.filtered, SeqCst) && !popped.filtered;
     let Some(id) = popped.messages.first().map(|first| first.lease_id.clone()) else { return };
@@ -44,12 +45,18 @@ pub(super) fn start(
     let group = worker.options.group.clone();
     let lease =
         Arc::new(Lease::new(id, group, (requested, worker.options.lease), names, lacks_filter));
-    let lanes = partitions.into_iter().map(|lane| (lane, slots.next())).collect();
     let is_admitted = worker.gate.admit(popped.suspect);
     if !is_admitted {
         lease.close();
     }
     let is_suspect = popped.suspect && is_admitted;
+    worker.slots.received(slots, popped.allows_spares && is_admitted && !is_suspect);
+    let lanes = partitions.into_iter().map(|lane| {
+        let is_redelivered = lane.1.first().is_some_and(|first| first.delivery_attempt > 1);
+        let slot = slots.pop().unwrap_or_else(|| worker.slots.one());
+        (lane, slot.enter(is_redelivered, is_suspect))
+    });
+    let lanes = lanes.collect();
     worker.leases.send_modify(|count| *count += 1);
     let worker = Arc::clone(worker);
     tokio::spawn(async move {
@@ -84,7 +91,7 @@ async fn wait_until_alone(worker: &Running, lease: &Lease) {
     }
 }
 
-type Lane = ((String, Vec<Message>), Option<Slot>);
+type Lane = ((String, Vec<Message>), Slot);
 
 async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<Lane>) {
     let mut tasks = tokio::task::JoinSet::new();
@@ -100,7 +107,11 @@ async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<Lane>) 
                 return holdings.latest_job.take().map(|job| Leftover::new(job, None));
             };
             lease.leave(&partition);
-            let leftover = leftover.inspect(|_| lease.close());
+            let leftover = leftover.inspect(|it| {
+                if !it.is_spare {
+                    lease.close();
+                }
+            });
             stop::unless_given_up(&worker, pin!(holdings.release_guards())).await;
             leftover
         });
@@ -156,8 +167,8 @@ impl Holdings<'_> {
 async fn run_lane<'a>(
     worker: &'a Arc<Running>,
     lease: &Arc<Lease>,
-    messages: Vec<Message>,
-    mut slot: Option<Slot>,
+    mut messages: Vec<Message>,
+    mut slot: Slot,
     holdings: &mut Holdings<'a>,
 ) -> Option<Leftover> {
     let middleware = &worker.connection.options.middleware;
@@ -165,7 +176,16 @@ async fn run_lane<'a>(
         |batch| Job::new(batch, Arc::clone(lease), worker.control.clone(), middleware.clone());
     let (style, mut pipeline) = (worker.options.style, Pipeline::default());
     let extent = Extent::of(&messages)?;
-    let mut messages = messages.into_iter();
+    if slot.is_spare() {
+        let Some(waited) = Box::pin(slot.wait_for_seat()).await else {
+            let job = new_job((messages.swap_remove(0), Vec::new()));
+            return Some(Leftover { is_spare: true, ..Leftover::new(job, None) });
+        };
+        for message in &mut messages {
+            message.waited_us = u32::try_from(waited.as_micros()).unwrap_or(u32::MAX);
+        }
+    }
+    let (mut messages, mut slot) = (messages.into_iter(), Some(slot));
     while let Some(first) = messages.next() {
         holdings.release_guards().await;
         let count = followers((worker, lease), &first, messages.as_slice());
@@ -199,8 +219,17 @@ async fn run_lane<'a>(
             // The other messages of the batch come again.
             _ => Err(JobError::Released),
         };
+        let is_plain = result.is_ok() && !job.has_writes() && worker.options.result_ttl.is_none();
+        if let Some(slot) = &mut slot {
+            if !is_plain || job.has_used_locks() {
+                slot.be_careful();
+            } else if is_last && slot.finish() {
+                // The partition can return before the response to this ack.
+                holdings.claim = None;
+            }
+        }
         if style == Style::Pipelined {
-            if result.is_err() || job.has_writes() || worker.options.result_ttl.is_some() {
+            if !is_plain {
                 // Neither a failure nor a rollback completes the messages before it.
                 pipeline.flush(worker).await;
             } else if is_last {

@@ -11,6 +11,8 @@ use super::{Running, settle};
 
 /// How long a partition waits for the release of its whole lease, before it is released alone.
 const RELEASE_AFTER: Duration = Duration::from_secs(1);
+/// The spare lanes of a lease end together, and share a request.
+const SPARES_AFTER: Duration = Duration::from_millis(1);
 
 /// The first message of a partition that is still leased when its lane ends.
 pub(super) struct Leftover {
@@ -18,11 +20,13 @@ pub(super) struct Leftover {
     /// The reason for which the worker ends.
     pub(super) fault: Option<String>,
     pub(super) is_released: bool,
+    /// Whether it got no slot. It is released at once, and the lease's other lanes continue.
+    pub(super) is_spare: bool,
 }
 
 impl Leftover {
     pub(super) fn new(job: Job, fault: Option<String>) -> Self {
-        Self { job, fault, is_released: false }
+        Self { job, fault, is_released: false, is_spare: false }
     }
 }
 
@@ -48,7 +52,9 @@ async fn release_early(
     leftovers: &mut Vec<Leftover>,
     first: usize,
 ) -> usize {
-    beside_lanes(lanes, leftovers, sleep(RELEASE_AFTER)).await;
+    let has_spare = leftovers.iter().skip(first).any(|it| it.is_spare);
+    let pause = if has_spare { SPARES_AFTER } else { RELEASE_AFTER };
+    beside_lanes(lanes, leftovers, sleep(pause)).await;
     let jobs: Vec<Job> = leftovers.iter().skip(first).map(|it| it.job.clone()).collect();
     // Once the worker has given up, a leftover's handler may still run.
     if !lanes.is_empty() && !*worker.has_given_up.borrow() {

@@ -9,9 +9,10 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
 use super::gate::Pass;
-use super::poll::{self, Popped, Slot};
+use super::poll::{self, Popped};
 use super::pop_keys::PopKey;
 use super::settle::attempt_timeout;
+use super::slots::Slot;
 use super::{Running, lane};
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
@@ -19,6 +20,7 @@ use crate::lock;
 use crate::transport::Request;
 
 const REQUEST_BYTES: usize = 1 << 20;
+const MAY_WAIT_HEADER: &str = "queen-ack-may-wait";
 
 pub(super) trait Item: Sized + Send + Sync + 'static {
     type Outcome: Send;
@@ -127,7 +129,8 @@ async fn send<I: Item>(worker: &Arc<Running>, batch: Vec<Waiting<I>>) {
 /// Allows a request to pop for these slots.
 pub(super) fn pop_pass<'a>(worker: &'a Running, slots: &[Slot]) -> Option<Pass<'a>> {
     let has_route = lock(&worker.plain_acks_until).has_passed();
-    let wants_pop = has_route && !worker.control.is_stopping() && !slots.is_empty();
+    let wants_pop =
+        has_route && !worker.control.is_stopping() && worker.slots.is_pop_wanted(slots.len());
     wants_pop.then(|| worker.gate.try_pass()).flatten()
 }
 
@@ -135,7 +138,7 @@ pub(super) fn pop_pass<'a>(worker: &'a Running, slots: &[Slot]) -> Option<Pass<'
 pub(super) async fn send_and_pop<T: DeserializeOwned>(
     worker: &Arc<Running>,
     (route, body): (&[&str], String),
-    slots: &mut Vec<Slot>,
+    (slots, items): (&mut Vec<Slot>, usize),
     is_complete: impl Fn(&T) -> bool,
 ) -> Result<T, Error> {
     #[derive(Deserialize)]
@@ -149,10 +152,16 @@ pub(super) async fn send_and_pop<T: DeserializeOwned>(
     let options = &worker.options;
     let request = Request::post(&[route, &["pop", &options.queue]].concat()).text(body);
     let request = request.with_some("partition", options.partition.as_ref());
-    let (mut request, requested) = (poll::popping(worker, request, slots.len()), Moment::now());
+    let (partitions, may_wait) = worker.slots.begin_ack(slots, items);
+    let (mut request, requested) = (poll::popping(worker, request, partitions), Moment::now());
+    if may_wait {
+        request.headers.push((MAY_WAIT_HEADER, "true".to_owned()));
+    }
     let key = PopKey::add_to(&mut request);
     let is_complete = |response: &Response<T>| is_complete(&response.result);
     let response = worker.attempt_expecting(&request, attempt_timeout(worker), is_complete).await;
+    let popped = response.as_ref().ok().and_then(|it| it.next.as_ref());
+    worker.slots.end_ack(popped.is_some_and(|it| it.partitions >= partitions));
     let Response { result, next, next_error } = match response {
         Ok(response) => response,
         Err(error) => {
@@ -163,7 +172,7 @@ pub(super) async fn send_and_pop<T: DeserializeOwned>(
     if next_error.is_some() {
         key.release_later(worker);
     } else if let Some(popped) = next {
-        lane::start(worker, popped, requested, std::iter::from_fn(|| slots.pop()));
+        lane::start(worker, popped, requested, slots);
     }
     Ok(result)
 }

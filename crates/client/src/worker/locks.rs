@@ -48,6 +48,7 @@ pub(super) struct JobLocks {
     gives_way: bool,
     /// The job's failure has become a retry that does not count towards `maxDeliveries`.
     has_free_retry: bool,
+    has_taken_any: bool,
 }
 
 /// No call waits for a lock, so a wait is a series of refused calls.
@@ -121,6 +122,10 @@ impl Job {
         self.locks().has_free_retry
     }
 
+    pub(super) fn has_used_locks(&self) -> bool {
+        self.locks().has_taken_any
+    }
+
     pub(super) fn begin_deferring_releases(&self) {
         self.locks().guards = Some(Vec::new());
     }
@@ -136,6 +141,7 @@ impl Job {
         let mut locks = self.locks();
         locks.taken.retain(|earlier| earlier.strong_count() > 0);
         locks.taken.push(Arc::downgrade(held));
+        locks.has_taken_any = true;
         if locks.watcher.is_none() {
             let job = self.clone();
             let watcher = background.spawn(async move {

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::json;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout};
 
 use super::gate::Pass;
 use super::job::Message;
 use super::pop_keys::{self, PopKey};
+use super::slots::Slot;
 use super::{Event, Running, Start, drain, invoke, lane, stop};
 use crate::clock::Moment;
 use crate::connection::Backoff;
@@ -39,11 +39,10 @@ pub(super) const PARTITIONS_MAX: usize = 64;
 const MESSAGES_MAX: usize = 10_000;
 /// Lets a pop take an unordered partition that other leases hold.
 const UNORDERED_HEADER: &str = "x-queen-unordered";
-
-/// One unit of the worker's concurrency.
-pub(super) type Slot = OwnedSemaphorePermit;
+const SPARE_LEASES_HEADER: &str = "queen-spare-leases";
 
 #[derive(Debug, Default, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a field of the response")]
 pub(super) struct Popped {
     pub(super) messages: Vec<Message>,
     #[serde(default)]
@@ -51,6 +50,10 @@ pub(super) struct Popped {
     /// Its only partition starts with a message that may have ended the process of an earlier consumer.
     #[serde(default)]
     pub(super) suspect: bool,
+    #[serde(default, rename = "spareLeases")]
+    pub(super) allows_spares: bool,
+    #[serde(default, rename = "partitionsClaimed")]
+    pub(super) partitions: usize,
     /// The group's filter has not seen every message, so its lag may be incomplete.
     #[serde(default)]
     scanning: bool,
@@ -69,7 +72,9 @@ pub(super) async fn run(worker: Arc<Running>) {
             Ok(ready) => ready,
             Err(reason) => return worker.fail(Error::new(ErrorKind::Other, reason)),
         };
-        let pause = match poll(&worker, slots, pass).await {
+        let polled = poll(&worker, slots, pass).await;
+        worker.slots.end_poll();
+        let pause = match polled {
             Ok(None) => return,
             Ok(Some(pause)) => {
                 backoff = Backoff::default();
@@ -89,19 +94,17 @@ pub(super) async fn run(worker: Arc<Running>) {
 
 /// Waits until a pop may be sent, and takes the free slots. The error is that of the handler's check.
 async fn ready(worker: &Arc<Running>) -> Result<(Vec<Slot>, Pass<'_>), String> {
-    // The semaphore is never closed.
-    let first = Arc::clone(&worker.slots).acquire_owned().await.ok();
+    worker.slots.wait_for_room().await;
     worker.connection.ready().await;
     invoke::check(worker).await?;
     let pass = worker.gate.pass().await;
-    let others = std::iter::from_fn(|| Arc::clone(&worker.slots).try_acquire_owned().ok());
-    Ok((first.into_iter().chain(others).take(partitions_max(worker)).collect(), pass))
+    Ok((worker.slots.begin_poll(partitions_max(worker)), pass))
 }
 
 /// Returns the pause before the next poll, or `None` if there is none.
 async fn poll(
     worker: &Arc<Running>,
-    slots: Vec<Slot>,
+    mut slots: Vec<Slot>,
     pass: Pass<'_>,
 ) -> Result<Option<Duration>, Error> {
     let options = &worker.options;
@@ -154,8 +157,8 @@ async fn poll(
         }
     };
     let (is_empty, is_scanning) = (popped.messages.is_empty(), popped.scanning);
-    lane::start(worker, popped, requested, slots.into_iter());
-    drop(pass);
+    lane::start(worker, popped, requested, &mut slots);
+    drop((slots, pass));
     if !is_empty {
         return Ok(Some(Duration::ZERO));
     }
@@ -245,6 +248,9 @@ pub(super) fn popping(worker: &Running, mut request: Request, slots: usize) -> R
     let (options, partitions) = (&worker.options, slots.min(partitions_max(worker)));
     request.headers.push((CONSUMER_HEADER, options.consumer_name.clone()));
     request.headers.push((UNORDERED_HEADER, "true".to_owned()));
+    if options.spare_leases && options.partition.is_none() {
+        request.headers.push((SPARE_LEASES_HEADER, "true".to_owned()));
+    }
     let mut request = request
         .with("consumerGroup", &options.group)
         .with("batch", (partitions * usize::from(options.prefetch())).min(MESSAGES_MAX))

@@ -16,7 +16,7 @@ use super::event::Event;
 use super::handler::JobError;
 use super::job::Job;
 use super::line::{self, Item, Line};
-use super::poll::Slot;
+use super::slots::Slot;
 use crate::clock::{self, Moment};
 use crate::connection::Backoff;
 use crate::error::Error;
@@ -389,6 +389,9 @@ impl Serialize for Ack {
         if self.waits_for_room {
             fields.serialize_entry("waitingForRoom", &true)?;
         }
+        if message.waited_us > 0 {
+            fields.serialize_entry("waitedMicros", &message.waited_us)?;
+        }
         fields.end()
     }
 }
@@ -415,7 +418,7 @@ impl Item for Ack {
         let mut response = match body(worker, acks) {
             Ok(body) if pops => {
                 let is_complete = |results: &Vec<AckResult>| results.len() == item_count(acks);
-                line::send_and_pop(worker, (&["ack"], body), slots, is_complete).await
+                line::send_and_pop(worker, (&["ack"], body), (slots, acks.len()), is_complete).await
             }
             Ok(body) => send_body(worker, body, item_count(acks)).await,
             Err(error) => Err(error),

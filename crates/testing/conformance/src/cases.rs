@@ -11,6 +11,7 @@ mod lost_pops;
 mod polls;
 mod pushes;
 mod requests;
+mod spares;
 mod state;
 mod stops;
 mod unordered;
@@ -53,6 +54,7 @@ fn cases() -> impl Iterator<Item = (&'static str, Check)> {
         failover::CASES,
         lost_pops::CASES,
         stops::CASES,
+        spares::CASES,
         keys::CASES,
         unordered::CASES,
         batch_retries::CASES,

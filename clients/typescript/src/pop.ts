@@ -1,0 +1,51 @@
+// A request in flight that can lease messages: a long poll, or an ack that pops.
+
+import type { Popped } from "./acks.js";
+import type { Lane } from "./lease.js";
+import type { Slots } from "./slots.js";
+
+/** Lets a pop take an unordered partition that other leases hold (rule W23). */
+const PLAIN = { "x-queen-unordered": "true" };
+const WITH_SPARES = { ...PLAIN, "queen-spare-leases": "true" };
+const MAY_WAIT = { ...WITH_SPARES, "queen-ack-may-wait": "true" };
+
+export class Pop {
+  /** Its queue and query. */
+  readonly target: string;
+  readonly headers: Record<string, string>;
+  /** The lanes that end with its acks; none for a poll. */
+  readonly replaced: Lane[];
+  readonly #slots: Slots;
+  readonly #partitions: number;
+  readonly #growth: number;
+  readonly #hasSpares: boolean;
+  #offer: number | undefined;
+
+  /** With `mayWait`, the broker can hold the request until another one needs a sync. */
+  constructor(slots: Slots, target: string, partitions: number, replaced: Lane[], mayWait: boolean) {
+    this.target = target;
+    this.headers = mayWait ? MAY_WAIT : slots.offers ? WITH_SPARES : PLAIN;
+    this.replaced = replaced;
+    this.#slots = slots;
+    this.#partitions = partitions;
+    this.#growth = Math.max(partitions - replaced.length, 0);
+    this.#hasSpares = slots.hasSpares || replaced.some((lane) => lane.isFinished);
+    slots.asked += this.#growth;
+  }
+
+  /** Notes the key of an attempt, and returns it. */
+  attempt(key: string): string {
+    if (!this.#hasSpares) return key;
+    this.#slots.offers?.takeBack(this.#offer);
+    this.#offer = this.#slots.offers?.add(key);
+    this.#slots.watch();
+    return key;
+  }
+
+  /** Returns false if its key has been released meanwhile, so that its messages must not run. */
+  end(popped: Popped | null | undefined): boolean {
+    this.#slots.asked -= this.#growth;
+    if (this.replaced.length > 0) this.#slots.hasBacklog = (popped?.partitionsClaimed ?? 0) >= this.#partitions;
+    return this.#slots.offers?.takeBack(this.#offer) ?? true;
+  }
+}
