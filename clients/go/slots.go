@@ -6,9 +6,11 @@ import (
 )
 
 const (
-	// spareWindow is how far a worker leases ahead, and so how long a spare lane waits for a slot.
-	spareWindow   = 50 * time.Millisecond
-	sparesPerSlot = 3
+	// spareWindow is how long a spare lane waits for a slot.
+	spareWindow = 50 * time.Millisecond
+	// A spare waits for about 1/finishedPerSpare of the window, so that few are released.
+	finishedPerSpare = 2
+	sparesPerSlot    = 3
 	// sparePause follows a redelivered job that found no slot.
 	sparePause = time.Second
 )
@@ -40,7 +42,7 @@ func (s *slots) room() int {
 			s.finished = s.finished[1:]
 		}
 	}
-	return s.concurrency + len(s.finished) - s.occupied - s.asked
+	return s.concurrency + (len(s.finished)+finishedPerSpare-1)/finishedPerSpare - s.occupied - s.asked
 }
 
 // forPoll leaves spares to the acks, which get them without a sync of their own. Without a backlog
@@ -123,7 +125,7 @@ func (l *lane) freeEarly() {
 		return
 	}
 	if now.Sub(l.since)-l.waited < spareWindow {
-		s.finished = append(s.finished[max(len(s.finished)+1-sparesPerSlot*s.concurrency, 0):], now)
+		s.finished = append(s.finished[max(len(s.finished)+1-finishedPerSpare*sparesPerSlot*s.concurrency, 0):], now)
 	}
 	l.isFinished = true
 	s.free(l)

@@ -26,7 +26,7 @@ type WorkerOptions struct {
 	// PipelineAcks starts the next message of a partition before the previous one's ack. A crash then repeats more.
 	PipelineAcks bool
 	// NoSpareLeases keeps each slot until its ack is durable, and leases no job before it has a slot.
-	// By default, a worker with short jobs leases 50 ms ahead, and a crash can then repeat more jobs.
+	// By default, a worker with short jobs and a Prefetch of 1 leases a few more, and a crash repeats those too.
 	NoSpareLeases bool
 	// Lease is rounded up to seconds, and renewed while handlers run. The default is 30 seconds.
 	Lease time.Duration
@@ -96,6 +96,7 @@ func newWorker(client *Client, queue, group string, options WorkerOptions, isBat
 	options.Lease = time.Duration(min(roundUp(cmp.Or(options.Lease, 30*time.Second), time.Second), 1<<31-1)) * time.Second
 	options.PollTimeout = cmp.Or(options.PollTimeout, 3*time.Second)
 	options.PipelineAcks = options.PipelineAcks && !isBatch
+	options.NoSpareLeases = options.NoSpareLeases || options.Prefetch > 1
 	worker := &Worker{client: client, queue: queue, group: group, options: options, isBatch: isBatch, handle: handle}
 	worker.aborted, worker.abort = context.WithCancel(context.Background())
 	return worker

@@ -283,7 +283,7 @@ export class Acks {
       let key = "";
       const popKeys = { next: () => pop.attempt((key = randomUUID())), lost: () => lostPops.add(key) };
       const path = `/api/v1/${route}/pop/${pop.target}`;
-      const first: Call = { ...plain, path, headers: pop.headers, accepts, repeat: "never", deadline, onFailure, popKeys, signal };
+      const first: Call = { ...plain, path, headers: pop.headers, accepts, repeat: "never", deadline, onFailure, popKeys, signal, onWrite: pop.sent };
       try {
         const { body, text, sentAt } = await this.#transport.send<{ result: T; next: Popped | null; nextError?: unknown }>(first);
         if (!pop.end(body.next) || body.nextError) {

@@ -1,7 +1,6 @@
 // One run of a worker: pops messages into slots, and takes each from its handler to its ack.
 
 import { AsyncResource } from "node:async_hooks";
-import { setImmediate } from "node:timers";
 import { isDeepStrictEqual } from "node:util";
 import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, POP_PARTITIONS_MAX, type Popped } from "./acks.js";
 import { ConflictError, describe, ForbiddenError, FullError, type QueenError, UnavailableError } from "./errors.js";
@@ -78,8 +77,6 @@ export class Consumer<T> implements Owner {
   #context: AsyncResource | undefined;
   #reserve: Reserve | undefined;
   readonly #slots: Slots;
-  /** Spare lanes that have got a slot. They start after the event loop has sent the acks that freed it. */
-  readonly #starting: Lane[] = [];
   #laneCount = 0;
   #releases = 0;
   #suspect: { lane: Lane; isStarted: boolean } | undefined;
@@ -99,8 +96,7 @@ export class Consumer<T> implements Owner {
     this.signal = plan.stopTimeoutMs === undefined ? undefined : this.#ended.signal;
     this.lostPops = new LostPops(transport, plan, this.attemptFailed);
     this.#acks = new Acks(transport, plan, this);
-    const start = (lane: Lane) => void (this.#starting.push(lane) === 1 && setImmediate(() => this.#startSpares(this.#starting.splice(0))));
-    this.#slots = new Slots(plan.concurrency, { start, release: (lanes) => this.#releaseSpares(lanes) });
+    this.#slots = new Slots(plan.concurrency, { start: (lanes) => this.#startSpares(lanes), release: (lanes) => this.#releaseSpares(lanes) });
   }
 
   async run(): Promise<void> {
@@ -173,8 +169,11 @@ export class Consumer<T> implements Owner {
   beginPop(acks: Ack[]): Pop | undefined {
     const replaced = acks.filter((ack) => ack.freesSlot).map((ack) => ack.lane);
     if (this.#stoppedAt !== undefined || this.#suspect || replaced.length === 0) return undefined;
+    for (const lane of replaced) this.#slots.finish(lane);
     const [partitions, mayWait] = [this.#slots.forAck(replaced.length), this.#polling !== undefined && acks.every((ack) => ack.lane.isFinished)];
-    return partitions > 0 ? this.#pop(partitions, replaced, mayWait) : undefined;
+    const pop = partitions > 0 ? this.#pop(partitions, replaced, mayWait) : undefined;
+    if (!this.#polling && this.#mayPoll()) this.#wake?.();
+    return pop;
   }
 
   #pop(partitions: number, replaced: Lane[], mayWait: boolean): Pop {
@@ -416,11 +415,7 @@ export class Consumer<T> implements Owner {
     }
     // This ack is cumulative.
     lane.unacked = undefined;
-    this.#acknowledge(lane, () => {
-      if (ack.freesSlot) this.#slots.finish(lane);
-      this.#acks.send(ack);
-      if (lane.isFinished) this.#changed();
-    });
+    this.#acknowledge(lane, () => this.#acks.send(ack));
   }
 
   /** Acknowledges the lane's message, which was cancelled in the broker. */

@@ -5,7 +5,7 @@
 
 import { now } from "./time.js";
 
-/** How far a worker leases ahead, and so how long a spare lane waits for a slot. */
+/** How long a spare lane waits for a slot. */
 export const SPARE_WINDOW_MS = 50;
 /** A table has the time of the event loop's last turn. Each offer then has a state, a length and a text. */
 const HEADER_BYTES = 8;

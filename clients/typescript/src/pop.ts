@@ -20,6 +20,7 @@ export class Pop {
   readonly #growth: number;
   readonly #hasSpares: boolean;
   #offer: number | undefined;
+  #isUnsent: boolean;
 
   /** With `mayWait`, the broker can hold the request until another one needs a sync. */
   constructor(slots: Slots, target: string, partitions: number, replaced: Lane[], mayWait: boolean) {
@@ -29,9 +30,16 @@ export class Pop {
     this.#slots = slots;
     this.#partitions = partitions;
     this.#growth = Math.max(partitions - replaced.length, 0);
-    this.#hasSpares = slots.hasSpares || replaced.some((lane) => lane.isFinished);
+    this.#isUnsent = replaced.some((lane) => lane.isFinished);
+    this.#hasSpares = slots.hasSpares || this.#isUnsent;
     slots.asked += this.#growth;
+    if (this.#isUnsent) slots.addUnsent(1);
   }
+
+  readonly sent = (): void => {
+    if (this.#isUnsent) this.#slots.addUnsent(-1);
+    this.#isUnsent = false;
+  };
 
   /** Notes the key of an attempt, and returns it. */
   attempt(key: string): string {
@@ -44,6 +52,7 @@ export class Pop {
 
   /** Returns false if its key has been released meanwhile, so that its messages must not run. */
   end(popped: Popped | null | undefined): boolean {
+    this.sent();
     this.#slots.asked -= this.#growth;
     if (this.replaced.length > 0) this.#slots.hasBacklog = (popped?.partitionsClaimed ?? 0) >= this.#partitions;
     return this.#slots.offers?.takeBack(this.#offer) ?? true;

@@ -1,18 +1,21 @@
 // Bounds the running handlers, and decides how many partitions each pop asks for (rules W27 and W28).
 
+import { setImmediate } from "node:timers";
 import { POP_PARTITIONS_MAX } from "./acks.js";
 import type { Lane } from "./lease.js";
 import { type Offers, SPARE_WINDOW_MS } from "./offers.js";
 import { now } from "./time.js";
 
 const SPARES_PER_SLOT = 3;
+/** A spare then waits for about half of the window, so that few are released. */
+const FINISHED_PER_SPARE = 2;
 /** No spares are taken for this long after a redelivered job has found no slot. */
 const PAUSE_MS = 1000;
 const TICK_MS = 10;
 
 /** A spare lane gets one of these calls. */
 interface Owner {
-  start(lane: Lane): void;
+  start(lanes: Lane[]): void;
   release(lanes: Lane[]): void;
 }
 
@@ -28,6 +31,9 @@ export class Slots {
   asked = 0;
   /** The spare lanes, oldest first. */
   #waiting: Lane[] = [];
+  /** Lanes that have got the slots of finished ones. They start once the acks are written, because a handler can block the event loop. */
+  readonly #starting: Lane[] = [];
+  #unsent = 0;
   /** When the latest short lanes were completed, oldest first. */
   #finished: number[] = [];
   /** What the latest response with messages has said about spares. */
@@ -50,7 +56,7 @@ export class Slots {
   /** How many more partitions the worker may ask for. It is negative if it has too many. */
   #room(): number {
     if (this.hasSpares) for (const oldest = now() - SPARE_WINDOW_MS; (this.#finished[0] ?? Infinity) < oldest; ) this.#finished.shift();
-    return this.#concurrency + this.#finished.length - this.#occupied - this.asked;
+    return this.#concurrency + Math.ceil(this.#finished.length / FINISHED_PER_SPARE) - this.#occupied - this.asked;
   }
 
   /** Spares are left to the acks, which get them without a sync of their own. Without a backlog the poll takes half, so that it is open while the acks wait. */
@@ -72,14 +78,17 @@ export class Slots {
     if (!areAllowed) this.dropSpares();
   }
 
-  /** Returns false if the lane is a spare one. A suspect needs no slot, because it runs alone. */
+  /** Returns false if the lane must wait for a call to the owner. A suspect needs no slot, because it runs alone. */
   add(lane: Lane, isSuspect: boolean): boolean {
     const { deliveryAttempt, partitionId } = lane.messages[0]!;
     this.#occupied += 1;
     [lane.isCounted, lane.isCareful, lane.since] = [true, deliveryAttempt > 1, now()];
     if (this.#busy < this.#concurrency || isSuspect) {
       this.#busy += 1;
-      return (lane.hasSlot = true);
+      lane.hasSlot = true;
+      if (this.#unsent === 0 || isSuspect) return true;
+      this.#starting.push(lane);
+      return false;
     }
     // A second crash must not count against a job that has not run.
     if (deliveryAttempt > 1) this.#pausedUntil = lane.since + PAUSE_MS;
@@ -98,12 +107,12 @@ export class Slots {
     return this.#areAllowed && time >= this.#pausedUntil;
   }
 
-  /** Frees the slot of a lane whose last job is completed, before its ack is durable. */
+  /** Frees the slot of a lane whose last ack is being sent. */
   finish(lane: Lane): void {
     const time = now();
-    if (lane.isCareful || !this.#takesSpares(time)) return;
+    if (lane.isCareful || lane.isFinished || !this.#takesSpares(time)) return;
     const isShort = time - lane.since - lane.waitedMs < SPARE_WINDOW_MS;
-    if (isShort && this.#finished.push(time) > SPARES_PER_SLOT * this.#concurrency) this.#finished.shift();
+    if (isShort && this.#finished.push(time) > FINISHED_PER_SPARE * SPARES_PER_SLOT * this.#concurrency) this.#finished.shift();
     lane.isFinished = true;
     this.#free(lane);
   }
@@ -149,10 +158,21 @@ export class Slots {
         continue;
       }
       [next.hasSlot, next.waitedMs] = [true, time - next.since];
-      return this.#owner.start(next);
+      this.#starting.push(next);
+      return this.addUnsent(0);
     }
     this.#busy -= 1;
   }
+
+  /** Counts the requests with acks of finished lanes that have not been written. */
+  addUnsent(count: number): void {
+    this.#unsent += count;
+    if (this.#unsent === 0 && this.#starting.length > 0) setImmediate(this.#start);
+  }
+
+  readonly #start = (): void => {
+    if (this.#unsent === 0 && this.#starting.length > 0) this.#owner.start(this.#starting.splice(0));
+  };
 
   /** While a handler runs beside spares, releases the overdue ones, and shows the other thread that the event loop turns. */
   watch(): void {

@@ -84,6 +84,8 @@ export interface Call {
   /** Aborts a running attempt. */
   signal?: AbortSignal;
   progress?: Progress;
+  /** Called just before an attempt is written to its connection. */
+  onWrite?: () => void;
   onFailure?: (reason: string) => void;
 }
 
@@ -306,7 +308,10 @@ export class Transport {
 
   async #attempt(call: Call, endpoint: Endpoint, token: Token | undefined, timeoutMs: number, popKey?: string): Promise<Success | Failure> {
     const { method = "POST", path, body, progress, signal } = call;
-    const mayWrite = () => !progress || (progress.isWanted() && (progress.isUncertain = true));
+    const mayWrite = () => {
+      call.onWrite?.();
+      return !progress || (progress.isWanted() && (progress.isUncertain = true));
+    };
     const exchange: Exchange = { method, path, headers: token?.headers ?? HEADERS, body, mayWrite, isWritten: false };
     const abort = () => exchange.abort?.(new Error(`no response within ${Math.ceil(timeoutMs)} ms`));
     let isTimeout = false;

@@ -27,7 +27,7 @@ export interface WorkerOptions {
   prefetch?: number;
   /** Starts the next message of a partition before the previous one's ack. A crash then repeats more. Default: false. */
   pipelineAcks?: boolean;
-  /** A worker with short jobs leases 50 ms ahead, and starts the next job before an ack is durable. A crash then repeats more. Default: true. */
+  /** With short jobs and a `prefetch` of 1, the worker leases a few more than it runs. A crash repeats those too. Default: true. */
   spareLeases?: boolean;
   /** The lease is renewed while handlers run. After a crash, other workers wait this long. Default: 30. */
   leaseSeconds?: number;
@@ -82,7 +82,7 @@ export class Worker<T = unknown> {
       prefetch,
       isBatch,
       pipelineAcks,
-      spareLeases,
+      spareLeases: spareLeases && prefetch === 1,
       leaseMs: leaseSeconds * 1000,
       isFiltered: where !== undefined,
       pollTimeoutMs: integer("pollTimeoutMs", options.pollTimeoutMs ?? 3000, 1),

@@ -196,8 +196,8 @@ impl Worker {
         self
     }
 
-    /// Whether a worker with short jobs leases 50 ms ahead, and starts the next job before an ack is
-    /// durable. A crash can then repeat more jobs. The default is `true`.
+    /// Whether a worker with short jobs and a prefetch of 1 leases a few more than it runs. A crash
+    /// repeats those too. The default is `true`.
     pub fn spare_leases(mut self, is_enabled: bool) -> Self {
         self.options.spare_leases = is_enabled;
         self

@@ -248,7 +248,7 @@ pub(super) fn popping(worker: &Running, mut request: Request, slots: usize) -> R
     let (options, partitions) = (&worker.options, slots.min(partitions_max(worker)));
     request.headers.push((CONSUMER_HEADER, options.consumer_name.clone()));
     request.headers.push((UNORDERED_HEADER, "true".to_owned()));
-    if options.spare_leases && options.partition.is_none() {
+    if options.spare_leases && options.partition.is_none() && options.prefetch() == 1 {
         request.headers.push((SPARE_LEASES_HEADER, "true".to_owned()));
     }
     let mut request = request

@@ -13,9 +13,11 @@ use tokio::time::{Instant, timeout_at};
 use super::poll::PARTITIONS_MAX;
 use crate::lock;
 
-/// How far a worker leases ahead, and so how long a spare lane waits for a seat.
+/// How long a spare lane waits for a seat.
 const WINDOW: Duration = Duration::from_millis(50);
 const SPARES_PER_SEAT: usize = 3;
+/// A spare then waits for about half of the window, so that few are released.
+const FINISHED_PER_SPARE: usize = 2;
 /// No spares are taken for this long after a redelivered job has found no seat.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -49,7 +51,7 @@ impl State {
         while self.finished.front().is_some_and(|at| at.elapsed() > WINDOW) {
             self.finished.pop_front();
         }
-        self.seats + self.finished.len()
+        self.seats + self.finished.len().div_ceil(FINISHED_PER_SPARE)
     }
 
     /// Spares are left to the acks, which get them without a sync of their own. Without a backlog
@@ -244,7 +246,7 @@ impl Slot {
             return false;
         }
         if self.since.elapsed() < WINDOW {
-            if state.finished.len() == SPARES_PER_SEAT * state.seats {
+            if state.finished.len() == FINISHED_PER_SPARE * SPARES_PER_SEAT * state.seats {
                 state.finished.pop_front();
             }
             state.finished.push_back(Instant::now());

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::polls::POP;
 use super::{Case, Check, same, starts};
+use crate::broker::ok;
 use crate::driver::Driver;
 use crate::relay::{Action, EVERY, Gate, Seen};
 
@@ -16,6 +17,7 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("spare leases of a blocked worker", |case| released_behind(case, "blockUntil")),
     ("crash with spare leases", crash_with_spare_leases),
     ("no spare leases with a limit", no_spare_leases_with_a_limit),
+    ("no spare leases with a prefetch", no_spare_leases_with_a_prefetch),
     ("stop with a riding ack", stop_with_a_riding_ack),
     ("lost riding ack", lost_riding_ack),
     ("partition before its ack's response", partition_before_the_response),
@@ -64,6 +66,10 @@ fn released_behind(case: &mut Case<'_>, order: &str) -> Result<()> {
         Ok(all)
     };
     until("the release of the spares", || Ok(all(&mut driver, &mut rest)?.len() as u64 >= JOBS))?;
+    let depth = format!("resources/queues/{}/depth?group=workers", case.queue);
+    until("the acks of the finished jobs", || {
+        Ok(ok(&mut case.broker, &depth, None)?["pending"] == rest.len() + 1)
+    })?;
     case.create_file()?;
     driver.stop()?;
     let mut all: Vec<(u64, u64)> = serde_json::from_value(starts(&mut driver)?)?;
@@ -98,6 +104,17 @@ fn no_spare_leases_with_a_limit(case: &mut Case<'_>) -> Result<()> {
     case.drained()?;
     driver.stop()?;
     same([has_leased_ahead(case), case.relay.seen(ACK).iter().any(may_wait)], [false, false])
+}
+
+/// A crash must repeat no more than one batch for each slot.
+fn no_spare_leases_with_a_prefetch(case: &mut Case<'_>) -> Result<()> {
+    case.store("p", 1, json!({}))?;
+    let mut driver = case.worker(json!({"prefetch": 2}))?;
+    case.drained()?;
+    driver.stop()?;
+    let pops = case.relay.seen("/pop/");
+    ensure!(pops.iter().all(|it| !it.headers.contains("queen-spare-leases")), "{pops:?}");
+    Ok(())
 }
 
 /// Completes job 1 beside an open poll. `action` applies to the response of its ack.
