@@ -37,8 +37,8 @@ impl SubscribeDefault {
     /// Reads `new` or `latest`, `all` or `earliest`, and their variants, in any case.
     #[must_use]
     pub fn known(text: &str) -> Option<Self> {
-        let is_one_of =
-            |modes: &[&str]| modes.iter().any(|mode| text.trim().eq_ignore_ascii_case(mode));
+        let text = text.trim();
+        let is_one_of = |modes: &[&str]| modes.iter().any(|mode| text.eq_ignore_ascii_case(mode));
         if is_one_of(&["new", "new-only", "new_only", "newonly", "latest", "now"]) {
             return Some(Self::New);
         }

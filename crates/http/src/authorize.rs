@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use axum::http::StatusCode;
 use axum::http::request::Parts;
+use axum::http::{HeaderName, StatusCode};
 use queen_access::{Forbidden, Grants, check_cluster_version};
 use queen_api::Api;
 use queen_auth::{Level, Principal};
@@ -19,6 +19,8 @@ use crate::app::App;
 use crate::audit::Audit;
 use crate::origin;
 pub use queen_access::AccessOptions;
+
+static TENANT_HEADER: HeaderName = HeaderName::from_static(tenancy::HEADER);
 
 impl<A> App<A> {
     /// Sets how tokens map to grants and tenants.
@@ -90,7 +92,7 @@ fn named_tenant<A: Api>(
 ) -> Result<Option<Tenant>, ApiError> {
     let has_proxy = app.options.tenancy_header;
     let has_no_data = route.is_some_and(|route| route.rules.scope == Scope::Nothing);
-    if !parts.headers.contains_key(tenancy::HEADER) || has_no_data && !has_proxy {
+    if !parts.headers.contains_key(&TENANT_HEADER) || has_no_data && !has_proxy {
         return Ok(None);
     }
     let tenant = tenancy::of_request(&parts.headers, true)?;

@@ -75,7 +75,8 @@ async fn respond<A: Api>(
     let response = pin!(async {
         let result = match (authorize(app, parts, route).await, routed) {
             (Ok(caller), Ok((matched, link))) => {
-                app.handle(parts, &mut body, (&matched, &caller), link).await
+                // A plain `.await` would copy the future's 3 kB twice.
+                pin!(app.handle(parts, &mut body, (&matched, &caller), link)).await
             }
             (Err(error), _) | (_, Err(error)) => Err(error),
         };

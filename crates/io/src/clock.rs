@@ -1,15 +1,33 @@
 //! Wall and monotonic time.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 
 #[cfg(target_os = "linux")]
 const BOOT_CLOCK: ClockId = ClockId::Boottime;
-/// On macOS this clock runs during sleep, unlike that of [`Instant`].
+/// On macOS this clock runs during sleep, unlike that of [`std::time::Instant`].
 #[cfg(not(target_os = "linux"))]
 const BOOT_CLOCK: ClockId = ClockId::Monotonic;
+
+fn read_us(clock: ClockId) -> i64 {
+    let time = clock_gettime(clock);
+    time.tv_sec.saturating_mul(1_000_000).saturating_add(time.tv_nsec / 1000)
+}
+
+/// The clock of `Instant`, without its arithmetic: a request reads it about ten times.
+#[cfg(target_os = "linux")]
+fn running_us() -> i64 {
+    read_us(ClockId::Monotonic)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn running_us() -> i64 {
+    static START: std::sync::LazyLock<std::time::Instant> =
+        std::sync::LazyLock::new(std::time::Instant::now);
+    i64::try_from(START.elapsed().as_micros()).unwrap_or(i64::MAX)
+}
 
 /// Source of time. Units: microseconds everywhere.
 pub trait Clock: Send + Sync + 'static {
@@ -25,13 +43,13 @@ pub trait Clock: Send + Sync + 'static {
 
 /// The operating system's clocks.
 pub struct SystemClock {
-    start: Instant,
+    start_us: i64,
 }
 
 impl SystemClock {
     /// A clock whose monotonic time starts now.
     pub fn new() -> Self {
-        Self { start: Instant::now() }
+        Self { start_us: running_us() }
     }
 }
 
@@ -48,13 +66,11 @@ impl Clock for SystemClock {
     }
 
     fn monotonic_us(&self) -> i64 {
-        i64::try_from(self.start.elapsed().as_micros()).unwrap_or(i64::MAX)
+        running_us() - self.start_us
     }
 
     fn boot_us(&self) -> i64 {
-        let time = clock_gettime(BOOT_CLOCK);
-        let since = Duration::try_from(time).unwrap_or_default();
-        i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
+        read_us(BOOT_CLOCK)
     }
 }
 

@@ -9,6 +9,7 @@ mod counts;
 mod requests;
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::ffi::c_void;
 
 use mimalloc::MiMalloc;
 
@@ -19,11 +20,26 @@ pub use requests::{RELEASE_POLL, receive, release_if_requested, request_release}
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Allocator;
 
+/// Every block of mimalloc has this alignment. Its functions that take an alignment are slower, and
+/// pad most large blocks.
+const NATURAL_ALIGNMENT: usize = size_of::<usize>();
+
+// These are mimalloc's declarations.
+unsafe extern "C" {
+    fn mi_malloc(size: usize) -> *mut c_void;
+    fn mi_collect(force: bool);
+}
+
 // SAFETY: every call goes to an allocator that keeps the contract, with what the caller gave, and so does what it returns.
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: as the caller promised.
-        let block = unsafe { MiMalloc.alloc(layout) };
+        let block = if layout.align() <= NATURAL_ALIGNMENT {
+            // SAFETY: any size is valid, and `MiMalloc` frees and resizes all blocks alike.
+            unsafe { mi_malloc(layout.size()).cast() }
+        } else {
+            // SAFETY: as the caller promised.
+            unsafe { MiMalloc.alloc(layout) }
+        };
         counts::taken(block, layout.size());
         block
     }
@@ -53,10 +69,7 @@ unsafe impl GlobalAlloc for Allocator {
 
 /// Returns freed memory of both allocators to the system now. An idle process would otherwise keep it. Takes milliseconds.
 pub fn release() {
-    unsafe extern "C" {
-        fn mi_collect(force: bool);
-    }
-    // SAFETY: this is mimalloc's declaration. It may be called on any thread, and moves nothing that is in use.
+    // SAFETY: it may be called on any thread, and moves nothing that is in use.
     unsafe { mi_collect(true) };
     trim();
 }
@@ -78,6 +91,20 @@ mod tests {
 
     fn grew_by(before: u64, wanted: usize) -> bool {
         in_use_bytes().abs_diff(before + wanted as u64) < (BYTES / 4) as u64
+    }
+
+    #[test]
+    fn every_block_has_its_alignment() {
+        for align in [1, 8, 16, 64] {
+            let layouts = (1..3000).map(|size| Layout::from_size_align(size, align).unwrap());
+            // SAFETY: no size is zero.
+            let blocks: Vec<_> = layouts.map(|it| (unsafe { ALLOCATOR.alloc(it) }, it)).collect();
+            for (block, layout) in blocks {
+                assert!(!block.is_null() && block.addr().is_multiple_of(align), "{layout:?}");
+                // SAFETY: it was allocated with this layout.
+                unsafe { ALLOCATOR.dealloc(block, layout) };
+            }
+        }
     }
 
     #[test]

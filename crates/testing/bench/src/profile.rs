@@ -60,7 +60,8 @@ enum Kind {
 }
 
 /// The functions whose calls are allocations.
-const ALLOCATORS: [&str; 3] = ["mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
+const ALLOCATORS: [&str; 4] =
+    ["mi_malloc", "mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
 
 /// Messages that a pop takes.
 const POPPED: u32 = 10;
