@@ -274,3 +274,37 @@ impl Drop for Slot {
         slots.wake_poll(state);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A worker whose only seat is taken.
+    fn busy() -> (Arc<Slots>, Slot) {
+        let slots = Slots::new(1);
+        slots.received(&mut [], true);
+        let running = slots.one().enter(false, false);
+        (slots, running)
+    }
+
+    /// Whether a new job behind `running` keeps its lease until the seat is free.
+    async fn is_kept(slots: &Arc<Slots>, running: &mut Slot, is_redelivered: bool) -> bool {
+        let mut spare = slots.one().enter(is_redelivered, false);
+        *running = slots.one();
+        let has_seat = spare.wait_for_seat().await.is_some();
+        drop(spare);
+        *running = slots.one().enter(false, false);
+        has_seat
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_redelivered_job_without_a_seat_is_released_and_stops_spares_for_a_second() {
+        let (slots, mut running) = busy();
+        assert!(is_kept(&slots, &mut running, false).await);
+        assert!(!is_kept(&slots, &mut running, true).await);
+        tokio::time::advance(Duration::from_millis(999)).await;
+        assert!(!is_kept(&slots, &mut running, false).await);
+        tokio::time::advance(Duration::from_millis(1)).await;
+        assert!(is_kept(&slots, &mut running, false).await);
+    }
+}

@@ -156,3 +156,30 @@ fn spares_need_version_13_enough_deliveries_and_no_strict_limit() {
         assert_eq!(worker.lease(&format!("p{at}")).1, expected, "case {at}");
     }
 }
+
+#[test]
+fn shared_time_does_not_charge_a_key_for_waiting_in_the_worker() {
+    let mut worker = Worker::new(KINDS_VERSION);
+    worker.set_limits(|it| it.share = Share::Time);
+    for key in ["waits", "starts"] {
+        push(&mut worker.node, key, 0..100).unwrap();
+    }
+    let mut waiting_jobs = 0;
+    for token in 0..100 {
+        let request = pop_request("g", |_| {});
+        let granted = worker.node.ask(|reply| Command::Consume(token, request, reply)).unwrap();
+        let (id, lease) = (granted.claims[0].partition, granted.lease.map(|it| it.to_string()));
+        let waits = {
+            let state = worker.node.state();
+            state.partition_name(state.partition(id).unwrap()) == "waits"
+        };
+        let offset = if waits { waiting_jobs } else { token - waiting_jobs };
+        let mut ack = Ack::new(offset.to_string(), Some(id), lease, AckStatus::Completed);
+        ack.waited_us = if waits { 40_000 } else { 0 };
+        worker.pass(10_000 + i64::from(ack.waited_us));
+        let acks = Acks::new(TENANT, "g".into(), vec![ack]);
+        assert!(worker.node.ask(|reply| Command::Acknowledge(acks, reply)).unwrap()[0].is_ok());
+        waiting_jobs += u64::from(waits);
+    }
+    assert!((48..=52).contains(&waiting_jobs), "{waiting_jobs}");
+}
