@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Sender;
 use queen_clock::{ClockMonitor, ClockReading};
-use queen_cycle::Command;
+use queen_cycle::{Command, RetentionDone};
 use queen_lookup::{FilterRead, Lookup};
 use queen_record::ids::Micros;
 use tokio::time::Instant;
@@ -326,6 +326,8 @@ impl Core {
                 round.retention.judged.min(waiting.load(Ordering::Acquire)),
                 Ordering::AcqRel,
             );
+        }
+        if round.retention != RetentionDone::default() {
             self.shared.metrics.retained(&round.retention);
         }
         if round.applied > 0 {

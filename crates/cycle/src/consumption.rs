@@ -1,28 +1,92 @@
-//! Writes the rows that [`State::was_consumed`] reads, wherever cursors alone would not tell.
+//! Decides when a queue's default retention starts, and writes the rows that [`State::was_consumed`] reads.
+//!
+//! A group that reads the whole queue starts it with its first message. Any other group may be
+//! somebody's look at a backlog that no worker has read yet. Those start it only once the queue's
+//! first and latest consumption are that retention apart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use queen_model::{Effect, Feature};
-use queen_planner::consume::Flow;
+use queen_model::{CursorSet, Effect, Feature};
 use queen_planner::draft::Draft;
 use queen_planner::kv::{Expiry, KvAction};
+use queen_planner::overlay::Subscription;
 use queen_state::{CONSUMED_QUEUES_NAMESPACE, Queue, QueueNumber, State};
 
 use super::{Context, kv};
 
-/// Records the queues in which this plan completes messages, unless a cursor shows that already.
-pub(super) fn record_completions(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
-    flows: &BTreeMap<QueueNumber, Flow>,
-) {
-    let completing = flows.iter().filter(|(_, flow)| flow.completed > 0);
-    for queue in completing.filter_map(|(number, _)| state.queue_by_number(*number)) {
-        if has_default_retention(queue) && !state.was_consumed(queue) {
-            record(cx, state, draft, queue);
+const STARTED: &str = "true";
+
+/// Updates the rows of the queues in which this plan consumes messages. Call it while the engine
+/// still has the plan's results.
+pub(super) fn record_completions(cx: &mut Context, state: &State, draft: &mut Draft<'_>) {
+    for (number, is_whole) in consumed_queues(cx, state, draft) {
+        let Some(queue) = state.queue_by_number(number) else { continue };
+        let first = state.first_partial_consumption(queue);
+        let retention_s = queue.retry.cleanup.consumed_retention_seconds.into();
+        if is_whole
+            || !cx.features.has(Feature::PartialConsumption)
+            || first.is_some_and(|first| first.plus_seconds(retention_s) <= draft.now())
+        {
+            put(cx, state, draft, queue, (STARTED.to_owned(), None));
+        } else if first.is_none() {
+            put(cx, state, draft, queue, (draft.now().0.to_string(), Some(0)));
         }
     }
+}
+
+/// The queues whose default retention has not started and in which this plan consumes, each with
+/// whether a group that reads all of it does so.
+fn consumed_queues(cx: &Context, state: &State, draft: &Draft<'_>) -> BTreeMap<QueueNumber, bool> {
+    let mut last = None;
+    let mut unstarted = |number: QueueNumber| {
+        if last.is_none_or(|(known, _)| known != number) {
+            let waits = |queue: &&Queue| has_default_retention(queue) && !state.was_consumed(queue);
+            last = Some((number, state.queue_by_number(number).filter(waits)));
+        }
+        last?.1
+    };
+    let (mut queues, mut judged) = (BTreeMap::new(), BTreeSet::new());
+    for effect in draft.effects() {
+        if let Effect::CursorSet(set @ CursorSet { id, group, consumed: 1.., .. }) = effect
+            && let Some(row) = state.partition(*id)
+            && let Some(queue) = unstarted(row.queue)
+            && let before = queue.group(group).and_then(|it| state.cursor(*id, it.number))
+            && before.is_none_or(|before| before.consumed < set.consumed)
+        {
+            let has_read_all =
+                row.log_start().0 + set.consumed > set.committed.max(0).unsigned_abs();
+            *queues.entry(queue.number).or_default() |=
+                reads_whole_queue(cx, state, queue, group).unwrap_or(has_read_all);
+            judged.insert((*id, &**group));
+        }
+    }
+    // No cursor counts a committed position, and a partition of this plan is not in the state.
+    for result in cx.engine.job_results().iter().filter(|it| it.completed > 0) {
+        let Some(queue) = unstarted(result.queue) else { continue };
+        let (_, _, group) = cx.engine.names(result.group);
+        if !judged.contains(&(result.partition, &*group)) {
+            *queues.entry(queue.number).or_default() |=
+                reads_whole_queue(cx, state, queue, &group).unwrap_or(true);
+        }
+    }
+    queues
+}
+
+/// Whether a group skips nothing, or was declared. `None` if it has no subscription.
+fn reads_whole_queue(cx: &Context, state: &State, queue: &Queue, group: &str) -> Option<bool> {
+    let registration = cx.overlay.registration(state, queue.tenant, &queue.name, group)?;
+    let starts_at_oldest = match registration.start {
+        Subscription::All => true,
+        Subscription::From(time) => {
+            let oldest = queue.partitions().next().and_then(|id| state.partition(id));
+            oldest.is_none_or(|row| row.created >= time)
+        }
+    };
+    let is_filtered = cx.overlay.filter(state, (queue.tenant, &queue.name), group).is_some();
+    Some(
+        queue.retry.declared_groups_only
+            || starts_at_oldest && !is_filtered && !registration.conflation,
+    )
 }
 
 /// Records the consumed queues from which this plan deletes cursors.
@@ -37,7 +101,7 @@ pub(super) fn record_deletions(cx: &mut Context, state: &State, draft: &mut Draf
     let losing: BTreeSet<QueueNumber> = losing.collect();
     for queue in losing.into_iter().filter_map(|number| state.queue_by_number(number)) {
         if has_default_retention(queue) && queue.has_consuming_cursor() {
-            record(cx, state, draft, queue);
+            put(cx, state, draft, queue, (STARTED.to_owned(), Some(0)));
         }
     }
 }
@@ -52,13 +116,20 @@ fn has_default_retention(queue: &Queue) -> bool {
     queue.retry.cleanup.consumed_retention_seconds > 0
 }
 
-fn record(cx: &mut Context, state: &State, draft: &mut Draft<'_>, queue: &Queue) {
+/// With `expect` of 0, it leaves a row that exists.
+fn put(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    queue: &Queue,
+    (value, expect): (String, Option<u64>),
+) {
     let planned = cx.overlay.queue(state, queue.tenant, &queue.name);
     let is_deleted = planned.is_none_or(|view| view.id != queue.id);
     if is_deleted || !cx.features.has(Feature::RetentionHolds) {
         return;
     }
     let key = queue.consumption_key();
-    let put = KvAction::Put { key, value: "true".into(), expires: Expiry::Never, expect: Some(0) };
+    let put = KvAction::Put { key, value: value.into(), expires: Expiry::Never, expect };
     kv::change_internal_rows(cx, state, draft, CONSUMED_QUEUES_NAMESPACE, vec![put]);
 }

@@ -96,6 +96,8 @@ pub use filters::FilterStats;
 pub use flags::FlagsCommand;
 pub use hashes::hash_window_s;
 pub use idempotency::IDEMPOTENCY_NAMESPACE;
+#[doc(hidden)]
+pub use idempotency::{CANCELLED_TIMERS_NAMESPACE, is_erased_timer};
 pub use import::{ImportStep, import_began};
 pub use kv::KvCommand;
 pub use limits::CycleLimits;
@@ -307,12 +309,12 @@ impl Cycle {
             events::buffer_when_applied(&mut self.cx, state, &draft);
         }
         self.cx.tallies.add_results(&self.cx.engine, state, now);
+        consumption::record_completions(&mut self.cx, state, &mut draft);
         let flows = self.cx.engine.take_flows();
-        consumption::record_completions(&mut self.cx, state, &mut draft, &flows);
         self.cx.tallies.add_flows(flows);
         let is_held = self.restore.holds_retention(self.cx.plans.applied());
-        let retention = self.upkeep.judge_retention(&mut self.cx, state, &mut draft, is_held);
-        self.upkeep.judge_cleanups(&mut self.cx, state, &mut draft);
+        let mut retention = self.upkeep.judge_retention(&mut self.cx, state, &mut draft, is_held);
+        self.upkeep.judge_cleanups(&mut self.cx, state, &mut draft, &mut retention);
         consumption::record_deletions(&mut self.cx, state, &mut draft);
         Planned { entry: self.finish(state, draft), lookups: self.cx.lookups.take(), retention }
     }

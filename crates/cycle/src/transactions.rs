@@ -237,6 +237,7 @@ impl Transactions {
             return answer_transaction(cx, draft, pending.reply, Err(disabled));
         }
         let judged = judge_transaction(cx, state, draft, ticket, &mut pending);
+        let mut timer_scopes = Vec::new();
         let outcome = match judged {
             Judged::NeedLog(lookups) => {
                 pending.open = lookups.len();
@@ -255,15 +256,22 @@ impl Transactions {
             }
             Judged::Ends(outcome) => outcome,
             Judged::Holds(acks, steps, duplicates) => {
+                if pending.idempotency.is_some() {
+                    timer_scopes =
+                        idempotency::timer_scopes(state, pending.tenant, &pending.timers);
+                }
                 carry_out_transaction(cx, state, draft, &mut pending, (&acks, steps), &duplicates)
             }
         };
         if let TransactionOutcome::Committed { acks, parts, kv, timers, cycle } = &outcome {
-            let encoded = || outcome::of_transaction((acks, parts), kv, timers, cycle.as_deref());
+            let encode =
+                |timers| outcome::of_transaction((acks, parts), kv, timers, cycle.as_deref());
             if let Some((key, _)) = pending.idempotency {
-                idempotency::store_outcome(cx, state, draft, key, &encoded());
+                let timers =
+                    idempotency::store_timer_ids(cx, state, draft, key, (timers, timer_scopes));
+                idempotency::store_outcome(cx, state, draft, key, &encode(&timers));
             } else if let Some(request) = pending.request {
-                draft.remember(request.id, encoded());
+                draft.remember(request.id, encode(timers));
             }
         } else {
             cx.requests.ended(pending.request);

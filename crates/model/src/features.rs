@@ -128,6 +128,10 @@ pub enum Feature {
     Trials,
     /// Jobs that workers lease ahead, and the time for which those wait.
     SpareLeases,
+    /// The rows of queues that only filtered or late groups have consumed.
+    PartialConsumption,
+    /// The rows in which idempotency keys keep the IDs of cancelled timers.
+    CancelledTimers,
 }
 
 impl Feature {
@@ -190,7 +194,9 @@ impl Feature {
             | Self::LimitChunks
             | Self::RewoundCancels
             | Self::UnorderedSpread => 12,
-            Self::Trials | Self::SpareLeases => 13,
+            Self::Trials | Self::SpareLeases | Self::PartialConsumption | Self::CancelledTimers => {
+                13
+            }
         }
     }
 }

@@ -1,10 +1,12 @@
-//! Whether any group has consumed a message of a queue, which starts its default retention.
+//! Whether groups have consumed enough of a queue to start its default retention.
 //!
 //! Cursors count their consumed messages, also in data of earlier releases. But a committed
 //! position adds nothing to that count, and a cursor can be deleted. So a queue with default
-//! retention also gets an internal KV row, keyed by its number.
+//! retention also gets an internal KV row, keyed by its number. The value is `true`, or from cluster
+//! version 13 the time in microseconds at which a group that reads only a part first consumed.
 
 use queen_model::INTERNAL_TENANT;
+use queen_record::ids::Micros;
 
 use crate::{Queue, State};
 
@@ -24,10 +26,19 @@ impl Queue {
 }
 
 impl State {
-    /// Whether a group has consumed a message of the queue. Filter skips, seeks and start
-    /// positions do not count.
+    /// Whether the queue's default retention has started. Filter skips, seeks and start positions do
+    /// not start it, and neither does a short look at a part of the queue.
     pub fn was_consumed(&self, queue: &Queue) -> bool {
-        let row = || self.kv(INTERNAL_TENANT, CONSUMED_QUEUES_NAMESPACE, &queue.consumption_key());
-        queue.has_consuming_cursor() || row().is_some()
+        self.consumption(queue).map_or(queue.has_consuming_cursor(), |value| value == b"true")
+    }
+
+    /// When the queue was first consumed, if that has not started its default retention.
+    #[doc(hidden)]
+    pub fn first_partial_consumption(&self, queue: &Queue) -> Option<Micros> {
+        str::from_utf8(self.consumption(queue)?).ok()?.parse().ok().map(Micros)
+    }
+
+    fn consumption(&self, queue: &Queue) -> Option<&[u8]> {
+        Some(self.kv(INTERNAL_TENANT, CONSUMED_QUEUES_NAMESPACE, &queue.consumption_key())?.value())
     }
 }

@@ -524,6 +524,13 @@ impl State {
         self.kv.namespaces(tenant)
     }
 
+    /// The tenants that have keys in a namespace.
+    #[doc(hidden)]
+    pub fn kv_tenants<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = Tenant> + 'a {
+        let all = self.kv.names.iter();
+        all.filter(move |(_, names)| names.contains_key(namespace)).map(|(tenant, _)| *tenant)
+    }
+
     /// When the first key expires.
     pub fn kv_first_expiry(&self) -> Option<Micros> {
         self.kv.first_expiry()

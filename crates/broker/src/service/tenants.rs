@@ -1,6 +1,6 @@
 //! The tenants whose data this broker holds, for the placement of tenants on Raft groups.
 
-use queen_cycle::IDEMPOTENCY_NAMESPACE;
+use queen_cycle::{CANCELLED_TIMERS_NAMESPACE, IDEMPOTENCY_NAMESPACE};
 use queen_record::ids::Tenant;
 use queen_state::State;
 use queen_views::trace_queue::QUEUE;
@@ -38,5 +38,7 @@ fn keeps_traces(state: &State, tenant: Tenant) -> bool {
 }
 
 fn keeps_idempotency_keys(state: &State, tenant: Tenant) -> bool {
-    state.kv_namespaces(tenant).any(|(namespace, _)| namespace == IDEMPOTENCY_NAMESPACE)
+    state.kv_namespaces(tenant).any(|(namespace, _)| {
+        [IDEMPOTENCY_NAMESPACE, CANCELLED_TIMERS_NAMESPACE].contains(&namespace)
+    })
 }

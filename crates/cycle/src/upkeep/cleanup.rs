@@ -3,11 +3,11 @@
 use queen_model::{Feature, Refusal};
 use queen_planner::cleanup::{Compacted, CompactionStep, Trim};
 use queen_planner::draft::Draft;
-use queen_planner::retention::RetentionContext;
+use queen_planner::retention::{Cause, RetentionContext};
 use queen_record::ids::PartitionId;
 use queen_state::State;
 
-use super::Upkeep;
+use super::{RetentionDone, Upkeep};
 use crate::{Context, Ready, Reply};
 
 /// A command that waits for the end of a plan.
@@ -23,6 +23,7 @@ impl Upkeep {
         cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
+        retention: &mut RetentionDone,
     ) {
         // A waiting proposal of retention has measured bytes that compaction would free a second time.
         if !self.proposed_retention.is_empty() {
@@ -49,7 +50,16 @@ impl Upkeep {
                 }
                 Cleanup::Trim(trims, reply) if is_supported => {
                     for trim in &trims {
-                        context.trim(draft, trim);
+                        // Only `retentionBytes` names options. Other trims are requests of clients.
+                        if context.trim(draft, trim).is_some()
+                            && trim.options.is_some()
+                            && let Some(row) = state.partition(trim.partition)
+                        {
+                            let messages = trim.offsets.end.0 - trim.offsets.start.0;
+                            retention.messages += messages;
+                            retention.bytes += trim.freed;
+                            cx.tallies.removed(row.queue, Cause::Age, messages);
+                        }
                     }
                     Box::new(move || drop(reply.send(Ok(()))))
                 }

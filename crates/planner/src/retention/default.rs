@@ -15,7 +15,7 @@ use crate::kafka;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DefaultHold {
-    /// No group has consumed a message of the queue.
+    /// Groups have not consumed enough of the queue to start it.
     NotConsumed,
     /// This Kafka group has a member, and no offset in the partition yet.
     KafkaGroup(String),

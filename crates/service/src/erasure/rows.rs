@@ -3,7 +3,10 @@
 use std::ops::Bound;
 
 use queen_api::{Expiry, KvAction, KvOp, KvOutcome, LimitScope, PauseChange, TimerAction, TimerOp};
-use queen_cycle::{Command, DeleteLettersCommand, KvCommand, Reply, TimerChanges};
+use queen_cycle::{
+    CANCELLED_TIMERS_NAMESPACE, Command, DeleteLettersCommand, KvCommand, Reply, TimerChanges,
+    is_erased_timer,
+};
 use queen_model::{DeliveryLimits, Erasure, INTERNAL_TENANT, LimitsPatch, Partitions};
 use queen_record::ids::{PartitionId, Tenant};
 use queen_state::{ERASURES_NAMESPACE, State};
@@ -77,6 +80,7 @@ pub(super) async fn remove(
         }
         yield_now().await;
     }
+    remove_cancelled_timers(service, scope).await?;
     let end = service.data.state.read().next_partition();
     let mut from = Some(PartitionId(0));
     while let Some(first) = from.filter(|first| *first < end) {
@@ -89,6 +93,35 @@ pub(super) async fn remove(
     (!service.data.state.read().has_garbage()).then_some(())?;
     let row = put((ERASURES_NAMESPACE, id), erasure.to_bytes(), Expiry::Never, None);
     service.ask(|reply| command(vec![row], reply)).await.map(drop)
+}
+
+/// Removes the IDs of cancelled timers that transactions keep for their repetitions.
+async fn remove_cancelled_timers(service: &Service<impl Node>, scope: Scope<'_>) -> Option<()> {
+    let namespace = CANCELLED_TIMERS_NAMESPACE;
+    let owners: Vec<Tenant> = service.data.state.read().kv_tenants(namespace).collect();
+    for tenant in owners {
+        let mut from = Some(String::new());
+        while let Some(first) = from {
+            let ops: Vec<KvOp>;
+            (ops, from) = {
+                let state = service.data.state.read();
+                let mut rows = state.kv_from(tenant, namespace, Bound::Included(&first));
+                let erased = rows
+                    .by_ref()
+                    .take(ROWS_PER_STEP)
+                    .filter(|row| is_erased_timer(row.value(), scope));
+                let ops = erased.map(|row| delete((namespace, row.key().to_owned()))).collect();
+                (ops, rows.next().map(|row| row.key().to_owned()))
+            };
+            if !ops.is_empty() {
+                service
+                    .ask(|reply| Command::Kv(KvCommand { tenant, ops, request: None, reply }))
+                    .await?;
+            }
+            yield_now().await;
+        }
+    }
+    Some(())
 }
 
 /// Removes some dead letters, or else some partitions. Returns where to continue.

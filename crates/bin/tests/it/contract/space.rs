@@ -204,3 +204,14 @@ fn a_restore_suspends_the_expiry_of_its_backlog_until_it_is_resumed() {
     eventually(|| total(&mut rig, "q") == 0);
     assert_eq!(rig.client.get("/health")["expirySuspended"], Value::Null);
 }
+
+#[test]
+fn messages_beyond_the_size_limit_count_as_removed_by_retention() {
+    let mut rig = Rig::with(&SMALL_FILES);
+    rig.configure("q", &json!({"retentionBytes": 1}));
+    for id in 0..10 {
+        rig.push_large("p", id);
+    }
+    eventually(|| rig.node.metric("queen_retention_messages_total") == Some(9.0));
+    assert!(rig.node.metric("queen_retention_bytes_total") > Some(9.0 * 10_000.0));
+}

@@ -137,3 +137,59 @@ fn a_renamed_group_asks_a_terminal_and_warns_a_script() {
         assert_eq!(rig.state().contains("asked"), exists);
     }
 }
+
+#[test]
+fn a_look_that_takes_a_message_leaves_the_unread_ones() {
+    let long = [("QUEEN_DEFAULT_CONSUMED_RETENTION_S", "600"), SETTINGS[1]];
+    let rig = Fresh::new(&long);
+    let queues = ["filter", "end", "named", "newest", "deleted"];
+    for queue in queues {
+        rig.push(queue, "p", &["1", "2", "3"]);
+    }
+    for queue in ["filter", "deleted"] {
+        let look = rig.run(&["pop", queue, "--group=look", "--from=start", "--where=data = 2"]);
+        assert_eq!(look.out.lines().count(), 1, "{look:?}");
+    }
+    rig.cli("group delete look --queue deleted --yes").warned("");
+    assert_eq!(rig.received("deleted", "late"), 0);
+    assert_eq!(rig.received("end", "look"), 0);
+    rig.push("end", "p", &["4"]);
+    assert_eq!(rig.received("end", "look"), 1);
+    std::thread::scope(|scope| {
+        let look = scope.spawn(|| rig.received("named/partition/p", "look&wait=true"));
+        eventually(|| {
+            rig.push("named", "p", &["4"]);
+            look.is_finished()
+        });
+    });
+    let path = "/api/v1/pop/queue/newest?consumerGroup=look&subscriptionMode=all&conflation=true";
+    let message = rig.node.get(path)["messages"][0].take();
+    let ack = json!({"transactionId": message["transactionId"], "partitionId": message["partitionId"],
+        "leaseId": message["leaseId"], "consumerGroup": "look", "status": "completed"});
+    assert_eq!(rig.node.post("/api/v1/ack", &ack)[0]["success"], true);
+
+    let rig = Fresh { node: rig.node.restarted(&SETTINGS) };
+    let before = queues.map(|queue| retained(&rig, queue));
+    for queue in queues {
+        rig.cli(&format!("queue configure --set=consumedRetentionSeconds=1 {queue} --yes"))
+            .warned("");
+    }
+    let_retention_pass(&rig);
+    let_retention_pass(&rig);
+    assert_eq!(queues.map(|queue| retained(&rig, queue)), before);
+
+    // The first and the latest consumption are now a retention apart.
+    rig.push("filter", "p", &["2"]);
+    rig.push("end", "p", &["5"]);
+    assert_eq!(["filter", "end"].map(|queue| rig.received(queue, "look")), [1; 2]);
+    eventually(|| retained(&rig, "filter") == 0 && retained(&rig, "end") == 0);
+}
+
+#[test]
+fn a_group_that_was_there_before_the_first_push_starts_the_default_retention() {
+    let rig = Fresh::new(&SETTINGS);
+    assert_eq!(rig.received("q", "early"), 0);
+    rig.push("q", "p", &["1"]);
+    assert_eq!(rig.received("q", "early"), 1);
+    eventually(|| retained(&rig, "q") == 0);
+}
